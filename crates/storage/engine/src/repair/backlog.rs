@@ -7,7 +7,7 @@
 //! |---|---|
 //! | first pass, or a drive of the set went down, came back or was replaced | all records |
 //! | the records fit one page | all records |
-//! | otherwise | new records; in a sweep also the next page, and more while they heal |
+//! | otherwise | new records; a sweep also reads the next page, and more while it heals any |
 
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ use tokio::time::Instant;
 
 use crate::{drives::SetDrives, task};
 
-/// Failed repairs of one drive that every sweep retries. The walk returns to the others later.
+/// The most failed repairs of one drive that a sweep retries. The others wait until the walk over
+/// all records reaches them again.
 const FAILED_MAX: usize = 64;
 
 /// What the healer remembers of one drive's repair records between passes.
@@ -33,7 +34,8 @@ pub(super) struct Backlog {
     pub(super) is_long: bool,
     /// Repairs that failed although their drive is up.
     pub(super) failed: Vec<PendingItem>,
-    /// While other nodes have records to heal: the fewest records so far, and since when.
+    /// The lowest record count seen while other nodes were responsible for some of the records, and
+    /// when it was first seen.
     pub(super) fewest: Option<(u64, Instant)>,
 }
 
@@ -55,7 +57,8 @@ impl Backlog {
         *self = Self::default();
     }
 
-    /// For how long the drive's records have not become fewer, given that it has `count` now.
+    /// Returns the time since the drive's record count last reached a new low. `count` is its
+    /// current value.
     pub(super) fn stalled_for(&mut self, count: u64) -> Duration {
         self.fewest.take_if(|(fewest, _)| count < *fewest);
         task::since(self.fewest.get_or_insert((count, task::after(Duration::ZERO))).1)

@@ -1,5 +1,8 @@
-//! The indexes of a set's drives side by side, register by register: what one of them lacks, and how
-//! many good shards each version has.
+//! Merges the indexes of a set's drives in register order. The result shows what each drive lacks,
+//! and how many intact shards each version has.
+//!
+//! A drive holds an entry *whole* if its index shows neither the entry's shard nor a part's shard
+//! as missing.
 
 use std::collections::VecDeque;
 
@@ -16,7 +19,7 @@ use crate::{
     set::Set,
 };
 
-/// Lines asked of each drive at once: some hundred bytes each.
+/// The number of index lines requested from a drive at once. Each has a few hundred bytes.
 const LINES: u32 = 512;
 
 /// A register as the drives of a set hold it.
@@ -24,20 +27,20 @@ const LINES: u32 = 512;
 pub(crate) struct Compared {
     pub(crate) key: RegisterKey,
     pub(crate) version: VersionId,
-    /// By slot: what it holds of the register. Slots that hold nothing are left out.
+    /// The entries of each slot. Slots without entries are left out.
     pub(crate) held: Vec<(usize, Vec<IndexEntry>)>,
 }
 
 impl Compared {
-    /// The operation that rules as far as indexes tell: the settled one of highest ballot, else the
-    /// highest.
+    /// The register's value as far as indexes show it: the settled entry with the highest ballot,
+    /// or the highest entry if none is settled.
     pub(crate) fn head(&self) -> Option<IndexEntry> {
         let all = || self.held.iter().flat_map(|(_, entries)| entries).copied();
         let settled = all().filter(|entry| entry.settled).max_by_key(|entry| entry.ballot);
         settled.or_else(|| all().max_by_key(|entry| entry.ballot))
     }
 
-    /// The slots that hold all they should of an operation.
+    /// The slots that hold the entry of `operation` whole.
     pub(crate) fn whole(&self, operation: OperationId) -> Vec<usize> {
         let holds = |entries: &[IndexEntry]| {
             entries.iter().any(|entry| entry.operation == operation && entry.is_whole())
@@ -45,14 +48,15 @@ impl Compared {
         self.held.iter().filter(|(_, entries)| holds(entries)).map(|(slot, _)| *slot).collect()
     }
 
-    /// Whether a slot holds an operation whole, and was not told that it is settled.
+    /// Whether `slot` holds the entry of `operation` whole, but has not marked it settled.
     pub(crate) fn lacks_settle(&self, slot: usize, operation: OperationId) -> bool {
         let own = self.held.iter().filter(|(holder, _)| *holder == slot);
         let mut own = own.flat_map(|(_, entries)| entries);
         own.any(|entry| entry.operation == operation && entry.is_whole() && !entry.settled)
     }
 
-    /// Whether `slot` may lack something, by the rule that the model checks.
+    /// Whether `slot` lacks an entry that may be the register's value. The model checker covers
+    /// this rule ([`rebuild::is_lacking`]).
     pub(crate) fn is_lacking(&self, slot: usize) -> bool {
         let own = self.held.iter().find(|(holder, _)| *holder == slot);
         let own = own.map_or(&[][..], |(_, entries)| entries);
@@ -76,22 +80,22 @@ impl Compared {
             .is_some_and(|it| !it.settled && self.whole(it.operation).len() < it.data_shards.into())
     }
 
-    /// Shards that may still be lost before the head is: at or below zero nothing may.
+    /// The number of spare shards of [`Self::head`]. It is negative if too few are left to read it.
     pub(crate) fn margin(&self) -> i32 {
         self.head()
             .map_or(0, |head| self.whole(head.operation).len() as i32 - i32::from(head.data_shards))
     }
 }
 
-/// One drive's index as it comes in.
+/// The state of reading one drive's index.
 struct IndexStream {
     slot: usize,
     lines: VecDeque<IndexLine>,
     /// Where the next page starts; `None` when the index is exhausted.
     next: Option<Bytes>,
-    /// Why it ended early.
+    /// Why the listing ended early.
     failed: Option<String>,
-    /// Registers about which it says nothing.
+    /// Corrupt ranges, in which the index proves nothing.
     gaps: Vec<Gap>,
 }
 
@@ -99,12 +103,12 @@ struct IndexStream {
 pub(crate) struct Comparison {
     set: Set,
     sources: Vec<IndexStream>,
-    /// The first register, and the first that is not compared any more.
+    /// The range of registers that is compared.
     over: Gap,
 }
 
 impl Comparison {
-    /// Of all registers in `over`.
+    /// Compares the registers in the range `over`.
     pub(crate) fn new(set: &Set, over: Gap) -> Self {
         let (next, lines) = (Some(over.first.clone()), VecDeque::new);
         let source = |slot| IndexStream {
@@ -133,7 +137,7 @@ impl Comparison {
         self.sources.iter().filter(|it| it.failed.is_some() || !it.gaps.is_empty()).count() as u8
     }
 
-    /// Why a slot did not show what it holds of a register, if it did not.
+    /// The reason why the index of `slot` says nothing about a register, or `None` if it covers it.
     pub(crate) fn silence(&self, slot: usize, compared: &Compared) -> Option<&str> {
         let register = compared.key.encode_register(compared.version);
         self.sources[slot].silence(&register)
@@ -145,11 +149,13 @@ impl Comparison {
         self.sources.iter().all(|source| source.silence(&register).is_none())
     }
 
-    /// Fails unless enough drives whose answers count have shown all they hold, of each register, beside
-    /// `slot`: what a read quorum does not show was never chosen, and cannot be, for each of them has
-    /// adopted the epoch it was asked under (INV-MEMBER-2).
+    /// Fails unless every register of the range was covered by the indexes of min(R, n - 1)
+    /// counting drives other than `slot` (INV-MEMBER-2).
+    ///
+    /// An entry that none of them shows was never chosen. It cannot be chosen under an older set
+    /// epoch either, because each of them has adopted the epoch of the request.
     pub(crate) fn check(&self, slot: usize) -> Result<(), StoreError> {
-        // Where a gap begins, and nowhere else, the number of those that show falls.
+        // The number of covering indexes can fall only where a gap begins.
         let gaps = self.sources.iter().flat_map(|source| &source.gaps);
         let first = gaps.map(|gap| &gap.first[..]).filter(|first| self.over.holds(first));
         let mut places = first.chain([&self.over.first[..]]);
@@ -184,7 +190,7 @@ impl Comparison {
         }
     }
 
-    /// Asks every drive whose lines have run out for the next page, all at once.
+    /// Requests the next page from every drive whose lines are used up, in parallel.
     async fn fill(&mut self) {
         let shared = &self.set.drives;
         let empty = self.sources.iter().filter(|s| s.lines.is_empty() && s.next.is_some());
@@ -212,7 +218,7 @@ impl Comparison {
         }
     }
 
-    /// Takes the registers that are known of every drive.
+    /// Merges registers until some drive's next page is needed.
     fn take(&mut self) -> Vec<Compared> {
         let mut batch = Vec::new();
         loop {
@@ -254,7 +260,7 @@ impl IndexStream {
     }
 }
 
-/// The place of a line in every index.
+/// The sort key of an index line.
 fn place(line: &IndexLine) -> Vec<u8> {
     line.key.encode_register(line.version)
 }

@@ -14,7 +14,7 @@ use crate::set::{
     draft::{Draft, DraftDecision},
 };
 
-/// Every release leaves documents below `set/` where they are, so this one needs no cluster level.
+/// No release moves documents below `set/` to another set, so this one needs no cluster level.
 const DOCUMENT: &str = "set/comparison";
 
 /// Further shortfalls are merged into the last one.
@@ -25,13 +25,15 @@ const SHORTFALLS_MAX: usize = 32;
 pub(super) struct ComparisonRecord {
     /// Whether a pass should start as soon as none is running.
     pub(super) requested: bool,
-    /// What reads, samples and scrubs have found, until a pass has counted it.
+    /// The shortfalls that reads, samples and scrubs have found. A finished pass clears them unless
+    /// another pass is already needed.
     pub(super) reported: Shortfalls,
     /// After a restore, the hybrid time of the set's highest purge floor. Later purges raise the
     /// floors, but do not explain why the older copies lack an entry. A complete pass clears it.
     pub(super) restored_floor: Option<u64>,
     /// By slot, the hybrid time of the newest entry that a rebuild has left out without proof of
-    /// its deletion. That such a drive lacks an entry up to that time proves nothing (INV-PURGE-3).
+    /// its deletion. The slot does not count as a former holder of entries up to that time
+    /// (INV-PURGE-3).
     pub(super) left_out: BTreeMap<u8, u64>,
     /// By slot.
     pub(super) suspects: BTreeMap<u8, SuspectDrive>,
@@ -51,13 +53,13 @@ pub(super) struct SuspectDrive {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct PassRecord {
-    /// Raised by every save. It shows other nodes that the owner is alive.
+    /// Incremented by every save, which shows other nodes that the pass's owner is alive.
     pub(super) revision: u64,
     /// The first register that has not been compared.
     pub(super) position: Vec<u8>,
     pub(super) totals: ComparisonView,
-    /// Whether the next pass became necessary before this one finished. It then continues the
-    /// counts of healed entries, which an operator would otherwise never see.
+    /// Whether another pass was already needed when this one finished. That pass then carries on
+    /// this one's counts of healed entries, which an operator would otherwise never see.
     pub(super) is_continued: bool,
     /// Losses that no drive had recorded. The registers after `position` probably have them too.
     pub(super) expected: Shortfalls,
@@ -65,7 +67,7 @@ pub(super) struct PassRecord {
     pub(super) remaining: Shortfalls,
 }
 
-/// Some entry has shards only in these slots, and needs this many of them.
+/// Says that some entry has shards only in `slots`, and needs `need` of them to be read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Shortfall {
     pub(super) slots: u16,

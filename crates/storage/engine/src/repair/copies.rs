@@ -1,9 +1,9 @@
 //! Which drives hold a register's settled entry, and whether that entry is still its value.
 //!
-//! A drive that went back in time can show an entry whose tombstone the other drives have purged.
-//! A *witness* of such a delete holds nothing of the register, and has a purge floor at or above
-//! the entry. A settled entry had W holders, so a live one has fewer than R witnesses unless drives
-//! have lost it (INV-PURGE-3).
+//! A drive that was rolled back, for example to a snapshot, can show an entry whose tombstone the
+//! other drives have purged. A *witness* of such a delete is a drive that holds neither the entry
+//! nor an older one, and whose purge floor is at or above the entry. A settled entry had W holders,
+//! so a live one has fewer than R witnesses unless drives have lost it (INV-PURGE-3).
 
 use bytes::Bytes;
 use holdfast_drive_api::{DriveReply, DriveRequest, ListIndex, MemberReply, MemberRequest};
@@ -22,7 +22,7 @@ use crate::{
 
 use super::comparison_record::ComparisonRecord;
 
-/// What an operator reads about a [`EntryFate::Disputed`] version.
+/// The message for an operator about an [`EntryFate::Disputed`] version.
 pub(super) const DISPUTED: &str = "only some drives have this version, and the others may have \
     deleted it; keep it with `adminctl quarantine restore`, or delete it with an S3 client";
 
@@ -33,7 +33,7 @@ pub(super) enum EntryFate {
     Live,
     /// A write quorum has deleted it and purged the tombstone.
     Purged,
-    /// Either its holders went back in time, or the other drives have lost it.
+    /// Either its holders were rolled back, or the other drives have lost it.
     Disputed,
     /// Drives that did not reply may be further witnesses.
     Undecided,
@@ -44,7 +44,8 @@ pub(super) struct EntryCopies {
     pub(super) head: Candidate,
     /// The drives that replied and count.
     pub(super) seen: HolderMask,
-    /// The drives that hold the entry according to its holders. The others have repair records.
+    /// The drives that the entry's Settle recorded as holders. There are repair records for the
+    /// others.
     pub(super) named: HolderMask,
     /// The drives that hold an older entry instead.
     pub(super) outdated: HolderMask,
@@ -113,7 +114,8 @@ impl EntryCopies {
         }
         let ComparisonRecord { restored_floor, left_out, .. } = ComparisonRecord::read(set).await?;
         let floors = purge_floors(set).await;
-        // Read after the floors: a witness can then no longer be about to accept the entry.
+        // Read again after the floors. A drive whose floor is already above the entry cannot accept
+        // it later, so a write in flight does not create a witness.
         let Some(mut copies) = Self::read(register).await? else { return Ok(None) };
         if restored_floor.is_some_and(|floor| copies.head.entry.ballot.time.0 > floor) {
             return Ok(Some((copies, EntryFate::Live)));
@@ -129,9 +131,11 @@ impl EntryCopies {
         Ok(Some((copies, fate)))
     }
 
-    /// Whether a drive that is being rebuilt must not get the entry. The drive that it replaces can
-    /// no longer be a witness, so fewer than R suffice if one of them is recorded as a holder and
-    /// few drives still have the entry. A drive that only missed the write is not such a witness.
+    /// Whether a drive that is being rebuilt must not get the entry, because it may be deleted.
+    ///
+    /// That is so with R witnesses. The replaced drive is lost as a witness, so one suffices if it
+    /// is recorded as a holder and fewer than R drives have the entry. A drive that only missed the
+    /// write is not recorded as a holder.
     pub(super) fn is_unfit_for_rebuild(&self, quorum: Quorum) -> bool {
         let has_few_holders = self.head.holders.count() < quorum.read();
         self.head.entry.kind != EntryKind::Tombstone
@@ -144,7 +148,8 @@ impl EntryCopies {
         HolderMask(self.seen.0 & !self.head.holders.0 & !self.outdated.0)
     }
 
-    /// A drive whose floor is unknown may be a witness, but proves nothing.
+    /// Decides the entry's fate. A drive whose floor is unknown may be a witness, but cannot prove
+    /// a delete.
     fn fate(&self, quorum: Quorum, floor_of: impl Fn(u8) -> Option<Ballot>) -> EntryFate {
         let Candidate { entry, holders, .. } = &self.head;
         let may_be_witness = |shard: &u8| floor_of(*shard).is_none_or(|it| it >= entry.ballot);

@@ -1,11 +1,11 @@
-//! Bringing a settled entry, with its shards, to drives that lack it.
+//! Installs a settled entry, with its shards, on drives that lack it.
 //!
-//! ```text
-//! Install "with the shard that you hold" --short--> restore the shard, Install again --> whole
-//!       | refused: below the purge floor --> read the register: same entry? --> Install again
-//!       | refused all the same
-//!       `--> write it anew, for the drives that are up
-//! ```
+//! 1. The first Install carries no shard, because a drive often has its shard already.
+//! 2. A drive whose purge floor is at or above the entry refuses it. If a new read shows that the
+//!    entry is still the register's value, the Install is repeated as a recheck (INV-PURGE-2).
+//! 3. A drive that took the entry but lacks its shard gets the restored shard in another Install.
+//! 4. If a drive still refuses, the register's value is written to all online drives under a new
+//!    ballot.
 
 use std::sync::Arc;
 
@@ -33,17 +33,17 @@ use super::{
     throttle::Throttle,
 };
 
-/// A settled entry that drives lack.
+/// The repair of one settled entry that some drives lack.
 pub(super) struct EntryRepair<'a> {
     pub(super) set: &'a Set,
-    /// Its register.
     pub(super) register: &'a RegisterAt,
     pub(super) candidate: &'a Candidate,
-    /// `None` if an operator has named this version, and waits for it.
+    /// `None` if the repair is not throttled, as when an operator waits for this version.
     pub(super) throttle: Option<&'a Arc<Throttle>>,
 }
 
-/// The entry that an operation wrote, if it is in its register still: neither overwritten nor deleted.
+/// Reads the register from a quorum, and returns its value if that is still the entry of
+/// `operation`. Returns `None` if the entry was overwritten or deleted.
 pub(super) async fn still_there(
     set: &Set,
     scope: BucketStamp,
@@ -67,22 +67,24 @@ enum Evidence {
     Verified,
 }
 
-/// What came of Installs.
+/// The replies to a round of Installs, by shard.
 #[derive(Default)]
 struct Installed {
-    /// Drives that hold entry and shard now.
+    /// Drives that now have both the entry and their shard.
     whole: HolderMask,
     /// Drives that took the entry and lack the shard.
     short: Vec<u8>,
-    /// Drives whose purge floor is above the entry.
+    /// Drives that refused the entry because of their purge floor.
     below_floor: Vec<u8>,
     /// Whether a drive cannot take the entry at its old ballot for another reason.
     refused: bool,
 }
 
 impl EntryRepair<'_> {
-    /// Installs the entry on the drives of `lacking`, with their shards; `holders` have theirs. Answers who holds it
-    /// then; `None` when it had to be written anew instead, which reached every drive that is up.
+    /// Installs the entry and its shards on the drives in `lacking`. `holders` already have theirs.
+    ///
+    /// Returns the holders afterwards, or `None` if the register was instead rewritten on all
+    /// online drives under a new ballot.
     pub(super) async fn bring(
         &self,
         holders: HolderMask,
@@ -143,13 +145,14 @@ impl EntryRepair<'_> {
     ) -> Result<Option<HolderMask>, StoreError> {
         assert!(!lacking.is_empty(), "an entry is brought to drives that lack it");
         if !self.candidate.is_firm(Quorum::of(self.set.drives.n())) {
-            // Chosen, and not acknowledged: while an Install is on its way somebody may find the entry lost.
+            // The entry may be chosen but unacknowledged. Another coordinator could then declare it
+            // lost while an Install is in flight.
             return self.write_anew().await;
         }
         // An installed entry is settled, and the resolver would then not store its event.
         ensure_event(self.set, self.register.scope, &self.register.route.key, self.candidate)
             .await?;
-        // Most drives that come back have the shard, or need none: ask before anything is restored.
+        // Most returning drives have their shard or need none, so try without restoring first.
         let first = self.install_entry(evidence, holders, lacking).await?;
         let mut holders = holders.union(first.whole);
         let mut refused = first.is_refused();
@@ -191,8 +194,9 @@ impl EntryRepair<'_> {
         })
     }
 
-    /// The read of a recheck. It fails if the drives that `refused` the entry may have purged its
-    /// tombstone, which a stale repair record does not show (INV-PURGE-3).
+    /// Performs the read of a recheck. Returns an error if the drives that `refused` the entry may
+    /// have deleted it and purged the tombstone, which a stale repair record does not show
+    /// (INV-PURGE-3).
     async fn is_still_value(&self, evidence: Evidence, refused: &[u8]) -> Result<bool, StoreError> {
         let RegisterAt { route, scope, version, .. } = self.register;
         let operation = self.candidate.entry.operation;
@@ -216,18 +220,19 @@ impl EntryRepair<'_> {
         Ok(true)
     }
 
-    /// Makes the shards of drives anew that took the entry without them.
+    /// Restores the shards of the drives in `short`, which took the entry without them.
     async fn restore(&self, short: &[u8]) -> Result<Restored, StoreError> {
         let entry = &self.candidate.entry;
         if entry.geometry.has_data() {
             let body = self.register.clone().own(entry);
             return restore_body(&self.set.bodies, &body, short, self.throttle).await;
         }
-        // They are short for the sake of parts.
+        // The entry has no body of its own, so the drives lack shards of its parts.
         self.parts(short).run(self.candidate).await.map(|()| Restored::default())
     }
 
-    /// Writes what the register holds anew, for the drives that are up.
+    /// Writes the register's value to the online drives under a new ballot. Returns `None`, as
+    /// [`Self::bring`] does in that case.
     async fn write_anew(&self) -> Result<Option<HolderMask>, StoreError> {
         let seal = OperationId::draw(self.set.drives.random.as_ref());
         let target = Target::Version(self.candidate.version);

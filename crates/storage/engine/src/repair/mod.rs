@@ -1,19 +1,20 @@
-//! Bringing drives back to full width, in the background and on an operator's word.
+//! Restores missing shards and cleans up registers, in the background and on an operator's command.
 //!
-//! | module | holds |
+//! | module | responsibility |
 //! |---|---|
-//! | `workers`, `work_item` | what the drives of a node list as work, worked off item by item |
-//! | `backlog` | how much of its repair records the healer reads in one pass |
-//! | `healer`, `part_repair` | a settled entry, and the parts of an object, brought to drives that lack them |
-//! | `rebuild`, `compare` | a drive that took a slot over, or whose records rotted, gets all that it should hold |
-//! | `redundancy`, `comparison_record` | the regular comparison of a set's drives; read repair |
-//! | `copies` | whether an entry that few drives hold is live, or was deleted and purged |
-//! | `reencode` | versions that were stored with fewer data shards get the usual number |
-//! | `throttle` | how fast all of that goes: clients come first |
-//! | `quarantine` | versions that too few good shards are left of, by the word of all drives |
-//! | `scrub` | orders to the scrub of every drive |
+//! | `workers`, `work_item` | the resolver, healer and purger of drives' pending items |
+//! | `backlog` | how many repair records the healer reads in one pass |
+//! | `healer`, `part_repair` | installing a settled entry and its parts on drives that lack them |
+//! | `rebuild` | filling a new drive, or the corrupt key ranges of a drive |
+//! | `compare` | merging the indexes of a set's drives |
+//! | `redundancy`, `comparison_record` | the regular comparison of drives, and read repair |
+//! | `copies` | deciding whether an entry that few drives hold is live or was deleted |
+//! | `reencode` | re-encoding narrow versions with the usual number of data shards |
+//! | `throttle` | limiting the speed of repairs, so that clients come first |
+//! | `quarantine` | the list of versions that cannot be repaired automatically |
+//! | `scrub` | sending scrub commands to every drive |
 //! | `accept` | making drives agree after an operator has accepted a loss |
-//! | `stamps` | under which stamps the requests of the background go out |
+//! | `stamps` | the bucket stamps for background requests |
 
 pub(crate) mod accept;
 mod backlog;

@@ -1,5 +1,6 @@
-//! The shards of an object's parts, brought to drives that lack them: one that is being rebuilt, or those
-//! that found them rotten. The parts' own registers may be gone (INV-UPLOAD-4).
+//! Restores the shards of an object's parts on drives that lack them, such as a new drive or one
+//! that found them corrupt. The parts are reached through the object's register, because their own
+//! registers may be gone (INV-UPLOAD-4).
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,10 +23,11 @@ use crate::{
 
 use super::throttle::Throttle;
 
-/// How long further parts of an object are tried although one has failed.
+/// After this time, a failed part ends the repair of the object. Until then, the other parts are
+/// still tried.
 const TIMEOUT_MICROS: u64 = 30_000_000;
 
-/// A drive's index shows whether this many first parts of an object are there.
+/// A drive's index reports missing shards only for this many parts at the start of an object.
 const PARTS_INDEXED: usize = 32;
 
 /// Restores `shards` of one body or part when the throttle allows it. A streamed body gets a task
@@ -58,22 +60,22 @@ pub(super) async fn restore_body(
     Ok(restored)
 }
 
-/// Drives that hold an object's entry, and lack shards of its parts.
+/// The repair of an object's parts on drives that already hold its entry.
 pub(super) struct PartRepair<'a> {
     pub(super) bodies: &'a Bodies,
-    /// The object.
+    /// The object's register.
     pub(super) register: &'a RegisterAt,
-    /// The shards that these drives are to have of each part.
+    /// The shard indexes of those drives.
     pub(super) shards: &'a [u8],
     pub(super) throttle: Option<&'a Arc<Throttle>>,
 }
 
 impl PartRepair<'_> {
-    /// Brings the drives their shards of the candidate's parts. A part that cannot be restored keeps no other from them, and
-    /// no drive another.
+    /// Gives the drives their shards of the candidate's parts. If one part or drive fails, the
+    /// others are normally still repaired.
     ///
     /// # Errors
-    /// [`StoreError`] when too few shards can be read, or a drive does not take them.
+    /// [`StoreError`] if too few shards can be read, or a drive does not accept its shard.
     pub(super) async fn run(&self, candidate: &Candidate) -> Result<(), StoreError> {
         assert_eq!(candidate.version, self.register.version, "the parts are those of the register");
         assert!(!self.shards.is_empty(), "parts are brought to drives that lack them");
@@ -84,7 +86,8 @@ impl PartRepair<'_> {
         let parts: Vec<PartRef> =
             candidate.entry.parts.iter().filter(|it| it.geometry.has_data()).cloned().collect();
         let at_once = self.throttle.map_or(1, |throttle| throttle.width());
-        // The first part comes last, so that the index shows the object as incomplete until then.
+        // The first part is restored last, so that the index shows the object as incomplete until
+        // the end.
         let (first, others) = parts.split_at(parts.len().min(1));
         let is_new = |shard: &u8| drives.slot(self.register.route.slot_of(*shard)).rebuilding;
         let must_show = parts.len() > PARTS_INDEXED && self.shards.iter().any(is_new);
@@ -99,7 +102,7 @@ impl PartRepair<'_> {
                 match outcome {
                     Ok(()) => {}
                     Err(error) if error.class() == ErrorClass::Outdated => return Err(error),
-                    // Silent drives would hold the worker up for each of thousands of parts.
+                    // Unresponsive drives would otherwise delay each of thousands of parts.
                     Err(error) if clock.monotonic_micros() - begun > TIMEOUT_MICROS => {
                         return Err(error);
                     }
@@ -129,7 +132,8 @@ impl PartRepair<'_> {
         silent.or(homeless).or(refused).map_or(Ok(()), Err)
     }
 
-    /// Offers drives their shards of a part; those that lack them still, and why one did not answer.
+    /// Sends drives their shards of a part. Returns the shards that are still missing, and an error
+    /// if the request to any drive failed.
     async fn ask(
         &self,
         part: &StoredBody,

@@ -1,19 +1,18 @@
-//! Versions that no drives together can restore any more: fewer good shards everywhere than their bytes need.
-//! Nothing of them is deleted; they are on record at the node that found them until they are whole, or gone.
+//! The quarantine: one node's list of versions that cannot be repaired automatically. Nothing of a
+//! quarantined version is deleted.
 //!
-//! ```text
-//! healer, rebuild: too few shards --every drive answered, fewer than k have theirs--> entered: since when, why
-//!     swept with the healer, or `restore` by an operator: tried again --> whole: off the record
-//!                                                                     --> overwritten, deleted, its bucket gone: off the record
-//!                                                                     --> still short
-//! ```
+//! The healer, a rebuild or a comparison adds a version if all drives have replied and together
+//! have too few intact shards. An unresponsive drive may still have its shard, so nothing is added
+//! then. A comparison also adds *disputed* versions, which other drives may have deleted (see
+//! `copies`).
 //!
-//! A drive that is silent may have its shard: while one is, nothing is entered, and nothing goes off the record but what
-//! became whole.
+//! The healer's sweeps and `adminctl quarantine restore` retry the versions. A version is released
+//! once every drive has its shard, or once it was overwritten or deleted, or its bucket or set is
+//! gone.
 //!
-//! The drives' repair records could not tell this. Each says which shards somebody lacks, not since when nor why the healer
-//! failed; and of a version that a rebuild gave up there may be none, so that nobody would try it again. That is why the node
-//! has a list of its own, and a file of it on its drives.
+//! Repair records cannot replace this list. They say which shards are missing, but not since when
+//! or why healing failed. A version that a rebuild gave up may have no repair record, so nothing
+//! else would retry it. The daemon saves the list in a file on the node's drives.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -41,19 +40,19 @@ use super::{
     throttle::Throttle,
 };
 
-/// Versions on record at one node. What is beyond it is counted, and entered when there is room: their repair records, on
-/// the drives, bring the healer to them again.
+/// The most versions in one node's quarantine. Further ones are only counted. Their repair records
+/// lead the healer back to them, so they are added once there is space.
 const ENTRIES_MAX: usize = 1_000;
 
-/// Characters of a reason that are kept.
+/// A reason is truncated to this many characters.
 const WHY_CHARS: usize = 300;
 
-/// Times a request starts again because the bucket or the set changed under it.
+/// The most attempts for one version. An attempt is repeated if the bucket or the set has changed.
 const ROUNDS: u32 = 4;
 
 const MICROS: u64 = 1_000_000;
 
-/// What is on record at this node.
+/// The versions that this node has quarantined.
 pub struct Quarantine {
     sets: Arc<Sets>,
     buckets: Arc<Buckets>,
@@ -64,11 +63,10 @@ pub struct Quarantine {
 struct QuarantineRecords {
     entries: BTreeMap<(RegisterKey, VersionId), QuarantinedVersion>,
     refused: u64,
-    /// Raised by every change, so that whoever writes it down knows.
+    /// Incremented by every change, so that the daemon knows when to save the list.
     changes: u64,
 }
 
-/// A version on record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct QuarantinedVersion {
     pub(crate) set: SetIndex,
@@ -80,7 +78,7 @@ pub(crate) struct QuarantinedVersion {
 }
 
 impl QuarantinedVersion {
-    /// A version that is short as counted.
+    /// Takes the set and the shard counts from `census`.
     pub(crate) const fn new(
         operation: OperationId,
         since_micros: u64,
@@ -91,18 +89,19 @@ impl QuarantinedVersion {
     }
 }
 
-/// What came of another try.
+/// The outcome of retrying a quarantined version.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Retried {
     /// Every drive has its shard.
     Whole,
     /// It was overwritten or deleted, or its bucket was.
     Gone,
-    /// It is still short, or drives are silent: why.
+    /// It stays quarantined for this reason.
     Short(String),
 }
 
-/// Who retries a version. Only an operator may keep one that may have been deleted (INV-PURGE-3).
+/// The origin of a retry. Only an operator may restore a version that may have been deleted
+/// (INV-PURGE-3).
 #[derive(Clone, Copy)]
 enum RetriedBy<'a> {
     Healer(&'a Arc<Throttle>),
@@ -110,7 +109,7 @@ enum RetriedBy<'a> {
 }
 
 impl QuarantineRecords {
-    /// Enters a version, or what is known of it now: since when it is short stays.
+    /// Adds a version or updates it. An update for the same operation keeps `since_micros`.
     fn enter(&mut self, key: RegisterKey, version: VersionId, mut entry: QuarantinedVersion) {
         if let Some((end, _)) = entry.why.char_indices().nth(WHY_CHARS) {
             entry.why.truncate(end);
@@ -152,7 +151,7 @@ impl Quarantine {
         Self { sets, buckets, records: Mutex::default() }
     }
 
-    /// Enters a version, or what is known of it now.
+    /// Adds a version or updates it.
     pub(super) fn enter(&self, key: RegisterKey, version: VersionId, entry: QuarantinedVersion) {
         self.records.lock().enter(key, version, entry);
     }
@@ -161,27 +160,28 @@ impl Quarantine {
         self.records.lock().entries.contains_key(&(key.clone(), version))
     }
 
-    /// Raised by every change of what is on record.
+    /// A counter that every change of the list increments.
     #[must_use]
     pub fn changes(&self) -> u64 {
         self.records.lock().changes
     }
 
-    /// How many versions are on record at this node, and how often one was not entered, for the record was full.
+    /// The number of quarantined versions, and how often a version was not added because the list
+    /// was full.
     #[must_use]
     pub fn counts(&self) -> (usize, u64) {
         let records = self.records.lock();
         (records.entries.len(), records.refused)
     }
 
-    /// What is on record at this node, buckets by their ids: to be written down.
+    /// The list in the form in which it is saved, with bucket IDs instead of names.
     #[must_use]
     pub fn rows(&self) -> Vec<QuarantineRow> {
         let rows = self.records.lock().all();
         rows.iter().map(|(place, entry)| self.row(place, entry, &BTreeMap::new())).collect()
     }
 
-    /// Takes in what was written down. Rows that are not understood are left out.
+    /// Adds saved rows to the list, and skips those that cannot be parsed.
     pub fn load(&self, rows: Vec<QuarantineRow>) {
         for row in rows {
             let Some((key, version)) = self.register(&row.register) else { continue };
@@ -199,11 +199,11 @@ impl Quarantine {
         }
     }
 
-    /// What is on record at this node, as an operator sees it.
+    /// The list for an operator, with bucket names.
     #[dyn_async]
     pub async fn view(&self) -> QuarantineView {
         let all = self.records.lock().all();
-        // Without the registry buckets are told by their ids.
+        // If the registry cannot be read, buckets are shown by ID.
         let names = if all.is_empty() { BTreeMap::new() } else { self.buckets.names().await };
         QuarantineView {
             node: self.sets.local_name(),
@@ -213,7 +213,7 @@ impl Quarantine {
         }
     }
 
-    /// The register that a row names, if there can be such a one.
+    /// Parses the `register` field of a row. Returns `None` if it is not a valid register.
     fn register(&self, text: &str) -> Option<(RegisterKey, VersionId)> {
         let (key, version) = RegisterKey::decode_register(&hex::decode(text).ok()?).ok()?;
         key.placing_name().is_ok().then_some((key, version))
@@ -245,7 +245,8 @@ impl Quarantine {
         }
     }
 
-    /// The healer could not restore a version: enters it when every drive answers and too few have their shards.
+    /// Quarantines a version that the healer could not restore, if all drives reply and too few of
+    /// them have their shards.
     pub(crate) async fn suspect(
         &self,
         set: &Set,
@@ -263,7 +264,7 @@ impl Quarantine {
         }
     }
 
-    /// Tries each version on record again.
+    /// Retries every quarantined version.
     pub(crate) async fn retry_all(&self, throttle: &Arc<Throttle>) {
         let all = self.records.lock().all();
         for ((key, version), entry) in all {
@@ -271,10 +272,11 @@ impl Quarantine {
         }
     }
 
-    /// Tries at once to restore what is on record under `register` (of a [`QuarantineRow`]); one line on what came of it.
+    /// Retries one version immediately, and describes the outcome in one line. `register` is the
+    /// field of that name in its [`QuarantineRow`].
     ///
     /// # Errors
-    /// [`StoreError::InvalidArgument`] when this node has no such record.
+    /// [`StoreError::InvalidArgument`] if the version is not quarantined on this node.
     #[dyn_async]
     pub async fn restore(&self, register: &str) -> Result<String, StoreError> {
         let place = self.register(register);
@@ -383,7 +385,8 @@ impl Quarantine {
     }
 }
 
-/// Brings drives what they lack of an entry, then of its parts: a drive may not know that it lost one.
+/// Repairs an entry and then its parts. The parts are always checked, because a drive may not know
+/// that it has lost one.
 async fn bring(
     repair: &EntryRepair<'_>,
     whole: HolderMask,
@@ -406,8 +409,8 @@ mod tests {
         QuarantinedVersion { set, operation, since_micros, good: 3, need: 12, why: why.to_owned() }
     }
 
-    /// Goal: what is known longest stays so, another write of the key begins anew, and there is a bound. Method: enter
-    /// the same, another operation, and too many.
+    /// Goal: an update keeps the time of the first report, another write of the key resets it, and
+    /// the list is bounded. Method: add the same operation twice, then another one, then too many.
     #[test]
     fn the_record_is_bounded_and_remembers_since_when() {
         let mut records = QuarantineRecords::default();

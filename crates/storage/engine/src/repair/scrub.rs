@@ -1,5 +1,5 @@
-//! The scrub of every drive, as an operator sees and orders it. The drives of all nodes are told by the
-//! node that is asked; each keeps its orders itself.
+//! Sends an operator's scrub command to the drives of all nodes, and collects their scrub status.
+//! Each drive keeps its own scrub settings.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::{drives::members::Slot, set::sets::Sets};
 
 const MICROS: u64 = 1_000_000;
 
-/// Orders to the scrub of every drive.
+/// Sends scrub commands to every drive of the cluster.
 pub struct Scrubs {
     sets: Arc<Sets>,
 }
@@ -27,7 +27,7 @@ impl Scrubs {
         Self { sets }
     }
 
-    /// Tells every drive, and how each stands then.
+    /// Sends `order` to every drive, and returns each drive's status afterwards.
     #[dyn_async]
     pub async fn order(&self, order: ScrubOrder) -> ScrubView {
         self.sets.hear_memberships().await;

@@ -1,27 +1,30 @@
-//! [`Stamps`]: under which stamps the requests of workers go out. They know keys, not buckets.
+//! [`Stamps`]: a cache of bucket stamps for background work.
+//!
+//! Every request to a drive needs its bucket's stamp, but workers only have keys. They start with
+//! an outdated stamp, and learn the current one from the drive's refusal.
 
 use std::collections::HashMap;
 
 use holdfast_types::{BucketEpoch, BucketId, BucketPhase, BucketStamp, RegisterKey};
 use parking_lot::Mutex;
 
-/// Stamps that are remembered; beyond it all are forgotten.
+/// The cache is cleared when it has this many stamps.
 const STAMPS_MAX: usize = 4096;
 
-/// What drives have said of buckets.
+/// The newest stamp that drives have reported for each bucket.
 #[derive(Default)]
 pub(crate) struct Stamps(Mutex<HashMap<BucketId, BucketStamp>>);
 
 impl Stamps {
-    /// The stamp for a key: one below every epoch as long as none is known, for drives that know the bucket name the
-    /// current one.
+    /// Returns the stamp of the key's bucket. If none is cached, it has epoch 0, so that a drive
+    /// that knows the bucket refuses it and reports the current one.
     pub(crate) fn of(&self, key: &RegisterKey) -> BucketStamp {
         let (epoch, phase) = (BucketEpoch(0), BucketPhase::Live);
         let unknown = BucketStamp { id: key.bucket, epoch, phase };
         self.0.lock().get(&key.bucket).copied().unwrap_or(unknown)
     }
 
-    /// A drive has named the current one.
+    /// Caches a stamp that a drive has reported, unless a newer one is cached.
     pub(crate) fn learn(&self, current: BucketStamp) {
         let mut stamps = self.0.lock();
         if stamps.len() >= STAMPS_MAX {

@@ -1,4 +1,8 @@
-//! How fast the background goes: as fast as drives and network allow, behind clients, and within an operator's bound.
+//! Limits the speed of a node's repairs.
+//!
+//! Repairs run as fast as the drives and the network allow while there are no clients. With
+//! clients, fewer registers and bodies are repaired at once, and a slow restore is followed by a
+//! rest. An operator can also pause repairs or limit their rate.
 
 use std::{
     sync::{
@@ -14,24 +18,25 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::{body::admission::Admission, set::sets::Sets};
 
-/// Registers worked on at once however many clients there are: enough to keep a dozen drives busy, few enough that
-/// clients hardly notice.
+/// The number of registers that are repaired at once under any client load. It is enough to keep a
+/// dozen drives busy, and low enough that clients hardly notice.
 const AT_ONCE_MIN: usize = 16;
 
-/// So many requests under way halve what is worked on beside them.
+/// This many client requests in flight halve the number of registers that are repaired at once.
 const REQUESTS_HALVING: usize = 8;
 
-/// How often a register that waits for others to be done looks whether they are.
+/// How often a waiting repair checks whether it may start.
 const TURN_POLL: Duration = Duration::from_millis(5);
 
-/// How often a paused rebuild looks whether it may go on.
+/// How often a paused repair checks whether it may continue.
 const PAUSE_POLL: Duration = Duration::from_millis(200);
 
-/// What a rebuild may make up for when it is behind its bound: timers fire late, by more than a small register takes.
+/// Repairs that have fallen behind their rate limit may catch up by this much time. A timer can
+/// fire late by more than a small register takes.
 const CATCH_UP_MICROS: u64 = 100_000;
 
-/// While there are clients, this many times fewer large bodies are restored at once: one for two
-/// cores. Each of them puts a burst on the links, behind which requests have to wait.
+/// While there are clients, the number of large bodies that are restored at once is divided by
+/// this, which leaves one for every two cores. Each causes a burst of traffic that delays requests.
 const CLIENTS_FACTOR: usize = 16;
 
 /// Without congestion, a restore takes at most this long, plus the time for its bytes.
@@ -40,7 +45,7 @@ const RESTORE_LATENCY: Duration = Duration::from_millis(30);
 /// Without congestion, a restore reads at least 100 MB/s.
 const RESTORE_BYTES_PER_MICRO: u64 = 100;
 
-/// The longest rest after a restore, whose shards wait on their drives meanwhile.
+/// The longest rest after a restore. The restored shards wait on their drives during the rest.
 const REST_MAX: Duration = Duration::from_secs(1);
 
 /// A body from this size on is large. A smaller one counts in proportion.
@@ -52,14 +57,14 @@ const STRIPE_KIB_MAX: usize = 12 << 10;
 /// Clients count as active for this long after they were last seen.
 const CLIENTS_MICROS: u64 = 5_000_000;
 
-/// What the healer and all rebuilds of a node share.
+/// The limits that all repair work of a node shares.
 pub(crate) struct Throttle {
     admission: Arc<Admission>,
     clock: Arc<dyn Clock>,
-    /// Registers worked on at once while clients ask for nothing.
+    /// The number of registers that are repaired at once while there are no client requests.
     at_once_max: usize,
     bounds: Mutex<Bounds>,
-    /// Registers that are worked on now.
+    /// The number of registers that are being repaired.
     under_way: Arc<AtomicUsize>,
     /// The memory for restores, in KiB. Bodies wait here without a time limit.
     bodies: Semaphore,
@@ -70,23 +75,23 @@ pub(crate) struct Throttle {
     remote_clients_until: AtomicU64,
 }
 
-/// What an operator said.
+/// An operator's pause and rate limit.
 #[derive(Clone, Copy, Default, Debug)]
 struct Bounds {
     paused: bool,
-    /// Bytes a second; 0: as fast as it goes.
+    /// 0 means unlimited.
     bytes_per_second: u64,
-    /// On the monotonic clock: until then the bytes brought so far take.
+    /// The monotonic time at which the rate limit allows the next bytes.
     until_micros: u64,
 }
 
 impl Bounds {
-    /// Counts so many bytes as brought, or says how long they have to wait.
+    /// Counts `bytes` against the rate limit, or returns how long to wait before calling again.
     fn take(&mut self, now: u64, bytes: u64) -> Option<Duration> {
         match (self.paused, self.bytes_per_second) {
             (true, _) => Some(PAUSE_POLL),
             (false, 0) => None,
-            // An operator may lift the bound meanwhile.
+            // Wait in short steps, because an operator may lift the limit meanwhile.
             (false, _) if self.until_micros > now => {
                 Some(Duration::from_micros(self.until_micros - now).min(PAUSE_POLL))
             }
@@ -99,7 +104,7 @@ impl Bounds {
     }
 }
 
-/// One register that is worked on, for as long as this lives.
+/// A permit to repair one register, which is returned on drop.
 pub(crate) struct RepairTurn(Arc<AtomicUsize>);
 
 impl Drop for RepairTurn {
@@ -109,7 +114,8 @@ impl Drop for RepairTurn {
     }
 }
 
-/// Registers to be worked on at once, of `most`, while clients have so many requests under way.
+/// The number of registers to repair at once, at most `most`, while this many client `requests` are
+/// in flight.
 const fn width(most: usize, requests: usize) -> usize {
     let beside = most * REQUESTS_HALVING / (REQUESTS_HALVING + requests);
     if beside > AT_ONCE_MIN || most < AT_ONCE_MIN { beside } else { AT_ONCE_MIN }
@@ -119,12 +125,14 @@ const fn width(most: usize, requests: usize) -> usize {
 fn body_cost(capacity: usize, at_once: usize, size: u64) -> usize {
     let kib = size.div_ceil(1024).min(STRIPE_KIB_MAX as u64) as usize;
     let share = capacity / at_once * kib.min(LARGE_BODY_KIB) / LARGE_BODY_KIB;
-    // A body of many stripes always leaves room for another one, so that it cannot hold up all.
+    // A body of many stripes always leaves capacity for any other body, so that it cannot block all
+    // restores.
     let fifths = if kib == STRIPE_KIB_MAX { 2 } else { 3 };
     share.max(2 * kib).min(capacity / 5 * fifths).max(1)
 }
 
-/// Twice the time that congestion has added to a restore, which leaves repairs a third of the time.
+/// Twice the time that congestion has added to a restore. On congested links, repairs therefore run
+/// for a third of the time.
 fn rest_after(size: u64, took: Duration) -> Duration {
     let expected = RESTORE_LATENCY + Duration::from_micros(size / RESTORE_BYTES_PER_MICRO);
     (2 * took.saturating_sub(expected)).min(REST_MAX)
@@ -147,29 +155,29 @@ impl Throttle {
         }
     }
 
-    /// Registers that rebuilds and the healer may work on at once now: clients come first.
+    /// The number of registers that may be repaired at once under the current client load.
     pub(super) fn width(&self) -> usize {
         width(self.at_once_max, self.admission.under_way()).max(1)
     }
 
-    /// Holds rebuilding, or lets it go on.
+    /// Pauses or resumes repairs.
     pub(super) fn pause(&self, paused: bool) {
         self.bounds.lock().paused = paused;
     }
 
-    /// Bounds what rebuilding brings, in bytes a second; 0: no bound.
+    /// Limits the bytes restored per second. 0 removes the limit.
     pub(super) fn limit(&self, bytes_per_second: u64) {
         let mut bounds = self.bounds.lock();
         (bounds.bytes_per_second, bounds.until_micros) = (bytes_per_second, 0);
     }
 
-    /// Whether rebuilding is held, and its bound in bytes a second.
+    /// Whether repairs are paused, and their limit in bytes per second.
     pub(super) fn bounds(&self) -> (bool, u64) {
         let bounds = *self.bounds.lock();
         (bounds.paused, bounds.bytes_per_second)
     }
 
-    /// Waits until fewer registers are worked on than clients leave room for.
+    /// Waits until fewer than [`Self::width`] registers are being repaired, and takes a permit.
     pub(crate) async fn turn(&self) -> RepairTurn {
         loop {
             let width = self.width();
@@ -182,7 +190,7 @@ impl Throttle {
         }
     }
 
-    /// Waits until a body of `size` bytes may be restored beside the others.
+    /// Waits until there is capacity to restore a body of `size` bytes.
     pub(super) async fn admit_body(&self, size: u64) -> SemaphorePermit<'_> {
         let at_once =
             if self.has_clients() { self.at_once_max / CLIENTS_FACTOR } else { self.at_once_max };
@@ -210,7 +218,8 @@ impl Throttle {
         self.clock.monotonic_micros() < self.local_clients_until.load(Ordering::Relaxed)
     }
 
-    /// Dates the requests since the last call. Without regular calls, old ones would seem recent.
+    /// Records the current time if any request was served since the last call. Call it regularly,
+    /// because old requests would otherwise seem recent.
     pub(super) fn note_local_clients(&self) {
         if self.admission.take_has_served() {
             let until = self.clock.monotonic_micros() + CLIENTS_MICROS;
@@ -218,7 +227,8 @@ impl Throttle {
         }
     }
 
-    /// Another node is serving clients, whose requests also use this node's link and drives.
+    /// Records that another node is serving clients, whose requests also use this node's link and
+    /// drives.
     pub(super) fn note_remote_clients(&self) {
         let until = self.clock.monotonic_micros() + CLIENTS_MICROS;
         self.remote_clients_until.store(until, Ordering::Relaxed);
@@ -243,8 +253,8 @@ impl Throttle {
 mod tests {
     use super::*;
 
-    /// Goal: a rebuild takes what nobody else wants, makes way for clients, and never stands still. Method: few and many of them,
-    /// on large and small nodes.
+    /// Goal: repairs use idle capacity, yield to clients, and never stop. Method: few and many
+    /// client requests, on large and small nodes.
     #[test]
     fn clients_come_first() {
         let widths = [0, 8, 24, 120, 5_000].map(|requests| width(256, requests));

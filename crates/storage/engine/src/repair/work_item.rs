@@ -1,4 +1,4 @@
-//! One item of what a drive lists as work: finishing a write, healing an entry, purging a tombstone.
+//! Processes one pending item of a drive: resolves a write, heals an entry or purges a tombstone.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,13 +23,13 @@ use super::{
     throttle::Throttle,
 };
 
-/// A node that is at work heals an object at least this fast, unless `heal rate` is lower.
+/// The assumed minimum speed at which a working node heals an object, unless `heal rate` is lower.
 const SLOWEST_BYTES_PER_SECOND: u64 = 4 << 20;
 
 /// Why a node heals a repair record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum HealClaim {
-    /// It has the first drive that holds the entry, or an operator has said so.
+    /// It has the first online drive that holds the entry, or an operator has requested the pass.
     Responsible,
     /// Its own drive lacks this shard, which may be unknown to the other drives.
     OwnShard(u8),
@@ -37,25 +37,25 @@ pub(super) enum HealClaim {
     Stalled(Duration),
 }
 
-/// How the healer works on one repair record.
+/// The options for healing one repair record.
 pub(super) struct HealTerms<'a> {
     pub(super) claim: HealClaim,
     pub(super) throttle: &'a Arc<Throttle>,
     pub(super) shortcut: Option<&'a ReencodeShortcut<'a>>,
 }
 
-/// What came of one item.
+/// The outcome of processing one item.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Worked {
     /// It is done, or needs nothing.
     Done,
-    /// The drives that are up have it now; others still lack it.
+    /// The online drives have the entry now, but other drives still lack it.
     Partly,
-    /// Drives that it needs are away, or the time has not come.
+    /// It has to be retried, for example because drives are offline or another node is healing it.
     Later,
 }
 
-/// One item, under the stamp that its bucket has now.
+/// A pending item, with the latest known stamp of its bucket.
 pub(super) struct WorkItem<'a> {
     pub(super) set: &'a Set,
     pub(super) scope: BucketStamp,
@@ -69,20 +69,21 @@ impl WorkItem<'_> {
         Ok(Question { scope: self.scope, route, version, inline: false })
     }
 
-    /// Settles what a writer left unsettled: finishes it when it may have been chosen, seals it when
-    /// it was not.
+    /// Resolves an entry that its writer left unsettled. The entry is finished if it may have been
+    /// chosen, and otherwise the register is sealed.
     pub(super) async fn roll_forward(&self) -> Result<Worked, StoreError> {
         let route = self.set.drives.route(&self.item.key)?;
         let seal = OperationId::draw(self.set.drives.random.as_ref());
         let target = Target::Version(self.item.version);
         match self.set.resolve(self.scope, &route, target, Reach::Sweep(seal)).await {
-            // A part that is frozen: the completion, or the clean-up after it, does what is to be done.
+            // A part of an upload that is not open is left to the completion or the cleanup after
+            // it.
             Err(StoreError::UploadNotOpen) => Ok(Worked::Later),
             outcome => outcome.map(|_| Worked::Done),
         }
     }
 
-    /// Brings a settled entry, with its shard, to the drives that miss it and are up.
+    /// Installs a settled entry and its shards on the online drives that lack it.
     pub(super) async fn heal(&self, terms: &HealTerms<'_>) -> Result<Worked, StoreError> {
         let (drives, item) = (&self.set.drives, self.item);
         let lacking = healable(self.set, item)?;
@@ -92,7 +93,7 @@ impl WorkItem<'_> {
         terms.throttle.wait_while_paused().await;
         let place = (&item.key, item.version);
         let found = still_there(self.set, self.scope, place, item.operation).await?;
-        // What it was overwritten with has a record of its own.
+        // The entry was replaced, and its replacement has its own repair record if it needs one.
         let Some((register, candidate)) = found else { return Ok(Worked::Done) };
         let full = HolderMask::full(drives.n());
         let holders = HolderMask(full.0 & !item.missing.0);
@@ -156,7 +157,7 @@ impl HealTerms<'_> {
     ) -> Result<bool, StoreError> {
         Ok(match self.claim {
             HealClaim::Responsible => false,
-            // If no drive names this one as a holder, they all have a repair record for it.
+            // If no drive lists this one as a holder, the holders have repair records for it.
             HealClaim::OwnShard(shard) => Box::pin(EntryCopies::read(register))
                 .await?
                 .is_some_and(|copies| !copies.named.has(shard)),
@@ -180,9 +181,12 @@ pub(super) fn healable(set: &Set, item: &PendingItem) -> Result<Vec<u8>, StoreEr
     Ok(up)
 }
 
-/// Up to which ballot a register can be purged: when all drives answered, each shows the tombstone
-/// settled or (purged already) nothing, and the tombstone was once held by all (INV-PURGE-1: a drive
-/// that never held it may still hold what it removed).
+/// Returns the ballot up to which the register can be purged, if all of these are true:
+///
+/// - Every drive has replied.
+/// - Each shows the settled tombstone, or nothing because it has purged it already.
+/// - Every drive is recorded as a holder of the tombstone. A drive that never had it may still hold
+///   the deleted entry (INV-PURGE-1).
 fn purgeable(
     views: &[KeyView],
     full: HolderMask,

@@ -1,15 +1,16 @@
-//! Background workers of one node: they work off what its drives list.
+//! The three workers that process the pending items of a node's drives.
 //!
-//! | worker | works off | until |
+//! | worker | items | goal |
 //! |---|---|---|
-//! | resolver | what its drives have held unsettled for `resolve_after` | it is settled, or sealed |
-//! | healer | registers whose settled entry not all drives hold | all do |
-//! | purger | settled tombstones, old enough, that every drive holds | they are gone |
+//! | resolver | entries unsettled for `resolve_after` | settle them or seal the register |
+//! | healer | repair records | give every drive the entry and its shard |
+//! | purger | settled tombstones older than `tombstone_age` | purge those that all drives hold |
 //!
-//! Every node lists the same work from its own drives. The node of the first drive that can do it
-//! takes it. The others take it over when it has stalled, so two may meet and neither does harm.
-//!
-//! The actor of each set schedules the workers' passes over that set.
+//! Each set's actor schedules the workers' *passes* over that set. Several nodes find the same item
+//! on their own drives. The *responsible* node is the one with the first online drive in the key's
+//! shard order (for the healer, the first that holds the entry). Every few passes there is a
+//! *sweep*, in which a node also takes items that the responsible node has left undone. It does no
+//! harm if two nodes process the same item.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
@@ -46,10 +47,11 @@ use super::{
     work_item::{HealClaim, HealTerms, WorkItem, Worked, healable},
 };
 
-/// Items asked for in one listing.
+/// The number of items in one page of a drive's listing.
 const PAGE: u32 = 256;
 
-/// A node takes what lies this many times as long as it may before the responsible one has.
+/// In a sweep, the resolver takes entries that have been unsettled for this many times
+/// `resolve_after`.
 const SWEEP_AGE_FACTOR: u32 = 3;
 
 /// The next node takes over healing that has stalled for this long. Further nodes wait two or three
@@ -57,7 +59,7 @@ const SWEEP_AGE_FACTOR: u32 = 3;
 const STALL_TIME: Duration = Duration::from_secs(5);
 const STALL_RANK_MAX: usize = 3;
 
-/// Registers resolved or purged at once: their calls share messages.
+/// The number of registers that are resolved or purged at once. Their requests share messages.
 const SMALL_AT_ONCE: usize = 128;
 
 /// Registers that a pass remembers having worked on, so that it skips them at the node's other
@@ -73,7 +75,7 @@ type Backlogs = HashMap<usize, Backlog>;
 pub enum WorkerState {
     /// Working.
     Busy,
-    /// There is work that cannot be done now: drives are away.
+    /// There is work that cannot be done now, for example because drives are offline.
     Throttled,
     /// Nothing to do.
     Idle,
@@ -86,7 +88,7 @@ pub struct WorkerStatus {
     pub name: &'static str,
     /// What it is doing.
     pub state: WorkerState,
-    /// Items worked off since the start.
+    /// Items completed since the node started.
     pub done: u64,
     /// Items left for later in the last pass.
     pub left: u64,
@@ -113,11 +115,11 @@ pub struct Workers {
     throttle: Arc<Throttle>,
     reencoder: Arc<Reencoder>,
     statuses: Mutex<BTreeMap<(&'static str, SetIndex), WorkerStatus>>,
-    /// By [`WorkerKind`]. A worker does one set at a time, because the throttle is the node's.
+    /// One lock for each [`WorkerKind`]. A worker processes one set at a time, because all sets
+    /// share the node's throttle.
     turns: [tokio::sync::Mutex<()>; 3],
 }
 
-/// One worker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum WorkerKind {
     Resolve,
@@ -145,10 +147,10 @@ impl WorkerKind {
     }
 }
 
-/// What one pass over a node's drives came to.
+/// The result of one pass over a node's drives.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WorkerPass {
-    /// Items worked off.
+    /// Items completed.
     pub done: u64,
     /// Items left for later.
     pub left: u64,
@@ -156,10 +158,10 @@ pub struct WorkerPass {
     pub error: Option<StoreError>,
 }
 
-/// Whose work a pass takes.
+/// Which items a pass takes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum PassReach {
-    /// This node's.
+    /// Those for which this node is responsible.
     Own,
     /// Also the work that other nodes have left undone.
     Sweep,
@@ -174,12 +176,15 @@ struct SetPass<'a> {
     node: NodeIndex,
     set: &'a Set,
     reach: PassReach,
-    /// For how long the healing of the current drive's records has stalled, if that was needed.
+    /// How long healing of the current drive's records has stalled. It is measured only if another
+    /// node is responsible for some of them.
     stalled_for: Option<Duration>,
     stamps: &'a Stamps,
-    /// The operation counts: a returned drive's stale record must not hide the current one.
+    /// The items already processed in this pass. The operation is part of the key, so that a
+    /// returned drive's stale record does not hide the current one.
     seen: HashSet<(RegisterKey, VersionId, OperationId)>,
-    /// The most repair records that wait on one drive for other drives to come back.
+    /// The largest number of repair records on any one drive that have to wait, for offline drives
+    /// or because healing is paused.
     waiting: u64,
     sum: &'a mut WorkerPass,
 }
@@ -196,7 +201,7 @@ impl Workers {
         Self { sets, buckets, quarantine, throttle, reencoder, statuses, turns: Default::default() }
     }
 
-    /// What they are doing.
+    /// The status of each worker, summed over all sets.
     #[must_use]
     pub fn statuses(&self) -> Vec<WorkerStatus> {
         let mut all: Vec<WorkerStatus> = Vec::new();
@@ -212,8 +217,8 @@ impl Workers {
         all
     }
 
-    /// Starts them for a node with drives, also in sets that are added later. They end with the
-    /// engine.
+    /// Starts the workers for a node with drives, also in sets that are added later. They stop when
+    /// the engine is dropped.
     pub(crate) fn start(self: &Arc<Self>, node: NodeIndex) {
         let workers = Arc::downgrade(self);
         self.sets.start_in_every_set(move |set| {
@@ -231,7 +236,7 @@ impl Workers {
         });
     }
 
-    /// One pass of every worker over this node's drives, now.
+    /// Runs one pass of every worker over this node's drives immediately.
     #[dyn_async]
     pub async fn heal_now(&self) {
         if let Some(node) = self.sets.seams.local {
@@ -239,7 +244,8 @@ impl Workers {
         }
     }
 
-    /// One pass of all workers over the drives of `node`: for tests, and for an operator in a hurry.
+    /// Runs one pass of every worker over the drives of `node`, including the items for which other
+    /// nodes are responsible. Then retries the quarantine.
     pub(crate) async fn work_off(&self, node: NodeIndex) -> WorkerPass {
         let mut sum = WorkerPass::default();
         for job in WorkerKind::ALL {
@@ -300,11 +306,11 @@ impl Workers {
         terms: &HealTerms<'_>,
     ) -> Result<Worked, StoreError> {
         let mut outcome = Ok(Worked::Later);
-        // The second round is under the stamp that the drives named in the first.
+        // The second attempt uses the stamp that the drives reported in the first.
         for _ in 0..2 {
             let stamp = stamps.of(&item.key);
             if stamp.phase != BucketPhase::Live {
-                // Nothing is written under a bucket that is going, or gone with all that was in it.
+                // The bucket is being deleted or is gone, so nothing may be written to it.
                 return Ok(Worked::Done);
             }
             let work = WorkItem { set, scope: stamp, item };
@@ -331,12 +337,12 @@ impl Workers {
 }
 
 impl SetPass<'_> {
-    /// Works off all that one drive lists.
+    /// Resolves or purges all items that the drive in `slot` lists.
     async fn work_off(&mut self, slot: usize) {
         let drives = &self.set.drives;
         let is_purger = self.job == WorkerKind::Purge;
         let mut after = None;
-        // A purge takes the word of every drive.
+        // A purge needs a reply from every drive.
         while !(is_purger && drives.health.down_count() > 0) {
             let Some(mut page) = self.list(slot, self.job.kind(), after).await else { return };
             after = cursor_behind(&page);
@@ -346,7 +352,7 @@ impl SetPass<'_> {
             let begun = drives.clock.monotonic_micros();
             self.do_all(slot, page).await;
             if is_purger {
-                // Nobody waits for it: others have the drives for as long.
+                // Purging is not urgent, so leave the drives to other work half of the time.
                 let took = drives.clock.monotonic_micros().saturating_sub(begun);
                 tokio::time::sleep(Duration::from_micros(took)).await;
             }
@@ -455,7 +461,7 @@ impl SetPass<'_> {
         }
     }
 
-    /// A page of work; `None` when the drive does not answer.
+    /// Lists a page of the drive's pending items. Returns `None` if the drive does not reply.
     async fn list(
         &self,
         slot: usize,
@@ -497,8 +503,9 @@ impl SetPass<'_> {
         (has_stalled && self.reach == PassReach::Sweep).then_some(HealClaim::Stalled(stalled_for))
     }
 
-    /// Works on the items that are due, several at once, their calls gathered into one message a
-    /// node. Returns whether any made progress, and the ones that did not.
+    /// Processes the items that this node claims, several at once, with their requests batched into
+    /// one message for each node. Returns whether any item made progress, and the items that did
+    /// not.
     async fn do_all(&mut self, slot: usize, items: Vec<PendingItem>) -> (bool, Vec<PendingItem>) {
         let Self { workers, job, set, reach, stamps, .. } = *self;
         if self.seen.len() >= SEEN_MAX {
@@ -536,19 +543,21 @@ impl SetPass<'_> {
     }
 }
 
-/// What came of a page of repair records.
+/// The outcome of healing one page of repair records.
 struct HealedPage {
-    /// Records of which no missing shard's drive is up.
+    /// Records that cannot be healed now, because every drive that lacks the entry is offline or
+    /// being rebuilt.
     waiting: u64,
     has_healed: bool,
 }
 
-/// Where the page behind a full one begins; `None` behind the last page.
+/// The cursor for the next page, or `None` if `page` is not full and therefore the last.
 fn cursor_behind(page: &[PendingItem]) -> Option<Bytes> {
     page.last().filter(|_| page.len() == PAGE as usize).map(|item| item.cursor.clone())
 }
 
-/// How many other nodes come before `node` in doing the work, by the order of their drives.
+/// The number of nodes that come before `node` for this item, in the key's shard order. The node
+/// with rank 0 is responsible.
 fn rank_of(job: WorkerKind, set: &Set, item: &PendingItem, node: NodeIndex) -> usize {
     let Ok(route) = set.drives.route(&item.key) else { return STALL_RANK_MAX };
     let up = set.drives.up(&route).into_iter();
@@ -578,7 +587,7 @@ struct SetWorker {
 impl SetWorker {
     fn publish(&self, workers: &Workers, state: WorkerState, pass: &WorkerPass) {
         let name = self.kind.name();
-        // The runner has the error.
+        // The worker runner keeps the error, and `Workers::statuses` fills it in.
         let error = String::new();
         let status = WorkerStatus { name, state, done: self.done, left: pass.left, error };
         workers.statuses.lock().insert((name, self.set), status);
@@ -612,7 +621,7 @@ impl RepairJob for SetWorker {
         pass.error.map_or(Ok(()), Err)
     }
 
-    /// What cannot be purged yet costs a request to every drive each time.
+    /// Each attempt on a tombstone that cannot be purged yet costs a request to every drive.
     fn backs_off(&self) -> bool {
         self.kind == WorkerKind::Purge && self.is_futile
     }

@@ -44,7 +44,8 @@ pub(super) fn newest_stamps<'a>(tables: impl IntoIterator<Item = &'a Issued>) ->
     merged.buckets.into_iter().filter(|it| it.id != BucketId::NIL).map(|it| (it.id, it)).collect()
 }
 
-/// Whether older values of a bucket's register have a bucket that the first and newest has not.
+/// Whether an older value of a bucket's register has a bucket that the newest value has deleted or
+/// replaced. `values` are sorted newest first.
 pub(super) fn was_deleted(values: &[Candidate]) -> bool {
     let mut ids = values.iter().map(|value| {
         let stamp = BucketRecord::of(Some(value)).ok()??.stamp();
@@ -94,7 +95,7 @@ async fn cluster_stamps(sets: &Sets) -> StampsById {
     newest_stamps([&merged])
 }
 
-/// Rewrites a record that is older than `stamp`. Returns whether it still was.
+/// Rewrites or deletes a record that is older than `stamp`. Returns false if it is not older.
 async fn catch_up(sets: &Sets, name: &str, stamp: BucketStamp) -> Result<bool, StoreError> {
     let key = RegisterKey::bucket(name);
     let decide = |current: Option<&Candidate>| {

@@ -15,7 +15,7 @@ use crate::{drives::describe, set::Set};
 /// Builds the request for the drive in a slot.
 pub(super) type RequestFor<'a> = &'a (dyn Fn(usize) -> DriveRequest + Sync);
 
-/// The drives of a set that is being accepted.
+/// The drives of a set whose loss is being accepted.
 #[derive(Clone, Copy)]
 pub(super) struct AllDrives<'a> {
     pub(super) set: &'a Set,
@@ -58,7 +58,7 @@ impl AllDrives<'_> {
         self.check(&failures).map(|()| replies)
     }
 
-    /// Fails if a drive that may hold something has not replied.
+    /// Fails if a drive that is not new has not replied.
     pub(super) fn check_replied(
         self,
         has_replied: impl Fn(usize) -> bool,
@@ -67,7 +67,7 @@ impl AllDrives<'_> {
         self.check(&silent.map(|slot| (slot, "no response".to_owned())).collect::<Vec<_>>())
     }
 
-    /// Fails if a drive that may hold something has failed.
+    /// Fails if a drive that is not new is among the `failures`.
     pub(super) fn check(self, failures: &[(usize, String)]) -> Result<(), StoreError> {
         let drives = &self.set.drives;
         let have = drives.n() - failures.len() as u8;

@@ -4,7 +4,7 @@
 //! | module | holds |
 //! |---|---|
 //! | `plan` | which sets need the command, and what they may lose |
-//! | `drives` | requests that every drive of a set must answer |
+//! | `drives` | requests to which every drive of a set must reply |
 //! | `register` | giving all drives the newest value of a register that can be restored |
 //! | `buckets` | making the buckets' records match the stamps on the drives |
 
@@ -53,12 +53,13 @@ pub enum AcceptStep {
         /// Whether the drives also give up their corrupt key ranges.
         has_lost_ranges: bool,
     },
-    /// Reconciles some buckets, cluster records and events, from the first or from where the last
-    /// step ended. All sets do this before any objects, whose losses are reported by bucket name.
+    /// Reconciles the next batch of buckets, cluster records and events, from the given position or
+    /// from the start. All sets do this before any objects, whose losses are reported by bucket
+    /// name.
     Records(Option<Bytes>),
     /// The same for objects, uploads and parts.
     Objects(Option<Bytes>),
-    /// Lets the key ranges count again that were given up under this epoch.
+    /// Makes the drives count again for the key ranges that `Begin` gave up under this epoch.
     CloseRanges(SetEpoch),
     /// Starts the checks of the set's shards.
     Verify,

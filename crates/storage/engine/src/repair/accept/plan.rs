@@ -38,7 +38,7 @@ struct SetSurvey {
     /// The keys that the only drive of a set gives up with its corrupt ranges.
     lost_keys: Vec<LossView>,
     empty: HolderMask,
-    /// The places of the drives that are out of service for another reason.
+    /// The nodes and paths of the drives that are out of service for another reason.
     absent: Vec<String>,
     /// The nodes that sent no report, with the reasons.
     silent: BTreeSet<String>,
@@ -120,7 +120,8 @@ impl Planner<'_> {
                 }
                 [only] => survey.refused.push(only.clone()),
                 [] if found().any(|it| it.is_empty) => survey.empty = survey.empty.with(slot as u8),
-                // Of several copies none is opened, because only one may ever serve (INV-MEMBER-4).
+                // If a drive has several copies, none is opened, because only one may ever serve
+                // (INV-MEMBER-4).
                 _ => survey.absent.push(set.drives.place(slot)),
             }
         }
@@ -172,7 +173,7 @@ fn lost_ranges(set: &Set, ranges: &BTreeMap<usize, Vec<RotRange>>, absent: usize
     let read_quorum = usize::from(set.quorum().read());
     let mut unknown: Vec<&[u8]> =
         all().map(|it| &it.start[..]).filter(|start| knowing(start) < read_quorum).collect();
-    // A refill begins with a write to this register.
+    // A refill begins with a write to the membership register, which needs W drives.
     let membership = SetLayout::register(set.index()).encode_register(VersionId::NULL);
     if knowing(&membership) < usize::from(set.quorum().write()) {
         unknown.push(&membership);

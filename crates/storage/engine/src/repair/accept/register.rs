@@ -108,7 +108,8 @@ impl Reconciliation<'_> {
         Some(LossView::of(&work.route.key, work.version, work.loss?).named(self.names))
     }
 
-    /// Returns `false` if the chosen value turned out to be incomplete.
+    /// Writes the best value to all drives. Returns `false` if it turned out to have too few
+    /// shards, so that the next attempt picks another.
     async fn attempt(&self, work: &mut RegisterWork) -> Result<bool, StoreError> {
         let set = self.all.set;
         let drawn = set.draw_above(work.floor);
@@ -117,7 +118,7 @@ impl Reconciliation<'_> {
         let (chosen, loss) = self.choose(work, &views, drawn.ballot);
         if loss.is_some() && loss != work.loss {
             work.loss = loss;
-            // Before the write, because the response to the command may never arrive.
+            // Log before the write, because the response to the command may never arrive.
             tracing::warn!(loss = ?self.loss_of(work), "an operator accepted a loss");
         }
         let RegisterWork { route, version, .. } = &*work;
@@ -181,7 +182,7 @@ impl Reconciliation<'_> {
         Ok(self.all.replies(results)?.into_iter().filter_map(view).collect())
     }
 
-    /// The value to write under `ballot`, and what is lost by that.
+    /// Picks the value to write under `ballot`, and the kind of loss that this causes.
     fn choose(
         &self,
         work: &RegisterWork,
@@ -196,7 +197,8 @@ impl Reconciliation<'_> {
         });
         let (passed, rest) = candidates.split_at(intact.unwrap_or(candidates.len()));
         let space = work.route.key.space;
-        // Any other entry is a write in flight, which its client is yet to finish or retry.
+        // Skipping an entry is a loss only if it is settled or the comparison saw it. Any other is
+        // a write in flight, which its client will finish or retry.
         let has_loss =
             passed.iter().any(|it| it.flagged || work.listed.contains(&it.entry.operation));
         let loss = match rest.first().filter(|it| it.entry.kind != EntryKind::Tombstone) {
@@ -205,7 +207,8 @@ impl Reconciliation<'_> {
             Some(kept) => self.may_be_deleted(work, views, kept).then_some(LossKind::MaybeDeleted),
             None => has_loss.then_some(LossKind::Lost),
         };
-        // A change of a cluster record reads it first, so a quarantined one would stay for ever.
+        // Documents are never left to the quarantine. Every change reads the document first, so an
+        // unreadable one could never be replaced.
         let is_document = space == Keyspace::Document;
         let quarantined = passed.iter().find(|it| !is_document && self.is_corrupt(views, it));
         let mut chosen = rest.first().or(quarantined).cloned().unwrap_or_else(|| {

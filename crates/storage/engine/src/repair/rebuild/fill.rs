@@ -1,13 +1,18 @@
-//! Filling the ranges of a drive that rot hid (INV-FILL-1): a rebuild of these registers alone, while
-//! the drive counts for all others.
+//! Refills the corrupt key ranges of a drive (INV-FILL-1). This is a rebuild of those ranges alone,
+//! and the drive keeps counting for all other keys.
 //!
-//! ```text
-//! 1 renew   the set's epoch, newer than all the drive forgot; the others adopt it    crash: done again
-//! 2 open    the drive voids what it holds there, and accepts above its floor         crash: it is open
-//! 3 all     what the others hold is settled and installed                            crash: what is there is there
-//! 4 proof   everything once more, R counting others showing every register           crash: again from 3
-//! 5 filled  the drive counts there, too
-//! ```
+//! A range is *hidden* until its refill begins, and then *open* until it is filled.
+//!
+//! 1. The set gets an epoch above any under which the drive accepted what it lost, and the other
+//!    drives adopt it.
+//! 2. The drive opens the ranges. It voids its outdated records there, and accepts writes above its
+//!    floor.
+//! 3. The entries that the other drives hold in the ranges are settled and installed.
+//! 4. The proof compares the ranges again, with R other counting drives for every register.
+//! 5. The drive counts for the ranges again.
+//!
+//! After a crash, the refill starts at step 1 if a range is still hidden, and otherwise at step 3.
+//! Installed entries are kept.
 
 use std::sync::Arc;
 
@@ -21,7 +26,7 @@ use crate::{background::worker_error, set::membership::MembersOf};
 use super::{Rebuild, plan::RebuildPass};
 
 impl Rebuild {
-    /// All steps; the number of ranges that are still to be filled.
+    /// Runs all steps. Returns the number of ranges that still have to be filled.
     pub(super) async fn fill(self: &Arc<Self>) -> Result<usize, WorkerError> {
         if self.set.drives.n() == 1 {
             let why = "a set with one drive has no other drive to restore from";
@@ -48,7 +53,7 @@ impl Rebuild {
         Ok(left)
     }
 
-    /// The open ranges, after those that were hidden have been opened (steps 1 and 2).
+    /// Opens the hidden ranges (steps 1 and 2), and returns all open ones.
     async fn open(&self) -> Result<Vec<RotRange>, StoreError> {
         self.note(|view| "listing corrupt key ranges".clone_into(&mut view.phase));
         let mut ranges = self.ranges().await?;
@@ -60,8 +65,9 @@ impl Rebuild {
         Ok(ranges.into_iter().filter(|range| !range.is_hidden() && range.is_unfilled()).collect())
     }
 
-    /// An epoch newer than `older`, adopted by min(W, n - 1) others before the drive opens anything: a writer that
-    /// holds an acceptance that the drive forgot does not complete a quorum with it any more.
+    /// Has min(W, n - 1) other drives adopt an epoch above `older`, and then tells the drive to
+    /// open its ranges. A writer can then not complete a quorum with an accept that the drive has
+    /// forgotten.
     async fn order(&self, older: SetEpoch) -> Result<(), StoreError> {
         let membership = MembersOf(&self.set).renew(older, self.slots[0]).await?;
         let (epoch, bytes) = (membership.epoch, membership.to_bytes().into());
@@ -69,7 +75,7 @@ impl Rebuild {
         self.ask(self.slots[0], MemberRequest::Fill(issue)).await.map(drop)
     }
 
-    /// The drive's ranges of registers.
+    /// The drive's corrupt ranges of registers.
     async fn ranges(&self) -> Result<Vec<RotRange>, StoreError> {
         match self.ask(self.slots[0], MemberRequest::Ranges).await? {
             DriveReply::Member(MemberReply::Ranges(mut ranges)) => {

@@ -1,4 +1,4 @@
-//! What the background does for a drive, here and now and in one go: for tests.
+//! Lets tests run a rebuild or a refill to its end, without the background schedule.
 
 use std::sync::Arc;
 

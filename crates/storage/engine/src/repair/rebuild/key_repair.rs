@@ -24,26 +24,27 @@ use super::Rebuild;
 
 /// The result for one register.
 pub(super) enum Repaired {
-    /// It is complete on the new drives. Each got this many bytes.
+    /// It is complete on the new drives. The number is the bytes restored to each, or 0 if nothing
+    /// had to be restored.
     Whole(u64),
     /// Every drive has replied, and together they cannot restore what this operation wrote.
     Lost(OperationId, Census, StoreError),
-    /// It or its bucket has been deleted.
+    /// It is not copied: its bucket is deleted, its upload has ended, or it may have been deleted.
     Void,
 }
 
-/// What becomes of a part of which something is open.
+/// How to proceed with a part whose repair has failed.
 enum PartFate {
-    /// Nothing: its upload is over.
+    /// Its upload has ended, so the part's register is not needed.
     Over,
-    /// Its upload takes parts: it can be finished.
+    /// Its upload still accepts parts, so a retry can resolve the part.
     Open,
-    /// Nothing is open: something else is the matter.
+    /// The part's register is not open, so the failure has another cause.
     Else,
 }
 
 impl Rebuild {
-    /// Brings one register to the drives, under the stamp its bucket has now.
+    /// Restores one register on the new drives. Retries if the bucket or the set has changed.
     pub(super) async fn repair(&self, compared: &Compared) -> Result<Repaired, StoreError> {
         let mut rounds = 0;
         loop {
@@ -70,10 +71,12 @@ impl Rebuild {
         }
     }
 
-    /// What becomes of a part that could not be brought. Of a frozen or finished upload nobody but its completion may finish
-    /// what is open; one under way is waited for, and one that was left half-way is brought to its end. Once the upload is over
-    /// nothing is read by the part's register: what the object names of it comes with the object, and the register goes by and
-    /// by (INV-UPLOAD-4).
+    /// Decides how to proceed with a part whose repair has failed.
+    ///
+    /// Once an upload is frozen, only its completion may resolve an open part. This therefore waits
+    /// for a running completion, and finishes an interrupted one. After the upload has ended,
+    /// nothing reads the part's register. The object's parts are restored with the object, and the
+    /// register is eventually removed (INV-UPLOAD-4).
     async fn fate_of_part(
         &self,
         stamp: BucketStamp,
@@ -89,14 +92,16 @@ impl Rebuild {
         if phase == Some(UploadPhase::Open) {
             return Ok(PartFate::Open);
         }
-        // What can go now need not be met again.
+        // Remove the registers now if possible, so that later passes do not fail on them again.
         if let Err(error) = (UploadParts { set: &self.set, at: &at }).clean_up().await {
             tracing::debug!(%upload, %error, "cleanup of a finished upload's parts is deferred");
         }
         Ok(PartFate::Over)
     }
 
-    /// Whether a register that could not be brought will never be: every drive shows what it has of it.
+    /// Handles a failed repair of a register that every drive's index has covered. Abandons an
+    /// interrupted write that has too few shards, and returns [`Repaired::Lost`] if the value
+    /// cannot be restored. Otherwise it returns an error.
     pub(super) async fn judge_failed(
         &self,
         compared: &Compared,
@@ -109,7 +114,8 @@ impl Rebuild {
         if let Some(open) = self.unrestorable_write(stamp, compared).await {
             match self.abandon(stamp, key, &open).await {
                 Ok(()) => return Box::pin(self.repair(compared)).await,
-                // With so many holders, it still hides the previous value after the rebuild.
+                // With `A_v` holders, the write cannot be abandoned and still hides the previous
+                // value after the rebuild.
                 Err(_)
                     if open.holders.count()
                         >= self.set.quorum().acknowledged(open.entry.data_shards()) =>
@@ -174,8 +180,8 @@ impl Rebuild {
         let route = drives.route(&compared.key)?;
         let version = Some(compared.version);
         let question = Question { scope, route: route.clone(), version, inline: false };
-        // Linearizable: what is open is settled first. What it answers was chosen, and whatever comes
-        // after it comes to this drive by itself.
+        // This read is linearizable, so it resolves an open entry first and returns a chosen one.
+        // Later writes reach the new drives directly.
         let Some(found) = self.set.look(&question).await? else {
             return Ok(Repaired::Whole(0));
         };
@@ -227,8 +233,8 @@ impl Rebuild {
         Ok(Repaired::Whole(bytes.max(1)))
     }
 
-    /// Whether the entry may come from a drive that went back in time, while the others have
-    /// deleted and purged it. The comparison then removes or quarantines it (INV-PURGE-3).
+    /// Whether the entry may come from a drive that was rolled back, while the others have deleted
+    /// and purged it. The comparison then removes or quarantines it (INV-PURGE-3).
     async fn may_be_purged(
         &self,
         register: &RegisterAt,
@@ -265,7 +271,7 @@ impl Rebuild {
         Ok(true)
     }
 
-    /// Why the drive may not have taken an entry.
+    /// The likely reason why the drive did not accept an entry.
     async fn why_refused(&self, slot: usize) -> String {
         let facts = vec![(slot, DriveRequest::Facts)];
         match self.set.drives.ask_slots(facts).await.into_iter().next() {
@@ -278,7 +284,7 @@ impl Rebuild {
         }
     }
 
-    /// Whether the drive itself says that it holds the entry whole, or something newer.
+    /// Whether the drive reports that it has the entry with its shard, or a newer entry.
     async fn holds(
         &self,
         slot: usize,

@@ -1,5 +1,8 @@
-//! Rebuilds new drives (`docs/internals/protocol.md`, "Rebuilding"). The new drives of a node are
-//! rebuilt together, and count once a last comparison of the indexes shows nothing missing.
+//! Rebuilds new drives (`docs/internals/protocol.md`, "Rebuilding").
+//!
+//! A node's new drives in one set are rebuilt together, in three passes over the indexes
+//! (`RebuildPass`). The last pass is the *proof*. The drives count once it has found nothing
+//! missing under one set epoch (INV-MEMBER-2).
 //!
 //! | module | holds |
 //! |---|---|
@@ -51,10 +54,11 @@ use self::{
 
 use super::{quarantine::Quarantine, stamps::Stamps, throttle::Throttle};
 
-/// A node scans one range for this many registers that it may restore at once: one for each core.
+/// A node scans one range at a time for each this many registers that it may restore at once. That
+/// is one scan for each core.
 const REGISTERS_PER_SCAN: usize = 8;
 
-/// The rebuilds of a node's drives, and how fast they may go.
+/// The rebuilds of a node's drives, and the operator's control of their speed.
 pub struct Rebuilds {
     membership: Arc<Membership>,
     uploads: Arc<Uploads>,
@@ -63,7 +67,7 @@ pub struct Rebuilds {
     views: Mutex<BTreeMap<DriveId, RebuildView>>,
 }
 
-/// Work for some drives of one set.
+/// A rebuild of some drives of one set, or this node's part of it.
 struct Rebuild {
     all: Arc<Rebuilds>,
     set: Set,
@@ -72,7 +76,8 @@ struct Rebuild {
     drives: Vec<DriveId>,
     stamps: Stamps,
     progress: Arc<Mutex<RebuildProgress>>,
-    /// Whether the drives' views show this progress. Work on one shared range is only a part of it.
+    /// Whether this progress is published in the drives' views. It is not for a shared range, which
+    /// is only a part of the rebuild.
     is_shown: bool,
 }
 
@@ -84,7 +89,7 @@ struct RebuildState {
     plan: Option<RebuildPlan>,
     /// Whether only the proof is left.
     is_restored: bool,
-    /// The epoch of the proof, and the only registers for which it does not hold yet.
+    /// The epoch of the last proof, and the registers that failed in it. All others are proven.
     unproven: Option<(SetEpoch, Vec<Bytes>)>,
 }
 
@@ -172,7 +177,7 @@ impl Rebuilds {
     }
 }
 
-/// The slots of those drives of `node` that say that they are being rebuilt.
+/// The slots of the drives of `node` that report that they are being rebuilt.
 async fn rebuilding_slots(set: &Set, node: NodeIndex) -> Vec<usize> {
     let standings = Membership::standings(set, set.drives.members.now().of_node(node)).await;
     let rebuilding = standings.iter().filter(|stands| stands.standing == Standing::Rebuilding);
@@ -195,7 +200,8 @@ impl Rebuild {
         Arc::new(Self { is_shown: true, ..self })
     }
 
-    /// The rebuild of a node's own drives. It continues `state` if that is of the same drives.
+    /// Creates the rebuild of a node's own drives. It continues from `state` if that belongs to the
+    /// same drives, and resets `state` otherwise.
     fn of_drives(
         all: Arc<Rebuilds>,
         set: &Set,
@@ -238,7 +244,7 @@ impl Rebuild {
         Err(StoreError::SetChanged { current: self.set.drives.members.epoch() })
     }
 
-    /// All passes that `state` does not show as finished. The drives count afterwards.
+    /// Runs the passes that `state` does not show as finished. On success, the drives count.
     async fn rebuild(self: &Arc<Self>, state: &mut RebuildState) -> Result<(), WorkerError> {
         if !state.is_restored {
             self.note(|view| view.error.clear());
@@ -253,7 +259,7 @@ impl Rebuild {
         failures.check()
     }
 
-    /// The passes before the proof, by all nodes if possible.
+    /// Runs the passes before the proof, shared among all nodes if possible.
     async fn restore(self: &Arc<Self>, state: &mut RebuildState) -> Result<(), StoreError> {
         // A node that has just started may not know the level yet, and would then work alone.
         let sets = &self.all.membership.sets;
@@ -280,8 +286,9 @@ impl Rebuild {
         Ok(())
     }
 
-    /// Compares `ranges` once more, and returns the epoch under which only the failures are missing
-    /// (INV-MEMBER-2). While the epoch lasts, a retry needs only the `unproven` registers.
+    /// Runs the proof over `ranges`. Returns the set epoch under which it ran, and the registers
+    /// that are still missing (INV-MEMBER-2). A retry under the same epoch checks only the
+    /// `unproven` registers.
     async fn prove(
         self: &Arc<Self>,
         mut ranges: Vec<Gap>,
@@ -300,7 +307,8 @@ impl Rebuild {
         Ok((epoch, failures))
     }
 
-    /// One pass of this node alone over `ranges`, several at once. A failed range stops no other.
+    /// Runs one pass over `ranges` on this node alone, several at once. A failed range does not
+    /// stop the others.
     async fn scan(
         self: &Arc<Self>,
         pass: RebuildPass,
@@ -323,7 +331,9 @@ impl Rebuild {
         outcome.map(|()| failures)
     }
 
-    /// All drives count before the register says so, because that raises the epoch of the proof.
+    /// Makes the drives count, except those in the `unproven` slots. All of them are notified
+    /// before the membership is changed, because that raises the epoch and so invalidates the
+    /// proof.
     async fn conclude(
         &self,
         epoch: SetEpoch,
@@ -364,7 +374,7 @@ impl Rebuild {
         outcome
     }
 
-    /// Sends a request to one of the drives themselves.
+    /// Sends a request to one of the drives that are being rebuilt.
     async fn ask(&self, slot: usize, request: MemberRequest) -> Result<DriveReply, StoreError> {
         let drives = &self.set.drives;
         let asked = vec![(slot, DriveRequest::Member(request))];
@@ -378,7 +388,7 @@ impl Rebuild {
     }
 }
 
-/// A register as an operator knows it.
+/// The name of a register in messages for operators.
 pub(super) fn display_name(key: &RegisterKey) -> String {
     match key.upload_parts() {
         Ok((name, _, Some(part))) => {

@@ -26,10 +26,11 @@ use crate::{
 const PLAN_DOCUMENT: &str = "set/rebuild/plan";
 const RANGE_PREFIX: &str = "set/rebuild/range/";
 
-/// Work is counted in bytes of objects. Restoring a register takes about as long as this many.
+/// Work is measured in bytes of objects. The fixed cost of restoring a register equals about this
+/// many.
 const RESTORE_WORK: u64 = 32 << 10;
 
-/// The same for comparing the index lines of a register.
+/// The cost of comparing the index lines of a register, in the same unit.
 pub(super) const COMPARE_WORK: u64 = 1 << 10;
 
 /// The smallest range, as a multiple of the smallest task of a pool move.
@@ -99,7 +100,7 @@ pub(super) struct RangeTask {
     /// The node that has taken it.
     #[prost(uint32, optional, tag = "5")]
     pub(super) worker: Option<u32>,
-    /// Raised by every save. It shows other nodes that the worker is alive.
+    /// Incremented by every save, which shows other nodes that the worker is alive.
     #[prost(uint64, tag = "6")]
     pub(super) revision: u64,
     #[prost(message, required, tag = "7")]
@@ -220,7 +221,8 @@ impl RebuildPlan {
 }
 
 impl RangeTask {
-    /// A scan of documents needs the registry's stamp, of which the drives name the newest.
+    /// Lists the stored ranges. That needs the registry's current stamp, so it retries with the
+    /// stamp that the drives report.
     pub(super) async fn list(set: &Set) -> Result<Vec<Self>, StoreError> {
         let mut stamp = BucketStamp::REGISTRY;
         loop {

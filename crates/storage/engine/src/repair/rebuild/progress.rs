@@ -4,7 +4,7 @@ use holdfast_types::view::{RebuildView, ShortView};
 
 use super::plan::{COMPARE_WORK, RangeTally, RebuildPass, RebuildPlan};
 
-/// Versions that a proof lists as incomplete. It only counts the others.
+/// The most incomplete versions that a proof lists. Further ones are only counted.
 const SHORT_MAX: usize = 100;
 
 #[derive(Default)]
@@ -24,7 +24,7 @@ pub(super) struct RebuildProgress {
 }
 
 impl RebuildProgress {
-    /// Starts to measure the work of `plan`, of which `tally` is done.
+    /// Starts measuring progress on `plan`. `tally` is the work that is already done.
     pub(super) const fn start(&mut self, plan: &RebuildPlan, tally: RangeTally, now: u64) {
         self.registers = plan.registers;
         self.work = plan.work + 2 * COMPARE_WORK * plan.registers;

@@ -25,7 +25,8 @@ use super::{
     plan::{COMPARE_WORK, RebuildPass, restore_work},
 };
 
-/// Failed registers of a range that are remembered. With more, the whole proof is repeated.
+/// The most failed registers that are remembered for a retry. With more, the whole proof is
+/// repeated.
 const FAILED_MAX: usize = 1024;
 
 pub(super) struct RangeScan {
@@ -48,10 +49,10 @@ struct ScanState {
 #[derive(Default)]
 pub(super) struct ScanFailures {
     pub(super) count: usize,
-    /// The first of them.
+    /// The first `FAILED_MAX` of them.
     pub(super) registers: Vec<Bytes>,
     pub(super) last_error: String,
-    /// Whether any of them does more than wait for a drive.
+    /// Whether any of them failed for another reason than having to wait for a drive.
     has_failure: bool,
     /// The new drives that lack any of them.
     pub(super) slots: BTreeSet<usize>,
@@ -62,7 +63,7 @@ struct Lacking {
     compared: Compared,
     /// Whether every drive of the set has shown what it holds of it.
     is_shown: bool,
-    /// In the proof, what the other drives lack of it.
+    /// In the proof, describes the register if other drives lack it too.
     short: Option<ShortView>,
 }
 
@@ -174,7 +175,8 @@ impl RangeScan {
         slots.iter().copied().find(|slot| set.drives.health.is_down(*slot))
     }
 
-    /// Without a new drive, every further register would fail and the position would skip them.
+    /// Fails if a new drive is offline. Every further register would fail too, and the stored
+    /// position would move past them.
     fn check_online(&self, comparison: &Comparison) -> Result<(), StoreError> {
         let mut failures = comparison.failures();
         failures.retain(|(slot, _)| self.rebuild.slots.contains(slot));
@@ -187,7 +189,7 @@ impl RangeScan {
         }
     }
 
-    /// The spare shards of a version of full width that only the new drives lack.
+    /// The spare shards of a version that has a shard on every drive except the new ones.
     fn usual_margin(&self) -> i32 {
         i32::from(self.rebuild.set.quorum().parity()) - self.rebuild.slots.len() as i32
     }
@@ -209,7 +211,8 @@ impl RangeScan {
                     progress.count_version(short);
                 }
             }
-            // A version that nobody can restore is quarantined, and does not hold up the drives.
+            // A version that cannot be restored is quarantined, and does not keep the drives from
+            // counting.
             Repaired::Lost(operation, census, error) if is_proof => {
                 let why = format!("too few shards are left to restore it: {error}");
                 let Rebuild { all, set, .. } = &*self.rebuild;
@@ -223,7 +226,7 @@ impl RangeScan {
         }
     }
 
-    /// What a version still lacks on other drives, and why.
+    /// Describes which drives other than the new ones lack a version, and why. `None` if none does.
     fn short(&self, comparison: &Comparison, compared: &Compared) -> Option<ShortView> {
         let Rebuild { set, slots, .. } = &*self.rebuild;
         let whole = compared.whole(compared.head()?.operation);
@@ -252,7 +255,7 @@ impl ScanState {
 }
 
 impl ScanFailures {
-    /// Fails with a description unless there are none.
+    /// Returns an error that describes the failures, if there are any.
     pub(super) fn check(&self) -> Result<(), WorkerError> {
         if self.count == 0 {
             return Ok(());

@@ -40,8 +40,8 @@ const AGAIN_MAX: Duration = Duration::from_secs(60);
 /// A rebuild waits this many passes for the node's other drives, which may be about to join.
 const JOIN_PASSES_MAX: u32 = 5;
 
-/// Starts the rebuild of one node's drives in one set, or helps with that of another node. Each
-/// group has at most one task, and dropping the group cancels it.
+/// Starts the rebuild of this node's drives in one set, or helps with another node's rebuild. Each
+/// `TaskGroup` below has at most one task, which is cancelled when the group is dropped.
 pub(super) struct RebuildCheck {
     rebuilds: Weak<Rebuilds>,
     node: NodeIndex,
@@ -51,7 +51,7 @@ pub(super) struct RebuildCheck {
     rebuilding: TaskGroup<()>,
     /// This node's help with the rebuild of another node.
     assisting: TaskGroup<()>,
-    /// The restoring of each drive's corrupt key ranges.
+    /// The refill of each drive's corrupt key ranges.
     filling: BTreeMap<DriveId, TaskGroup<()>>,
 }
 
@@ -100,7 +100,7 @@ impl RepairJob for RebuildCheck {
         outcome
     }
 
-    /// A rebuild continues from its stored positions.
+    /// No progress is lost, because a rebuild continues from its stored positions.
     fn reset(&mut self) {
         *self = Self::new(self.rebuilds.clone(), self.node, self.set);
     }
@@ -119,7 +119,8 @@ impl RebuildCheck {
         }
     }
 
-    /// Starts to fill a drive's corrupt key ranges, and completes what a crash left undone.
+    /// For a counting drive, starts to refill its corrupt key ranges, or updates the membership if
+    /// a crash interrupted the end of its rebuild.
     async fn look_after(
         &mut self,
         rebuilds: &Rebuilds,
@@ -132,7 +133,8 @@ impl RebuildCheck {
             return Ok(());
         }
         if member.rebuilding {
-            // Raising the epoch during a rebuild would void the proof of the node's other drives.
+            // Raising the epoch during a rebuild would invalidate the proof for the node's other
+            // drives.
             if self.rebuilding.is_empty() {
                 rebuilds.finish_view(member.drive);
                 rebuilds.membership.note_rebuilt(set, member.drive).await?;
@@ -187,7 +189,7 @@ async fn rebuild_drives(rebuilds: Weak<Rebuilds>, set: Set, node: NodeIndex) {
         }
         rebuild.note(|view| view.error = error.to_string());
         drop(rebuild);
-        // A proof that keeps failing leaves the drives to others for as long as it took.
+        // After a failed proof, wait about as long as it took, to leave the drives to other work.
         let took = if was_restored { task::since(begun) } else { Duration::ZERO };
         tokio::time::sleep(took.clamp(AGAIN, AGAIN_MAX)).await;
     }

@@ -62,11 +62,11 @@ pub(super) struct RangeWorker {
     set: Set,
     node: NodeIndex,
     plan: RebuildPlan,
-    /// Each range as it was last read, and since when it has been so.
+    /// Each range as it was last read, and when a change of it was last seen.
     tasks: Vec<(RangeTask, Instant)>,
     running: TaskGroup<u32>,
     started: BTreeSet<u32>,
-    /// The ranges that this node has left since the last read.
+    /// The ranges on which this node has stopped working since the last read.
     finished: BTreeSet<u32>,
     /// When another node was last seen at work.
     helped_at: Instant,
@@ -197,7 +197,8 @@ impl RangeWorker {
     }
 }
 
-/// Takes a range unless another node has, and works on it until its pass is finished.
+/// Takes a range unless another node has taken it first, and works on it until its current pass is
+/// finished.
 async fn work_on(
     rebuild: Arc<Rebuild>,
     offered: RangeTask,
@@ -231,7 +232,7 @@ async fn work_on(
         // A paused node leaves its range to those that are not.
         task.worker.take_if(|_| scanned.is_some() || all.throttle.bounds().0);
         match &scanned {
-            // Whatever has failed is left to the proof.
+            // Registers that have failed are left to the proof.
             Some(Ok(_)) => {
                 task.pass += 1;
                 task.position.clear();
@@ -316,7 +317,7 @@ impl PlanOwner<'_> {
         Ok(self.follow(RangeWorker::new(self.0.all.clone(), &self.0.set, node, plan.clone())).await)
     }
 
-    /// Reports the progress of all nodes, and works when they do not.
+    /// Reports the progress of all nodes, and takes ranges while no other node does.
     async fn follow(&self, mut worker: RangeWorker) -> Followed {
         let mut is_first = true;
         let mut ready_at = task::after(Duration::ZERO);

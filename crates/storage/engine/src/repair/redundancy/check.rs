@@ -1,4 +1,4 @@
-//! The check of one register: all drives are queried, and get what they lack.
+//! Checks one register on all online drives, and repairs those that lack its settled entry.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ pub(super) enum Trigger {
     Pass,
     /// An operator named the version.
     Command,
-    /// A read missed a shard. Shards with repair records are left to the healer.
+    /// A read found a shard missing. Shards with repair records are left to the healer.
     Read,
 }
 
@@ -42,7 +42,7 @@ pub(super) enum Trigger {
 pub(super) enum Outcome {
     /// No drive that replied lacks anything.
     Intact,
-    /// Drives got what they lacked.
+    /// The drives that lacked something have it now.
     Healed,
     /// The entry had been deleted, and is now deleted on its holders too.
     Removed,
@@ -143,7 +143,7 @@ impl RegisterCheck<'_> {
         Ok(Some(checked))
     }
 
-    /// Returns the reason to report if shards are still missing afterwards.
+    /// Repairs the entry. Returns the reason to report if shards are still missing afterwards.
     async fn heal(
         &self,
         register: &RegisterAt,
@@ -155,7 +155,8 @@ impl RegisterCheck<'_> {
         self.throttle.wait_while_paused().await;
         let throttle = Some(self.throttle);
         let whole = if entry.kind == EntryKind::Tombstone {
-            // The purger needs to know of the drives that have purged it already.
+            // Drives that have purged it must stay recorded as holders, because the purger requires
+            // all drives.
             whole.union(copies.blank().intersection(copies.named))
         } else {
             whole
@@ -187,9 +188,11 @@ impl RegisterCheck<'_> {
         if is_lost { Outcome::Unrecoverable } else { Outcome::Degraded(why) }
     }
 
-    /// Gives the holders of a purged entry a tombstone directly above it, which no later write can
-    /// be below (INV-PURGE-3). Returns false if an operator has to decide: the version is already
-    /// quarantined, or its drives refuse because it has an object lock.
+    /// Deletes a purged entry on its remaining holders. The tombstone is directly above the entry's
+    /// ballot, so that it cannot hide a later write (INV-PURGE-3).
+    ///
+    /// Returns false if an operator has to decide: the version is already quarantined, or its
+    /// drives refuse because it has an object lock.
     async fn repeat_delete(
         &self,
         register: &RegisterAt,

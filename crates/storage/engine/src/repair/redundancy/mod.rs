@@ -8,7 +8,7 @@
 //! | `check` | the check and repair of one register |
 //! | `sample` | reading some of the shards that the indexes list |
 //! | `suspects` | scrubbing the drives on which shards were corrupt |
-//! | `read_repair` | the check for registers of which a read has missed a shard |
+//! | `read_repair` | checking the registers in which a read found a shard missing |
 //! | `view` | the result for operators |
 
 mod check;
@@ -56,7 +56,7 @@ use super::{
 /// How long a view of the cluster waits for a record. Health checks wait a second for the view.
 const VIEW_WAIT: Duration = Duration::from_millis(750);
 
-/// The comparisons of all sets, as one node takes part in them.
+/// This node's part in the comparisons of all sets.
 pub struct Comparisons {
     sets: Arc<Sets>,
     buckets: Arc<Buckets>,
@@ -185,7 +185,7 @@ impl Comparisons {
         join_all(reads).await.into_iter().flatten().collect()
     }
 
-    /// Adds the redundancy of each set to `cluster`.
+    /// Adds the redundancy of each set to `cluster`. `unread` is the result of [`Self::refresh`].
     pub(crate) fn describe(&self, cluster: &mut ClusterView, unread: &[u32]) {
         let known = self.known.lock();
         for set in &mut cluster.sets {

@@ -75,7 +75,8 @@ impl ComparisonPass<'_> {
         scanned
     }
 
-    /// Returns whether the stored pass in progress is still this node's.
+    /// Stores the progress. Returns whether the stored record still has a running pass of this
+    /// node.
     async fn save(&self, is_finished: bool) -> Result<bool, StoreError> {
         let mut pass = {
             let mut progress = self.progress.lock();
@@ -153,12 +154,14 @@ impl ComparisonPass<'_> {
         Ok(())
     }
 
-    /// Never negative, because that would claim that an entry is known to be unreadable.
+    /// The spare shards if those on the `suspects` are corrupt. Never negative, because that would
+    /// claim that an entry is known to be unreadable.
     fn spare_without(&self, suspects: HolderMask) -> i32 {
         self.set.quorum().parity().saturating_sub(suspects.count()).into()
     }
 
-    /// Each page starts a new merge, so that a drive that has returned is included again.
+    /// Lists the next page. Each page starts a new merge, so that a drive that has returned is
+    /// included again.
     async fn list_page(&self) -> Result<(Comparison, Vec<Compared>), StoreError> {
         let drives = &self.set.drives;
         let first = self.progress.lock().position.clone().into();
@@ -176,7 +179,8 @@ impl ComparisonPass<'_> {
         Ok((comparison, page))
     }
 
-    /// Counts a register if the indexes alone show that no drive lacks anything of it.
+    /// Returns true if the indexes alone show that the register needs no check, and then records
+    /// its spare shards.
     fn count_if_intact(&self, comparison: &Comparison, compared: &Compared) -> bool {
         // A write that is not settled yet is the resolver's work.
         let Some(head) = compared.head().filter(|head| head.settled) else { return true };

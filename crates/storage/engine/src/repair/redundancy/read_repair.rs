@@ -1,4 +1,4 @@
-//! Heals the versions of which a read has missed a shard that has no repair record.
+//! Read repair: heals a version if a read found a shard missing and no repair record says so.
 
 use std::sync::Weak;
 
@@ -47,7 +47,8 @@ impl RepairJob for ReadRepair {
     }
 }
 
-/// A drive that has lost one entry has probably lost more, so the whole set is compared as well.
+/// Checks one register. A drive that has lost one entry has probably lost more, so a comparison of
+/// the whole set is requested as well.
 async fn repair(
     comparisons: &Comparisons,
     set: &Set,

@@ -22,11 +22,11 @@ pub(super) struct ShardSampler<'a> {
     set: &'a Set,
     /// Small shards are in the log and large ones in the volumes, so each kind has its own count.
     picked: [usize; 2],
-    /// By slot: the reads that had a result, minus those that failed for another reason.
+    /// By slot: the reads that showed whether the shard is intact, minus those that did not.
     balance: Vec<i64>,
 }
 
-/// What the samples of one page have shown.
+/// The results of the samples of one page.
 #[derive(Default)]
 pub(super) struct SampleResult {
     pub(super) shards: u64,
@@ -91,7 +91,8 @@ impl<'a> ShardSampler<'a> {
     }
 }
 
-/// Verifies one random block on every drive that claims its shard, and returns the states by slot.
+/// Verifies one random stripe on every drive that claims to have its shard. Returns the states by
+/// slot.
 async fn read_stripe(register: RegisterAt) -> Result<Option<Vec<(usize, ShardState)>>, StoreError> {
     let Some(EntryCopies { head, .. }) = EntryCopies::read(&register).await? else {
         return Ok(None);

@@ -1,8 +1,8 @@
 //! When a set is compared, and by which node.
 //!
-//! The online nodes of a set have an order. The first one starts a pass that is due, and the others
-//! step in one after another if the stored record stops changing. Ownership fences nothing, because
-//! every step of a pass is safe to repeat.
+//! The online nodes of a set have a fixed order. The first one starts a pass that is due and
+//! becomes its *owner*. The others take over one after another if the stored record stops changing.
+//! Ownership is not a lock, because every step of a pass is safe to repeat.
 
 use std::{sync::Weak, time::Duration};
 
@@ -37,16 +37,18 @@ const REPEAT_FACTOR: u64 = 10;
 
 const REPEAT_SECONDS_MIN: u64 = 60;
 
-/// A pass starts when no drive has returned for this long, so that a rolling restart causes one.
+/// After a drive returns, a pass waits until none has returned for this long. A rolling restart
+/// thus causes only one pass.
 const AFTER_RETURN_SECONDS: u64 = 60;
 
-/// The time in which one command reaches all nodes.
+/// One command is assumed to reach all nodes within this time.
 const DUPLICATE_SECONDS: u64 = 30;
 
 /// How often a node reads the record.
 const POLL_EVERY: Duration = Duration::from_secs(10);
 
-/// How long a node waits for each node before it. An owner saves several times in this time.
+/// A node waits this long for each node ahead of it before it takes over. An owner saves several
+/// times within this time.
 const TAKEOVER_AFTER: Duration = Duration::from_secs(30);
 
 /// The schedule of one set on one node.
@@ -54,12 +56,13 @@ pub(super) struct ComparisonSchedule {
     comparisons: Weak<Comparisons>,
     set: usize,
     started_at: u64,
-    /// When this node started, or last saw a drive return. The drive may have gone back in time by
-    /// less than its progress marks show.
+    /// When this node started, or last saw a drive return. A return causes a pass, because the
+    /// drive may have been rolled back by too little for its progress marks to show it.
     returned_at: u64,
     unusable: Vec<usize>,
     next_poll: Instant,
-    /// The record that waits for another node, and since when on the monotonic clock.
+    /// The record as last seen while a pass was due, and the monotonic time since which it has been
+    /// unchanged.
     waiting: Option<(ComparisonRecord, u64)>,
     last_poll: Result<(), StoreError>,
 }
@@ -116,7 +119,7 @@ impl ComparisonSchedule {
         let nodes = online_nodes(set);
         let Some(rank) = nodes.iter().position(|it| *it == node) else { return Ok(()) };
         let seen = comparisons.read(set).await?;
-        // The first node may be busy with a pass.
+        // The first node does this, but it may be busy while a pass is running.
         if rank == 0 || seen.current.is_some() {
             Box::pin(follow_scrubs(set, &seen, HolderMask::default())).await?;
         }

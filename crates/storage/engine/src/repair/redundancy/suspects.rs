@@ -1,9 +1,9 @@
-//! Drives whose indexes are not trusted until their scrub has read every shard.
+//! Tracks the drives whose indexes are not trusted until a scrub has read every shard.
 //!
-//! ```text
-//! a sample is corrupt, or a scrub finds much -> suspect: its shards do not count
-//!     -> its scrub marks the corrupt shards as missing -> a new pass heals and counts them
-//! ```
+//! Here a drive is *suspect* if a sample on it was corrupt, or if its scrub finds many corrupt
+//! shards. (In the glossary, the word describes a slow drive.) The shards of a suspect drive do not
+//! count as redundancy. Its scrub marks the corrupt ones as missing, and a new comparison then
+//! heals and counts them.
 
 use holdfast_drive_api::{
     DriveReply, DriveRequest,
@@ -18,10 +18,10 @@ use crate::{
     set::Set,
 };
 
-/// A running scrub makes its drive suspect if it has found this many corrupt shards,
+/// A running scrub makes its drive suspect only after it has found this many corrupt shards.
 const FOUND_MIN: u64 = 8;
 
-/// and they are at least one in so many of those that it has read.
+/// The corrupt shards must also be at least one in this many of the shards read.
 const READ_PER_FOUND_MAX: u64 = 100;
 
 /// Makes the drives in `corrupt` suspect, starts the scrubs that suspects need, and requests a
@@ -51,7 +51,8 @@ pub(super) async fn follow_scrubs(
     Ok(())
 }
 
-/// The time since which the scrubs have read every byte of the set, in seconds; 0 if they have not.
+/// The earliest start, in Unix seconds, among the drives' last complete scrubs. Every byte of the
+/// set has been read since then. Returns 0 if a drive has no such scrub or does not reply.
 pub(super) async fn scrubbed_since(set: &Set) -> u64 {
     let scrubs = scrub_states(set).await.into_iter();
     scrubs.map(|scrub| Some(scrub?.complete?.started_at / 1_000_000)).min().flatten().unwrap_or(0)

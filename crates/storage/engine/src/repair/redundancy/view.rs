@@ -1,4 +1,5 @@
-//! What the stored record means for a set with the drives that it has now.
+//! Derives a set's redundancy status from its comparison record and the current state of its
+//! drives.
 
 use holdfast_register::HolderMask;
 use holdfast_types::view::{DriveView, RedundancyState, RedundancyView, SetView};

@@ -2,7 +2,8 @@
 //! (`docs/internals/protocol.md`, "Re-encoding").
 //!
 //! Drives count these *narrow* versions, so a node without work only reads a counter of its own
-//! drives. A key is re-encoded by the node that has its first shard.
+//! drives. A key is re-encoded by the node that has its first shard. In a *round*, a node goes over
+//! its share of a set's narrow versions once.
 //!
 //! | module | holds |
 //! |---|---|
@@ -48,10 +49,11 @@ const PAGE: u32 = 128;
 /// Versions that a node works on at once: few enough that clients hardly notice.
 const VERSIONS_AT_ONCE: usize = 16;
 
-/// Those of them that may be streamed, which takes several stripes of memory each.
+/// How many of those may have large bodies, each of which takes several stripes of memory.
 const LARGE_BODIES_AT_ONCE: usize = 4;
 
-/// Passes for which all drives must have been online. A rolling restart stops the next node sooner.
+/// All drives must have been online for this many passes. A rolling restart stops its next node
+/// sooner than that, so it triggers no round.
 const HEALTHY_PASSES_MIN: u32 = 3;
 
 /// The pause after a round that achieved nothing doubles up to this.
@@ -146,7 +148,7 @@ impl Reencoder {
         Some(NarrowCount { slot, versions: footprint.narrow_versions, repairs })
     }
 
-    /// Why nothing is re-encoded in a set now.
+    /// The reason why nothing can be re-encoded in a set now, if there is one.
     fn obstacle(&self, set: &Set) -> Option<&'static str> {
         if set.drives.health.down_count() > 0 {
             return Some("drives are offline; `adminctl drive list` shows them");
@@ -190,7 +192,7 @@ impl Reencoder {
         (round.done, round.worst)
     }
 
-    /// One round, now. Returns how many versions it re-encoded.
+    /// Runs one round immediately. Returns how many versions it re-encoded.
     #[cfg(test)]
     pub(crate) async fn round(&self, set: &Set, node: NodeIndex) -> u64 {
         self.run_round(set, node).await.0
@@ -306,7 +308,7 @@ impl ReencodeJob {
         }
         let obstacle = reencoder.obstacle(set);
         self.healthy_passes = obstacle.map_or(self.healthy_passes.saturating_add(1), |_| 0);
-        // Only while the healer makes progress, because some repairs may never succeed.
+        // Wait for the healer only while it makes progress, because some repairs may never succeed.
         let healing = (count.repairs < last.repairs).then_some("missing shards are healed first");
         if count.versions > last.versions {
             self.backoff = None;
@@ -361,7 +363,8 @@ impl RepairJob for ReencodeJob {
         };
         let took = task::after(Duration::ZERO) - began;
         let pause = self.backoff.map_or(every, |(last, _)| (last * 2).min(BACKOFF_MAX));
-        // A round that failed for the first time may have waited for a timeout.
+        // The first futile round may have been long only because of a timeout, so ignore its
+        // duration.
         let least = self.backoff.map_or(Duration::ZERO, |_| took * BACKOFF_ROUND_FACTOR);
         self.backoff = (done == 0).then(|| (pause, task::after(pause.max(least))));
         self.last_round = worst.map_or(Ok(()), Err);

@@ -15,7 +15,7 @@ use super::{
     version::{NarrowVersion, check_space},
 };
 
-/// Serves one page of the healer's repair records.
+/// The healer uses one of these for each page of repair records.
 pub(in crate::repair) struct ReencodeShortcut<'a> {
     reencoder: &'a Reencoder,
     set: &'a Set,

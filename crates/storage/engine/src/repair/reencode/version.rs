@@ -38,10 +38,11 @@ use crate::{
 
 use super::Reencoder;
 
-/// Both encodings exist for a moment. Nothing is started that leaves a drive less free space.
+/// Both encodings exist for a moment. A version is not re-encoded if that would leave a drive less
+/// than this percentage of free space.
 const FREE_PERCENT_MIN: u64 = 2;
 
-/// A body from this size on needs a permit and a check of the free space of its own.
+/// A body of at least this size needs a `large_bodies` permit and its own check for free space.
 const LARGE_BODY_BYTES: u64 = 1 << 20;
 
 /// The longest wait for other work on the same key. Doing it twice would only waste traffic.
@@ -68,8 +69,8 @@ impl NarrowVersion<'_> {
             let is_narrow =
                 |it: &FoundValue| Footprint::of_version(0, &it.candidate.entry).narrow_versions > 0;
             let Some(found) = found.filter(is_narrow) else { return Ok(is_changed) };
-            // The writer of an unsettled entry may still be at work, or owe its event
-            // (INV-FEED-1). The revision of the previous batch does neither.
+            // The writer of an unsettled entry may still be active, or may not have stored its
+            // event yet (INV-FEED-1). Neither applies to this loop's own previous revision.
             let current = &found.candidate;
             let is_own = is_changed && current.entry.is_rewritten() && !current.owes_event();
             if !(current.flagged || is_own) || self.reencoder.obstacle(self.set).is_some() {
@@ -102,7 +103,7 @@ impl NarrowVersion<'_> {
             if live.stamp.id == *bucket && [owner, goal.index()] == [self.set.index(); 2] {
                 return work(live.stamp).await;
             }
-            // No drive was queried that would correct an outdated record.
+            // The cached bucket record may be outdated, and no drive was queried that would say so.
             let current = uploads.buckets.recent(self.bucket).await?.stamp;
             if current != live.stamp {
                 return Err(StoreError::BucketChanged { current });
@@ -138,7 +139,8 @@ impl NarrowVersion<'_> {
     ) -> Result<bool, StoreError> {
         let Self { set, key, .. } = self;
         let uploads = &self.reencoder.uploads;
-        // An interrupted completion recognizes its object by the operation, which changes now.
+        // An interrupted completion recognizes its object by the operation ID, which is about to
+        // change. Finish such completions first.
         let earlier = uploads_with_parts(set, question.scope, &key.name).await?;
         for at in &earlier {
             uploads.settled(at).await?;
@@ -160,7 +162,8 @@ impl NarrowVersion<'_> {
         Ok(is_replaced)
     }
 
-    /// Stages some parts, commits them, and frees their registers. After a crash at any point the
+    /// Stages some parts, commits them, and frees their registers. To *stage* a part is to store
+    /// its new encoding as a part of an upload that has no register. After a crash at any point the
     /// version is intact, and a sweep frees the registers.
     async fn replace_batch(self, question: &Question, old: &Candidate) -> Result<bool, StoreError> {
         let Self { set, key, .. } = self;
@@ -289,8 +292,8 @@ impl NarrowVersion<'_> {
         self.as_owner(|stamp| self.set.update(stamp, self.key.clone(), self.version, decide)).await
     }
 
-    /// Keeps the old bytes for GETs that have found the old entry and not yet pinned it themselves.
-    /// It also confirms that every drive is still online.
+    /// Pins the old bytes for GETs that have found the old entry but have not pinned it yet. Fails
+    /// unless every drive is still online.
     async fn pin(self, old: &Entry) -> Result<(), StoreError> {
         let drives = &self.set.drives;
         let pin = DriveRequest::Pin(Pin {
