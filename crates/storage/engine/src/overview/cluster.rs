@@ -1,4 +1,4 @@
-//! The cluster's nodes, pools, sets and drives, as its drives tell.
+//! Builds the view of the cluster's nodes, pools, sets and drives from the drives' own reports.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -20,7 +20,7 @@ use crate::{
 
 type FactsByDrive = BTreeMap<DriveId, Result<DriveFacts, String>>;
 
-/// The cluster, by what every drive said of itself.
+/// Builds the view from each drive's reply to `DriveRequest::Facts`.
 pub(super) fn view(sets: &Sets, answers: DriveResults, shares: &mut DriveShares) -> ClusterView {
     let facts: FactsByDrive =
         answers.into_iter().map(|(drive, answer)| (drive, facts_of(answer))).collect();
@@ -93,7 +93,7 @@ fn facts_of(answer: Result<DriveReply, String>) -> Result<DriveFacts, String> {
     }
 }
 
-/// A set's drives with what they said of themselves; one that said nothing is offline.
+/// The views of a set's drives. A drive that did not reply is shown as offline.
 fn drive_views(set: &Set, facts: &FactsByDrive) -> Vec<DriveView> {
     let drives = &set.drives;
     let members = drives.members.now();
@@ -123,7 +123,8 @@ fn drive_views(set: &Set, facts: &FactsByDrive) -> Vec<DriveView> {
     members.slots.iter().zip(&members.set.drives).map(view).collect()
 }
 
-/// A drive that is nowhere while another one is in the folder it was last in: its node knows nothing of it.
+/// Sets the cause for each drive that is out of service while another drive serves in its last
+/// directory. The node cannot report that, because it knows nothing of the missing drive.
 fn explain_displaced(drives: &mut [DriveView]) {
     let place = |view: &DriveView| (view.node.clone(), view.path.clone());
     let serving = drives.iter().filter(|view| view.state.serves());
@@ -139,7 +140,8 @@ fn explain_displaced(drives: &mut [DriveView]) {
     }
 }
 
-/// How many drives of a set each node has, unless that is the same on all that the layout spreads it over (INV-PLACE-3).
+/// Describes how many of a set's drives each node has. Empty if all have the same number, as the
+/// layout intends (INV-PLACE-3).
 fn uneven(members: &Roll, nodes: &[Arc<dyn Node>]) -> String {
     let mut counts: BTreeMap<NodeIndex, u32> =
         members.set.drives.iter().map(|home| (home.node, 0)).collect();
@@ -161,7 +163,7 @@ fn set_view(set: &Set, pool: u32, drives: &[&DriveView]) -> SetView {
     let count =
         |is: &dyn Fn(&DriveView) -> bool| drives.iter().filter(|drive| is(drive)).count() as u8;
     let works = |drive: &DriveView| drive.state.serves() && !hangs(set, drive);
-    // A drive that is being rebuilt takes writes. It does not count for reads yet: it holds nothing that may be lost.
+    // A drive that is being rebuilt accepts writes, but does not count towards read quorums yet.
     let counting = count(&|drive| works(drive) && drive.state != DriveState::Rebuilding);
     let full = count(&|drive| works(drive) && is_full(drive));
     let down = quorum.n().saturating_sub(count(&works));
@@ -187,24 +189,25 @@ fn set_view(set: &Set, pool: u32, drives: &[&DriveView]) -> SetView {
     }
 }
 
-/// Whether a drive takes deletes at most; one that is being opened again has said nothing yet.
+/// Whether a drive has no free space, so that it accepts only deletes. A drive that is being
+/// reopened reports a capacity of 0, and is not full.
 const fn is_full(drive: &DriveView) -> bool {
     drive.free_bytes == 0 && drive.capacity_bytes > 0
 }
 
-/// Whether a drive tells its facts, and answers nothing else in time.
+/// Whether a drive reports that it is serving, but does not reply to other requests in time.
 fn hangs(set: &Set, drive: &DriveView) -> bool {
     let (members, health) = (set.drives.members.now(), &set.drives.health);
     let slot = members.set.drives.iter().position(|slot| slot.drive.to_string() == drive.drive);
     drive.state.serves() && slot.is_some_and(|slot| health.is_down(slot) || health.is_stuck(slot))
 }
 
-/// What can be done about a set that takes no writes, and whether that is `adminctl set recover`.
+/// Advice for a set that accepts no writes, and whether that advice is `adminctl set recover`.
 fn cure(set: &Set, pool: u32, drives: &[&DriveView]) -> (String, bool) {
     let (quorum, members) = (set.quorum(), set.drives.members.now());
     let gone: Vec<&DriveView> =
         drives.iter().filter(|drive| !drive.state.serves()).copied().collect();
-    // Those that are rebuilt, or wait for it, are given up already.
+    // Slots that are being rebuilt have already lost their data, so `--dead` omits them.
     let rebuilding: Vec<String> =
         members.set.rebuilding().map(|slot| members.set.drives[slot].drive.to_string()).collect();
     let named =

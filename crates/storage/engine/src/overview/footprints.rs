@@ -23,7 +23,7 @@ pub(super) async fn of_pools(sets: &Sets) -> BTreeMap<usize, Footprint> {
     pools
 }
 
-/// The largest count, because other drives may be behind.
+/// Uses the drive with the largest count, because the others may have missed writes.
 async fn of_set(set: &Set) -> Footprint {
     let drives = SetSpace::of_slots(set, (0..set.drives.n().into()).collect()).await.0;
     let each =
@@ -31,7 +31,8 @@ async fn of_set(set: &Set) -> Footprint {
     each.max_by_key(|footprint| footprint.record_bytes).unwrap_or_default()
 }
 
-/// For a drive that is still counting or runs an older release: as many tiny objects as possible.
+/// Estimates the footprint of a drive that is still counting or runs an older release. It assumes
+/// as many tiny objects as possible.
 fn estimate(set: &Set, facts: &DriveFacts) -> Footprint {
     let all_tiny = facts.used_bytes.saturating_mul(set.quorum().data_shards_tiny(0).into());
     let record = Footprint::of_record(RECORD_BYTES);

@@ -1,5 +1,8 @@
-//! What operators see: the cluster with its drives, what brings them back to full width, and where an object lies. Asked
-//! afresh each time, and answered however ill the cluster is.
+//! Reports for operators: the cluster and its drives, the progress of repairs, and the locations of
+//! an object's shards.
+//!
+//! The cluster view is collected from the drives on each request, and is returned however many of
+//! them are offline.
 
 mod cluster;
 mod footprints;
@@ -30,7 +33,7 @@ use crate::{
     set::sets::Sets,
 };
 
-/// What operators see.
+/// Collects the reports for operators.
 pub struct Overview {
     sets: Arc<Sets>,
     buckets: Arc<Buckets>,
@@ -64,10 +67,10 @@ impl Overview {
         }
     }
 
-    /// The cluster as it stands now.
+    /// The current state of the cluster.
     #[dyn_async]
     pub async fn cluster(&self) -> ClusterView {
-        // A node without traffic meets no refusals: it asks who is in the sets now.
+        // An idle node learns of no membership change from refused requests, so query the drives.
         self.sets.hear_memberships().await;
         let request = DriveRequest::Facts;
         let facts = self.sets.ask_every_drive(&request);
@@ -89,7 +92,7 @@ impl Overview {
         footprints::of_pools(&self.sets).await
     }
 
-    /// What this process does to bring drives back to full width.
+    /// The status of this process's repair work.
     #[must_use]
     pub fn heal(&self) -> HealView {
         let (paused, bytes_per_second) = self.rebuilds.bounds();
@@ -111,7 +114,7 @@ impl Overview {
         }
     }
 
-    /// How many microseconds ago this process last brought a drive what it lacked; `None` when it never did.
+    /// The microseconds since this process last healed anything, or `None` if it never has.
     #[must_use]
     pub fn healed_ago_micros(&self) -> Option<u64> {
         let healed = self.sets.all().iter().filter_map(|set| set.drives.healed_micros()).max()?;

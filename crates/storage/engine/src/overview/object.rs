@@ -1,4 +1,4 @@
-//! Where the shards of an object lie, and whether each can be read.
+//! Finds the drives that store an object's shards, and checks whether each shard is present.
 
 use futures::{StreamExt, stream};
 use holdfast_drive_api::{DriveReply, DriveResult};
@@ -22,10 +22,11 @@ use crate::{
     set::Set,
 };
 
-/// Parts of one object whose shards are looked for: each costs a read of one block a drive.
+/// Only the shards of this many parts are checked, because each part costs one block read on every
+/// drive.
 const PARTS_PROBED_MAX: usize = 64;
 
-/// Shards looked for at once.
+/// The number of shards that are checked at once.
 const PROBES: usize = 16;
 
 /// Where the shards of a version are, by default the current one.
@@ -65,7 +66,7 @@ pub(super) async fn locate(
     })
 }
 
-/// The shards of an entry's own data, as its drives tell.
+/// The shards of an entry's own body, as its drives report them.
 async fn own_shards(
     register: &RegisterAt,
     candidate: &Candidate,
@@ -89,7 +90,7 @@ async fn own_shards(
     Ok(shards)
 }
 
-/// The shards of the parts an object is made of, by reading the first block of each.
+/// The shards of an object's parts. Each is checked by reading its first block.
 async fn part_shards(register: &RegisterAt, candidate: &Candidate) -> Vec<ShardView> {
     let all = candidate.entry.parts.iter().enumerate();
     let each = all.flat_map(|part| (0..register.drives.n()).map(move |shard| (part, shard)));

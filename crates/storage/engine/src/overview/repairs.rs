@@ -1,8 +1,9 @@
 //! The repairs that should finish before a node stops.
 //!
 //! An object that a drive has missed can become unreadable when another node stops. Waiting helps
-//! only while the drive's backlog shrinks, so each wait needs a new minimum within [`STALL_TIME`].
-//! It therefore ends even if some repairs always fail, or clients keep causing new ones.
+//! only while the drive's backlog shrinks, so a backlog counts as stalled unless it reaches a new
+//! minimum within [`STALL_TIME`]. The wait therefore ends even if some repairs always fail, or
+//! clients keep causing new ones.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -23,19 +24,20 @@ use crate::{
 /// Long enough for the healer to restore the shard of a body of the largest size.
 const STALL_TIME: Duration = Duration::from_secs(60);
 
-/// A backlog that was not seen for this long is unrelated to the next one.
+/// A backlog that was not seen for this long is forgotten, so the next one starts a new trend.
 const FORGET_TIME: Duration = Duration::from_secs(300);
 
-/// The same after the backlog was seen empty. Under load it soon returns, and is then the same one.
+/// Replaces `FORGET_TIME` once the backlog was seen empty. Under load, the same backlog reappears
+/// within this time.
 const FORGET_EMPTY_TIME: Duration = Duration::from_secs(10);
 
-/// Anonymous health checks cause a count, so its result is reused for this long.
+/// Anonymous health checks trigger a count, so its result is cached for this long.
 const CACHE_TIME: Duration = Duration::from_secs(1);
 
 /// The records that are read from each drive. A longer backlog is estimated from them.
 const SAMPLE_RECORDS: u32 = 256;
 
-/// Pages of that size that are searched for a repair that can be done now.
+/// The most pages of `SAMPLE_RECORDS` that are searched for a repair that can be done now.
 const PAGES_MAX: u32 = 16;
 
 /// The backlog of one drive that is online and has space.
@@ -54,7 +56,7 @@ pub struct PendingRepairs {
 pub(super) struct RepairWatch {
     /// By drive and open count, because a restart causes a new backlog.
     trends: BTreeMap<(DriveId, u64), Trend>,
-    /// With the slots of the drives.
+    /// The last count of each set, with the slot of each drive.
     cached: BTreeMap<SetIndex, Vec<(usize, PendingRepairs)>>,
     cached_until: Option<Instant>,
 }
@@ -117,7 +119,8 @@ impl Trend {
     }
 
     fn note(&mut self, repairs: u64) {
-        // Such a jump follows an outage. Steady growth needs twice as long for each further one.
+        // A jump like this follows a new outage, so the wait starts again. Steady growth cannot
+        // keep restarting it, because each restart doubles the threshold.
         if repairs > 2 * self.first + u64::from(SAMPLE_RECORDS) {
             *self = Self::new(repairs);
         }
@@ -154,7 +157,7 @@ async fn count_repairs(set: &Set) -> Vec<(usize, DriveFacts, u64)> {
     for (holder, records) in holders {
         counting.push(count_on_drive(set, holder, records, &healable));
     }
-    // Every holder has a record of the same repair.
+    // Every holder has a record of the same repair, so take the maximum instead of the sum.
     let mut counts = vec![0_u64; n];
     for counted in join_all(counting).await {
         for (count, other) in counts.iter_mut().zip(counted) {
@@ -165,7 +168,8 @@ async fn count_repairs(set: &Set) -> Vec<(usize, DriveFacts, u64)> {
     backlogs.filter(|(.., repairs)| *repairs > 0).collect()
 }
 
-/// The backlogs of the `healable` drives by slot, as `holder` knows them from its repair `records`.
+/// Estimates the backlogs of the `healable` drives, by slot, from the drive in slot `holder`. That
+/// drive has `records` repair records.
 async fn count_on_drive(
     set: &Set,
     holder: usize,

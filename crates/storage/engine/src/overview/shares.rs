@@ -1,4 +1,5 @@
-//! Each drive's share of the space, so that sums over drives are right.
+//! Computes each drive's share of its file system, so that sums over drives count a shared file
+//! system only once. The shares of offline drives are estimated.
 
 use std::collections::BTreeMap;
 
@@ -72,8 +73,8 @@ impl DriveShares {
         }
     }
 
-    /// A report for a drive that has never sent one. If the other drives of its host share one file
-    /// system, it is most likely there, too.
+    /// Guesses a report for a drive that has never sent one. If the other drives of its host share
+    /// one file system, this drive is most likely on it too.
     fn guess(&self, drive: &DriveView, all: &[DriveView]) -> Option<SpaceReport> {
         let host = host_of(&drive.node);
         let beside = all.iter().filter(|other| host_of(&other.node) == host);
@@ -95,7 +96,7 @@ fn divide_file_systems(reports: &BTreeMap<String, SpaceReport>) -> BTreeMap<&str
     let mut shares = BTreeMap::new();
     for drives in file_systems.values() {
         let count = drives.len() as u64;
-        // The file system's free bytes are there only once. A current report of them is preferred.
+        // Count the file system's free bytes only once, from a current report if there is one.
         let common = drives.iter().map(|(_, it)| (it.is_current, it.shared_free_bytes)).max();
         let common = common.map_or(0, |(_, bytes)| bytes);
         let free = drives.iter().map(|(_, it)| it.own_free_bytes).fold(common, u64::saturating_add);
