@@ -1,4 +1,5 @@
-//! Claims: they keep the sweepers of all nodes away from records that a slow target is receiving.
+//! Claims keep the sweepers of all nodes from sending records that a slow target is still
+//! receiving.
 //!
 //! A claim is a record without events, whose metadata has the nonces of the claimed records. It
 //! only prevents duplicates, so one that is lost, late or left behind loses no event. Claims
@@ -22,7 +23,7 @@ use super::{
     records::{FeedRecord, RECORDS_AT_ONCE, RecordRange, remove, store},
 };
 
-/// A delivery that ends sooner costs no claim.
+/// A delivery that ends within this time stores no claim.
 pub(super) const CLAIM_AFTER: Duration = Duration::from_secs(1);
 
 /// A delivery has its claim by this time: 2 * `CLAIM_AFTER` + one write + clock skew.
@@ -30,7 +31,7 @@ pub(super) const CLAIMED_MICROS: u64 = 4_000_000;
 
 pub(super) const RENEW_EVERY: Duration = Duration::from_secs(5);
 
-/// After ten minutes a delivery is taken to hang, and other nodes may try.
+/// After this many renewals (ten minutes), a delivery is assumed to hang and other nodes may try.
 const RENEWALS_MAX: u32 = 120;
 
 /// More than 2 * `RENEW_EVERY`, so that one renewal may fail.
@@ -114,7 +115,8 @@ pub(super) fn cut_off_mark(node: Option<NodeIndex>) -> u64 {
     node.map_or(u16::MAX, |node| node.0).into()
 }
 
-/// The node whose [`cut_off_mark`] is in a claim. Nonces are random, so they are larger.
+/// The node whose [`cut_off_mark`] is in a claim. Nonces are random 64-bit numbers, so a number
+/// that fits in 16 bits is such a mark.
 pub(super) fn cut_off_node(claim: &BTreeSet<u64>) -> Option<NodeIndex> {
     u16::try_from(*claim.first()?).ok().map(NodeIndex)
 }

@@ -22,20 +22,20 @@ use super::{
     records::{FeedRecord, RECORDS_AT_ONCE, all_of, remove, remove_all, store},
 };
 
-/// From this age on, a record is the sweeper's.
+/// Records of at least this age are delivered by the sweeper.
 pub(super) const DUE_MICROS: u64 = 10_000_000;
 
 /// The courier begins no delivery after this age, so that a slow one has its claim in time:
 /// `FRESH_MICROS` + `CLAIMED_MICROS` < `DUE_MICROS`.
 const FRESH_MICROS: u64 = DUE_MICROS / 2;
 
-/// Bytes that wait in memory for one target, beside as many that are being delivered.
+/// The most bytes that wait in memory for one target. As many again may be in delivery.
 const QUEUE_BYTES_MAX: usize = 4 << 20;
 
-/// Memory of a record beside its events.
+/// The memory that a record takes in addition to its events.
 const RECORD_OVERHEAD_BYTES: usize = 256;
 
-/// The pause after a target took nothing, so that a dead one is not tried for every write.
+/// The pause after a target accepted no event, so that a dead target is not tried for every write.
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
 
 /// Delivered records are deleted together this often, so that they share messages and flushes.
@@ -60,7 +60,7 @@ impl Courier {
         }
     }
 
-    /// Has a stored record delivered. It never waits.
+    /// Queues a stored record for delivery, without waiting.
     pub(super) fn hand_over(self: &Arc<Self>, record: FeedRecord) {
         let Some(sink) = self.sink.get() else { return };
         let target = record.name.target.clone();
@@ -83,8 +83,8 @@ impl Courier {
         }
     }
 
-    /// Has a delivered record deleted soon. False if it is too old for that: a sweeper could come
-    /// first, and send its events again.
+    /// Queues a delivered record for deletion. Returns false if the record is too old to wait,
+    /// because a sweeper could then send its events again.
     fn remove_soon(self: &Arc<Self>, sets: &Sets, record: &FeedRecord) -> bool {
         if record.name.stored_micros < sets.now_micros().saturating_sub(FRESH_MICROS) {
             return false;
@@ -109,8 +109,8 @@ impl Courier {
     }
 }
 
-/// Sends the events of records to their target, and removes the delivered ones from the feed, or
-/// leaves that to the `courier`. Returns whether there were any.
+/// Sends the events of `records` to their target, and removes the delivered ones from the feed or
+/// leaves that to the `courier`. Returns whether any event was delivered.
 pub(super) async fn deliver(
     sets: &Sets,
     sink: &dyn EventSink,

@@ -1,5 +1,5 @@
 //! The stored form of events and of the names of their records (`docs/internals/format/feed.md`).
-//! Pure.
+//! This module does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +17,8 @@ use prost::Message;
 
 use super::changes::format::changes_of;
 
-/// Is added to the time in the name of a claim, which therefore sorts behind its target's records
-/// and is never due, not even for a release that does not know claims.
+/// The offset that is added to the time in a claim's name. A claim therefore sorts after its
+/// target's records and is never due, not even for a release that does not know claims.
 pub(super) const CLAIM_TIME_BASE: u64 = 1 << 63;
 
 /// Names sort by target, and then by age.
@@ -31,13 +31,14 @@ pub(super) struct RecordName {
     pub(super) target: String,
     /// When its events were first stored.
     pub(super) stored_micros: u64,
-    /// How many it has, so that a backlog is counted from names alone.
+    /// The number of its events, so that a backlog can be counted from names alone.
     pub(super) events: u16,
     pub(super) nonce: u64,
 }
 
 impl RecordName {
-    /// Below the names of all records that were stored for `target` at this time or later.
+    /// A lower bound for the names of all records that were stored for `target` at this time or
+    /// later.
     pub(super) fn bound(target: &str, stored_micros: u64) -> Bytes {
         let mut out = Writer::new();
         out.blob(target.as_bytes());
@@ -189,7 +190,8 @@ pub(super) fn events_of(
     Ok(encoded)
 }
 
-/// Sorts as orders do (INV-FEED-3). Two writers can draw the same time, so it has the writer too.
+/// An order as text that sorts like the order (INV-FEED-3). It includes the writer, because two
+/// writers can pick the same time.
 fn sequencer(order: Ballot) -> String {
     format!("{:016X}{:032X}", order.time.0, order.writer.0)
 }

@@ -1,4 +1,5 @@
-//! [`BatchLanes`]: queues by key, each worked off in batches by a task that ends when it is empty.
+//! [`BatchLanes`]: one queue, or *lane*, for each key. A task processes a lane in batches, and ends
+//! when the lane is empty.
 
 use std::{collections::HashMap, hash::Hash, mem};
 
@@ -36,7 +37,7 @@ impl<K: Hash + Eq + Clone, T> BatchLanes<K, T> {
         false
     }
 
-    /// All items that wait. `None` tells the task to end.
+    /// Takes all waiting items. `None` means that the lane is removed and its task must end.
     pub(super) fn take(&self, key: &K) -> Option<Vec<T>> {
         let mut lanes = self.0.lock();
         let queue = lanes.get_mut(key)?;
@@ -48,7 +49,7 @@ impl<K: Hash + Eq + Clone, T> BatchLanes<K, T> {
         Some(mem::take(&mut queue.items))
     }
 
-    /// The items that were added since [`Self::take`]. The task goes on even if there are none.
+    /// Takes the items that were added since [`Self::take`]. The lane stays even if there are none.
     pub(super) fn take_more(&self, key: &K) -> Vec<T> {
         let mut lanes = self.0.lock();
         let Some(queue) = lanes.get_mut(key) else { return Vec::new() };

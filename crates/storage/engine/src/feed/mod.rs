@@ -1,6 +1,9 @@
 //! The feed: events that are stored until their target has them (`docs/internals/protocol.md`, "The
 //! feed").
 //!
+//! A *target* is the receiver of notifications, such as a webhook, or one queue of a replication
+//! destination. A *record* is a register that holds a batch of events for one target.
+//!
 //! ```text
 //! chosen entry --> outbox --record stored--> courier --> target --> record deleted
 //!                               `--still there after 10 s--> sweeper --^
@@ -8,7 +11,7 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | this one | what operators ask for |
+//! | this one | the backlog as operators see and drop it |
 //! | `outbox` | the events of concurrent writes, stored as one record |
 //! | `courier` | delivery from the writer's memory |
 //! | `sweeper` | delivery of what is left in a set |
@@ -68,7 +71,7 @@ pub struct Feed {
 }
 
 impl Feed {
-    /// From now on, the events of writes to `sets` are stored.
+    /// Creates the feed, which from now on stores the events of writes to `sets`.
     pub(crate) fn new(sets: Arc<Sets>) -> Self {
         let courier = Arc::new(Courier::new(&sets));
         let expiry = Arc::new(ExpiryGuard::new(sets.seams.clock.clone()));
@@ -139,7 +142,7 @@ impl Feed {
         unsettled::are_settled(self.sets.all(), buckets).await
     }
 
-    /// Drives of an older release do not know the feed's keyspace.
+    /// Empty below the cluster level of events, because older drives lack the feed's keyspace.
     fn sets_with_records(&self) -> &[Set] {
         if self.sets.level() >= ClusterLevel::EVENTS { self.sets.all() } else { &[] }
     }

@@ -1,8 +1,8 @@
 //! [`Outbox`]: stores the events of this process' writes.
 //!
-//! Each lane has one record on its way at a time. The events that arrive meanwhile make the next
-//! one, which also waits up to one flush for the writes in flight. A single write therefore waits
-//! for one more flush, and many writes share it.
+//! Each lane stores one record at a time. The events that arrive meanwhile form the next record,
+//! which also waits up to one flush for the events of other writes in flight. An event therefore
+//! costs its write about one more flush, which many writes share.
 
 use std::{
     sync::{
@@ -38,18 +38,19 @@ use super::{
     records::{FeedRecord, store},
 };
 
-/// A full drive takes records up to this size as it takes deletes.
+/// A full drive still accepts records up to this size, as it accepts deletes.
 const RECORD_BYTES_MAX: usize = limits::INLINE_SHARD_BYTES_MAX as usize;
 
 /// A record waits at most this long for more events, however slow the last flush was.
 const FILL_WAIT_MAX: Duration = Duration::from_millis(250);
 
-/// The next record starts after this time, so that a set without a quorum delays no other for long.
+/// A lane starts its next record after this time even if the last one is not stored yet. A set
+/// without a quorum thus delays the other sets of its lane only briefly.
 const RECORD_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A set and a target. The notifications of a pool share the lane of its first set. Changes for
-/// replication stay with their objects, because a set that is lost must not take along the only
-/// record that an object of another set is unsent.
+/// replication stay in their object's set. Otherwise, losing one set could lose the only record
+/// that an object of another set is unsent.
 type OutboxLane = (SetIndex, String);
 
 /// An event whose write waits for it to be stored. Admission control bounds their number.
@@ -140,7 +141,7 @@ impl Outbox {
         };
         let outcome = stored.map(|record| self.hand_over(record));
         for event in batch {
-            // A client that hung up does not want to know.
+            // The receiver is gone if the client has disconnected.
             let _ = event.stored.send(outcome.clone());
         }
     }
@@ -176,7 +177,7 @@ impl EventRecorder for Outbox {
     }
 }
 
-/// Splits events into as few records as hold them.
+/// Splits events into as few records as the limits on size and count allow.
 fn batches_of(events: Vec<UnstoredEvent>, events_max: usize) -> Vec<Vec<UnstoredEvent>> {
     let mut batches: Vec<Vec<UnstoredEvent>> = Vec::new();
     let mut bytes = 0;

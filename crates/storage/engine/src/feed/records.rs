@@ -31,7 +31,8 @@ pub(super) const RECORDS_AT_ONCE: usize = 64;
 /// Sets that are tried, one after the other, for a new record.
 const HOMES_TRIED: usize = 2;
 
-/// Names that are tried while the outcome is unknown. A duplicate is only delivered twice.
+/// The most names that are tried while the outcome of each write is unknown. A duplicate record
+/// only causes a duplicate delivery.
 const NAMES_TRIED: usize = 3;
 
 /// The events of one target that were stored together.
@@ -62,7 +63,7 @@ impl RecordRange {
         Self { start: RecordName::bound(target, CLAIM_TIME_BASE), ..Self::of(target, u64::MAX) }
     }
 
-    /// The parts before `name` and from it on.
+    /// Splits the range into the names below `name` and the rest.
     pub(super) fn split_at(self, name: Bytes) -> (Self, Self) {
         let middle = name.max(self.start.clone());
         (
@@ -145,8 +146,8 @@ pub(super) async fn oldest_of_each_target(set: &Set) -> Result<Vec<RecordName>, 
     Ok(oldest)
 }
 
-/// Stores a record under a new name. It goes to the set that it names, unless that set's pool is
-/// being emptied or the write fails there. Returns it with its set and name.
+/// Stores a record under a new nonce, and returns it with its final set and name. It is stored in
+/// `record.set`, unless that set's pool has no weight or the write fails there.
 pub(super) async fn store(sets: &Sets, record: FeedRecord) -> Result<FeedRecord, StoreError> {
     let layout = sets.layout();
     let goal = layout.goal_map();

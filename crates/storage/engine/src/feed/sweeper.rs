@@ -32,11 +32,11 @@ use super::{
 /// How long one node sweeps a set.
 const TURN_MICROS: u64 = 30_000_000;
 
-/// Records of the first page of a pass, and of the first probe.
+/// The number of records in the first page of a pass, and in the first probe.
 const FIRST_PAGE_RECORDS: usize = 4;
 
-/// Records of the first page if the target took the last one. A slow webhook gets few pages in a
-/// turn, so each must fill its connections.
+/// The size of the first page if the target accepted the previous one. A slow webhook gets only a
+/// few pages in each turn, so each page must fill its connections.
 const RESUMED_PAGE_RECORDS: usize = 32;
 
 /// Pages double up to this size while the target takes events. Drives end a page at 1 MiB.
@@ -46,7 +46,8 @@ const PAGE_RECORDS_MAX: usize = 512;
 #[derive(Default)]
 struct BacklogProbe {
     start: Bytes,
-    /// Records of the last one. It doubles, so that a long run of rejected events is passed soon.
+    /// The size of the last probe. It doubles, so that a long run of rejected events is soon
+    /// passed.
     records: usize,
     /// Whether the target took events of the last page, so that no probe is needed.
     is_accepting: bool,
@@ -109,10 +110,11 @@ impl RepairJob for Sweeper {
     }
 }
 
-/// Delivers a target's due records until two pages bring nothing.
+/// Delivers a target's due records until the target has rejected two whole pages.
 ///
-/// The second of these pages is a probe, which moves through the backlog from pass to pass. Events
-/// that the target always rejects therefore do not block those behind them.
+/// The page after the first rejected one is a *probe*, whose position moves through the backlog
+/// from pass to pass. Events that the target always rejects therefore do not block those behind
+/// them.
 async fn drain(
     sets: &Sets,
     set: &Set,
@@ -124,7 +126,8 @@ async fn drain(
     let mut limit = if probe.is_accepting { RESUMED_PAGE_RECORDS } else { FIRST_PAGE_RECORDS };
     let mut has_failed = false;
     while let Some(range) = next.filter(|_| is_own_turn(set)) {
-        // Claims are deleted after their records, so they are read before them.
+        // Read the claims first. A claim is deleted after its records, so the other order could
+        // show a delivered record as unclaimed.
         let claimed: BTreeSet<u64> =
             read_claims(sets, set, target).await?.into_iter().flatten().collect();
         let (mut records, rest) = range.records(set, limit).await?;

@@ -25,7 +25,7 @@ const NOTICE: Duration = Duration::from_secs(3);
 /// The wait for movers after that. It is shorter than the timeout of `adminctl`.
 const MOVERS_WAIT: Duration = Duration::from_secs(20);
 
-/// A forgotten backup holds a decommission up for at most this long.
+/// The longest time limit of a backup, so that a forgotten one cannot block a decommission forever.
 const LIMIT_MAX: Duration = Duration::from_secs(90 * 24 * 3600);
 
 impl Moves {
@@ -48,7 +48,8 @@ impl Moves {
         let earlier = read_progress(&self.buckets).await?;
         let latest_clock = self.sets.now_micros() + limits::CLOCK_SKEW_MICROS_MAX;
         if earlier.backup_until_micros > 0 && !earlier.is_backing_up(latest_clock) {
-            // The copies so far must not pass as part of an extended backup.
+            // The earlier backup has lapsed. Extending it would make its copies look consistent, so
+            // end it with an error.
             return self.finish_backup().await;
         }
         let extend = |progress: &mut Progress| {

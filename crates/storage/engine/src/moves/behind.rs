@@ -5,10 +5,11 @@ use holdfast_register::bucket::{KeyRange, Ownership, PLAIN_RANGES_MAX};
 
 use super::ledger::PassOutcome;
 
-/// The size of a bucket's ranges. With its settings, the record then stays below 1 MiB.
+/// The most bytes for a bucket's ranges. With its settings, the record then stays below 1 MiB.
 const OWNERSHIP_BYTES_MAX: usize = 704 << 10;
 
-/// The number of ranges below cluster level 4. The other half is for the bounds of later windows.
+/// The most ranges below cluster level 4. The other half of the format's limit is reserved for the
+/// bounds of later windows.
 const UNCOMPRESSED_RANGES_MAX: usize = PLAIN_RANGES_MAX / 2;
 
 /// Hands a frozen window over without the keys that are not in sync (INV-MOVE-3). If the record

@@ -19,10 +19,10 @@ const RENEW_EVERY: Duration = Duration::from_secs(2);
 /// How long a lease lasts: several renewals beyond the largest clock difference.
 const LEASE_MICROS: u64 = 2 * limits::CLOCK_SKEW_MICROS_MAX;
 
-/// How long a bucket rests after a mover could not finish it.
+/// The wait before a bucket is retried after a mover could not finish it.
 const RETRY_MICROS: u64 = 15_000_000;
 
-/// Blockers that the document keeps, and those of one bucket.
+/// The most blockers that the document keeps, in total and for one bucket.
 const BLOCKERS_MAX: usize = 128;
 const BLOCKERS_OF_BUCKET_MAX: usize = 32;
 
@@ -41,9 +41,10 @@ pub(super) struct MoveClaim<'a> {
     pub(super) mover: u64,
     is_worker: bool,
     state: Mutex<ClaimState>,
-    /// Renewals go one at a time, so that the stored counters only rise.
+    /// Serializes renewals, so that the stored counters only rise.
     renewing: tokio::sync::Mutex<()>,
-    /// Locked for reading while a body is copied or a window is cleared, which no pause interrupts.
+    /// Read-locked while a body is copied or a window is cleared. A pause interrupts neither, so
+    /// the lease counts as idle only while this is unlocked.
     pub(super) busy: tokio::sync::RwLock<()>,
 }
 
@@ -56,12 +57,12 @@ struct ClaimState {
     /// The number of further keys that were left behind.
     unnamed_blockers: u64,
     bytes_per_second: u64,
-    /// The same for this bucket's mover and workers together.
+    /// The recent speed of this bucket's mover and workers together.
     bucket_bytes_per_second: u64,
     is_paused: bool,
     /// The offline drives whose shards count as lost, once the operator has accepted losses.
     accepted_loss: Option<Vec<String>>,
-    /// The same when the lease was taken.
+    /// The value of `accepted_loss` when the lease was taken.
     accepted_loss_at_start: Option<Vec<String>>,
     /// This bucket's share of the rate limit; 0 for none.
     rate_limit: u64,
@@ -84,7 +85,7 @@ pub(super) fn is_available(
     }
     let rests = |blocker: &Blocker| blocker.bucket == bucket && blocker.retry_micros > now_micros;
     let is_resting = progress.goal == goal && progress.blockers.iter().any(rests);
-    // A pause leaves only the windows of dead movers to be closed.
+    // During a pause, a lease is taken only to close the window of a dead mover.
     let is_wanted = progress.goal <= goal && (!progress.is_paused(now_micros) || lease.is_some());
     bucket.is_empty() || (is_wanted && !is_resting)
 }
@@ -105,7 +106,7 @@ impl<'a> MoveClaim<'a> {
                 progress.leases.push(lease.clone());
             }
         };
-        // Even an edit that changes nothing outbids the movers that are renewing their leases.
+        // Read first, because even an edit that changes nothing competes with lease renewals.
         let stored = read_progress(&moves.buckets).await?;
         if !is_available(&stored, &lease.bucket, &lease.node, goal, now) {
             return Ok(None);
@@ -294,7 +295,7 @@ impl<'a> MoveClaim<'a> {
         self.state.lock().accepted_loss.clone()
     }
 
-    /// The bytes per second that this bucket is limited to, and those that were copied recently.
+    /// This bucket's rate limit (0 for none) and its recent speed, in bytes per second.
     pub(super) fn rates(&self) -> (u64, u64) {
         let state = self.state.lock();
         (state.rate_limit, state.bucket_bytes_per_second)

@@ -1,4 +1,4 @@
-//! [`Copier`]: one register, written to another set and read back from there.
+//! [`Copier`]: copies one register to another set, and verifies the copy by reading it back.
 //!
 //! The record is copied as it is, so ETag, time, tags, lock and encryption envelope stay. A body is
 //! copied as it is stored, which needs no encryption key, and is encoded for the target's width.
@@ -36,9 +36,10 @@ use super::{Moves, claim::MoveClaim, fence::WindowFence};
 pub(super) enum PassKind {
     /// The first, which keeps to the rate limit.
     First,
-    /// A later one. It has to be faster than the clients, so it only counts against the limit.
+    /// A later one. It has to be faster than the clients, so its bytes are counted against the
+    /// limit but it never waits for it.
     CatchUp,
-    /// The last, for which requests wait. It waits for no other work of the node.
+    /// The last, during which requests wait. It therefore waits for no other work of the node.
     Frozen,
 }
 
@@ -65,7 +66,7 @@ struct SourceBytes<'a> {
     range: Range<u64>,
 }
 
-/// What is written to the target beside a body.
+/// An entry to write to the target, without its body.
 struct TargetEntry<'a> {
     register: (&'a RegisterKey, VersionId),
     draft: Draft,
@@ -73,8 +74,8 @@ struct TargetEntry<'a> {
 }
 
 impl Copier<'_> {
-    /// Makes the target's register say what was `found` in the source. Returns the target's
-    /// operation.
+    /// Makes the target's register equal to what was `found` in the source. Returns the operation
+    /// that it wrote in the target.
     pub(super) async fn copy(
         &self,
         register: (&RegisterKey, VersionId),
@@ -146,7 +147,7 @@ impl Copier<'_> {
         let entry = &found.candidate.entry;
         let order = (register.0.space == Keyspace::Object).then_some(entry.order);
         let original = Original { ballot_time: entry.ballot.time, order };
-        // A copy is no new write, so it has no event.
+        // A copy is not a new write, so it gets no event note.
         let metadata =
             order.map_or_else(|| entry.metadata.clone(), |_| without_note(&entry.metadata));
         let record = Draft::record(self.moves.sets.draw_operation(), metadata);
@@ -228,7 +229,8 @@ impl Copier<'_> {
     ) -> Result<Candidate, StoreError> {
         let size = bytes.range.end - bytes.range.start;
         let _large = self.admit(size).await;
-        // Requests wait for a frozen window, and drives keep a reserve for the registry.
+        // These two skip the reservation: requests are waiting for a frozen window, and drives keep
+        // their own reserve for the registry.
         let _space =
             if self.kind == PassKind::Frozen || bytes.key.bucket == BucketStamp::REGISTRY.id {
                 None
@@ -301,7 +303,7 @@ impl Copier<'_> {
         let sent = sent.map(|(digest, _permit)| digest);
         let is_same = |copy: &FoundValue| {
             let entry = &copy.candidate.entry;
-            // The mark of a lock may have been put in front of the record.
+            // The write may have prepended a lock record to the metadata.
             entry.metadata.ends_with(&metadata)
                 && (entry.kind, entry.geometry.size, &entry.parts) == (kind, size, &parts)
                 && original.order.is_none_or(|order| order == entry.order)
@@ -325,8 +327,8 @@ impl Copier<'_> {
         }
     }
 
-    /// Fails unless as many drives have all parts of an object as its widest part needs to be
-    /// acknowledged. Drives check a copy's parts when they accept its entry (INV-REF-2).
+    /// Fails unless `A_v` drives have all parts of a copied object, with the `A_v` of its widest
+    /// part. Drives check a copy's parts when they accept its entry (INV-REF-2).
     async fn check_holders(
         &self,
         (key, version): (&RegisterKey, VersionId),

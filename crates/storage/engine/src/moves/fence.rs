@@ -1,4 +1,4 @@
-//! [`WindowFence`]: the stamp under which a node works on a window.
+//! The window stamp, [`WindowFence`]: the bucket stamp under which a node works on a window.
 //!
 //! A change of the bucket's settings raises its epoch, but leaves the window as it is. The work
 //! then continues under the new stamp, so that no body is copied twice. Any change of the window
@@ -17,10 +17,12 @@ use crate::bucket::install;
 
 use super::{Moves, subject::MoveSubject};
 
-/// How often the record is read while long copies, or a pause, send no request that would fail.
+/// How often the record is read to notice a changed window. During a long copy or a pause, no
+/// request is sent whose refusal would show the change.
 const WATCH_EVERY: Duration = Duration::from_secs(2);
 
-/// Attempts of a write whose failures coincide with new epochs, which may not be their cause.
+/// The most attempts of a write that fails while the epoch changes. The new epoch may not be the
+/// cause, so the retries are limited.
 const ATTEMPTS_MAX: u32 = 4;
 
 /// Entries that a node writes at once in a window. They may all share one message to each node.
@@ -33,7 +35,7 @@ pub(super) struct WindowFence<'a> {
     pub(super) window: &'a MoveWindow,
     pub(super) writes: Semaphore,
     stamp: Mutex<BucketStamp>,
-    /// One request reads the record for all that have failed.
+    /// Lets one request read the record on behalf of all that have failed.
     refreshing: tokio::sync::Mutex<()>,
 }
 
@@ -79,8 +81,8 @@ impl<'a> WindowFence<'a> {
         }
     }
 
-    /// As [`Self::run`], for a write that draws a new operation each time. It is also repeated if
-    /// the change came halfway through it.
+    /// As [`Self::run`], for a write that uses a new operation ID each time. The write is also
+    /// repeated if the settings changed partway through it.
     pub(super) async fn run_repeatable<T, F>(
         &self,
         write: impl Fn(BucketStamp) -> F,

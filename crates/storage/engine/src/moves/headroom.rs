@@ -42,9 +42,10 @@ struct TargetSpace {
 #[derive(Clone, Copy)]
 struct SpaceMeasurement {
     expires: Instant,
-    /// What the set could take.
+    /// The space that the set had available for moves.
     spare: DriveBytes,
-    /// What this node was copying then, and has started since.
+    /// The space of this node's copies that were in flight at the measurement or have started
+    /// since.
     taken: DriveBytes,
     fullest_slot: usize,
 }
@@ -100,7 +101,7 @@ impl Headroom {
 pub(super) struct WindowSpace<'a> {
     headroom: &'a Headroom,
     sets: &'a Sets,
-    /// The source sets, which share the targets' space.
+    /// The number of source sets, which share the targets' space.
     sources: u64,
     start: &'a Bytes,
     needed: HashMap<SetIndex, DriveBytes>,

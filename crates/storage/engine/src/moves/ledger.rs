@@ -13,10 +13,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::loss::LossRecord;
 
-/// Receipts that fit in one document, at 40 bytes each. The mover repeats any further copies.
+/// The most receipts that fit in one document, at 40 bytes each. The mover repeats the copies that
+/// have none.
 const RECEIPTS_MAX: usize = 24_000;
 
-/// Stands for a register. A collision only repeats a copy, because operations must match too.
+/// Identifies a register. A collision only repeats a copy, because the operations must match too.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct RegisterHash(u64);
 
@@ -41,7 +42,8 @@ pub(super) struct CopyLedger {
     pub(super) cleared: HashSet<OperationId>,
     /// Whether a pass has reached the end of the window.
     pub(super) is_copied_once: bool,
-    /// Whether a scan has found no object whose copy is worth keeping during a pause.
+    /// Whether the last scan found only small objects, whose copies are not worth keeping during a
+    /// pause.
     pub(super) has_only_small_objects: bool,
     /// The maps of the keys while the window was copied.
     pub(super) ownership_before: Option<Ownership>,

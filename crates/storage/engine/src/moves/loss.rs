@@ -55,7 +55,7 @@ pub(super) struct LossRecord {
     /// The encoded key and version of its register.
     #[prost(bytes = "bytes", tag = "1")]
     register: Bytes,
-    /// The time of its order, which tells it from later writes to the register.
+    /// The time of its order, which distinguishes it from later writes to the register.
     #[prost(uint64, tag = "2")]
     order: u64,
     #[prost(string, tag = "3")]
@@ -159,8 +159,8 @@ async fn serving_among(moves: &Moves, ids: &[String]) -> Vec<String> {
     serving
 }
 
-/// Fails unless some blocker is a version with too few shards. Returns the drives that might
-/// have the missing ones.
+/// Fails unless some blocker is a version with too few shards. Returns the unresponsive drives,
+/// which might have the missing shards.
 async fn confirm_loss(moves: &Moves, blockers: &[Blocker]) -> Result<SilentDrives, StoreError> {
     let mut checks = Vec::new();
     for Blocker { bucket, key, .. } in blockers.iter().filter(|it| !it.key.is_empty()) {
@@ -257,7 +257,7 @@ async fn lost_version(
     Ok(Some(LostVersion { bucket, key, version_id, part, size, etag, modified_micros }))
 }
 
-/// The time of the order of a register's value, if that has bytes.
+/// The time of the order of a register's value, or `None` unless that value is an object or a part.
 async fn current_order(
     moves: &Moves,
     live: LiveBucket,
@@ -272,7 +272,8 @@ async fn current_order(
     Ok(found.filter(|it| it.entry.kind == EntryKind::Put).map(|it| it.entry.order.time.0))
 }
 
-/// If the drives that reply have too few shards of a version, returns the other drives.
+/// If the drives that reply have too few shards of a version, returns the drives that did not
+/// reply.
 pub(super) async fn shortage(
     set: &Set,
     stamp: BucketStamp,

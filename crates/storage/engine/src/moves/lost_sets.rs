@@ -1,11 +1,12 @@
-//! Gives up erasure sets that are gone for good (`docs/internals/protocol.md`, "Lost sets").
+//! Gives up erasure sets that are permanently lost (`docs/internals/protocol.md`, "Lost sets").
 //!
-//! ```text
-//! 1 the layout names the sets as lost        crash: their keys return 503; any node goes on
-//! 2 each bucket's record names the loss      crash: repeated for the buckets that do not
-//! 3 copies of the lost keys are removed      crash: repeated unless the record says it is done
-//! 4 the layout gives the keys to other sets
-//! ```
+//! 1. The layout names the sets as lost. Their keys return 503 until step 4.
+//! 2. Each bucket's record notes the loss.
+//! 3. In open windows, the copies of the lost sets' keys are removed.
+//! 4. The layout gives those keys to other sets.
+//!
+//! After a crash, any node repeats steps 2 to 4. It skips the steps that a bucket's record shows as
+//! done.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -169,12 +170,13 @@ impl LostSets {
         next.loss_known = loss.max(record.loss_known);
         if stuck.is_some() {
             if record.loss_known < loss {
-                // Its mover must not go on with the sources and targets that it has computed.
+                // Take the window from its mover, whose sources and targets are outdated now.
                 let taken = ownership.taken_over(self.sets.draw_operation());
                 let next = next.owned_as(&taken.expect("there is a window"));
                 return self.replace_record(name, record, next).await.map(|()| false);
             }
-            // This ends the writes of movers, and after step 3 those of a slower node at step 3.
+            // This ends the writes of movers. After step 3, it also stops a slower node that is
+            // still removing copies.
             self.buckets.install_stamp(record.stamp()).await?;
         }
         if record.loss_cleared >= loss {

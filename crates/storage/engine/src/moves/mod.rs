@@ -1,12 +1,18 @@
-//! Moves between pools: every bucket is brought to the layout's newest map, one window of keys at a
-//! time (`docs/internals/protocol.md`, "Moves between pools").
+//! Moves between pools: every bucket is brought to the layout's newest map, the *goal*
+//! (`docs/internals/protocol.md`, "Moves between pools").
+//!
+//! A bucket's *mover* is the node that holds its lease. It works on one *window*, a range of keys,
+//! at a time. It copies the window from the source sets to the targets, and *freezes* it to copy
+//! the last changes while requests wait. It then *hands* the keys *over* to the targets, and
+//! *clears* the source. A freeze that takes too long is *thawed*, which returns the window to
+//! copying. A *blocker* is a stored reason why a key or a bucket cannot be moved.
 //!
 //! | module | holds |
 //! |---|---|
-//! | this one | what operators ask for, and each node's rounds over the buckets |
+//! | this one | the operator's commands, and each node's rounds over the buckets |
 //! | `workers` | the background workers that run those rounds and measure free space |
 //! | `backup` | the pause of moves and re-encoding while the drives are copied |
-//! | `claim` | a mover's lease, counters and orders |
+//! | `claim` | a mover's lease and counters, and the commands that it receives |
 //! | `subject` | what is moved: a bucket, or the registry |
 //! | `mover` | the steps of a window |
 //! | `plan` | how many keys the next window gets |
@@ -23,7 +29,7 @@
 //! | `space` | the free space of the sets during a move |
 //! | `headroom` | the free space that a move leaves in its targets |
 //! | `proof` | the scan of a drained pool |
-//! | `lost_sets` | giving up sets that are gone for good |
+//! | `lost_sets` | giving up sets that are permanently lost |
 
 mod backup;
 mod behind;
@@ -88,7 +94,8 @@ const BUCKETS_AT_ONCE: usize = 4;
 const LARGE_BODIES_MIN: usize = 4;
 const LARGE_BODIES_MAX: usize = 32;
 
-/// A node copies one large body for this many bytes of its body buffers. Each takes some stripes.
+/// A node copies one large body at a time for each this many bytes of its body buffers. Each copy
+/// takes a few stripes of memory.
 const BUFFER_BYTES_PER_BODY: usize = 64 << 20;
 
 /// This process' part in moving data between pools.
@@ -96,13 +103,13 @@ pub struct Moves {
     sets: Arc<Sets>,
     buckets: Arc<Buckets>,
     uploads: Arc<Uploads>,
-    /// It limits the registers in work while clients are busy. It is not the one that rebuilds use,
-    /// because a paused rebuild keeps its turns.
+    /// Limits the registers that are copied at once while clients are busy. Rebuilds use another
+    /// throttle, because a paused rebuild keeps its permits.
     turns: Throttle,
     pace: MovePace,
     headroom: Headroom,
     large_bodies: Semaphore,
-    /// As many again for frozen windows, which must not wait for the copies of other buckets.
+    /// Separate permits for frozen windows, which must not wait for the copies of other buckets.
     frozen_bodies: Semaphore,
     /// Whether a set is so full that the rate limit is ignored.
     is_urgent: AtomicBool,
@@ -174,7 +181,8 @@ impl Moves {
         let Some(placed) = placed.filter(|_| goal == self.sets.layout().goal().0) else {
             return Ok(());
         };
-        // After an error, the mover finds its cause and reports it.
+        // An error of the shortcut is ignored, because the regular mover finds and reports its
+        // cause.
         if Box::pin(empty::try_move(self, &subject, &placed, goal)).await != Ok(true) {
             self.carry(subject, goal).await?;
         }
@@ -216,7 +224,7 @@ impl Moves {
         Ok(left)
     }
 
-    /// The document of the move, unless `goal` has been reached.
+    /// The move's stored progress, or `None` if `goal` has been reached.
     async fn unfinished(&self, goal: u32) -> Result<Option<Progress>, StoreError> {
         if goal <= self.reached.load(Relaxed) {
             return Ok(None);

@@ -1,8 +1,8 @@
 //! [`Mover`]: takes a subject through its windows. Each step reads the record, does the work of
 //! the state that it finds, and writes the next state on condition that the record is unchanged.
 //!
-//! A crash at any point leaves a state that the next mover takes over. It writes the earlier copies
-//! again, except the parts of objects that were not finished.
+//! A crash at any point leaves a state that the next mover can take over. That mover copies the
+//! window again, but reuses the verified parts of objects whose copy was not finished.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -31,7 +31,7 @@ use super::{
     tasks,
 };
 
-/// Passes over a window before it is frozen, however much the last one had to copy.
+/// The most passes over a window before it is frozen, however much the last one had to copy.
 const PASSES_MAX: u32 = 4;
 
 /// A pass that takes at most this long leaves little for the freeze to copy.
@@ -54,15 +54,18 @@ pub(super) struct Mover<'a> {
     /// The ID under which other nodes may have copied for this window. The mover takes the window
     /// over from that ID before it writes anything else (INV-MOVE-8).
     shared_id: Option<OperationId>,
-    /// For each source map, where its next window begins at the earliest; `None` behind its keys.
+    /// For each source map, the first key at which its next window can begin. `None` once there are
+    /// no more keys to try.
     cursors: BTreeMap<u32, Option<Bytes>>,
-    /// Keys that clients have kept busy twice, and that get a window each.
+    /// Keys that were left behind twice because clients kept changing them. Each gets its own
+    /// window.
     busy_keys: Vec<Bytes>,
     /// The last window that this mover has opened at its cursor.
     opened: Option<KeyRange>,
     /// When this mover began.
     since: HybridTime,
-    /// Before this key, no client appends rising keys at the source any more.
+    /// Below this key, there is no need to look for clients that append rising keys (see
+    /// `plan::range_ahead`).
     bounded_until: Bytes,
     /// No window is opened before this, because each step makes every gateway read the record.
     next_window_at: Instant,
@@ -170,7 +173,7 @@ impl<'a> Mover<'a> {
         Ok(placed.ownership.opened(range, goal, self.id))
     }
 
-    /// The keys of the next window, which begins with a `range` that has to move.
+    /// Picks the keys of the next window. `range` is the first range that has to move.
     async fn plan(
         &mut self,
         placed: &Placed,
@@ -181,7 +184,8 @@ impl<'a> Mover<'a> {
         claim.reach(&range.start);
         let fit = |range| plan::next_window(moves, claim, placed, range, (from, goal));
         let mut window = fit(range.clone()).await?;
-        // Ranges that were left behind are small, and there may be thousands of them.
+        // Ranges that were left behind are small, and there may be thousands of them. One window
+        // should therefore cover as many as fit.
         let trimmed = |range: KeyRange| {
             let last = placed.ownership.ranges_of(from, &range).last();
             KeyRange { end: last.and_then(|last| last.end), ..range }
@@ -216,14 +220,16 @@ impl<'a> Mover<'a> {
         Ok(ownership.taken_over(self.id).expect("there is a window"))
     }
 
-    /// Copies the window and freezes it, or has all nodes copy it and takes it back from them.
-    /// Gives it up if the move has to stop.
+    /// Copies the window and freezes it. If the window is worth sharing, it instead has all nodes
+    /// copy it, and then takes it over under a new ID. It gives the window up if the move has to
+    /// stop.
     async fn copy(
         &mut self,
         placed: &Placed,
         fence: &WindowFence<'_>,
     ) -> Result<Ownership, StoreError> {
-        // INV-MOVE-4: the lease is confirmed after the window was opened and before any copy.
+        // Confirm the lease after the window was opened and before any copy, because purgers find
+        // open windows through the leases (INV-MOVE-4).
         self.claim.renew().await?;
         let ownership = &placed.ownership;
         self.ledger.get_mut().ownership_before = Some(ownership.clone());

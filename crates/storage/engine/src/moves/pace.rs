@@ -35,9 +35,9 @@ pub(super) struct MovePace {
 struct CopyAllowance {
     /// Bytes per second; 0 for no limit.
     rate: f64,
-    /// It fills at the rate.
+    /// The token bucket that fills at `rate`.
     average: f64,
-    /// It fills at the peak rate.
+    /// The token bucket that fills at `PEAK_FACTOR` times `rate`.
     peak: f64,
     filled_micros: u64,
     limited_micros: u64,

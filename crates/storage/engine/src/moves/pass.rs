@@ -1,8 +1,9 @@
 //! [`Pass`]: one comparison of a window's registers in their source and target sets, and the writes
 //! that follow from it.
 //!
-//! A register is in sync when the [`CopyLedger`] has the very operations that both sets show. Each
-//! register of the target has one writer at a time, so the ledger is enough to tell (INV-MOVE-3).
+//! A register is *in sync* if the operations that the two sets show are those that the
+//! [`CopyLedger`] has recorded for its verified copy. That is sufficient, because each register of
+//! the target has only one writer at a time (INV-MOVE-3).
 
 use std::collections::BTreeMap;
 
@@ -46,11 +47,12 @@ const REGISTERS_OF_KEY_AT_ONCE: usize = WRITES_AT_ONCE;
 /// Registers of all keys that it works on at once, which bounds the memory for inline shards.
 const REGISTERS_AT_ONCE: usize = 512;
 
-/// Keys that may fail before a pass ends: their cause is most likely not their own. Keys that
-/// cannot be read do not count.
+/// A pass ends when more keys than this have failed, because the cause is then probably a common
+/// one. Unreadable keys and a full target do not count.
 const FAILED_KEYS_MAX: usize = 31;
 
-/// After this many thaws no key is left behind for its size: the record may have no space for them.
+/// After this many thaws, large keys are copied during the freeze instead of being left behind. The
+/// bucket's record may have no space for their ranges.
 const THAWS_WITH_KEYS_LEFT: u8 = 3;
 
 /// What a scan shows of a register.
@@ -95,7 +97,7 @@ pub(super) struct Pass<'a> {
     pub(super) ledger: &'a Mutex<CopyLedger>,
     pub(super) fence: &'a WindowFence<'a>,
     pub(super) kind: PassKind,
-    /// The keys, which are in the window.
+    /// The keys that the pass covers, which are within the window.
     pub(super) range: &'a KeyRange,
     pub(super) spaces: &'a [Keyspace],
     /// The task that it carries out, if it is not a pass of the window's mover.
@@ -129,7 +131,7 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Brings the target's registers up to the source's.
+    /// Copies every register that is not in sync to the target.
     pub(super) async fn copy(self) -> Result<PassOutcome, StoreError> {
         let mut outcome = PassOutcome::default();
         let permits = &Semaphore::new(REGISTERS_AT_ONCE);
@@ -153,8 +155,8 @@ impl<'a> Pass<'a> {
         Ok(outcome)
     }
 
-    /// Writes a tombstone in the set that does not own its key, for each register that either set
-    /// shows. It also covers writes that only a few drives of that set have accepted (INV-MOVE-5).
+    /// For each register that either set shows, writes a tombstone in the set that does not own its
+    /// key. That also covers writes that only a few drives of that set have accepted (INV-MOVE-5).
     pub(super) async fn clear(self) -> Result<(), StoreError> {
         let _busy = self.claim.busy.read().await;
         let permits = &Semaphore::new(REGISTERS_AT_ONCE);
@@ -238,8 +240,9 @@ impl<'a> Pass<'a> {
         Ok(found)
     }
 
-    /// Whether the window's source map placed a key when the window was opened (INV-MOVE-2). A
-    /// mover that took over after the hand-over cannot tell, and clears earlier moves again.
+    /// Whether a key belongs to the window, which it does if the source map placed it when the
+    /// window was opened (INV-MOVE-2). A mover that took over after the hand-over cannot know that,
+    /// and also clears the keys of earlier windows again.
     fn concerns(&self, key: &[u8]) -> bool {
         let MoveWindow { from, to, state, .. } = *self.window;
         let map = self.placed.ownership.map_of(key);
@@ -250,7 +253,8 @@ impl<'a> Pass<'a> {
         map == from || (state == WindowState::Clearing && map == to && was_handed_over())
     }
 
-    /// Returns whether the key is in sync. It is not while clients are busy with it.
+    /// Copies the registers of a key that are not in sync. Returns false if the key has to be left
+    /// for later, for example because clients keep changing it.
     async fn sync_key(&self, key: &KeyPairs, permits: &Semaphore) -> Result<bool, StoreError> {
         let copier = &self.copier(key)?;
         let source_of = |pair: &RegisterPair| pair.source.filter(|_| self.is_wanted(&pair.key));
@@ -301,7 +305,8 @@ impl<'a> Pass<'a> {
             && self.window.range != KeyRange::single(key)
     }
 
-    /// The parts of a finished upload are not copied: its object brings its own bytes.
+    /// False for the parts of an upload that is not open. A completed object is copied with its
+    /// bytes, so those parts are not needed.
     fn is_wanted(&self, key: &RegisterKey) -> bool {
         let upload = &key.name[..key.name.len().saturating_sub(size_of::<u16>())];
         key.space != Keyspace::Part || self.ledger.lock().open_uploads.contains(upload)
@@ -344,7 +349,8 @@ impl<'a> Pass<'a> {
         }
         let hash = RegisterHash::of(&pair.key, pair.version);
         let is_open = phase_of(&pair.key, found.as_ref()) == Some(UploadPhase::Open);
-        // Before the write, which may leave traces and then fail or be cancelled.
+        // Forget the earlier copy first, because the write may reach some drives and then fail or
+        // be cancelled.
         self.ledger.lock().synced.remove(&hash);
         let target = match copier.copy(register, found.as_ref()).await {
             Err(error) if !is_outdated(&error) && self.kind != PassKind::Frozen => {
@@ -407,7 +413,7 @@ impl<'a> Pass<'a> {
             let pair = &key.pairs[at];
             let shown = if is_handed_over { pair.source } else { pair.target };
             let is_cleared = match pair.key.space {
-                // A part that comes up again is of no open upload, and is swept.
+                // A part that reappears later belongs to no open upload, so a sweep removes it.
                 Keyspace::Part => shown.is_none_or(|shown| shown.is_gone),
                 _ => shown.is_some_and(|it| self.ledger.lock().cleared.contains(&it.operation)),
             };
@@ -455,7 +461,8 @@ impl<'a> Pass<'a> {
             Ok(false) => drop(outcome.behind.insert(key.name, None)),
             Err(error) if is_outdated(&error) => return Err(error),
             Err(error) => {
-                // What has found space in a full target is handed over.
+                // A full target does not end the pass, so that the keys that did fit are handed
+                // over.
                 let is_full = matches!(error, StoreError::Full { .. });
                 outcome.failures +=
                     usize::from(!is_full && !self.copier(&key)?.is_unreadable(&error));

@@ -30,7 +30,7 @@ const REGISTERS_MIN: usize = 500;
 /// Without a rate limit, a window has at least this many bodies for each node, however large.
 const BODIES_PER_NODE: u64 = 4;
 
-/// So many new keys in a row are taken for the work of a client that appends rising keys.
+/// This many new keys in a row are taken as a sign of a client that appends rising keys.
 const RISING_RUN_MIN: usize = 32;
 
 /// What one keyspace of one source set may contribute to a window.
@@ -40,9 +40,9 @@ struct WindowBudget {
     registers: usize,
     /// Bytes of the registers that move.
     bytes: u64,
-    /// The source sets, which share the free space of the targets.
+    /// The number of source sets, which share the free space of the targets.
     sources: u64,
-    /// The most that one body counts for. Only one node can work on it.
+    /// The most bytes that one body is counted as, because only one node can work on it.
     body_bytes_max: u64,
 }
 
@@ -54,7 +54,7 @@ pub(super) async fn next_window(
     range: KeyRange,
     (from, to): (u32, u32),
 ) -> Result<KeyRange, StoreError> {
-    // Between ranges that were left behind, passes also scan the keys that have moved.
+    // A window over several ranges that were left behind also scans the moved keys between them.
     let has_gaps = placed.ownership.ranges_of(from, &range).nth(1).is_some();
     let sources = moves.buckets.sets_in([from, if has_gaps { to } else { from }]);
     let bytes = match claim.rates() {
@@ -84,7 +84,8 @@ pub(super) async fn next_window(
     Ok(KeyRange { end: end.or(range.end), start: range.start })
 }
 
-/// The position behind the key that uses up a set's budget; `None` if the whole range fits.
+/// The key at which a set's budget or the target's space ends the window. `None` if the whole range
+/// fits.
 async fn end_in(
     moves: &Moves,
     (set, space): (&Set, Keyspace),
@@ -121,9 +122,9 @@ async fn end_in(
     Ok(None)
 }
 
-/// The empty range ahead of clients that append rising keys, if `rest` begins with a run of keys
-/// that were written after `since`. Handing it over first sends their next keys to the target, so
-/// they cannot outrun the mover. The range may have no key at all.
+/// Finds the empty range ahead of clients that append rising keys, if `rest` begins with a run of
+/// keys that were written after `since`. Handing that range over first sends their next keys to the
+/// target, so they cannot outrun the mover. The range's start may equal its end.
 pub(super) async fn range_ahead(
     set: &Set,
     stamp: BucketStamp,

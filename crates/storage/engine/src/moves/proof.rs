@@ -1,5 +1,5 @@
-//! The proof that a pool is empty: no record names a map with it, and a fresh scan of its sets
-//! finds nothing live.
+//! The proof that a pool is empty: no bucket's record uses a map with that pool, and a new scan of
+//! its sets finds nothing live.
 
 use bytes::Bytes;
 use holdfast_engine_api::StoreError;
@@ -18,12 +18,12 @@ use crate::{
 
 use super::{Moves, subject::MoveSubject};
 
-/// Keys that a proof names.
+/// The most remaining keys that a proof lists by name.
 const NAMED_KEYS_MAX: usize = 20;
 
 impl Moves {
-    /// Scans a pool that the move has emptied, and keeps the result for [`Self::status`]. A write
-    /// that was never acknowledged can come up there late; the result then names its key.
+    /// Scans a pool that the move has emptied, and stores the result for [`Self::status`]. A write
+    /// that was never acknowledged can appear there late, and the result then names its key.
     ///
     /// # Errors
     /// When a bucket or the registry may still use the pool, or one of its sets lacks drives.

@@ -31,10 +31,12 @@ const REGISTER_BYTES: u64 = 32 << 10;
 /// A rate limit that allows less work per second than this is reached by one node alone.
 const ONE_NODE_BYTES_PER_SECOND: u64 = 32 << 20;
 
-/// Less work than this many of the smallest tasks is done before another node would notice it.
+/// A window with less work than this many of the smallest tasks is not shared. It would be done
+/// before another node noticed it.
 const TASKS_MIN: u64 = 8;
 
-/// Tasks of a window for each node, so that fast nodes can take more than slow ones; and in all.
+/// The tasks of a window for each node, so that fast nodes can take more than slow ones.
+/// `TASKS_MAX` limits their total.
 const TASKS_PER_NODE: u64 = 16;
 const TASKS_MAX: u64 = 256;
 
@@ -209,8 +211,9 @@ struct TaskWorker<'a> {
 }
 
 impl TaskWorker<'_> {
-    /// Takes tasks until none has been offered for a while. After an error, a task may be stored
-    /// as taken by this lease, so the caller must see to it that nobody waits for that.
+    /// Takes tasks until none has been offered for a while. After an error, a task may still be
+    /// stored as taken by this lease. The caller must then end the lease or stop waiting for the
+    /// task.
     async fn run(&self) -> Result<(), StoreError> {
         let mut running = FuturesUnordered::new();
         let mut started = BTreeSet::new();

@@ -10,10 +10,10 @@ use crate::set::{Set, sets::DriveResults};
 
 use super::Moves;
 
-/// The rate limit is ignored while a source has less than one part in this many of its space free.
+/// The rate limit is ignored while a source's free space is below its capacity divided by this.
 const URGENT_FREE_DIVISOR: u64 = 20;
 
-/// Tells each set how many bytes it can take until the next call, if data is leaving it.
+/// Measures the sets that lose keys, and sets how many bytes each can accept until the next call.
 pub(crate) async fn measure(moves: &Moves) {
     let layout = moves.sets.layout();
     let progress = moves.unfinished(layout.goal().0).await;

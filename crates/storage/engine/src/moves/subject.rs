@@ -16,7 +16,8 @@ use crate::set::{Set, registry::PINNED_PREFIX, scan::ScanPosition, sets::Registr
 use super::Moves;
 
 /// A bucket's keyspaces, in the order in which they are compared. Uploads come first, because only
-/// the parts of open ones are copied. Parts come last, because copies of objects leave some.
+/// the parts of open ones are copied. Parts come last, because copying an object leaves part
+/// registers that have to be removed.
 pub(super) const BUCKET_SPACES: [Keyspace; 3] =
     [Keyspace::Upload, Keyspace::Object, Keyspace::Part];
 
@@ -52,8 +53,8 @@ impl MoveSubject {
         }
     }
 
-    /// Its record; `None` for a bucket that is gone or still being created. Without a window, the
-    /// registry's record is in the registry's own set afterwards.
+    /// Reads the subject's record. Returns `None` for a bucket that is gone or still being created.
+    /// If the registry has finished moving, this also copies its record to its new set.
     pub(super) async fn read(&self, moves: &Moves) -> Result<Option<Placed>, StoreError> {
         let Self::Bucket { name, id } = self else {
             let home = moves.sets.find_registry().await?;
@@ -92,8 +93,8 @@ impl MoveSubject {
         moves.sets.change_registry(&seen, next).await
     }
 
-    /// The first keys that have to move, and their map. `cursors` says where to begin for each
-    /// map, with `None` behind its last key.
+    /// The first keys that have to move, and their map. `cursors` has the key at which to begin for
+    /// each map, or `None` to skip that map.
     pub(super) fn next_range(
         &self,
         ownership: &Ownership,

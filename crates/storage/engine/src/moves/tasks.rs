@@ -42,7 +42,7 @@ pub(super) struct CopyTask {
     /// If set, the task is to copy only these parts of `first_key`.
     #[prost(message, optional, tag = "8")]
     pub(super) parts: Option<PartSpan>,
-    /// The lease of the node that has taken it.
+    /// The lease ID of the node that has taken it.
     #[prost(uint64, optional, tag = "9")]
     pub(super) worker: Option<u64>,
     /// The verified copies, once it is finished.
@@ -72,7 +72,7 @@ impl CopyTask {
         self.write(moves, Some(next), |stored| stored == Some(self)).await
     }
 
-    /// Removes the task in whatever state.
+    /// Removes the task in any state.
     pub(super) async fn remove(&self, moves: &Moves) -> Result<bool, StoreError> {
         self.write(moves, None, |stored| stored.is_some_and(|it| it.mover == self.mover)).await
     }

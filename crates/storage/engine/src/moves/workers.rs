@@ -49,7 +49,8 @@ impl Worker for SpaceWorker {
         Ok(())
     }
 
-    /// A new goal is measured at once, so that a full set refuses no more writes.
+    /// A new goal triggers a measurement at once, so that writes to a full set start to wait for
+    /// space instead of being refused.
     async fn wait_for_trigger(&mut self) {
         let _ = self.changes.changed().await;
     }
@@ -82,7 +83,7 @@ impl Worker for MoveWorker {
         Ok(())
     }
 
-    /// A move follows its rate limit.
+    /// A round lasts as long as the rate limit requires, so it never counts as stalled.
     fn may_wait(&self) -> bool {
         true
     }

@@ -1,8 +1,9 @@
 //! [`ChangeSweeper`]: sends this node's share of the records that their writers did not send.
 //!
-//! A record's ID picks its owner among the set's live nodes. The owner changes now and then, so a
-//! node that cannot reach a destination holds nothing up for long. A claim keeps the next owner
-//! away for as long as a transfer takes. The turns of a node that is cut off go to the next one.
+//! A record's ID picks its owner among the set's live nodes. Ownership rotates in *turns*, so a
+//! node that cannot reach a destination delays nothing for long. A claim keeps the next owner from
+//! sending a record while its transfer lasts. The turns of a node that is cut off from the
+//! destination pass to the next node.
 
 use std::{
     sync::{
@@ -40,20 +41,22 @@ use super::{
 const TURN_MICROS: u64 = 15_000_000;
 const LONG_TURN_MICROS: u64 = 60_000_000;
 
-/// A younger record may still be being written, so it is read only after a repair's message.
+/// A younger record may still be being written, so it is read only after a repair has announced new
+/// records.
 const WRITTEN_MICROS: u64 = 1_000_000;
 
 /// A node that is cut off keeps its claim for this long, which outlasts the next sweep and probe.
 const CUT_OFF_CLAIM: Duration = Duration::from_secs(10);
 
-/// Without destinations, only one of so many sweeps looks for the records of removed ones.
+/// Without destinations, only one sweep in this many looks for the records of removed ones.
 const IDLE_SWEEPS: u64 = 64;
 
 pub(super) struct ChangeSweeper {
     lanes: Arc<ChangeLanes>,
     set: SetIndex,
     sweeps: u64,
-    /// Set by a pass that stands in for another node. New writes then depend on the sweeps.
+    /// Set when this node substitutes for one that is cut off. That node's new writes are then sent
+    /// only by sweeps, so every pass sweeps.
     is_urgent: Arc<AtomicBool>,
     last_sweep: Result<(), StoreError>,
 }
@@ -129,7 +132,8 @@ impl RepairJob for ChangeSweeper {
     }
 }
 
-/// A claim tells the other nodes, so this holds an ID that no record has.
+/// Probes the destination, and reports to the other nodes if this one is cut off. Only a claim can
+/// carry that report, so this holds a random ID that no record has.
 async fn report_if_cut_off(sets: Arc<Sets>, lane: Arc<ChangeLane>, set: SetIndex) {
     lane.reach.clone().probe(sets.clone()).await;
     if lane.reach.is_cut_off() {
@@ -147,8 +151,8 @@ struct BacklogPass {
 }
 
 impl BacklogPass {
-    /// During an outage, a pass sends one record as a probe. The next pass continues behind it,
-    /// because the fault may be in that record.
+    /// Sends this node's due records. During an outage, a pass sends one record as a probe. The
+    /// next pass continues after that record, because the record itself may be the cause.
     async fn run(&self, position: &mut Bytes, reads_young: bool) -> Result<(), StoreError> {
         let Self { sets, set, lane, .. } = self;
         // One node is enough, and more would store duplicates.
@@ -196,7 +200,8 @@ impl BacklogPass {
         reads_young: bool,
     ) -> Result<(Vec<(ChangeRecord, RecordHold)>, Option<RecordRange>), StoreError> {
         let Self { sets, set, lane, is_urgent } = self;
-        // Holds and claims end after their records, so they are read before them.
+        // Holds and claims end after their records are deleted. Read them first, so that a
+        // delivered record cannot appear to be free.
         let held = lane.share(set.index()).held;
         let start = sets.now_micros();
         let mut busy = held.ids();
@@ -243,7 +248,8 @@ fn with_substitutes(nodes: &[NodeIndex], cut_off: &[NodeIndex]) -> Vec<NodeIndex
     (0..nodes.len()).map(|at| *substitute(at).unwrap_or(&nodes[at])).collect()
 }
 
-/// Records change their owners at different times, so that a backlog never pauses as a whole.
+/// The owner of a record at a time. The ID offsets the turns, so that records change owners at
+/// different times and a backlog never pauses as a whole.
 fn owner(nodes: &[NodeIndex], id: u64, micros: u64, turn_micros: u64) -> Option<NodeIndex> {
     let turn = micros.wrapping_add(id) / turn_micros;
     Some(nodes[turn.checked_rem(nodes.len() as u64)? as usize])

@@ -1,8 +1,12 @@
-//! [`DeleteFence`]: a delete is sent only after all earlier writes have arrived (INV-FEED-5).
+//! The delete barrier, [`DeleteFence`]: a delete is sent only after all earlier writes have arrived
+//! (INV-FEED-5).
 //!
-//! A rename is a write and then a delete, in any two sets. If the new name was deleted too before
-//! it was sent, its content may be in any write up to that moment. Such a write is a *gap*: it
-//! counts as unsent until all writes before the gap's end have arrived.
+//! A rename is a write of the new key and a delete of the old one, in any two sets. Without the
+//! barrier, the destination could have the object under neither key.
+//!
+//! If the new key was also deleted before it was sent, the content may have moved on to any write
+//! up to the moment at which the sender noticed. The time from the write to that moment is a *gap*.
+//! The write counts as unsent until all writes before the gap's end have arrived.
 //!
 //! The feed lacks the writes that only a repair finds, such as those under a disabled rule. All
 //! deletes wait until that repair has ended and its writes have arrived.
@@ -41,11 +45,11 @@ use super::{changes_in, scan_order};
 /// A delete that waits longer is left to the backlog.
 const WAIT_MICROS_MAX: u64 = 5_000_000;
 
-/// The pause after a scan is so many times as long as the scan, and at least the minimum.
+/// The pause after a scan is this many times as long as the scan, but at least `PAUSE_MICROS_MIN`.
 const PAUSE_FACTOR: u64 = 4;
 const PAUSE_MICROS_MIN: u64 = 100_000;
 
-/// A pass over the backlog uses a scan for this long after its pause.
+/// A pass over the backlog reuses a scan for this long after the scan's pause has ended.
 const REUSE_MICROS: u64 = 1_000_000;
 
 const PAGE_RECORDS: usize = 256;
@@ -123,7 +127,7 @@ impl DeleteFence {
         scan.oldest_micros <= horizon
     }
 
-    /// A scan that begins after this call.
+    /// Returns a scan that began after this call did. Concurrent callers share one.
     async fn next_scan(&self, sets: &Sets) -> WriteScan {
         let outdated = self.scans_begun.load(SeqCst);
         let _scanning = self.scanning.lock().await;
@@ -157,7 +161,8 @@ impl DeleteFence {
         scan
     }
 
-    /// As [`unsent_span`], but it covers all times while a repair's writes are unsent.
+    /// As [`unsent_span`], but the span starts at 0 while a repair is running or its writes are
+    /// unsent.
     async fn read_span(&self, sets: &Sets) -> Result<(u64, u64), StoreError> {
         let repaired = self.guard.repair_horizon(&self.destination).await?;
         if repaired == u64::MAX {
@@ -191,7 +196,8 @@ pub(super) async fn unsent_span(
     Ok(all.span(began_micros..=sets.now_micros() + CLOCK_SKEW_MICROS_MAX))
 }
 
-/// Reads up to the first page that has a write.
+/// Reads up to the first page that has a write. If more pages follow, the newest write is unknown
+/// and is given as `u64::MAX`.
 async fn find_writes_in(
     set: &Set,
     range: RecordRange,

@@ -1,4 +1,5 @@
-//! The targets and the records of replication (`docs/internals/format/feed.md`). Pure.
+//! The stored form of changes for replication (`docs/internals/format/feed.md`). This module does
+//! no I/O.
 
 use bytes::Bytes;
 use holdfast_engine_api::{

@@ -17,7 +17,7 @@ pub(super) struct HeldRecords {
     set: SetIndex,
     target: String,
     reach: Arc<DestinationReach>,
-    /// `Some`, though perhaps empty, exactly while the task runs that keeps the claim.
+    /// `Some`, though perhaps empty, exactly while the task that renews the claim is running.
     ids: Mutex<Option<BTreeSet<u64>>>,
 }
 

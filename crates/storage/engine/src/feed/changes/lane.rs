@@ -1,8 +1,8 @@
 //! [`ChangeLane`]: this node's deliveries to one queue of one destination.
 //!
-//! New records and the backlog each have a window of changes in flight, so that neither delays
-//! the other. Each record has a task of its own, so that a slow or failing one delays only
-//! the deletes after it.
+//! A *window* is a limit on the changes in flight. New records and the backlog each have one, so
+//! that neither delays the other. Each record is sent by its own task, so that a slow or failing
+//! one delays only the deletes after it.
 
 use std::{
     collections::BTreeMap,
@@ -38,7 +38,7 @@ use super::{
     reach::DestinationReach,
 };
 
-/// So many windows of new changes wait in memory. Further ones are left to the backlog.
+/// New changes for this many windows may wait in memory. Further ones are left to the backlog.
 const WAITING_WINDOWS: usize = 16;
 
 /// New records are left to the backlog for this long after the destination was unavailable.
@@ -69,7 +69,7 @@ pub(super) struct ChangeLane {
     pub(super) reach: Arc<DestinationReach>,
     waiting: Arc<Semaphore>,
     pub(super) fence: DeleteFence,
-    /// Limits the deletes that wait at the fence.
+    /// Limits the deletes that wait at the delete barrier.
     fenced: Semaphore,
     new_window: Arc<Semaphore>,
     pub(super) backlog_window: Arc<Semaphore>,
@@ -107,7 +107,7 @@ impl ChangeLanes {
         Self { sets: Arc::downgrade(sets), sink, guard, lanes: Mutex::default() }
     }
 
-    /// `None` for the target of notifications.
+    /// The lane of a target, or `None` if it is a notification target.
     pub(super) fn of(&self, target: &str, now_micros: u64) -> Option<Arc<ChangeLane>> {
         let (queue, destination) = ChangeQueue::of_target(target)?;
         let mut lanes = self.lanes.lock();
@@ -123,8 +123,8 @@ impl ChangeLanes {
         Some(lane)
     }
 
-    /// Has a record sent that this node has just stored. It never waits, and returns `None` if it
-    /// leaves the record to the backlog.
+    /// Starts to send a record that this node has just stored, without waiting. Returns `None` if
+    /// the record is left to the backlog.
     pub(in crate::feed) fn hand_over(&self, stored: FeedRecord) -> Option<()> {
         let sets = self.sets.upgrade()?;
         let lane = self.of(&stored.name.target, sets.now_micros())?;
@@ -149,7 +149,7 @@ impl ChangeRecord {
         self.changes.iter().any(|change| change.kind == ChangeKind::Repair)
     }
 
-    /// The time of its last delete, unless it has a write.
+    /// The time of its last delete, or `None` if it contains a write.
     pub(super) fn deleted_micros(&self) -> Option<u64> {
         self.changes.iter().try_fold(0, |last, change| Some(change.deleted_micros()?.max(last)))
     }
@@ -207,8 +207,9 @@ impl ChangeLane {
             .inspect_err(|error| tracing::error!(%error, "cannot read a record of the feed"))
             .ok()?;
         let id = match (self.queue, changes.first()) {
-            // A repair may queue a body that is being sent. Both records then have one ID. A record
-            // that waits like a delete must not share it, or that write would never start.
+            // A repair may queue a large body that is already being sent. Both records get the same
+            // ID, so that they are not sent at once. A record that waits like a delete keeps its
+            // own ID, because it would otherwise block the write that it waits for.
             (ChangeQueue::Large, Some(change @ VersionChange { key, version, .. }))
                 if change.deleted_micros().is_none() =>
             {
@@ -243,7 +244,7 @@ impl ChangeLane {
             let Some(rest) = self.send(&sets, record, permits).await else { return };
             record = rest;
         } else {
-            // The writes that it waits for may need the slots.
+            // Free the slots, because the writes that the deletes wait for may need them.
             drop(permits);
         }
         if let Some(micros) = record.deleted_micros()
@@ -255,7 +256,7 @@ impl ChangeLane {
         }
     }
 
-    /// Sends a record's writes, or its deletes if it has no writes. Returns the rest of it.
+    /// Sends a record's writes, or its deletes if it has no writes. Returns the unsent remainder.
     async fn send(
         &self,
         sets: &Sets,
@@ -291,7 +292,8 @@ impl ChangeLane {
         })
     }
 
-    /// Unsent changes keep their record's name, or at least its time (INV-FEED-4).
+    /// Removes the sent changes from a record. Unsent ones stay under the record's name, or keep
+    /// its time if they move to the large queue (INV-FEED-4).
     async fn reduce(
         &self,
         sets: &Sets,

@@ -1,13 +1,15 @@
-//! The changes that wait for the destinations of replication (`docs/internals/protocol.md`,
-//! "Changes for replication"). They are stored like events, but all nodes send them at once, record
-//! by record.
+//! The changes that wait for replication destinations (`docs/internals/protocol.md`, "Changes for
+//! replication"). They are stored like events, but all nodes send them at once, record by record.
+//!
+//! In this module, a *repair* is the replication job that compares a bucket with its destination
+//! and queues a change for each difference.
 //!
 //! | module | holds |
 //! |---|---|
-//! | this one | what senders, repairs and operators ask for |
+//! | this one | the interface for senders, repairs and operators |
 //! | `drain` | the search for this node's records in a backlog |
 //! | `lane` | this node's deliveries to one target |
-//! | `fence` | the wait of deletes for earlier writes |
+//! | `fence` | the delete barrier, at which deletes wait for earlier writes |
 //! | `undated` | records from a clock that was ahead |
 //! | `held` | the records that this node is delivering, and its claim on them |
 //! | `reach` | whether this node is cut off from a destination |
@@ -106,7 +108,7 @@ impl ChangeFeed {
         self.sets.all().iter().flat_map(live_nodes_of).collect::<BTreeSet<_>>().len().max(1)
     }
 
-    /// How often sets were abandoned or accepted, which can lose changes that waited in them.
+    /// How often a set was abandoned or its loss was accepted. Either can lose waiting changes.
     #[must_use]
     pub fn losses(&self) -> usize {
         self.sets.losses()
@@ -134,8 +136,8 @@ impl ChangeFeed {
         Ok(())
     }
 
-    /// Returns once [`Self::enqueue`] has stored changes since the last return. The one caller then
-    /// asks all nodes to [`Self::send_repairs`].
+    /// Waits until [`Self::enqueue`] has stored changes since this last returned. There is only one
+    /// caller, which then has all nodes call [`Self::send_repairs`].
     pub async fn wait_for_queued(&self) {
         self.queued.notified().await;
     }
@@ -152,9 +154,9 @@ impl ChangeFeed {
         }
     }
 
-    /// A time before which every stored change has been sent: that of the oldest waiting record,
-    /// or the start of this call (INV-FEED-4). It is [`UNDATED_MICROS`] while a record waits that
-    /// was dated in the future.
+    /// A time before which every stored change has been sent (INV-FEED-4). That is the time of the
+    /// oldest waiting record, or the start of this call if there is none. It is [`UNDATED_MICROS`]
+    /// while a record is waiting that was dated in the future.
     ///
     /// # Errors
     /// When a set has no read quorum.
@@ -303,12 +305,13 @@ impl ChangeFeed {
     }
 }
 
-/// The scans of all sets that together miss no record (INV-FEED-4).
+/// The queues to scan in all sets, in an order that misses no record (INV-FEED-4).
 async fn scan_order(sets: &Sets) -> Result<Vec<ChangeQueue>, StoreError> {
     // Other nodes may store records in a pool that this one has not heard of.
     Box::pin(sets.read_layout()).await?;
-    // A record that moves is stored in its new place before it is deleted from the old one. So
-    // the large queue is scanned last, and a second scan finds what left a pool in the first.
+    // A record that moves is stored under its new name before the old one is deleted. So the large
+    // queue is scanned last, and a second scan finds the records that changed pools during the
+    // first.
     let pool_of = |set: Option<&Set>| sets.layout().pool_of(set?.index());
     let scans = if pool_of(sets.all().first()) == pool_of(sets.all().last()) { 1 } else { 2 };
     Ok(QUEUES.into_iter().flat_map(|queue| std::iter::repeat_n(queue, scans)).collect())
@@ -332,7 +335,7 @@ async fn count_in((set, range): (&Set, RecordRange)) -> Result<ChangeBacklog, St
     Ok(ChangeBacklog { is_lower_bound: next.is_some(), ..backlog })
 }
 
-/// Gives up after as many deletes as a status counts.
+/// Finds the oldest write in a range. Gives up after `COUNTED_CHANGES_MAX` deletes.
 async fn first_write_in(
     (set, range): (&Set, RecordRange),
 ) -> Result<Option<VersionChange>, StoreError> {

@@ -1,7 +1,8 @@
 //! [`DestinationReach`]: whether this node is cut off from a destination.
 //!
-//! A node that is cut off says so in its claims. Nodes that reach the destination then ignore those
-//! claims, and take its turns. It keeps trying too, so a wrong result only causes duplicates.
+//! A node that cannot reach the destination marks its claims. Nodes that can reach it then ignore
+//! those claims, and take that node's turns. The marked node keeps trying too, so a wrong result
+//! only causes duplicates.
 
 use std::sync::Arc;
 
@@ -13,7 +14,8 @@ use crate::set::sets::Sets;
 /// All sets share the result of a probe for this long.
 const REUSE_MICROS: u64 = 3_000_000;
 
-/// After an outage of the destination itself, the claims of all nodes are corrected by this time.
+/// After a failed probe, a node waits this long before it substitutes for others. If the
+/// destination itself was down, all nodes have unmarked their claims by then.
 const RECOVERY_MICROS: u64 = 15_000_000;
 
 pub(super) struct DestinationReach {
