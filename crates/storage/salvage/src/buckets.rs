@@ -19,7 +19,7 @@ pub(crate) struct BucketCatalog<'a> {
     /// The newest record of each bucket with its name. Only one bucket has each name.
     pub named: BTreeMap<BucketId, (String, OfflineBucket)>,
     pub deleted: BTreeSet<BucketId>,
-    /// The layout, if the records are certain to be the newest ones.
+    /// The layout, or `None` if the bucket records may be outdated and so cannot locate keys.
     placement: Option<&'a Layout>,
 }
 

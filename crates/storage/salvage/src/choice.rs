@@ -12,7 +12,7 @@ use crate::{
     merge::{PrefixRange, RegisterCopies},
 };
 
-/// Whether the cluster would have returned a value, from best to worst.
+/// How certain it is that the cluster would have returned a value, from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Certainty {
     Confirmed,
@@ -20,7 +20,8 @@ pub(crate) enum Certainty {
     MaybeStale(&'static str),
     /// There is evidence of a delete.
     MaybeDeleted(&'static str),
-    /// A read quorum, and more witnesses than hold it, show that it was deleted.
+    /// The witnesses that may have deleted and purged it are a read quorum, and outnumber its
+    /// holders.
     Outvoted,
 }
 
@@ -38,7 +39,8 @@ struct EntryEvidence {
     witnesses: u8,
     /// The witnesses that hold it.
     holders: u8,
-    /// The witnesses that have nothing in the register, and have purged later deletes.
+    /// The witnesses that have nothing in the register, and whose purge floor is at or above the
+    /// entry.
     purgers: u8,
 }
 
@@ -72,7 +74,8 @@ pub(crate) fn choose(
     let mut entries: Vec<_> = register.entries().filter(|it| it.0 == set).map(|it| it.1).collect();
     entries.sort_by_key(|entry| Reverse(entry.ballot));
     entries.dedup_by_key(|entry| entry.operation);
-    // A hidden change of another version could change this one's rank.
+    // A witness must know all versions of the key, because a hidden change of another version could
+    // change this one's rank.
     let versions = PrefixRange::new(register.key.encode());
     let evaluate = |entry: &Entry| {
         let mut evidence = EntryEvidence::default();

@@ -11,8 +11,8 @@ use crate::{
     merge::{MergedRegisters, PrefixRange, RegisterCopies},
 };
 
-/// Passes `add` a line for each part of `range` that fewer drives than a read quorum know, and
-/// for each drive on which malformed keys have been found so far.
+/// Calls `add` with a report line for each part of `range` that fewer than R intact and current
+/// drives cover. It also reports each drive on which malformed keys were found so far.
 pub(crate) fn unknown_ranges(
     drives: &SourceDrives,
     buckets: &BucketCatalog<'_>,
@@ -55,7 +55,7 @@ pub(crate) fn unknown_ranges(
     Ok(())
 }
 
-/// The keys in unknown ranges for which a log confirms a write that no drive has any more.
+/// The keys in unknown ranges for which a log shows a settled write whose entry is on no drive.
 pub(crate) fn keys_with_lost_writes<'a>(
     drives: &'a SourceDrives,
     range: &PrefixRange,

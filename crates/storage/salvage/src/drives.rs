@@ -21,10 +21,10 @@ use crate::error::SalvageError;
 
 /// The group of drives whose set is not recorded anywhere.
 pub(crate) const UNKNOWN_SET: SetIndex = SetIndex(u16::MAX);
-/// The range of all registers.
+/// The range of all registers except those of the feed.
 const REGISTERS: [&[u8]; 2] = [&[Keyspace::Object as u8], &[Keyspace::Feed as u8]];
 
-/// Reads how far the cluster's drives had written, according to the node's files on one drive.
+/// Reads the progress marks of the cluster's drives from the node's files on one drive.
 pub type ProgressReader = fn(&dyn Disk) -> Vec<(DriveId, DriveProgress)>;
 
 /// Shows how far the search of a damaged drive has come.
@@ -123,7 +123,8 @@ impl SourceDrives {
         }
         let cluster = all.iter().find_map(SourceDrive::cluster);
         for path in paths.iter().flat_map(|path| aside_directories(path)) {
-            // The operator cannot leave it out, and an outdated drive confirms nothing.
+            // An error here is not fatal. The operator cannot leave this directory out, and an
+            // outdated drive confirms nothing.
             let opened = SourceDrive::open(&path, scratch, searching)
                 .inspect_err(|error| note(&format!("{}; continuing without it", error.cause)));
             let Ok(Some(drive)) = opened else { continue };
@@ -152,12 +153,13 @@ impl SourceDrives {
         self.all.iter().filter(move |drive| drive.set == set)
     }
 
-    /// How many drives of a set know all keys of a range.
+    /// The number of a set's drives that are current, and intact for all keys of a range.
     pub fn witnesses(&self, set: SetIndex, start: &[u8], end: &[u8]) -> u8 {
         self.of_set(set).filter(|drive| drive.knows(start, end, Lsn(0))).count() as u8
     }
 
-    /// Whether those are a read quorum, so that one of them has each acknowledged write.
+    /// Whether the [`Self::witnesses`] are a read quorum, so that each acknowledged write in the
+    /// range is on one of them.
     pub fn covers(&self, set: SetIndex, start: &[u8], end: &[u8]) -> bool {
         self.sets.get(&set).is_some_and(|quorum| self.witnesses(set, start, end) >= quorum.read())
     }

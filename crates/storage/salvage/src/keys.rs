@@ -62,7 +62,7 @@ impl<'a> KeyFinder<'a> {
         Ok(Self { supplied, rings, unwrapped: BTreeMap::new() })
     }
 
-    /// The key in an object's envelope, or what is missing to open it.
+    /// Unwraps the key in an object's envelope. The error says which key is missing.
     pub fn object_key(&mut self, key: &RegisterKey, envelope: &Envelope) -> Result<Key, String> {
         let object = ObjectName { bucket: key.bucket.0, key: &key.name };
         if envelope.mode() == Mode::Customer {

@@ -6,7 +6,7 @@
 //! | module | holds |
 //! |---|---|
 //! | `run` | [`salvage`]: one pass over the selected keys |
-//! | `coverage` | the key ranges that too few drives know |
+//! | `coverage` | the key ranges for which too few drives are intact and current |
 //! | `versions` | the versions of each key, across sets |
 //! | `choice` | the value of a register within one set |
 //! | `buckets`, `keys` | bucket names and encryption keys |

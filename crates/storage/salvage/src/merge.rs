@@ -25,7 +25,7 @@ impl PrefixRange {
     /// The objects of a bucket whose keys start with `prefix`.
     pub fn of_objects(bucket: BucketId, prefix: &[u8]) -> Self {
         let mut start = RegisterKey::object(bucket, prefix.to_vec()).encode();
-        // The last two bytes end the name.
+        // Drop the two bytes that terminate the encoded name, so that longer names match.
         start.truncate(start.len() - 2);
         Self::new(start)
     }

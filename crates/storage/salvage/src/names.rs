@@ -6,7 +6,7 @@ use sha2::{Digest, Sha256};
 pub(crate) const OWN_DIRECTORY: &str = "_salvage";
 /// The longest file name on Linux.
 const FILE_NAME_BYTES_MAX: usize = 255;
-/// How much of a key's end is kept in a generated name.
+/// A generated name ends with this many of the key's last bytes, as a hint for the operator.
 const HINT_BYTES: usize = 100;
 
 /// `BUCKET/KEY`, if a file can have exactly that path.

@@ -36,7 +36,7 @@ pub struct SalvageOptions<'a> {
     pub prefix: String,
     /// The keys for encrypted objects.
     pub keys: SalvageKeys<'a>,
-    /// Reveals the drives that are old copies.
+    /// Reads the progress marks, which reveal the drives that are old copies.
     pub read_progress: ProgressReader,
 }
 
@@ -126,7 +126,8 @@ impl SalvagePass<'_> {
                 key_owns_path |= owns_path;
                 self.write_version(&version, plain.clone().filter(|_| owns_path))?;
             }
-            // An earlier run with other drives may have taken a deleted object for a current one.
+            // If the key has no current object, move its file away. An earlier run with other
+            // drives may have mistaken a deleted object for a current one.
             if next_key != Some(key)
                 && !std::mem::take(&mut key_owns_path)
                 && let Some(path) = plain
@@ -138,7 +139,7 @@ impl SalvagePass<'_> {
         Ok(())
     }
 
-    /// Whether other objects need the key's path as their directory.
+    /// Whether current objects below `KEY/` need the key's path as their directory.
     fn is_directory(&self, key: &RegisterKey, next_key: Option<&RegisterKey>) -> bool {
         let below = PrefixRange::of_objects(key.bucket, &[&key.name[..], b"/"].concat());
         next_key.is_some_and(|next| next.encode() < below.end)
@@ -189,7 +190,7 @@ impl SalvagePass<'_> {
         if status == LineStatus::Lost { self.write_overwritten(version, &older) } else { Ok(()) }
     }
 
-    /// Writes the newest readable value that a lost one has replaced.
+    /// For a version whose value is lost, writes the newest readable value that it had overwritten.
     fn write_overwritten(
         &mut self,
         version: &SalvageVersion,
@@ -253,7 +254,8 @@ impl SalvagePass<'_> {
         Ok(Some(path))
     }
 
-    /// Reports the ranges that too few drives know, and the traces of objects in them.
+    /// Reports the ranges that no read quorum covers, and salvages what is left of the objects in
+    /// them.
     fn examine_unknown_ranges(&mut self, range: &PrefixRange) -> io::Result<()> {
         let mut is_all_known = true;
         unknown_ranges(self.drives, self.buckets, range, &mut |line| {
@@ -274,7 +276,8 @@ impl SalvagePass<'_> {
         self.write_orphans(range)
     }
 
-    /// Writes the bodies in unknown ranges that only their extent headers still describe.
+    /// Writes the *orphans*: bodies in unknown ranges that no register refers to, and that only
+    /// their extent headers describe.
     fn write_orphans(&mut self, range: &PrefixRange) -> io::Result<()> {
         let drives = self.drives;
         let mut cursors = Vec::new();
@@ -349,7 +352,7 @@ impl SalvagePass<'_> {
     }
 }
 
-/// Takes the header of the lowest operation from all drives that have it, and returns one of them.
+/// Advances the cursors past the lowest operation ID, and returns one header of that operation.
 fn next_extent(
     cursors: &mut [(SetIndex, Peekable<impl Iterator<Item = ExtentHeader>>)],
 ) -> Option<(SetIndex, ExtentHeader)> {

@@ -68,7 +68,7 @@ pub(crate) fn check_outside(target: &Path, drives: &[PathBuf]) -> Result<(), Sal
     }
 }
 
-/// Temporary files in the target. They lose their names at once, so no run leaves one behind.
+/// Creates temporary files in the target. Each is unlinked at once, so no run leaves one behind.
 pub(crate) fn scratch_space(target: &Path) -> Arc<ScratchSpace> {
     let target = target.to_owned();
     ScratchSpace::new(move || {
@@ -191,7 +191,7 @@ impl TargetDirectory {
         Ok((names.try_fold(first, |above, name| subdirectory(&above, name, create))?, file))
     }
 
-    /// If this fails, so does the creation of the next file.
+    /// An error is ignored here, because the creation of the next file then fails too.
     fn discard_partial(&self) {
         _ = rustix::fs::unlinkat(&self.own, PARTIAL, AtFlags::empty());
     }

@@ -34,10 +34,11 @@ impl SalvageVersion {
     }
 }
 
-/// The versions of a range of objects. It holds two at a time, however many a key has.
+/// Iterates over the versions of a range of objects. It keeps only two in memory, however many a
+/// key has.
 pub(crate) struct SalvageVersions<'a> {
     stored: Peekable<Box<dyn Iterator<Item = SalvageVersion> + 'a>>,
-    /// The version `null` is stored first, and waits here for its rank.
+    /// The version `null` is stored first, and is kept here until the newer versions were returned.
     null: Option<SalvageVersion>,
     /// The last key whose latest version was returned.
     key_with_latest: Option<RegisterKey>,
@@ -92,8 +93,11 @@ impl Iterator for SalvageVersions<'_> {
     }
 }
 
-/// A move copies a version to its new set and then leaves a tombstone in the old one. So only the
-/// owner's tombstone proves a delete, and only the owner's entry is certain to be the newest.
+/// Chooses a register's value among all sets that have it.
+///
+/// A move copies a version to its new set and then leaves a tombstone in the old one. So only a
+/// tombstone in the set that owns the key proves a delete, and only that set's entry is certain to
+/// be the newest.
 fn across_sets(
     drives: &SourceDrives,
     buckets: &BucketCatalog<'_>,
