@@ -1,9 +1,36 @@
-//! A new object under a deleted key must not replace the only copy of a renamed one (INV-FEED-7).
+//! Decides whether a write may replace an object at a standby or at a mirror with deletes, or has
+//! to wait because that object may have been renamed.
 //!
-//! A key is *reused* while a delete of it is in the feed. Its changes wait for the earlier writes
-//! of keys that are not reused, which never wait. Among reused keys, an object waits only for an
-//! older one that may have the content that it replaces. So there is no cycle. A newer one that
-//! may have it gets a spare copy first.
+//! A client renames `a` to `b` by writing `b` and deleting `a`, and may then write a new `a`. The
+//! delete waits until `b` has arrived (INV-FEED-5), but writes are sent in any order. If the new
+//! `a` arrived first, it would replace the destination's only copy of the renamed object. Losing
+//! the source before `b` arrives would then lose that object.
+//!
+//! A key is *reused* while a delete of it is in the feed. A replacing write of a reused key waits
+//! for two groups of unsent writes:
+//!
+//! 1. All writes before the delete whose keys are not reused (INV-FEED-7). Those never wait for
+//!    other writes, and this rule involves no guess.
+//! 2. Other writes that seem to have the content of the replaced object (INV-FEED-8). This covers
+//!    renames between reused keys, and objects that were renamed again. Among reused keys, only a
+//!    newer object waits for an older one, so a swap cannot deadlock. The write of the older object
+//!    first sends a spare copy of the newer one (see `spare_copy`).
+//!
+//! # Why the second group is a guess
+//!
+//! A rename reaches Holdfast as two unrelated requests, and the write can be a plain PUT, so
+//! nothing records where its content came from. Treating every unsent write as a match would send
+//! reused keys one at a time, with spare copies of unrelated objects. So `find_copies` compares
+//! sizes and ETags, and only for the writes nearest in time. Multipart uploads and encryption give
+//! the same bytes another ETag, so for them the size alone decides if few writes have that size.
+//!
+//! - A false match loses nothing. The write waits for an unrelated one, and holds back later
+//!   deletes and the recovery point meanwhile. Or it sends a needless spare copy, which is deleted
+//!   later.
+//! - A missed match lets the write through. The destination then lacks the renamed object until its
+//!   new key arrives, and a failover in that time loses it. Matches are missed if the ETags differ
+//!   and the size does not decide, or if the write is not among those compared. Empty objects, and
+//!   objects for which the destination refuses a HEAD, never match.
 
 use holdfast_engine::ChangeFeed;
 use holdfast_engine_api::{
@@ -22,10 +49,11 @@ use super::{
     transfer::{ChangeTransfer, has_customer_key},
 };
 
-/// Objects of the same size whose ETags one change compares.
+/// The most writes of the same size that are compared on each side of the delete's time.
 const COMPARED_MAX: usize = 16;
 
-/// As [`check`], for a standby. Only the version `null` replaces anything there.
+/// As [`check`], for a standby, where only the version `null` replaces anything. It sends the HEAD
+/// itself, unless a quick scan shows that the key is not reused.
 pub(super) async fn check_standby(
     transfer: &ChangeTransfer<'_>,
     state: &LocalVersion,
@@ -39,16 +67,17 @@ pub(super) async fn check_standby(
         return Ok(());
     }
     let found = match transfer.head(transfer.version_call(Method::HEAD)).await {
-        // It has an object that cannot be read, such as one with SSE-C.
+        // The standby has an object that cannot be read, such as one with SSE-C.
         Err(error) if matches!(error.status(), Some(400 | 403)) => Some(HeaderMap::new()),
-        // It has a delete marker.
+        // The standby has a delete marker.
         Err(error) if error.status() == Some(405) => None,
         Err(error) if error.status().is_some() => {
             let scan = link
                 .reused_keys
                 .scan_for(&feed, &*context.clock, &destination.id, change, state)
                 .await?;
-            // If the write of a key that is not reused is refused too, its response says why.
+            // Only a reused key needs the HEAD. Any other write proceeds, and if it is refused too,
+            // its response explains why.
             return scan.delete_after(key_hash(change), 0).map_or(Ok(()), |_| Err(error));
         }
         found => found?,
@@ -56,7 +85,7 @@ pub(super) async fn check_standby(
     check(transfer, state, found.as_ref()).await
 }
 
-/// Fails while `state` may not take the place of what a HEAD has `found` at the destination.
+/// Fails if `state` may not yet replace the object that a HEAD has `found` at the destination.
 pub(super) async fn check(
     transfer: &ChangeTransfer<'_>,
     state: &LocalVersion,
@@ -64,7 +93,8 @@ pub(super) async fn check(
 ) -> SendResult<()> {
     let change = transfer.change;
     let replaced = found.filter(|it| text(it, "etag").trim_matches('"') != state.meta.etag);
-    // Other deletes wait for this write, whose own content may have moved on.
+    // An outdated write is checked even if it replaces nothing. Its own content may have been
+    // renamed, and finishing it would release the deletes that wait for it.
     let is_outdated = change.kind == ChangeKind::Written && change.order < state.order;
     if transfer.keeps_deleted() || (replaced.is_none() && !is_outdated) {
         return Ok(());
@@ -77,12 +107,14 @@ pub(super) async fn check(
     let Some(first) = scan.delete_after(key, 0) else { return Ok(()) };
     let next = scan.delete_after(key, change.time_micros);
     if scan.oldest_write_micros.is_some_and(|oldest| oldest <= next.unwrap_or(first)) {
-        // As a write, it would hold back the deletion of a bucket that those writes may wait for.
+        // If the key was deleted again, the change is marked as gone. As a write, it would hold
+        // back the deletion of a bucket, for which the earlier writes may be waiting.
         let is_deleted = next.is_some() && change.gone_micros == 0;
         return Err(if is_deleted { SendError::Gone } else { SendError::KeyReused });
     }
     let Some(replaced) = replaced else { return Ok(()) };
-    // A repair may find the new name. At a standby, its writes can wait for this one.
+    // The new key may be one that only a repair finds, so a mirror waits for the repair. A standby
+    // does not, because the repair's writes there can be waiting for this one.
     if transfer.destination.kind == DestinationKind::Mirror {
         let repaired = feed.repair_horizon(id).await?;
         if repaired == u64::MAX || scan.oldest_write_micros.is_some_and(|it| it <= repaired) {
@@ -96,7 +128,8 @@ pub(super) async fn check(
         }
         let never_waits = scan.delete_after(key_hash(&write), 0).is_none()
             || (transfer.destination.kind == DestinationKind::Site && !other.version.is_null());
-        // Nothing waits for a change that is marked as gone, and it does not hold back deletes.
+        // Wait if that cannot deadlock. A change that is marked as gone can always wait, because no
+        // write waits for it.
         if never_waits || other.order < state.order || change.gone_micros > 0 {
             return Err(SendError::KeyReused);
         }
@@ -106,8 +139,9 @@ pub(super) async fn check(
     Ok(())
 }
 
-/// Whether a standby may get the bucket of `write` only after `state`, because a bucket was
-/// deleted after `state` and before that one was created.
+/// Whether a standby may get the bucket of `write` only after `state`, so that waiting for `write`
+/// could deadlock. That is so if some bucket was deleted between `state` and the creation of that
+/// bucket, which may then be a recreated one.
 async fn is_in_recreated_bucket(
     transfer: &ChangeTransfer<'_>,
     write: &VersionChange,
@@ -122,7 +156,8 @@ async fn is_in_recreated_bucket(
     Ok(!between.is_empty() && transfer.context.registry.site().has_deletion_in(between).await?)
 }
 
-/// Fails unless the destination has `spare`, after queueing its removal.
+/// Succeeds if the destination has `spare`. Otherwise it queues the spare copy's delete, and
+/// returns [`SendError::NeedsSpare`] so that the caller sends the copy.
 async fn require_spare(
     transfer: &ChangeTransfer<'_>,
     feed: &ChangeFeed,
@@ -134,7 +169,7 @@ async fn require_spare(
         return Ok(());
     }
     let removal = spare.removal(transfer.now_micros());
-    // A delete after this change cannot be sent before it.
+    // A queued delete that is later than this change suffices, because it waits for this write.
     if scan.delete_after(key_hash(&removal), transfer.change.time_micros).is_none() {
         feed.enqueue(&transfer.destination.id, vec![removal]).await?;
     }
@@ -167,7 +202,7 @@ async fn find_copies(
         };
         let (bucket_id, Some(other)) = found else { continue };
         let meta = &other.meta;
-        // Parts and encryption give the same bytes another ETag.
+        // Multipart uploads and encryption give the same bytes another ETag.
         let is_opaque = etag.contains('-') || meta.etag.contains('-') || meta.envelope().is_some();
         let is_match = meta.etag == etag || (is_opaque && is_rare_size);
         // An object with SSE-C is never sent.
