@@ -32,7 +32,7 @@ pub enum Acl {
 }
 
 impl Acl {
-    /// The ACL with this S3 name. Those that only concern AWS accounts or services are private.
+    /// The ACL with this S3 name. ACLs that only concern AWS accounts or services map to `Private`.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Some(match name {
@@ -71,16 +71,16 @@ impl Acl {
 /// stands for the time of the version itself. Replication keeps the value with the later time.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct AttributeTimes {
-    /// The time of the tags.
+    /// When the tags were last changed.
     #[prost(uint64, tag = "1")]
     pub tags: u64,
-    /// The time of the ACL.
+    /// When the ACL was last changed.
     #[prost(uint64, tag = "2")]
     pub acl: u64,
-    /// The time of the retention.
+    /// When the retention was last changed.
     #[prost(uint64, tag = "3")]
     pub retention: u64,
-    /// The time of the legal hold.
+    /// When the legal hold was last changed.
     #[prost(uint64, tag = "4")]
     pub legal_hold: u64,
 }
@@ -101,7 +101,7 @@ pub struct ObjectAttributes {
     pub owner: Option<String>,
     /// The retention and legal hold.
     pub lock: ObjectLock,
-    /// Whether the retention is the default that a destination gave this version as a replica.
+    /// Whether this version is a replica whose retention is the default of the receiving bucket.
     pub has_replica_retention: bool,
 }
 

@@ -48,7 +48,8 @@ impl BucketLock {
     #[must_use]
     pub fn default_for(self, created_micros: u64) -> Option<Retention> {
         let (mode, period) = self.default_retention?;
-        // Responses show milliseconds, and sending a date back must not shorten the retention.
+        // Responses show the date in milliseconds. A client that sends that date back must not
+        // thereby shorten the retention.
         let start_micros = created_micros - created_micros % 1000;
         let days = period.days_from(start_micros / DAY_MICROS);
         Some(Retention { mode, until_micros: start_micros + days * DAY_MICROS })
@@ -97,8 +98,8 @@ pub(crate) fn check_settings(
     Err(StoreError::InvalidBucketState { message: message.to_owned() })
 }
 
-/// The lock of a version that is created at `now_micros` in a bucket with these settings, by a
-/// request that `asked` for one or not.
+/// The lock of a version that is created at `now_micros` in a bucket with these settings. `asked`
+/// is the lock in the request, which may be empty.
 pub fn lock_of_new_version(
     texts: &BTreeMap<String, String>,
     asked: ObjectLock,
@@ -112,7 +113,7 @@ pub fn lock_of_new_version(
 }
 
 impl Period {
-    /// The length in days, when it starts `day` days after 1 January 1970.
+    /// The length in days of a period that starts `day` days after 1 January 1970.
     fn days_from(self, mut day: u64) -> u64 {
         const FEBRUARY_29: u64 = 31 + 28;
         let years = match self {

@@ -16,7 +16,7 @@ use tokio::sync::Mutex;
 
 use crate::{api::Document, error::StoreError, object_store::ObjectStore};
 
-/// How often a change is attempted while other writers come first.
+/// The most attempts at a change that keeps losing against concurrent writers.
 pub const ATTEMPTS_MAX: u32 = 32;
 
 /// The component that holds a [`CachedDocument`] and knows its format.
@@ -34,7 +34,7 @@ pub trait DocumentOwner<T>: Sync {
     fn encode(&self, content: &T) -> impl Future<Output = Result<Vec<u8>, StoreError>> + Send;
 }
 
-/// A document as one read found it.
+/// The result of one read of a document.
 #[derive(Clone)]
 pub struct DocumentCopy<T> {
     /// The decoded document.
@@ -91,13 +91,13 @@ impl<T: Clone + Send + Sync> CachedDocument<T> {
         let is_fresh = |copy: &DocumentCopy<T>| copy.read_micros >= since_micros;
         match self.last_read().filter(is_fresh) {
             Some(copy) => Ok(copy),
-            // Boxed, because this future is a part of every S3 request's.
+            // Boxed, because the future of every S3 request contains this future.
             None => Box::pin(self.read_unless(owner, is_fresh)).await,
         }
     }
 
-    /// Applies `edit` to the newest content and stores the result, again if another writer came
-    /// first. The copy has the change after the next read.
+    /// Applies `edit` to the newest content and stores the result, and retries if another writer
+    /// came first. The cached copy shows the change only after the next read.
     ///
     /// # Errors
     /// The error of `edit`, or why the document cannot be read or written.
@@ -116,7 +116,7 @@ impl<T: Clone + Send + Sync> CachedDocument<T> {
         Err(self.contended().into())
     }
 
-    /// Stores `content` if the document still has `version`, and returns whether it had.
+    /// Stores `content` if the document still has `version`. Returns whether it was stored.
     ///
     /// # Errors
     /// When it cannot be encoded or written.

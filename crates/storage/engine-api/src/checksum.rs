@@ -1,8 +1,11 @@
-//! S3's additional checksums: of bytes as they pass, of objects completed from parts. Pure.
+//! Computes S3's additional checksums, of streamed bodies and of multipart objects, without I/O.
 //!
-//! An object completed from parts has either the checksum of its whole body, computed from those of
-//! its parts (`FULL_OBJECT`; only CRCs can be combined), or the hash of its parts' hashes with the
-//! number of parts behind it (`COMPOSITE`). S3 user guide, "Checking object integrity".
+//! A multipart object has one of two types of checksum (S3 user guide, "Checking object
+//! integrity"):
+//!
+//! - `FULL_OBJECT`: the checksum of the whole body, combined from those of the parts. Only CRCs can
+//!   be combined.
+//! - `COMPOSITE`: the hash of the parts' hashes, followed by the number of parts.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use crc_fast::CrcAlgorithm;
@@ -53,16 +56,17 @@ impl Algorithm {
         Self::Xxh128,
     ];
 
-    /// Of what is sent without any, as on S3: it takes a twelfth of the time of the MD5 that is needed anyhow.
+    /// The algorithm for a body that is sent without a checksum, as in S3. It takes a twelfth of
+    /// the time of the MD5, which every body needs anyway.
     pub const DEFAULT: Self = Self::Crc64Nvme;
 
-    /// By S3's name of it.
+    /// The algorithm with this S3 name.
     #[must_use]
     pub fn by_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|algorithm| algorithm.name() == name)
     }
 
-    /// S3's name of it.
+    /// The algorithm's name in S3.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -79,7 +83,8 @@ impl Algorithm {
         }
     }
 
-    /// Whether an upload may ask for this kind: CRC64NVME is always of the full object, what is no CRC never.
+    /// Whether a multipart upload may use this algorithm for a `COMPOSITE` checksum, or else for a
+    /// `FULL_OBJECT` one. CRC64NVME is always `FULL_OBJECT`, and only CRCs can be.
     #[must_use]
     pub const fn allows(self, composite: bool) -> bool {
         match self {
@@ -89,7 +94,7 @@ impl Algorithm {
         }
     }
 
-    /// Bytes of a value.
+    /// The length of a checksum in bytes.
     #[must_use]
     pub(crate) const fn value_len(self) -> usize {
         match self {
@@ -102,7 +107,7 @@ impl Algorithm {
         }
     }
 
-    /// The bytes of a value in base64; `None` when they are not of this kind.
+    /// Decodes a checksum from Base64. `None` if it is invalid or has the wrong length.
     #[must_use]
     pub fn parse_value(self, text: &str) -> Option<Vec<u8>> {
         STANDARD.decode(text).ok().filter(|bytes| bytes.len() == self.value_len())
@@ -118,7 +123,7 @@ impl Algorithm {
     }
 }
 
-/// Computes one checksum of bytes as they pass.
+/// Computes one checksum incrementally.
 enum Hasher {
     Crc(crc_fast::Digest),
     Sha1(Sha1),
@@ -126,7 +131,7 @@ enum Hasher {
     Sha512(Sha512),
     Md5(Md5),
     Xxh64(Xxh64),
-    /// Both widths.
+    /// For both the 64-bit and the 128-bit variant.
     Xxh3(Box<Xxh3>),
 }
 
@@ -181,7 +186,7 @@ fn crc_value(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0, |value, byte| value << 8 | u64::from(*byte))
 }
 
-/// What a body turned out to be, once its last byte was seen.
+/// The digests of a complete body.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BodyDigest {
     /// MD5 in hex.
@@ -190,23 +195,23 @@ pub struct BodyDigest {
     pub checksum: Option<Checksum>,
 }
 
-/// Computes what is stored of a body as its bytes pass: MD5, and one checksum more if wanted.
+/// Computes a body's MD5, and optionally an additional checksum, incrementally.
 pub struct Digester {
     md5: Md5,
     additional: Option<Algorithm>,
-    /// Of the additional checksum, unless that is the MD5 again.
+    /// Computes the additional checksum. `None` if there is none, or if it is MD5 too.
     hasher: Option<Hasher>,
 }
 
 impl Digester {
-    /// A digester of no bytes yet.
+    /// A digester that has seen no bytes yet.
     #[must_use]
     pub fn new(additional: Option<Algorithm>) -> Self {
         let hasher = additional.filter(|kind| *kind != Algorithm::Md5).map(Hasher::new);
         Self { md5: Md5::new(), additional, hasher }
     }
 
-    /// Takes the next bytes in.
+    /// Hashes the next bytes.
     pub fn update(&mut self, bytes: &[u8]) {
         self.md5.update(bytes);
         if let Some(hasher) = &mut self.hasher {
@@ -214,8 +219,8 @@ impl Digester {
         }
     }
 
-    /// Takes the next bytes of several bodies in, as [`Self::update`] of each: their MD5s are computed
-    /// together, at a fraction of the work.
+    /// Has the effect of [`Self::update`] on each of several bodies. Their MD5s are computed
+    /// together, which is much cheaper.
     pub fn update_many(bodies: &mut [(&mut Self, &[u8])]) {
         for (digester, bytes) in bodies.iter_mut() {
             if let Some(hasher) = &mut digester.hasher {
@@ -226,19 +231,20 @@ impl Digester {
         update_many(&mut streams.collect::<Vec<_>>());
     }
 
-    /// How many bodies [`Self::update_many`] takes at hardly more than the cost of one.
+    /// How many bodies [`Self::update_many`] can hash at about the cost of one.
     #[must_use]
     pub fn at_once() -> usize {
         holdfast_hashes::streams_at_once::<Md5Function>()
     }
 
-    /// Whether the additional checksum costs so much that it would hold up bodies hashed together.
+    /// Whether the additional checksum is so slow that it would delay other bodies in
+    /// [`Self::update_many`].
     #[must_use]
     pub const fn is_slow(&self) -> bool {
         matches!(self.additional, Some(Algorithm::Sha1 | Algorithm::Sha256 | Algorithm::Sha512))
     }
 
-    /// What the bytes turned out to be.
+    /// The digests of all bytes that were hashed.
     #[must_use]
     pub fn finish(self) -> BodyDigest {
         let md5 = self.md5.finish();
@@ -251,19 +257,20 @@ impl Digester {
     }
 }
 
-/// A part's share in the checksum of the object.
+/// One part's input to the checksum of a multipart object.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartSum {
-    /// Bytes of the part.
+    /// The part's size in bytes.
     pub size: u64,
-    /// The checksum's bytes.
+    /// The part's checksum, in binary.
     pub value: Vec<u8>,
 }
 
 /// The checksum of an object completed from `parts`.
 ///
 /// # Panics
-/// When `algorithm` does not allow the kind; uploads are checked when they are created.
+/// If `parts` is empty, or [`Algorithm::allows`] rejects `composite`. The latter is checked when an
+/// upload is created.
 #[must_use]
 pub fn of_parts(algorithm: Algorithm, composite: bool, parts: &[PartSum]) -> Checksum {
     assert!(algorithm.allows(composite), "uploads are checked when they are created");
@@ -280,7 +287,7 @@ pub fn of_parts(algorithm: Algorithm, composite: bool, parts: &[PartSum]) -> Che
     Checksum { algorithm: algorithm.name().to_owned(), value, composite }
 }
 
-/// The CRC of the parts' bytes behind each other.
+/// The CRC of the concatenation of the parts.
 fn combined(algorithm: Algorithm, parts: &[PartSum]) -> Vec<u8> {
     let crc = algorithm.crc().expect("only CRCs are of the full object");
     let join = |sum: Option<u64>, part: &PartSum| {
@@ -370,8 +377,8 @@ mod tests {
         }
     }
 
-    /// Goal: a digester computes both digests of a body however it is cut, and whoever shares its
-    /// lanes. Method: one pass in one piece, one byte by byte, one beside another body.
+    /// A digester computes the same digests for a body in one piece, byte by byte, and together
+    /// with another body.
     #[test]
     fn a_digester_does_not_care_how_bytes_are_cut() {
         for algorithm in Algorithm::ALL {

@@ -1,16 +1,17 @@
-//! Conditions of requests, evaluated. Pure.
+//! Evaluates the preconditions of requests (S3 API, "Conditional requests").
 //!
-//! S3 API, "Conditional requests"; RFC 9110 section 13.2.2 for the order. Dates count in whole
-//! seconds, which is all that HTTP can say.
+//! The order of evaluation is that of RFC 9110, section 13.2.2. Times are compared in whole
+//! seconds, because HTTP dates are no more precise.
 
 use crate::{api::Conditions, error::StoreError, meta::ObjectMeta};
 
 const SECOND_MICROS: u64 = 1_000_000;
 
-/// Whether a write may replace `current` (`None`: there is no object).
+/// Checks that a write may replace `current`, which is `None` if there is no object.
 ///
 /// # Errors
-/// [`StoreError::NoSuchKey`] when `If-Match` meets no object, [`StoreError::PreconditionFailed`].
+/// [`StoreError::NoSuchKey`] for `If-Match` without an object, and
+/// [`StoreError::PreconditionFailed`] if a condition is false.
 pub fn check_write(
     conditions: &Conditions,
     current: Option<&ObjectMeta>,
@@ -30,7 +31,7 @@ pub fn check_write(
     }
 }
 
-/// Whether a read may answer `meta`.
+/// Checks that a read may return the object `meta`.
 ///
 /// # Errors
 /// [`StoreError::PreconditionFailed`], [`StoreError::NotModified`].
@@ -55,7 +56,7 @@ pub fn check_read(conditions: &Conditions, meta: &ObjectMeta) -> Result<(), Stor
     Ok(())
 }
 
-/// As [`check_read`] for the source of a copy, where S3 knows no "not modified".
+/// As [`check_read`], for the source of a copy. S3 never responds to a copy with Not Modified.
 ///
 /// # Errors
 /// [`StoreError::PreconditionFailed`].
@@ -63,7 +64,7 @@ pub fn check_copy_source(conditions: &Conditions, meta: &ObjectMeta) -> Result<(
     check_read(conditions, meta).map_err(as_copy_source)
 }
 
-/// What a failed condition of a read means for a copy that read.
+/// Converts an error from reading the source of a copy: Not Modified becomes a failed precondition.
 #[must_use]
 pub fn as_copy_source(error: StoreError) -> StoreError {
     match error {

@@ -1,5 +1,7 @@
-//! Bucket notifications as the layers above see them: the note that a write carries, the event that
-//! comes of it, and the way to its target. The [`Feed`](crate::Feed) keeps events in between.
+//! The types of bucket notifications.
+//!
+//! A write carries an [`EventNote`]. If the write takes effect, the note becomes one [`Event`] for
+//! each recipient. The engine's feed keeps those until an [`EventSink`] has delivered them.
 
 use std::{
     collections::BTreeMap,
@@ -44,9 +46,9 @@ pub enum ObjectChange {
 pub struct EventNote {
     /// The event's name, which the engine does not interpret.
     pub name: String,
-    /// Each of them gets the event.
+    /// The rules and targets that get the event.
     pub recipients: Vec<EventRecipient>,
-    /// Facts of the request, which the engine does not interpret. They stay in the version's
+    /// Details of the request, which the engine does not interpret. They stay in the version's
     /// metadata, so they should be short.
     pub context: Bytes,
 }
@@ -77,8 +79,8 @@ pub struct Event {
     pub key: Bytes,
     /// The version that was written or deleted; `None` in a bucket that never had versioning.
     pub version: Option<VersionId>,
-    /// 48 hex digits that rise with the writes to a key, and are equal in duplicates. A change of
-    /// tags, ACL or lock keeps those of its version (INV-FEED-3).
+    /// 48 hex digits that increase with each write to a key, and are equal in duplicates of an
+    /// event. A change of tags, ACL or lock has the sequencer of its version (INV-FEED-3).
     pub sequencer: String,
     /// When the write was made, in microseconds since the Unix epoch.
     pub time_micros: u64,
@@ -119,11 +121,12 @@ pub fn event_headers(meta: &ObjectMeta) -> BTreeMap<String, String> {
     headers
 }
 
-/// The way to the targets.
+/// Delivers events to notification targets.
 #[dyn_async]
 pub trait EventSink: Send + Sync + 'static {
-    /// Sends events to a target, and returns for each whether the target has it. Events without a
-    /// flag count as not delivered. The feed retries them, so the sink does not.
+    /// Sends events to a target, and returns for each whether the target has it. If the result is
+    /// shorter than `events`, the rest count as not delivered. The feed retries events, so the sink
+    /// does not.
     ///
     /// An event that the target rejects must not keep the others from being sent. Calls for one
     /// target may overlap.
@@ -135,7 +138,7 @@ pub trait EventSink: Send + Sync + 'static {
 pub struct TargetBacklog {
     /// The target's name.
     pub target: String,
-    /// How many wait.
+    /// The number of waiting events.
     pub events: u64,
     /// Whether there are more than were counted.
     pub is_lower_bound: bool,
@@ -143,8 +146,8 @@ pub struct TargetBacklog {
     pub oldest_micros: u64,
 }
 
-/// The stored form of an [`EventNote`], with what else the entry does not say about its event.
-/// Never reuse a number.
+/// The stored form of an [`EventNote`], with the other fields of the event that cannot be derived
+/// from the entry. Never reuse a field number.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct StoredNote {
     /// The event's name in S3, such as `ObjectCreated:Put`.

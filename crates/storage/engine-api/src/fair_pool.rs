@@ -1,7 +1,9 @@
-//! A limited resource that users share. Those who wait for it are served in turns.
+//! [`FairPool`] shares a limited resource, such as memory, among users. Waiting users are served
+//! round-robin.
 //!
-//! A user gets more only while it holds at most [`HELD_PER_FREE`] times what would stay free. One
-//! user alone can so take about three quarters, and the next one does not have to wait.
+//! A user gets more only while they hold at most [`HELD_PER_FREE`] times the amount that would stay
+//! free. A single user can therefore take about three quarters, and the next user does not have to
+//! wait.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -19,21 +21,20 @@ use crate::{
 
 const HELD_PER_FREE: usize = 3;
 
-/// How far a request has come. A user's started requests are served before its new ones.
+/// The priority of a request in its user's queue: started requests are served before new ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Seniority {
-    /// It is in the middle of its body, and waits as long as it takes.
+    /// The request is in the middle of its body, and waits without a time limit.
     Started,
-    /// It is refused if the queue is full or the wait is too long.
+    /// The request is refused if the queue is full or the wait is too long.
     New,
 }
 
 /// A position in a user's queue.
 type QueueTicket = (Seniority, u64);
 
-/// The resource and its queue.
 #[derive(Debug)]
-/// A pool that is divided among users.
+/// A resource that is divided among users, and the queue of requests for it.
 pub struct FairPool {
     capacity: usize,
     waiting_max: usize,
@@ -43,9 +44,9 @@ pub struct FairPool {
 #[derive(Debug, Default)]
 struct PoolLedger {
     free: usize,
-    /// Only users that hold something.
+    /// The amount that each user holds. Users that hold nothing have no entry.
     held: BTreeMap<UserHash, usize>,
-    /// Only users that wait, in the order of their turns.
+    /// The queues of the waiting users, in the order in which they are served.
     turns: VecDeque<UserQueue>,
     tickets: u64,
 }
@@ -66,19 +67,18 @@ pub struct PoolGrant {
     ticket: Option<QueueTicket>,
 }
 
-/// Slots that requests take one each, shared fairly among their users.
+/// A [`FairPool`] from which each request takes one slot.
 pub struct UserSlots(Arc<FairPool>);
 
 impl UserSlots {
-    /// At least one slot, and a queue of `waiting_max` requests.
+    /// Creates `slots` slots, but at least one, with a queue for `waiting_max` requests.
     #[must_use]
     pub fn new(slots: usize, waiting_max: usize) -> Self {
         Self(FairPool::new(slots.max(1), waiting_max))
     }
 
-    /// Takes a slot for the request's user if that needs no waiting.
     #[must_use]
-    /// Takes `amount` if that needs no wait.
+    /// Takes a slot for the request's user if that needs no waiting.
     pub fn try_take(&self, request: &DriveWaits) -> Option<PoolGrant> {
         self.0.try_take(request.user(), 1)
     }
@@ -167,8 +167,8 @@ impl PoolLedger {
         self.turns.iter().position(|queue| queue.user == user)
     }
 
-    /// Whether a user waits that holds nothing. Users that hold something then get no more, so
-    /// that their small requests cannot starve its large one.
+    /// Whether a user that holds nothing is waiting. Users that hold something then get no more, so
+    /// that their small requests cannot starve a large request of the waiting user.
     fn has_starved_user(&self) -> bool {
         self.turns.iter().any(|queue| !self.held.contains_key(&queue.user))
     }
@@ -214,13 +214,13 @@ impl PoolLedger {
         was_waiting
     }
 
-    /// Grants requests while any fits. A user that was served goes to the back.
+    /// Grants requests as long as any fits. A user that was served moves to the back of `turns`.
     fn serve(&mut self) {
         while let Some(turn) = self.next_turn() {
             let mut queue = self.turns.remove(turn).expect("it was just found");
             let (_, (amount, sender)) = queue.requests.pop_first().expect("no queue is empty");
             self.charge(queue.user, amount);
-            // If the request was just cancelled, its grant returns the amount.
+            // If the request was just cancelled, dropping its `PoolGrant` releases the amount.
             let _ = sender.send(());
             if !queue.requests.is_empty() {
                 self.turns.push_back(queue);
@@ -243,7 +243,8 @@ impl PoolGrant {
         self.amount
     }
 
-    /// Grows to at least `amount` if that needs no waiting.
+    /// Grows the grant to at least `amount` if that needs no waiting. Returns whether it has that
+    /// much.
     pub fn try_grow_to(&mut self, amount: usize) -> bool {
         if amount > self.amount && self.pool.ledger.lock().try_take(self.user, amount - self.amount)
         {

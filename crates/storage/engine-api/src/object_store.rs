@@ -1,8 +1,11 @@
-//! [`ObjectStore`], which the gateway calls.
+//! [`ObjectStore`]: the engine's operations on buckets, objects, uploads and cluster documents.
 //!
-//! Guarantees of every method (`docs/internals/protocol.md`): success means durable on a write
-//! quorum; answers are linearizable per key from every node; a [`StoreError::Unknown`] may take
-//! effect later, never partly.
+//! All methods give these guarantees (`docs/internals/protocol.md`):
+//!
+//! - A successful write is durable on a write quorum.
+//! - The operations on one key are linearizable, whichever nodes they are sent to.
+//! - A write that fails with [`StoreError::Unknown`] may still take effect later, but never in
+//!   part.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -24,17 +27,18 @@ use crate::{
     settings::{BucketSettings, Edit, Terms},
 };
 
-/// The store.
+/// The operations of the engine.
 #[dyn_async]
 pub trait ObjectStore: Send + Sync + 'static {
-    /// The same store for one request, which goes by these terms in every bucket that it comes to.
+    /// A view of this store for one request, which calls the authorization hook `terms` for every
+    /// bucket that it accesses.
     fn under(&self, terms: Arc<dyn Terms>) -> Arc<dyn ObjectStore>;
 
     /// The cluster level as far as this node knows it, which may lag by a few seconds. Use it to
     /// choose between two formats that both work.
     fn level(&self) -> ClusterLevel;
 
-    /// How often erasure sets were abandoned or accepted with a loss, as far as this node knows.
+    /// How many times an erasure set was abandoned or its loss accepted, as far as this node knows.
     fn losses(&self) -> usize;
 
     /// Fails with [`StoreError::LevelTooLow`] unless the cluster has reached `level`. Success
@@ -50,8 +54,8 @@ pub trait ObjectStore: Send + Sync + 'static {
         self.create_bucket_with(name, location, BTreeMap::new()).await
     }
 
-    /// Creates a bucket that has settings from the beginning. S3: CreateBucket; answers [`StoreError::BucketExists`] when
-    /// it is there.
+    /// S3: CreateBucket, with initial settings. Fails with [`StoreError::BucketExists`] if the
+    /// bucket exists.
     async fn create_bucket_with(
         &self,
         name: &str,
@@ -62,28 +66,33 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// S3: HeadBucket, GetBucketLocation.
     async fn bucket(&self, name: &str) -> Result<BucketInfo, StoreError>;
 
-    /// The settings of a bucket, as they were set last.
+    /// The latest settings of a bucket, from the registry. They are also sent to the drives, in
+    /// case the change was interrupted.
     async fn settings(&self, name: &str) -> Result<Arc<BucketSettings>, StoreError>;
 
-    /// The settings that requests to a bucket go by now. A request that meets newer ones is decided anew.
+    /// The settings of a bucket from this node's cache, which may be outdated. A request that is
+    /// refused by a drive with newer settings is authorized again.
     async fn known_settings(&self, name: &str) -> Result<Arc<BucketSettings>, StoreError>;
 
     /// As [`Self::known_settings`], after a check against the registry unless there was one in the
     /// last second or the registry is unavailable.
     async fn recent_settings(&self, name: &str) -> Result<Arc<BucketSettings>, StoreError>;
 
-    /// The same, after a look whether there are newer ones: for whoever would be refused by those that are known, and no
-    /// request of his would meet others.
+    /// As [`Self::known_settings`], after a check against the registry. Use it before you reject a
+    /// request because of the cached settings: that request reaches no drive that could report
+    /// newer ones.
     async fn newest_settings(&self, name: &str) -> Result<Arc<BucketSettings>, StoreError>;
 
-    /// Changes settings of a bucket. With the answer no request to any node goes by those before (INV-BUCKET-5).
-    /// `edit` may be called several times.
+    /// Changes the settings of a bucket. Once this succeeds, no request on any node proceeds under
+    /// the previous settings (INV-BUCKET-5). `edit` may be called several times.
     async fn configure(&self, name: &str, edit: &Edit<'_>) -> Result<(), StoreError>;
 
-    /// A document of the cluster, which no request of S3 reaches: users, say. `known` is what the caller has of it.
+    /// Reads a cluster document, such as the users. `known` is the version that the caller already
+    /// has, or nil.
     async fn document(&self, name: &str, known: OperationId) -> Result<Document, StoreError>;
 
-    /// Writes a document whole, if it is still as it was at `from` (nil: not there). Answers whether it was.
+    /// Replaces a cluster document if it still has the version `from`, which is nil for a document
+    /// that does not exist. Returns whether it was replaced.
     async fn replace_document(
         &self,
         name: &str,
@@ -91,10 +100,11 @@ pub trait ObjectStore: Send + Sync + 'static {
         bytes: Bytes,
     ) -> Result<bool, StoreError>;
 
-    /// S3: DeleteBucket. Any version or delete marker in it: [`StoreError::BucketNotEmpty`].
+    /// S3: DeleteBucket. Fails with [`StoreError::BucketNotEmpty`] if the bucket has any version or
+    /// delete marker.
     async fn delete_bucket(&self, name: &str) -> Result<(), StoreError>;
 
-    /// S3: ListBuckets, names that begin with `prefix` and lie behind `after`.
+    /// S3: ListBuckets, for the names that begin with `prefix` and sort after `after`.
     async fn list_buckets(
         &self,
         prefix: &str,
@@ -134,8 +144,8 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// S3: DeleteObject.
     async fn delete_object(&self, bucket: &str, key: DeleteKey) -> Result<Deleted, StoreError>;
 
-    /// S3: DeleteObjects: at most 1,000 keys, one result a key, in order. The outer error is for the
-    /// bucket.
+    /// S3: DeleteObjects, for at most 1,000 keys. Returns one result for each key, in order. The
+    /// outer error is for the request as a whole.
     async fn delete_objects(
         &self,
         bucket: &str,
@@ -190,7 +200,8 @@ pub trait ObjectStore: Send + Sync + 'static {
         version: Option<VersionId>,
     ) -> Result<bool, StoreError>;
 
-    /// The bucket's ID, and a version or delete marker if it exists; by default the latest.
+    /// The bucket's ID, and the given version or delete marker if it exists. The default is the
+    /// latest.
     async fn version_state(
         &self,
         bucket: &str,
@@ -198,8 +209,8 @@ pub trait ObjectStore: Send + Sync + 'static {
         version: Option<VersionId>,
     ) -> Result<(BucketId, Option<LocalVersion>), StoreError>;
 
-    /// Stores the outcome of sending a version in the state `sent`, unless the version has changed
-    /// or is gone. This causes no event and no further change.
+    /// Stores the replication status of a version that was sent with the metadata `sent`, unless
+    /// the version has changed since or was deleted. This causes no event and is not replicated.
     async fn set_replication_status(
         &self,
         change: &VersionChange,
@@ -218,7 +229,7 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// S3: CreateMultipartUpload.
     async fn create_upload(&self, create: CreateUpload) -> Result<UploadInfo, StoreError>;
 
-    /// The upload itself: what UploadPart's gateway needs to know of it.
+    /// Describes an unfinished upload. The gateway needs this for UploadPart.
     async fn upload(
         &self,
         bucket: &str,
@@ -226,7 +237,7 @@ pub trait ObjectStore: Send + Sync + 'static {
         upload: OperationId,
     ) -> Result<UploadInfo, StoreError>;
 
-    /// The wrapped key of an upload, also while a completed one still answers a repeated
+    /// The wrapped key of an upload, including a completed upload that is kept for retries of its
     /// completion. `None` if the upload is not encrypted or does not exist.
     async fn upload_envelope(
         &self,
@@ -245,7 +256,7 @@ pub trait ObjectStore: Send + Sync + 'static {
         put: PutPart,
     ) -> Result<Copied<PartInfo>, StoreError>;
 
-    /// S3: ListParts, numbers above `after`.
+    /// S3: ListParts, for the part numbers above `after`.
     async fn list_parts(
         &self,
         bucket: &str,

@@ -19,21 +19,22 @@ impl ReplicaSender {
 }
 
 impl Replica {
-    /// Its order. A foreign ID takes the place of the writer, so that equal times do not collide.
+    /// The replica's order. If its ID has no order of its own, the ID serves as the writer ID, so
+    /// that versions with equal times do not collide.
     #[must_use]
     pub fn ballot(&self) -> Ballot {
         let sent = Ballot { generation: 0, time: self.order, writer: WriterId(self.version.0) };
         self.version.order().unwrap_or(sent)
     }
 
-    /// Whether its Last-Modified is this time, as far as its sender can tell.
+    /// Whether its Last-Modified equals this time, within the precision that applies to its sender.
     #[must_use]
     pub const fn has_time(&self, modified_micros: u64) -> bool {
         let tolerance = if self.sender.is_minio() { IMPORTED_PRECISION_MICROS } else { 0 };
         self.modified_micros.abs_diff(modified_micros) <= tolerance
     }
 
-    /// Whether `stored` is this version. The ID `null` does not tell.
+    /// Whether `stored` has this version's time and ETag. Comparing IDs is not enough for `null`.
     #[must_use]
     pub fn describes(&self, stored: &ObjectMeta) -> bool {
         self.has_time(stored.modified_micros)

@@ -1,4 +1,4 @@
-//! Settings of a bucket, and the terms that a request goes by because of them.
+//! Bucket settings, and the authorization hook ([`Terms`]) that checks a request against them.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -14,7 +14,8 @@ use crate::{
 
 pub use crate::site_setting::SITE;
 
-/// Bytes of all settings of one bucket. They are read with the bucket's record, and remembered by every node.
+/// The limit on the total size of one bucket's settings. They are read with the bucket's record,
+/// and every node caches them.
 pub const SETTINGS_BYTES_MAX: usize = 256 << 10;
 
 /// The name of the setting that holds a bucket's [`Versioning`].
@@ -79,17 +80,18 @@ impl Versioning {
     }
 }
 
-/// What clients have set for a bucket. The store keeps the texts, and interprets only a few.
+/// A bucket's settings. The store keeps them as texts, and interprets only a few.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BucketSettings {
-    /// The change that these are of, or the creation; nil for a bucket that never had any. Equal ids have equal settings.
+    /// The ID of the change, or of the bucket creation, that produced these settings. It is nil if
+    /// the bucket never had any. Equal IDs mean equal settings.
     pub id: OperationId,
-    /// By name.
+    /// The settings by name.
     pub texts: BTreeMap<String, String>,
 }
 
 impl BucketSettings {
-    /// One of them.
+    /// The text of one setting.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
         self.texts.get(name).map(String::as_str)
@@ -101,7 +103,7 @@ impl BucketSettings {
         Versioning::of(&self.texts)
     }
 
-    /// Whether a write that was decided under these settings is the same under `other`.
+    /// Whether a write that was decided under these settings would be the same under `other`.
     pub fn writes_like(&self, other: &Self) -> bool {
         WRITE_SETTINGS.iter().all(|name| self.get(name) == other.get(name))
     }
@@ -130,33 +132,36 @@ impl BucketSettings {
         self.is_importing() || SiteSetting::of(&self.texts).is_some_and(|it| !it.accepts_writes())
     }
 
-    /// The bytes that they take.
+    /// The total length of all names and texts.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.texts.iter().map(|(name, text)| name.len() + text.len()).sum()
     }
 }
 
-/// A change of settings; what it answers with an error is not carried out.
+/// A change of a bucket's settings. If it returns an error, nothing is changed.
 pub type Edit<'a> =
     dyn Fn(&mut BTreeMap<String, String>) -> Result<(), StoreError> + Send + Sync + 'a;
 
-/// What a request may do, by the settings of the buckets that it comes to.
+/// The authorization hook of one request, which decides from a bucket's settings what the request
+/// may do there.
 ///
-/// It is asked with the settings that a request goes out under, and again whenever drives know newer ones. So what was
-/// decided for a bucket as it was is never done in the bucket as it is (INV-BUCKET-5).
+/// The engine calls it with the settings under which the request is sent to the drives, and again
+/// whenever drives report newer ones. A request therefore never proceeds under settings for which
+/// it was not authorized (INV-BUCKET-5).
 #[dyn_async]
 pub trait Terms: Send + Sync + 'static {
-    /// Whether the request may go on.
+    /// Checks that the request may proceed under these settings.
     ///
     /// # Errors
-    /// What its client is told when it may not.
+    /// The error for the client, if it may not.
     async fn check(&self, bucket: &str, settings: &Arc<BucketSettings>) -> Result<(), StoreError>;
 
-    /// Whether the request may copy what was found at a key. It is the word on the very object that is copied.
+    /// Checks that the request may copy the object `found`. This is the very version that is
+    /// copied, so an overwrite cannot bypass the check.
     ///
     /// # Errors
-    /// What its client is told when it may not.
+    /// The error for the client, if it may not.
     async fn check_source(
         &self,
         bucket: &str,
@@ -164,13 +169,14 @@ pub trait Terms: Send + Sync + 'static {
         found: &ObjectMeta,
     ) -> Result<(), StoreError>;
 
-    /// Whether the request deletes a whole prefix or bucket, which only a standby site follows.
+    /// Whether the request deletes a whole prefix or bucket. Such deletes are replicated only to a
+    /// standby site.
     fn is_forced_delete(&self) -> bool {
         false
     }
 
-    /// The event that the request causes if it makes this change to a key. It is asked only in a
-    /// bucket that has the setting [`NOTIFICATION`] and is not paused.
+    /// The event that the request causes if it makes this change to a key. This is called only for
+    /// a bucket that has the setting [`NOTIFICATION`] and is not paused.
     fn event_note(
         &self,
         _bucket: &str,

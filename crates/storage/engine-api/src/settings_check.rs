@@ -37,8 +37,9 @@ pub fn check_change(
     check_size(after)
 }
 
-/// Whether a former primary opens the bucket to the new one. It has removed the versions that
-/// differ by then, so it may undo versioning and object lock, too (INV-LOCK-3).
+/// Whether the change ends a rejoin, in which a former primary becomes the standby of the new one.
+/// The bucket's differing versions have been removed by then, so the change may also undo
+/// versioning and object lock (INV-LOCK-3).
 fn ends_rejoin(before: &BTreeMap<String, String>, after: &BTreeMap<String, String>) -> bool {
     let standby_term =
         |texts| SiteSetting::of(texts).filter(|it| it.role == SiteRole::Standby).map(|it| it.term);

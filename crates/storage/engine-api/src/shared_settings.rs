@@ -11,7 +11,7 @@ use crate::{
 /// The setting with a random ID that a bucket has at both sites, because names are reused.
 pub const SITE_BUCKET: &str = "site-bucket";
 
-/// The setting of a standby bucket that has the ID of the primary's settings which it copies.
+/// The setting in which a standby's bucket has the ID of the primary's settings that it copied.
 pub const SITE_SOURCE: &str = "site-source";
 
 /// The setting of a bucket that has no role and is not copied to the other site.
@@ -49,7 +49,8 @@ pub fn check_writable(texts: &BTreeMap<String, String>) -> Result<(), StoreError
     Err(StoreError::InvalidBucketState { message })
 }
 
-/// The shared settings of a read-only bucket change only together with its role or its source.
+/// Checks that the shared settings of a read-only bucket change only together with [`SITE`] or
+/// [`SITE_SOURCE`], which shows that the change does not come from a client.
 pub(crate) fn check_origin(
     before: &BTreeMap<String, String>,
     after: &BTreeMap<String, String>,

@@ -1,11 +1,4 @@
-//! A bound on what goes on at once, and the line of those who wait for their turn: first come, first served.
-//!
-//! ```text
-//!          room                              its turn
-//!  comes -------> goes on      comes ------> waits ------> goes on
-//!                                | the line is full  | patience ends
-//!                                '----> refused <----'
-//! ```
+//! [`WaitQueue`]: a semaphore with a first-in, first-out queue of limited length and a timeout.
 
 use std::{
     sync::{
@@ -17,7 +10,7 @@ use std::{
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Places, and the line of those that wait for them.
+/// A limited number of permits, and the queue of callers that wait for them.
 pub struct WaitQueue {
     places: Arc<Semaphore>,
     places_max: usize,
@@ -26,29 +19,29 @@ pub struct WaitQueue {
     timeout: Duration,
 }
 
-/// Why somebody came in vain.
+/// Why a caller was not admitted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Crowded {
-    /// As many wait as may.
+    /// The queue is full.
     Full,
-    /// Its turn did not come in time.
+    /// The wait timed out.
     Late,
 }
 
 impl WaitQueue {
-    /// So many places; so many may wait for them, each for so long.
+    /// A queue for `places` permits, in which up to `waiting_max` callers wait for up to `timeout`.
     #[must_use]
     pub fn new(places: usize, waiting_max: usize, timeout: Duration) -> Self {
-        // A semaphore gives no more than a u32 of places at a time.
+        // A semaphore grants at most `u32::MAX` permits in one call.
         let places_max = places.min(Semaphore::MAX_PERMITS).min(u32::MAX as usize);
         let places = Arc::new(Semaphore::new(places_max));
         Self { places, places_max, waiting: AtomicUsize::new(0), waiting_max, timeout }
     }
 
-    /// Takes `count` places, or all there are when that is less, at once or when their turn comes.
+    /// Waits for `count` permits, or for all of them if there are fewer.
     ///
     /// # Errors
-    /// [`Crowded`].
+    /// When the queue is full, or the wait times out.
     pub async fn enter(&self, count: usize) -> Result<OwnedSemaphorePermit, Crowded> {
         let count = self.at_most_all(count);
         if let Ok(places) = self.places.clone().try_acquire_many_owned(count) {
@@ -63,33 +56,33 @@ impl WaitQueue {
         Ok(turn.expect("a line is never closed"))
     }
 
-    /// Takes `count` places, or `None` when it would have to wait.
+    /// As [`Self::enter`], but returns `None` instead of waiting.
     #[must_use]
     pub fn try_enter(&self, count: usize) -> Option<OwnedSemaphorePermit> {
         self.places.clone().try_acquire_many_owned(self.at_most_all(count)).ok()
     }
 
-    /// Places that are taken.
+    /// The number of permits in use.
     #[must_use]
     pub fn taken(&self) -> usize {
         self.places_max - self.places.available_permits()
     }
 
     fn at_most_all(&self, count: usize) -> u32 {
-        // With no place at all nobody enters.
+        // If there are no permits at all, still request one, so that no caller is admitted.
         count.min(self.places_max.max(1)) as u32
     }
 }
 
-/// One of those that are counted, for as long as this lives.
+/// Adds one to a counter until it is dropped.
 pub struct CountGuard<'a> {
     count: &'a AtomicUsize,
-    /// How many there were before.
+    /// The counter's value before this guard was added.
     ahead: usize,
 }
 
 impl<'a> CountGuard<'a> {
-    /// One more.
+    /// Increments `count`.
     pub fn of(count: &'a AtomicUsize) -> Self {
         let ahead = count.fetch_add(1, Ordering::Relaxed);
         Self { count, ahead }
@@ -109,8 +102,7 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(50);
 
-    /// Goal: who finds no place waits for one, as long as clients do, and is refused only then, or when too many wait.
-    /// Method: one place, two who may wait, three who come.
+    /// A caller waits for a permit, and is refused only after the timeout or if the queue is full.
     #[tokio::test(start_paused = true)]
     async fn who_comes_late_waits_for_his_turn() {
         let line = WaitQueue::new(1, 2, TIMEOUT);
@@ -129,7 +121,8 @@ mod tests {
         assert_eq!(line.waiting.load(Ordering::Relaxed), 0);
     }
 
-    /// Goal: whoever wants more than there is gets all of it; with no places at all nobody enters.
+    /// A request for more permits than exist gets all of them. Without any permits, every request
+    /// times out.
     #[tokio::test(start_paused = true)]
     async fn nobody_asks_for_more_than_there_is() {
         let line = WaitQueue::new(10, 1, TIMEOUT);

@@ -1,11 +1,9 @@
-//! How long a request waits for drives, for whoever asks why it was slow.
+//! Records how long a request waits for drives, and for which ones, to explain slow requests.
 //!
-//! ```text
-//! gateway: DriveWaits::during(request) --> set, body: waited(micros, drives that were late) --> DriveWaits
-//! ```
-//!
-//! The waits are counted by the task that answers the request. What other tasks do for it, such as reading ahead, is not
-//! among them. The same record names the user in whose turn the request waits for memory.
+//! The gateway runs each request inside [`DriveWaits::during`], and the engine reports each wait
+//! with [`waited`]. The record is task-local, so the waits of other tasks, such as the one that
+//! reads ahead, are not counted unless they use [`for_this_request`]. The record also names the
+//! user whose share of memory the request uses.
 
 use std::sync::{
     Arc,
@@ -14,7 +12,7 @@ use std::sync::{
 
 use parking_lot::Mutex;
 
-/// Drives are named when a wait for them is this long. Healthy ones answer in a fraction of it.
+/// The shortest wait for which the drives are recorded. Healthy drives reply in a fraction of it.
 const NAMED_MICROS: u64 = 50_000;
 
 tokio::task_local! {
@@ -31,7 +29,7 @@ impl UserHash {
         Self(xxhash_rust::xxh3::xxh3_64(name.as_bytes()))
     }
 
-    /// The user of the request that this task answers.
+    /// The user of the request that this task serves.
     pub fn current() -> Self {
         WAITS.try_with(|waits| waits.user()).unwrap_or_default()
     }
@@ -42,7 +40,7 @@ impl UserHash {
 pub struct DriveWaits {
     user: AtomicU64,
     micros: AtomicU64,
-    /// The longest wait that was long, and the drives that it was for.
+    /// The longest wait of at least [`NAMED_MICROS`], and the drives that caused it.
     longest: Mutex<(u64, Vec<String>)>,
 }
 
@@ -62,13 +60,14 @@ impl DriveWaits {
         UserHash(self.user.load(Relaxed))
     }
 
-    /// All waits together, in microseconds.
+    /// The sum of all waits, in microseconds.
     #[must_use]
     pub fn micros(&self) -> u64 {
         self.micros.load(Relaxed)
     }
 
-    /// The drives that the longest wait was for, as `http://node:9000/mnt/x`; none when no wait was long.
+    /// The drives that caused the longest wait, as `http://node:9000/mnt/x`. Empty if all waits
+    /// were short.
     #[must_use]
     pub fn late_drives(&self) -> Vec<String> {
         self.longest.lock().1.clone()
@@ -80,8 +79,8 @@ pub fn for_this_request<F: Future>(work: F) -> impl Future<Output = F::Output> {
     WAITS.scope(WAITS.try_with(Arc::clone).unwrap_or_default(), work)
 }
 
-/// Counts a wait for the request that this task answers, if it is one. `late` names the drives that were heard last, or
-/// not at all.
+/// Counts a wait for the request that this task serves, if any. `late` names the drives that
+/// replied last, or not at all.
 pub fn waited(micros: u64, late: impl FnOnce() -> Vec<String>) {
     let _ = WAITS.try_with(|waits| {
         waits.micros.fetch_add(micros, Relaxed);

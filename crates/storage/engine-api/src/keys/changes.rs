@@ -1,8 +1,8 @@
 //! Changes of the key ring.
 //!
-//! A document that was read but never acknowledged can be lost with one drive. So every change is
-//! two writes: the first adds, and the second puts to use what the first has made durable
-//! (INV-CRYPT-3). A crash in between leaves a version that nothing uses.
+//! A state of the ring that was read but never acknowledged can be lost with one drive. A change
+//! therefore takes two writes: the first adds a key version, and the second activates it once the
+//! first is acknowledged (INV-CRYPT-3). A crash in between leaves a version that nothing uses.
 
 use std::sync::Arc;
 
@@ -69,8 +69,8 @@ impl KeyRing {
         Ok((id, self.key(name, id).await?))
     }
 
-    /// Nodes race for this. It does not matter whose write took effect, so an unknown outcome is
-    /// no reason to fail the client's request.
+    /// Several nodes may create the default key at once. It does not matter whose write takes
+    /// effect, so an unknown outcome is retried instead of failing the client's request.
     async fn create_on_first_use(&self, name: &str) -> Result<bool, StoreError> {
         match self.create(name).await {
             Err(StoreError::Unknown { .. }) => self.create(name).await,
@@ -222,7 +222,8 @@ impl KeyRing {
         Err(self.document.contended())
     }
 
-    /// Whether a version was stored unprotected, and this node has a root key to do better.
+    /// Whether a version was ever stored unprotected, and this node has a real root key with which
+    /// to create a replacement.
     fn must_replace(&self, name: &str, id: KeyVersionId) -> bool {
         let Some(ring) = self.document.last_read().and_then(|known| known.content) else {
             return false;
@@ -277,7 +278,7 @@ impl KeyRing {
         for _ in 0..ATTEMPTS_MAX {
             let (known, mut ring, root) = self.open_for_adding().await?;
             let wrapped = root.generate(name).await.map_err(|error| error.for_key(name))?;
-            // A key that the KMS creates but does not unwrap must not become the current one.
+            // If the KMS can create a key but cannot unwrap it, the key must not become current.
             root.unwrap(name, &wrapped).await.map_err(|error| error.for_key(name))?;
             let id = KeyVersionId::generate();
             ring.add(name, WrappedVersion::new(id, self.clock.wall_micros(), wrapped));
@@ -288,9 +289,9 @@ impl KeyRing {
         Err(self.document.contended())
     }
 
-    /// The ring and the root key that wraps additions to it. That is the ring's own, because other
-    /// nodes may not have a newer one yet. A node that cannot open the ring adds nothing and never
-    /// starts another one (INV-CRYPT-4).
+    /// The ring, and the root key that must wrap new versions in it. That is the ring's own root
+    /// key, because other nodes may not have a newer one yet. A node that cannot open the ring adds
+    /// nothing to it, and never creates another ring (INV-CRYPT-4).
     async fn open_for_adding(
         &self,
     ) -> Result<(KnownRing, RingDocument, Arc<dyn RootKey>), StoreError> {
@@ -301,7 +302,7 @@ impl KeyRing {
             return Ok((known, RingDocument::new(root.id()), root));
         };
         let root = self.root(&ring.root).map_err(unavailable)?;
-        // Another KMS server has the same ID, so this one has to unwrap a version.
+        // Two KMS servers can have the same ID. Unwrapping a version proves that this one is right.
         self.opens_any(&ring).await.map_err(|(name, error)| error.for_key(&name))?;
         Ok((known, ring, root))
     }

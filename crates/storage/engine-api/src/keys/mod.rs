@@ -1,5 +1,8 @@
 //! The key ring: named keys in a cluster document, wrapped by a root key (`docs/encryption.md`).
 //!
+//! Each named key has versions, and its *current* version wraps the keys of new objects. To *open*
+//! the ring is to unwrap its versions with the root key.
+//!
 //! | module | holds |
 //! |---|---|
 //! | `root` | the [`RootKey`] trait, and root keys that a node holds itself |

@@ -39,8 +39,8 @@ pub async fn remove(keys: &KeyRing, name: &str) -> Result<(), StoreError> {
     keys.edit(remove).await
 }
 
-/// Brings back the removed versions of a key that can be unwrapped. Returns their number, and
-/// that of the others.
+/// Reactivates the removed versions of a key that can be unwrapped. Returns how many were restored,
+/// and how many were not.
 ///
 /// # Errors
 /// When there is no such version, or the KMS is unavailable.
@@ -93,7 +93,7 @@ pub async fn reset(keys: &KeyRing) -> Result<(), StoreError> {
     let _changing = keys.changing.lock().await;
     let (known, mut ring) = read_lost(keys).await?;
     ring.reset(keys.first_root()?.id());
-    // It is not retried, because a node that changed the ring can open it.
+    // A lost write is not retried, because another node has changed the ring, and so can open it.
     keys.write(&known, &ring).await?.then_some(()).ok_or_else(|| keys.document.contended())?;
     keys.read().await.map(drop)
 }

@@ -1,5 +1,5 @@
-//! Moves key versions to another root key. A version that its own root key no longer unwraps stays
-//! as it is, so it neither blocks the others nor is lost.
+//! Rewraps key versions with another root key. A version that cannot be unwrapped stays as it is,
+//! so it neither blocks the others nor is lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,7 +50,8 @@ pub(super) async fn wrapped_by(
         }
     }
     match outcome.skipped.first_key_value() {
-        // This may be another KMS server with the same ID (INV-CRYPT-4).
+        // Nothing could be unwrapped, so this may be another KMS server with the same ID
+        // (INV-CRYPT-4).
         Some((name, error)) if outcome.versions == 0 => Err(error.clone().for_key(name)),
         _ => Ok((new, outcome)),
     }
@@ -97,8 +98,8 @@ async fn move_version(
     }
 }
 
-/// Wraps a key, then unwraps and compares it, because the result replaces the only copy. `old` is
-/// the key as the same root key has wrapped it before.
+/// Wraps a key, and then unwraps and compares it, because the result replaces the only copy. `old`
+/// is the key's present wrapped form, if `target` produced that too.
 async fn wrap_verified(
     target: &dyn RootKey,
     name: &str,

@@ -1,4 +1,5 @@
-//! The key ring as one node knows it. A request whose key is cached takes two read locks.
+//! One node's cache of the key ring and of its unwrapped keys. A request whose key is cached only
+//! takes two read locks.
 
 use std::{
     collections::HashMap,
@@ -36,14 +37,14 @@ pub(super) const DEFAULT_KEY: &str = "default";
 /// A write rereads a ring that is older than this, so a rotation reaches all nodes in this time.
 const RING_FRESH: Duration = Duration::from_secs(5);
 
-/// Requests get a failure of the KMS again for this long, instead of each waiting for its own.
+/// How long a failure of the KMS is cached, so that not every request waits for its own failure.
 const FAILURE_KEPT: Duration = Duration::from_secs(1);
 
-/// What the operator sets.
+/// The operator's settings for the key ring.
 #[derive(Clone)]
 pub struct KeySettings {
-    /// The first wraps a new ring and is the target of a rewrap. The others only open a ring that
-    /// they wrap.
+    /// The root keys. The first wraps a new ring and is the target of a rewrap. The others are only
+    /// used for a ring that they already wrap.
     pub roots: Vec<Arc<dyn RootKey>>,
     /// The key for SSE-S3, if the operator names one.
     pub default_key: Option<String>,
@@ -84,10 +85,10 @@ pub struct KeyRing {
 /// `None` if the cluster has no ring.
 pub(super) type StoredRing = Option<Arc<RingDocument>>;
 
-/// The ring as one read found it.
+/// The result of one read of the ring.
 pub(super) type KnownRing = DocumentCopy<StoredRing>;
 
-/// What this node has of one key version. Times are boot time.
+/// The cached key and last failure of one key version, each with its boot time.
 #[derive(Default)]
 struct Unwrapped {
     key: Option<(Key, u64)>,
@@ -123,7 +124,7 @@ impl KeyRing {
         self.unwrapped.write().clear();
     }
 
-    /// What was configured.
+    /// The settings from the last call of [`Self::configure`].
     #[must_use]
     pub fn settings(&self) -> Arc<KeySettings> {
         self.settings.read().clone()
@@ -178,8 +179,8 @@ impl KeyRing {
         if cached.is_some() && self.is_within(tried_micros, RING_FRESH) {
             return Ok(cached);
         }
-        // Other requests use the cached version meanwhile, and if the read fails. No version is
-        // ever erased, so an outdated one loses no data.
+        // Other requests keep using the cached version during the read, and after it fails. No
+        // version is ever erased, so using an outdated one loses no data.
         self.tried_micros.store(self.clock.boottime_micros(), Ordering::Relaxed);
         match Box::pin(self.read()).await {
             Ok(known) => Ok(current(&known)),
@@ -210,7 +211,7 @@ impl KeyRing {
         })
     }
 
-    /// Has the root key of a version unwrap it, whatever its state and without the cache.
+    /// Unwraps a version with its root key, regardless of its state and of the cache.
     pub(super) async fn unwrap(
         &self,
         ring: &RingDocument,
@@ -268,7 +269,7 @@ impl KeyRing {
         self.unwrap_again(ring, name, version).await
     }
 
-    /// Has the root key unwrap a version, and caches the outcome.
+    /// Unwraps a version with its root key, and caches the outcome.
     pub(super) async fn unwrap_again(
         &self,
         ring: &RingDocument,

@@ -25,13 +25,13 @@ pub enum RootKeyError {
 }
 
 impl RootKeyError {
-    /// Whether the error says nothing about the key, because the KMS could not be asked.
+    /// Whether the KMS was unavailable, so that the error says nothing about the key.
     #[must_use]
     pub const fn is_outage(&self) -> bool {
         matches!(self, Self::Unavailable(_))
     }
 
-    /// What a request that needs the ring key `name` gets.
+    /// The error for a request that needs the ring key `name`.
     pub(super) fn for_key(self, name: &str) -> StoreError {
         match self {
             Self::Unavailable(cause) | Self::WrongRoot(cause) => {
@@ -44,8 +44,9 @@ impl RootKeyError {
     }
 }
 
-/// A key outside the cluster's drives. `name` is the name of the ring key in every method. Each
-/// call must end within a few seconds, because requests may be waiting for it.
+/// A key that is kept outside the cluster's drives, and wraps the keys of the ring. In every
+/// method, `name` is the name of the ring key. Each call must end within a few seconds, because
+/// requests may be waiting for it.
 #[dyn_async]
 pub trait RootKey: Send + Sync + 'static {
     /// Identifies this root key in the ring. It is the same on all nodes and is not secret.

@@ -17,13 +17,13 @@ pub struct RingStatus {
     pub node_roots: Vec<String>,
     /// The ID of the root key that wraps the ring. `None` if the cluster has no ring yet.
     pub root: Option<String>,
-    /// The root key before an unfinished rewrap. It is needed until a rewrap succeeds.
+    /// The root key from before an unfinished rewrap. It is needed until a rewrap succeeds.
     pub previous_root: Option<String>,
     /// Earlier root keys that still wrap a version which is not removed.
     pub other_roots: Vec<String>,
     /// The name of the key for SSE-S3. It is created on its first use.
     pub default_key: String,
-    /// In the order of their names.
+    /// The active keys, sorted by name.
     pub keys: Vec<KeyStatus>,
     /// The removed and lost versions.
     pub inactive_keys: Vec<InactiveKeyView>,
@@ -53,7 +53,8 @@ impl RingStatus {
 }
 
 impl KeyRing {
-    /// Reads the ring. It does not call the KMS: call [`Self::refresh`] first to test that now.
+    /// Reads the ring and returns its status. This does not call the KMS; to test the KMS, call
+    /// [`Self::refresh`] first.
     ///
     /// # Errors
     /// When the ring cannot be read.

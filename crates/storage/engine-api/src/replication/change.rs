@@ -9,7 +9,7 @@ use prost::{Enumeration, Message};
 
 use crate::meta::ObjectMeta;
 
-/// A larger body waits in [`ChangeQueue::Large`].
+/// A change with a larger body than this waits in [`ChangeQueue::Large`].
 pub const LARGE_BODY_BYTES: u64 = 8 << 20;
 
 /// The time of a waiting change whose true time is unknown, because the clock was set back.
@@ -49,9 +49,10 @@ pub struct VersionChange {
     pub time_micros: u64,
     /// Whether the version is a delete marker.
     pub is_delete_marker: bool,
-    /// The last lock, times and origin of a version that was deleted by its ID.
+    /// The last lock, attribute times and origin of a version that was deleted by its ID.
     pub removed: Option<Box<ObjectMeta>>,
-    /// When a sender found that the version was deleted or unblocked before it had arrived, or 0.
+    /// When a sender found that the version was deleted, or that the operator had unblocked it,
+    /// before it reached the destination. Otherwise 0.
     pub gone_micros: u64,
     /// The order of the current object that a lifecycle rule has deleted or hidden.
     pub expired_order: Option<HybridTime>,
@@ -80,7 +81,8 @@ pub enum ChangeQueue {
 }
 
 impl ChangeQueue {
-    /// The name of a notification target has no slash.
+    /// The prefix of the queue's targets. It cannot collide with a notification target, whose name
+    /// has no slash.
     const fn prefix(self) -> &'static str {
         match self {
             Self::Small => "small/",
@@ -94,7 +96,7 @@ impl ChangeQueue {
         [self.prefix(), destination].concat()
     }
 
-    /// The queue and the destination of a target, unless it is one for notifications.
+    /// The inverse of [`Self::target`]. `None` for a notification target.
     #[must_use]
     pub fn of_target(target: &str) -> Option<(Self, &str)> {
         [Self::Small, Self::Large]
@@ -102,7 +104,8 @@ impl ChangeQueue {
             .find_map(|queue| Some((queue, target.strip_prefix(queue.prefix())?)))
     }
 
-    /// The changes of one record, which are sent together. With the longest keys they take 40 KiB.
+    /// The most changes in one record of the feed, which are sent together. With the longest keys
+    /// they take 40 KiB.
     #[must_use]
     pub const fn record_changes_max(self) -> usize {
         match self {
@@ -117,17 +120,18 @@ impl ChangeQueue {
 pub enum SendOutcome {
     /// It has arrived, or is no longer needed.
     Done,
-    /// It is retried later, and others go on.
+    /// It is retried later. Other changes are still sent.
     Failed,
     /// The destination accepts nothing, so it is only probed until it does.
     Unavailable,
-    /// It needs a large body, and moves to that queue.
+    /// It turns out to need a large body, and moves to [`ChangeQueue::Large`].
     TooLarge,
-    /// The source has changed since. This correction takes its place in the feed.
+    /// The version has changed at the source meanwhile. This correction replaces the change in the
+    /// feed.
     Replaced(Box<VersionChange>),
 }
 
-/// The way to the destinations.
+/// Sends changes to replication destinations.
 #[dyn_async]
 pub trait ChangeSink: Send + Sync + 'static {
     /// Whether this node knows of any destination. Without one, the feed is rarely scanned.
@@ -150,7 +154,7 @@ pub trait ChangeSink: Send + Sync + 'static {
 /// The changes that wait for one destination, in the whole cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ChangeBacklog {
-    /// How many wait.
+    /// The number of waiting changes.
     pub changes: u64,
     /// The size of their bodies.
     pub bytes: u64,
@@ -160,18 +164,19 @@ pub struct ChangeBacklog {
     pub oldest_micros: Option<u64>,
 }
 
-/// The unsent writes that a search for the oldest one leaves out.
+/// The unsent writes that are ignored in a search for the oldest unsent write.
 #[derive(Clone, Debug, Default)]
 pub struct IgnoredWrites {
-    /// Those to these buckets.
+    /// Ignore the writes to these buckets.
     pub buckets: BTreeSet<String>,
-    /// Those whose version is gone, which otherwise last until all writes before that have arrived.
+    /// Whether to ignore the writes whose version is gone. Those stay in the feed until all writes
+    /// from before [`VersionChange::gone_micros`] have arrived.
     pub gone: bool,
 }
 
 impl VersionChange {
-    /// For a change that may remove or hide an object, the time before which all writes must have
-    /// arrived first.
+    /// If the change may remove or hide an object, it must wait until all writes from before the
+    /// returned time have arrived.
     #[must_use]
     pub fn deleted_micros(&self) -> Option<u64> {
         (self.kind == ChangeKind::Removed || self.is_delete_marker || self.gone_micros > 0)
@@ -189,7 +194,8 @@ impl VersionChange {
     }
 }
 
-/// The order of a version. The entry of a replica has a local one, unless it is `null`.
+/// The order of a version: from its register's ID, or from its entry if the ID is `null`. The entry
+/// of a replica with an ID has only the order of the local write.
 pub fn order_of(register: VersionId, entry: &Entry) -> HybridTime {
     register.order().unwrap_or(entry.order).time
 }
@@ -200,12 +206,13 @@ pub struct ReplicationNote {
     /// The IDs of the destinations that get the change.
     #[prost(string, repeated, tag = "1")]
     pub destinations: Vec<String>,
-    /// Without what the entry itself says.
+    /// The change, without the fields that can be derived from the entry.
     #[prost(message, required, tag = "2")]
     pub change: StoredChange,
 }
 
-/// The stored form of a [`VersionChange`] (`docs/internals/format/feed.md`). Never reuse a number.
+/// The stored form of a [`VersionChange`] (`docs/internals/format/feed.md`). Never reuse a field
+/// number.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct StoredChange {
     #[prost(string, tag = "1")]

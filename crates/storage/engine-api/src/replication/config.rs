@@ -18,7 +18,7 @@ pub struct ReplicationConfig {
     pub destinations: Vec<BucketDestination>,
     /// The rules of PutBucketReplication.
     pub rules: Vec<ReplicationRule>,
-    /// S3's `Role`, which is only returned.
+    /// S3's `Role`, which is stored and returned but not used.
     pub role: String,
 }
 
@@ -34,14 +34,14 @@ pub struct BucketDestination {
     pub skips_sse_c: bool,
     /// Set for a mirror, which has no rules.
     pub mirror: Option<MirrorScope>,
-    /// Rises with every change of this destination or its rules.
+    /// A revision number, which increases with every change of this destination or its rules.
     pub scope: u64,
     /// The prefixes of its earlier enabled rules, and whether they included existing objects.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub earlier_prefixes: BTreeMap<String, bool>,
 }
 
-/// What a mirror gets.
+/// The objects and changes that a mirror gets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MirrorScope {
@@ -88,8 +88,9 @@ impl BucketDestination {
         format!("arn:minio:replication::{}:{}", self.id, self.bucket)
     }
 
-    /// Whether an earlier rule has asked for a version, which a later rule must therefore send even
-    /// without existing objects. `is_existing` means that it is older than the destination.
+    /// Whether an earlier rule selected a version. A later rule must then send it, even if that
+    /// rule excludes existing objects. `is_existing` means that the version is older than the
+    /// destination.
     #[must_use]
     pub fn is_owed(&self, key: &[u8], is_existing: bool) -> bool {
         self.earlier_prefixes.iter().any(|(prefix, has_existing)| {
@@ -101,7 +102,8 @@ impl BucketDestination {
         for rule in before.rules_of(&self.id).filter(|rule| rule.is_enabled) {
             *self.earlier_prefixes.entry(rule.prefix.clone()).or_default() |= rule.existing_objects;
         }
-        // Clients also pause replication by deleting all rules.
+        // Without any rules, all prefixes are kept, because clients also pause replication by
+        // deleting the rules.
         let kept: Vec<&String> = after.rules_of(&self.id).map(|rule| &rule.prefix).collect();
         self.earlier_prefixes.retain(|old, _| {
             kept.is_empty() || kept.iter().any(|new| new.starts_with(old) || old.starts_with(*new))

@@ -20,18 +20,18 @@ use crate::meta::ObjectMeta;
 
 use super::policy::ReplicationPolicy;
 
-/// How long the deletions in a bucket share one reading of its destinations' progress.
+/// How long the progress of a bucket's destinations is cached.
 const CACHED_MICROS: u64 = 1_000_000;
 
 const LOG_EVERY_MICROS: u64 = 3_600_000_000;
 
-/// How far destinations are known to be complete.
+/// Reports how far replication to each destination has progressed.
 #[dyn_async]
 pub trait ReplicaProgress: Send + Sync + 'static {
     /// A time before which all entries have reached the destination; `None` if that is unknown.
     async fn complete_before(&self, destination: &str) -> Option<u64>;
 
-    /// The time up to which a repair has queued writes that stand for earlier ones, so that all
+    /// The time up to which a repair has queued changes. Those stand for earlier writes, so all
     /// deletes must wait for them. It is `u64::MAX` while the repair may find more (INV-FEED-5).
     async fn repair_horizon(&self, destination: &str) -> Result<u64, StoreError>;
 }
@@ -41,15 +41,16 @@ type ProgressTimes = Arc<[Option<u64>]>;
 
 /// Keeps lifecycle rules from deleting versions that a destination still lacks.
 pub struct ExpiryGuard {
-    /// Until it is set, no destination is known to be complete.
+    /// The source of progress. Until it is set, no destination is known to have received anything.
     pub progress: OnceLock<Weak<dyn ReplicaProgress>>,
     clock: Arc<dyn Clock>,
-    /// By the ID of the bucket's settings, with the monotonic time of the reading.
+    /// The cached progress by the ID of the bucket's settings, with the monotonic time at which it
+    /// was read.
     cached: tokio::sync::Mutex<BTreeMap<OperationId, (ProgressTimes, u64)>>,
     logged_period: AtomicU64,
 }
 
-/// Decides for the versions of one bucket.
+/// Decides which expired versions of one bucket must stay.
 pub struct ExpiryCheck<'a> {
     guard: &'a ExpiryGuard,
     bucket: &'a str,
@@ -71,7 +72,8 @@ impl ExpiryGuard {
         }
     }
 
-    /// Reads how far the destinations of a bucket have come.
+    /// Reads the progress of a bucket's destinations. `settings` is the ID of the bucket's
+    /// settings.
     pub async fn check<'a>(
         &'a self,
         bucket: &'a str,

@@ -1,5 +1,5 @@
-//! The source's side of replication: which destinations get a write, and what they are told of it.
-//! The [`ChangeFeed`](crate::ChangeFeed) keeps the changes until they are sent.
+//! The source's side of replication: which destinations get a write, and the change that describes
+//! it. The engine's `ChangeFeed` keeps the changes until they are sent.
 //!
 //! | module | holds |
 //! |---|---|

@@ -101,7 +101,8 @@ impl ReplicationPolicy {
         meta.retain_statuses(|id| self.config.destination(id).is_some());
     }
 
-    /// With the standby, which counts as a mirror of all keys because it has no status either.
+    /// All destinations, including the standby. That counts as a mirror of all keys, because like a
+    /// mirror it has no replication status in versions.
     pub(super) fn destinations(&self) -> impl Iterator<Item = Cow<'_, BucketDestination>> {
         let standby = self.site.as_ref().map(|site| BucketDestination {
             id: site.destination.clone(),
@@ -112,8 +113,9 @@ impl ReplicationPolicy {
         self.config.destinations.iter().map(Cow::Borrowed).chain(standby.map(Cow::Owned))
     }
 
-    /// Whether a version may still have to be sent to a destination, which is complete before
-    /// `complete_micros`. A disabled rule counts, because it sends the version once it is enabled.
+    /// Whether a version may still have to be sent to a destination that has all entries from
+    /// before `complete_micros`. A disabled rule counts, because it sends the version once it is
+    /// enabled.
     pub(super) fn may_lack(
         &self,
         destination: &BucketDestination,
@@ -127,7 +129,7 @@ impl ReplicationPolicy {
             return false;
         }
         if destination.mirror.is_some() {
-            // The Last-Modified of a replica can be long before its arrival.
+            // Use the ballot, because a replica's Last-Modified can be long before its arrival.
             let is_later = |complete| entry.ballot.time.micros() >= complete;
             return self.covers(destination, key) && complete_micros.is_none_or(is_later);
         }
@@ -140,7 +142,7 @@ impl ReplicationPolicy {
         }
     }
 
-    /// Whether a destination gets a key, given the right tags.
+    /// Whether a destination gets the versions of a key, if their tags match.
     fn covers(&self, destination: &BucketDestination, key: &[u8]) -> bool {
         match &destination.mirror {
             Some(mirror) => key.starts_with(mirror.prefix.as_bytes()),
@@ -150,8 +152,9 @@ impl ReplicationPolicy {
 }
 
 impl ReplicatedWrite<'_> {
-    /// The note for this change to a version, which it marks as pending for the rules that get it.
-    /// `removal` has the facts of a deleted version, which its tombstone lacks.
+    /// The note for this change to a version, or `None` if no destination gets it. Marks the
+    /// version as pending for each destination that gets it through a rule. `removal` describes a
+    /// deleted version, because its tombstone does not.
     pub fn note(
         &self,
         key: &[u8],
@@ -160,7 +163,8 @@ impl ReplicatedWrite<'_> {
         removal: VersionChange,
     ) -> Option<ReplicationNote> {
         let ReplicationPolicy { config, site, .. } = self.policy;
-        // A mirror or a site may have an object that an excluded one replaces, so both are told.
+        // Mirrors and the standby also get the change of an excluded SSE-C object, because they may
+        // have the object that it replaces.
         let mut destinations: Vec<String> = site.iter().map(|it| it.destination.clone()).collect();
         for destination in config.destinations.iter().filter(|it| self.policy.covers(it, key)) {
             let BucketDestination { id, mirror, .. } = destination;
@@ -207,11 +211,12 @@ impl ReplicatedWrite<'_> {
             (WriteCause::Client, ObjectChange::Created) => true,
             (WriteCause::Client, ObjectChange::MarkerCreated) => rule.delete_markers,
             (WriteCause::Client, ObjectChange::Removed) => rule.deletes,
-            // A replica notes this change only when a lock has refused its delete.
+            // A replica write has this change only if a lock has refused a replica delete.
             (WriteCause::Client, _) | (WriteCause::Replica, ObjectChange::Retention) => {
                 rule.replica_changes || meta.origin.is_none()
             }
-            // This side may have sent the version back, or a repair may have passed it on.
+            // The destination may have the version from this bucket, which may have sent it back or
+            // passed it on in a repair.
             (WriteCause::Replica, ObjectChange::Removed) if rule.deletes => {
                 tracing::debug!(rare_path = "replica echo", "a replica delete is sent back");
                 !self.policy.is_importing && !planted(Bug::ReplicaDeleteNotEchoed)

@@ -32,8 +32,9 @@ impl ObjectMeta {
         state.insert_statuses(destination.to_owned(), ReplicationStatus::Pending);
     }
 
-    /// The record with the outcome of sending it in the state `sent`. `None` if it stays as it is,
-    /// as it does if it has changed since, or if another sender has completed it.
+    /// This record with the new status of a version that was sent with the record `sent`. `None` if
+    /// nothing is to be written, for example because the version has changed since, or another
+    /// sender has completed it.
     pub fn with_status(
         &self,
         destination: &str,
