@@ -1,13 +1,17 @@
-//! Bounds on the memory of bodies. What finds no room waits for its turn, as long as a client would, then it is refused with
-//! [`StoreError::Overloaded`]; nothing queues without end. How many requests go on at once is bounded where they come in.
+//! Limits the memory that bodies use on this node.
 //!
-//! Each [`MemoryUse`] has a pool of its own, so reads never wait for uploads, nor small requests
-//! for large ones. All may also take from a shared pool, for which nobody waits. Kept bodies and
-//! restored shards have separate limits.
+//! A request that finds no free memory waits in a queue for about as long as a client would, and
+//! then fails with [`StoreError::Overloaded`]. The number of concurrent requests is limited
+//! elsewhere, in the gateway.
 //!
-//! There is no deadlock, because an upload waits in one order: for a slot, for `Receiving`, and
-//! then for `Sending` or `InlineWrite`. A stripe that is being sent depends only on the drives. The
-//! read of a copy returns its memory when the upload stops taking bytes.
+//! Each [`MemoryUse`] has its own pool, so reads never wait for uploads, nor small requests for
+//! large ones. Any request may also take from a shared pool, but none waits for that. Two further
+//! uses have separate limits: *kept* bodies, which stay in memory in case they must be uploaded
+//! again, and shards that are being restored.
+//!
+//! There is no deadlock, because an upload always waits in the same order: for a slot, for
+//! `Receiving`, and then for `Sending` or `InlineWrite`. A stripe that is being sent depends only
+//! on the drives. The read of a copy releases its memory when the upload stops taking bytes.
 
 use std::sync::{
     Arc,
@@ -26,30 +30,31 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::knobs::Knobs;
 
-/// A node has one slot for a streamed upload for this much of its memory for bodies. Slots bound
-/// what the pools do not count: streams to other nodes, and the buffers of decoders and hashes.
+/// A node has one slot for a streamed upload per this many bytes of its memory for bodies. Slots
+/// limit the memory that the pools do not count: streams to other nodes, and the buffers of
+/// decoders and hashes.
 const BYTES_PER_SLOT: usize = 6 << 20;
 
-/// A small node has one slot for this much, up to [`SMALL_NODE_SLOTS`].
+/// A small node has one slot per this many bytes, up to [`SMALL_NODE_SLOTS`].
 const SMALL_NODE_BYTES_PER_SLOT: usize = 768 << 10;
 
 /// Enough for one user to have 200 uploads in progress.
 const SMALL_NODE_SLOTS: usize = 320;
 
-/// Bodies that are kept have one part in so many beside it.
+/// Kept bodies may use the memory for bodies divided by this, in addition to the pools.
 const KEPT_SHARE: usize = 8;
 
-/// Adoptions have one part in so many of the room for shards that are made anew: each takes two stripes at most, and few
-/// go on at once.
+/// Adoptions have the memory for restored shards divided by this to themselves. That is enough,
+/// because each takes at most two stripes, and few run at once.
 const ADOPTED_SHARE: usize = 4;
 
-/// About what a streamed body has in memory.
+/// The typical memory use of one streamed body.
 const STREAM_BYTES: usize = 4 << 20;
 
-/// The stripes that all GETs keep ready for their clients take one part in so many of the memory.
+/// The read-ahead budget of all GETs together is the memory for bodies divided by this.
 const READ_AHEAD_SHARE: usize = 256;
 
-/// Room is counted in these: more than 4 GiB fit a semaphore's numbers.
+/// The size of one permit of a [`WaitQueue`]. Counting bytes would limit it to 4 GiB.
 const UNIT_BYTES: usize = 1 << 10;
 
 /// Memory that is returned when the last clone is dropped. The default holds none.
@@ -71,7 +76,7 @@ pub(crate) enum MemoryUse {
     ShortRead,
     /// The read-ahead of a longer response.
     StreamedRead,
-    /// A body whose shards travel with its entry.
+    /// A body whose shards are sent inside Accept.
     InlineWrite,
     /// A stripe that is arriving.
     Receiving,
@@ -79,18 +84,18 @@ pub(crate) enum MemoryUse {
     Sending,
 }
 
-/// For whose sake lost shards are made anew.
+/// Why missing shards are restored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum RestorePurpose {
-    /// Somebody's write is finished, by a request that waits for it.
+    /// To adopt another coordinator's write, for a request that waits for that.
     Adoption,
-    /// A drive gets what it lacks.
+    /// To heal or rebuild a drive.
     Repair,
 }
 
-/// The bounds of one engine.
+/// The memory limits and load counters of one engine.
 pub(crate) struct Admission {
-    /// Operations that clients have under way.
+    /// The client operations in progress.
     operations: AtomicUsize,
     /// GETs that are reading from the drives.
     readers: AtomicUsize,
@@ -111,15 +116,16 @@ pub(crate) struct Admission {
     stragglers_max: Stragglers,
 }
 
-/// Writes that were answered and still wait for some drives. Nobody waits for room among them, so they are only counted.
+/// Totals of the writes that were acknowledged but still wait for some drives. No request waits for
+/// this limit, so it needs no queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Stragglers {
     pub(crate) writes: usize,
-    /// Of shards on their way to those drives.
+    /// The size of the shards that are still being sent to those drives.
     pub(crate) bytes: usize,
 }
 
-/// One of the [`Stragglers`], for as long as this lives.
+/// Counts one write among the [`Stragglers`] until it is dropped.
 pub(crate) struct StragglerPermit {
     all: Arc<Mutex<Stragglers>>,
     bytes: usize,
@@ -142,7 +148,8 @@ impl Admission {
         let adopted = restored / ADOPTED_SHARE;
         assert!(units >= KEPT_SHARE && adopted > 0, "there is room in every line");
         let bytes = knobs.body_bytes_max;
-        // Reads can take 13 sixteenths and uploads 14. Both together can exceed `bytes` by 4.
+        // With the shared pool, reads can take 13/16 of `bytes` and uploads 14/16. Together they
+        // can take 20/16.
         let sixteenths = |count: usize, waiting_max| FairPool::new(bytes / 16 * count, waiting_max);
         let slots_min = (bytes / SMALL_NODE_BYTES_PER_SLOT).clamp(1, SMALL_NODE_SLOTS);
         let slots = (bytes / BYTES_PER_SLOT).max(slots_min).min(knobs.peer_uploads_max);
@@ -169,7 +176,7 @@ impl Admission {
         }
     }
 
-    /// A client's operation, under way for as long as this lives.
+    /// Counts a client operation as in progress until the guard is dropped.
     pub(crate) fn operation(&self) -> CountGuard<'_> {
         CountGuard::of(&self.operations)
     }
@@ -239,12 +246,12 @@ impl Admission {
         admitted(self.upload_slots.take(user, 1, Seniority::New).await, "concurrent uploads")
     }
 
-    /// Room to keep a body for longer than it is needed, if there is any.
+    /// Memory to keep a body after its upload, if that needs no waiting.
     pub(crate) fn kept(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         self.kept.try_enter(units(bytes))
     }
 
-    /// Room for `bytes` of a body whose lost shards are made anew.
+    /// Waits for `bytes` of memory for restoring the shards of a body.
     pub(crate) async fn restored(
         &self,
         purpose: RestorePurpose,
@@ -253,7 +260,7 @@ impl Admission {
         let units = units(bytes);
         let line = match purpose {
             RestorePurpose::Repair => &self.repaired,
-            // Their own room is for when repairs have taken the rest.
+            // Adoptions use their own share only when that of repairs is exhausted.
             RestorePurpose::Adoption => match self.repaired.try_enter(units) {
                 Some(room) => return Ok(room),
                 None => &self.adopted,
@@ -262,16 +269,16 @@ impl Admission {
         admitted(line.enter(units).await, "shards being restored in memory")
     }
 
-    /// What clients have under way: operations, and one more for every [`STREAM_BYTES`] of streamed bodies in memory. The
-    /// background makes way for them.
+    /// The client load, by which background work throttles itself: the operations in progress, plus
+    /// one for every [`STREAM_BYTES`] of streamed bodies in memory.
     pub(crate) fn under_way(&self) -> usize {
         let pools = [&self.streamed_reads, &self.receiving, &self.sending, &self.shared];
         let bytes: usize = pools.iter().map(|pool| pool.taken()).sum();
         self.operations.load(Ordering::Relaxed) + bytes / STREAM_BYTES
     }
 
-    /// Room for a write that waits for its last drives, at once or not at all: a client never waits for
-    /// it.
+    /// Lets a write wait for its last drives in the background. Returns `None` at the limit instead
+    /// of waiting, so that no client is delayed.
     pub(crate) fn straggler(&self, bytes: usize) -> Option<StragglerPermit> {
         let mut all = self.stragglers.lock();
         let with_it = Stragglers { writes: all.writes + 1, bytes: all.bytes + bytes };
@@ -381,9 +388,8 @@ mod tests {
         }
     }
 
-    /// Goal: a request that finishes somebody's write does not stand behind repairs. The story: on nodes with 1 GiB a
-    /// rebuild had all room for shards that are made anew, and reads that adopted waited for it. Method: repairs take all
-    /// they can have, and more wait; an adoption comes.
+    /// An adoption does not wait behind repairs. Otherwise, a rebuild on a small node would take
+    /// all memory for restored shards, and delay the reads that have to adopt a write.
     #[tokio::test(start_paused = true)]
     async fn adoptions_do_not_wait_for_repairs() {
         let admission = Admission::new(&Knobs { restored_bytes_max: 16 << 20, ..Knobs::default() });

@@ -1,5 +1,8 @@
-//! The read-ahead buffer: where a body's bytes wait for its client. Its reader puts them there, the client takes them, in
-//! order; what a client leaves lying its reader takes back, and reads again when it is asked for more.
+//! The read-ahead buffer of one GET.
+//!
+//! The *reader*, a task in `read_ahead`, appends the body's chunks, and the client takes them in
+//! order. If the client is too slow, the reader clears the buffer, and reads those bytes again when
+//! the client wants more.
 
 use std::{
     collections::VecDeque,
@@ -18,30 +21,30 @@ use tokio::sync::Notify;
 /// The reader's side.
 pub(super) struct Buffer(Arc<BufferShared>);
 
-/// The client's side: ends after the body's last byte, or with the error that its reader met.
+/// The client's side. The stream ends after the body's last byte, or with the reader's error.
 pub(super) struct BufferedBody(Arc<BufferShared>);
 
 struct BufferShared {
     state: Mutex<BufferState>,
-    /// The client waits, or has taken what the reader waits for.
+    /// Notified when the client starts to wait, or has drained the buffer to `level`.
     moved: Notify,
-    /// The client is gone.
+    /// Notified when the client drops its side.
     gone: Notify,
-    /// No open stream keeps the rest of the body on its drives.
+    /// Notified by [`Buffer::ask_for_pins`].
     unheld: Notify,
 }
 
 #[derive(Default)]
 struct BufferState {
     chunks: VecDeque<Bytes>,
-    /// Bytes of them.
+    /// The total length of `chunks`.
     lying: u64,
     taken: u64,
-    /// Bytes of the whole body.
+    /// The length of the whole body.
     size: u64,
-    /// The reader waits for no more than this to lie there.
+    /// The reader waits until `lying` is at most this.
     level: u64,
-    /// There while the client waits.
+    /// Set while the client waits.
     client: Option<Waker>,
     failed: Option<StoreError>,
 }
@@ -61,7 +64,7 @@ pub(super) fn buffer(size: u64) -> (Buffer, BufferedBody) {
 }
 
 impl Buffer {
-    /// Puts down what comes next.
+    /// Appends the next chunks of the body.
     pub(super) fn put(&self, chunks: Vec<Bytes>) {
         let client = {
             let mut state = self.0.state.lock();
@@ -75,7 +78,7 @@ impl Buffer {
         }
     }
 
-    /// Takes back what lies there.
+    /// Drops the chunks that the client has not taken.
     pub(super) fn clear(&self) {
         let mut state = self.0.state.lock();
         let bytes: u64 = state.chunks.iter().map(|chunk| chunk.len() as u64).sum();
@@ -84,7 +87,7 @@ impl Buffer {
         drop(std::mem::take(&mut state.chunks));
     }
 
-    /// Ends the body with an error, behind what lies there.
+    /// Ends the body with an error, which the client gets after the buffered chunks.
     pub(super) fn fail(&self, error: StoreError) {
         let client = {
             let mut state = self.0.state.lock();
@@ -96,12 +99,12 @@ impl Buffer {
         }
     }
 
-    /// Bytes that lie there.
+    /// The number of bytes in the buffer.
     pub(super) fn lying(&self) -> u64 {
         self.0.state.lock().lying
     }
 
-    /// Bytes that the client has taken.
+    /// The number of bytes that the client has taken.
     pub(super) fn taken(&self) -> u64 {
         self.0.state.lock().taken
     }
@@ -118,7 +121,7 @@ impl Buffer {
         }
     }
 
-    /// Returns when no more than `level` bytes lie there; false when that takes longer than `timeout`.
+    /// Waits until the buffer has at most `level` bytes. Returns `false` after `timeout`.
     pub(super) async fn drains_to(&self, level: u64, timeout: Duration) -> bool {
         let drained = async {
             loop {
@@ -135,7 +138,8 @@ impl Buffer {
         tokio::time::timeout(timeout, drained).await.is_ok()
     }
 
-    /// Says that no open stream keeps the rest of the body on its drives.
+    /// Requests that the body be pinned, because no open stream keeps the drives from freeing the
+    /// rest of it.
     pub(super) fn ask_for_pins(&self) {
         self.0.unheld.notify_one();
     }
@@ -170,7 +174,7 @@ impl Stream for BufferedBody {
             return Poll::Ready(None);
         }
         if let Some(error) = state.failed.take() {
-            // Nothing comes behind an error.
+            // End the stream after the error.
             state.size = state.taken;
             return Poll::Ready(Some(Err(error)));
         }

@@ -1,8 +1,8 @@
 //! [`ReadCache`]: verified stripes in the memory of the node that serves a GET.
 //!
-//! An entry is named by the operation that wrote its body, and an operation's bytes never change.
-//! Every GET still asks a read quorum which operation its key holds, so nothing is ever invalidated
-//! and reads stay linearizable (INV-CACHE-1).
+//! A stripe is cached under the ID of the operation that wrote its body, and an operation's bytes
+//! never change. Every GET still asks a read quorum which operation its key holds, so nothing is
+//! ever invalidated and reads stay linearizable (INV-CACHE-1).
 //!
 //! ```text
 //! absent --read--> being fetched --no space, nobody else wanted it--> remembered --read--> ...
@@ -10,9 +10,10 @@
 //!                     `--failed or cancelled: those that waited read it themselves
 //! ```
 //!
-//! A first read uses only free space and that of idle stripes. Otherwise the stripe is remembered
-//! for as many further bytes of misses as the cache holds. A scan of more data than that therefore
-//! evicts nothing that is in use.
+//! A first read is cached only in free space, or in place of *idle* stripes, which were not read
+//! for [`IDLE_AFTER`]. Otherwise the stripe is only *remembered*: its key is kept until as many
+//! bytes as the cache holds have missed in the same way, and a second read in that time caches it.
+//! A scan of more data than the cache holds therefore evicts nothing that is in use.
 
 use std::{
     collections::{HashMap, HashSet, VecDeque},
@@ -28,20 +29,20 @@ use tokio::{sync::watch, time::Instant};
 
 use crate::task;
 
-/// What an entry counts beyond its payload, for its keys and allocations.
+/// The overhead of a cached stripe, for its keys and allocations.
 const ENTRY_BYTES: u64 = 1 << 10;
 
-/// Copying more than this takes longer than a task may hold a worker.
+/// Larger stripes are copied on a blocking thread, so that they do not stall a runtime worker.
 const HEAVY_BYTES: u64 = 2 << 20;
 
-/// A stripe that was not read for this long gives way to first reads. Otherwise a cache that has
-/// filled once would never again serve a second read.
+/// A first read may evict a stripe that was not read for this long. Otherwise, once the cache is
+/// full, no second read would ever be a hit.
 const IDLE_AFTER: Duration = Duration::from_secs(600);
 
 /// Verified data blocks of one stripe, in order.
 pub(super) type DataBlocks = Arc<[Bytes]>;
 
-/// Some data blocks of one stripe. Readers of the same range of an object want the same ones.
+/// Identifies a range of data blocks in one stripe. Reads of the same byte range have equal keys.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct StripeKey {
     pub(super) operation: OperationId,
@@ -51,7 +52,7 @@ pub(super) struct StripeKey {
 }
 
 impl StripeKey {
-    /// The key of all blocks of the stripe that have bytes.
+    /// The key of all data blocks of the stripe that contain bytes of the body.
     fn whole(&self) -> Self {
         let payload = u64::from(self.geometry.payload_len(self.stripe));
         let count = self.geometry.stripe_len(self.stripe).div_ceil(payload);
@@ -91,7 +92,7 @@ pub(crate) struct ReadCache {
 #[derive(Default)]
 struct CacheState {
     cached: HashMap<StripeKey, CachedStripe>,
-    /// The keys of `cached`, in the order in which eviction looks at them.
+    /// The keys of `cached`, in the order in which CLOCK eviction examines them.
     clock: VecDeque<StripeKey>,
     fetching: HashMap<StripeKey, watch::Sender<Option<DataBlocks>>>,
     recent: RecentMisses,
@@ -100,15 +101,15 @@ struct CacheState {
 
 struct CachedStripe {
     blocks: DataBlocks,
-    /// Whether it was read since eviction last looked at it, which spares it once.
+    /// Whether it was read since eviction last examined it. If so, it is spared once.
     is_referenced: bool,
     idle_at: Instant,
 }
 
-/// What a reader gets for a stripe.
+/// The result of looking up a stripe.
 pub(super) enum CacheLookup<'a> {
     Hit(Vec<Bytes>),
-    /// The reader has to fetch it, and to give the result to the ticket if there is one.
+    /// The caller must fetch the stripe, and pass it to the ticket if there is one.
     Miss(Option<FetchTicket<'a>>),
 }
 
@@ -121,8 +122,8 @@ impl ReadCache {
         ReadCacheStats { capacity_bytes: self.capacity_bytes, ..self.state.lock().stats }
     }
 
-    /// Whether a small range should be read past the cache. Its blocks are then remembered, and are
-    /// fetched whole and cached when they are read again.
+    /// Whether a small range should be read without the cache, as it is on its first read. Its key
+    /// is then remembered, so that the next read fetches and caches the whole blocks.
     pub(super) fn bypass_first_read(&self, key: &StripeKey) -> bool {
         if key.memory_bytes() > self.capacity_bytes {
             return true;
@@ -159,7 +160,8 @@ impl ReadCache {
         };
         let shared = fetched.wait_for(Option::is_some).await.ok().and_then(|done| done.clone());
         let stats = &mut self.state.lock().stats;
-        // Without a ticket after a failure: readers that took turns would each wait for all before.
+        // The other reader failed. Fetch without a ticket, because otherwise the waiting readers
+        // would retry one after the other, each waiting for all before it.
         let Some(blocks) = shared else {
             stats.miss_bytes += key.payload_bytes();
             return CacheLookup::Miss(None);
@@ -181,7 +183,8 @@ impl CacheState {
         })
     }
 
-    /// Whether a fetched stripe is to be cached. Idle stripes that make space go into `evicted`.
+    /// Whether a fetched stripe should be cached. Idle stripes that are evicted to make space for
+    /// it are added to `evicted`.
     fn admits(&mut self, key: &StripeKey, capacity: u64, evicted: &mut Vec<CachedStripe>) -> bool {
         if self.fetching[key].receiver_count() > 0 || self.recent.keys.contains(key) {
             return true;
@@ -204,7 +207,7 @@ impl CacheState {
         true
     }
 
-    /// Removes a stripe that was taken off the clock.
+    /// Removes a stripe whose key was already removed from `clock`.
     fn evict(&mut self, key: &StripeKey) -> Option<CachedStripe> {
         self.stats.used_bytes -= key.memory_bytes();
         self.stats.evicted_bytes += key.payload_bytes();
@@ -233,7 +236,7 @@ impl CacheState {
     }
 }
 
-/// The stripes that were fetched last and not cached.
+/// The most recent stripes that were fetched but not cached.
 #[derive(Default)]
 struct RecentMisses {
     keys: HashSet<StripeKey>,
@@ -255,10 +258,11 @@ impl RecentMisses {
     }
 }
 
-/// The duty to fetch a stripe for all its readers. Dropping it releases those that wait.
+/// The obligation to fetch a stripe for all readers that wait for it. If the ticket is dropped,
+/// they fetch it themselves.
 pub(super) struct FetchTicket<'a> {
     cache: &'a ReadCache,
-    /// `None` once the stripe no longer counts as being fetched.
+    /// `None` once the key was removed from `fetching`.
     key: Option<StripeKey>,
 }
 
@@ -268,7 +272,7 @@ impl FetchTicket<'_> {
         let key = self.key.clone().expect("a ticket is fulfilled once");
         assert_eq!(blocks.len(), key.blocks.len(), "the blocks are those of the key");
         let capacity = self.cache.capacity_bytes;
-        // Declared first, so that they are freed outside the lock.
+        // Evicted stripes are collected here, so that they are freed outside the lock.
         let mut idle = Vec::new();
         let cache = self.cache;
         if !self.is_admitted(&mut cache.state.lock(), &key, &mut idle) {

@@ -1,4 +1,4 @@
-//! Where the bytes of a body are while its entry is being written.
+//! A received body until its entry is written: in memory, or uploaded to the drives.
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
@@ -16,24 +16,25 @@ use super::{
 };
 
 /// Bodies up to this size stay in memory until they are written, in case they have to be uploaded
-/// again. Larger ones are read back from the drives. Usual clients send parts of this size.
+/// again. Larger ones are read back from the drives. Common clients send parts of this size.
 const KEPT_BYTES_MAX: u64 = 8 << 20;
 
-/// Where the bytes of an entry to be are.
+/// The body of an entry that is about to be written.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum Data {
-    /// There are none.
+    /// The entry has no body.
     #[default]
     None,
-    /// The whole body; its shards travel inside Accept.
+    /// The whole body, in memory. Its shards are sent inside Accept.
     Inline(Bytes),
-    /// Streamed to the drives and fsynced there under the entry's operation id.
+    /// The shards were streamed to the drives, and are durable there under the entry's operation
+    /// ID.
     Uploaded(UploadedShards),
 }
 
 impl Data {
-    /// Records for all clones that no further write may use the operation ID of the uploaded
-    /// shards, because drives may have accepted an entry with it (INV-VERSION-2).
+    /// Marks the upload and all its clones as *spent*: drives may have accepted an entry with its
+    /// operation ID, so no further write may use that ID (INV-VERSION-2).
     pub(crate) fn mark_spent(&self) {
         if let Self::Uploaded(uploaded) = self {
             uploaded.lease.is_spent.store(true, Relaxed);
@@ -41,14 +42,14 @@ impl Data {
     }
 }
 
-/// Shards that wait on their drives to be named by an entry.
+/// Shards that are stored on their drives, for an entry that is yet to refer to them.
 #[derive(Clone, Debug)]
 pub(crate) struct UploadedShards {
-    /// The operation id that the entry must have. It changes whenever the upload restarts.
+    /// The operation ID that the entry must have. It changes whenever the upload restarts.
     pub(crate) operation: OperationId,
-    /// The shape; its size is what came.
+    /// The geometry, whose size is the number of bytes that were received.
     pub(crate) geometry: Geometry,
-    /// By shard index: the handle, `None` where the shard could not be stored.
+    /// The handles by shard index; `None` for a shard that could not be stored.
     pub(crate) handles: Vec<Option<UploadHandle>>,
     /// The body, if it was kept.
     pub(crate) body: Option<Arc<KeptBody>>,
@@ -79,7 +80,7 @@ impl UploadedShards {
     }
 }
 
-/// A body that is on its drives, and still here: in pieces, with the room that they take.
+/// A body that is kept in memory after its upload, with the permit for that memory.
 #[derive(Debug)]
 pub(crate) struct KeptBody {
     pub(crate) pieces: Vec<Bytes>,
@@ -87,27 +88,27 @@ pub(crate) struct KeptBody {
 }
 
 impl KeptBody {
-    /// Bytes of it.
     pub(crate) fn size(&self) -> u64 {
         self.pieces.iter().map(|piece| piece.len() as u64).sum()
     }
 
-    /// Room for a body of a known length, if it is short enough and there is any.
+    /// An empty buffer for a body of `length` bytes. `None` if the body is too large to be kept, or
+    /// no memory is free.
     pub(super) fn begin(admission: &Admission, length: u64) -> Option<Self> {
         let room = (length <= KEPT_BYTES_MAX).then(|| admission.kept(length as usize))??;
         Some(Self { pieces: Vec::new(), _room: room })
     }
 }
 
-/// A body that came in whole.
+/// A body that was received completely.
 #[derive(Clone, Debug)]
 pub(crate) struct Received {
-    /// Its bytes, for an entry of the same key and set.
+    /// The body, for an entry of the key and in the set that it was received for.
     pub(crate) data: Data,
-    /// Bytes that came.
+    /// The number of bytes received.
     pub(crate) size: u64,
-    /// What the body's stream made of them.
+    /// The ETag and checksum that the body's stream computed.
     pub(crate) digest: BodyDigest,
-    /// Room the bytes take in memory: to be kept until they are written.
+    /// The body's memory, which must be held until the entry is written.
     pub(crate) permit: Permit,
 }

@@ -1,4 +1,5 @@
-//! Stored bytes on their way to another set, with a fast hash to compare the copy by.
+//! Turns stored bytes into a body that can be written again, as for a move or a re-encoding. A fast
+//! hash lets the caller verify the copy.
 
 use std::{
     pin::Pin,

@@ -1,5 +1,5 @@
-//! [`HedgeBudget`]: limits the extra blocks that are read because others are a little late. On
-//! busy nodes many blocks are late, and reading more would make them later still.
+//! [`HedgeBudget`] limits *hedged* reads: the extra blocks that are read because others are
+//! slightly late. On busy nodes many blocks are late, and reading more would delay them further.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 

@@ -1,4 +1,4 @@
-//! A body on its way in, cut into stripes and encoded one by one.
+//! Cuts an incoming body into stripes, and encodes them one at a time.
 
 use std::sync::Arc;
 
@@ -19,9 +19,9 @@ pub(super) struct EncodedStripe {
     _memory: Permit,
 }
 
-/// A body on its way in, cut and encoded stripe by stripe.
+/// The state of cutting and encoding one body.
 pub(super) struct IncomingBody {
-    /// `None` once the rest was taken.
+    /// `None` once the last, partial stripe was taken.
     cutter: Option<StripeCutter>,
     geometry: Geometry,
     salts: Arc<[Salt]>,

@@ -1,4 +1,5 @@
-//! Bodies whose shards ride in the drives' logs: decoded from what came along with the answers.
+//! Reads an *inline* body, whose shards are stored in the drives' logs and are included in their
+//! replies to a read.
 
 use std::{ops::Range, sync::Arc};
 
@@ -19,23 +20,23 @@ use crate::drives::{
 
 use super::{rides_inline, stripes::trim};
 
-/// Shorter responses are copied into one piece. That is cheap, and frees the frames in which their
-/// shards came, which a slow client would otherwise keep in memory.
+/// Responses up to this size are copied into one buffer. That is cheap, and frees the network
+/// frames of their shards, which a slow client would otherwise keep in memory.
 const JOINED_BYTES_MAX: u64 = 128 << 10;
 
-/// A body of one stripe, while its shards are gathered.
+/// The read of an inline body, which has one stripe.
 pub(crate) struct InlineBody<'a> {
     drives: &'a Arc<SetDrives>,
     question: &'a Question,
     candidate: &'a Candidate,
     payloads: Vec<Option<Bytes>>,
-    /// Shards that need not be asked for any more.
+    /// The shards that were received, whether or not they passed verification.
     heard: HolderMask,
     failures: Vec<(usize, String)>,
 }
 
 impl<'a> InlineBody<'a> {
-    /// The body of a candidate that a question found.
+    /// The body of the `candidate` that the query `question` found.
     pub(crate) fn new(
         drives: &'a Arc<SetDrives>,
         question: &'a Question,
@@ -52,11 +53,11 @@ impl<'a> InlineBody<'a> {
         }
     }
 
-    /// Decodes it from the shards that came along and those of as many other drives as are needed; a spare is
-    /// asked for each that is late.
+    /// Returns `range` of the body. `came` are the shards from the replies to the query. If they
+    /// are too few, other drives are queried, and one more for each that is late.
     ///
     /// # Errors
-    /// [`StoreError::BelowQuorum`] when fewer than k shards can be had.
+    /// [`StoreError::BelowQuorum`] when fewer than k shards can be read.
     pub(crate) async fn read(
         mut self,
         came: Vec<InlineShard>,
@@ -65,7 +66,7 @@ impl<'a> InlineBody<'a> {
         let k = usize::from(self.candidate.entry.geometry.data_shards);
         let some_came = !came.is_empty();
         self.take(came);
-        // A drive that says that it holds the shard brings it along with its answer, or cannot read it.
+        // If the replies included shards, a holder that sent none probably cannot read it.
         let silent = self.candidate.shards.iter().filter(|shard| !self.heard.has(*shard));
         silent.filter(|_| some_came).for_each(|shard| self.suspect(shard));
         if self.payloads.iter().flatten().count() < k {
@@ -80,8 +81,8 @@ impl<'a> InlineBody<'a> {
         Ok(pieces)
     }
 
-    /// Asks further drives until `k` shards are there. They are chosen node by node, because
-    /// restoring a small shard costs less than a message.
+    /// Queries further drives until `k` shards have arrived. The drives are chosen node by node,
+    /// because decoding a small shard costs less than another message.
     async fn fetch_missing(&mut self, k: usize) -> Result<(), StoreError> {
         let mut others = preference::for_key(self.drives, &self.question.route);
         let all = HolderMask::full(self.drives.n());
@@ -89,7 +90,7 @@ impl<'a> InlineBody<'a> {
         others.retain(|shard| !self.heard.has(*shard));
         let mut others = others.into_iter();
         let mut calls = Calls::default();
-        // Drives that are asked and not late.
+        // The number of drives that were queried and are not late yet.
         let mut awaited = 0;
         loop {
             let have = self.payloads.iter().flatten().count();
@@ -110,13 +111,14 @@ impl<'a> InlineBody<'a> {
                 None if others.len() == 0 => {
                     return Err(self.drives.below_quorum(k as u8, have as u8, &self.failures));
                 }
-                // Spares are asked in their place; the first to come are taken.
+                // Query other drives instead of the late ones, and use the shards that arrive
+                // first.
                 None => awaited = 0,
             }
         }
     }
 
-    /// Asks the drives of `shards` for theirs; answers how many they are.
+    /// Requests `shards` from their drives, and returns the number of requests.
     fn ask(&self, shards: impl Iterator<Item = u8>, calls: &mut Calls) -> usize {
         let version = Some(self.candidate.version);
         let asking = Question { version, inline: true, ..self.question.clone() };
@@ -136,7 +138,7 @@ impl<'a> InlineBody<'a> {
                         let register = view.registers.get(&self.candidate.version);
                         let held = register.and_then(|it| it.of_operation(operation));
                         if held.is_some_and(Held::is_whole) {
-                            // It says that it holds the shard, and did not bring it.
+                            // The drive claims to hold the shard, but did not send it.
                             self.suspect(shard);
                         } else if held.is_none() && view.counts {
                             let key = &self.question.route.key;
@@ -156,7 +158,8 @@ impl<'a> InlineBody<'a> {
         Ok(())
     }
 
-    /// Takes in the shards that verify (INV-BLOCK-1).
+    /// Keeps the shards that pass verification (INV-BLOCK-1), and reports the others to their
+    /// drives.
     fn take(&mut self, shards: Vec<InlineShard>) {
         let operation = self.candidate.entry.operation;
         let (drives, route) = (self.drives, &self.question.route);

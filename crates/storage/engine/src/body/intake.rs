@@ -1,8 +1,9 @@
-//! A client's bytes on their way in, and the memory that they take until they are encoded.
+//! Receives a client's bytes, and accounts for their memory until they are encoded.
 //!
 //! Bytes are charged to the shared pool as they arrive. Uploads with partial stripes could fill
-//! that pool and wait for each other forever, so nobody waits for it. An upload that finds it full
-//! waits for a *reservation* from another pool instead, which covers all the rest of its stripe.
+//! that pool and wait for each other forever, so no upload waits for it. An upload that finds it
+//! full waits for a *reservation* from another pool instead, which covers the whole rest of its
+//! stripe.
 //!
 //! Small bodies are also kept while there is memory for them, so that they can be uploaded again.
 
@@ -28,7 +29,8 @@ const STEP_BYTES: usize = 64 << 10;
 /// An inline body takes this many times its size: itself, its shards and their parity.
 const INLINE_COPIES: usize = 3;
 
-/// A client may be silent for this many `client_pause`s while others wait for its reservation.
+/// While other requests wait for its reservation, a client may send nothing for this many times
+/// `client_pause`.
 const PAUSES_MAX: u32 = 5;
 
 /// How much of a body has to arrive before it can be encoded.
@@ -40,7 +42,7 @@ pub(super) enum IntakeUnit {
     Stripe(usize),
 }
 
-/// A body and its memory.
+/// A body that is being received, and the memory that it holds.
 pub(super) struct Intake<'a> {
     body: &'a mut BoxBody,
     bodies: &'a Bodies,
@@ -140,12 +142,12 @@ impl<'a> Intake<'a> {
         self.seniority = Seniority::Started;
     }
 
-    /// All that came so far, if it is kept.
+    /// The bytes received so far, if the body is kept.
     pub(super) const fn kept(&self) -> Option<&KeptBody> {
         self.kept.as_ref()
     }
 
-    /// Ends a streamed body. Returns all that came, if it was kept.
+    /// Ends a streamed body, and returns it if it was kept.
     pub(super) fn into_kept(self) -> Option<KeptBody> {
         self.kept
     }
@@ -162,7 +164,7 @@ impl<'a> Intake<'a> {
         admission.bytes(MemoryUse::InlineWrite, self.user, bytes, Seniority::New).await
     }
 
-    /// Waits until `bytes` may be in memory.
+    /// Waits until the upload holds enough memory for `bytes`.
     async fn cover(&mut self, bytes: usize) -> Result<(), StoreError> {
         if self.reservation.is_some() || self.try_share(bytes) {
             return Ok(());
@@ -177,7 +179,7 @@ impl<'a> Intake<'a> {
         Ok(())
     }
 
-    /// Whether the shared pool covers `bytes` now.
+    /// Tries to hold `bytes` of the shared pool, without waiting.
     fn try_share(&mut self, bytes: usize) -> bool {
         if let Some(shared) = &mut self.shared {
             return shared.try_grow_to(bytes);

@@ -1,4 +1,5 @@
-//! A writer's claim on the shards that it uploaded. Dropping it frees those that no entry names.
+//! A writer's claim on the shards that it uploaded. Dropping it frees those that no entry refers
+//! to.
 
 use std::sync::{
     Arc,
@@ -10,7 +11,7 @@ use holdfast_types::{OperationId, limits};
 
 use crate::{drives::SetDrives, task};
 
-/// A pin lasts as long as drives keep an upload that no entry names, unless its writer ends it.
+/// Unless its writer ends it, a pin lasts as long as drives keep an upload that no entry refers to.
 const PIN_MICROS: u64 = 10 * limits::REQUEST_MICROS_MAX;
 
 /// The uploaded shards of one operation.

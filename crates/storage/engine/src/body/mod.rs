@@ -1,17 +1,26 @@
-//! Bodies on their way to the drives of a set, and back.
+//! Writes bodies to the drives of a set, and reads them back.
+//!
+//! A body is *inline* if it is small enough for its shards to be sent inside Accept and stored in
+//! the drives' logs. Any other body is *streamed* to the drives before its entry is written. The
+//! *width* of a body is its number of data shards.
 //!
 //! ```text
-//! in   client --intake--> receive --short--> rides inside Accept
-//!                            `-----long--> incoming (stripes, encoded) --> upload (one stream a node)
-//! out  drives --stored (blocks)--> stripes (decoded) --> read_ahead --> buffer --> client
-//!      drives --answers to the look--> inline (decoded) --> client
+//! write  client --intake--> receive --inline--> shards inside Accept
+//!                              `--streamed--> incoming (encodes) --> upload (a stream per node)
+//! read   drives --stored (blocks)--> stripes (decodes) --> read_ahead --> buffer --> client
+//!        drives --shards in the replies--> inline (decodes) --> client
 //! ```
 //!
-//! `cache` keeps stripes for later reads. `hedge_budget` limits the reads of spare shards.
-//! `reupload` restarts an upload that lost a node, with the bytes from its `source`. `lease` frees
-//! uploads that no entry names.
-//! `hashed` carries stored bytes to another set.
-//! `restore` makes lost shards anew from the others. `admission` bounds the memory of all of it.
+//! | module | purpose |
+//! |---|---|
+//! | `admission` | limits the memory of all bodies |
+//! | `cache` | keeps stripes for later reads |
+//! | `data` | holds a received body until its entry is written |
+//! | `hashed` | turns stored bytes into a body for another write |
+//! | `hedge_budget` | limits the reads of spare shards |
+//! | `lease` | frees uploads that no entry refers to |
+//! | `restore` | computes missing shards from the others |
+//! | `reupload`, `source` | restart an upload that lost a node, and replay its bytes |
 
 pub(crate) mod admission;
 mod buffer;
@@ -44,14 +53,14 @@ use self::{
     hedge_budget::HedgeBudget,
 };
 
-/// The way of bodies to and from the drives of one set.
+/// Reads and writes the bodies of one set.
 #[derive(Clone)]
 pub(crate) struct Bodies {
     pub(crate) drives: Arc<SetDrives>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) cache: Arc<ReadCache>,
     pub(crate) hedges: Arc<HedgeBudget>,
-    /// For whose sake lost shards are made anew.
+    /// Decides which memory limit applies when shards are restored.
     pub(crate) purpose: RestorePurpose,
 }
 
@@ -59,14 +68,14 @@ pub(crate) struct Bodies {
 /// quorum can return the document, even if it includes only one of the drives that accepted it.
 pub(crate) const DOCUMENT_WIDTH: u8 = 1;
 
-/// Whether shards of this shape ride inside Accept, and lie in the drives' logs.
+/// Whether a body with this geometry is inline.
 pub(crate) const fn rides_inline(geometry: &Geometry) -> bool {
     geometry.size == 0
         || (geometry.stripe_count() == 1
             && geometry.payload_len(0) as u64 <= limits::INLINE_SHARD_BYTES_MAX)
 }
 
-/// The largest body whose shards ride inside Accept at this width.
+/// The size of the largest inline body with `width` data shards.
 pub(crate) fn inline_max(width: u8) -> usize {
     assert!(width > 0, "a body has a data shard");
     usize::from(width) * limits::INLINE_SHARD_BYTES_MAX as usize

@@ -1,16 +1,16 @@
-//! The read-ahead control: bodies are read as fast as their clients take them.
+//! Controls how far a GET reads ahead, so that a body is read as fast as its client takes it.
 //!
-//! ```text
-//!            a stripe was not taken in time: all that was read ahead is dropped
-//!  Whole ------------------------------------------------------------------------> Pieces(one block)
-//!    ^                                                                              |  ^
-//!    '-- a piece as long as a stripe was taken at once -- a piece: twice as long --'  '-- not in time
-//! ```
+//! A body is read in *runs*: byte ranges for each of which streams are opened and memory is
+//! reserved. The first run is the whole requested range, and a client that keeps up needs no other.
 //!
-//! The engine reads ahead without end for a client that keeps up, on streams that stay open. For one that does not it reads
-//! piece by piece, each when the client asks for it, none longer than what the client takes in a moment: so a client that
-//! pauses holds no memory, no place among the bytes in flight and no stream, however many do it. The body's bytes stay
-//! pinned on their drives meanwhile, and the client goes on where it was.
+//! If the client does not take a stripe within `client_pause`, the run ends and the buffer is
+//! cleared. The next run starts when the client wants more, and is one block long. Each further run
+//! is twice as long if the client took the last one promptly, and a run after one that was longer
+//! than a stripe covers all the rest again.
+//!
+//! A paused client therefore holds no memory, no share of the bytes in flight and no stream,
+//! however many clients pause. The body is *pinned* meanwhile: the drives keep its bytes even if it
+//! is overwritten, so the client can continue where it stopped.
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
@@ -30,8 +30,8 @@ use super::{
     stripes::{Piece, StripeReader, pieces},
 };
 
-/// Stripes of one request in memory at most: one that the client takes, one that lies ready, one being read,
-/// one ahead in the drives' streams.
+/// The most stripes that one request has in memory: one that the client is taking, one in the
+/// buffer, one being read, and one in the drives' streams.
 const STRIPES_IN_MEMORY: u64 = 4;
 
 /// The most stripes that are ready for the client while the next one is read.
@@ -41,15 +41,15 @@ const STRIPES_READY: u64 = 2;
 /// then, and streams that were opened earlier could time out.
 const STRIPES_OVERLAP: u64 = 4;
 
-/// A client takes so much in one go: it is in its socket's buffers.
+/// A client takes a response of up to this size at once, because it fits into the socket buffers.
 const SHORT_BYTES: u64 = 1 << 20;
 
-/// A body of one piece that takes longer is pinned.
+/// A body of one piece is pinned only if reading it takes longer than this.
 const PIN_AFTER: Duration = Duration::from_millis(250);
 
 impl Bodies {
-    /// The bytes `range` of a candidate's body, its first stripe read already (of a large stripe,
-    /// its first block). Every chunk is verified, and the same entry is read to the end.
+    /// Streams `range` of a candidate's body. Returns once the first stripe is read, or the first
+    /// block of a large stripe. Every chunk is verified, and all are from the same entry.
     ///
     /// # Errors
     /// [`StoreError::BelowQuorum`] when fewer than k shards can be read.
@@ -84,7 +84,7 @@ impl Bodies {
 struct BodyReader {
     bodies: Bodies,
     register: RegisterAt,
-    /// What of the body is wanted.
+    /// The requested bytes of the body.
     range: Range<u64>,
     candidate: Candidate,
     lease: OperationId,
@@ -98,8 +98,8 @@ impl BodyReader {
 
     async fn run(self, buffer: Buffer) {
         let all = pieces(&self.candidate, &self.range);
-        // An open stream keeps its drive's bytes, so a body of one piece needs pins only when
-        // reading it takes long, or when the cache takes the place of its streams.
+        // A drive keeps the bytes of an open stream, so a body of one piece needs pins only if
+        // reading it takes long, or if its streams were closed after a cache hit.
         let mut is_pinned = false;
         let ended = tokio::select! {
             biased;
@@ -121,7 +121,7 @@ impl BodyReader {
         }
     }
 
-    /// Keeps the body's bytes on their drives; returns why not any longer.
+    /// Renews the body's pins until the client has been idle for too long, and returns that error.
     async fn keep(&self, all: &[Piece], buffer: &Buffer) -> StoreError {
         let lease = self.drives().knobs.pin_lease;
         let silence = limits::READER_IDLE;
@@ -139,9 +139,11 @@ impl BodyReader {
         }
     }
 
-    /// Pins the body's operations on the drives (zero gives the pins back), so that an overwrite meanwhile does not
-    /// free what is yet to be read. All drives: after a pause others may be gone than were when the body was begun.
-    /// Nobody waits for it.
+    /// Pins the body's operations, so that an overwrite does not free the unread bytes. A `lease`
+    /// of zero releases the pins. Does not wait for the replies.
+    ///
+    /// All online drives are pinned, because other drives may be needed after a pause than before
+    /// it.
     fn pin(&self, all: &[Piece], lease: Duration) {
         let pin = Pin {
             operations: all.iter().map(|piece| piece.operation).collect(),
@@ -158,11 +160,11 @@ impl BodyReader {
         });
     }
 
-    /// Reads until the client has all.
+    /// Reads one run after the other, until the client has taken all bytes.
     async fn serve(&self, buffer: &Buffer) -> Result<(), StoreError> {
         let now = || self.drives().clock.monotonic_micros();
         let at_once = self.drives().knobs.client_pause.as_micros() as u64 / 4;
-        // Bytes that are read in one go, and whether the client kept up with the last of them.
+        // The length of the next run, and whether the client kept up with the last one.
         let (mut ahead, mut keeps_up) = (u64::MAX, false);
         loop {
             let began = now();
@@ -190,8 +192,8 @@ impl BodyReader {
         }
     }
 
-    /// Room for what will be in memory of a run. A client in the midst of its body waits for it as long as it takes:
-    /// whoever has it gives it back within a moment, or makes progress.
+    /// Waits for the memory that a run needs. Only the first run has a time limit for that, because
+    /// every holder of memory either makes progress or soon releases it.
     async fn room(&self, run: &[Piece], is_first: bool) -> Result<Permit, StoreError> {
         let widest = run.iter().map(|piece| piece.geometry.stripe_bytes()).max();
         let wanted: u64 = run.iter().map(|piece| piece.range.end - piece.range.start).sum();
@@ -201,7 +203,7 @@ impl BodyReader {
         // The next part has its first stripe in memory, and one more in its streams.
         let next_part = if run.len() > 1 { 2 * stripe + windows } else { 0 };
         let bytes = stripe * STRIPES_IN_MEMORY + windows + next_part;
-        // Of a short run no more than its bytes, and what they are made of.
+        // A short run needs no more than its bytes and the blocks that they are decoded from.
         let bytes = bytes.min(wanted.saturating_mul(2)) as usize;
         let purpose = if self.range.end - self.range.start <= SHORT_BYTES {
             MemoryUse::ShortRead
@@ -212,7 +214,8 @@ impl BodyReader {
         self.bodies.admission.bytes(purpose, self.user, bytes, seniority).await
     }
 
-    /// Reads `run` into the buffer until the client has taken it; false when the client does not keep up.
+    /// Reads `run` into the buffer, and waits until the client has taken it. Returns `false` if the
+    /// client does not keep up.
     async fn read(&self, run: Vec<Piece>, buffer: &Buffer) -> Result<bool, StoreError> {
         let Bodies { cache, hedges, admission, .. } = &self.bodies;
         let _counted = admission.reader();
@@ -253,7 +256,8 @@ impl BodyReader {
         Ok(true)
     }
 
-    /// Reads into the buffer until `left` stripes are left; false when the client does not keep up.
+    /// Reads into the buffer until `left` stripes remain. Returns `false` if the client does not
+    /// keep up.
     async fn deliver(
         &self,
         reader: &mut StripeReader,
@@ -265,7 +269,7 @@ impl BodyReader {
             reader.deliver_stripe(buffer).await?;
             let stripe = reader.stripe_bytes();
             let share = self.bodies.admission.read_ahead_share();
-            // When the share has shrunk, the client still has to take only one stripe in time.
+            // Even if the share has shrunk, the client has to take only about one stripe in time.
             let least = buffer.lying().saturating_sub(stripe + stripe / 4).max(stripe / 2);
             if !buffer.drains_to(share.max(least).min(STRIPES_READY * stripe), pause).await {
                 return Ok(false);

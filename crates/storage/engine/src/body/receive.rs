@@ -1,4 +1,5 @@
-//! Taking a client's body in: a short one is gathered whole, a long one is streamed to the drives in constant memory.
+//! Receives a client's body. An inline body is collected in memory, and a larger one is streamed to
+//! the drives in constant memory.
 
 use std::sync::Arc;
 
@@ -23,11 +24,11 @@ impl Bodies {
         if key.space == Keyspace::Document { DOCUMENT_WIDTH } else { self.drives.width(size) }
     }
 
-    /// Takes a body in. A short one is returned whole. A longer one is stored durably on the drives
-    /// until an entry names it: under `operation`, or under a new id if the upload had to restart.
+    /// Receives a body. An inline body is returned in memory. A larger one is stored durably on the
+    /// drives under `operation`, or under a new ID if the upload had to restart.
     ///
     /// # Errors
-    /// What the body's stream answers; [`StoreError::EntityTooLarge`]; [`StoreError::BelowQuorum`]
+    /// The error of the body's stream; [`StoreError::EntityTooLarge`]; [`StoreError::BelowQuorum`]
     /// when too few drives can take their shards; [`StoreError::Overloaded`].
     #[tracing::instrument(name = "set.receive", target = "holdfast_trace", skip_all, fields(set = %self.drives.index, ?key))]
     pub(crate) async fn receive(
@@ -72,12 +73,12 @@ impl Bodies {
         Ok(Received { data: Data::Uploaded(uploaded), size, digest: body.digest(), permit })
     }
 
-    /// The data of a body that `first` has received, for an entry in this set. If the key has moved
-    /// here meanwhile, an uploaded body follows it, and takes memory until it is written. A spent
-    /// upload is replaced in the same way.
+    /// Makes a body that the set `first` has received usable for an entry in this set. An uploaded
+    /// body is uploaded again if its key has moved here, or if the upload is spent. The permit is
+    /// for the new copy, and must be held until that is written.
     ///
-    /// It follows only once. A large body takes longer than the bucket's epoch lasts in a move, so
-    /// a write that sent it again with each attempt would never end.
+    /// Later attempts reuse the new upload. During a move, the bucket's epoch changes faster than a
+    /// large body can be sent, so a write that sent it for each attempt would never end.
     pub(crate) async fn take_over(
         &self,
         first: &Self,
@@ -121,13 +122,13 @@ impl Bodies {
 
 /// The beginning of a body.
 enum BodyHead {
-    /// It ended within the bound.
+    /// The whole body, which is within the limit.
     Whole(Bytes),
-    /// It goes on behind these pieces.
+    /// The first pieces of a body that exceeds the limit.
     More(Vec<Bytes>),
 }
 
-/// Takes bytes until the body ends or there are more than `most`.
+/// Receives bytes until the body ends or there are more than `most`.
 async fn gather(body: &mut Intake<'_>, most: usize) -> Result<BodyHead, StoreError> {
     let mut pieces: Vec<Bytes> = Vec::new();
     let mut total = 0;
@@ -141,7 +142,7 @@ async fn gather(body: &mut Intake<'_>, most: usize) -> Result<BodyHead, StoreErr
     Ok(BodyHead::More(pieces))
 }
 
-/// One buffer of all pieces; a single piece is not copied.
+/// Concatenates the pieces. A single piece is not copied.
 fn join(mut pieces: Vec<Bytes>, total: usize) -> Bytes {
     if pieces.len() == 1 {
         return pieces.pop().expect("there is one");

@@ -1,4 +1,4 @@
-//! Making lost shards of a body anew from k others: to finish somebody's write, and to bring drives what they lack.
+//! Computes missing shards of a body from k others, to adopt a write or to heal a drive.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -28,7 +28,7 @@ use super::{
 /// A body from this size on is decoded off the runtime, whose threads also serve clients.
 const HEAVY_BYTES: u64 = 1 << 20;
 
-/// Shards made anew, ready to be named by an Accept or an Install.
+/// Restored shards, ready for an Accept or an Install.
 #[derive(Default)]
 pub(crate) struct Restored {
     sources: BTreeMap<u8, ShardSource>,
@@ -37,14 +37,15 @@ pub(crate) struct Restored {
 }
 
 impl Restored {
-    /// Where the drive of `shard` finds its bytes.
+    /// The restored `shard`, as the request to its drive refers to it.
     pub(crate) fn source(&self, shard: u8) -> Option<ShardSource> {
         self.sources.get(&shard).cloned()
     }
 }
 
 impl Bodies {
-    /// Makes `shards` of a body anew: small ones come back as bytes, large ones lie on their drives as uploads.
+    /// Restores `shards` of a body. Inline shards are returned as bytes, and larger ones are
+    /// uploaded to their drives.
     ///
     /// # Errors
     /// [`StoreError::BelowQuorum`] when fewer than k shards can be read; [`StoreError::Overloaded`].
@@ -99,14 +100,16 @@ fn restore_blocks(
     wanted.iter().map(restore).collect()
 }
 
-/// k shards that can be read. A rotten block costs a shard that block alone: it comes behind all other
-/// spares from the next stripe on, for shards that are rotten in different stripes restore each other.
+/// Reads k shards of a body, stripe by stripe, and replaces a shard that fails with a spare.
+///
+/// A shard with a corrupt block is left out only for that stripe, and then becomes the last spare.
+/// Shards that are corrupt in different stripes can therefore restore each other.
 pub(super) struct RestoreSources {
     body: Arc<StoredBody>,
     open: Vec<(u8, BlockStream)>,
-    /// The next is the last.
+    /// The shards that are not being read. The next one to use is at the end.
     spares: Vec<u8>,
-    /// Failed in this stripe.
+    /// The shards with a corrupt block in the current stripe.
     resting: Vec<u8>,
 }
 
@@ -115,7 +118,8 @@ impl RestoreSources {
         let drives = body.drives();
         let up = |shard: &u8| !drives.health.is_down(body.slot_of(*shard));
         let mut spares: Vec<u8> = (0..drives.n()).filter(up).collect();
-        // What is left of the wanted ones comes last (INV-ROT-1). Local shards cost no traffic.
+        // The remains of the wanted shards are the last choice (INV-ROT-1). Local shards are
+        // preferred, because they cost no traffic.
         spares.sort_by_cached_key(|shard| {
             let slot = drives.slot(body.slot_of(*shard));
             (wanted.contains(shard), slot.rebuilding, Some(slot.node) != drives.local)
@@ -155,7 +159,7 @@ impl RestoreSources {
         Ok(())
     }
 
-    /// k payloads of the next stripe.
+    /// Reads k payloads of the next stripe, and returns them by shard index.
     pub(super) async fn next(&mut self, stripe: u64) -> Result<Vec<Option<Bytes>>, StoreError> {
         let body = &*self.body.clone();
         let mut payloads = vec![None; usize::from(body.drives().n())];
@@ -191,7 +195,7 @@ impl RestoreSources {
     }
 }
 
-/// The next payload of a shard, or why there is none in time.
+/// The next payload of a shard. Fails if it does not arrive in time.
 async fn next_of(
     body: &StoredBody,
     shard: u8,
@@ -206,7 +210,7 @@ async fn next_of(
     next.unwrap_or_else(|| Err(body.late(shard)))
 }
 
-/// Where restored shards go.
+/// The destinations of restored shards: buffers for inline shards, and uploads for others.
 #[derive(Default)]
 struct Sinks {
     inline: BTreeMap<u8, BytesMut>,

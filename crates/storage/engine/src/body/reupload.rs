@@ -3,7 +3,7 @@
 //! ```text
 //! source --> upload at the current width --all bytes on A_v drives--> uploaded
 //!   ^              | a node is lost: finish with the bytes taken so far
-//!   `--------------' replay them, from memory or from the k shards left, under a new operation id
+//!   `--------------' replay them, from memory or from the k shards left, under a new operation ID
 //! ```
 //!
 //! The client waits while its bytes are replayed. Memory stays at a few stripes for any body size.
@@ -28,7 +28,7 @@ use super::{
     upload::BodyUpload,
 };
 
-/// How often one upload restarts at most: once for each node of a set in a rolling restart.
+/// The most restarts of one upload: one for each node of a set in a rolling restart.
 const RESTARTS_MAX: u32 = 16;
 
 /// How many restarts may follow a timeout. Each makes the client wait, and clients give up at 60 s.
@@ -44,12 +44,13 @@ pub(crate) struct Uploader<'a> {
 
 /// What to upload.
 pub(super) struct UploadPlan {
-    /// The operation id of the first attempt.
+    /// The operation ID of the first attempt.
     pub(super) operation: OperationId,
     /// The size of the body, if it is known.
     pub(super) length: Option<u64>,
-    /// Readers tell from the geometry whether a body is stored inline. Drives that return during
-    /// the upload must not make a streamed body so wide that it looks like an inline one.
+    /// The most data shards to use. Readers infer from the geometry whether a body is inline, so
+    /// drives that return during the upload must not make a streamed body so wide that it looks
+    /// like an inline one.
     pub(super) width_max: u8,
 }
 
@@ -114,7 +115,7 @@ impl Uploader<'_> {
         Ok(uploaded.keeping(kept.map(|kept| Arc::new(KeptBody { pieces, ..kept }))))
     }
 
-    /// Uploads a body again under a new operation id, for the drives that are up now.
+    /// Uploads a body again under a new operation ID, for the drives that are up now.
     pub(crate) async fn reupload(self, old: &UploadedShards) -> Result<UploadedShards, StoreError> {
         let bytes = if old.body.is_some() { 0 } else { old.geometry.stripe_bytes() as usize };
         let admission = &self.bodies.admission;

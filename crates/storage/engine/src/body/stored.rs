@@ -1,4 +1,4 @@
-//! One body as its drives hold it: blocks of its shards, opened, cut, verified.
+//! Reads and verifies the blocks of a stored body's shards.
 
 use std::{sync::Arc, task::Poll, time::Duration};
 
@@ -24,7 +24,7 @@ use crate::drives::{
 /// How long a probe waits for its block. A healthy drive replies in milliseconds.
 const PROBE_WAIT: Duration = Duration::from_secs(3);
 
-/// A register that names bodies, and the way to its drives.
+/// Locates a register whose entry refers to bodies, and its drives.
 #[derive(Clone)]
 pub(crate) struct RegisterAt {
     pub(crate) drives: Arc<SetDrives>,
@@ -42,12 +42,12 @@ pub(crate) struct StoredBody {
 }
 
 impl RegisterAt {
-    /// An entry's own data.
+    /// The body that is stored under the entry's own operation.
     pub(crate) fn own(self, entry: &Entry) -> StoredBody {
         StoredBody { register: self, operation: entry.operation, geometry: entry.geometry }
     }
 
-    /// A part that an entry names.
+    /// The body of one of an entry's parts.
     pub(crate) fn part(self, part: &PartRef) -> StoredBody {
         StoredBody { register: self, operation: part.operation, geometry: part.geometry }
     }
@@ -64,13 +64,14 @@ impl StoredBody {
         self.register.route.slot_of(shard)
     }
 
-    /// The error of a shard whose block did not come in time.
+    /// The error for a block of `shard` that did not arrive in time.
     pub(crate) fn late(&self, shard: u8) -> DriveError {
         let drive = self.drives().slot(self.slot_of(shard)).drive;
         DriveError::failed(drive, ErrorClass::TimedOut, "timed out waiting for a block")
     }
 
-    /// Takes note that a shard could not be read: its drive is told, when it may be the shard's fault.
+    /// Notifies the drive of a shard that could not be read, if the error suggests that the shard
+    /// is corrupt or missing.
     pub(crate) fn unreadable(&self, shard: u8, error: &DriveError) {
         if tells_of_rot(error) {
             let (version, operation) = (self.register.version, self.operation);
@@ -98,8 +99,8 @@ impl StoredBody {
         }
     }
 
-    /// A part's shard for its drive, with the drive's slot; with [`ShardSource::Held`] the question whether the drive
-    /// has it.
+    /// The request that gives a drive its shard of a part, and the drive's slot. With
+    /// [`ShardSource::Held`], the request only checks whether the drive has the shard.
     pub(crate) fn repair_part(&self, shard: u8, source: ShardSource) -> (usize, DriveRequest) {
         let repair = RepairPart {
             scope: self.drives().scope(self.register.scope),
@@ -113,7 +114,7 @@ impl StoredBody {
         (self.slot_of(shard), DriveRequest::Member(MemberRequest::RepairPart(Box::new(repair))))
     }
 
-    /// Opens a stream of single blocks of a shard, from the `first` up to and with the `last`.
+    /// Opens a stream that yields the blocks `first..=last` of a shard, one at a time.
     pub(crate) async fn open_blocks(
         &self,
         shard: u8,
@@ -165,7 +166,8 @@ impl StoredBody {
             excerpt,
         };
         let mut opened = drives.node_of(slot).read_shard(read(bucket)).await;
-        // Set and bucket may both have changed since the body was begun, which may be long ago. Its bytes are the same.
+        // The epochs of both the set and the bucket may have changed since the read began. That
+        // does not affect the body's bytes, so retry under the new ones.
         for _ in 0..2 {
             match &opened {
                 Err(DriveError::Refused { refusal: Refusal::SetOutdated { current }, .. }) => {
@@ -213,13 +215,14 @@ fn ended_early(drive: DriveId) -> DriveError {
     DriveError::failed(drive, ErrorClass::Damaged, "the shard's stream ended early")
 }
 
-/// Whether a failure may be one block's alone, so that the shard's other blocks are worth a try. A drive that
-/// is silent or gone is silent for the next block, too.
+/// Whether a failure may affect only one block, so that the shard's other blocks are worth trying.
+/// That is not so if the drive is offline or does not reply.
 pub(super) fn is_of_block(error: &DriveError) -> bool {
     error.class() == ErrorClass::Damaged
 }
 
-/// Cuts a drive's chunks, each of several blocks or a part of one, into single blocks; copies only what comes in two.
+/// Splits a drive's chunks, which may contain several blocks or part of one, into single blocks.
+/// Bytes are copied only where a block spans two chunks.
 fn single_blocks(
     mut chunks: BlockStream,
     geometry: Geometry,

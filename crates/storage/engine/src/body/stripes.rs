@@ -1,16 +1,16 @@
-//! Bodies on their way out: verified blocks of just enough shards, stripe by stripe, in order; a shard that is
-//! late, rotten or gone is replaced by a spare.
+//! Reads a streamed body stripe by stripe, as verified blocks of the fewest possible shards.
 //!
-//! ```text
-//!  k sources --fetch stripe s--> payloads --k of them--> decode --> buffer --> client
-//!      ^            | late: hedge with a spare, first k win; a late one that answered takes its place again
-//!      `-- spares --+ error, rot: a spare at once
-//! ```
+//! A *source* is a shard that is being read, and the other shards are *spares*. There are k
+//! sources.
 //!
-//! Of a stripe that is wanted in part, only the data blocks with wanted bytes are fetched while their
-//! drives serve; when one is late or fails, the stripe is restored from any k. How far is read ahead of the client
-//! is the read-ahead control's (`read_ahead`).
-//! A range of at most half a block is fetched as excerpts.
+//! - A source that fails, or has a corrupt block, is replaced by a spare at once.
+//! - If a source is late, a spare is read in addition (a *hedge*), and the first k blocks are used.
+//!   The late shard can become a source again after it has replied.
+//! - If only part of a stripe is wanted, only the data blocks with wanted bytes are fetched. If one
+//!   of them is late or fails, the stripe is decoded from any k blocks.
+//! - A range of at most half a block is fetched as *excerpts*, which contain only the wanted bytes.
+//!
+//! `read_ahead` decides how far to read ahead of the client.
 
 use std::{
     collections::VecDeque,
@@ -53,7 +53,7 @@ use super::{
     stored::{RegisterAt, StoredBody, is_of_block},
 };
 
-/// One body, or one part of one, and what of it is wanted.
+/// The wanted range of one stored body: an entry's own data, or one of its parts.
 #[derive(Clone, Debug)]
 pub(super) struct Piece {
     pub(super) operation: OperationId,
@@ -85,13 +85,13 @@ struct ShardStream {
     shard: u8,
     /// Opened at the first fetch.
     stream: Option<OpenStream>,
-    /// Ends the wait for each block.
+    /// Times out the wait for each block.
     timer: ReusedTimer,
 }
 
 /// An open stream of blocks.
 struct OpenStream {
-    /// The block that comes next, and the last one.
+    /// The number of the next block. `last` is that of the stream's last block.
     next: u64,
     last: u64,
     blocks: BlockStream,
@@ -105,7 +105,7 @@ impl ShardStream {
 
 type Fetched = (u8, Duration, Result<(ShardStream, Bytes), DriveError>);
 
-/// A block on its way.
+/// A block that is being fetched.
 struct BlockFetch {
     shard: u8,
     fetched: BoxFuture<'static, Fetched>,
@@ -122,7 +122,7 @@ impl Future for BlockFetch {
 /// A source whose block was late.
 struct LateSource {
     fetch: BlockFetch,
-    /// The first stripe that it may be read for again.
+    /// The first stripe for which it may be a source again.
     back_at: u64,
 }
 
@@ -133,9 +133,9 @@ pub(super) struct StripeReader {
     hedges: Arc<HedgeBudget>,
     /// The stripe after the last one that the cache supplied, if it supplied any.
     after_hit: Option<u64>,
-    /// Bytes of the body that are wanted.
+    /// The wanted bytes of the body.
     wanted: Range<u64>,
-    /// The next stripe, and the last one with wanted bytes.
+    /// The next stripe. `last` is the last one with wanted bytes.
     stripe: u64,
     last: u64,
     /// The next stripe, if it was read ahead.
@@ -145,8 +145,8 @@ pub(super) struct StripeReader {
     /// The k sources of the next stripe.
     ready: Vec<ShardStream>,
     spares: VecDeque<u8>,
-    /// Shards of which a block of this stripe is rotten. From the next one on they are spares again,
-    /// behind all others: as long as every stripe has k good blocks, whosever they are, it is read.
+    /// The shards with a corrupt block in the current stripe. They become the last spares for the
+    /// next one, so the body is readable as long as every stripe has any k intact blocks.
     resting: Vec<u8>,
     /// Sources that were late for an earlier stripe.
     late: Vec<LateSource>,
@@ -155,7 +155,7 @@ pub(super) struct StripeReader {
     /// The last stripe that kept the client waiting, and a bit for each shard that was late for it.
     last_delay: (u64, u16),
     failures: Vec<(usize, String)>,
-    /// Says when a block is late enough to ask a spare.
+    /// Expires when a block is late enough for a hedge.
     spare_timer: ReusedTimer,
 }
 
@@ -228,10 +228,12 @@ impl StripeReader {
         Ok(())
     }
 
-    /// Of a large stripe, delivers the verified blocks that are next in order. That waits until
-    /// enough streams are open. They keep their shards, so an overwrite cannot cut the response
-    /// short once it has begun. While a shard or drive is known to be missing, the stripe is read
-    /// whole first, so that a client gets an error status if it cannot be restored.
+    /// Delivers the next verified blocks of a large stripe before the stripe is complete.
+    ///
+    /// Nothing is delivered until enough streams are open. Drives keep the shards of open streams,
+    /// so an overwrite cannot then cut the response short. Nor is anything delivered early while a
+    /// shard or drive is known to be missing, so that the client gets an error status if the stripe
+    /// cannot be decoded.
     fn deliver_early(
         &mut self,
         stripe: u64,
@@ -260,7 +262,7 @@ impl StripeReader {
         stripe * self.stripe_bytes() + u64::from(shard) * payload
     }
 
-    /// The wanted bytes of a stripe, counted from its beginning.
+    /// The wanted bytes of a stripe, relative to its start.
     fn wanted_of(&self, stripe: u64) -> Range<u64> {
         let geometry = self.body.geometry;
         let start = stripe * geometry.stripe_bytes();
@@ -284,7 +286,7 @@ impl StripeReader {
         }
         let blocks = match cache.lookup(key).await {
             CacheLookup::Hit(blocks) => {
-                // Open streams would only bring blocks that are skipped.
+                // Close the streams, because the cache supplies the blocks that they would send.
                 self.ready.iter_mut().for_each(|source| source.stream = None);
                 self.after_hit = Some(stripe + 1);
                 if stripe < self.last {
@@ -336,7 +338,8 @@ impl StripeReader {
             }
         }
         let start = self.block_start(stripe, needed.start);
-        // An abandoned fetch loses its sources, which a further stripe would need.
+        // Only for the last stripe may late excerpts still win, because cancelling `fetch_stripe`
+        // drops the sources that a further stripe would need.
         let is_last = stripe == self.last;
         tokio::select! {
             biased;
@@ -393,15 +396,18 @@ impl StripeReader {
         (wanted.start / len) as u8..wanted.end.div_ceil(len) as u8
     }
 
-    /// The last block of a data shard with wanted bytes: all but the first and the last stripe are wanted
-    /// whole.
+    /// The last block of a data shard that has wanted bytes. Only the first and the last stripe can
+    /// be wanted in part.
     fn last_needed(&self, shard: u8) -> u64 {
         let last = self.last;
         if self.needed(last).contains(&shard) { last } else { last.saturating_sub(1) }
     }
 
-    /// A source that is late for `stripe` goes on by itself: others may wait for what it holds, and must not wait for this body's
-    /// client. Each time it rests twice as long, or a drive that is always late would hold up every other stripe.
+    /// Moves the fetches that are late for `stripe` to tasks of their own. Other requests may wait
+    /// for resources that they hold, so they must not depend on this body's client.
+    ///
+    /// Each time a shard is late, it is left out for twice as many stripes. Otherwise, a drive that
+    /// is always late would delay every second stripe.
     fn put_off(&mut self, stripe: u64, running: FuturesUnordered<BlockFetch>) {
         for BlockFetch { shard, fetched } in running {
             let times = &mut self.lateness[usize::from(shard)];
@@ -421,8 +427,8 @@ impl StripeReader {
         }
     }
 
-    /// Sources that were late and have answered since take their places again, from parity shards first: what is read of these
-    /// has to be restored.
+    /// Makes late shards that have replied sources again. They replace parity shards first, because
+    /// those require decoding.
     fn take_back(&mut self, stripe: u64) {
         for mut late in std::mem::take(&mut self.late) {
             if stripe < late.back_at {
@@ -443,7 +449,7 @@ impl StripeReader {
         }
     }
 
-    /// Verified payloads of one stripe, by shard: the `needed` ones, or any k.
+    /// Fetches verified payloads of one stripe, by shard index: the `needed` ones, or else any k.
     async fn gather(
         &mut self,
         stripe: u64,
@@ -456,7 +462,7 @@ impl StripeReader {
         self.spares.extend(self.resting.drain(..));
         let mut payloads: Vec<Option<Bytes>> = vec![None; usize::from(self.body.drives().n())];
         let mut running: FuturesUnordered<BlockFetch> = FuturesUnordered::new();
-        // Sources whose blocks are not wanted, as long as all is well.
+        // The sources that are read only if a needed block is late or fails.
         let mut idle = Vec::new();
         let opened = Arc::new(AtomicU8::new(0));
         let ready = std::mem::take(&mut self.ready);
@@ -491,7 +497,7 @@ impl StripeReader {
                     true
                 }
                 Err(()) if self.spares.is_empty() && self.late.is_empty() && idle.is_empty() => {
-                    // Nobody is left to ask: wait for those that were asked.
+                    // No spare is left, so wait for the running fetches.
                     let Some(fetched) = running.next().await else { return Err(self.too_few()) };
                     self.take(fetched, &mut payloads)
                 }
@@ -511,9 +517,9 @@ impl StripeReader {
         }
     }
 
-    /// Whether blocks that are only a little late are worth a spare and the `idle` sources. The
-    /// client has to be waiting. Unless the same few shards were late the last time, the budget has
-    /// to cover what the new streams read ahead.
+    /// Whether slightly late blocks justify reading a spare and the `idle` sources. The client must
+    /// be waiting. Unless the same few shards were also late the last time, the hedge budget must
+    /// cover the blocks that the new streams read ahead.
     fn may_hedge(
         &mut self,
         stripe: u64,
@@ -532,14 +538,14 @@ impl StripeReader {
         stands_out || self.hedges.try_spend(blocks * (idle as u64 + 1))
     }
 
-    /// Takes what a source fetched; false when it failed.
+    /// Handles the result of a fetch. Returns `false` if the fetch failed.
     fn take(&mut self, fetched: Fetched, payloads: &mut [Option<Bytes>]) -> bool {
         let (shard, took, result) = fetched;
         let (drives, slot) = (self.body.drives(), self.body.slot_of(shard));
         match result {
             Ok((source, payload)) => {
                 drives.health.sample(slot, AnswerKind::Block, took);
-                // Of an earlier stripe it has no place any more.
+                // `payloads` is empty if the block belongs to an earlier stripe.
                 if let Some(place) = payloads.get_mut(usize::from(shard)) {
                     *place = Some(payload);
                 }
@@ -560,7 +566,7 @@ impl StripeReader {
         }
     }
 
-    /// Asks one more: a spare, or else a source that was late before and may not be now.
+    /// Starts to read one more shard: a spare, or else a shard that was late before.
     fn call_spare(
         &mut self,
         stripe: u64,
@@ -580,15 +586,15 @@ impl StripeReader {
     }
 }
 
-/// Of the dozen blocks of a stripe one is late every few stripes, by the measure of single ones. While the client has bytes to
-/// take, or the hedge budget is used up, it may be late so many times over: only what stands out is
-/// worth a spare's block.
+/// How many more timeouts a late block is given before a hedge, if `may_hedge` refuses one. A
+/// stripe has about a dozen blocks, so one is slightly late every few stripes, and only a much
+/// longer delay is worth an extra read.
 const CALM: u8 = 3;
 
 /// About this many blocks are read as soon as a stream is opened.
 const BLOCKS_AHEAD: u64 = 16;
 
-/// From this size on restoring a stripe takes longer than a task may hold a worker.
+/// Larger stripes are decoded on a blocking thread, so that they do not stall a runtime worker.
 const HEAVY_BYTES: u64 = 256 << 10;
 
 /// The first of `blocks` from a source, verified. A new stream is opened for all of them, and
@@ -655,7 +661,8 @@ async fn fetch_excerpt(
     Ok(bytes)
 }
 
-/// Cuts a stripe's pieces, which begin at `start` of the body, down to what is wanted of it.
+/// Trims consecutive `pieces`, which begin at the offset `start` of the body, to the `wanted`
+/// range.
 pub(super) fn trim(pieces: Vec<Bytes>, start: u64, wanted: &Range<u64>) -> Vec<Bytes> {
     let mut at = start;
     let mut kept = Vec::with_capacity(pieces.len());

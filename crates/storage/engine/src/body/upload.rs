@@ -1,8 +1,7 @@
-//! Shards on their way to their drives, one stream a node, in constant memory.
+//! Streams the shards of a body to their drives, in constant memory.
 //!
-//! ```text
-//! incoming --blocks of a stripe--> one stream a node     while stripe s is sent, stripe s + 1 comes in and is encoded
-//! ```
+//! Each node has one stream, called a *lane*, for the shards of all its drives. While one stripe is
+//! sent, the next is received and encoded.
 
 use std::{collections::BTreeMap, slice::Chunks, sync::Arc};
 
@@ -52,7 +51,7 @@ impl NodeStream {
     }
 }
 
-/// Shards of one body on their way to their drives.
+/// One attempt to upload the shards of a body.
 pub(super) struct BodyUpload {
     bodies: Bodies,
     route: Route,
@@ -71,7 +70,7 @@ pub(super) struct BodyUpload {
 }
 
 impl BodyUpload {
-    /// Opens one stream a node for the shards whose drives are up.
+    /// Opens one stream to each node, for the shards whose drives are up.
     pub(super) async fn open(
         bodies: &Bodies,
         scope: BucketStamp,
@@ -162,7 +161,7 @@ impl BodyUpload {
                 (coming, clock.monotonic_micros())
             };
             let ((lost, sent_at), (coming, came_at)) = tokio::join!(sending, coming);
-            // Only what the drives took longer than the client is a wait for them.
+            // Only the time by which the drives were slower than the client counts as a wait.
             waits::waited(sent_at.saturating_sub(came_at), || self.late_drives(lost.iter()));
             stripe = coming?;
             if stripe.is_none() {
@@ -186,8 +185,9 @@ impl BodyUpload {
         lost.into_iter().flat_map(|(shards, _)| shards).collect()
     }
 
-    /// Watches the streams, and returns when the upload must restart. A client may pause for longer
-    /// than it takes to restart two nodes, so the next stripe could be too late.
+    /// Watches the streams, and returns when the upload must restart. Noticing that only at the
+    /// next stripe could be too late, because a client may pause for longer than it takes to
+    /// restart two nodes.
     async fn until_restart(&mut self) {
         while !self.must_restart() {
             let watches = self.lanes.iter_mut().map(|lane| Box::pin(lane.closed()));
@@ -233,7 +233,7 @@ impl BodyUpload {
         let ended = unless_stuck(&drives, need, ends.collect()).await;
         let last = ended.last().map(|(shards, _)| shards.clone()).unwrap_or_default();
         for (shards, results) in ended {
-            // A lane without results is as good as one that was not heard.
+            // A lane without results counts as one that did not reply.
             unheard.retain(|lane| *lane != shards || results.is_empty());
             for (shard, result) in shards.into_iter().zip(results) {
                 match result {
@@ -297,12 +297,13 @@ impl BodyUpload {
         }
     }
 
-    /// Drives without which the version cannot be acknowledged.
+    /// The number of drives that must have their shards for the version to be acknowledged (`A_v`).
     pub(super) fn needed(&self) -> u8 {
         self.drives().quorum.acknowledged(self.geometry.data_shards)
     }
 
-    /// Too few drives took the body: because some are full, have too much to do, or are away.
+    /// The error for an upload that too few drives took, because they are full, overloaded or
+    /// offline.
     pub(super) fn shortage(&self) -> StoreError {
         let need = self.needed();
         let have = self.opened.saturating_sub(self.failures.len() as u8);
@@ -357,8 +358,9 @@ async fn send(
     failed.map(lose).collect()
 }
 
-/// What comes of the work of all lanes, each with the drives that did it. Once `need` drives did, a lane that
-/// takes as long as a stuck drive is left behind.
+/// Collects the results of all lanes, each of which also returns the number of drives on which it
+/// succeeded. Once `need` drives have succeeded, the remaining lanes are abandoned if none ends
+/// within [`Wait::Stuck`].
 async fn unless_stuck<T>(
     drives: &SetDrives,
     need: u8,
@@ -378,7 +380,7 @@ async fn unless_stuck<T>(
     }
 }
 
-/// That a node let a stream wait too long.
+/// The error for a node that did not take a stream's data in time.
 fn late(drives: &SetDrives, route: &Route) -> DriveError {
     let drive = drives.slot(route.slots[0]).drive;
     DriveError::failed(drive, ErrorClass::TimedOut, "timed out sending data to its node")
