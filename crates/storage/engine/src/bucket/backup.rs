@@ -1,5 +1,5 @@
-//! How background work learns of a running backup, which the document of moves records. Moves and
-//! re-encoding pause during one (INV-BACKUP-1).
+//! Lets background work check whether a backup is in progress, which the document `move` records.
+//! Moves and re-encoding pause during a backup (INV-BACKUP-1).
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use holdfast_engine_api::StoreError;
 
 use super::{Buckets, progress::read_progress};
 
-/// The status of the work that waits.
+/// The status message of work that is paused for a backup.
 pub(crate) const OBSTACLE: &str = "a backup is in progress; `adminctl backup finish` ends it";
 
 /// A node commits a re-encoding only if it has seen within this time that there is no backup.

@@ -1,13 +1,12 @@
-//! What deleted buckets leave behind on drives that were away when they were deleted (INV-BUCKET-4).
+//! Erases deleted buckets from drives that were offline during the deletion (INV-BUCKET-4).
 //!
-//! ```text
-//! buckets that local drives hold --not in the registry--> what do the drives of their sets know?
-//!                                                           | Deleting or Deleted: tell the local ones
-//!                                                           `-- else: nothing is touched
-//! ```
+//! Each node periodically lists the bucket IDs that its drives know. It notifies a drive that a
+//! bucket is deleted only if both of these are true:
 //!
-//! Two things must come together before anything is erased: the registry does not know the incarnation
-//! any more, *and* drives were told of its deletion. A registry that was lost erases nothing.
+//! - The registry does not have the ID.
+//! - The newest stamp that the drives of the set have for the ID is `Deleting` or `Deleted`.
+//!
+//! Because of the second condition, the loss of the registry erases nothing.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,10 +28,10 @@ use crate::{background::worker_error, drives::SetDrives};
 
 use super::Buckets;
 
-/// Buckets asked for in one listing.
+/// The number of buckets requested from a drive at once.
 const PAGE: usize = 1_000;
 
-/// Tells this node's drives, now and then, which buckets are gone.
+/// Starts the worker that periodically calls [`clean_up`].
 pub(crate) fn start(buckets: &Arc<Buckets>, node: NodeIndex) {
     let seams = &buckets.sets.seams;
     let pause = seams.knobs.buckets_every;
@@ -65,15 +64,15 @@ impl Worker for BucketCleanup {
     }
 }
 
-/// Tells the drives of `node` which of the buckets that they hold something of are gone: a drive
-/// that was away when a bucket was deleted erases what it holds of it (INV-BUCKET-4).
+/// Notifies the drives of `node` of the deleted buckets that they still know. The drives then erase
+/// their data of those buckets (INV-BUCKET-4).
 ///
-/// The registry had a bucket before any drive heard of it, under a name that never changes, and has
-/// no incarnation twice. So an id that drives know, and that a scan of the registry begun after they
-/// were asked does not show, is not coming back.
+/// A bucket is in the registry before any drive learns of it, its name never changes, and its ID is
+/// never reused. The registry is scanned after the drives were queried, so an ID that the scan
+/// lacks will never be in the registry again.
 ///
 /// # Errors
-/// [`StoreError`] when the registry's set cannot answer.
+/// When the registry cannot be read.
 pub(crate) async fn clean_up(buckets: &Buckets, node: NodeIndex) -> Result<(), StoreError> {
     let mut known: BTreeMap<BucketId, Vec<(SetIndex, usize)>> = BTreeMap::new();
     for set in buckets.sets.all() {
@@ -85,7 +84,7 @@ pub(crate) async fn clean_up(buckets: &Buckets, node: NodeIndex) -> Result<(), S
             }
         }
     }
-    // Drives know a stamp of the registry once it has moved.
+    // The nil ID is the registry's own. Drives have a stamp for it once the registry has moved.
     known.remove(&BucketId::NIL);
     if known.is_empty() {
         return Ok(());
@@ -108,13 +107,13 @@ async fn erase_gone(buckets: &Buckets, bucket: BucketId, places: Vec<(SetIndex, 
         tracing::info!(%bucket, drive = %drives.place(slot), "notified a drive of a bucket \
              deletion");
         let gone = DriveRequest::InstallBucket(drives.scope(BucketStamp::gone(bucket)));
-        // What fails is told again by the next sweep.
+        // If this fails, the next round repeats it.
         drives.ask_slots(vec![(slot, gone)]).await;
     }
 }
 
-/// The incarnations that the registry knows, in whatever phase. Overdue deletions and creations are
-/// completed.
+/// The IDs of all buckets in the registry, in any phase. Also completes overdue creations and
+/// deletions.
 async fn registered_buckets(buckets: &Buckets) -> Result<BTreeSet<BucketId>, StoreError> {
     let mut ids = BTreeSet::new();
     for (name, record) in buckets.records().await? {
@@ -127,7 +126,8 @@ async fn registered_buckets(buckets: &Buckets) -> Result<BTreeSet<BucketId>, Sto
     Ok(ids)
 }
 
-/// Buckets that one drive does not know to be deleted; none when it does not answer.
+/// The buckets that one drive knows and does not consider deleted. The list is incomplete if the
+/// drive stops replying.
 async fn known_buckets(drives: &Arc<SetDrives>, slot: usize) -> Vec<BucketId> {
     let mut buckets: Vec<BucketId> = Vec::new();
     let mut after = None;
@@ -145,9 +145,9 @@ async fn known_buckets(drives: &Arc<SetDrives>, slot: usize) -> Vec<BucketId> {
     buckets
 }
 
-/// Whether drives of the set were told that the bucket is going, or gone, and nothing newer.
+/// Whether the newest stamp that the set's drives have for the bucket is `Deleting` or `Deleted`.
 async fn is_reported(drives: &Arc<SetDrives>, bucket: BucketId) -> bool {
-    // Below every epoch: a drive that knows the bucket says what it knows.
+    // This is below every epoch, so a drive that knows the bucket refuses it with its own stamp.
     let epoch = BucketEpoch(0);
     let stamp = BucketStamp { id: bucket, epoch, phase: BucketPhase::Live };
     let request = |slot: usize| {

@@ -1,5 +1,7 @@
-//! Creating, configuring, deleting and listing buckets. [`BucketChange`] decides what is done; this carries it out. The
-//! registry entry is a register of the registry's set.
+//! Creates, configures, deletes and lists buckets.
+//!
+//! The state machine [`BucketChange`] decides each step, and this module executes the steps. A
+//! bucket's record is a register in the registry's set.
 
 use std::{collections::BTreeMap, future::ready, ops::ControlFlow, sync::Arc, time::Duration};
 
@@ -33,27 +35,28 @@ use super::{
     record::{BucketRecord, damaged},
 };
 
-/// How often a request that waits for the outcome of a deletion looks for it.
+/// How often a request polls for the outcome of a deletion in progress.
 const OUTCOME_POLL: Duration = Duration::from_millis(25);
 
-/// How long a change of settings waits for those before it: as long as clients do.
+/// How long a change of settings waits for earlier ones on this node: about as long as clients
+/// wait.
 const TURN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Names scanned at once while looking whether a bucket is empty.
+/// The page size of the scan that checks whether a bucket is empty.
 const EMPTY_SCAN_NAMES: usize = 1_000;
 
-/// Fresh tombstones looked at again at once.
+/// How many tombstones [`is_gone`] checks concurrently.
 const GONE_CHECKS: usize = 32;
 
-/// What a change writes to the registry beside the registration.
+/// What a change writes into the bucket's record, apart from its [`Registration`].
 pub(super) enum RegistryWrites<'a> {
-    /// What was there.
+    /// The existing content.
     Kept,
-    /// The same, for a client who deletes the bucket.
+    /// The existing content, for a client's DeleteBucket, which must be authorized.
     Deleted,
-    /// A new bucket's.
+    /// The record of a new bucket.
     Fresh(&'a BucketRecord),
-    /// What was there with other settings.
+    /// The existing content with edited settings.
     Edited(&'a Edit<'a>),
 }
 
@@ -78,7 +81,8 @@ impl RegistryWrites<'_> {
     }
 }
 
-/// The error of a change that the registry shows already. Whoever finds it there must not take it for being in force.
+/// The error for settings that are in the registry but have not reached enough drives. It warns the
+/// client, who can already read them back, that they may not be in effect.
 fn unenforced(error: StoreError) -> StoreError {
     let StoreError::BelowQuorum { set, need, have, detail } = error else { return error };
     let consequence = "the new bucket settings are stored, but requests may use the previous \
@@ -120,7 +124,8 @@ impl Buckets {
         self.change(name, BucketChange::delete(), &RegistryWrites::Deleted).await.map(|_| ())
     }
 
-    /// Does what a change asks for until it ends. Answers what the registry says when the change was to settle that.
+    /// Executes the commands of `change` until it ends. Returns the bucket's registration if the
+    /// change is [`BucketChange::settle`], and otherwise `None`.
     pub(super) async fn change(
         &self,
         name: &str,
@@ -159,7 +164,7 @@ impl Buckets {
         Ok(match command {
             BucketCommand::Read => {
                 let found = self.record(name).await?;
-                // What a client may do is decided on the very record that the change then starts from.
+                // Authorize the client against the very record that the change starts from.
                 if let (Some(record), RegistryWrites::Deleted | RegistryWrites::Edited(_)) =
                     (&found, contents)
                 {
@@ -202,8 +207,8 @@ impl Buckets {
         let operation = self.sets.draw_operation();
         let is_gone = replacement.to.stamp.phase == BucketPhase::Deleted;
         let kind = if is_gone { EntryKind::Tombstone } else { EntryKind::Put };
-        // INV-MOVE-6. A newer goal than this one is stored after the bucket's record exists, so its
-        // movers will find the bucket.
+        // INV-MOVE-6. The bucket's record exists by now. Any goal newer than the one read here is
+        // stored later, so its movers will find the bucket.
         let born_as = match from.filter(|from| from.stamp.phase == BucketPhase::Creating) {
             Some(_) => Some(Ownership::uniform(self.sets.read_layout().await?.goal().0)),
             None => None,
@@ -232,8 +237,8 @@ impl Buckets {
         Ok(reply)
     }
 
-    /// Whether a bucket holds nothing but tombstones. Uploads do not count; they go with the bucket
-    /// id.
+    /// Whether a bucket has nothing but tombstones. Multipart uploads do not count, because they
+    /// are erased with the bucket.
     async fn is_empty(&self, name: &str, stamp: BucketStamp) -> Result<bool, StoreError> {
         let ownership = match self.record(name).await? {
             Some(record) if record.stamp() == stamp => record.ownership(),
@@ -266,7 +271,7 @@ impl Buckets {
         Ok(true)
     }
 
-    /// Changes settings, unless the request's terms or `edit` refuse.
+    /// Changes a bucket's settings, unless the authorization hook or `edit` refuses.
     pub(crate) async fn configure(&self, name: &str, edit: &Edit<'_>) -> Result<(), StoreError> {
         let lock = self.configuring.take(&RegisterKey::bucket(name), TURN_TIMEOUT).await;
         let busy = "too many concurrent changes to the bucket's settings; retry";
@@ -283,7 +288,7 @@ impl Buckets {
         self.checked(name).await.map(|record| record.info(name))
     }
 
-    /// A bucket's record as the registry has it now, when the request's terms allow what it asks for.
+    /// Reads a bucket's record from the registry, and authorizes the request against its settings.
     pub(crate) async fn checked(&self, name: &str) -> Result<BucketRecord, StoreError> {
         let record = self.visible(name).await?;
         self.check(name, &Arc::new(record.settings())).await?;
@@ -322,7 +327,7 @@ impl Buckets {
                 let name = String::from_utf8_lossy(&key.name).into_owned();
                 let record = BucketRecord::of(Some(&candidate)).map_err(|e| damaged(&name, e))?;
                 if let Some(record) = &record {
-                    // Who may see which buckets is decided by their settings next.
+                    // The caller needs the settings next, to decide which buckets its user may see.
                     self.remember(&name, record);
                 }
                 buckets.extend(record.filter(BucketRecord::is_visible).map(|r| r.info(&name)));
@@ -334,7 +339,8 @@ impl Buckets {
         let next = buckets.last().filter(|_| truncated).map(|bucket| bucket.name.clone());
         Ok(BucketPage { buckets, next })
     }
-    /// The names of all buckets that can be read now, by their ids.
+    /// The names of all buckets by their IDs. The result is incomplete if the registry cannot be
+    /// read.
     pub(crate) async fn names(&self) -> BTreeMap<BucketId, String> {
         let (mut names, mut start) = (BTreeMap::new(), Some(Bytes::new()));
         while let Some(from) = start.take() {
@@ -352,11 +358,12 @@ impl Buckets {
     }
 }
 
-/// Whether what is open by the word of R drives is a settled tombstone, or nothing, by the word
-/// of all. Resolves nothing: under a deletion's mark nothing may be written.
+/// Whether the replies of all drives show a settled tombstone or nothing, for a key that a scan of
+/// R drives could not prove to exist. It resolves nothing, because nothing may be written to a
+/// bucket that is marked as deleting.
 ///
 /// # Errors
-/// When it is open by the word of all, too.
+/// When the register is still open with the replies of all drives, or too few drives reply.
 pub(crate) async fn is_gone(
     set: &Set,
     scope: BucketStamp,

@@ -1,16 +1,17 @@
-//! Buckets: what the registry says of them, their life, and what deleted ones leave behind.
+//! Buckets: their records in the registry, their life cycle, and the routing of their keys to sets.
 //!
 //! | module | holds |
 //! |---|---|
-//! | `registry` | the stamp under which requests to a bucket go out, and whether they may |
-//! | `remembered` | what this process remembers of buckets |
+//! | `registry` | looking up a bucket's stamp, and authorizing a request under it |
+//! | `remembered` | this process's cache of buckets |
 //! | `suspension` | emptying that cache after the process was suspended |
 //! | `life` | creating, configuring, deleting and listing buckets |
-//! | `record` | what the registry holds of a bucket |
+//! | `record` | the stored record of a bucket |
 //! | `routing` | the set that owns a key; waiting for its hand-over, or for free space |
+//! | `usage`, `quota` | the size of buckets, and the limit on it |
 //! | `progress` | the document of a move between pools |
 //! | `backup` | whether that document says that a backup is in progress |
-//! | `cleanup` | telling drives that were away of deletions |
+//! | `cleanup` | erasing deleted buckets from drives that were offline |
 
 pub(crate) mod backup;
 pub(crate) mod cleanup;

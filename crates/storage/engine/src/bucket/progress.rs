@@ -1,4 +1,5 @@
-//! The document `move`: an operator's settings, the counters of the move, and the buckets in work.
+//! The cluster document `move`, which has the state of a move between pools: the operator's
+//! settings, the counters, and the leases on the buckets that are being moved.
 //!
 //! A bucket has a lease here from before its first copy until its last window is closed, even if
 //! the lease has expired. That is how the purger finds the open windows (INV-MOVE-4).
@@ -16,7 +17,7 @@ use super::Buckets;
 
 const DOCUMENT: &str = "move";
 
-/// All movers write the document, so an edit that loses against others is tried so often.
+/// The most attempts at an edit. Conflicts are common, because all movers write the document.
 const EDIT_ATTEMPTS_MAX: u64 = 4;
 
 /// The longest pause after the first conflict. It is long, so that the others can finish.
@@ -25,7 +26,7 @@ const CONFLICT_PAUSE_MICROS: u64 = 1_000_000;
 /// The stored document. Never reuse a field number. Times are microseconds since the Unix epoch.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Progress {
-    /// The map that everything but the settings and leases refers to.
+    /// The map that the move leads to. All fields except the settings and leases refer to it.
     #[prost(uint32, tag = "1")]
     pub(crate) goal: u32,
     #[prost(bool, tag = "2")]
@@ -58,7 +59,8 @@ pub(crate) struct Progress {
     /// The IDs of the offline drives whose shards count as lost. From cluster level 4 on.
     #[prost(string, repeated, tag = "13")]
     pub(crate) lost_drives: Vec<String>,
-    /// Those of them that did not serve at all. Each stops counting as lost when it serves again.
+    /// The lost drives that were not serving at all. Each stops counting as lost when it serves
+    /// again.
     #[prost(string, repeated, tag = "14")]
     pub(crate) stopped_drives: Vec<String>,
     /// The time limit of the backup that was started and not finished, or 0. From level 5 on.
@@ -79,7 +81,8 @@ pub(crate) struct MoveCounts {
     pub(crate) lost: u64,
 }
 
-/// A mover's claim on a bucket. It only saves work: the bucket's record decides who may write.
+/// A mover's claim on a bucket. It only prevents duplicate work, because the bucket's record
+/// decides which mover may write.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct MoverLease {
     /// Empty for the registry.
@@ -217,7 +220,7 @@ pub(crate) async fn edit_progress(
     buckets.sets.update_registry(&key, decide).await
 }
 
-/// The ranges that are being moved, by bucket. The registry's is under the nil id.
+/// The ranges that are being moved, by bucket. The registry's is under the nil ID.
 pub(crate) async fn open_windows(
     buckets: &Buckets,
 ) -> Result<BTreeMap<BucketId, KeyRange>, StoreError> {

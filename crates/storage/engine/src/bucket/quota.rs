@@ -15,13 +15,13 @@ use parking_lot::Mutex;
 
 use super::{Buckets, LiveBucket, usage::bytes_of};
 
-/// The age at which the sum is renewed before a write.
+/// A write queries the bucket's usage again if the cached sum is older than this.
 const SUM_AGE_MICROS_MAX: u64 = 1_000_000;
 
-/// Buckets that are tracked before those without a write in progress are forgotten.
+/// At this number of meters, those without a write in progress are dropped.
 const METERS_MAX: usize = 4096;
 
-/// What this node knows of the buckets that have a quota.
+/// This node's usage meters for the buckets that have a quota.
 #[derive(Default)]
 pub(super) struct QuotaMeters(Mutex<HashMap<BucketId, Arc<QuotaMeter>>>);
 
@@ -33,7 +33,7 @@ struct QuotaMeter {
     renewals: AtomicU64,
     /// Bytes of this node's writes that are in progress.
     writing: AtomicU64,
-    /// Bytes of those that have ended since the sum was queried.
+    /// Bytes of this node's writes that have ended since the sum was queried.
     written: AtomicU64,
 }
 
@@ -58,7 +58,8 @@ impl Drop for Reservation {
     }
 }
 
-/// Fails unless `bytes` more fit into the quota of the bucket `name`, which is known as `live`.
+/// Fails unless `bytes` more fit into the bucket's quota. An imported bucket is exempt until its
+/// import ends.
 pub(crate) async fn check_quota(
     buckets: &Buckets,
     name: &str,
@@ -71,7 +72,7 @@ pub(crate) async fn check_quota(
     Ok(())
 }
 
-/// As [`check_quota`], and reserves them. `None` if the bucket has no quota.
+/// Reserves `bytes` of the bucket's quota, or fails if they do not fit. `None` without a quota.
 pub(crate) async fn reserve_quota(
     buckets: &Buckets,
     name: &str,
@@ -97,7 +98,8 @@ async fn admit(
             Ok(reservation) => return Ok(Some(reservation)),
             Err(refusal) => refusal,
         };
-        // A refused write reaches no drive that could report a raised quota.
+        // Check the registry, because a refused write reaches no drive that could report a raised
+        // quota.
         let newest = buckets.newest(name).await?;
         if newest.stamp == live.stamp {
             return Err(refusal);
@@ -128,7 +130,8 @@ impl QuotaMeter {
         let renewals = self.renewals.load(SeqCst);
         let mut sum = self.sum.lock().await;
         let exceeds = |sum: &Sum| self.used(sum).saturating_add(bytes) > quota;
-        // A refusal rests on a sum that is newer than the request, so a delete frees space at once.
+        // Refuse only on the basis of a sum that is newer than the request, so that a delete frees
+        // space at once.
         let is_newer = self.renewals.load(SeqCst) > renewals;
         let clock = &buckets.sets.seams.clock;
         let now = clock.monotonic_micros();

@@ -1,4 +1,4 @@
-//! The registry's record of a bucket as stored: its registration, and what clients are told of it. Pure.
+//! The stored form of a bucket's record in the registry.
 
 use std::collections::BTreeMap;
 
@@ -17,13 +17,14 @@ use holdfast_types::{
 };
 use prost::Message;
 
-/// The registry's record of a bucket, the metadata of its registry entry. Never reuse a number.
+/// A bucket's record, which is the metadata of its entry in the registry. Never reuse a field
+/// number.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct BucketRecord {
-    /// The incarnation, 16 bytes.
+    /// The incarnation ID, 16 bytes.
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) id: Bytes,
-    /// The epoch of the phase below.
+    /// The bucket's epoch, which every change of the record increases.
     #[prost(uint64, tag = "2")]
     pub(crate) epoch: u64,
     /// A [`BucketPhase`].
@@ -35,42 +36,44 @@ pub(crate) struct BucketRecord {
     /// The location constraint it was created with.
     #[prost(string, tag = "5")]
     pub(crate) location: String,
-    /// While creating or deleting: from when on anybody completes it.
+    /// In the phases `Creating` and `Deleting`: the time after which any node may finish the
+    /// change.
     #[prost(uint64, tag = "6")]
     pub(crate) deadline_micros: u64,
     /// Settings by name.
     #[prost(btree_map = "string, string", tag = "7")]
     pub(crate) settings: BTreeMap<String, String>,
-    /// The change that the settings are of, 16 bytes; none for a bucket that never had any.
+    /// The ID of the change that produced the settings, 16 bytes. Empty if they were never changed.
     #[prost(bytes = "bytes", tag = "8")]
     pub(crate) settings_id: Bytes,
     /// The stored form of an [`Ownership`]; empty if the first map places all keys.
     #[prost(bytes = "bytes", tag = "9")]
     pub(crate) ownership: Bytes,
-    /// The map of the newest loss of sets that the bucket has been prepared for; 0 for none.
+    /// The map of the latest loss of sets that this record accounts for; 0 for none.
     #[prost(uint32, tag = "14")]
     pub(crate) loss_known: u32,
-    /// The same, once the bucket's windows have no copies of the lost keys any more.
+    /// As `loss_known`, but set only once the copies of the lost keys were removed from the
+    /// bucket's window.
     #[prost(uint32, tag = "15")]
     pub(crate) loss_cleared: u32,
 }
 
-/// Added to the phase that is stored of a bucket with settings. Releases that know none would drop them when they write the
-/// record anew, and serve the bucket against them: they fail to read it.
+/// Added to the stored phase of a bucket with settings, so that releases without settings cannot
+/// read the record. They would ignore the settings, and drop them when they rewrite it.
 const WITH_SETTINGS: u32 = 16;
 
-/// Added instead for a bucket with versions, where a release without them would replace `null`.
+/// Added instead for a bucket with versioning, because a release without it would overwrite `null`.
 const WITH_VERSIONS: u32 = 32;
 
-/// Added on top for a bucket with maps, whose keys a release without them would look for in the
-/// wrong sets.
+/// Also added for a bucket with an `ownership`, because a release without pools would look for its
+/// keys in the wrong sets.
 const WITH_MAPS: u32 = 64;
 
 /// The map that a cluster is formatted with.
 const FIRST_MAP: u32 = 1;
 
 impl BucketRecord {
-    /// A bucket about to be.
+    /// The record of a new bucket, in the phase `Creating`.
     pub(crate) fn creating(id: BucketId, location: &str, now_micros: u64) -> Self {
         let record =
             Self { created_micros: now_micros, location: location.to_owned(), ..Self::default() };
@@ -109,7 +112,7 @@ impl BucketRecord {
         self.ownership().newest_map().max(self.loss_known)
     }
 
-    /// Where it is in its life, for the machines that decide on it.
+    /// The part of the record that the state machines of `holdfast_register` use.
     pub(crate) fn registration(&self) -> Registration {
         let settings = self.settings_id.as_ref().try_into().map(OperationId::from_bytes);
         Registration {
@@ -119,8 +122,8 @@ impl BucketRecord {
         }
     }
 
-    /// What clients have set for it. No change gave a bucket its first settings: they have its own id, which is drawn as
-    /// those of changes are.
+    /// The bucket's settings. If they date from its creation, their ID is the bucket's ID, which is
+    /// random like the ID of a change.
     pub(crate) fn settings(&self) -> BucketSettings {
         let id = match self.registration().settings {
             OperationId::NIL if !self.settings.is_empty() => {
@@ -131,7 +134,7 @@ impl BucketRecord {
         BucketSettings { id, texts: self.settings.clone() }
     }
 
-    /// What a registry entry says: nothing when there is none, or it is gone.
+    /// The record in a register of the registry. `None` if it is empty or has a tombstone.
     ///
     /// # Errors
     /// [`CodecError`] when the record is damaged.
@@ -143,7 +146,7 @@ impl BucketRecord {
     /// Reads the stored form.
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes are no such record.
+    /// [`CodecError`] when the bytes are not a valid record.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut record = Self::decode(bytes).map_err(|_| CodecError::Unknown("bucket record"))?;
         record.phase = record.phase.wrapping_sub(record.phase_offset());
@@ -182,13 +185,12 @@ impl BucketRecord {
         of_maps + of_settings
     }
 
-    /// Where it is in its life.
     pub(crate) fn phase(&self) -> BucketPhase {
         let byte = u8::try_from(self.phase).expect("checked when it was read");
         BucketPhase::try_from(byte).expect("checked when it was read")
     }
 
-    /// What requests to it carry.
+    /// The stamp that requests to the bucket carry.
     pub(crate) fn stamp(&self) -> BucketStamp {
         let id: [u8; 16] = self.id.as_ref().try_into().expect("checked when it was read");
         BucketStamp {
@@ -198,7 +200,7 @@ impl BucketRecord {
         }
     }
 
-    /// What a client sees of it.
+    /// The bucket as clients see it.
     pub(crate) fn info(&self, name: &str) -> BucketInfo {
         BucketInfo {
             id: self.stamp().id,
@@ -214,7 +216,7 @@ impl BucketRecord {
     }
 }
 
-/// A record of that bucket that is damaged.
+/// The error for a bucket whose record cannot be decoded.
 pub(super) fn damaged(name: &str, error: CodecError) -> StoreError {
     StoreError::Internal {
         message: format!("cannot read the registry entry of bucket {name}: {error}"),

@@ -1,8 +1,8 @@
-//! Stamps of buckets: which incarnation and epoch a name stands for.
+//! [`Buckets`] finds the stamp and settings of a bucket by its name, and authorizes requests.
 //!
-//! A remembered stamp may be old; drives that know better say so, and the request starts again under
-//! what the registry says. INV-BUCKET-2: that a bucket does not exist is said by the registry's
-//! register alone, never by what this process remembers.
+//! A cached stamp may be outdated. Drives that know a newer one refuse the request, which is then
+//! authorized again and retried under the stamp in the registry (INV-BUCKET-5). Only the registry
+//! can establish that a bucket does not exist, never the cache (INV-BUCKET-2).
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -39,16 +39,16 @@ use super::{
 /// [`Buckets::recent`] trusts a check against the registry for this long.
 const CHECK_VALID_MICROS: u64 = 1_000_000;
 
-/// The buckets of all sets, as one request sees them or as upkeep does.
+/// Access to all buckets, for one request or for background work.
 #[derive(Clone)]
 pub(crate) struct Buckets {
     pub(crate) sets: Arc<Sets>,
     pub(super) remembered: Arc<RememberedBuckets>,
     heartbeat: Arc<Heartbeat>,
-    /// Who changes a bucket's settings, one after the other.
+    /// Serializes this node's changes of each bucket's settings.
     pub(super) configuring: Arc<KeyLocks>,
     pub(super) meters: Arc<QuotaMeters>,
-    /// What the request goes by; upkeep goes by none.
+    /// The request's authorization hook. Background work has none.
     terms: Option<Arc<dyn Terms>>,
 }
 
@@ -81,12 +81,12 @@ impl Buckets {
         });
     }
 
-    /// The same for a request that goes by these terms.
+    /// A clone for a request with the authorization hook `terms`.
     pub(crate) fn under(&self, terms: Arc<dyn Terms>) -> Self {
         Self { terms: Some(terms), ..self.clone() }
     }
 
-    /// Fails when the request may not go on in a bucket with these settings.
+    /// Fails if the request is not authorized under these settings.
     pub(super) async fn check(
         &self,
         name: &str,
@@ -96,7 +96,7 @@ impl Buckets {
         terms.check(name, settings).await
     }
 
-    /// Fails when the request may not copy what was found.
+    /// Fails if the request may not copy the object `found`.
     pub(crate) async fn check_source(
         &self,
         source: &GetObject,
@@ -106,7 +106,7 @@ impl Buckets {
         terms.check_source(&source.bucket, &source.key, found).await
     }
 
-    /// Who decides anew about writes to a bucket.
+    /// The hook that decides whether a write to `bucket` may continue after the bucket has changed.
     pub(crate) fn client_of(&self, bucket: &str) -> Arc<dyn Reconsider> {
         Arc::new(BucketClient { buckets: self.clone(), bucket: bucket.to_owned(), decided: None })
     }
@@ -118,7 +118,8 @@ impl Buckets {
         Arc::new(BucketClient { buckets: self.clone(), bucket: bucket.to_owned(), decided })
     }
 
-    /// Runs `work` under the bucket's current stamp; again when a drive knows a newer one.
+    /// Authorizes the request and runs `work` under the bucket's cached stamp. Repeats both if
+    /// drives report a newer stamp or set epoch.
     pub(crate) async fn with_live<T, F>(
         &self,
         bucket: &str,
@@ -147,7 +148,7 @@ impl Buckets {
         }
     }
 
-    /// The stamp under which a request to a bucket goes out, when its terms allow it.
+    /// Authorizes the request, and returns the stamp that it must be sent with.
     pub(crate) async fn scope(&self, name: &str) -> Result<BucketStamp, StoreError> {
         Ok(self.allowed(name).await?.stamp)
     }
@@ -156,7 +157,8 @@ impl Buckets {
     pub(crate) async fn allowed(&self, name: &str) -> Result<LiveBucket, StoreError> {
         let known = self.live(name).await?;
         let Err(refusal) = self.check(name, &known.settings).await else { return Ok(known) };
-        // What is refused here comes to no drive that would know better. It may have been allowed a moment ago.
+        // The cached settings may be outdated, and a refused request reaches no drive that could
+        // report newer ones.
         let newest = Box::pin(self.newest(name)).await?;
         if newest.stamp == known.stamp {
             return Err(refusal);
@@ -165,7 +167,7 @@ impl Buckets {
         Ok(newest)
     }
 
-    /// A bucket as the registry has it now.
+    /// A bucket, after a check against the registry.
     pub(crate) async fn newest(&self, name: &str) -> Result<LiveBucket, StoreError> {
         if let Some(known) = self.remembered.get(name) {
             let record = self.record(name).await?;
@@ -190,7 +192,8 @@ impl Buckets {
         self.live(name).await
     }
 
-    /// The settings of a bucket. Whoever changed them may have died before all drives were told: then they are now.
+    /// Reads a bucket's settings from the registry, and puts them into effect by sending their
+    /// stamp to the drives. The node that changed them may have died before it did so.
     ///
     /// A read quorum of each set is enough if no more drives reply. No write can use older settings
     /// then, and the settings stay readable as long as small objects do.
@@ -206,7 +209,7 @@ impl Buckets {
         Ok(settings)
     }
 
-    /// Fails when the request may no longer go on in a bucket: whoever sends a long body may lose his rights meanwhile.
+    /// Authorizes the request again, because a user can lose permissions while sending a long body.
     pub(crate) async fn look_again(&self, name: &str) -> Result<(), StoreError> {
         match self.terms {
             Some(_) => self.scope(name).await.map(|_| ()),
@@ -214,8 +217,10 @@ impl Buckets {
         }
     }
 
-    /// A bucket as it is remembered, or else as the registry has it. Every request asks, and few wait: whoever takes a future
-    /// in moves all of it, so that what is rare takes a pointer.
+    /// A bucket from the cache, or else from the registry.
+    ///
+    /// The rare read of the registry is boxed, because every request contains and moves this
+    /// future.
     pub(crate) async fn live(&self, name: &str) -> Result<LiveBucket, StoreError> {
         let was_suspended = self.heartbeat.is_late(&*self.sets.seams.clock);
         match self.remembered.get(name).filter(|_| !was_suspended) {
@@ -224,12 +229,13 @@ impl Buckets {
         }
     }
 
-    /// A bucket as the registry has it: the outcome of a deletion under way is waited for, and what is overdue is completed.
+    /// Reads a bucket from the registry and caches it. Waits for the outcome of a deletion in
+    /// progress, and finishes an overdue change.
     async fn registered(&self, name: &str) -> Result<LiveBucket, StoreError> {
         let none = || StoreError::NoSuchBucket { bucket: name.to_owned() };
         loop {
             BucketRequest::stamp(self.settled(name).await?).ok_or_else(none)?;
-            // A deletion that has begun since may fail: its outcome is waited for, too.
+            // Another deletion may have begun since. It may fail, so the loop waits for it too.
             let record = self.record(name).await?;
             if let Some(bucket) = record.and_then(|record| self.remember(name, &record)) {
                 return Ok(bucket);
@@ -237,10 +243,10 @@ impl Buckets {
         }
     }
 
-    /// Remembers what the registry says of a bucket; `None` when it does not serve, or names a map
-    /// that this process does not know yet.
+    /// Caches a bucket's record. Returns `None` if the bucket is not live, or names a map that this
+    /// process does not know yet.
     pub(super) fn remember(&self, name: &str, record: &BucketRecord) -> Option<LiveBucket> {
-        // Settings and stamp are of one record.
+        // The settings and the stamp must come from the same record.
         let stamp = BucketRequest::stamp(Some(record.registration()))?;
         let layout = self.sets.layout();
         let ownership = record.ownership();
@@ -258,7 +264,8 @@ impl Buckets {
         Some(bucket)
     }
 
-    /// What the registry says of a bucket, by a linearizable read. Its maps are known afterwards.
+    /// A bucket's record, by a linearizable read. Also reads the layout if the record names a map
+    /// that this process does not know.
     pub(crate) async fn record(&self, name: &str) -> Result<Option<BucketRecord>, StoreError> {
         let found = self.sets.read_registry(&RegisterKey::bucket(name)).await?;
         let record = BucketRecord::of(found.as_ref()).map_err(|error| damaged(name, error))?;
@@ -270,8 +277,8 @@ impl Buckets {
         Ok(record)
     }
 
-    /// The names and records of all buckets, in whatever phase, without their settings. Their maps
-    /// may be unknown.
+    /// The names and records of all buckets, in any phase, without their settings. They may name
+    /// maps that this process does not know.
     pub(crate) async fn records(&self) -> Result<Vec<(String, BucketRecord)>, StoreError> {
         let mut records = Vec::new();
         let mut start = Some(Bytes::new());
@@ -289,8 +296,8 @@ impl Buckets {
         Ok(records)
     }
 
-    /// What the registry says once nothing is under way that another request would have to wait for: a bucket is
-    /// live, or being created by somebody who may yet complete it.
+    /// A bucket's registration once no deletion is in progress and no change is overdue. The bucket
+    /// is then live, absent, or being created by a request that may still succeed.
     pub(crate) async fn settled(&self, name: &str) -> Result<Option<Registration>, StoreError> {
         self.change(name, BucketChange::settle(), &RegistryWrites::Kept).await
     }
@@ -304,7 +311,8 @@ impl Buckets {
     }
 }
 
-/// Installs a stamp on W drives of a set. Fails when fewer than `need` have it.
+/// Sends a stamp to all drives of a set, and waits for W of them. Fails if fewer than `need` have
+/// it in the end.
 pub(crate) async fn install(
     drives: &Arc<SetDrives>,
     stamp: BucketStamp,
@@ -316,7 +324,7 @@ pub(crate) async fn install(
     drives.send_slots(requests, &mut calls);
     let mut have = 0;
     let mut missing = Vec::new();
-    // A drive that is later than the others learns the stamp from the first request that brings it.
+    // Slow drives are not waited for. They learn the stamp from the first request that carries it.
     while let Some((_, results)) = match have >= drives.quorum.write() {
         true => calls.next_within(drives.knobs.ack_grace).await,
         false => calls.next().await,
@@ -324,7 +332,7 @@ pub(crate) async fn install(
         for (slot, result) in results {
             match result {
                 Ok(_) => have += 1,
-                // It refuses what this stamp is to keep out, and more.
+                // The drive has a newer stamp, so it refuses all requests that this one would.
                 Err(DriveError::Refused { refusal: Refusal::BucketOutdated { .. }, .. }) => {
                     have += 1;
                 }
@@ -335,11 +343,11 @@ pub(crate) async fn install(
     if have >= need { Ok(()) } else { Err(drives.below_quorum(need, have, &missing)) }
 }
 
-/// A client that writes to a bucket.
+/// The [`Reconsider`] hook of a client's write to a bucket.
 struct BucketClient {
     buckets: Buckets,
     bucket: String,
-    /// The bucket whose settings determined what is written, if any did.
+    /// The bucket's state when the write was decided, if the write depends on its settings.
     decided: Option<LiveBucket>,
 }
 
@@ -370,10 +378,11 @@ impl Reconsider for BucketClient {
         let unchecked = Buckets { terms: None, ..self.buckets.clone() };
         let (owner, LiveBucket { stamp, settings, .. }) = unchecked.with_live(name, owned).await?;
         if stamp.id != changed.id {
-            // The bucket that was written to is gone, and what was written with it.
+            // The bucket was deleted and recreated, so the write was deleted with the old one.
             return Err(StoreError::NoSuchBucket { bucket: name.clone() });
         }
-        // INV-MOVE-1. The write was handed over with its key only if the old set has chosen it.
+        // INV-MOVE-1. The key has moved, so the write must be withdrawn. It has moved with the key
+        // only if the old set had chosen it.
         if owner != set {
             return Err(StoreError::BucketChanged { current: stamp });
         }

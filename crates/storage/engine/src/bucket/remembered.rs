@@ -1,4 +1,5 @@
-//! What this process remembers of buckets. It may be old: drives that know better say so.
+//! This process's cache of live buckets. An entry may be outdated, in which case drives refuse its
+//! stamp.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -12,27 +13,28 @@ use holdfast_types::{BucketStamp, VersionId};
 use parking_lot::RwLock;
 use tokio::sync::OnceCell;
 
-/// Buckets remembered at most; beyond it all are forgotten, which costs a registry read each.
+/// The most buckets in the cache. At this limit the cache is emptied, which costs one read of the
+/// registry for each bucket.
 const BUCKETS_MAX: usize = 65_536;
 
-/// Bytes of their settings at most.
+/// The limit on the total size of the cached settings.
 const SETTINGS_BYTES_MAX: usize = 64 << 20;
 
-/// A bucket that serves: what requests to it carry, and the settings that they were decided by.
+/// A live bucket: the stamp that requests carry, and the settings that belong to that stamp.
 #[derive(Clone, Debug)]
 pub(crate) struct LiveBucket {
     pub(crate) stamp: BucketStamp,
     pub(crate) settings: Arc<BucketSettings>,
-    /// What those settings replicate, if anything.
+    /// The parsed replication settings; `None` if the bucket replicates nothing.
     pub(crate) replication: Option<Arc<ReplicationPolicy>>,
     /// `None` if the first map places all keys.
     pub(super) routing: Option<Arc<Routing>>,
-    /// The layout's generation when the record was read. After a later one the record is read
-    /// again: its sets may be retired, and then no drive would refuse its stamp.
+    /// The layout's generation when the record was read. The record is read again when that
+    /// changes, because its sets may have been retired, and then no drive would refuse its stamp.
     pub(super) generation: u32,
 }
 
-/// Where the keys of a bucket are under one stamp.
+/// The placement of a bucket's keys under one stamp.
 #[derive(Debug)]
 pub(super) struct Routing {
     pub(super) name: String,
@@ -102,7 +104,7 @@ impl RememberedBuckets {
         }
     }
 
-    /// Remembers a bucket, unless a newer state of the same one is known.
+    /// Caches a bucket, unless the cache has the same incarnation with a higher epoch.
     pub(super) fn put(&self, name: &str, bucket: LiveBucket) {
         let mut known = self.0.write();
         let is_newer = |known: &LiveBucket| {
@@ -124,7 +126,7 @@ impl RememberedBuckets {
         *self.0.write() = BucketsByName::default();
     }
 
-    /// Forgets `stamp`, unless something else was learnt meanwhile.
+    /// Removes a bucket from the cache if it still has `stamp` there.
     pub(super) fn forget(&self, name: &str, stamp: BucketStamp) {
         let mut known = self.0.write();
         if known.by_name.get(name).is_some_and(|known| known.stamp == stamp) {

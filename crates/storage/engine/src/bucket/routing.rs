@@ -39,8 +39,8 @@ impl Buckets {
         &self.sets.every()[index.get()]
     }
 
-    /// The set that owns an object key under the bucket's stamp. Only a body may be sent there
-    /// without [`Self::set_of`].
+    /// The set that owns an object key under the bucket's stamp. This ignores frozen windows, so
+    /// only a body may be sent there. Other requests need [`Self::set_of`].
     pub(crate) fn owner(&self, live: &LiveBucket, key: &[u8]) -> &Set {
         let map = live.ownership().map_or(MapId::FIRST.0, |ownership| ownership.map_of(key));
         self.set_in(map, live.stamp.id, key)
@@ -151,8 +151,8 @@ impl Buckets {
         Ok(())
     }
 
-    /// Holds a write back while its key's set is full and a move is freeing space. Returns the
-    /// bucket to go on in.
+    /// Delays a write while its key's set is full and a move is freeing space. Returns the bucket's
+    /// state after the wait.
     pub(crate) async fn wait_for_room(
         &self,
         name: &str,

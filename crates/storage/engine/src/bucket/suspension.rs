@@ -23,7 +23,7 @@ const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
 /// When this process last ran.
 #[derive(Default)]
 pub(super) struct Heartbeat {
-    /// Boot time; 0 until it is started.
+    /// The boot time by which the next heartbeat is due; 0 before the first.
     due_micros: AtomicU64,
 }
 

@@ -60,8 +60,8 @@ async fn usage_of(sets: &Sets, buckets: &[BucketId]) -> Result<Vec<BucketUsage>,
     let of_sets = sets.all().iter().map(|set| counts_of_set(&set.drives, buckets));
     for counts in try_join_all(of_sets).await? {
         for (at, sum) in sums.iter_mut().enumerate() {
-            // Each drive of a set has every register. The median leaves out the drives that are
-            // behind, or hold a write that failed.
+            // Each drive of a set has every register. The median ignores the drives that are
+            // behind, or that hold a failed write.
             let mut of_drives: Vec<BucketUsage> = counts.iter().map(|usage| usage[at]).collect();
             of_drives.sort_unstable();
             *sum += of_drives[of_drives.len() / 2];
@@ -70,8 +70,8 @@ async fn usage_of(sets: &Sets, buckets: &[BucketId]) -> Result<Vec<BucketUsage>,
     Ok(sums)
 }
 
-/// The bytes of a bucket. Drives also count a mover's copies, so if the sum `is_too_much`, those in
-/// the bucket's open window are scanned and subtracted.
+/// The size of a bucket. Drives also count a mover's copies. If the sum `is_too_much`, the bucket's
+/// open window is therefore scanned, and the copies in it are subtracted.
 pub(super) async fn bytes_of(
     buckets: &Buckets,
     live: &LiveBucket,
@@ -98,12 +98,13 @@ pub(super) async fn bytes_of(
             next = page.next;
         }
     }
-    // The mover has gone on meanwhile, and has either added copies or removed some.
+    // The mover may have added or removed copies during the scan, so use the lower sum.
     let after = usage_of(&buckets.sets, &ids).await?[0].bytes;
     Ok(before.min(after).saturating_sub(copied))
 }
 
-/// The counts of each drive of a set that knows them: at least one.
+/// The usage of `buckets` according to each drive of a set that has counted it. Fails if no drive
+/// has.
 async fn counts_of_set(
     drives: &Arc<SetDrives>,
     buckets: &[BucketId],
@@ -128,7 +129,8 @@ async fn counts_of_set(
                 Ok(DriveReply::Usage(Some(usage))) if usage.len() == buckets.len() => {
                     counts.push(usage);
                 }
-                // Drives of an older release reply with their facts.
+                // The drive is still counting, or has an older release, which replies with its
+                // facts.
                 Ok(_) => "its drives are still counting".clone_into(&mut cause),
                 Err(error) => cause = describe(&error),
             }

@@ -1,5 +1,8 @@
-//! What finished uploads leave behind: registers of parts, and kept answers past their time. [`UploadSweep`] decides
-//! what may go.
+//! Frees what completed and aborted uploads leave behind: the registers of their parts, and stored
+//! responses that have expired.
+//!
+//! The node that ends an upload tries this first, and periodic *sweeps* over all uploads find the
+//! rest. The state machine [`UploadSweep`] decides which parts may be freed (INV-UPLOAD-4).
 
 use std::{
     collections::BTreeSet,
@@ -44,21 +47,21 @@ use super::{
 
 const WORKER: &str = "upload-cleanup";
 
-/// Parts asked after or freed at once.
+/// How many parts are checked or freed concurrently.
 const PARTS_AT_ONCE: usize = 64;
 
 /// The pauses between attempts to free the parts of a completed upload. Whatever is left after the
 /// last attempt is found by [`Uploads::sweep`].
 const RETRY_SECONDS: [u64; 8] = [1, 4, 10, 20, 40, 80, 160, 320];
 
-/// Registers looked at in one scan of a sweep.
+/// The page size of a sweep's scans.
 const SWEEP_NAMES: usize = 1_000;
 
 impl UploadParts<'_> {
     /// Frees a finished upload's parts in the background, as soon as the drives allow.
     ///
-    /// If the upload `has_ended` for certain, this goes on under newer stamps: no mover needs its
-    /// parts, whichever set owns the key by then.
+    /// If the upload certainly `has_ended`, this continues under newer bucket stamps. No mover
+    /// needs its parts then, whichever set owns the key.
     pub(super) fn clean_up_soon(self, has_ended: bool) {
         let (set, at) = (self.set.clone(), self.at.clone());
         task::detach(async move {
@@ -88,8 +91,8 @@ impl UploadParts<'_> {
         });
     }
 
-    /// Frees the parts of other uploads to the same key. While a drive is offline every upload
-    /// keeps its parts, and those of the object that this one replaced are no longer needed.
+    /// Frees the parts of other uploads to the same key. While a drive is offline, a completed
+    /// upload keeps its parts, but those of an object that was overwritten are not needed.
     async fn clean_up_overwritten(self) -> Result<(), StoreError> {
         let Self { set, at } = self;
         let mut outcome = Ok(());
@@ -102,11 +105,11 @@ impl UploadParts<'_> {
         outcome
     }
 
-    /// Frees the parts of an upload that is completed or gone, those that may go now. Whether nothing
-    /// is left of them.
+    /// Frees those parts of a completed or deleted upload that may be freed now. Returns whether
+    /// none are left.
     ///
     /// # Errors
-    /// [`StoreError`] when the set cannot answer.
+    /// When too few drives reply, or the object is still being written.
     pub(crate) async fn clean_up(self) -> Result<bool, StoreError> {
         match is_staged(self) {
             true if may_be_in_use(self).await? => Ok(false),
@@ -123,8 +126,8 @@ impl UploadParts<'_> {
         }
     }
 
-    /// The object is in `version` unless the upload's register names another one. A newer version
-    /// of the key says nothing about these parts (INV-VERSION-6).
+    /// Runs an [`UploadSweep`]. The object is in `version`, unless the upload's register names
+    /// another version. Newer versions of the key do not affect these parts (INV-VERSION-6).
     async fn free_unused(self, mut version: VersionId) -> Result<bool, StoreError> {
         let Self { set, at } = self;
         let mut sweep = UploadSweep::new(set.drives.n());
@@ -167,7 +170,8 @@ impl UploadParts<'_> {
         }
     }
 
-    /// Of these parts those of which every drive holds the shard that this operation wrote.
+    /// The numbers of the `named` parts for which every drive holds the shard of the given
+    /// operation.
     async fn held_everywhere(self, named: Vec<(u16, OperationId)>) -> Vec<u16> {
         let Self { set, at } = self;
         let held = |(number, operation)| async move {
@@ -178,11 +182,11 @@ impl UploadParts<'_> {
         cork::gathered(held.filter_map(ready).collect()).await
     }
 
-    /// Gives the registers of parts back; their bytes go with the last entry that names them. What
-    /// fails is found by the next sweep.
+    /// Deletes the registers of parts. Their bytes are freed with the last entry that refers to
+    /// them. A part whose delete fails is left to the next sweep.
     ///
     /// # Errors
-    /// Only [`StoreError::BucketChanged`], after which the rest can be freed at once.
+    /// Only [`StoreError::BucketChanged`], so that the caller can retry under the new stamp.
     pub(crate) async fn free(self, numbers: Vec<u16>) -> Result<(), StoreError> {
         let at = self.at;
         let free = |number| self.free_part(number);
@@ -204,7 +208,7 @@ impl UploadParts<'_> {
     async fn free_part(self, number: u16) -> Result<(), StoreError> {
         let Self { set, at } = self;
         let draft = Draft::tombstone(OperationId::draw(set.drives.random.as_ref()));
-        // The upload is over: its phase allows changes to nobody else.
+        // The upload has ended, so the usual guard on its phase would refuse this write.
         let route = set.drives.route(&at.part(number))?.unguarded();
         set.write_on(at.stamp, &route, VersionId::NULL.into(), draft).await.map(|_| ())
     }
@@ -221,7 +225,7 @@ pub(crate) async fn uploads_with_parts(
     let mut walk = UploadWalk::new(set, stamp, Keyspace::Part, name(0), end);
     let mut found = Vec::new();
     while let Some(uploads) = walk.next_page().await? {
-        // Not under the walk's newer stamp, under which this set may not own the key.
+        // Keep the caller's stamp. Under the walk's newer one, this set may not own the key.
         found.extend(uploads.into_iter().map(|at| UploadAt { stamp, ..at }));
     }
     Ok(found)
@@ -254,7 +258,8 @@ impl<'a> UploadWalk<'a> {
             let names = (start.clone(), self.end.clone());
             let open = OpenOnes::Leave;
             match self.set.scan_with(self.stamp, self.space, names, SWEEP_NAMES, open).await {
-                // The bucket's settings changed: the walk continues where it was.
+                // The bucket's epoch has increased. Continue at the same position under the new
+                // stamp.
                 Err(StoreError::BucketChanged { current }) if is_later(current, self.stamp) => {
                     self.stamp = current;
                 }
@@ -273,12 +278,12 @@ impl<'a> UploadWalk<'a> {
     }
 }
 
-/// The worker that sweeps this node's turn of the schedule.
+/// The worker that runs this node's sweeps when its schedule says so.
 struct UploadCleanup {
     uploads: Weak<Uploads>,
     node: NodeIndex,
     schedule: SweepSchedule,
-    /// It stays the worker's result during the rounds in which no sweep is due.
+    /// The result of the last sweep, which the worker also reports in rounds without one.
     last_sweep: Result<bool, StoreError>,
 }
 
@@ -333,7 +338,7 @@ impl Uploads {
         self.sweep(DueSweep::All).await.map(drop)
     }
 
-    /// Frees what finished and aborted uploads of all buckets left behind, and returns whether no
+    /// Cleans up after the completed and aborted uploads of all buckets, and returns whether no
     /// parts are left. An upload, bucket or set that fails does not stop the others.
     ///
     /// # Errors
@@ -383,7 +388,8 @@ impl Uploads {
         let mut outcome = Ok(true);
         while let Some(uploads) = walk.next_page().await? {
             if !uploads.is_empty() {
-                // No drive would correct an old record that says the keys are elsewhere.
+                // Refresh the cached record. If it placed these keys in another set, they would be
+                // skipped, and no drive would report that it is outdated.
                 self.buckets.newest(name).await?;
             }
             for at in uploads {
@@ -405,7 +411,8 @@ impl Uploads {
             return Ok(true);
         }
         let at = &self.locate(&live, &found.key, found.upload).await?;
-        // The registers of other keys are a mover's copies, which the mover removes itself.
+        // If another set owns the key, these registers are a mover's copies, which it removes
+        // itself.
         if at.set != found.set {
             return Ok(true);
         }

@@ -1,4 +1,9 @@
-//! Completing uploads. [`UploadChange`] decides what becomes of an upload; this carries it out.
+//! Completes multipart uploads, and executes all other changes of an upload's phase.
+//!
+//! The state machine [`UploadChange`] decides each step. A completion *freezes* the upload, so that
+//! drives accept no more parts (INV-UPLOAD-1). It then determines the parts, writes the object
+//! (INV-UPLOAD-2) and marks the upload as completed. These are steps 1 to 4 under "Multipart
+//! uploads" in `docs/internals/protocol.md`.
 
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc, time::Duration};
 
@@ -41,15 +46,16 @@ use super::{
     record::{UploadPhase, UploadState, guard},
 };
 
-/// How often a request that meets a completion under way looks for its outcome.
+/// How often a request polls for the outcome of another request's completion.
 const OUTCOME_POLL: Duration = Duration::from_millis(50);
 
-/// The operations of one attempt to complete an upload.
+/// The operation IDs of one attempt to complete an upload.
 #[derive(Clone, Copy)]
 pub(crate) struct CompletionIds {
-    /// The upload is frozen for this one.
+    /// The operation for which the upload is frozen.
     freeze: OperationId,
-    /// That of the object's entry. It differs once an earlier attempt may have been withdrawn.
+    /// The operation of the object's entry. It equals `freeze` only in the first attempt, which may
+    /// have been withdrawn before a later one.
     object: OperationId,
 }
 
@@ -59,19 +65,19 @@ impl From<OperationId> for CompletionIds {
     }
 }
 
-/// What the change of an upload is going to write beside the upload's own register.
+/// What a change of an upload writes, apart from the upload's own register.
 pub(super) enum UploadWrites<'a> {
     None,
-    /// The part of this number.
+    /// The part with this number.
     Part(u16, &'a Draft),
-    /// The object that these parts make, by these operations.
+    /// The object of this request, under these operation IDs.
     Object(&'a CompleteUpload, CompletionIds),
-    /// Nothing: a client ends the upload in this bucket.
+    /// Nothing. A client aborts the upload, which is in this bucket.
     End(&'a str),
 }
 
 impl UploadWrites<'_> {
-    /// The bucket of a client whose change this is.
+    /// The bucket, if the change is a client's completion or abort.
     const fn bucket(&self) -> Option<&str> {
         match self {
             Self::Object(complete, _) => Some(complete.bucket.as_str()),
@@ -81,14 +87,15 @@ impl UploadWrites<'_> {
     }
 }
 
-/// Whether a step brings to its end what was decided before: it goes on in whatever bucket there is now.
+/// Whether a step only finishes what was decided earlier. It then needs no new authorization, and
+/// continues under newer bucket stamps.
 const fn is_upkeep(command: &UploadCommand<ObjectInfo>) -> bool {
     use UploadTransition::{Finish, Reopen};
     let changes = matches!(command, UploadCommand::Change(Finish { .. } | Reopen { .. }));
     changes || matches!(command, UploadCommand::Seal(_))
 }
 
-/// A change ended as one of another kind does.
+/// The error for an outcome that this kind of change cannot have.
 pub(super) fn unexpected(outcome: &UploadOutcome<ObjectInfo, StoreError>) -> StoreError {
     StoreError::Internal { message: format!("change an upload: it ended as {outcome:?}") }
 }
@@ -127,21 +134,23 @@ impl Uploads {
         match self.change(&at, change, UploadWrites::Object(complete, ids)).await? {
             UploadOutcome::Completed(mut info) => {
                 encrypted::reveal_answer(&self.keys, &at, complete, &mut info.meta).await?;
-                // The upload's record names the register, because the sweep of its parts needs it.
+                // The upload's record has the ID of the register, which the sweep of its parts
+                // needs. Clients get the foreign ID if there is one.
                 Ok(ObjectInfo { version: info.meta.version_id(info.version), ..info })
             }
             outcome => Err(unexpected(&outcome)),
         }
     }
 
-    /// Does what a change asks for until it ends. `content` is what it is going to write.
+    /// Executes the commands of `change` until it ends. `content` is what it is going to write.
     pub(super) async fn change(
         &self,
         at: &UploadAt,
         mut change: UploadChange<ObjectInfo, StoreError>,
         content: UploadWrites<'_>,
     ) -> Result<UploadOutcome<ObjectInfo, StoreError>, StoreError> {
-        // Only upkeep follows newer stamps. Under them the key may be frozen, or in another set.
+        // Only `is_upkeep` steps follow newer stamps, under which the key may be frozen by a move,
+        // or be in another set.
         let mut followed = at.clone();
         let outcome = loop {
             let command = change.command();
@@ -227,7 +236,8 @@ impl Uploads {
         Ok(live_meta(written.as_ref())?.map(|meta| without_parts(version, meta)))
     }
 
-    /// Writes to an upload's register what a transition allows.
+    /// Applies `transition` to the upload's register with a conditional write, if its phase allows
+    /// that.
     pub(crate) async fn change_status(
         &self,
         at: &UploadAt,
@@ -249,7 +259,7 @@ impl Uploads {
             Ok(match (ruling, &state) {
                 (UploadRuling::Write(Some(next)), Some(state)) => {
                     let next = state.clone().with(next);
-                    // What is written depends on what is shown: each writing is its own operation.
+                    // The content depends on the current value, so each attempt is a new operation.
                     let draft = Draft::record(self.sets.draw_operation(), next.to_bytes());
                     let draft = Draft { client: client.clone(), ..draft };
                     DraftDecision::Write(draft, UploadReply::Changed(Some(next.status)))
@@ -264,7 +274,8 @@ impl Uploads {
         let reply = set.update(at.stamp, register.clone(), VersionId::NULL, decide).await;
         if let UploadTransition::Finish { .. } = transition {
             if let Err(error) = &reply {
-                // The object is there; whoever meets the upload finds it and does the rest.
+                // The object is written. The next request or sweep that reads the upload finds the
+                // object, and marks the upload.
                 tracing::warn!(upload = %at.upload, %error, "completed upload is not marked yet");
             }
             let is_completed = matches!(
@@ -276,7 +287,8 @@ impl Uploads {
         reply
     }
 
-    /// Judges the frozen parts and writes the object, until its time is over.
+    /// Validates the frozen parts and writes the object, but gives up at `until_micros`
+    /// (INV-UPLOAD-3).
     async fn write_in_time(
         &self,
         at: &UploadAt,
@@ -329,7 +341,7 @@ impl Uploads {
             return Err(StoreError::BucketChanged { current: live.stamp });
         }
         let set = self.sets.at(at.set)?;
-        // What is open among the frozen parts is this completion's to resolve, and nobody else's.
+        // Only this completion may resolve the open registers among the frozen parts.
         let parts = UploadParts { set, at };
         let (frozen, upload) = parts.frozen(freeze).await?;
         let open = OpenOnes::Frozen(frozen.clone());
@@ -389,8 +401,8 @@ fn without_parts(version: VersionId, meta: ObjectMeta) -> ObjectInfo {
     ObjectInfo { version, meta: meta.without_parts() }
 }
 
-/// Whether an error says that the object was not written, and never will be by this operation: what the
-/// judge of the parts and the conditions answer.
+/// Whether an error proves that this operation did not write the object and never will, as when the
+/// parts or the conditions are rejected.
 const fn wrote_nothing(error: &StoreError) -> bool {
     matches!(
         error,
@@ -412,11 +424,12 @@ const fn wrote_nothing(error: &StoreError) -> bool {
 }
 
 impl UploadParts<'_> {
-    /// Which drives have frozen the upload for a completion, and the upload.
+    /// The drives that hold the upload as frozen for the completion `operation`, and the upload's
+    /// state.
     ///
     /// # Errors
-    /// [`StoreError::UploadNotOpen`] when it is not frozen for this one any more, [`StoreError::BelowQuorum`] when
-    /// too few drives say.
+    /// [`StoreError::UploadNotOpen`] when it is not frozen for this completion, and
+    /// [`StoreError::BelowQuorum`] when too few drives reply.
     pub(crate) async fn frozen(
         &self,
         operation: OperationId,

@@ -1,4 +1,5 @@
-//! Where a completion writes its object in a bucket with versions, or after the bucket changed.
+//! Records which register a completion writes its object to, in a bucket with versions or after the
+//! bucket has changed.
 //!
 //! A version's ID follows from the ballot of its write, so it changes when the write is retried.
 //! The upload's record names each register before anything is sent there, and the previous one is
@@ -27,7 +28,7 @@ use super::{
     record::{UploadPhase, UploadState},
 };
 
-/// The client of a completion that records its destination.
+/// Wraps the hook of a completion's write, to store each destination in the upload's register.
 pub(super) struct RecordingClient {
     pub(super) client: Arc<dyn Reconsider>,
     pub(super) set: Set,
@@ -79,7 +80,8 @@ impl Reconsider for RecordingClient {
             let own = OperationId::draw(self.set.drives.random.as_ref());
             Ok(DraftDecision::Write(Draft::record(own, next.to_bytes()), ()))
         };
-        // An error here would cost the completion its outcome, although nothing was written yet.
+        // Retry under newer stamps. An error would leave the completion's outcome unknown, although
+        // nothing was written yet.
         let mut stamp = self.at.stamp;
         loop {
             let outcome = self.set.update(stamp, register.clone(), VersionId::NULL, decide).await;

@@ -119,7 +119,7 @@ pub(super) async fn reveal_answer(
     key.map_or(Ok(()), |key| encryption::reveal(&key, meta))
 }
 
-/// The parts as ListParts shows them. They have no checksums if the key is not at hand.
+/// The parts as ListParts shows them. They have no checksums if the key is not available.
 pub(super) async fn listed(
     keys: &KeyRing,
     at: &UploadAt,

@@ -1,8 +1,12 @@
-//! What object the parts make that a client names, or why they make none. Pure.
+//! Validates the parts that a CompleteMultipartUpload request names, and assembles the object's
+//! record from them, without I/O.
 //!
-//! S3 API, CompleteMultipartUpload: InvalidPart, InvalidPartOrder, EntityTooSmall; BadDigest when the
-//! checksum of the whole that the client announced is not that of the parts, InvalidRequest when its size
-//! is not, or when the upload has no checksum of that kind to compare with.
+//! The errors are those of S3:
+//!
+//! - `InvalidPart`, `InvalidPartOrder` or `EntityTooSmall` for a wrong list of parts.
+//! - `BadDigest` if the declared checksum of the object differs from the computed one.
+//! - `InvalidRequest` if the declared size differs, or if the upload has no checksum of the
+//!   declared kind to compare with.
 
 use std::collections::BTreeMap;
 
@@ -21,10 +25,10 @@ use sha2::{Digest as _, Sha256};
 
 use super::record::UploadRecord;
 
-/// The engine's record of a part: the metadata of its register. Never reuse a number.
+/// A part's record, which is the metadata of its entry. Never reuse a field number.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct PartRecord {
-    /// Number, size, entity tag, checksum.
+    /// The number, size, ETag and checksum.
     #[prost(message, required, tag = "1")]
     pub(crate) part: PartMeta,
     /// When it was sent, microseconds since the Unix epoch.
@@ -49,38 +53,37 @@ impl PartRecord {
     /// Reads the stored form.
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes are no such record.
+    /// [`CodecError`] when the bytes are not a valid record.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
         Self::decode(bytes).map_err(|_| CodecError::Unknown("part record"))
     }
 
-    /// What a client sees of it.
+    /// The part as clients see it.
     pub(crate) fn info(&self) -> PartInfo {
         PartInfo { part: self.part.clone(), modified_micros: self.modified_micros, envelope: None }
     }
 }
 
-/// A part as it stands in its register.
+/// A part of a frozen upload.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct FrozenPart {
-    /// Its record.
     pub(crate) record: PartRecord,
     /// The operation that wrote its bytes.
     pub(crate) operation: OperationId,
-    /// Their shape.
+    /// The geometry of those bytes.
     pub(crate) geometry: Geometry,
 }
 
-/// The object that parts make.
+/// The object that was assembled from parts.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Assembled {
-    /// Its record; the time of writing is the caller's to set.
+    /// Its record. The caller sets the modification time.
     pub(crate) meta: ObjectMeta,
-    /// Its bytes.
+    /// The parts that its entry refers to, which are those that have bytes.
     pub(crate) parts: Vec<PartRef>,
 }
 
-/// Identifies what a Complete asks for, so that a repeated call is recognised.
+/// A hash of the part numbers and ETags in a completion request, by which a retry is recognized.
 pub(crate) fn request_digest(named: &[CompletedPart]) -> Bytes {
     let mut sha = Sha256::new();
     for part in named {
@@ -91,7 +94,7 @@ pub(crate) fn request_digest(named: &[CompletedPart]) -> Bytes {
     sha.finalize().to_vec().into()
 }
 
-/// What the client names, checked as far as that goes without the parts.
+/// Checks the client's list of parts, as far as that is possible without the stored parts.
 ///
 /// # Errors
 /// [`StoreError::InvalidPartOrder`], [`StoreError::InvalidPart`], [`StoreError::InvalidArgument`].
@@ -113,10 +116,10 @@ fn misnamed(error: Misnamed) -> StoreError {
     }
 }
 
-/// Makes an object of the parts named, or says why not.
+/// Assembles an object from the `named` parts.
 ///
 /// # Errors
-/// [`StoreError`]; see the module's description.
+/// See the module's description.
 pub(crate) fn assemble(
     upload: &UploadRecord,
     frozen: &BTreeMap<u16, FrozenPart>,
@@ -166,8 +169,8 @@ pub(crate) fn assemble(
     Ok(Assembled { meta, parts })
 }
 
-/// Whether the part found is the one the client means. A checksum that is named and was never taken of the
-/// part is a mismatch: to pass it over would be to confirm it.
+/// Whether the stored part is the one that the client names. A checksum that was never computed for
+/// the part is a mismatch, because ignoring it would seem to confirm it.
 fn matches(found: &FrozenPart, named: &CompletedPart) -> bool {
     let part = &found.record.part;
     let confirms = |named: &NamedChecksum| {
@@ -178,7 +181,8 @@ fn matches(found: &FrozenPart, named: &CompletedPart) -> bool {
     part.etag == named.etag && named.checksum.as_ref().is_none_or(confirms)
 }
 
-/// Whether the checksum announced is of the upload's kind: another one would not be compared.
+/// Checks that the declared checksum has the upload's algorithm and type. Any other could not be
+/// compared.
 fn check_kind(upload: &UploadRecord, announced: &AnnouncedObject) -> Result<(), StoreError> {
     let mismatch = |expected: &str, actual: &str| {
         let message =
@@ -200,7 +204,8 @@ fn check_kind(upload: &UploadRecord, announced: &AnnouncedObject) -> Result<(), 
     }
 }
 
-/// The checksum of the object: of the upload's kind, or of the default one when all parts have it.
+/// The object's checksum with the upload's algorithm. If the upload has none, the default algorithm
+/// is used, provided that all parts have it.
 fn object_checksum(
     upload: &UploadRecord,
     parts: &[&FrozenPart],
@@ -223,8 +228,8 @@ fn object_checksum(
     Ok(Some(of_parts(algorithm, upload.checksum_composite, &sums)))
 }
 
-/// Whether the checksum of the whole that the client announced is the one computed. A composite one may
-/// come without the number of parts.
+/// Checks the declared checksum of the object against the computed one. The client may omit the
+/// number of parts from a composite checksum.
 fn check_value(computed: Option<&Checksum>, announced: &AnnouncedObject) -> Result<(), StoreError> {
     let Some(computed) = computed else {
         if announced.checksum.is_none() && announced.composite.is_none() {
@@ -244,8 +249,8 @@ fn check_value(computed: Option<&Checksum>, announced: &AnnouncedObject) -> Resu
     })
 }
 
-/// S3's entity tag of an object completed from parts: the MD5 of the parts' MD5s, and their number.
-/// `None` when a part's tag is no MD5 in hex.
+/// S3's ETag of a multipart object: the MD5 of the parts' MD5s, followed by their number. `None` if
+/// a part's ETag is not an MD5 in hex.
 fn multipart_etag<'e>(etags: impl Iterator<Item = &'e str>) -> Option<String> {
     let mut md5 = Md5::new();
     let mut count = 0_usize;

@@ -1,15 +1,16 @@
-//! Multipart uploads.
+//! Multipart uploads. An upload is a register, and so is each of its parts.
 //!
 //! | module | holds |
 //! |---|---|
 //! | `uploads` | creating and aborting uploads, sending and listing parts |
-//! | `complete` | what becomes of an upload: completing it, finishing what others began |
+//! | `complete` | completing an upload, and finishing the completions of other nodes |
 //! | `destination` | which version a completion writes |
 //! | `encrypted` | the key and the checksums of an encrypted upload |
-//! | `parts` | the registers of one upload on its set |
-//! | `cleanup`, `schedule` | what finished uploads leave behind, and when it is swept |
+//! | `parts` | the registers of one upload in its set |
+//! | `cleanup`, `schedule` | freeing the parts of finished uploads, and when that is done |
 //! | `staging` | new encodings of an object's parts |
-//! | `record`, `judge` | what the register of an upload holds; which parts make an object |
+//! | `record` | the stored form of an upload |
+//! | `judge` | validating the parts, and assembling the object's record |
 
 mod cleanup;
 mod complete;

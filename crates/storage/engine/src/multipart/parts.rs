@@ -1,4 +1,5 @@
-//! The registers of one upload: they lie in the set of its object, so that drives can hold each against the others.
+//! Names and scans the registers of one upload. They are in the set of the object's key, so that a
+//! drive can check a part or the object against its own copy of the upload's register.
 
 use bytes::Bytes;
 use holdfast_engine_api::{StoreError, error::damaged};
@@ -14,7 +15,7 @@ use crate::set::{
 
 use super::judge::PartRecord;
 
-/// One upload: the names of its registers, and their set under a bucket's stamp.
+/// Locates an upload's registers under one bucket stamp.
 #[derive(Clone, Debug)]
 pub(crate) struct UploadAt {
     pub(crate) set: SetIndex,
@@ -50,7 +51,7 @@ impl UploadAt {
     }
 }
 
-/// A part in its register.
+/// A part that a scan has found.
 #[derive(Clone, Debug)]
 pub(crate) struct FoundPart {
     pub(crate) number: u16,
@@ -58,7 +59,7 @@ pub(crate) struct FoundPart {
     pub(crate) candidate: Candidate,
 }
 
-/// One upload on its set.
+/// An upload together with its set.
 #[derive(Clone, Copy)]
 pub(crate) struct UploadParts<'a> {
     pub(crate) set: &'a Set,
@@ -78,13 +79,13 @@ impl UploadParts<'_> {
         puts.map(|(register, candidate)| found_part(&register, candidate)).collect()
     }
 
-    /// The numbers of all parts of which anything is left, resolved or not: to free them.
+    /// The numbers of all parts that still have a register, including open ones, for freeing them.
     pub(crate) async fn numbers(&self) -> Result<Vec<u16>, StoreError> {
         let left = self.registers(0, limits::PARTS_MAX, &OpenOnes::Leave).await?;
         left.iter().map(|(register, _)| number_of(register)).collect()
     }
 
-    /// The same parts, each with the operation that wrote it.
+    /// As [`Self::numbers`], with the operation that wrote each part.
     pub(super) async fn remaining(&self) -> Result<Vec<RemainingPart>, StoreError> {
         let left = self.registers(0, limits::PARTS_MAX, &OpenOnes::Leave).await?;
         left.iter().map(|(key, head)| Ok(RemainingPart::new(number_of(key)?, head))).collect()

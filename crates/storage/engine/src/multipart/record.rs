@@ -1,5 +1,4 @@
-//! What the register of a multipart upload holds as stored: its status, which the machines decide on, and what the
-//! object is going to be. Pure.
+//! The stored form of a multipart upload: its status, and the attributes of the future object.
 
 use std::collections::HashMap;
 
@@ -18,7 +17,8 @@ use holdfast_types::{
 };
 use prost::Message;
 
-/// What is stored of an upload behind its phase. Never reuse a number: 9 was the operation that wrote the object.
+/// The record that follows the phase in an upload's metadata. Never reuse a field number; 9 is
+/// retired.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct UploadRecord {
     /// When it was created, microseconds since the Unix epoch.
@@ -30,22 +30,24 @@ pub(crate) struct UploadRecord {
     /// Whether that checksum is composite.
     #[prost(bool, tag = "3")]
     pub(crate) checksum_composite: bool,
-    /// Headers of the object to be.
+    /// The headers of the future object.
     #[prost(map = "string, string", tag = "4")]
     pub(crate) headers: HashMap<String, String>,
-    /// User metadata of the object to be.
+    /// The user metadata of the future object.
     #[prost(map = "string, string", tag = "5")]
     pub(crate) user: HashMap<String, String>,
-    /// Completing: from when on anybody settles it. Completed: until when the answer is kept.
+    /// `Completing`: the time after which any node may finish or reopen the upload. `Completed`:
+    /// the time until which the response is kept.
     #[prost(uint64, tag = "6")]
     pub(crate) deadline_micros: u64,
-    /// Completing and Completed: the SHA-256 of the parts named, so that a repeated call is known.
+    /// `Completing` and `Completed`: the SHA-256 of the request's list of parts, by which a retry
+    /// is recognized.
     #[prost(bytes = "bytes", tag = "7")]
     pub(crate) request: Bytes,
     /// Completed: the stored form of the [`ObjectMeta`] that was returned.
     #[prost(bytes = "bytes", tag = "8")]
     pub(crate) answer: Bytes,
-    /// The lock record of the object to be; empty if the request set no lock.
+    /// The lock record of the future object; empty if the request set no lock.
     #[prost(bytes = "bytes", tag = "10")]
     pub(crate) lock: Bytes,
     /// In a bucket with versions: the register that the object is or was written to, 16 bytes.
@@ -82,29 +84,29 @@ impl UploadRecord {
         }
     }
 
-    /// The attributes of the object to be.
+    /// The attributes of the future object.
     pub(crate) fn attributes(&self) -> ObjectAttributes {
         let lock = ObjectLock::read(&self.lock).unwrap_or_default();
         ObjectAttributes::from_stored(self.headers.clone(), self.user.clone(), lock)
     }
 }
 
-/// An upload.
+/// The decoded content of an upload's register.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct UploadState {
-    /// Where it is in its life.
+    /// The phase, with the data that belongs to it.
     pub(crate) status: UploadStatus<ObjectInfo>,
-    /// As stored, which repeats the status.
+    /// The stored record, some of whose fields duplicate `status`.
     record: UploadRecord,
 }
 
 impl UploadState {
-    /// A fresh upload.
+    /// A new upload.
     pub(crate) fn open(record: UploadRecord) -> Self {
         Self { status: UploadStatus::Open, record }
     }
 
-    /// What an upload's register says: nothing when there is none, or it is gone.
+    /// The upload in a register. `None` if the register is empty or has a tombstone.
     ///
     /// # Errors
     /// [`CodecError`] when the record is damaged.
@@ -116,7 +118,7 @@ impl UploadState {
     /// Reads the stored form.
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes are no such form.
+    /// [`CodecError`] when the bytes are not a valid upload.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut input = Reader::new(bytes);
         let phase = UploadPhase::decode(&mut input)?;
@@ -187,17 +189,17 @@ impl UploadState {
         is_running.then(|| (self.record.version(), OperationId::from_bytes(operation)))
     }
 
-    /// What it was created with.
+    /// The stored record, which has the parameters of CreateMultipartUpload.
     pub(crate) const fn record(&self) -> &UploadRecord {
         &self.record
     }
 
-    /// Whether clients may still do something with it.
+    /// Whether the upload still exists for clients, which it does until it is completed.
     pub(crate) const fn is_visible(&self) -> bool {
         !matches!(self.status, UploadStatus::Completed { .. })
     }
 
-    /// What a client sees of it.
+    /// The upload as clients see it.
     pub(crate) fn info(&self, key: Bytes, upload: OperationId) -> UploadInfo {
         let record = &self.record;
         UploadInfo {
@@ -213,7 +215,7 @@ impl UploadState {
     }
 }
 
-/// A condition for drives: the upload at `key` is in `phase`.
+/// A guard that makes drives accept an entry only while the upload at `key` is in `phase`.
 pub(crate) fn guard(key: RegisterKey, phase: UploadPhase) -> Guard {
     Guard { key, prefix: phase.prefix() }
 }

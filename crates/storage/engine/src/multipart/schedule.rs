@@ -1,4 +1,4 @@
-//! When a node sweeps what finished uploads left behind. Pure.
+//! Decides when a node sweeps finished uploads, without I/O.
 //!
 //! The nodes take turns, so that the cluster is swept once an hour. In addition a node *catches up*
 //! after its start and when all drives are back: parts that were kept for an offline drive can be
@@ -12,16 +12,16 @@ pub(super) const TICK: Duration = Duration::from_secs(10);
 /// Ticks in an hour.
 const HOUR: u64 = 360;
 
-/// Catching up ends when the pause has doubled beyond this many ticks. Open uploads always have
-/// parts, so that it may never find everything clean.
+/// Catching up ends when the pause has doubled beyond this many ticks. It needs a limit, because
+/// open uploads keep their parts, so a sweep may never find that none are left.
 const PAUSE_MAX: u64 = 64;
 
-/// What is due.
+/// What a sweep covers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum DueSweep {
     /// The uploads that still have parts.
     Parts,
-    /// Those, and the stored responses of completed uploads.
+    /// The same, and the stored responses of completed uploads.
     All,
 }
 

@@ -1,4 +1,5 @@
-//! Staged parts: new encodings of an object's parts, which wait for the revision that names them.
+//! Staged parts: new encodings of an object's parts, which wait for the revision that refers to
+//! them.
 //!
 //! They are the parts of an upload that has no register. The upload's ID marks them as staged and
 //! contains their time, and their metadata is the ID of the object's version.
@@ -15,7 +16,8 @@ use crate::set::{scan::OpenOnes, sets::Sets};
 
 use super::parts::UploadParts;
 
-/// The upper 48 bits of the ID. A client's upload has its time there, and a mover's a hash.
+/// The upper 48 bits of the upload ID of staged parts. A client's upload has its time there, and a
+/// mover's a hash.
 const MARK: u128 = 0xffff_7374_6167;
 
 /// Sweeps leave staged parts alone for this long, which is enough for 5 GiB at 2 MB/s.

@@ -1,5 +1,5 @@
-//! Multipart uploads up to their completion: creating, parts, aborting. What becomes of an upload is decided by
-//! [`UploadChange`].
+//! Creates and aborts multipart uploads, and writes and lists their parts. The state machine
+//! [`UploadChange`] decides the changes of an upload's phase.
 
 use bytes::Bytes;
 use holdfast_crypt::{Envelope, Key};
@@ -89,13 +89,13 @@ impl Uploads {
         Ok(UploadAt::in_set(self.buckets.set_of(live, key).await?, live.stamp, key, upload))
     }
 
-    /// An upload id: the time in its upper half, so that a key's uploads list in the order of their
-    /// creation, and chance in the lower.
+    /// A new upload ID. The upper half is the time, so that a key's uploads are listed in the order
+    /// of their creation. The lower half is random.
     fn draw_upload(&self, now_micros: u64) -> OperationId {
         OperationId(u128::from(now_micros) << 64 | u128::from(self.sets.seams.random.next_u64()))
     }
 
-    /// The upload itself, as long as it takes parts or is being completed.
+    /// Describes an upload that is open or being completed.
     pub(crate) async fn info(
         &self,
         bucket: &str,
@@ -129,7 +129,7 @@ impl Uploads {
         state.filter(UploadState::is_visible).ok_or(StoreError::NoSuchUpload)
     }
 
-    /// What an upload's register says, by a linearizable read.
+    /// An upload's state, by a linearizable read.
     pub(crate) async fn state(&self, at: &UploadAt) -> Result<Option<UploadState>, StoreError> {
         let register = at.register();
         let set = self.sets.at(at.set)?;
@@ -137,8 +137,8 @@ impl Uploads {
         UploadState::of(found.as_ref()).map_err(|error| damaged(&register, &error))
     }
 
-    /// Where an upload is in its life once no completion is under way: its outcome is waited for, and
-    /// settled when it is overdue.
+    /// An upload's phase once no completion is in progress. Waits for a running completion, and
+    /// finishes or reverts an overdue one.
     pub(crate) async fn settled(&self, at: &UploadAt) -> Result<Option<UploadPhase>, StoreError> {
         match self.change(at, UploadChange::settle(), UploadWrites::None).await? {
             UploadOutcome::Settled(phase) => Ok(phase),
@@ -187,7 +187,7 @@ impl Uploads {
         Ok(PartInfo { envelope: object_key.map(|key| key.envelope), ..record.info() })
     }
 
-    /// Writes a part whose body was received where the upload was at `first`.
+    /// Writes a part's entry. `first` is the upload's location when the body was received.
     async fn write_part(
         &self,
         live: LiveBucket,
@@ -226,7 +226,7 @@ impl Uploads {
             loop {
                 let state = self.visible_upload(at.clone()).await?;
                 match parts.found(after, limit + 1, &OpenOnes::Resolve).await {
-                    // What is open among the parts is its to judge, as long as a completion is under way.
+                    // Only the completion in progress may resolve open parts, so wait for it.
                     Err(StoreError::UploadNotOpen) => self.settled(&at).await?,
                     found => return Ok((at, state, found?)),
                 };
@@ -242,8 +242,8 @@ impl Uploads {
         Ok(PartPage { upload, parts, truncated })
     }
 
-    /// S3: `AbortMultipartUpload`. Only an open upload is aborted: a completion under way is waited
-    /// for.
+    /// S3: `AbortMultipartUpload`. Only an open upload can be aborted, so this waits for a
+    /// completion in progress.
     pub(crate) async fn abort(
         &self,
         bucket: &str,
@@ -260,7 +260,7 @@ impl Uploads {
         self.change(&at, UploadChange::abort(), UploadWrites::End(bucket)).await?;
         let parts = UploadParts { set: self.sets.at(at.set)?, at: &at };
         match async { parts.free(parts.numbers().await?).await }.await {
-            // A retry of the request would not find the upload any more.
+            // The upload is already gone, so a retry of the request could not free the parts.
             Err(StoreError::BucketChanged { .. }) => parts.clean_up_soon(true),
             freed => freed?,
         }
@@ -276,8 +276,8 @@ pub(crate) fn check_number(number: u16) -> Result<(), StoreError> {
     Err(invalid(format!("part number {number} is not between 1 and {}", limits::PARTS_MAX)))
 }
 
-/// A part whose checksum is of another kind than the upload's could not become part of the whole's: said
-/// here rather than when all parts are there. An upload without a kind takes parts of any.
+/// Rejects a part whose checksum algorithm differs from the upload's, which would otherwise make
+/// the completion fail after all parts were sent. An upload without an algorithm accepts any.
 fn check_kind(upload: &UploadRecord, sent: Option<Algorithm>) -> Result<(), StoreError> {
     match (upload.checksum_algorithm.as_deref(), sent) {
         (Some(expected), Some(sent)) if sent.name() != expected => {
