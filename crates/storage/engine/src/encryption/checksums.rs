@@ -1,8 +1,8 @@
-//! The checksums of an encrypted object. They are of the plaintext, and a CRC would give away a
-//! short body, so their values are stored encrypted with the object key.
+//! Encrypts and decrypts the checksums in an encrypted object's record.
 //!
-//! Their associated data is the object's size and its list of parts. Every read decrypts them, and
-//! so notices a record from which a part was removed.
+//! The checksums are computed from the plaintext, and a CRC would reveal a short body, so they are
+//! stored encrypted with the object key. Their associated data is the object's size and its list of
+//! parts. Every GET decrypts them, and so detects a record from which a part was removed.
 
 use std::sync::OnceLock;
 
@@ -52,7 +52,8 @@ pub(super) fn encrypt(key: &Key, part: u32, size: u64, checksum: Option<&Checksu
     stream::encrypt(key, &checksum_binding(part, size), value.as_bytes()).into()
 }
 
-/// Completes the record of an object that was assembled from parts with these stream headers.
+/// Fills in `meta.encryption` for a completed upload. `headers` are the concatenated stream headers
+/// of its parts.
 pub(crate) fn encrypt_assembled(key: RecordKey<'_>, meta: &mut ObjectMeta, headers: Bytes) {
     let (key, envelope, uses_completion_key) = match key {
         RecordKey::Object(object) => (&object.key, &object.envelope, false),

@@ -3,13 +3,16 @@
 //! A body is encrypted before it is erasure-coded, and decrypted after it is decoded. Everything
 //! below this module, including heal, scrub and rebuild, sees ciphertext and needs no key.
 //!
+//! A body or part is encrypted as one *stream*: a header, which is stored in the record, and
+//! *segments* of 64 KiB, each of which is authenticated by itself.
+//!
 //! | module | holds |
 //! |---|---|
 //! | `object_key` | creating the key of an object, and unwrapping it |
 //! | `checksums` | the checksums in an encrypted object's record |
-//! | `write` | a body on its way in |
-//! | `read` | a range on its way out |
-//! | `whole_body` | a whole body, for salvage |
+//! | `write` | encrypting an incoming body |
+//! | `read` | decrypting a range |
+//! | `whole_body` | decrypting a whole body, for salvage |
 
 mod checksums;
 mod object_key;

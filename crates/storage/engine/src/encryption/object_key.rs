@@ -37,7 +37,8 @@ impl ObjectKey {
         Key::derive(self.key.expose(), "holdfast completion key 1")
     }
 
-    /// The key in an envelope, if there is one. Unwrapping is what verifies a customer's key.
+    /// Unwraps the key in an envelope, if there is one. This is also what verifies a customer's
+    /// key.
     pub(crate) async fn open(
         keys: &KeyRing,
         envelope: Option<&Envelope>,
@@ -68,8 +69,8 @@ impl ObjectKey {
     }
 }
 
-/// The same object key under the current version of its ring key. `None` if it has that already,
-/// or if a customer's key wraps it.
+/// Wraps the object key with the current version of its ring key. `None` if that version already
+/// wraps it, or if a customer's key does.
 pub(crate) async fn rewrap(
     keys: &KeyRing,
     envelope: &Envelope,
@@ -88,7 +89,7 @@ pub(crate) async fn rewrap(
     Ok(opened.map(|opened| envelope.wrap(&wrapping_key, object, &opened.key)))
 }
 
-/// The envelope of a new object, and the key that is to wrap its content.
+/// An envelope for a new object that has no object key in it yet, and the key that is to wrap one.
 async fn empty_envelope(keys: &KeyRing, sse: &Sse) -> Result<(Envelope, Key), StoreError> {
     let (mode, key_id, context) = match sse {
         Sse::Customer(key) => {
@@ -99,18 +100,18 @@ async fn empty_envelope(keys: &KeyRing, sse: &Sse) -> Result<(Envelope, Key), St
         Sse::S3 => (Mode::S3, None, String::new()),
         Sse::Kms { key_id, context } => (Mode::Kms, key_id.clone(), context.clone()),
     };
-    // A ring exists only at a sufficient level, so creating it is what checks the level here.
+    // The cluster level needs no check here, because creating the ring has checked it.
     let key_id = key_id.unwrap_or_else(|| keys.default_key());
     let (KeyVersionId(key_version), key) = keys.for_writing(key_name(&key_id)).await?;
     Ok((Envelope { mode: mode.into(), key_id, key_version, context, ..Envelope::default() }, key))
 }
 
-/// The associated data of a body. It stops parts from being exchanged.
+/// The associated data of a body. It prevents one part from being swapped for another.
 pub(super) fn body_binding(part: u32) -> Vec<u8> {
     [&b"body"[..], &part.to_be_bytes()].concat()
 }
 
-/// Stored bytes that passed their checksums are not what was encrypted.
+/// The error for stored bytes that passed their block checksums, but cannot be decrypted.
 pub(super) fn undecryptable(error: CryptError) -> StoreError {
     StoreError::Internal { message: format!("cannot decrypt the object: {error}") }
 }

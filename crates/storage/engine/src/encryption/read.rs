@@ -1,5 +1,6 @@
-//! Reads a range of an encrypted object: widens it to whole segments, authenticates each and cuts
-//! it. No byte is returned before its segment is verified (INV-CRYPT-2).
+//! Reads a range of an encrypted object. The range is widened to whole segments, which are
+//! authenticated, decrypted and trimmed. No byte is returned before its segment is authenticated
+//! (INV-CRYPT-2).
 
 use std::{collections::VecDeque, ops::Range, sync::OnceLock};
 
@@ -23,9 +24,11 @@ use super::{
     object_key::{ObjectKey, WHOLE_OBJECT, body_binding, undecryptable},
 };
 
-/// Checks the request's customer key and reveals the checksums in `meta`. Returns the object key
-/// if the request needed it. A HEAD works while the key is unavailable, and shows no checksums
-/// then, because clients such as `mc rm` ask for them before they delete an object.
+/// Checks the request's customer key, and decrypts the checksums in `meta`. Returns the object key
+/// if the request needed it.
+///
+/// If the ring key is unavailable, a HEAD succeeds without the checksums, because clients such as
+/// `mc rm` request them before they delete an object.
 pub(crate) async fn unlock(
     keys: &KeyRing,
     bucket: BucketId,
@@ -81,20 +84,20 @@ where
     Ok(stream::iter(first.map(Ok)).chain(rest).boxed())
 }
 
-/// One stream's share of a range.
+/// The part of a requested range that is in one stream.
 struct Span {
     part: u32,
     header: Bytes,
     /// The length of the stream's plaintext.
     size: u64,
-    /// What is wanted of that plaintext.
+    /// The wanted range of that plaintext.
     range: Range<u64>,
-    /// Where that is in the object's stored body.
+    /// The segments that contain `range`, as a range of the object's stored body.
     stored: Range<u64>,
 }
 
-/// The streams that hold `range`. They follow from the record alone, because the entry may name
-/// the same bytes as one body or as several.
+/// The spans of `range`. They are derived from the record alone, because the entry may refer to the
+/// same bytes as one body or as several.
 fn spans(meta: &ObjectMeta, range: &Range<u64>) -> Result<VecDeque<Span>, CryptError> {
     let headers = &meta.encryption.as_ref().ok_or(CryptError::Header)?.headers;
     if headers.len() != meta.parts.len().max(1) * HEADER_BYTES {

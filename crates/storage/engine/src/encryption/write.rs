@@ -1,4 +1,4 @@
-//! Takes a body in, encrypting it if it has a key.
+//! Receives a body, and encrypts it if it has an object key.
 
 use std::{
     pin::Pin,
@@ -25,7 +25,7 @@ use super::{
 const _: () =
     assert!(segments::stored_len(PART_BYTES_MAX) <= holdfast_types::limits::STORED_BODY_BYTES_MAX);
 
-/// Where a body goes.
+/// The set, register and operation for which a body is received.
 pub(crate) struct BodyTarget<'a> {
     pub(crate) bodies: &'a Bodies,
     pub(crate) stamp: BucketStamp,
@@ -56,7 +56,8 @@ pub(crate) async fn receive(
     let encryption = key.map(|key| {
         received.size = segments::plain_len(received.size).expect("it is a whole stream");
         let BodyDigest { etag, checksum } = &mut received.digest;
-        // Clients expect the MD5 with SSE-S3. Otherwise it would confirm a guess of the body.
+        // Clients expect the ETag to be the MD5 with SSE-S3. In the other modes it is keyed,
+        // because an MD5 would confirm a guess of the body.
         if key.envelope.mode() != Mode::S3 {
             *etag = key.key.keyed_etag(etag);
         }
@@ -101,7 +102,7 @@ impl Stream for EncryptedBody {
             if let Some(segment) = encryptor.push(&mut this.chunk) {
                 return Poll::Ready(Some(Ok(segment)));
             }
-            // An emptied chunk still holds its buffer while the client pauses.
+            // Drop the empty chunk, which would keep its buffer alive while the client pauses.
             this.chunk = Bytes::new();
             match ready!(this.plain.as_mut().poll_next(cx)) {
                 Some(chunk) => this.chunk = chunk?,

@@ -1,6 +1,8 @@
-//! Copies: what is read is written, verified on the way, as an object or a part of its own. Keys never share
-//! bytes. A copy onto itself changes the metadata alone ([`super::rewrite`]), unless the bucket has
-//! versions: each version owns its bytes.
+//! CopyObject and UploadPartCopy.
+//!
+//! A copy reads and verifies the source, and stores its own bytes, so keys never share bytes. A
+//! copy of an unencrypted object onto itself only replaces the metadata ([`super::rewrite`]),
+//! unless the bucket has versions, each of which owns its bytes.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -30,10 +32,10 @@ use super::{
     rewrite::{Rewriting, Rewritten, Sums},
 };
 
-/// Ends the attempt to keep the bytes of an encrypted object. No client sees it.
+/// Ends a metadata-only copy when the object turns out to be encrypted. No client sees this error.
 const NEEDS_NEW_BYTES: StoreError = StoreError::Unsupported { what: "keeping encrypted bytes" };
 
-/// Copies, from objects to objects and parts.
+/// Copies objects to objects and to parts.
 pub(super) struct Copies {
     pub(super) objects: Arc<Objects>,
     pub(super) uploads: Arc<Uploads>,
@@ -82,8 +84,8 @@ impl Copies {
         }
     }
 
-    /// A copy onto itself: the same bytes under other metadata. `None` if the bucket has versions,
-    /// or if the object is encrypted, because its copy gets a new key or none.
+    /// Copies an object onto itself by replacing its metadata. Returns `None` if the bucket has
+    /// versions, or if the object is encrypted, because its copy gets a new key or none.
     async fn rewrite(&self, copy: &CopyObject) -> Result<Option<ObjectInfo>, StoreError> {
         let kind = wanted_algorithm(copy)?;
         let revise = |old: &ObjectMeta| {
@@ -122,7 +124,7 @@ impl Copies {
         self.objects.buckets.with_live(&copy.bucket, work).await
     }
 
-    /// S3: `UploadPartCopy`. The range must lie within the source.
+    /// S3: `UploadPartCopy`. The range must be within the source.
     pub(super) async fn copy_part(
         &self,
         source: GetObject,
@@ -145,7 +147,8 @@ impl Copies {
         Ok(Copied { target, source_version: read.info.version })
     }
 
-    /// The source of a copy: one operation's bytes, pinned, under the copy-source conditions.
+    /// Opens the source of a copy, if the copy-source conditions and the authorization hook allow
+    /// it. All bytes are from one version, even if that is overwritten meanwhile.
     async fn read_source(&self, source: &GetObject) -> Result<ObjectRead, StoreError> {
         let read = |bucket| self.objects.get_under(bucket, source);
         let buckets = &self.objects.buckets;

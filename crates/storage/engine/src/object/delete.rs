@@ -1,4 +1,5 @@
-//! DeleteObject and `DeleteObjects`: one operation a distinct key, one message a node for all of them.
+//! DeleteObject, `DeleteObjects` and lifecycle expiry. `DeleteObjects` runs one operation for each
+//! distinct key, and batches their requests into one message for each node.
 //!
 //! | versioning | without a version ID | with one |
 //! |---|---|---|
@@ -38,7 +39,7 @@ use crate::{
 
 use super::{Objects, check_key, key_version};
 
-/// One delete on its way: what is deleted, and how it ended.
+/// One key of a `DeleteObjects` request, and its outcome once it has one.
 struct Doing {
     key: DeleteKey,
     outcome: Option<Result<Deleted, StoreError>>,
@@ -65,7 +66,8 @@ impl Objects {
         key: &Bytes,
         is_due: &IsDue<'_>,
     ) -> Result<Option<Deleted>, StoreError> {
-        // The note names the object. An operation has one content, so a retry deletes no other.
+        // The note names the expired object, and an operation's content must not change. A retry
+        // therefore deletes only the object that was first found to be due.
         let first_due = &OnceLock::new();
         let work = |live: LiveBucket| async move {
             let key = RegisterKey::object(live.stamp.id, key.clone());
@@ -126,7 +128,7 @@ impl Objects {
                 Some(id) => Some(register_of(set, stamp, &key, id).await?),
                 None => None,
             };
-            // A foreign ID that is left names a version that is gone, and has no rank to compare.
+            // An ID that is still foreign was not found: that version is gone, and has no rank.
             if register.is_foreign() || anchor.is_some_and(VersionId::is_foreign) {
                 return Ok(None);
             }
@@ -143,7 +145,8 @@ impl Objects {
         self.expiry.check(bucket, live.settings.id, live.replication.as_deref()).await
     }
 
-    /// S3: `DeleteObjects`. One result a key, in order; keys named twice are deleted once.
+    /// S3: `DeleteObjects`. Returns one result for each key, in order. A key and version that is
+    /// named twice is deleted once.
     pub(super) async fn delete_many(
         &self,
         bucket: &str,
@@ -167,8 +170,8 @@ impl Objects {
             }
             order.push(place);
         }
-        // Kept over restarts: a delete that succeeded is never done again, for a put that was
-        // acknowledged since would be lost by it.
+        // Outcomes are kept across retries. Repeating a successful delete could remove an object
+        // that was written and acknowledged since.
         let doing = Mutex::new(distinct);
         let work = |live| self.delete_batch(bucket, live, &doing);
         let ended = self.buckets.with_live(bucket, work).await;
@@ -186,8 +189,8 @@ impl Objects {
         Ok(order.into_iter().map(result).collect())
     }
 
-    /// Deletes what is not done yet: all keys at once, and the versions of one key in turn, because
-    /// they would otherwise time out while they wait for the key.
+    /// Runs the deletes that have no outcome yet. Different keys run concurrently. The versions of
+    /// one key run one after the other, because they could otherwise time out waiting for its lock.
     async fn delete_batch(
         &self,
         bucket: &str,
@@ -217,8 +220,8 @@ impl Objects {
         cork::gathered(join_all(deletes)).await.into_iter().collect()
     }
 
-    /// Deletes one key under a stamp. What is not there is deleted, too: its tombstone or marker
-    /// keeps older writes that are still on their way from coming up.
+    /// Deletes one key under a stamp. Without a version ID, it writes a tombstone or marker even if
+    /// the key does not exist, so that older writes in flight cannot appear later.
     pub(crate) async fn delete_under(
         &self,
         live: &LiveBucket,
@@ -249,7 +252,8 @@ impl Objects {
                 check_write(&delete.conditions, live_meta(latest)?.as_ref())?;
                 Ok(DraftDecision::Write(draft.clone(), ()))
             };
-            // Boxed: a thousand deletes are under way for one request, and few have conditions.
+            // Boxed, because one request runs up to 1,000 of these futures, and few have
+            // conditions.
             Box::pin(set.update_latest(live.stamp, key, to, decide)).await?.1
         };
         let deleted = marked(live, version);

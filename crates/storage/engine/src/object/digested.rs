@@ -1,4 +1,4 @@
-//! Bytes on their way from one entry to another: a body that digests them as they pass.
+//! Turns a stream of bytes into a body that computes its ETag and checksum, as a copy needs.
 
 use std::{
     pin::Pin,
@@ -20,11 +20,11 @@ use parking_lot::Mutex;
 
 use crate::task;
 
-/// From this size on hashing a chunk takes longer than a task may hold a worker (about 500 us at
-/// 0.67 GB/s).
+/// Chunks of this size or more are hashed on a blocking thread, so that they do not stall a runtime
+/// worker (about 500 us at 0.67 GB/s).
 const HEAVY_BYTES: usize = 256 << 10;
 
-/// A body of these bytes, with a checksum of that kind.
+/// A body with the bytes of `source`, and an additional checksum if `algorithm` is set.
 pub(super) fn digested(source: ByteStream, algorithm: Option<Algorithm>) -> BoxBody {
     let digest = Arc::new(Mutex::new(None));
     let state = (source, Digester::new(algorithm), digest.clone());
@@ -40,12 +40,12 @@ pub(super) fn digested(source: ByteStream, algorithm: Option<Algorithm>) -> BoxB
     Box::pin(Digested { chunks: chunks.boxed(), digest })
 }
 
-/// The kind of checksum that an object has.
+/// The algorithm of an object's additional checksum.
 pub(super) fn algorithm_of(meta: &ObjectMeta) -> Option<Algorithm> {
     meta.checksum.as_ref().and_then(|checksum| Algorithm::by_name(&checksum.algorithm))
 }
 
-/// Bytes, and what is known of them at the end.
+/// A stream of bytes, and their digest once the stream has ended.
 struct Digested {
     chunks: BoxStream<'static, Result<Bytes, StoreError>>,
     digest: Arc<Mutex<Option<BodyDigest>>>,

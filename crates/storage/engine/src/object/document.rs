@@ -1,12 +1,12 @@
-//! Documents of the cluster: registers of the registry that belong to no bucket, each read and
-//! written whole.
+//! Reads and writes cluster documents. Each is a register in the registry's set that belongs to no
+//! bucket, and is read and written whole.
 //!
 //! Every drive stores a whole copy ([`DOCUMENT_WIDTH`]). Older releases erasure-coded documents
 //! like objects. The first node that reads such a document rewrites it in the background.
 //!
-//! A drive that is alone in its set stores the entries of documents twice, but shards only once.
-//! The content is therefore embedded in the entry there. Larger sets do not do that, because every
-//! check for a change would send the content over the network.
+//! The only drive of a set stores the entries of documents twice, but shards only once. In such a
+//! set, the content is therefore *embedded* in the entry's metadata. Larger sets do not do that,
+//! because every check for a change would send the content over the network.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -37,13 +37,14 @@ use crate::{
 
 use super::{Objects, digested::digested};
 
-/// Times a document is looked for.
+/// The most attempts to read a document.
 const LOOKS_MAX: u32 = 3;
 
 /// A node waits this long before it retries the rewrite of a document.
 const REWRITE_EVERY: Duration = Duration::from_secs(5);
 
-/// Precedes an embedded document, so that no content is taken for an object lock or an event.
+/// Precedes an embedded document, so that its content is not mistaken for a lock record or an event
+/// note.
 const EMBEDDED: &[u8] = b"HFDOC1";
 
 /// The content of a document that is stored in its entry.
@@ -68,9 +69,10 @@ fn needs_rewrite(set: &Set, level: ClusterLevel, entry: &Entry) -> bool {
 /// Paces the rewrites of documents that an older release stored.
 #[derive(Default)]
 pub(super) struct DocumentUpgrades {
-    /// By name: when the next rewrite may begin.
+    /// The earliest time of the next rewrite, by document name.
     next_at: Mutex<HashMap<String, Instant>>,
-    /// The documents of a single drive that were read before the level allowed embedding them.
+    /// In a set of one drive: the documents that were read before the cluster level allowed
+    /// embedding them.
     deferred: Mutex<BTreeSet<String>>,
 }
 
@@ -108,7 +110,7 @@ impl DocumentUpgrades {
     }
 }
 
-/// Stores the same content again. A change that comes in between wins.
+/// Stores the same content again in the current form, unless the document changes meanwhile.
 async fn rewrite(objects: &Objects, name: &str) -> Result<(), StoreError> {
     if let (Document::Changed(from, bytes), true) = look(objects, name, OperationId::NIL).await? {
         replace(objects, name, from, bytes).await?;
@@ -116,7 +118,8 @@ async fn rewrite(objects: &Objects, name: &str) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// A document, unless it is as it was at `known`: that costs a read quorum a look at its register.
+/// Reads a document. If it still has the version `known`, this costs only a quorum read of its
+/// register.
 pub(super) async fn read(
     objects: &Arc<Objects>,
     upgrades: &DocumentUpgrades,
@@ -127,7 +130,7 @@ pub(super) async fn read(
     let mut looks = 1;
     loop {
         match look(objects, name, known).await {
-            // It may have been replaced between the look and the read.
+            // The document may have been replaced between the reads of its entry and its body.
             Err(_) if looks < LOOKS_MAX => looks += 1,
             found => {
                 let (document, is_outdated) = found?;
@@ -202,7 +205,7 @@ async fn look_in(
     Ok((Document::Changed(operation, whole.freeze()), is_outdated))
 }
 
-/// Writes a document whole, if nobody has since `from`.
+/// Replaces a document if it still has the version `from`. Returns whether it was replaced.
 pub(super) async fn replace(
     objects: &Objects,
     name: &str,

@@ -1,9 +1,10 @@
 //! [`EntryCache`]: the entries of multipart objects that were read recently, with their decoded
 //! records.
 //!
-//! A model is loaded by thousands of ranges, and its entry can have a megabyte. Every read still
-//! asks its quorum, but names the cached entry, and drives that hold that entry only confirm it. An
-//! operation and a ballot identify an entry, so nothing is ever invalidated (INV-CACHE-2).
+//! A client loads a large model with thousands of range requests, and the object's entry can have a
+//! megabyte. Every read still queries its quorum, but names the cached entry, and drives that hold
+//! that entry only confirm it. An operation and a ballot identify an entry, so nothing is ever
+//! invalidated (INV-CACHE-2).
 
 use std::sync::{Arc, OnceLock};
 
@@ -39,7 +40,7 @@ pub(super) struct CachedObject {
     pub(super) revealed_parts: OnceLock<PartList<PartMeta>>,
 }
 
-/// A lock has a cache line to itself, so that reads of different keys share no memory.
+/// Each lock has a cache line to itself, so that reads in different partitions do not contend.
 #[repr(align(128))]
 struct Partition(RwLock<FifoCache<(RegisterKey, Option<VersionId>), Arc<CachedObject>>>);
 

@@ -1,4 +1,4 @@
-//! GetObject and HeadObject: a look at the key, then the body that was found there.
+//! GetObject and HeadObject: a quorum read of the key, and then a read of the body that it found.
 
 use futures::{StreamExt, stream};
 use holdfast_engine_api::{
@@ -19,10 +19,10 @@ use crate::{
 
 use super::{Objects, check_key, key_version, range::resolve_range};
 
-/// Times a GET looks again, because the entry it found was overwritten before its first byte came.
+/// The most attempts of a GET whose entry is overwritten before its first byte is read.
 const LOOKS_MAX: u32 = 4;
 
-/// Whether a GET's bytes are wanted.
+/// Whether the request is a GET, which wants the body, or a HEAD.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum BodyOrHead {
     Bytes,
@@ -36,7 +36,7 @@ impl Objects {
         self.buckets.with_live(&get.bucket, head).await
     }
 
-    /// S3: GetObject. The first bytes are there, verified, when this answers.
+    /// S3: GetObject. Returns once the first bytes are read and verified.
     pub(super) async fn get(&self, get: &GetObject) -> Result<ObjectRead, StoreError> {
         self.buckets.with_live(&get.bucket, |bucket| self.get_under(bucket, get)).await
     }
@@ -76,7 +76,7 @@ impl Objects {
             let found = live(found, get.version)?;
             let operation = found.candidate.entry.operation;
             if let Some((_, error)) = failed.take_if(|(before, _)| *before == operation) {
-                // Not overwritten: it really cannot be read.
+                // The entry was not overwritten, so the error is real.
                 return Err(error);
             }
             let mut meta = self.entries.record_of(&question, &found.candidate, &mut cached)?;
@@ -109,7 +109,8 @@ impl Objects {
     }
 }
 
-/// What can be read of what was found.
+/// Returns `found` if it is an object, and otherwise S3's error for a missing key, a missing
+/// version or a delete marker.
 pub(super) fn live(
     found: Option<FoundValue>,
     version: Option<VersionId>,

@@ -1,4 +1,4 @@
-//! [`IncomingObject`]: the body of a PUT, received and waiting for the entry that names it.
+//! [`IncomingObject`]: the body of a PUT, from its arrival until its entry is written.
 
 use holdfast_engine_api::{
     ObjectMeta, StoreError,
@@ -19,7 +19,7 @@ use crate::{
 
 use super::Objects;
 
-/// A received body. Its key may change sets before its entry is written.
+/// A received body. Its key may move to another set before its entry is written.
 pub(super) struct IncomingObject<'a> {
     pub(super) key: RegisterKey,
     buckets: &'a Buckets,
@@ -61,8 +61,8 @@ impl<'a> IncomingObject<'a> {
         Ok((incoming, meta))
     }
 
-    /// The set that stores the key now, and the entry for it. If the key has changed sets, the body
-    /// follows it, and the permit must be kept until the entry is written.
+    /// The set that owns the key now, and the entry to write there. If the key has moved, the body
+    /// is sent to the new set, and the permit must be kept until the entry is written.
     pub(super) async fn draft(
         &self,
         current: &LiveBucket,

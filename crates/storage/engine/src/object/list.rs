@@ -1,5 +1,5 @@
-//! LIST over all sets: each set's scan is judged and resolved by the set, and
-//! `list_merge` makes one rolled-up list of them.
+//! Lists objects, versions and uploads. Each set scans and resolves its own registers, and
+//! `list_merge` merges the scans into one page.
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -59,7 +59,8 @@ impl Lists {
             let is_object = candidate.entry.kind == EntryKind::Put;
             is_object.then(|| listed_object(key, candidate, list.with_attributes)).transpose()
         };
-        // A name that one drive skips and an older one shows costs a read of its own.
+        // Below this level, drives of an older release may show the keys that others skip, and each
+        // such key would cost a read of its own.
         let can_skip = self.buckets.sets.level() >= ClusterLevel::INTEGRITY;
         let fetch = |set, live: &LiveBucket, fetch| {
             let skip_markers = can_skip && live.settings.versioning() != Versioning::Unversioned;
@@ -94,8 +95,8 @@ impl Lists {
         Ok(VersionPage { versions, prefixes: page.prefixes, next })
     }
 
-    /// The position of a version of the key marker whose ID is `null` or foreign. If it was
-    /// deleted, its position is unknown, and the whole key is listed so that nothing is missed.
+    /// The rank of a version marker that is `null` or a foreign ID. If that version was deleted,
+    /// its rank is unknown, and the whole key is listed so that nothing is missed.
     async fn rank_of_marker(
         &self,
         list: &ListObjects,
@@ -181,7 +182,7 @@ impl Lists {
             let Some(pages) = pages else {
                 sets = self.buckets.sets_of(&live);
                 if live.stamp.id == listed.stamp.id {
-                    // Keys have moved, perhaps from a scan that is behind to one that is ahead.
+                    // Keys have moved, perhaps to a set whose scan has already passed them.
                     merger.rewind(sets.len());
                 } else {
                     // The bucket was deleted and created again. A page shows only one of the two.
@@ -193,7 +194,8 @@ impl Lists {
             for (asked, mut page) in fetches.into_iter().zip(pages) {
                 check_page(&asked, &page)?;
                 if live.ownership().is_some() {
-                    // INV-MOVE-1: a set also has copies of keys that are coming or have left.
+                    // INV-MOVE-1: a set also has copies of keys that are moving in or have moved
+                    // out.
                     let set = sets[asked.source].index();
                     let owns = |key: Cow<'_, [u8]>| self.buckets.owner(&live, &key).index() == set;
                     page.items.retain(|(name, _)| query.names.key(name).is_some_and(owns));
@@ -206,7 +208,8 @@ impl Lists {
     }
 
     /// The first position from `start` on at which `set` can own a name. In the ranges before it,
-    /// the set has only tombstones of keys that have left, and copies of keys that are coming.
+    /// the set has only tombstones of keys that have moved out, and copies of keys that are moving
+    /// in.
     fn first_owned(
         &self,
         live: &LiveBucket,
@@ -280,7 +283,8 @@ async fn fetch_versions(
         let object = listed_object(&key, &candidate, with_attributes)?;
         let is_delete_marker = candidate.entry.kind == EntryKind::DeleteMarker;
         let rank = rank_of(&candidate);
-        // Unlike `null`, its rank stays a position among the other versions after it is deleted.
+        // Use the rank, which unlike the ID `null` is still a position among the other versions
+        // after this one is deleted.
         let marker = if is_alone { candidate.version } else { rank };
         let version = ListedVersion { object, is_latest, is_delete_marker };
         items.push((version_name(&key.name, rank), (version, marker)));
@@ -289,7 +293,8 @@ async fn fetch_versions(
     Ok(FetchedNames { items, next, markers: 0 })
 }
 
-/// Whether a page is an answer to its request: it comes from drives, which may be wrong.
+/// Checks that a page is in order and matches its request. [`Merger::feed`] would otherwise panic
+/// on a wrong reply from a drive.
 fn check_page<T>(fetch: &ScanFetch, page: &FetchedNames<T>) -> Result<(), StoreError> {
     let names = || page.items.iter().map(|(name, _)| name);
     let in_order = names().zip(names().skip(1)).all(|(one, next)| one < next);

@@ -1,16 +1,15 @@
-//! One ordered list out of the scans of all sets, rolled up by delimiter. Pure: the caller fetches what
-//! [`Merger::step`] asks for and feeds it back.
+//! Merges the sorted scans of all sets into one page of a listing. It does no I/O: the caller
+//! fetches what [`Merger::step`] requests, and passes the results to [`Merger::feed`].
 //!
-//! ```text
-//! set 0 scan --+
-//! set 1 scan --+--> smallest name --> key? emit / shares a prefix up to the delimiter? emit prefix, seek past it
-//! set n scan --+
-//! ```
+//! A scan returns *names*, each of which encodes an object key, and for uploads and versions also
+//! an ID ([`NameMapping`]). The merger repeatedly *emits* the smallest name of all scans to the
+//! page. If its key has a delimiter after the query's prefix, it is *rolled up*: the common prefix
+//! is emitted instead, and all scans skip the other keys with that prefix.
 //!
-//! INV-LIST-1: a name is emitted only when every set's scan has reached it, so nothing beyond the
-//! smallest page end is ever emitted. INV-LIST-2: a page is truncated only when one more key or
-//! prefix was seen, or after [`MARKERS_MAX`] deleted keys of a versioned bucket. It is full unless
-//! it may end early.
+//! - INV-LIST-1: a name is emitted only when every set's scan has reached it, so nothing beyond the
+//!   earliest page end is ever emitted.
+//! - INV-LIST-2: a page is truncated only when one more key or prefix was seen, or after
+//!   [`MARKERS_MAX`] deleted keys of a versioned bucket. It is full unless it may end early.
 
 use std::{borrow::Cow, collections::VecDeque};
 
@@ -20,20 +19,20 @@ use holdfast_types::{BucketId, Keyspace, OperationId, RegisterKey, VersionId, li
 
 use crate::set::scan::{ScanPosition, prefix_end};
 
-/// Fewest names to ask a set for: below it the call costs more than the names.
+/// The fewest names to request from a set. Below this, the call costs more than the names.
 const FETCH_NAMES_MIN: usize = 16;
 
-/// Most names to ask a set for: a full page, and the name that shows that it is truncated.
+/// The most names to request from a set: a full page, and one to show that it is truncated.
 const FETCH_NAMES_MAX: usize = limits::PAGE_KEYS_MAX + 1;
 
-/// Most names to ask a set for while rolling up: a fetch that is seeked past was wasted.
+/// The most names to request in a listing with a delimiter, where many may be skipped.
 const FETCH_NAMES_ROLLUP_MAX: usize = 256;
 
 /// After this many delete markers, a page ends as soon as it may. Each costs about as much as a
 /// listed key, so this is the work of a few full pages.
 pub(super) const MARKERS_MAX: usize = 4_000;
 
-/// How scanned names relate to the object keys that prefix, delimiter and markers are about.
+/// How a scanned name encodes the object key, to which the prefix, delimiter and markers apply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum NameMapping {
     /// A name is the key.
@@ -46,13 +45,13 @@ pub(super) enum NameMapping {
 }
 
 impl NameMapping {
-    /// The first name that any key at or behind `key` can have.
+    /// The smallest name that `key` or any greater key can have.
     pub(super) fn position(self, key: &[u8]) -> Bytes {
         match self {
             Self::Objects => Bytes::copy_from_slice(key),
             Self::Uploads => {
-                // Without terminator and id: escaping keeps order, so this lies behind every name
-                // of a smaller key and at or before every name of this one.
+                // Cut off the terminator and the ID. Escaping preserves the order, so the result is
+                // above every name of a smaller key, and not above any name of this one.
                 let name = RegisterKey::upload_name(key, OperationId::NIL);
                 name.slice(..name.len() - 18)
             }
@@ -60,7 +59,7 @@ impl NameMapping {
         }
     }
 
-    /// The first position behind `name`.
+    /// The first position after `name`.
     fn behind(self, name: &Bytes) -> Bytes {
         match split_name(name).filter(|_| self == Self::Versions) {
             Some(at) => version_name(&at.name, VersionId(at.version.0.saturating_add(1))),
@@ -91,7 +90,8 @@ pub(super) fn split_name(name: &Bytes) -> Option<ScanPosition> {
     Some(ScanPosition { name, version: VersionId(id.0) })
 }
 
-/// What `key` is rolled up to: its bytes up to and with the first delimiter behind the prefix.
+/// The common prefix that `key` is rolled up to: its bytes up to and including the first delimiter
+/// after `prefix`.
 pub(super) fn roll_up<'k>(key: &'k [u8], prefix: &[u8], delimiter: &[u8]) -> Option<&'k [u8]> {
     if delimiter.is_empty() {
         return None;
@@ -106,19 +106,20 @@ pub(super) fn roll_up<'k>(key: &'k [u8], prefix: &[u8], delimiter: &[u8]) -> Opt
 pub(super) struct Query {
     /// How names and keys relate.
     pub(super) names: NameMapping,
-    /// Only keys that begin with it.
+    /// Only keys that begin with this are listed.
     pub(super) prefix: Bytes,
-    /// Roll-up; none when empty.
+    /// If this is empty, nothing is rolled up.
     pub(super) delimiter: Bytes,
-    /// Only keys, and prefixes, behind it; from the beginning when empty.
+    /// Only keys and common prefixes after this are listed. Empty for the first page.
     pub(super) after: Bytes,
-    /// Names of the key `after` itself behind this one are listed, too (uploads' second marker).
+    /// The names of the key `after` that follow this one are listed too. It comes from the upload
+    /// ID marker or the version marker.
     pub(super) after_name: Option<Bytes>,
     /// Only keys from this one on, even inside a prefix that is rolled up.
     pub(super) resume_at: Bytes,
     /// Whether delete markers may end a page that is not full.
     pub(super) may_end_early: bool,
-    /// Most keys and prefixes together.
+    /// The most keys and common prefixes together.
     pub(super) limit: usize,
 }
 
@@ -129,14 +130,14 @@ impl Query {
         KeyRange { start, end: prefix_end(&self.prefix).map(Bytes::from) }
     }
 
-    /// The first name to look at; `None` when nothing can follow.
+    /// The position at which the scans start; `None` if nothing can follow the marker.
     fn first_position(&self) -> Option<Bytes> {
         let begin = self.names.position(Ord::max(&self.prefix[..], &self.resume_at[..]));
         if self.after.is_empty() && self.after_name.is_none() {
             return Some(begin);
         }
-        // A marker inside a rolled-up prefix has that prefix, and all keys in it, behind it: a
-        // prefix is emitted only when it is itself behind the marker.
+        // A common prefix is listed only if it sorts after the marker. If the marker is inside one,
+        // all keys with that prefix are therefore skipped.
         let behind = match (roll_up(&self.after, &self.prefix, &self.delimiter), &self.after_name) {
             (Some(rolled), _) => self.names.position(&prefix_end(rolled)?),
             (None, Some(name)) => self.names.behind(name),
@@ -145,13 +146,13 @@ impl Query {
         Some(begin.max(behind))
     }
 
-    /// Where all keys with the prefix end.
+    /// The first position after all keys with the prefix.
     fn end_position(&self) -> Option<Bytes> {
         prefix_end(&self.prefix).map(|end| self.names.position(&end))
     }
 }
 
-/// The smallest byte string behind `bytes`.
+/// The smallest byte string after `bytes`.
 fn successor(bytes: &[u8]) -> Bytes {
     [bytes, &[0]].concat().into()
 }
@@ -159,29 +160,30 @@ fn successor(bytes: &[u8]) -> Bytes {
 /// A scan that the merger needs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct ScanFetch {
-    /// Which source.
+    /// The index of the set among those that are merged.
     pub(super) source: usize,
-    /// First name, inclusive.
+    /// The first name, inclusive.
     pub(super) start: Bytes,
-    /// Names at or beyond it are of no interest.
+    /// The end of the range, exclusive.
     pub(super) end: Option<Bytes>,
-    /// Names worth fetching now.
+    /// The number of names to fetch.
     pub(super) limit: usize,
 }
 
 /// What the merger needs next.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum MergeStep {
-    /// These scans, each answered by [`Merger::feed`]; they may run at the same time.
+    /// The caller must run these scans, which may be concurrent, and pass each result to
+    /// [`Merger::feed`].
     Fetch(Vec<ScanFetch>),
-    /// Nothing: the page is complete.
+    /// The page is complete.
     Done,
 }
 
 /// A page of a list.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct MergedPage<T> {
-    /// Names and what was found there, in order.
+    /// The names and their values, in order.
     pub(super) items: Vec<(Bytes, T)>,
     /// Rolled-up prefixes, in order.
     pub(super) prefixes: Vec<Bytes>,
@@ -232,7 +234,7 @@ impl<T> Merger<T> {
         Self { query, end, sources, page, markers: 0 }
     }
 
-    /// Emits what can be emitted, then says what is missing.
+    /// Emits as many names as possible, and returns what is needed next.
     pub(super) fn step(&mut self) -> MergeStep {
         loop {
             let heads = self.sources.iter().zip(0..);
@@ -252,10 +254,11 @@ impl<T> Merger<T> {
         }
     }
 
-    /// Takes the answer to a [`ScanFetch`]: live names in rising order, and where the scan continues.
+    /// Takes the result of a [`ScanFetch`]: live names in ascending order, and where the scan
+    /// continues.
     ///
     /// # Panics
-    /// When the source was not asked, or the names are not in order: the caller's mistake.
+    /// If the source needed no fetch, or the names are out of order.
     pub(super) fn feed(&mut self, source: usize, names: Vec<(Bytes, T)>, next: Option<Bytes>) {
         let slot = &mut self.sources[source];
         let asked = slot.next.take().expect("only sources that were asked are fed");
@@ -286,14 +289,15 @@ impl<T> Merger<T> {
         self.sources = (0..sources).map(scan).collect();
     }
 
-    /// The page, once [`MergeStep::Done`] was said.
+    /// The page, once [`Self::step`] has returned [`MergeStep::Done`].
     pub(super) fn into_page(self) -> MergedPage<T> {
         let MergedPage { last, items, .. } = &self.page;
         let last = last.as_ref().or(items.last().map(|(name, _)| name)).cloned();
         MergedPage { last, ..self.page }
     }
 
-    /// Asks for `fetches`, unless the page has cost enough and may end here.
+    /// Requests `fetches`, unless the scans have passed many delete markers and the page may end
+    /// here.
     fn fetch_or_end(&mut self, fetches: Vec<ScanFetch>) -> MergeStep {
         if self.markers < MARKERS_MAX {
             return MergeStep::Fetch(fetches);
@@ -313,12 +317,13 @@ impl<T> Merger<T> {
         self.page.items.len() + self.page.prefixes.len()
     }
 
-    /// The scans that may have a name before `smallest`. A scan that has passed it waits, so that a
-    /// page does not pay for the deleted or moved keys behind its end.
+    /// The fetches for the scans that may have a name before `smallest`. A scan that has passed it
+    /// waits, so that a page does not pay for the deleted or moved keys after its end.
     fn fetches(&self, smallest: Option<&Bytes>) -> Vec<ScanFetch> {
         let missing = self.query.limit - self.emitted() + 1;
-        // A set's part of a page deviates from its share by about the square root of that, so
-        // three times as much saves nearly all second rounds. The only set needs no such margin.
+        // The number of a page's names in one set deviates from the average by about its square
+        // root, so a margin of three times that avoids nearly all second rounds. A single set needs
+        // no such margin.
         let share = missing.div_ceil(self.sources.len().max(1));
         let most =
             if self.query.delimiter.is_empty() { FETCH_NAMES_MAX } else { FETCH_NAMES_ROLLUP_MAX };
@@ -327,7 +332,7 @@ impl<T> Merger<T> {
         let wanting = |(source, slot): (usize, &SetScan<T>)| {
             let next = slot.next.as_ref().filter(|_| slot.ready.is_empty());
             let start = next.filter(|next| smallest.is_none_or(|name| *next <= name))?.clone();
-            // Not every drive skips deleted keys: pages grow until they are behind them.
+            // Not every drive skips deleted keys, so double the limit after each empty fetch.
             let limit = (limit << slot.empty_fetches.min(8)).min(FETCH_NAMES_MAX);
             Some(ScanFetch { source, start, end: self.end.clone(), limit })
         };

@@ -1,20 +1,20 @@
-//! Objects: what clients put, get, delete, copy and list.
+//! The operations on objects: put, get, delete, copy and list.
 //!
 //! | module | holds |
 //! |---|---|
-//! | `store` | the [`ObjectStore`](holdfast_engine_api::ObjectStore) of an engine: admission, then one component |
+//! | `store` | the engine's implementation of [`ObjectStore`](holdfast_engine_api::ObjectStore) |
 //! | `put`, `get`, `delete` | objects, their versions and delete markers |
 //! | `entry_cache` | the entries of multipart objects that were read recently |
 //! | `incoming` | the received body of a PUT, until its entry is written |
-//! | `replica`, `replica_delete` | the versions and deletes of another store |
-//! | `document` | documents of the cluster, beside all buckets |
-//! | `copy` | copies of objects, and into parts |
-//! | `rewrite` | the same bytes under another record: copies onto themselves, annotations |
+//! | `replica`, `replica_delete` | the versions and deletes that another store sends |
+//! | `document` | cluster documents, which belong to no bucket |
+//! | `copy` | copies to objects and to parts |
+//! | `rewrite` | new metadata for the same bytes: revisions, and copies onto the same key |
 //! | `rewrap` | new envelopes for encrypted objects |
-//! | `source` | versions as the sender of replication reads and marks them |
-//! | `digested` | bodies that digest what passes |
-//! | `list`, `list_merge` | LIST over all sets; the pure merge behind it |
-//! | `range` | which bytes a request wants |
+//! | `source` | reading versions for replication, and storing their status |
+//! | `digested` | bodies that compute their ETag and checksum |
+//! | `list`, `list_merge` | listings over all sets, and the merge of their scans |
+//! | `range` | the byte range of a request |
 
 mod copy;
 mod delete;

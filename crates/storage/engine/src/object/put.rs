@@ -1,5 +1,5 @@
-//! PutObject: a body is taken in, then an entry names it. The condition is decided, and the ballot drawn, after the last
-//! byte came.
+//! PutObject: receives the body, and then writes the entry that refers to it. The conditions are
+//! evaluated, and the ballot is picked, only after the last byte has arrived.
 
 use holdfast_engine_api::{
     StoreError,
@@ -46,7 +46,7 @@ impl Objects {
         let incoming = &incoming;
         let conditions = &put.conditions;
         let name = &put.bucket;
-        // Everything that depends on the bucket's settings is decided anew for each stamp.
+        // Everything that depends on the bucket's settings is decided again for each stamp.
         let write = |current: LiveBucket| {
             let mut meta = meta.clone();
             let client = self.buckets.writer_of(name, &current);
@@ -70,7 +70,7 @@ impl Objects {
                 Ok(ObjectInfo { version, meta })
             }
         };
-        // The stamp is remembered: this costs nothing when it still holds.
+        // Try the known stamp first, which saves a lookup as long as it is still current.
         match write(bucket).await {
             Err(StoreError::BucketChanged { .. }) => {
                 Box::pin(self.buckets.with_live(&put.bucket, write)).await

@@ -1,4 +1,4 @@
-//! Which bytes of an object a request wants. Pure.
+//! Resolves the `Range` header or part number of a request to a byte range.
 
 use std::ops::Range;
 
@@ -7,9 +7,9 @@ use holdfast_engine_api::{ObjectMeta, StoreError, api::Wanted};
 /// The bytes wanted of an object.
 ///
 /// # Errors
-/// [`StoreError::InvalidRange`] when none of them is in the object (RFC 9110 section 14.1.2: a suffix
-/// of 0, or a first byte behind the end), [`StoreError::InvalidPart`] when the object has no such part
-/// (S3: an object that was not made of parts has one, number 1).
+/// [`StoreError::InvalidRange`] when no wanted byte is in the object (RFC 9110 section 14.1.2: a
+/// suffix of length 0, or a first byte beyond the end). [`StoreError::InvalidPart`] when the object
+/// has no such part. As in S3, an object from a single PUT has one part, with the number 1.
 pub(crate) fn resolve_range(wanted: Wanted, meta: &ObjectMeta) -> Result<Range<u64>, StoreError> {
     let size = meta.size;
     let invalid = StoreError::InvalidRange { size };

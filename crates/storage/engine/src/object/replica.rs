@@ -1,4 +1,4 @@
-//! Replica writes of objects in one piece, and of delete markers.
+//! Replica writes of objects that are sent with a single PUT, and of delete markers.
 
 use bytes::Bytes;
 use holdfast_engine_api::{
@@ -49,7 +49,7 @@ impl Replicas<'_> {
             write_replica(replica, set, &live, incoming.key.clone(), draft).await
         };
         let outcome = buckets.with_live(bucket, write).await;
-        // The revision may have to wait for the memory that the body holds.
+        // Release the body's memory, which the revision below may have to wait for.
         drop(received);
         if outcome == Err(IS_THERE) {
             self.merge(bucket, &put.key, replica, Some(Box::new(meta.clone().into()))).await?;
@@ -57,7 +57,7 @@ impl Replicas<'_> {
         outcome.map(|_| ObjectInfo { version: replica.version, meta })
     }
 
-    /// Merges the state of a replica into a version that was there a moment ago.
+    /// Merges a replica's attributes into the version that a replica write has just found to exist.
     pub(super) async fn merge(
         &self,
         bucket: &str,
@@ -71,13 +71,13 @@ impl Replicas<'_> {
         let revision = Revision::Merge { replica: Box::new(replica.clone()), metadata };
         match Box::pin(revise(self.0, (bucket, key), Some(replica.version), &revision)).await {
             Ok(_) | Err(StoreError::PreconditionFailed { .. }) => Ok(()),
-            // A later `null` has taken its place.
+            // A later write of `null` has replaced the version.
             Err(StoreError::NoSuchVersion | StoreError::IsDeleteMarker(_))
                 if replica.version.is_null() =>
             {
                 Ok(())
             }
-            // It may carry a lock that keeps the version at the sender.
+            // Make the sender retry, because its copy may have a lock that keeps the version there.
             Err(StoreError::NoSuchVersion) => Err(stale("the version was just deleted here")),
             Err(error) => Err(error),
         }
@@ -91,7 +91,7 @@ impl Replicas<'_> {
     ) -> Result<(), StoreError> {
         let Objects { buckets, sets, .. } = self.0;
         check_key(key)?;
-        // A request without the permission does not get to wait.
+        // Authorize first, so that an unauthorized request cannot make the node wait.
         buckets.allowed(bucket).await?;
         wait_for_clock(replica, sets).await?;
         let meta = &stored_meta(replica, ObjectMeta::default());

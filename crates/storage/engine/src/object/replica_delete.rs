@@ -35,14 +35,14 @@ use super::{
 /// A delete needs two rounds if it merges a lock, and more only if other writes interfere.
 const ROUNDS_MAX: u32 = 8;
 
-/// What follows one conditional write.
+/// The next step after one conditional write.
 enum RemovalStep {
     Done {
         was_marker: bool,
     },
     /// The sender's lock is newer. This revision stores it.
     MergeLock(Box<Replica>),
-    /// The tombstone that is to be renewed may still owe its event.
+    /// The register has a tombstone, whose event must be stored before a new tombstone replaces it.
     StoreEvent(Box<Candidate>),
 }
 
@@ -104,8 +104,9 @@ impl ReplicaRemoval<'_> {
         Err(StoreError::ConditionalConflict)
     }
 
-    /// Has the bucket's rules send a version that a lock keeps. The side that deleted it has lost
-    /// its own changes to it, and may have got it back before they arrived here.
+    /// Queues a version for replication after its lock has refused a replica delete. The side that
+    /// deleted the version has lost its own changes to it, and may have received the version again
+    /// before those changes arrived here.
     async fn send_back(&self, live: LiveBucket) -> Result<(), StoreError> {
         if live.settings.get(REPLICATION).is_none() {
             return Ok(());
@@ -141,7 +142,8 @@ impl ReplicaRemoval<'_> {
             Some(found) if found.owes_event() && event_stored != Some(found.entry.operation) => {
                 DraftDecision::Keep(RemovalStep::StoreEvent(Box::new(found.clone())))
             }
-            // An older tombstone could be purged while the version is on its way (INV-REPLICA-3).
+            // Write a new tombstone even if there is one, because an older one could be purged
+            // while a replica of the version is still in flight (INV-REPLICA-3).
             _ => DraftDecision::Write(tombstone, done),
         })
     }
@@ -157,7 +159,8 @@ impl ReplicaRemoval<'_> {
         if version != replica.version || (is_null && found.entry.order.time > replica.order) {
             return Ok(DraftDecision::Keep(RemovalStep::Done { was_marker: false }));
         }
-        // A delete and a later write of `null` can have one time. A later read shows which won.
+        // A delete and a later write of `null` can have the same time. Only a later read by the
+        // sender shows which came last.
         if is_null
             && found.entry.order.time == replica.order
             && matches!(replica.sender, ReplicaSender::Holdfast { .. })
@@ -168,7 +171,8 @@ impl ReplicaRemoval<'_> {
         if let Some(newer) = self.newer_lock(&meta) {
             return Ok(DraftDecision::Keep(RemovalStep::MergeLock(newer)));
         }
-        // The sender has overridden only the retention that it knew. MinIO does not say which.
+        // Bypass only the governance retention that the sender knew, and so has bypassed itself.
+        // MinIO sends no lock, so it bypasses any.
         let sent = replica.state.as_ref().map(|state| state.lock);
         let bypass_governance = sent.is_none_or(|sent| sent.retention == meta.lock.retention);
         let tombstone = Draft { bypass_governance, ..tombstone };

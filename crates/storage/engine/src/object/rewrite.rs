@@ -1,4 +1,4 @@
-//! Replaces the metadata of a version, on condition that nobody changed it in between.
+//! Replaces the metadata of a version, on condition that no other write has changed it meanwhile.
 //!
 //! The new entry refers to the stored bytes as its parts, and drives keep bytes as long as any
 //! entry refers to them (INV-REF-1). A drive that lacks them holds the entry as missing, and is
@@ -58,13 +58,13 @@ use super::{
     get::live,
 };
 
-/// Times it starts again because another write came in between.
+/// The most attempts when other writes interfere.
 const ROUNDS_MAX: u32 = 8;
 
-/// Parts asked after at once.
+/// How many parts are checked concurrently.
 const PARTS_AT_ONCE: usize = 64;
 
-/// Changes the metadata of a version, and nothing else of it.
+/// Applies a revision, which changes only the metadata of a version.
 pub(super) async fn revise(
     objects: &Objects,
     object: (&str, &Bytes),
@@ -118,7 +118,8 @@ pub(super) async fn revise(
         {
             let set = objects.buckets.set_of(&live, key).await?;
             let key = RegisterKey::object(live.stamp.id, key.clone());
-            // This makes the sender send the body.
+            // If the stored body is lost, report the version as missing, so that the sender sends
+            // it.
             if find_lost(replica, set, live.stamp, &key).await?.is_some() {
                 return Err(StoreError::NoSuchVersion);
             }
@@ -128,7 +129,7 @@ pub(super) async fn revise(
     objects.buckets.with_live(bucket, work).await
 }
 
-/// One object written anew.
+/// The replacement of one version's metadata.
 pub(super) struct Rewriting<'a> {
     pub(super) objects: &'a Objects,
     /// Bucket and key.
@@ -137,29 +138,30 @@ pub(super) struct Rewriting<'a> {
     pub(super) version: Option<VersionId>,
     /// See [`Draft::bypass_governance`].
     pub(super) bypass_governance: bool,
-    /// What it is to notifications and replication, if anything.
+    /// The change that is reported to notifications and replication, if any.
     pub(super) change: Option<(ObjectChange, WriteCause)>,
-    /// Makes its record of the one that is there. May be called several times.
+    /// Computes the new record from the current one. May be called several times.
     pub(super) revise: &'a (dyn Fn(&ObjectMeta) -> Result<Rewritten, StoreError> + Send + Sync),
 }
 
-/// What an object's record becomes.
+/// The new record of an object.
 pub(super) struct Rewritten {
     pub(super) meta: ObjectMeta,
     pub(super) sums: Sums,
 }
 
-/// What becomes of entity tag, checksum and parts.
+/// What happens to the ETag, the checksum and the list of parts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sums {
     /// They stay, as do the version's ID and order: the write is a revision.
     Stay,
-    /// They are those of a body in one piece, with a checksum of this kind; `None`: of the kind that there was.
+    /// They become those of a single PUT, with a checksum of this algorithm. `None` keeps the
+    /// object's algorithm.
     Fresh(Option<Algorithm>),
 }
 
 impl Sums {
-    /// Whether those of an object are right as they are.
+    /// Whether the ETag, checksum and parts of `old` can be kept.
     fn are_of(self, old: &ObjectMeta) -> bool {
         match self {
             Self::Stay => true,
@@ -193,7 +195,7 @@ impl Rewriting<'_> {
             let revision = (self.revise)(&old)?;
             let is_revision = revision.sums == Sums::Stay;
             if is_revision {
-                // The version lives on, but its note does not.
+                // A revision does not inherit the entry's note, so its event must be stored first.
                 ensure_event(set, stamp, &key, &found.candidate).await?;
             }
             let (draft, meta) = self.draft(set, &question, found, (&old, revision)).await?;
@@ -210,8 +212,8 @@ impl Rewriting<'_> {
         Err(StoreError::ConditionalConflict)
     }
 
-    /// Whether all drives check the bytes of a revision. A version ID proves it, even if this node
-    /// has not yet seen that the level was raised.
+    /// Whether the cluster level guarantees that drives notice missing bytes of a revision. A
+    /// version ID other than `null` proves that level, even if this node has not yet seen it.
     fn has_level(&self, version: VersionId) -> bool {
         !version.is_null() || self.objects.sets.level() >= ClusterLevel::VERSIONS
     }
@@ -265,8 +267,8 @@ impl Rewriting<'_> {
 
 /// Writes `draft` if the register still holds the operation `read`, and returns whether it did.
 ///
-/// A body that was stored again goes on under newer stamps while its key stays in `set`. During a
-/// move the epoch rises faster than a large body can be stored once more.
+/// If the body was uploaded again, the write continues under newer stamps while its key stays in
+/// `set`. During a move, the epoch rises faster than a large body could be uploaded once more.
 async fn replace(
     set: &Set,
     mut stamp: BucketStamp,
@@ -326,7 +328,8 @@ async fn is_on_every_drive(
     Ok(are_everywhere(&register, &entry.parts).await)
 }
 
-/// Whether every drive holds its shard of each part that the object's entry names. The entry does not count them.
+/// Whether every drive holds its shard of each of these parts. The status of the object's entry
+/// does not cover them.
 async fn are_everywhere(register: &RegisterAt, parts: &[PartRef]) -> bool {
     let parts = parts.iter().filter(|part| part.geometry.has_data());
     let bodies: Vec<StoredBody> = parts.map(|part| register.clone().part(part)).collect();
@@ -344,7 +347,8 @@ async fn is_everywhere(part: StoredBody) -> bool {
     answers.len() == usize::from(drives.n()) && answers.iter().all(is_there)
 }
 
-/// The error for an object that no single body may hold, while a drive lacks some of it.
+/// The error for an object that some drive lacks shards of, and that is too large to be stored
+/// again as one body.
 fn too_large(set: &Set) -> StoreError {
     let (need, down) = (set.drives.n(), set.drives.health.down_count());
     let detail = "the metadata of an object larger than 5 GiB can only be changed while all its \

@@ -1,4 +1,4 @@
-//! What the sender of replication does with a version: it reads it, and stores its status.
+//! The operations of replication's sender: reading a version, and storing its replication status.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ use super::{
     rewrite::{Rewriting, Rewritten, Sums},
 };
 
-/// Gives the new record of a version, or `None` to leave it.
+/// Returns the new record of a version, or `None` to leave it unchanged.
 type StatusEdit<'a> = dyn Fn(&ObjectMeta) -> Option<ObjectMeta> + Send + Sync + 'a;
 
 pub(super) async fn version_state(
@@ -67,7 +67,7 @@ pub(super) async fn set_status(
             Some(meta)
         };
         let set = objects.buckets.set_of(&live, &change.key).await?;
-        // A revision would otherwise poll the drives until the write is settled.
+        // Wait until the write is settled, because the revision would otherwise poll the drives.
         let age = objects.sets.now_micros().saturating_sub(change.time_micros);
         let settled = 2 * set.drives.knobs.settle_every;
         if let Some(wait) = settled.checked_sub(Duration::from_micros(age)) {
@@ -113,7 +113,7 @@ async fn revise_marker(
     edit: &StatusEdit<'_>,
 ) -> Result<(), StoreError> {
     let key = RegisterKey::object(live.stamp.id, change.key.clone());
-    // Each further round follows the status of another destination.
+    // The loop repeats only if another write, such as another destination's status, came first.
     while let Some(found) = find(set, live, &key, Some(change.version)).await?
         && found.entry.kind == EntryKind::DeleteMarker
         && let Some(meta) = edit(&key_version(&found)?.meta)

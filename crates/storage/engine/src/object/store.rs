@@ -1,4 +1,5 @@
-//! The [`ObjectStore`] of an engine: each method counts an operation and hands it to its component.
+//! The engine's implementation of [`ObjectStore`]. Its methods count client operations for
+//! admission control, and delegate to the module that does the work.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -36,7 +37,7 @@ use super::{
     source,
 };
 
-/// Buckets, objects and uploads, as clients ask for them.
+/// Serves the operations on buckets, objects and uploads.
 pub struct Store {
     pub(crate) admission: Arc<Admission>,
     pub(crate) buckets: Arc<Buckets>,
@@ -384,8 +385,8 @@ impl ObjectStore for Store {
     }
 }
 
-/// A request that makes or deletes a bucket set no condition that could conflict: others came in between for too long, and
-/// stock clients repeat what is answered so.
+/// Reports a conflict with concurrent changes of a bucket or document as overload. The client set
+/// no condition that could conflict, and standard clients retry `SlowDown`.
 fn overtaken(error: StoreError) -> StoreError {
     match error {
         StoreError::ConditionalConflict => StoreError::Overloaded {

@@ -1,4 +1,4 @@
-//! A replica write restores the body of a version that has too few good shards.
+//! Uses a replica write to restore the body of a version that has too few intact shards.
 
 use holdfast_engine_api::{
     ObjectMeta, StoreError,
@@ -40,8 +40,8 @@ pub(crate) async fn find_lost(
     Ok(is_lost.then_some((found, stored)))
 }
 
-/// Gives such a copy the body of `draft`. It is a revision, so the order and the lock stay.
-/// Fails with [`IS_THERE`] if the copy needs no body.
+/// Replaces the lost body of the stored copy with that of `draft`. This is a revision, so the order
+/// and the lock stay. Fails with [`IS_THERE`] if the body is not lost, or has another size or ETag.
 #[dyn_async]
 pub(super) async fn restore_body(
     replica: &Replica,

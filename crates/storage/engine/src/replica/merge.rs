@@ -12,7 +12,8 @@ use holdfast_types::{Retention, RetentionMode};
 
 use super::{IS_THERE, check_age};
 
-/// Raises the time of the attribute that a local revision sets, even if the clock is behind it.
+/// Raises the time of the attribute that a local revision sets, even if the clock is behind that
+/// time.
 pub(crate) fn raise_times(revision: &Revision, meta: &mut ObjectMeta, now_micros: u64) {
     let written = meta.modified_micros;
     let raise = |time: &mut u64| *time = now_micros.max(written.max(*time) + 1);
@@ -22,7 +23,8 @@ pub(crate) fn raise_times(revision: &Revision, meta: &mut ObjectMeta, now_micros
         Revision::Acl(_) => raise(acl),
         Revision::Retention { .. } => raise(retention),
         Revision::LegalHold(_) => raise(legal_hold),
-        // An import does not know when its source changed. That source may send later changes.
+        // An import does not know when the attributes changed. Raise the times only minimally, so
+        // that later changes from the same source still win.
         Revision::Replica(_) => {
             for time in [tags, acl, retention, legal_hold] {
                 *time = written.max(*time) + 1;
@@ -32,7 +34,7 @@ pub(crate) fn raise_times(revision: &Revision, meta: &mut ObjectMeta, now_micros
     }
 }
 
-/// The record that [`Revision::Merge`] makes of `old`.
+/// Applies [`Revision::Merge`] to `old`. Fails with [`IS_THERE`] if that changes nothing.
 pub(crate) fn merged(
     old: &ObjectMeta,
     replica: &Replica,
@@ -44,7 +46,7 @@ pub(crate) fn merged(
         return Err(StoreError::NoSuchVersion);
     }
     let mut meta = old.clone();
-    // These have no time, so they only flow away from the original.
+    // Headers and user metadata have no time, so only a replica takes them, never the original.
     if let Some(sent) = metadata.filter(|_| old.origin.is_some()) {
         meta.headers.clone_from(&sent.headers);
         meta.user.clone_from(&sent.user);
@@ -77,7 +79,8 @@ fn fill_missing_times(sent: &mut ReplicaState, written: u64, stored: &ObjectMeta
 
 fn merge_tags_and_acl(meta: &mut ObjectMeta, sent: &ReplicaState, sender: ReplicaSender) {
     let written = meta.modified_micros;
-    // Values differ without a time if a release that kept none has changed them. The sender wins.
+    // If our value has no time, it may have been changed by a release that stored none. The sender
+    // wins then.
     let wins = |theirs: u64, ours: u64, wins_tie: bool| {
         ours <= written || theirs > ours || (theirs == ours && wins_tie)
     };

@@ -6,8 +6,9 @@
 //! | of Holdfast's form | that ID | that ID |
 //! | foreign | the ID of the order that was sent | that register |
 //!
-//! A foreign ID is kept in the version's metadata. Clients see and name only that ID, so a request
-//! that names one searches the versions of its key.
+//! A *foreign* ID is a version ID that Holdfast did not generate. It is kept in the version's
+//! metadata. Clients see and name only that ID, so a request that names one searches the versions
+//! of its key.
 
 pub(crate) mod lost_body;
 pub(crate) mod merge;
@@ -90,7 +91,7 @@ pub(crate) async fn find_register(
     key: &RegisterKey,
 ) -> Result<VersionId, StoreError> {
     let found = match replica.sender {
-        // It has compared the listings.
+        // The importer has compared the listings, so no search is needed.
         ReplicaSender::Importer => replica.version,
         // An import may have stored a foreign ID under a less exact time.
         _ => register_of(set, stamp, key, replica.version).await?,
@@ -116,7 +117,7 @@ pub(crate) async fn wait_for_clock(replica: &Replica, sets: &Sets) -> Result<(),
     Ok(())
 }
 
-/// The record of this version, given that of the body that was received.
+/// The record to store for a replica, from the record of its received body.
 pub(crate) fn stored_meta(replica: &Replica, mut received: ObjectMeta) -> ObjectMeta {
     if let Some(state) = &replica.state {
         received.tags.clone_from(&state.tags);
@@ -175,13 +176,14 @@ pub(crate) async fn check_bucket(
         None
     };
     let Some(refusal) = refusal else { return Ok(()) };
-    // A refused write reaches no drive that could report newer settings.
+    // Check the registry, because a refused write reaches no drive that could report newer
+    // settings.
     let current = Box::pin(buckets.newest(name)).await?.stamp;
     Err(if current == live.stamp { refusal } else { StoreError::BucketChanged { current } })
 }
 
-/// Writes `draft` unless the version is there, and returns its register.
-/// The bucket's quota does not apply.
+/// Writes `draft` unless the version exists, and returns its register. The bucket's quota does not
+/// apply.
 pub(crate) async fn write_replica(
     replica: &Replica,
     set: &Set,
@@ -218,7 +220,7 @@ pub(crate) async fn write_replica(
     }
 }
 
-/// Fails unless this version may replace what its register has.
+/// Fails unless the replica may replace the entry `found` in its register.
 fn check_replaces(
     replica: &Replica,
     key: &RegisterKey,
@@ -240,7 +242,8 @@ fn check_replaces(
     match replica.sender {
         ReplicaSender::Minio { .. } if is_same => Err(IS_THERE),
         _ if entry.order.time < replica.order => Ok(()),
-        // Two writes to an unversioned bucket can have one time. A later read shows which won.
+        // Two writes to an unversioned bucket can have the same time. Only a later read by the
+        // sender shows which came last.
         ReplicaSender::Holdfast { .. } if !is_same => match has_read_after(replica.sender, found) {
             true => Ok(()),
             false => Err(stale("the object may have been overwritten after it was read")),
@@ -249,8 +252,8 @@ fn check_replaces(
     }
 }
 
-/// The register of the version that a client calls `id`. If the key has no such version, it is
-/// `id` itself: a register that is empty.
+/// The register of the version that a client calls `id`. If the key has no such version, this is
+/// `id` itself, whose register is empty.
 pub(crate) async fn register_of(
     set: &Set,
     stamp: BucketStamp,
