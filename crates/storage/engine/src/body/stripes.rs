@@ -427,8 +427,8 @@ impl StripeReader {
         }
     }
 
-    /// Makes late shards that have replied sources again. They replace parity shards first, because
-    /// those require decoding.
+    /// Reinstates late shards as sources once they have replied. They replace parity shards first,
+    /// because those require decoding.
     fn take_back(&mut self, stripe: u64) {
         for mut late in std::mem::take(&mut self.late) {
             if stripe < late.back_at {
