@@ -33,8 +33,8 @@ pub enum Seniority {
 /// A position in a user's queue.
 type QueueTicket = (Seniority, u64);
 
-#[derive(Debug)]
 /// A resource that is divided among users, and the queue of requests for it.
+#[derive(Debug)]
 pub struct FairPool {
     capacity: usize,
     waiting_max: usize,
@@ -77,8 +77,8 @@ impl UserSlots {
         Self(FairPool::new(slots.max(1), waiting_max))
     }
 
-    #[must_use]
     /// Takes a slot for the request's user if that needs no waiting.
+    #[must_use]
     pub fn try_take(&self, request: &DriveWaits) -> Option<PoolGrant> {
         self.0.try_take(request.user(), 1)
     }
