@@ -358,7 +358,7 @@ fn check_life(day: &str, expires: &str, now: i64) -> S3Result<()> {
     if begins > now + CLOCK_SKEW_SECONDS_MAX {
         return Err(denied("AccessDenied", Some("Request is not valid yet"), &[]));
     }
-    let ends = begins + seconds;
+    let ends = begins.saturating_add(seconds);
     if seconds < 1 || now > ends {
         let elements = [
             ("X-Amz-Expires", expires),
@@ -522,4 +522,15 @@ pub(crate) fn not_signed(name: &str) -> S3Error {
     let mut error = denied("AccessDenied", Some(message), &[("HeadersNotSigned", name)]);
     error.set_status_code(StatusCode::FORBIDDEN);
     error
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_lifetime_of_a_url_from_before_1970_does_not_overflow() {
+        let error = check_life("19690101T000000Z", &i64::MIN.to_string(), 0).unwrap_err();
+        assert_eq!(error.message(), Some("Request has expired"));
+    }
 }
