@@ -27,6 +27,9 @@ def proxy(request, own_pair):
             with_keys(source, root_keys(destination), "site", "add", server.url)
         else:
             destination.s3().create_bucket(Bucket="data")
+            if request.param == "kms-mirror":
+                rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms"}}]}
+                destination.s3().put_bucket_encryption(Bucket="data", ServerSideEncryptionConfiguration=rules)
             mirror(own_pair, "data", f"{server.url}/data", "--delete")
         wait_replicated(source)
         yield server
@@ -76,6 +79,7 @@ def test_rotated_logs_arrive_oldest_first_and_other_overwrites_do_not_wait(own_p
 
 @pytest.mark.long
 @pytest.mark.parametrize("size", [5, 8 * MIB + 1])
+@pytest.mark.parametrize("proxy", ["standby", "mirror", "kms-mirror"], indirect=True)
 def test_swapped_objects_both_stay_at_the_destination(own_pair, proxy, size):
     """INV-FEED-8. The temporary name is gone before it is sent, and the last write keeps failing."""
     source, destination = (cluster.s3() for cluster in own_pair)

@@ -43,7 +43,7 @@ use http::{HeaderMap, Method};
 
 use super::{
     error::{SendError, SendResult},
-    headers::text,
+    headers::{SSE, text},
     reuse_scan::{ReuseScan, key_hash},
     spare_copy::SwapCopy,
     transfer::{ChangeTransfer, has_customer_key},
@@ -187,6 +187,7 @@ async fn find_copies(
     let mut copies = Vec::new();
     let Ok(size) = text(replaced, "content-length").parse::<u64>() else { return Ok(copies) };
     let etag = text(replaced, "etag").trim_matches('"');
+    let is_kms_encrypted = text(replaced, SSE).starts_with("aws:kms");
     let end = scan.last_rename(size, deleted_micros) + CLOCK_SKEW_MICROS_MAX;
     let middle = (size, deleted_micros, 0);
     let mut nearest: Vec<_> =
@@ -203,7 +204,10 @@ async fn find_copies(
         let (bucket_id, Some(other)) = found else { continue };
         let meta = &other.meta;
         // Multipart uploads and encryption give the same bytes another ETag.
-        let is_opaque = etag.contains('-') || meta.etag.contains('-') || meta.envelope().is_some();
+        let is_opaque = is_kms_encrypted
+            || etag.contains('-')
+            || meta.etag.contains('-')
+            || meta.envelope().is_some();
         let is_match = meta.etag == etag || (is_opaque && is_rare_size);
         // An object with SSE-C is never sent.
         if is_match && meta.size == size && !has_customer_key(meta) {
