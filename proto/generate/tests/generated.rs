@@ -13,6 +13,6 @@ fn generated_code_is_current() {
     }
     assert!(
         fs::read_to_string(COMMITTED).expect(COMMITTED) == CURRENT,
-        "proto/generated is outdated; run `UPDATE_GENERATED=1 cargo test --workspace --test generated`"
+        "run `UPDATE_GENERATED=1 cargo test --workspace --test generated`"
     );
 }

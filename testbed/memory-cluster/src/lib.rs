@@ -218,7 +218,7 @@ pub const fn bucket_stamp() -> BucketStamp {
 
 /// A body of these chunks, its digest a plain hash of its length.
 #[must_use]
-pub fn body_of(chunks: Vec<Bytes>) -> BoxBody {
+pub(crate) fn body_of(chunks: Vec<Bytes>) -> BoxBody {
     body_from(stream::iter(chunks.into_iter().map(Ok)))
 }
 

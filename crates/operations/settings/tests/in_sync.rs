@@ -38,7 +38,7 @@ fn settings_page_is_current() {
     }
     assert!(
         page == current,
-        "docs/settings.md differs from crates/operations/settings/src/table.rs; edit the table, and run \
+        "docs/settings.md differs from src/table.rs; edit the table, and run \
          `UPDATE_DOCS=1 cargo test -p holdfast-settings`"
     );
 }

@@ -433,14 +433,12 @@ async fn an_object_that_panics_does_not_block_the_objects_behind_it() {
         panic_on(Some(first.entry.operation));
         let nodes = scene.start_with_background();
         sleep(Duration::from_secs(40)).await;
-        let keys_held = || last.with_drive(last.drives()[0], |drive| drive.keys_held());
-        let objects = || keys_held().iter().filter(|key| key.name.starts_with(b"k")).count() as u64;
-        assert_eq!(objects(), OBJECTS - 1, "{worker}");
+        assert_eq!(scene.new_shards(), OBJECTS - 1, "{worker}");
         let panicked = nodes.iter().flat_map(|node| workers_where(node, |it| it.panics > 0));
         assert!(panicked.into_iter().any(|name| name == worker), "{worker}");
 
         panic_on(None);
         sleep(Duration::from_secs(60)).await;
-        assert_eq!(objects(), OBJECTS, "{worker}");
+        assert_eq!(scene.new_shards(), OBJECTS, "{worker}");
     }
 }
