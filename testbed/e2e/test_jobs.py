@@ -8,7 +8,7 @@ import pytest
 from harness import run, shared, until
 from replication import create_versioned, root_keys, versions
 from test_minio_admin import find_mc
-from test_upgrade import NEW, old  # noqa: F401
+from test_upgrade import NEW, RELEASED_LEVEL, old  # noqa: F401
 from test_upgrade import restart as restart_with
 
 REMOVE_MARKERS = {"Rules": [{"Filter": {}, "Status": "Enabled", "Expiration": {"ExpiredObjectDeleteMarker": True}}]}
@@ -109,7 +109,7 @@ def test_another_node_takes_over_from_a_dead_owner():
 
 @pytest.mark.long("it needs the previous release; CI runs jobs at the newest level")
 def test_jobs_run_beside_nodes_of_the_previous_release_and_survive_a_rollback(old, tmp_path):  # noqa: F811
-    """The level is never raised. Lifecycle comes last, because an old node would apply the rule without a job."""
+    """The level is never raised."""
     with shared(3, 1, holdfastd=old, scale="1/5000") as cluster:
         s3 = cluster.s3(2)
         create_versioned(s3, "docs")
@@ -133,5 +133,4 @@ def test_jobs_run_beside_nodes_of_the_previous_release_and_survive_a_rollback(ol
         s3.put_bucket_lifecycle_configuration(Bucket="docs", LifecycleConfiguration=REMOVE_MARKERS)
         until("the marker should expire", lambda: len(versions(s3, "docs")) == 2)
         until("its job should be listed", lambda: jobs_of(cluster, "lifecycle"))
-        level = cluster.ask("level", "show")
-        assert level["level"] < level["newest"]
+        assert cluster.ask("level", "show")["level"] == RELEASED_LEVEL

@@ -14,6 +14,7 @@ import pytest
 from harness import BIN, client, free_port, is_ready, run, until, wait_ready
 from test_minio_admin import find_mc
 from test_pools import ROOT, SECRET, Operator, fill, stored
+from test_upgrade import ADDS_A_LEVEL, LEVEL
 
 
 class Site:
@@ -208,16 +209,18 @@ def test_pools_that_died_before_an_upgrade_are_abandoned(start, folder):
     kept = readable(site.s3(), objects)
     site.kill(0)
     site.serve(0)
-    until("the way out should be named", lambda: "pool abandon" in admin("level", "show", check=False).stdout)
-    needs_raise = json.loads(admin("--json", "level", "show", check=False).stdout)["level"] < 4
-    assert ("level is raised to 4" in admin("pool", "abandon", 1, "--yes").stderr) == needs_raise
+    # A raise waits for the dead nodes, and names the way out.
+    expected = "pool abandon" if ADDS_A_LEVEL else f"at level {LEVEL}"
+    until("the level should be shown", lambda: expected in admin("level", "show", check=False).stdout)
+    assert "level is raised" not in admin("pool", "abandon", 1, "--yes").stderr
     admin("pool", "abandon", 2, "--yes")
     until("the level should be raised", lambda: admin("level", "raise", "--yes", check=False).returncode == 0)
     site.wait_ready(0)
     assert stored(site.s3()) == kept
-    site.serve(1, binary=old)
-    until("the old node should be refused", lambda: "the cluster is at level 5" in site.daemons[1].output())
-    assert not is_ready(site.ports[1])
+    if ADDS_A_LEVEL:
+        site.serve(1, binary=old)
+        until("the old node should be refused", lambda: f"the cluster is at level {LEVEL}" in site.daemons[1].output())
+        assert not is_ready(site.ports[1])
 
 
 def test_cancel_ends_the_decommission_of_the_named_pool(start, folder):

@@ -263,16 +263,10 @@ def test_an_upgrade_keeps_revocations(node, comment):
     drift = node.apply(TEAM, "--dry-run")
     edited = TEAM.replace("users:", "users:\n- {accessKey: eve, secretKey: from-the-file}")
     node.binary = BIN / "holdfastd"
-
-    def reports_skipped():
-        return "were skipped" in node.adminctl("status", "problems").stdout
-
     for text in (TEAM + comment, edited):
         node.restart_with(text)
         assert node.apply(text, "--dry-run") == drift
-        until("status should say if edits were skipped", lambda: reports_skipped() == bool(comment))
-    node.apply(edited)
-    until("the command should end that", lambda: not reports_skipped())
+        assert "were skipped" not in node.adminctl("status", "problems").stdout
 
 
 @pytest.mark.long("it restarts the nodes of a cluster; the Rust tests cover more sequences")

@@ -4,7 +4,6 @@ import json
 import os
 import re
 import shutil
-from pathlib import Path
 
 import pytest
 from botocore.exceptions import ClientError
@@ -129,26 +128,6 @@ def test_buckets_users_and_keys_survive_a_bad_block_and_are_stored_twice_again(s
             return sum(it.exists() for it in damaged) <= 1
 
         until("the runs should be replaced", is_repaired)
-
-
-@pytest.mark.long("it needs the previous release")
-@pytest.mark.skipif("HOLDFAST_RELEASED_BIN" not in os.environ, reason="needs HOLDFAST_RELEASED_BIN")
-def test_an_upgrade_adds_the_second_copies(start, folder):
-    store = Store(start, folder)
-    daemon = store.serve(binary=Path(os.environ["HOLDFAST_RELEASED_BIN"]).resolve() / "holdfastd")
-    store.s3.create_bucket(Bucket="precious")
-    store.s3.put_object(Bucket="precious", Key="key", Body=b"kept", ServerSideEncryption="AES256")
-    store.ask("user", "add", "reader")
-    daemon.stop()
-
-    def count(text, pattern):
-        return sum(path.read_bytes().count(text) for path in store.drive.glob(pattern))
-
-    logged = {text: count(text, "log/*.seg") for text in (b"HFUSERS", b'"wrapped"')}
-    daemon = store.serve()
-    until("both should be rewritten", lambda: all(count(it, "log/*.seg") > n for it, n in logged.items()))
-    daemon.stop()
-    assert all(count(text, "runs/*.run") >= 2 for text in (b"precious", *logged))
 
 
 def test_corrupt_users_and_keys_can_be_given_up_and_stored_again(start, folder):

@@ -84,8 +84,6 @@ def test_objects_of_an_outage_are_reencoded_and_clients_see_no_change(make):
 @pytest.mark.long("it needs the previous release")
 def test_objects_that_the_previous_release_left_are_reencoded(old, make):
     cluster = make(3, 1, holdfastd=old)
-    if cluster.ask("status")["level"] < 2:
-        pytest.skip("that release has no versions")
     cluster.fault("kill-node", 3)
     size = write_all_kinds(cluster.s3())
     before = seen_by_clients(cluster.s3())

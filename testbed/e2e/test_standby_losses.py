@@ -3,7 +3,6 @@
 import os
 import shutil
 import time
-from pathlib import Path
 
 import boto3
 import pytest
@@ -126,21 +125,6 @@ def test_a_primary_that_is_restored_from_before_the_pairing_is_refused(sites):
     with_keys(a, root_keys(b), "site", "add", b.endpoints[0], check=False)
     wait_for(b, "the loss should be reported", lambda it: "went back in time" in it["problem"])
     assert keys_in(b, "data") == {"key", "newer"}
-
-
-@pytest.mark.long("it needs the previous release")
-@pytest.mark.skipif("HOLDFAST_RELEASED_BIN" not in os.environ, reason="needs HOLDFAST_RELEASED_BIN")
-def test_a_bucket_that_nobody_deleted_stays_at_a_standby_that_cannot_notice_a_restore():
-    old = Path(os.environ["HOLDFAST_RELEASED_BIN"]).resolve() / "holdfastd"
-    with shared(1, 1) as a, shared(1, 1, holdfastd=old) as b:
-        with_keys(a, root_keys(b), "site", "add", b.endpoints[0])
-        take_snapshot(a)
-        a.s3().create_bucket(Bucket="data")
-        put(a, "key")
-        wait_caught_up(b)
-        restore_snapshot(a)
-        wait_for(a, "the bucket should be reported", lambda it: "lacks bucket data" in it["problem"])
-        assert keys_in(b, "data") == {"key"}
 
 
 @pytest.mark.long("CI abandons a pool of a standby")

@@ -16,7 +16,7 @@ from ldap_server import PACKAGE, PASSWORD, Slapd
 from model_hub import SETTINGS, HubClient, hub_client, write_files
 from replication import create_versioned, root_keys, two_clusters, versions, with_keys
 from test_standby import read, status, wait_caught_up, wait_role
-from test_upgrade import NEW, Load, marks, old, restart  # noqa: F401
+from test_upgrade import LEVEL, NEW, RELEASED_LEVEL, Load, marks, old, restart  # noqa: F401
 
 pytestmark = pytest.mark.skipif(not PACKAGE.exists(), reason="needs slapd")
 
@@ -86,7 +86,7 @@ def populate(primary, slapd, folder):
 
 def check_intact(load, objects, sessions):
     cluster = load.cluster
-    assert marks(cluster) == [5] * len(NODES)
+    assert marks(cluster) == [LEVEL] * len(NODES)
     for key, body in objects.items():
         assert read(random.choice(load.clients), "data", key) == body, key
     for url, session in zip(itertools.cycle(cluster.endpoints), sessions):
@@ -101,7 +101,7 @@ def test_both_sites_are_upgraded_without_a_failed_request(old, slapd, folder, fi
     env = SETTINGS | slapd.settings() | {"HOLDFAST_LDAP_REFRESH_INTERVAL": "5s"}
     with two_clusters(len(NODES), holdfastd=old, env=env) as sites, ExitStack() as running:
         primary, standby = sites
-        assert set(marks(primary) + marks(standby)) == {4}
+        assert set(marks(primary) + marks(standby)) == {RELEASED_LEVEL}
         group, access_key = populate(primary, slapd, folder)
         own_urls = [f"--primary-url={url}" for url in primary.endpoints]
         with_keys(primary, root_keys(standby), "site", "add", *standby.endpoints, *own_urls)

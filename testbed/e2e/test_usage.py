@@ -130,7 +130,6 @@ def test_objects_of_the_previous_release_are_counted(folder):
         s3.delete_object(Bucket="old", Key="19")
         restart(cluster, 1, BIN / "holdfastd")
         assert until("the usage should be known", lambda: usage(cluster, "old")) == (19, 19, 0, 171)
-        done = cluster.adminctl("bucket", "quota", "set", "old", "1G", check=False)
-        assert ("adminctl level raise" in done.stderr) == (cluster.ask("level", "show")["level"] == 1)
+        cluster.adminctl("bucket", "quota", "set", "old", "1G")
     finally:
         cluster.down()
