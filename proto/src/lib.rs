@@ -19,17 +19,25 @@ pub mod v1 {
     include!("../generated/holdfast.fabric.v1.rs");
 }
 
-/// The oldest protocol version this build speaks.
-pub const PROTOCOL_MIN: u32 = 3;
+/// The oldest protocol version this build speaks: the newest one of the previous release.
+pub const PROTOCOL_MIN: u32 = 7;
 
-/// The newest protocol version this build speaks. Versions 4 to 7 come with cluster levels 2 to 5.
+/// The first release that speaks [`PROTOCOL_MIN`], for error messages.
+pub const RELEASE_MIN: &str = "0.3";
+
+/// The newest protocol version this build speaks.
 pub const PROTOCOL_MAX: u32 = 7;
 
-/// The oldest protocol version that a cluster at `level` allows (INV-LEVEL-2).
+/// The protocol version that came with `level`. A cluster at that level allows no older one
+/// (INV-LEVEL-2).
+///
+/// A handshake announces the sender's level in this form, and the receiver adopts that level
+/// (INV-LEVEL-1). So the result must not be rounded up to [`PROTOCOL_MIN`]: that would raise the
+/// level of a cluster without its operator.
 #[must_use]
-pub const fn protocol_min(level: holdfast_types::ClusterLevel) -> u32 {
+pub const fn protocol_of_level(level: holdfast_types::ClusterLevel) -> u32 {
     match level.0 {
-        ..=1 => PROTOCOL_MIN,
+        ..=1 => 3,
         2 => 4,
         3 => 5,
         4 => 6,

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use holdfast_minio_drives::MinioIdentities;
-use holdfast_types::{legacy_messages, view::ImportedView};
+use holdfast_types::view::ImportedView;
 use serde_json::Value;
 
 use super::{
@@ -129,7 +129,7 @@ impl UsersPass<'_> {
             self.report.problem(subject, &format!("{kind} {name}: {why}"));
         } else if outcome == "withheld" {
             self.report.warn(subject, &format!("{kind} {name}: {why}"));
-        } else if is_left_out.unwrap_or_else(|| legacy_messages::is_left_out(why)) {
+        } else if *is_left_out == Some(true) {
             self.report.warn(subject, &format!("{kind} {name}: not imported, because {why}"));
         }
     }

@@ -16,7 +16,7 @@ use holdfast_engine::Engine;
 use holdfast_engine_api::StoreError;
 use holdfast_fabric::{Host, RemoteNode};
 use holdfast_macros::dyn_async;
-use holdfast_proto::{PROTOCOL_MIN, v1, value};
+use holdfast_proto::{v1, value};
 use holdfast_types::{
     ClusterId, ClusterLevel, SharedLevel, node_url::authority_of, view::LevelView,
 };
@@ -60,7 +60,6 @@ impl LevelNode {
         let reply = match self {
             Self::Me(host, _) => host.level(request).await,
             Self::Peer(peer) => match peer.peer().await {
-                Ok(session) if session.protocol == PROTOCOL_MIN => return Err(is_older(name)),
                 Ok(_) => peer.level(request).await,
                 Err(_) => return Err(is_unreachable(name)),
             },

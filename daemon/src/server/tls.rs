@@ -85,7 +85,7 @@ async fn turn_away(stream: &mut TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// Nodes of version 0.2 look for this text. Later ones read the HTTP/2 error code.
+/// The message for a client without TLS. Nodes read the HTTP/2 error code instead.
 const TLS_MARK: &str = "this port speaks TLS";
 
 /// An S3 error for a client of HTTP/1.1.

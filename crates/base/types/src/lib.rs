@@ -28,7 +28,6 @@
 //! | [`footprint`] | the space that versions take beyond their size and parity |
 //! | [`moves`] | the progress of data moves between pools |
 //! | `mutant` | harmful bytes, for tests of whatever reads bytes |
-//! | [`legacy_messages`] | facts that version 0.2 sends only as text |
 //! | [`level`] | the cluster level, which selects formats and messages |
 //! | [`limits`] | every limit, with its reason |
 //! | [`sabotage`] | bugs that test builds plant to see them caught |
@@ -47,7 +46,6 @@ pub mod footprint;
 pub mod geometry;
 pub mod id;
 pub mod key;
-pub mod legacy_messages;
 pub mod level;
 pub mod limits;
 pub mod lock;

@@ -68,7 +68,6 @@ pub use self::{
 };
 use crate::{
     drive::{DriveCause, DriveIo, DriveState},
-    legacy_messages,
     level::ClusterLevel,
 };
 
@@ -196,7 +195,7 @@ pub struct DriveView {
     /// the name of a state.
     #[serde(default)]
     pub detail: String,
-    /// Why it is out of service; `None` from older releases. Use [`Self::has_cause`].
+    /// Why it is out of service. Use [`Self::has_cause`].
     #[serde(default)]
     pub cause: Option<DriveCause>,
     /// Its location in the layout, as `http://host:port/path`, if it was moved from there;
@@ -212,7 +211,7 @@ impl DriveView {
     /// Whether it is out of service for this cause.
     #[must_use]
     pub fn has_cause(&self, cause: DriveCause) -> bool {
-        self.cause.unwrap_or_else(|| legacy_messages::drive_cause(&self.detail)) == cause
+        self.cause.unwrap_or_default() == cause
     }
 }
 

@@ -1,7 +1,7 @@
 //! What has stopped and why, in one sentence.
 
 use holdfast_types::{
-    DriveCause, ErrorCause, legacy_messages,
+    DriveCause,
     view::{ACCEPT_COMMAND, ClusterView, DriveView, NodeView, SetView},
 };
 
@@ -12,7 +12,7 @@ const NAMES_MAX: usize = 4;
 
 /// Whether a message reports that a request found no quorum. Warnings have no field for that.
 pub(crate) fn is_quorum_error(message: &str) -> bool {
-    legacy_messages::error_cause(message) == Some(ErrorCause::NoQuorum)
+    message.contains(" lacks drives: need ")
 }
 
 /// The one problem that every page of the console shows: an outage, or else unreachable nodes.
@@ -157,7 +157,10 @@ mod tests {
             nodes: vec![down],
             sets: (0..8).map(set).collect(),
             drives: vec![
-                drive("http://a", DriveState::Offline, "an operator took it out"),
+                DriveView {
+                    cause: Some(DriveCause::Operator),
+                    ..drive("http://a", DriveState::Offline, "an operator took it out")
+                },
                 drive("http://a", DriveState::Faulty, "fsync failed"),
                 drive("http://b", DriveState::Offline, "transport error"),
             ],

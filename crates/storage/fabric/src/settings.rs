@@ -31,20 +31,8 @@ pub(crate) const EXCHANGE_MESSAGE_BYTES_MAX: usize =
 /// Connections for shard streams to one peer, never shared with control.
 pub const BULK_CONNECTIONS: usize = 4;
 
-/// The first protocol version with read streams. Older peers get one gRPC stream for each read.
-pub(crate) const READ_STREAMS_PROTOCOL: u32 = 6;
-
-/// The first protocol version with reports of the drives' progress.
-pub(crate) const PROGRESS_PROTOCOL: u32 = 7;
-
-/// The first protocol version in which a message of an upload has blocks for several drives.
-pub(crate) const JOINED_BLOCKS_PROTOCOL: u32 = 7;
-
 /// The most bytes of blocks that are joined into one message.
 pub(crate) const JOINED_BYTES_MAX: usize = 1 << 20;
-
-/// The first protocol version with packed calls.
-pub(crate) const PACKED_CALLS_PROTOCOL: u32 = 6;
 
 /// Connections for read streams to one peer. They carry no uploads, which would delay the credits.
 pub(crate) const READ_CONNECTIONS: usize = 4;
@@ -72,15 +60,11 @@ pub(crate) const READ_CREDIT_BLOCKS_MAX: u32 = 1 << 16;
 /// for another shard.
 pub(crate) const READ_CREDIT_WAIT: Duration = STREAM_IDLE.saturating_mul(2);
 
-/// The HTTP/2 window of a stream that a node reads. It bounds the bytes that lie there when nobody takes them. It holds
-/// exactly two chunks with their heads, so that its end cuts none: a chunk that comes in two frames has to be copied
-/// into one piece.
-pub(crate) const fn read_window_bytes(chunk_bytes: u32) -> u32 {
-    2 * (chunk_bytes + READ_HEAD_BYTES)
+/// The HTTP/2 window of any other response. It limits the memory of bytes that were received but
+/// not yet consumed.
+pub(crate) const fn response_window_bytes(chunk_bytes: u32) -> u32 {
+    2 * chunk_bytes
 }
-
-/// The bytes before a chunk that is read: a frame's header, a tag and a length (`frame::blocks_head`).
-pub(crate) const READ_HEAD_BYTES: u32 = 9;
 
 /// The HTTP/2 window of one connection, as large as it can be. The windows of streams bound the receiver's memory. If
 /// some streams could fill the connection's window, all others would wait for their readers.

@@ -81,7 +81,7 @@ pub struct NodeKmsView {
     /// Its problems with the key ring, each with its fix.
     pub warnings: Vec<String>,
     /// The warning which says that it cannot unwrap the whole ring; empty if it can, and `None`
-    /// from older releases. Use [`Self::unwrap_failure`].
+    /// if it sent no report. Use [`Self::unwrap_failure`].
     pub unwrap_error: Option<String>,
     /// Why the node sent no report; empty if it sent one.
     pub error: String,
@@ -97,10 +97,7 @@ impl NodeKmsView {
     /// Why the node cannot unwrap the whole ring.
     #[must_use]
     pub fn unwrap_failure(&self) -> Option<&String> {
-        match &self.unwrap_error {
-            Some(error) => (!error.is_empty()).then_some(error),
-            None => crate::legacy_messages::unwrap_failure(&self.warnings),
-        }
+        self.unwrap_error.as_ref().filter(|error| !error.is_empty())
     }
 }
 

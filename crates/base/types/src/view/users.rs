@@ -112,7 +112,7 @@ pub struct ImportedView {
     pub outcome: String,
     /// Why it was skipped, was withheld or failed.
     pub why: String,
-    /// Whether it was skipped although the cluster lacks it; `None` from older releases.
+    /// Whether it was skipped although the cluster lacks it.
     pub is_left_out: Option<bool>,
 }
 

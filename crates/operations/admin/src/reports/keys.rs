@@ -83,7 +83,6 @@ pub fn warnings(status: &RingStatus) -> Vec<String> {
     unwrap_failures(status).into_iter().chain(root_warning(status)).collect()
 }
 
-/// Version 0.2 recognises these warnings by the word "unwrap".
 fn unwrap_failures(status: &RingStatus) -> Vec<String> {
     let Some(root) = &status.root else { return Vec::new() };
     let mut warnings = Vec::new();

@@ -1,6 +1,6 @@
 //! Why an S3 request failed.
 
-use holdfast_types::{ErrorCause, legacy_messages};
+use holdfast_types::ErrorCause;
 use http::StatusCode;
 use serde::Deserialize;
 
@@ -133,10 +133,7 @@ impl ErrorDocument {
     /// The cause, if the server is Holdfast and the code is ambiguous.
     #[must_use]
     pub fn cause(&self) -> Option<ErrorCause> {
-        match &self.cause {
-            Some(name) => ErrorCause::named(name),
-            None => legacy_messages::error_cause(&self.message),
-        }
+        self.cause.as_deref().and_then(ErrorCause::named)
     }
 
     /// The error of the request that got this response.

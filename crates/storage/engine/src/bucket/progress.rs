@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use holdfast_engine_api::{StoreError, error::damaged};
 use holdfast_register::{Candidate, bucket::KeyRange};
-use holdfast_types::{BucketId, EntryKind, RegisterKey, codec::CodecError, legacy_messages};
+use holdfast_types::{BucketId, EntryKind, RegisterKey, codec::CodecError};
 use prost::Message;
 
 use crate::set::draft::{Draft, DraftDecision};
@@ -126,7 +126,8 @@ pub(crate) struct Blocker {
 
 impl Blocker {
     pub(crate) fn waits_for_space(&self) -> bool {
-        self.is_about_space.unwrap_or_else(|| legacy_messages::waits_for_space(&self.cause))
+        // A record that release 0.2 stored has only the text.
+        self.is_about_space.unwrap_or_else(|| self.cause.contains("the move waits for free space"))
     }
 }
 

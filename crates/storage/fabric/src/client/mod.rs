@@ -189,15 +189,12 @@ impl RemoteNode {
         answer.map(|witnessed| witnessed.known)
     }
 
-    /// Sends the newest marks of this node's drives, unless the peer's release stores none.
+    /// Sends the newest marks of this node's drives.
     ///
     /// # Errors
     /// When the node cannot be reached.
     #[dyn_async]
     pub async fn report_progress(&self, own: Vec<v1::ProgressMark>) -> Result<(), DriveError> {
-        if self.peer().await?.protocol < settings::PROGRESS_PROTOCOL {
-            return Ok(());
-        }
         let report = v1::ProgressReport { own, stored: Vec::new() };
         self.startup(|mut client| async move { client.progress(report).await }).await.map(drop)
     }
@@ -280,8 +277,7 @@ impl RemoteNode {
         batch: &[(DriveId, DriveRequest)],
     ) -> Result<PartialReply, CallFault> {
         let call = |session: Arc<ClientSession>| async move {
-            let may_pack = session.peer.protocol >= settings::PACKED_CALLS_PROTOCOL;
-            let packed = may_pack.then(|| wire::packed::call(deadline, batch)).flatten();
+            let packed = wire::packed::call(deadline, batch);
             let mut message = packed.unwrap_or_else(|| wire::call(deadline, batch));
             message.parts = true;
             if let Some(context) = holdfast_trace::outgoing() {
@@ -338,9 +334,7 @@ async fn within<T>(
         Err(_) => Err(CallFault::Lost(format!("no response within {deadline:?}"))),
         Ok(Err(status)) => {
             let fault = CallFault::of(&status);
-            // A node of an older release does not know the method; its connection is sound.
-            let is_unknown = status.code() == tonic::Code::Unimplemented;
-            if !is_unknown && !matches!(fault, CallFault::Refused(_)) {
+            if !matches!(fault, CallFault::Refused(_)) {
                 session.give_up();
             }
             Err(fault)
@@ -373,12 +367,7 @@ impl Node for RemoteNode {
 
     async fn read_shard(&self, read: ShardRead) -> Result<BlockStream, DriveError> {
         let wanted = &read;
-        let open = |session: Arc<ClientSession>| async move {
-            if session.peer.protocol >= settings::READ_STREAMS_PROTOCOL {
-                return session.read_shard(wanted).await;
-            }
-            Box::pin(streams::read_shard(&self.config.url, &session, wanted)).await
-        };
+        let open = |session: Arc<ClientSession>| async move { session.read_shard(wanted).await };
         self.renewing(open).await.map_err(|fault| fault.error(&self.config.url, read.drive))
     }
 }

@@ -8,7 +8,7 @@ use std::sync::{
 use bytes::Bytes;
 use holdfast_drive_api::{ShardRead, node::BlockStream};
 use holdfast_proto::{
-    PROTOCOL_MAX, protocol_min,
+    PROTOCOL_MAX, PROTOCOL_MIN, protocol_of_level,
     v1::{self, control_client::ControlClient, startup_client::StartupClient},
 };
 use holdfast_types::{ClusterId, ErrorClass};
@@ -22,7 +22,7 @@ use crate::{
     RemoteConfig, settings,
     wire::{
         auth::check_clock,
-        fault::{CallFault, refusal},
+        fault::{CallFault, refusal, too_old},
     },
 };
 
@@ -109,7 +109,7 @@ impl ClientSession {
         let open = |channel| Exchange::open(channel, &signer, broken.clone());
         let exchanges = futures::future::try_join_all(channels.map(open));
         let control = SignedChannel::new(control, signer.clone());
-        let compared = Box::pin(compare_progress(control.clone(), &config, peer.protocol));
+        let compared = Box::pin(compare_progress(control.clone(), &config));
         let (exchanges, ()) = futures::future::try_join(exchanges, compared).await?;
         let bulk = (0..settings::BULK_CONNECTIONS)
             .map(|_| BulkConnection { channel: dial(), streams: Arc::default() });
@@ -194,7 +194,7 @@ fn endpoint(url: &str, chunk_bytes: u32) -> Result<Endpoint, Status> {
     })?;
     Ok(endpoint
         .connect_timeout(settings::CONNECT_TIMEOUT)
-        .initial_stream_window_size(settings::read_window_bytes(chunk_bytes))
+        .initial_stream_window_size(settings::response_window_bytes(chunk_bytes))
         .initial_connection_window_size(settings::CONNECTION_WINDOW_BYTES)
         .max_frame_size(chunk_bytes)
         .http2_adaptive_window(false)
@@ -206,14 +206,8 @@ fn endpoint(url: &str, chunk_bytes: u32) -> Result<Endpoint, Status> {
 
 /// INV-MEMBER-3: when this returns, both nodes have closed the drives that the other one's marks
 /// show to be stale.
-async fn compare_progress(
-    channel: SignedChannel,
-    config: &RemoteConfig,
-    protocol: u32,
-) -> Result<(), Status> {
-    if let Some(witness) = &config.progress
-        && protocol >= settings::PROGRESS_PROTOCOL
-    {
+async fn compare_progress(channel: SignedChannel, config: &RemoteConfig) -> Result<(), Status> {
+    if let Some(witness) = &config.progress {
         let report = v1::ProgressReport { own: Vec::new(), stored: witness.stored() };
         let reply = StartupClient::new(channel).progress(report).await?;
         witness.receive(reply.get_ref());
@@ -230,7 +224,7 @@ async fn shake_hands(
     let cluster =
         here.cluster.map_or_else(Bytes::new, |id| holdfast_proto::value::id(id.to_bytes()));
     let asked = v1::HandshakeRequest {
-        protocol_min: protocol_min(here.level.get()),
+        protocol_min: protocol_of_level(here.level.get()),
         protocol_max: PROTOCOL_MAX,
         cluster,
         layout_generation: here.layout_generation,
@@ -245,6 +239,9 @@ async fn shake_hands(
         let why = "the response does not prove knowledge of the cluster secret; something else is \
              listening at this address";
         return Err(refusal(ErrorClass::Denied, why));
+    }
+    if reply.protocol < PROTOCOL_MIN {
+        return Err(too_old(&config.url, reply.protocol));
     }
     check_clock(config.clock.wall_micros(), reply.wall_micros)?;
     let known = |bytes: &[u8], field| {

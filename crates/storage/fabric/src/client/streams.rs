@@ -3,24 +3,16 @@
 use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
-use futures::{StreamExt, stream};
-use holdfast_drive_api::{
-    DriveError, ShardRead, UploadHandle, UploadTarget,
-    node::{BlockStream, Blocks, ShardUpload},
-};
+use holdfast_drive_api::{DriveError, UploadHandle, UploadTarget, node::ShardUpload};
 use holdfast_macros::dyn_async;
 use holdfast_proto::v1;
 use holdfast_types::{DriveId, ErrorClass, limits};
-use http_body_util::Full;
 use prost::Message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tonic::{Status, body::Body, transport::Channel};
 
 use crate::{
-    settings::{
-        JOINED_BLOCKS_PROTOCOL, JOINED_BYTES_MAX, MESSAGE_BYTES_MAX, MESSAGES_IN_FLIGHT,
-        STREAM_IDLE,
-    },
+    settings::{JOINED_BYTES_MAX, MESSAGE_BYTES_MAX, MESSAGES_IN_FLIGHT, STREAM_IDLE},
     wire::{
         self,
         fault::CallFault,
@@ -37,8 +29,6 @@ use super::{
 
 /// The method that takes shards.
 pub(crate) const UPLOAD_PATH: &str = "/holdfast.fabric.v1.Bulk/Upload";
-/// The method that gives a shard's blocks.
-pub(crate) const READ_SHARD_PATH: &str = "/holdfast.fabric.v1.Bulk/ReadShard";
 
 struct RemoteUpload {
     url: String,
@@ -48,8 +38,8 @@ struct RemoteUpload {
     /// The error that ended the stream early. Every later call returns it.
     ended: Option<DriveError>,
     /// One permit, which joined blocks hold until the socket has taken them. HTTP/2 would queue
-    /// several such messages, whose memory nobody counts. `None` if the peer cannot read them.
-    joined_turn: Option<Arc<Semaphore>>,
+    /// several such messages, whose memory nobody counts.
+    joined_turn: Arc<Semaphore>,
     _place: StreamPermit,
 }
 
@@ -85,15 +75,13 @@ pub async fn upload(
     let request = signed(signer, signer.stamp(), UPLOAD_PATH, &first[5..], body);
     let answer = open_stream(channel, request, session).await?;
     let (url, targets) = (url.to_owned(), targets.to_vec());
-    let can_join = session.peer.protocol >= JOINED_BLOCKS_PROTOCOL;
-    let joined_turn = can_join.then(|| Arc::new(Semaphore::new(1)));
     Ok(Box::new(RemoteUpload {
         url,
         targets,
         queue,
         answer,
         ended: None,
-        joined_turn,
+        joined_turn: Arc::new(Semaphore::new(1)),
         _place: place,
     }))
 }
@@ -141,10 +129,9 @@ impl ShardUpload for RemoteUpload {
     }
 
     fn joined_targets_max(&self) -> usize {
-        let first = self.targets.first().filter(|_| self.joined_turn.is_some());
         let fitting =
             |one: &UploadTarget| JOINED_BYTES_MAX / one.geometry.block_bytes.max(1) as usize;
-        first.map_or(1, fitting).max(1)
+        self.targets.first().map_or(1, fitting).max(1)
     }
 
     async fn send_joined(
@@ -197,7 +184,7 @@ impl RemoteUpload {
 
     /// Waits until the socket has taken the previous joined blocks.
     async fn wait_for_turn(&mut self) -> Result<OwnedSemaphorePermit, DriveError> {
-        let turn = self.joined_turn.clone().expect("blocks are joined only for a peer that can");
+        let turn = self.joined_turn.clone();
         let waited = tokio::select! {
             biased;
             turn = tokio::time::timeout(STREAM_IDLE, turn.acquire_owned()) => turn.map(Result::ok),
@@ -260,49 +247,6 @@ impl RemoteUpload {
     }
 }
 
-/// Opens a gRPC stream for one read, from a peer that has no read streams.
-///
-/// # Errors
-/// The drive's error, or why the node could not be asked.
-pub async fn read_shard(
-    url: &str,
-    session: &ClientSession,
-    read: &ShardRead,
-) -> Result<BlockStream, CallFault> {
-    let drive = read.drive;
-    let frame = message_frame(&wire::shard_read(read));
-    let body = Body::new(Full::new(frame.clone()));
-    let signer = &session.signer;
-    let request = signed(signer, signer.stamp(), READ_SHARD_PATH, &frame[5..], body);
-    let (channel, place) = session.bulk();
-    let reader = open_stream(channel, request, session).await?;
-    let state = Some((reader, place, url.to_owned()));
-    let blocks = stream::unfold(state, move |state| async move {
-        let (mut reader, place, url) = state?;
-        match next_blocks(&mut reader).await {
-            Ok(Some(blocks)) => Some((Ok(Blocks::unseen(blocks)), Some((reader, place, url)))),
-            Ok(None) => None,
-            Err(status) => Some((Err(stream_error(&url, &status, drive)), None)),
-        }
-    });
-    Ok(blocks.boxed())
-}
-
-async fn next_blocks(reader: &mut MessageReader<Body>) -> Result<Option<Bytes>, Status> {
-    let Some(message) = reader.next(MESSAGE_BYTES_MAX).await? else {
-        // A complete stream ends with a status. A stream without one was cut.
-        let status = reader.trailers().and_then(Status::from_header_map);
-        return match status {
-            Some(status) if status.code() == tonic::Code::Ok => Ok(None),
-            Some(status) => Err(status),
-            None => Err(Status::unknown("the stream was interrupted")),
-        };
-    };
-    let blocks = v1::Blocks::decode(message)
-        .map_err(|error| Status::internal(format!("decode blocks: {error}")))?;
-    Ok(Some(blocks.blocks))
-}
-
 #[cfg(test)]
 mod tests {
     use holdfast_types::{
@@ -311,6 +255,7 @@ mod tests {
 
     use super::*;
     use holdfast_drive_api::Scope;
+    use http_body_util::Full;
 
     /// The story: a node that answered before the end of the stream was sent counted as down, and its shard as lost.
     /// Goal: its answer counts. Method: a node that takes the last message, answers, and takes no more.
@@ -338,7 +283,7 @@ mod tests {
             queue,
             answer: MessageReader::new(Body::new(Full::new(message_frame(&reply)))),
             ended: None,
-            joined_turn: None,
+            joined_turn: Arc::new(Semaphore::new(1)),
             _place: StreamPermit::default(),
         });
         let node = async move {

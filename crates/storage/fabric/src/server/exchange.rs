@@ -5,14 +5,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::{
-    StreamExt,
-    future::BoxFuture,
-    stream::{self, FuturesUnordered},
-};
+use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use holdfast_drive_api::{
     DriveError, DriveRequest,
-    node::{self, Answers, Node},
+    node::{self, Answers},
 };
 use holdfast_proto::v1;
 use holdfast_trace::Counter;
@@ -172,7 +168,7 @@ impl Serving {
             parent: std::mem::take(&mut call.traceparent),
             state: std::mem::take(&mut call.tracestate),
         };
-        let (permit, in_parts) = (self.host.admit_call()?, call.parts);
+        let permit = self.host.admit_call()?;
         let is_packed = !call.packed.is_empty();
         let (deadline, batch) = wire::read_call(call).map_err(|error| malformed(&error))?;
         let number = part.number;
@@ -182,17 +178,14 @@ impl Serving {
             return Ok(ReplyPart::last(answer));
         }
         Counter::PeerCalls.count(1);
-        let node = self.host.node()?.clone();
+        let node = self.host.node()?;
         let deadline = deadline.min(Duration::from_micros(limits::CALL_MICROS));
         let span = || holdfast_trace::span!("fabric.serve", otel.kind = "server", method = "call");
         let span = holdfast_trace::incoming(&context, span);
         let asked = batch.len();
         let is_heavy = is_heavy(&batch);
         // The node's own span begins here.
-        let answers = span.in_scope(|| match in_parts {
-            true => node.ask(deadline, batch),
-            false => whole(node, deadline, batch),
-        });
+        let answers = span.in_scope(|| node.ask(deadline, batch));
         let _held = (room, permit);
         let called =
             Called { number, answers, asked, left: asked, is_heavy, is_packed, span, _held };
@@ -204,12 +197,6 @@ impl Serving {
 fn is_heavy(batch: &[(DriveId, DriveRequest)]) -> bool {
     let is_scan = |(_, request): &(DriveId, DriveRequest)| matches!(request, DriveRequest::Scan(_));
     batch.len() >= HEAVY_CALL_REQUESTS || batch.iter().any(is_scan)
-}
-
-/// All answers in one part, for callers that do not accept several.
-fn whole(node: Arc<dyn Node>, deadline: Duration, batch: Vec<(DriveId, DriveRequest)>) -> Answers {
-    let all = async move { node.call(deadline, batch).await.into_iter().enumerate().collect() };
-    stream::once(all).boxed()
 }
 
 /// A call that the drives work on.

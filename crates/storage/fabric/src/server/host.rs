@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use holdfast_drive_api::{DriveError, node::Node};
 use holdfast_macros::dyn_async;
-use holdfast_proto::{PROTOCOL_MAX, PROTOCOL_MIN, protocol_min, v1, value};
+use holdfast_proto::{PROTOCOL_MAX, PROTOCOL_MIN, protocol_of_level, v1, value};
 use holdfast_types::{
     ClusterId, ClusterLevel, ErrorClass, SharedLevel,
     seam::{Clock, Random},
@@ -23,7 +23,7 @@ use crate::{
     settings,
     wire::{
         auth::{self, CallKey, Stamp, check_clock},
-        fault::{malformed, refusal},
+        fault::{malformed, refusal, too_old},
     },
 };
 
@@ -197,7 +197,7 @@ impl Host {
     /// Refuses a peer whose build is too old for the cluster level (INV-LEVEL-2).
     pub(crate) fn check_level(&self, peer: &SessionPeer) -> Result<(), Status> {
         let level = self.level.get();
-        if peer.protocol >= protocol_min(level) {
+        if peer.protocol >= protocol_of_level(level) {
             return Ok(());
         }
         let message = format!(
@@ -311,13 +311,13 @@ impl Host {
         let nonce = value::read_id(&asked.nonce, "nonce").map_err(|e| malformed(&e))?;
         let now = self.config.clock.wall_micros();
         let admitted = self.sessions.lock().admit_handshake(now, asked.wall_micros, nonce);
-        admitted.inspect_err(|error| {
+        let agreed = admitted.map_err(Status::from).and_then(|()| agree(asked));
+        let protocol = agreed.inspect_err(|status| {
             if self.may_tell() {
-                tracing::warn!(peer = asked.name, "rejected a handshake: {error}");
+                tracing::warn!(peer = asked.name, "rejected a handshake: {}", status.message());
             }
         })?;
         let here = self.config.here.borrow().clone();
-        let protocol = agree(asked)?;
         check_cluster(here.cluster, asked)?;
         let peer = SessionPeer { name: asked.name.clone(), protocol };
         self.check_level(&peer)?;
@@ -326,7 +326,7 @@ impl Host {
         let is_member = here.cluster.is_some() && !asked.cluster.is_empty();
         if is_member {
             let levels = (ClusterLevel::FIRST.0..=ClusterLevel::NEWEST.0).map(ClusterLevel);
-            let reached = levels.filter(|level| protocol_min(*level) <= asked.protocol_min);
+            let reached = levels.filter(|level| protocol_of_level(*level) <= asked.protocol_min);
             self.level.raise(reached.max().unwrap_or_default());
         }
         let answer = self.config.random.next_u128().to_be_bytes();
@@ -350,8 +350,11 @@ impl Host {
 
 /// The newest version of the protocol that both nodes speak.
 fn agree(asked: &v1::HandshakeRequest) -> Result<u32, Status> {
+    if asked.protocol_max < PROTOCOL_MIN {
+        return Err(too_old(&asked.name, asked.protocol_max));
+    }
     let newest = asked.protocol_max.min(PROTOCOL_MAX);
-    if newest >= asked.protocol_min.max(PROTOCOL_MIN) {
+    if newest >= asked.protocol_min {
         return Ok(newest);
     }
     let message = format!(
@@ -376,4 +379,97 @@ fn check_cluster(ours: Option<ClusterId>, asked: &v1::HandshakeRequest) -> Resul
         asked.name
     );
     Err(refusal(ErrorClass::Denied, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::channel::mpsc;
+    use holdfast_types::seam::{ManualClock, SeededRandom};
+    use http_body::Frame;
+    use http_body_util::{BodyExt as _, StreamBody};
+    use tower::ServiceExt as _;
+
+    use super::*;
+    use crate::{FabricService, client::exchange::EXCHANGE_PATH};
+
+    struct NoDrives;
+
+    #[dyn_async]
+    impl Startup for NoDrives {
+        async fn survey(
+            &self,
+            _: Vec<v1::DriveIncarnation>,
+        ) -> Result<v1::SurveyReply, DriveError> {
+            unreachable!()
+        }
+
+        async fn propose(&self, _: Bytes) -> Result<(), DriveError> {
+            unreachable!()
+        }
+
+        async fn commit(&self, _: Bytes) -> Result<(), DriveError> {
+            unreachable!()
+        }
+
+        fn witness(&self, _: &str) -> bool {
+            unreachable!()
+        }
+
+        async fn mark_level(&self, _: &v1::LevelRequest) -> Result<(), DriveError> {
+            Ok(())
+        }
+
+        fn progress(&self) -> &dyn ProgressWitness {
+            unreachable!()
+        }
+
+        fn report(&self, _: &str) -> Result<BoxStream<'static, Result<Bytes, String>>, DriveError> {
+            unreachable!()
+        }
+    }
+
+    /// INV-LEVEL-2: a peer of the previous level's protocol is reported while it is connected. Once
+    /// the level is raised, its next frame ends its exchange, and it cannot open another one. The
+    /// session is opened without a handshake, which refuses that protocol if it is below
+    /// `PROTOCOL_MIN`.
+    #[tokio::test]
+    async fn older_peers_are_reported_and_then_refused() {
+        let key = CallKey::of_secret(b"the secret of this cluster");
+        let host = Host::new(HostConfig {
+            key: key.clone(),
+            here: watch::Sender::new(LocalNodeInfo::default()).subscribe(),
+            startup: Arc::new(NoDrives),
+            clock: Arc::new(ManualClock::at(0)),
+            random: Arc::new(SeededRandom::new(1)),
+            limits: PeerLimits::default(),
+        });
+        let empty = || Ok::<_, Status>(Frame::data(Bytes::from_static(&[0; 5])));
+        let open_exchange = async |number| {
+            let (more, frames) = mpsc::unbounded();
+            more.unbounded_send(empty()).unwrap();
+            let body = StreamBody::new(frames);
+            let mut request = http::Request::post(EXCHANGE_PATH).body(body).unwrap();
+            let stamp = Stamp { time_micros: 0, session: 7, number };
+            auth::sign(&key, EXCHANGE_PATH, stamp, &[], request.headers_mut());
+            (FabricService::new(host.clone()).oneshot(request).await.unwrap(), more)
+        };
+        let older = async || host.level(v1::LevelRequest::default()).await.unwrap().older_peers;
+        let level = ClusterLevel::NEWEST;
+        let protocol = protocol_of_level(level) - 1;
+        let peer = SessionPeer { name: "old node".to_owned(), protocol };
+        host.sessions.lock().open(7, key.clone(), peer);
+        assert!(older().await.is_empty(), "a session without an exchange is not connected");
+        let (exchange, more) = open_exchange(1).await;
+        assert_eq!(older().await, ["old node"]);
+
+        host.level.raise(level);
+        let why = format!("at level {level}, which the release of old node does not support");
+        more.unbounded_send(empty()).unwrap();
+        let ended = exchange.into_body().collect().await.unwrap();
+        let status = ended.trailers().and_then(Status::from_header_map).unwrap();
+        assert!(status.message().contains(&why), "{status}");
+        let (again, _) = open_exchange(2).await;
+        let status = Status::from_header_map(again.headers()).unwrap();
+        assert!(status.message().contains(&why), "{status}");
+    }
 }

@@ -30,11 +30,7 @@ use tower::{Service, ServiceExt};
 use tracing::Instrument;
 
 use crate::{
-    client::{
-        exchange::EXCHANGE_PATH,
-        reads::READ_SHARDS_PATH,
-        streams::{READ_SHARD_PATH, UPLOAD_PATH},
-    },
+    client::{exchange::EXCHANGE_PATH, reads::READ_SHARDS_PATH, streams::UPLOAD_PATH},
     server::{first_messages::Allowance, host::Host},
     settings::{self, STREAM_IDLE},
     wire::{
@@ -113,16 +109,13 @@ impl FabricService {
         if path == READ_SHARDS_PATH {
             return reads::read_shards(&self.host, &admitted, messages);
         }
-        if ![UPLOAD_PATH, READ_SHARD_PATH].contains(&path) {
+        if path != UPLOAD_PATH {
             return self.call_generated(parts, frame).await;
         }
-        let method = path.rsplit('/').next();
+        let method = "Upload";
         let span = || holdfast_trace::span!("fabric.serve", otel.kind = "server", method);
         let span = holdfast_trace::incoming(&holdfast_trace::Context::of(headers), span);
-        match path {
-            UPLOAD_PATH => streams::upload(&self.host, &first, messages).instrument(span).await,
-            _ => streams::read_shard(&self.host, &first).instrument(span).await,
-        }
+        streams::upload(&self.host, &first, messages).instrument(span).await
     }
 
     /// Passes an authenticated call to tonic's servers.
@@ -148,7 +141,7 @@ fn allowance(path: &str) -> Allowance {
     let (bytes_max, time_max) = match path {
         // Handshakes take no longer.
         HANDSHAKE_PATH => (settings::HANDSHAKE_BYTES_MAX, settings::CONNECT_TIMEOUT),
-        UPLOAD_PATH | READ_SHARD_PATH => (settings::STREAM_OPENING_BYTES_MAX, STREAM_IDLE),
+        UPLOAD_PATH => (settings::STREAM_OPENING_BYTES_MAX, STREAM_IDLE),
         _ if path.starts_with(STARTUP_PREFIX) => (limits::CONTROL_MESSAGE_BYTES_MAX, STREAM_IDLE),
         // An exchange or a read stream begins with an empty message.
         _ => (0, STREAM_IDLE),

@@ -1,24 +1,22 @@
 //! The server's side of shard streams.
 
 use bytes::{Buf, Bytes};
-use futures::StreamExt;
-use holdfast_drive_api::node::{BlockStream, Blocks, ShardUpload};
+use holdfast_drive_api::node::ShardUpload;
 use holdfast_proto::v1;
 use holdfast_types::ErrorClass;
 use http_body::Body as HttpBody;
 use prost::Message;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 use tonic::{Status, body::Body};
 use tracing::Instrument;
 
 use crate::{
-    settings::{MESSAGE_BYTES_MAX, MESSAGES_IN_FLIGHT, STREAM_IDLE, UPLOAD_SILENCE},
+    settings::{MESSAGE_BYTES_MAX, MESSAGES_IN_FLIGHT, UPLOAD_SILENCE},
     wire::{
         self,
         fault::{malformed, refusal, status_of},
         frame::{
-            MessageReader, OutgoingFrame, QueueBody, blocks_head, message_frame,
-            read_upload_message, trailers,
+            MessageReader, OutgoingFrame, QueueBody, message_frame, read_upload_message, trailers,
         },
     },
 };
@@ -64,7 +62,7 @@ where
         let _ = queue.send(OutgoingFrame::End(Some(trailers(&status)))).await;
     };
     tokio::spawn(taking.in_current_span());
-    Ok(streaming(outgoing))
+    Ok(grpc_answer(Body::new(QueueBody::new(outgoing))))
 }
 
 /// Passes the blocks to an upload until it is finished. Dropping an upload leaves nothing behind.
@@ -104,47 +102,9 @@ where
     }
 }
 
-/// Sends the blocks of a shard.
-pub(crate) async fn read_shard(host: &Host, first: &Bytes) -> Result<http::Response<Body>, Status> {
-    let permit = host.admit_stream()?;
-    let asked = read::<v1::ShardRead>(first.clone())?;
-    let asked = wire::read_shard_read(&asked).map_err(|error| malformed(&error))?;
-    let blocks = host.node()?.read_shard(asked).await.map_err(|error| status_of(&error))?;
-    let (queue, outgoing) = mpsc::channel(MESSAGES_IN_FLIGHT);
-    tokio::spawn(give(blocks, queue, permit).in_current_span());
-    Ok(streaming(outgoing))
-}
-
-/// Sends blocks until they end or the reader has gone.
-async fn give(
-    mut blocks: BlockStream,
-    queue: mpsc::Sender<OutgoingFrame>,
-    _permit: OwnedSemaphorePermit,
-) {
-    let status = loop {
-        match blocks.next().await {
-            None => break Status::ok(""),
-            Some(Err(error)) => break status_of(&error),
-            Some(Ok(Blocks { bytes, .. })) => {
-                let message = OutgoingFrame::Message(blocks_head(&(), 1, bytes.len()), bytes);
-                let sent = tokio::time::timeout(STREAM_IDLE, queue.send(message)).await;
-                if !matches!(sent, Ok(Ok(()))) {
-                    // The reader has gone or takes nothing. Closing the queue resets the stream.
-                    return;
-                }
-            }
-        }
-    };
-    let _ = queue.send(OutgoingFrame::End(Some(trailers(&status)))).await;
-}
-
 fn read<M: Message + Default>(message: impl Buf) -> Result<M, Status> {
     let wrong = |error| refusal(ErrorClass::Invalid, format!("decode message: {error}"));
     M::decode(message).map_err(wrong)
-}
-
-fn streaming(outgoing: mpsc::Receiver<OutgoingFrame>) -> http::Response<Body> {
-    grpc_answer(Body::new(QueueBody::new(outgoing)))
 }
 
 /// An answer whose body is a stream.

@@ -39,9 +39,6 @@ impl std::fmt::Debug for CallKey {
     }
 }
 
-/// Version 0.2 recognizes and reports a skewed clock only by this text.
-pub(super) const SKEW_MARK: &str = "the clocks of the two nodes differ";
-
 /// Why a call was not accepted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AuthError {
@@ -59,8 +56,8 @@ pub enum AuthError {
     WrongSecret,
     /// The clocks differ too much.
     #[error(
-        "authentication failed: {SKEW_MARK} by {} s, but at most {} s are allowed; synchronise \
-         them (NTP)",
+        "authentication failed: the clocks of the two nodes differ by {} s, but at most {} s are \
+         allowed; synchronise them (NTP)",
         .skew_micros / 1_000_000,
         limits::CLOCK_SKEW_MICROS_MAX / 1_000_000
     )]

@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 use holdfast_drive_api::DriveError;
-use holdfast_proto::{WireError, status, v1};
+use holdfast_proto::{RELEASE_MIN, WireError, status, v1};
 use holdfast_types::{DriveId, ErrorClass};
 use prost::Message;
 use tonic::Status;
 
 use crate::wire;
 
-use super::auth::{AuthError, SKEW_MARK};
+use super::auth::AuthError;
 
 /// The header of an authentication failure that says whether the clocks differ too much.
 const CLOCK_SKEW: &str = "holdfast-clock-skew";
@@ -110,6 +110,16 @@ pub fn refusal(class: ErrorClass, message: impl Into<String>) -> Status {
     status::status(class, message, Bytes::new())
 }
 
+/// The refusal of a peer whose newest protocol version is below [`holdfast_proto::PROTOCOL_MIN`].
+pub(crate) fn too_old(peer: &str, protocol: u32) -> Status {
+    let message = format!(
+        "{peer} runs a release before {RELEASE_MIN} (fabric protocol {protocol}), and only \
+         consecutive releases can run together; upgrade the cluster through {RELEASE_MIN}, or stop \
+         all nodes and gateways and start them with the same release"
+    );
+    refusal(ErrorClass::Unsupported, message)
+}
+
 impl From<AuthError> for Status {
     fn from(error: AuthError) -> Self {
         let mut status = refusal(ErrorClass::Denied, error.to_string());
@@ -121,10 +131,7 @@ impl From<AuthError> for Status {
 
 /// Whether a handshake failed because the clocks differ too much.
 pub(crate) fn is_clock_skew(status: &Status) -> bool {
-    match status.metadata().get(CLOCK_SKEW) {
-        Some(value) => value == "1",
-        None => status.message().contains(SKEW_MARK),
-    }
+    status.metadata().get(CLOCK_SKEW).is_some_and(|value| value == "1")
 }
 
 /// Whether the peer closed the connection because it accepts only TLS.

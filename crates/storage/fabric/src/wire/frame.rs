@@ -44,7 +44,7 @@ pub fn message_frame(message: &impl Message) -> Bytes {
 /// The bytes before `blocks` in a frame whose message ends with `blocks` bytes as field `field`.
 /// `others` has the message's other fields.
 #[must_use]
-pub(crate) fn blocks_head(others: &impl Message, field: u32, blocks: usize) -> Bytes {
+fn blocks_head(others: &impl Message, field: u32, blocks: usize) -> Bytes {
     let key_and_length = encoding::key_len(field) + encoding::encoded_len_varint(blocks as u64);
     let length = others.encoded_len() + key_and_length;
     let mut frame = BytesMut::with_capacity(HEADER_BYTES + length);
@@ -435,6 +435,10 @@ mod tests {
         MessageReader::new(StreamBody::new(futures::stream::iter(frames)))
     }
 
+    fn blocks_frame() -> Bytes {
+        message_frame(&v1::BlocksReply { blocks: Bytes::from(vec![1; 100]), ..Default::default() })
+    }
+
     /// Goal: a stream may be silent between messages, but not within one. Method: a message, a pause, and another that
     /// breaks off, with time that passes by itself.
     #[tokio::test(start_paused = true)]
@@ -490,19 +494,9 @@ mod tests {
         }
     }
 
-    /// Goal: two chunks fill the window of a stream that is read to the byte. Method: the head that the window counts
-    /// with.
-    #[test]
-    fn windows_hold_whole_messages() {
-        use holdfast_types::limits::{CHUNK_BYTES, CHUNK_BYTES_LARGE};
-        for chunk in [CHUNK_BYTES, CHUNK_BYTES_LARGE] {
-            assert_eq!(blocks_head(&(), 1, chunk).len(), crate::settings::READ_HEAD_BYTES as usize);
-        }
-    }
-
     #[tokio::test]
     async fn cut_oversized_and_compressed_messages_are_errors() {
-        let frame = message_frame(&v1::Blocks { blocks: Bytes::from(vec![1; 100]) });
+        let frame = blocks_frame();
         for cut in 1..frame.len() {
             assert!(reader(&frame.slice(..cut), 64).next(1000).await.is_err(), "cut at {cut}");
         }
@@ -516,8 +510,9 @@ mod tests {
     /// than its length. Method: two messages in every step; then one that is too long, cut, or refused by `hold`.
     #[tokio::test]
     async fn an_opening_is_whole_and_leaves_the_rest() {
-        let first = message_frame(&v1::Blocks { blocks: Bytes::from(vec![1; 100]) });
-        let both = [&first[..], &blocks_head(&(), 1, 3), b"abc"].concat().into();
+        let first = blocks_frame();
+        let both =
+            [&first[..], &reply_head(&v1::BlocksReply::default(), 3), b"abc"].concat().into();
         for step in [1, 3, 5, 50, 1000] {
             let (mut reader, mut held) = (reader(&both, step), 0);
             let opening = reader.opening(200, |bytes| {
@@ -527,7 +522,7 @@ mod tests {
             assert_eq!(opening.await.expect("whole"), first, "step {step}");
             assert_eq!(held, first.len());
             let next = reader.next(100).await.expect("whole").expect("there");
-            assert_eq!(&v1::Blocks::decode(next).expect("protobuf").blocks[..], b"abc");
+            assert_eq!(&v1::BlocksReply::decode(next).expect("protobuf").blocks[..], b"abc");
         }
         let full = |_| Err(Status::resource_exhausted("full"));
         assert!(reader(&both, 7).opening(50, |_| Ok(())).await.is_err());

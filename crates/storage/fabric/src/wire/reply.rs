@@ -11,7 +11,7 @@ use holdfast_register::{
 };
 use holdfast_types::{
     BucketUsage, DriveCause, DriveId, DriveIo, DriveState, Footprint, HybridTime, OperationId,
-    ShardIndex, error::limit_message, legacy_messages,
+    ShardIndex, error::limit_message,
 };
 
 use super::{
@@ -287,10 +287,7 @@ fn read_facts(message: v1::DriveFacts) -> Result<DriveFacts, WireError> {
         drive: DriveId::from_bytes(value::read_id(&message.drive, "drive")?),
         path: message.path,
         state: state.ok_or(WireError::Malformed("drive state"))?,
-        cause: match message.cause {
-            Some(number) => DriveCause::numbered(number),
-            None => legacy_messages::drive_cause(&message.reason),
-        },
+        cause: message.cause.map(DriveCause::numbered).unwrap_or_default(),
         reason: limit_message(message.reason),
         capacity_bytes: message.capacity_bytes,
         free_bytes: message.free_bytes,

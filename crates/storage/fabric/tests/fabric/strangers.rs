@@ -13,14 +13,25 @@ use holdfast_fabric::{
         frame::message_frame,
     },
 };
-use holdfast_proto::{PROTOCOL_MAX, PROTOCOL_MIN, v1};
+use holdfast_proto::{
+    PROTOCOL_MAX, PROTOCOL_MIN, protocol_of_level,
+    v1::{
+        self,
+        control_server::{Control, ControlServer},
+    },
+};
 use holdfast_types::{ClusterId, ClusterLevel, DriveId, ErrorClass, limits, seam::ManualClock};
 use http_body::Frame;
 use http_body_util::{BodyExt, Full, StreamBody};
+use hyper_util::{
+    rt::{TokioExecutor, TokioIo},
+    server::conn::auto,
+    service::TowerToHyperService,
+};
 use prost::Message;
-use tokio::{sync::watch, task::JoinHandle};
+use tokio::{net::TcpListener, sync::watch, task::JoinHandle};
 use tonic::{
-    Status,
+    Request, Response, Status,
     body::Body,
     transport::{Channel, Endpoint},
 };
@@ -149,48 +160,95 @@ async fn a_handshake_alone_makes_no_peer() {
     assert!(opened.extensions().get::<AskedByPeer>().is_some());
 }
 
-/// INV-LEVEL-2: a peer of the older protocol is reported while it is connected. Once the level is
-/// raised, its next frame ends its exchange, and it cannot open another one or a new session.
+const UPGRADE_FIX: &str = "upgrade the cluster through 0.3, or stop all nodes";
+
 #[tokio::test]
-async fn older_peers_are_reported_and_then_refused() {
-    let server = Server::start().await;
+async fn a_caller_from_before_the_previous_release_is_refused_with_the_fix() {
+    let stamp = Stamp { time_micros: NOW_MICROS, session: 0, number: 0 };
     let secret = CallKey::of_secret(SECRET);
-    let client = server.client();
-    let older = async || client.level(v1::LevelRequest::default()).await.expect("up").older_peers;
-    let open = async |path: &str, stamp: Stamp, key: &CallKey, frame: Bytes| {
-        let (more, frames) = futures::channel::mpsc::unbounded::<Result<_, Status>>();
-        more.unbounded_send(Ok(Frame::data(frame.clone()))).expect("open");
-        let mut request = http::Request::post(path).body(StreamBody::new(frames)).expect("valid");
-        sign(key, path, stamp, &frame[5..], request.headers_mut());
-        (server.service.clone().oneshot(request).await.expect("answered"), more)
-    };
-    let first = Stamp { time_micros: NOW_MICROS, session: 0, number: 0 };
-    let (greeted, _) = open(HANDSHAKE, first, &secret, handshake(PROTOCOL_MIN)).await;
-    let reply = greeted.into_body().collect().await.expect("whole").to_bytes();
-    let reply = v1::HandshakeReply::decode(&reply[5..]).expect("a reply");
-    assert!(older().await.is_empty(), "a session without an exchange is not connected");
+    for protocol in 3..PROTOCOL_MIN {
+        let server = Server::start().await;
+        let refused = raw(&server, HANDSHAKE, stamp, &secret, &handshake(protocol)).await;
+        let why = refused.message();
+        assert!(why.starts_with("old node runs a release before 0.3"), "{why}");
+        assert!(why.contains(UPGRADE_FIX), "{why}");
+    }
+}
 
-    let key = secret.of_session(&[9; 16], &reply.nonce);
-    let session = u128::from_be_bytes(reply.session[..].try_into().expect("an id"));
-    let path = "/holdfast.fabric.v1.Control/Exchange";
-    let empty = Bytes::from_static(&[0; 5]);
-    let (exchange, more) =
-        open(path, Stamp { session, number: 1, ..first }, &key, empty.clone()).await;
-    assert_eq!(older().await, ["old node"]);
+/// A node of a release that is too old accepts the handshake if it supports the cluster's level.
+#[derive(Clone)]
+struct OldNode;
 
-    server.level.raise(ClusterLevel::VERSIONS);
-    let why = "the cluster is at level 2, which the release of old node does not support";
-    more.unbounded_send(Ok(Frame::data(empty.clone()))).expect("open");
-    let ended = exchange.into_body().collect().await.expect("trailers");
-    let status = ended.trailers().and_then(Status::from_header_map).expect("a status");
-    assert!(status.message().contains(why), "{status}");
-    let again = raw(&server, path, Stamp { session, number: 2, ..first }, &key, &empty).await;
-    assert!(again.message().contains(why), "{again}");
-    let restarted = Server::start().await;
-    restarted.level.raise(ClusterLevel::VERSIONS);
-    let refused = raw(&restarted, HANDSHAKE, first, &secret, &handshake(PROTOCOL_MIN)).await;
-    assert!(refused.message().contains(why), "{refused}");
-    assert!(restarted.client().peer().await.is_ok());
+#[tonic::async_trait]
+impl Control for OldNode {
+    async fn handshake(
+        &self,
+        request: Request<v1::HandshakeRequest>,
+    ) -> Result<Response<v1::HandshakeReply>, Status> {
+        let nonce = Bytes::from(vec![9; 16]);
+        let proof = CallKey::of_secret(SECRET).proof(&request.get_ref().nonce, &nonce);
+        Ok(Response::new(v1::HandshakeReply {
+            protocol: PROTOCOL_MIN - 1,
+            wall_micros: NOW_MICROS,
+            session: nonce.clone(),
+            nonce,
+            proof: Bytes::copy_from_slice(&proof),
+            ..Default::default()
+        }))
+    }
+
+    type ExchangeStream = stream::Empty<Result<v1::SealedFrame, Status>>;
+
+    async fn exchange(
+        &self,
+        _: Request<tonic::Streaming<v1::SealedFrame>>,
+    ) -> Result<Response<Self::ExchangeStream>, Status> {
+        Err(Status::internal("the caller went on after the handshake"))
+    }
+}
+
+#[tokio::test]
+async fn a_node_from_before_the_previous_release_is_not_called_and_the_error_has_the_fix() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind loopback");
+    let address = listener.local_addr().expect("bound");
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let service = TowerToHyperService::new(ControlServer::new(OldNode));
+            tokio::spawn(async move {
+                let server = auto::Builder::new(TokioExecutor::new());
+                let _ = server.serve_connection(TokioIo::new(stream), service).await;
+            });
+        }
+    });
+    let error = client(address, 7, |_| {}).peer().await.expect_err("refused");
+    assert_eq!(error.class(), ErrorClass::Unavailable, "nothing was sent");
+    let why = error.to_string();
+    assert!(why.contains(&format!("{address} runs a release before 0.3")), "{why}");
+    assert!(why.contains(UPGRADE_FIX), "{why}");
+}
+
+/// INV-LEVEL-2: the previous release gets a session only at the levels that it supports.
+#[tokio::test]
+async fn the_previous_release_is_admitted_up_to_its_own_level() {
+    let stamp = Stamp { time_micros: NOW_MICROS, session: 0, number: 0 };
+    let secret = CallKey::of_secret(SECRET);
+    for level in (1..=ClusterLevel::NEWEST.0).map(ClusterLevel) {
+        let server = Server::start().await;
+        server.level.raise(level);
+        let status = raw(&server, HANDSHAKE, stamp, &secret, &handshake(PROTOCOL_MIN)).await;
+        if protocol_of_level(level) <= PROTOCOL_MIN {
+            assert_eq!(status.code(), tonic::Code::Ok, "{status}");
+        } else {
+            assert!(status.message().contains(&format!("is at level {level}")), "{status}");
+        }
+        assert!(server.client().peer().await.is_ok());
+    }
+}
+
+/// INV-LEVEL-1: release 0.3 reads the level from these numbers, and adopts it.
+#[test]
+fn a_handshake_announces_each_level_with_its_released_number() {
+    assert_eq!([1, 2, 3, 4, 5].map(ClusterLevel).map(protocol_of_level), [3, 4, 5, 6, 7]);
 }
 
 /// INV-LEVEL-1: a node that has missed the raise learns of it before the first call of a peer.
@@ -213,14 +271,9 @@ async fn calls_and_streams_without_a_session_are_refused() {
     let server = Server::start().await;
     let stamp = Stamp { time_micros: NOW_MICROS, session: 5, number: 1 };
     let frame = message_frame(&v1::CallRequest { deadline_micros: 1, ..Default::default() });
-    for method in [
-        "Control/Exchange",
-        "Bulk/Upload",
-        "Bulk/ReadShard",
-        "Bulk/ReadShards",
-        "Startup/Commit",
-        "Startup/No",
-    ] {
+    for method in
+        ["Control/Exchange", "Bulk/Upload", "Bulk/ReadShards", "Startup/Commit", "Startup/No"]
+    {
         let path = format!("/holdfast.fabric.v1.{method}");
         let refused = raw(&server, &path, stamp, &CallKey::of_secret(SECRET), &frame).await;
         assert_eq!(refused.code(), tonic::Code::PermissionDenied, "{method}");
@@ -255,9 +308,7 @@ fn connect(server: &Server) -> Channel {
 async fn a_stranger_is_refused_before_its_body_comes() {
     let server = Server::start().await;
     let (mut channel, key) = (connect(&server), CallKey::of_secret(b"a guess"));
-    for method in
-        ["Control/Exchange", "Bulk/Upload", "Bulk/ReadShard", "Bulk/ReadShards", "Startup/Propose"]
-    {
+    for method in ["Control/Exchange", "Bulk/Upload", "Bulk/ReadShards", "Startup/Propose"] {
         let path = format!("/holdfast.fabric.v1.{method}");
         let answer = held_open(&mut channel, &path, &key, 0).await;
         let answer = tokio::time::timeout(DEADLINE, answer).await.expect("not waited for");
