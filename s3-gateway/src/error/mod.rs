@@ -129,6 +129,9 @@ pub(crate) fn s3_error(error: StoreError) -> S3Error {
         StoreError::BelowQuorum { .. } => {
             answer = with_elements(answer, &[("Cause", ErrorCause::NoQuorum.name())]);
         }
+        StoreError::Full { .. } => {
+            answer = with_elements(answer, &[("Cause", ErrorCause::NoSpace.name())]);
+        }
         _ => {}
     }
     if !headers.is_empty() {
@@ -263,6 +266,8 @@ mod tests {
             message.starts_with("no space: add a pool") && message.contains("set 3"),
             "{message}"
         );
+        let ErrorElements(elements) = answer.source().unwrap().downcast_ref().unwrap();
+        assert_eq!(*elements, [("Cause", "NoSpace".to_owned())]);
     }
 
     #[test]

@@ -10,6 +10,8 @@ pub enum ErrorCause {
     LevelTooLow,
     /// Too few drives of an erasure set are available.
     NoQuorum,
+    /// Too few drives of an erasure set have free space for a write.
+    NoSpace,
 }
 
 impl ErrorCause {
@@ -19,13 +21,16 @@ impl ErrorCause {
         match self {
             Self::LevelTooLow => "LevelTooLow",
             Self::NoQuorum => "NoQuorum",
+            Self::NoSpace => "NoSpace",
         }
     }
 
     /// The cause with this name, if this version knows it.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        [Self::LevelTooLow, Self::NoQuorum].into_iter().find(|cause| cause.name() == name)
+        [Self::LevelTooLow, Self::NoQuorum, Self::NoSpace]
+            .into_iter()
+            .find(|cause| cause.name() == name)
     }
 }
 

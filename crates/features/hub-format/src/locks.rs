@@ -12,6 +12,7 @@ use std::{
 use bytes::Bytes;
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::CallError;
+use holdfast_types::ErrorCause;
 use tokio::time::{sleep, timeout};
 
 use crate::{CommitList, RepoStore};
@@ -164,9 +165,7 @@ impl<'a> SweepLock<'a> {
 /// Whether the bucket's quota or the cluster's drives have no space for a write.
 #[must_use]
 pub fn is_full(error: &CallError) -> bool {
-    error.has_code("XMinioAdminBucketQuotaExceeded")
-        || (error.has_code("ServiceUnavailable")
-            && error.to_string().to_lowercase().contains("no space"))
+    error.has_code("XMinioAdminBucketQuotaExceeded") || error.has_cause(ErrorCause::NoSpace)
 }
 
 /// The keys that writers hold, by their commits. Holds from before `since_seconds` are left out.

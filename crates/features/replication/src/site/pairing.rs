@@ -156,9 +156,7 @@ async fn send(
     let client = connect(&asked.endpoints)?;
     let unsupported = || refused("the other server is not a Holdfast release with standby sites");
     let explain = |error: CallError| match error.status_from(ServerRole::Destination) {
-        _ if matches!(error, CallError::Refused { cause: Some(ErrorCause::LevelTooLow), .. }) => {
-            link::failure(error)
-        }
+        _ if error.has_cause(ErrorCause::LevelTooLow) => link::failure(error),
         Some(404 | 405 | 426 | 501) => unsupported(),
         _ => link::failure(error),
     };

@@ -67,6 +67,11 @@ impl CallError {
         matches!(self, Self::Refused { code, .. } if code == wanted)
     }
 
+    /// Whether the response has this cause.
+    pub fn has_cause(&self, wanted: ErrorCause) -> bool {
+        matches!(self, Self::Refused { cause: Some(cause), .. } if *cause == wanted)
+    }
+
     /// Whether the source says that a bucket setting is not set. A 404 for the bucket itself does
     /// not say so, and neither does a proxy's 404, which has no error code.
     pub fn is_unset_at_source(&self) -> bool {
@@ -133,7 +138,12 @@ impl ErrorDocument {
     /// The cause, if the server is Holdfast and the code is ambiguous.
     #[must_use]
     pub fn cause(&self) -> Option<ErrorCause> {
-        self.cause.as_deref().and_then(ErrorCause::named)
+        if let Some(name) = &self.cause {
+            return ErrorCause::named(name);
+        }
+        // Release 0.3 reports this cause only in its message.
+        let is_full = self.code == "ServiceUnavailable" && self.message.starts_with("no space: ");
+        is_full.then_some(ErrorCause::NoSpace)
     }
 
     /// The error of the request that got this response.
@@ -156,4 +166,27 @@ fn unescape(text: &str) -> String {
     ];
     let text = entities.iter().fold(text.to_owned(), |text, (from, to)| text.replace(from, to));
     text.replace("&amp;", "&")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_full(code: &str, elements: &str) -> bool {
+        let status = StatusCode::SERVICE_UNAVAILABLE;
+        let xml = format!("<Error><Code>{code}</Code>{elements}</Error>");
+        let document = ErrorDocument::read(status, xml.as_bytes());
+        document.into_error(ServerRole::Destination, status).has_cause(ErrorCause::NoSpace)
+    }
+
+    #[test]
+    fn a_full_cluster_is_recognised_by_its_cause_or_by_the_message_of_release_0_3() {
+        let unavailable = "ServiceUnavailable";
+        let released = "<Message>no space: add a pool to the cluster, or delete objects</Message>";
+        assert!(is_full(unavailable, "<Message>other words</Message><Cause>NoSpace</Cause>"));
+        assert!(is_full(unavailable, released));
+        assert!(!is_full("SlowDown", released));
+        assert!(!is_full(unavailable, &format!("{released}<Cause>NoQuorum</Cause>")));
+        assert!(!is_full(unavailable, "<Message>The node is starting; try again.</Message>"));
+    }
 }
