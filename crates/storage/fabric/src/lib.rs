@@ -1,17 +1,26 @@
 //! The fabric: access to the drives of other nodes over gRPC.
 //!
-//! [`RemoteNode`] implements [`holdfast_drive_api::node::Node`] on the client's side, and [`FabricService`] serves a
-//! local node to its peers. Each pair of nodes has control connections and separate bulk connections. Every call has a
-//! deadline, and ends as carried out, as certainly not sent, or as unknown.
+//! [`RemoteNode`] implements [`holdfast_drive_api::node::Node`] on the client's side, and
+//! [`FabricService`] serves a local node to its peers. A peer is another node or a gateway.
 //!
-//! | module | holds |
+//! A *session* begins with a handshake, which yields the key that signs its requests. It has three
+//! kinds of connections, so that shard data never delays small requests:
+//!
+//! - An *exchange* is a long-lived stream of *calls*. A call is a batch of requests to drives.
+//! - A *read stream* is a long-lived stream that carries many shard reads.
+//! - A *bulk connection* carries uploads, each on its own stream, and large reports.
+//!
+//! Every call has a deadline. It ends as executed, as certainly not executed, or with an unknown
+//! outcome, and it is never executed twice (INV-FAB-3).
+//!
+//! | Module | Contents |
 //! |---|---|
-//! | [`client`] | [`RemoteNode`]: sessions with a peer, calls, streams |
-//! | [`server`] | [`FabricService`]: who is let in, and what a node answers its peers |
-//! | [`wire`] | commands, replies and errors as messages; frames, keys and signatures |
-//! | [`settings`] | every number, with its reason |
-//! | `progress` | the hook that finds stale drives before a session is used |
-//! | `shared_settings` | settings that all nodes must have alike |
+//! | [`client`] | [`RemoteNode`]: sessions with a peer, calls and streams |
+//! | [`server`] | [`FabricService`]: authenticates peers, and serves their requests |
+//! | [`wire`] | Encoding of requests, replies and errors; frames, keys and signatures |
+//! | [`settings`] | Limits and timeouts, each with its reason |
+//! | `progress` | The hook that finds stale drives before a session is used |
+//! | `shared_settings` | Settings that must be the same on all nodes |
 
 pub mod client;
 mod progress;

@@ -1,34 +1,35 @@
-//! Every number of the fabric, with its reason.
+//! The fabric's limits and timeouts, each with its reason.
 
 use std::time::Duration;
 
 use holdfast_types::limits;
 
-/// Connections for calls to one peer, each with an exchange. The last is for large calls and large replies, so that
-/// they hold up nothing, and the others are for small ones.
+/// The number of exchanges with one peer, each on its own connection. The last one carries large
+/// calls and large replies, so that they do not delay the small ones on the others.
 pub(crate) const CONTROL_CONNECTIONS: usize = 3;
 
-/// When this many small calls wait for one exchange, the next one is used, too. Below that a common frame is cheaper
-/// than a second connection; above it, all calls wait for the one task at each end.
+/// When this many small calls are queued for one exchange, the next exchange is used too. With
+/// fewer calls, sharing a frame is cheaper than a second connection. With more, the single task at
+/// each end becomes the bottleneck.
 pub(crate) const CALLS_SHARING: usize = 64;
 
-/// The most calls or replies that wait for one exchange. Beyond it senders wait.
+/// The most calls or replies in the queue of one exchange. When it is full, senders wait.
 pub(crate) const CALLS_QUEUED: usize = 1024;
 
 /// Calls or replies share a frame up to this many bytes. A longer one has its own frame.
 pub(crate) const EXCHANGE_FRAME_BYTES: usize = 256 << 10;
 
-/// A call from this many bytes on is large. Several hundred small ones are as long.
+/// A call above this size is large. Several hundred small calls add up to the same size.
 pub(crate) const LARGE_CALL_BYTES: usize = 256 << 10;
 
 /// A call with this many requests is served in a task of its own, as a scan is.
 pub(crate) const HEAVY_CALL_REQUESTS: usize = 64;
 
-/// The longest frame: the longest call joined one that was nearly full.
+/// The longest frame of an exchange: a nearly full frame, plus the longest call.
 pub(crate) const EXCHANGE_MESSAGE_BYTES_MAX: usize =
     limits::CONTROL_MESSAGE_BYTES_MAX + EXCHANGE_FRAME_BYTES + (4 << 10);
 
-/// Connections for shard streams to one peer, never shared with control.
+/// The number of bulk connections to one peer. They never carry calls.
 pub const BULK_CONNECTIONS: usize = 4;
 
 /// The most bytes of blocks that are joined into one message.
@@ -37,7 +38,8 @@ pub(crate) const JOINED_BYTES_MAX: usize = 1 << 20;
 /// Connections for read streams to one peer. They carry no uploads, which would delay the credits.
 pub(crate) const READ_CONNECTIONS: usize = 4;
 
-/// Reads share a connection, and with it frames and wake-ups, until their windows add up to this.
+/// Reads share a connection, and so its frames and wake-ups, until their windows add up to this.
+/// The window of a read is how far the peer may send ahead of the reader.
 pub(crate) const READ_SHARING_BYTES: u64 = 2 << 20;
 
 /// When the windows of a connection's reads add up to more, they shrink. Many reads keep the link
@@ -50,7 +52,7 @@ pub(crate) const READ_WINDOW_BYTES_MIN: u64 = 2 * limits::CHUNK_BYTES as u64;
 /// The HTTP/2 window of a read stream. It is never used up, because credits limit the memory.
 pub(crate) const READ_STREAM_WINDOW_BYTES: u32 = 1 << 30;
 
-/// The most commands that wait for one read stream. Beyond it readers wait.
+/// The most commands in the queue of one read stream. When it is full, readers wait.
 pub(crate) const READ_COMMANDS_QUEUED: usize = 16_384;
 
 /// The most credit that one command gives. A window has far fewer blocks.
@@ -66,8 +68,9 @@ pub(crate) const fn response_window_bytes(chunk_bytes: u32) -> u32 {
     2 * chunk_bytes
 }
 
-/// The HTTP/2 window of one connection, as large as it can be. The windows of streams bound the receiver's memory. If
-/// some streams could fill the connection's window, all others would wait for their readers.
+/// The HTTP/2 window of one connection, at its maximum. The windows of the streams already limit
+/// the receiver's memory. If a few stalled streams could fill the connection's window, they would
+/// block all others.
 pub const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 
 /// The largest HTTP/2 frame that a server receives on a connection with small buffers.
@@ -76,73 +79,73 @@ pub const FRAME_BYTES: u32 = limits::CHUNK_BYTES as u32;
 /// Streams a peer may have open on one connection.
 pub const STREAMS_PER_CONNECTION_MAX: u32 = 1024;
 
-/// An idle or silent connection gets a ping after this time,
+/// A connection that has received nothing for this long gets a ping.
 pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// and is dead when no answer comes within this time. Both together are below two thirds of [`limits::CALL_MICROS`], so
-/// that a dead peer is found before the next call's deadline.
+/// A connection is dead if its ping gets no reply within this time. The interval and the timeout
+/// add up to less than `STREAM_IDLE`, so a dead connection is found before its streams time out.
 pub const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A TCP connection and handshake take this long at most. Callers that wait for a connection wait no longer, either.
+/// The time allowed to connect and open a session. A caller waits at most twice as long for one.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The first pause before an unreachable peer is tried again. It doubles each time up to [`BACK_OFF_MAX`].
+/// The first pause before an unreachable peer is tried again. It doubles up to [`BACK_OFF_MAX`].
 pub(crate) const BACK_OFF_MIN: Duration = Duration::from_millis(100);
 
 /// The longest pause. A peer that comes back is noticed within this time. A restarted node reports
 /// ready after a second, and its peers must have reconnected and probed its drives by then.
 pub(crate) const BACK_OFF_MAX: Duration = Duration::from_millis(400);
 
-/// A connected peer without traffic gets a probe after this time, so that its absence is noticed without traffic, too.
+/// The pause between two probes of a session, which notice a lost peer even without traffic.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The longest time without progress on a bulk stream.
 pub(crate) const STREAM_IDLE: Duration = Duration::from_micros(limits::STREAM_IDLE_MICROS);
 
-/// An upload may bring no stripe for this long. A slow client may take its time, and the gateway ends uploads of silent
-/// ones. Pings notice a peer that is gone.
+/// The longest pause between two messages of an upload. It is generous because an S3 client may be
+/// slow. The gateway ends the uploads of silent clients, and pings notice a lost peer.
 pub(crate) const UPLOAD_SILENCE: Duration = Duration::from_secs(3600);
 
-/// The most first messages of unauthenticated senders that are read at a time. A peer's message comes in a few round
-/// trips.
+/// The most first messages that are read at a time, before their senders are authenticated. A
+/// peer's message arrives within a few round trips.
 pub(crate) const FIRST_MESSAGES_MAX: usize = 4096;
 
-/// The most bytes of them: twice the longest message.
+/// The most bytes that those messages hold together: twice the longest message.
 pub(crate) const FIRST_MESSAGE_BYTES_MAX: usize = 2 * (limits::CONTROL_MESSAGE_BYTES_MAX + 5);
 
-/// The longest handshake: ids, numbers and a URL. Anybody may send one.
+/// The longest handshake, which has only IDs, numbers and a URL. Any client can send one.
 pub(crate) const HANDSHAKE_BYTES_MAX: usize = 4 << 10;
 
-/// The longest first message of a shard stream. Keys and sixteen targets fit many times.
+/// The longest first message of an upload. Its keys and sixteen targets need much less.
 pub(crate) const STREAM_OPENING_BYTES_MAX: usize = 64 << 10;
 
-/// The most calls that a node works on for its peers at a time by default. Others are refused as overloaded.
+/// The default limit on the concurrent calls of all peers. More are refused as overloaded.
 pub const CALLS_MAX: usize = 4096;
 
 /// The most bytes of calls that a node holds for its peers at a time.
 pub(crate) const CALL_BYTES_MAX: usize = 512 << 20;
 
-/// The most shard streams that a node serves to its peers at a time, in each direction. Each has at most
-/// [`MESSAGE_BYTES_MAX`] in flight, which bounds the memory.
+/// The default limit on the concurrent shard reads of all peers, and separately on their uploads.
+/// Each has a limited number of bytes in flight, so this also limits their memory.
 pub(crate) const STREAMS_MAX: usize = 1024;
 
 /// The most exchanges and read streams that a node serves: those of 4,096 sessions. Every runtime
 /// of every peer has a session, so they must not use up the limit for shard streams.
 pub(crate) const EXCHANGES_MAX: usize = 4096 * (CONTROL_CONNECTIONS + READ_CONNECTIONS);
 
-/// One message of a shard stream: one of the largest blocks, or several smaller ones.
+/// The longest message of an upload or a read: one of the largest blocks, or several smaller ones.
 pub const MESSAGE_BYTES_MAX: usize = limits::BLOCK_BYTES_MAX as usize + 1024;
 
-/// Messages that wait between a sender and its connection. While the connection sends one message, this one waits, and
-/// the sender prepares the next.
+/// The length of the queue between an upload and its connection. While the connection sends one
+/// message, the next one is queued, and the sender prepares a third.
 pub(crate) const MESSAGES_IN_FLIGHT: usize = 1;
 
-/// The most bytes of requests in one message of a call. A larger batch becomes several messages in a row. Half of a
-/// message's limit is left for the rest of it.
+/// The most bytes of requests in one message of a call. A larger batch is sent as several messages,
+/// one after the other. The other half of the message limit is a margin for the encoding.
 pub(crate) const CALL_BATCH_BYTES: usize = limits::CONTROL_MESSAGE_BYTES_MAX / 2;
 
 const _: () = assert!(
-    // A receiver returns window only when a third of it was taken.
+    // A receiver replenishes a window only after a third of it has been consumed.
     STREAMS_PER_CONNECTION_MAX as u64 * limits::UPLOAD_WINDOW_BYTES as u64 * 3 / 2
         < CONNECTION_WINDOW_BYTES as u64,
     "streams that nobody takes from leave room for the others of their connection"

@@ -1,5 +1,5 @@
-//! Settings that must be the same on all nodes. Peers compare fingerprints when they shake hands, and report those that
-//! differ.
+//! Settings that must be the same on all nodes. A handshake compares fingerprints of their values,
+//! and the caller reports those that differ.
 
 use std::collections::BTreeMap;
 
@@ -28,8 +28,8 @@ impl SharedSettings {
         self.0.iter().map(one).collect()
     }
 
-    /// The names of settings that a peer has otherwise. A setting that only one of the two knows belongs to another
-    /// release, and is no difference.
+    /// The names of the settings whose values differ at the peer. A setting that only one side
+    /// knows belongs to another release, and does not count.
     pub(crate) fn unlike(
         &self,
         key: &CallKey,

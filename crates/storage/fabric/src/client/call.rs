@@ -1,5 +1,5 @@
-//! A call to another node. A large batch is sent as several messages, one after the other, and each message may be
-//! answered in parts.
+//! A call to another node. A large batch is sent as several messages, one after the other, and the
+//! reply to each message may arrive in parts.
 
 use std::time::Duration;
 
@@ -15,28 +15,28 @@ use super::{
     fitting,
 };
 
-/// A call under way.
+/// A call in progress.
 pub(crate) struct CallInProgress {
     node: RemoteNode,
     deadline: Duration,
     /// The monotonic time at which the call began.
     begun: Option<u64>,
     batch: Vec<(DriveId, DriveRequest)>,
-    /// Requests before this index have their answers.
+    /// Requests before this index have their results.
     done: usize,
-    /// The message under way, with requests from `done` on.
+    /// The message in flight, with the requests from `done` on.
     message: Option<MessageInProgress>,
 }
 
-/// A message that is not completely answered.
+/// A message whose reply is incomplete.
 struct MessageInProgress {
-    /// For each request, whether it still waits for its answer.
+    /// For each request, whether its result is still missing.
     waiting: Vec<bool>,
     more: RemainingReply,
 }
 
 impl CallInProgress {
-    /// Nothing is sent yet.
+    /// Creates the call, but sends nothing yet.
     pub const fn new(
         node: RemoteNode,
         deadline: Duration,
@@ -45,7 +45,7 @@ impl CallInProgress {
         Self { node, deadline, begun: None, batch, done: 0, message: None }
     }
 
-    /// The next answers; `None` when there were all.
+    /// The next results; `None` once every request has one.
     pub async fn next(mut self) -> Option<(AnswerPart, Self)> {
         while self.done < self.batch.len() {
             let part = self.hear().await;
@@ -81,7 +81,8 @@ impl CallInProgress {
         self.deadline.saturating_sub(Duration::from_micros(spent))
     }
 
-    /// Takes the answers out of a reply. Requests that have none when the reply is complete get an error.
+    /// Extracts the results from a part of a reply. After the last part, requests that still have
+    /// no result get an error.
     fn take(
         &mut self,
         mut waiting: Vec<bool>,
@@ -111,7 +112,8 @@ impl CallInProgress {
     }
 }
 
-/// Reads the results of requests that wait for them.
+/// Decodes the results of a reply into `part`. A result for a request that is not `waiting` is an
+/// error.
 fn read(
     reply: v1::CallReply,
     waiting: &mut [bool],

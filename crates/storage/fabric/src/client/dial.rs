@@ -1,7 +1,8 @@
-//! Connections to a peer. They count bytes; incoming ones tell a busy peer from one that is gone.
+//! Connections to a peer, which count their bytes.
 //!
-//! A busy node answers late, but it still sends bytes: answers to others, room for uploads. A node that is paused, cut
-//! off or gone sends nothing. [`PeerActivity`] tells them apart, on whichever connection the bytes come.
+//! A busy node replies late, but it still sends bytes, such as other replies and window updates. A
+//! node that is paused, cut off or stopped sends nothing. [`PeerActivity`] distinguishes the two by
+//! counting over all connections to the peer.
 
 use std::{
     io,
@@ -31,7 +32,7 @@ pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection for S {}
 
-/// Makes connections. Tests replace the network here.
+/// Opens connections. Tests implement it to replace the network.
 pub trait Dialer: Send + Sync + 'static {
     /// A connection to the host and port of `uri`.
     fn connect(&self, uri: Uri) -> BoxFuture<'static, io::Result<Box<dyn Connection>>>;
@@ -50,8 +51,8 @@ impl Dialer for TcpDialer {
     }
 }
 
-/// Connects to the host and port of `uri`, at the first of its addresses that answers. Each address has its share of
-/// the time, so that one that drops packets does not hide the next.
+/// Connects to the host and port of `uri`, trying its addresses in turn. Each gets an equal share
+/// of the timeout, so that an address that drops packets does not use up the time of the next.
 ///
 /// # Errors
 /// The error of the last address.
@@ -76,7 +77,7 @@ pub async fn connect_tcp(uri: &Uri) -> io::Result<TcpStream> {
     Err(failed)
 }
 
-/// Counts what comes from a peer and goes there, on all connections that this process made.
+/// Counts the traffic with a peer on all connections that this process opened.
 #[derive(Debug, Clone, Default)]
 pub struct PeerActivity(Arc<Counters>);
 
@@ -88,19 +89,19 @@ struct Counters {
 }
 
 impl PeerActivity {
-    /// A number that grows whenever bytes come.
+    /// A counter that grows whenever a read from a connection completes.
     #[must_use]
     pub fn times(&self) -> u64 {
         self.0.times.load(Relaxed)
     }
 
-    /// Bytes that came.
+    /// The bytes received.
     #[must_use]
     pub fn received_bytes(&self) -> u64 {
         self.0.received_bytes.load(Relaxed)
     }
 
-    /// Bytes that went.
+    /// The bytes sent.
     #[must_use]
     pub fn sent_bytes(&self) -> u64 {
         self.0.sent_bytes.load(Relaxed)
@@ -114,7 +115,7 @@ impl PeerActivity {
     }
 }
 
-/// A channel to `endpoint` that connects when it is first used, and counts what comes in `heard`.
+/// A channel to `endpoint` that connects on first use, and counts its traffic in `heard`.
 pub fn channel(endpoint: &Endpoint, dialer: &Arc<dyn Dialer>, heard: &PeerActivity) -> Channel {
     let (dialer, heard) = (dialer.clone(), heard.clone());
     let connect = move |uri: Uri| {

@@ -1,4 +1,4 @@
-//! The client's side of an exchange: calls to one peer over one long stream, with replies in any order.
+//! The client's side of an exchange: calls to one peer over one stream, with replies in any order.
 //!
 //! ```text
 //! call --QueuedCall--> [queue] --body polled--> pending, frame --> peer
@@ -6,8 +6,9 @@
 //!                         v                        v                    v
 //!                      NotSent                   Lost              reply or Refused
 //! ```
-//! A call that never left its queue was certainly not sent. The outcome of a call that did is unknown until its reply
-//! comes. A reply in parts leaves its call pending until the last part.
+//! A call that never left the queue was certainly not sent. Once it has left, its outcome is
+//! unknown until its reply arrives. If the reply has several parts, the call is pending until the
+//! last one.
 
 use std::{
     collections::HashMap,
@@ -54,15 +55,16 @@ pub struct PartialReply {
     pub more: Option<RemainingReply>,
 }
 
-/// The rest of a reply. Dropping it means that nobody waits for the rest.
+/// The rest of a reply. Dropping it stops waiting for the rest.
 pub struct RemainingReply {
     next: oneshot::Receiver<CallOutcome>,
-    /// The pending call, until the next part is there. From then on it belongs to the next [`RemainingReply`].
+    /// The pending call, until the next part arrives. The next [`RemainingReply`] then takes it
+    /// over.
     call: Option<(PendingCalls, u64)>,
 }
 
 impl RemainingReply {
-    /// Waits for the next part, for as long as the caller does.
+    /// Waits for the next part, without a timeout.
     pub async fn next(mut self) -> CallOutcome {
         let outcome = (&mut self.next).await;
         self.call = None;
@@ -106,10 +108,10 @@ pub(crate) struct QueuedCall {
     answer: ReplySender,
 }
 
-/// Calls that were sent and not answered; `None` once the stream is lost.
+/// The calls that were sent and await a reply; `None` once the stream is lost.
 type PendingCalls = Arc<Mutex<Option<HashMap<u64, ReplySender>>>>;
 
-/// Marks a call as sent at the moment when it leaves.
+/// Marks a call as pending at the moment when it leaves the queue.
 struct Sending(PendingCalls);
 
 impl PartMaker for Sending {
@@ -141,7 +143,7 @@ impl Drop for Exchange {
     }
 }
 
-/// Forgets a call whose caller has gone.
+/// Removes a pending call when its caller stops waiting.
 struct ForgetCall<'a>(&'a PendingCalls, u64);
 
 impl Drop for ForgetCall<'_> {
@@ -157,13 +159,13 @@ impl Exchange {
     /// Opens the stream on `channel`. `broken` is set when the stream ends.
     ///
     /// # Errors
-    /// The peer's refusal, or what the transport said.
+    /// The peer's refusal, or an error of the transport.
     pub async fn open(
         channel: Channel,
         signer: &CallSigner,
         broken: watch::Sender<bool>,
     ) -> Result<Self, Status> {
-        // The message is empty, because the signature says everything.
+        // The first message is empty, because the signed headers are all that the peer needs.
         let opening = Bytes::from_static(&[0; HEADER_BYTES]);
         let (queue, waiting) = mpsc::channel(CALLS_QUEUED);
         let pending: PendingCalls = Arc::new(Mutex::new(Some(HashMap::new())));
@@ -178,12 +180,12 @@ impl Exchange {
         Ok(Self { queue, pending, next: AtomicU64::new(1), reader })
     }
 
-    /// Calls that wait to be sent.
+    /// The number of calls that are queued.
     pub fn waiting(&self) -> usize {
         CALLS_QUEUED - self.queue.capacity()
     }
 
-    /// Calls the peer. Waits as long as the caller does.
+    /// Calls the peer, and waits for the first part of the reply without a timeout.
     pub async fn call(&self, call: &v1::CallRequest) -> CallOutcome {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let part = FramePart::new(number, PartKind::Call, call);
@@ -221,7 +223,7 @@ async fn read(
 ) {
     let mut watched = broken.subscribe();
     let over = async {
-        // This task holds a sender of the channel, so that only its value can end the wait.
+        // This task keeps a sender alive, so only a change of the value ends the wait.
         let _ = watched.wait_for(|over| *over).await;
     };
     tokio::pin!(over);
@@ -248,7 +250,7 @@ fn deliver(pending: &PendingCalls, part: v1::ExchangePart) {
     use v1::exchange_part::Content;
     let mut calls = pending.lock();
     let answer = calls.as_mut().and_then(|calls| calls.remove(&part.number));
-    // The reply came after the deadline.
+    // The caller has stopped waiting, for example at its deadline.
     let Some(answer) = answer else { return };
     let outcome = match part.content {
         Some(Content::Reply(reply)) => {
@@ -266,14 +268,14 @@ fn deliver(pending: &PendingCalls, part: v1::ExchangePart) {
         },
         _ => Err(CallFault::Lost("the response is invalid".to_owned())),
     };
-    // The lock is released first: if the caller has gone, dropping the rest of the reply takes it again.
+    // Unlock first. If the caller is gone, the rest of the reply is dropped, which takes this lock.
     drop(calls);
     answer.tell(outcome);
 }
 
 const _: () = assert!(EXCHANGE_MESSAGE_BYTES_MAX > limits::CONTROL_MESSAGE_BYTES_MAX);
 
-/// A refusal as a part of the stream.
+/// Encodes the refusal of call `number` as a part of a frame.
 pub fn refused(number: u64, status: &Status) -> FramePart {
     let class = holdfast_proto::status::class_named(status).unwrap_or(ErrorClass::Internal);
     let error = holdfast_drive_api::DriveError::failed(

@@ -1,5 +1,5 @@
-//! Keeps a session with one peer open. It connects at once, and again when the session is lost, with growing pauses
-//! while the peer is away.
+//! A link keeps a session with one peer open. It connects at once, and reconnects when the session
+//! is lost, with growing pauses while the peer is unreachable.
 //!
 //! ```text
 //!            connected                 lost
@@ -8,7 +8,8 @@
 //!     v         | pause over, and connected
 //!     Down(why) +------------------------> Up
 //! ```
-//! Callers wait while the link is `Connecting`. While it is `Down` they get the reason at once.
+//! Callers wait while the link is `Connecting`. While it is `Down`, they fail at once with the
+//! reason.
 
 use std::sync::Arc;
 
@@ -94,7 +95,7 @@ impl Link {
     /// The session. Waits while one is being opened.
     ///
     /// # Errors
-    /// [`CallFault::NotSent`] when the peer is away.
+    /// [`CallFault::NotSent`] when the peer is unreachable.
     pub async fn session(&self) -> Result<Arc<ClientSession>, CallFault> {
         match self.current() {
             Some(session) => Ok(session),
@@ -102,10 +103,10 @@ impl Link {
         }
     }
 
-    /// Gives `session` up and waits for the next one.
+    /// Ends `session`, and waits for the next one.
     ///
     /// # Errors
-    /// [`CallFault::NotSent`] when the peer is away.
+    /// [`CallFault::NotSent`] when the peer is unreachable.
     pub(crate) async fn session_after(
         &self,
         session: &Arc<ClientSession>,
@@ -197,7 +198,7 @@ fn why(status: &tonic::Status) -> String {
     describe(status)
 }
 
-/// Returns when the session is over: given up by a caller, or a probe went unanswered.
+/// Probes the session regularly. Returns when the session has ended or a probe has failed.
 pub(super) async fn tend(session: &ClientSession, config: &RemoteConfig) {
     loop {
         let pause = tokio::time::sleep(settings::PROBE_INTERVAL);

@@ -43,10 +43,10 @@ use crate::{
     wire::{self, auth::CallKey, fault::CallFault},
 };
 
-/// What this process tells its peers in handshakes.
+/// The facts about this process that it sends in handshakes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LocalNodeInfo {
-    /// Its name, for messages to people.
+    /// Its name, for logs and error messages.
     pub name: String,
     /// Its cluster, once it knows one. Peers of other clusters refuse it.
     pub cluster: Option<ClusterId>,
@@ -58,13 +58,13 @@ pub struct LocalNodeInfo {
     pub settings: SharedSettings,
 }
 
-/// How to reach a node, and what to reach it with.
+/// The address of a node, and everything that is needed to connect to it.
 pub struct RemoteConfig {
     /// `http://host:port`.
     pub url: String,
     /// The cluster secret's key.
     pub key: CallKey,
-    /// What this process tells about itself, read at each handshake.
+    /// The facts about this process, which are read again for each handshake.
     pub here: watch::Receiver<LocalNodeInfo>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
@@ -74,7 +74,7 @@ pub struct RemoteConfig {
     pub dialer: Arc<dyn Dialer>,
     /// The chunk size that frames and windows are sized for. Chunks of other sizes work, too.
     pub read_chunk_bytes: usize,
-    /// The marks of this process, if it has drives.
+    /// The progress marks that this process stores, if it has drives.
     pub progress: Option<Arc<dyn ProgressWitness>>,
 }
 
@@ -105,13 +105,13 @@ impl RemoteNode {
         Self { config, link, runtime_links, heard }
     }
 
-    /// Whether the node is connected now. Without traffic a lost node is noticed when it leaves a probe unanswered.
+    /// Whether a session is open now. Without traffic, a lost node is noticed at the next probe.
     #[must_use]
     pub fn is_up(&self) -> bool {
         self.link.is_up()
     }
 
-    /// Why the node is away; `None` when it is not known to be.
+    /// Why the node is unreachable; `None` while it is connected or being connected.
     #[must_use]
     pub fn why_down(&self) -> Option<String> {
         self.link.why_down()
@@ -129,26 +129,27 @@ impl RemoteNode {
         &self.heard
     }
 
-    /// The settings that must be the same on both nodes and are not; `None` when there are none, or the node is away.
+    /// A warning that names the shared settings that differ between the two nodes; `None` if none
+    /// differs, or the node is unreachable.
     #[must_use]
     pub fn unlike(&self) -> Option<String> {
         self.link.current().and_then(|session| session.peer.unlike(&self.config.url))
     }
 
-    /// What the node told about itself when it connected.
+    /// The facts that the node sent in the handshake.
     ///
     /// # Errors
-    /// When it is away.
+    /// When it is unreachable.
     pub async fn peer(&self) -> Result<PeerInfo, DriveError> {
         let session = self.link.session().await;
         session.map(|session| session.peer.clone()).map_err(|fault| self.failed(&fault))
     }
 
-    /// Surveys the node's drives, before there is a layout. The node keeps `incarnations`, the incarnations of the caller's
-    /// drives, before it answers.
+    /// Lists the state of the node's drives, which works before there is a layout. Before it
+    /// replies, the node durably stores `incarnations`, which are those of the caller's drives.
     ///
     /// # Errors
-    /// When the node cannot be asked, or could not keep it.
+    /// When the node is unreachable, or could not store them.
     #[dyn_async]
     pub async fn survey(
         &self,
@@ -158,17 +159,17 @@ impl RemoteNode {
         self.startup(|mut client| async move { client.survey(request).await }).await
     }
 
-    /// Asks the node to keep a proposed layout on all its drives: step one of formatting.
+    /// Step one of formatting: the node stores a proposed layout on all its drives.
     ///
     /// # Errors
-    /// When the node did not keep it, or its reply was lost.
+    /// When the node did not store it, or its reply was lost.
     #[dyn_async]
     pub async fn propose(&self, document: Bytes) -> Result<(), DriveError> {
         let document = v1::LayoutDocument { document };
         self.startup(|mut client| async move { client.propose(document).await }).await.map(drop)
     }
 
-    /// Asks the node to format its drives by a layout that all nodes keep: step two.
+    /// Step two of formatting: the node formats its drives with the layout that all nodes stored.
     ///
     /// # Errors
     /// When the node did not format them, or its reply was lost.
@@ -178,10 +179,11 @@ impl RemoteNode {
         self.startup(|mut client| async move { client.commit(document).await }).await.map(drop)
     }
 
-    /// Tells the node of an operator's order that is about to be carried out here. Returns whether the node knew it.
+    /// Reports an admin request that this process is about to execute, so that a replay is noticed.
+    /// Returns whether the node had already seen it.
     ///
     /// # Errors
-    /// When the node cannot be asked, or is of a release that knows no orders.
+    /// When the node is unreachable.
     #[dyn_async]
     pub async fn witness(&self, order: String) -> Result<bool, DriveError> {
         let order = v1::Order { order };
@@ -202,17 +204,17 @@ impl RemoteNode {
     /// Queries the node's cluster level, or raises it.
     ///
     /// # Errors
-    /// When the node cannot be reached, is of a release without levels, or could not mark a drive.
+    /// When the node is unreachable, or could not mark a drive.
     #[dyn_async]
     pub async fn level(&self, request: v1::LevelRequest) -> Result<v1::LevelReply, DriveError> {
         self.startup(|mut client| async move { client.level(request).await }).await
     }
 
-    /// Asks the node an operator's question ([`holdfast_types::view::NodeQuestion`] as JSON). Its documents come as they
-    /// are made, until it has no more or the connection ends.
+    /// Sends a query ([`holdfast_types::view::NodeQuestion`] as JSON). The documents of the reply
+    /// are streamed as the node produces them, until the last one or the end of the connection.
     ///
     /// # Errors
-    /// When the node cannot be asked, or is of a release that does not know the question.
+    /// When the node is unreachable, or its release does not know the query.
     #[dyn_async]
     pub async fn report(
         &self,
@@ -228,10 +230,10 @@ impl RemoteNode {
         Ok(parts.map(part).boxed())
     }
 
-    /// As [`Self::report`], over a connection for shards, so that many bytes hold up no call.
+    /// As [`Self::report`], but over a bulk connection, so that a large reply delays no call.
     ///
     /// # Errors
-    /// As there.
+    /// As [`Self::report`].
     #[dyn_async]
     pub async fn report_in_bulk(
         &self,
@@ -270,7 +272,7 @@ impl RemoteNode {
         fault.error(&self.config.url, DriveId::NIL)
     }
 
-    /// Sends one message to the node. The caller keeps the deadline.
+    /// Sends one message of a call. The caller enforces the deadline.
     pub(crate) async fn exchange(
         &self,
         deadline: Duration,
@@ -288,15 +290,17 @@ impl RemoteNode {
         self.renewing(call).await
     }
 
-    /// Calls the node under the open session. A node that was restarted does not know the session and refuses the call,
-    /// which is then certain not to be carried out. The session is renewed once, and the call sent again.
+    /// Runs `ask` on an open session. A node that has restarted does not know the session, and
+    /// refuses the call without executing it. The session is then renewed once, and the call
+    /// retried.
     async fn renewing<T, F>(&self, ask: impl Fn(Arc<ClientSession>) -> F) -> Result<T, CallFault>
     where
         F: Future<Output = Result<T, CallFault>>,
     {
         if let Some(own) = self.session_of_runtime() {
             match ask(own.clone()).await {
-                // Neither was carried out, so the link's session may take the call (INV-FAB-3).
+                // In both cases the call was not executed, so it may be retried on the link's
+                // session (INV-FAB-3).
                 Err(CallFault::NotSent(_)) => own.give_up(),
                 Err(fault) if fault.is_denied() => own.give_up(),
                 outcome => return outcome,
@@ -372,7 +376,7 @@ impl Node for RemoteNode {
     }
 }
 
-/// How many requests at the beginning of a batch fit one message. One always counts as fitting.
+/// How many requests at the start of a batch fit in one message. The result is at least one.
 pub(crate) fn fitting(batch: &[(DriveId, DriveRequest)]) -> usize {
     let mut bytes = 0;
     let mut fits = |request: &DriveRequest| {
@@ -383,7 +387,7 @@ pub(crate) fn fitting(batch: &[(DriveId, DriveRequest)]) -> usize {
     most.take_while(|(_, request)| fits(request)).count().max(1)
 }
 
-/// Whether a batch or its reply may be long enough to hold up the frames of others.
+/// Whether a batch or its reply may be large enough to delay other calls.
 fn is_large(batch: &[(DriveId, DriveRequest)]) -> bool {
     let pages = |request: &DriveRequest| {
         matches!(request, DriveRequest::Scan(_) | DriveRequest::ListPending(_))
@@ -395,7 +399,8 @@ fn is_large(batch: &[(DriveId, DriveRequest)]) -> bool {
     })
 }
 
-/// The most bytes that a request takes in a message. An entry counts each time, though requests may share it.
+/// An upper bound on the encoded size of a request. An entry that several requests share is counted
+/// for each of them.
 fn weight(request: &DriveRequest) -> usize {
     /// Identifiers, ballots, scopes and tags.
     const FIXED_BYTES: usize = 512;
@@ -442,12 +447,12 @@ fn weight(request: &DriveRequest) -> usize {
     FIXED_BYTES + own
 }
 
-/// One error for all targets of an upload.
+/// The status of a failed stream as the error of `drive`.
 pub(crate) fn stream_error(url: &str, status: &Status, drive: DriveId) -> DriveError {
     CallFault::of(status).error(url, drive)
 }
 
-/// The error of a stream that broke the format.
+/// The error for a stream on which the peer violated the protocol.
 pub(crate) fn broken_stream(url: &str, drive: DriveId, what: &str) -> DriveError {
     DriveError::failed(drive, ErrorClass::Unavailable, format!("stream from {url}: {what}"))
 }

@@ -282,7 +282,7 @@ impl RemoteRead {
         Ok(first.chain(rest).map(|bytes| bytes.map(Blocks::unseen)).boxed())
     }
 
-    /// Takes the blocks of the next reply, and gives the peer credit for more.
+    /// Receives the blocks of the next reply, and gives the peer credit for more.
     async fn receive(&mut self) -> Result<Bytes, CallFault> {
         let reply = self.replies.recv().await.ok_or_else(|| self.stream.fault())?;
         self.is_complete = reply.last;

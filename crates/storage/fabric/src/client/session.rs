@@ -39,7 +39,7 @@ struct BulkConnection {
     streams: Arc<AtomicUsize>,
 }
 
-/// A stream's place on its connection, given back when dropped.
+/// Counts a stream on its bulk connection until it is dropped.
 #[derive(Default)]
 pub struct StreamPermit(Arc<AtomicUsize>);
 
@@ -49,10 +49,10 @@ impl Drop for StreamPermit {
     }
 }
 
-/// What the peer told about itself.
+/// The facts that the peer sent in the handshake.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerInfo {
-    /// Its name for itself.
+    /// The name that it reports.
     pub name: String,
     /// The protocol version of this session.
     pub protocol: u32,
@@ -62,7 +62,7 @@ pub struct PeerInfo {
     pub layout_generation: u32,
     /// Whether its drives can be called.
     pub serving: bool,
-    /// Settings that must be the same on both nodes and are not.
+    /// The shared settings whose values differ between the two nodes.
     pub unlike: Vec<&'static str>,
 }
 
@@ -87,7 +87,7 @@ pub struct ClientSession {
     bulk: Vec<BulkConnection>,
     reads: ReadStreams,
     broken: watch::Sender<bool>,
-    /// What signs its streams.
+    /// Signs the session's requests.
     pub signer: CallSigner,
     /// The peer.
     pub peer: PeerInfo,
@@ -97,7 +97,7 @@ impl ClientSession {
     /// Connects and shakes hands.
     ///
     /// # Errors
-    /// The peer's refusal, or what the transport said.
+    /// The peer's refusal, an error of the transport, or a peer whose release is too old.
     pub async fn open(config: Arc<RemoteConfig>, heard: &PeerActivity) -> Result<Self, Status> {
         let endpoint = endpoint(&config.url, config.read_chunk_bytes as u32)?;
         let dial = || channel(&endpoint, &config.dialer, heard);
@@ -113,7 +113,8 @@ impl ClientSession {
         let (exchanges, ()) = futures::future::try_join(exchanges, compared).await?;
         let bulk = (0..settings::BULK_CONNECTIONS)
             .map(|_| BulkConnection { channel: dial(), streams: Arc::default() });
-        // No frame is cut, because a chunk that comes in two frames has to be copied.
+        // Frames are as large as a message, because a chunk that arrives in two frames has to be
+        // copied.
         let for_reads = endpoint
             .clone()
             .initial_stream_window_size(settings::READ_STREAM_WINDOW_BYTES)
@@ -132,14 +133,14 @@ impl ClientSession {
         })
     }
 
-    /// The channel for calls before there is a layout.
+    /// The channel for the `Startup` service.
     pub fn control(&self) -> SignedChannel {
         self.control.clone()
     }
 
-    /// The exchange for a call. Large calls, and calls with large replies, use the last exchange, so that they hold up
-    /// nothing. Small ones share the first exchange, and with it its frames, until many wait there; then the next one
-    /// is used, too.
+    /// The exchange for a call. Large calls, and calls with large replies, use the last exchange,
+    /// so that they delay no small ones. Small calls share the first exchange and its frames until
+    /// its queue is long, and then spill over to the next one.
     pub fn exchange(&self, is_large: bool) -> &Exchange {
         let (last, small) = self.exchanges.split_last().expect("a session has exchanges");
         if is_large {
@@ -175,7 +176,7 @@ impl ClientSession {
         }
     }
 
-    /// Ends the session, because its peer is gone or does not know it any more.
+    /// Ends the session, because its peer is unreachable or does not know the session.
     pub fn give_up(&self) {
         self.broken.send_replace(true);
     }
@@ -183,7 +184,7 @@ impl ClientSession {
     /// Returns when the session is over.
     pub async fn over(&self) {
         let mut broken = self.broken.subscribe();
-        // The sender lives in `self`, so that only its value can end the wait.
+        // `self` keeps the sender alive, so only a change of the value ends the wait.
         let _ = broken.wait_for(|broken| *broken).await;
     }
 }

@@ -67,7 +67,7 @@ impl CallSigner {
     }
 }
 
-/// A channel that signs calls of one message.
+/// A channel for tonic's generated clients, which signs requests that consist of one message.
 #[derive(Clone)]
 pub struct SignedChannel {
     channel: Channel,
@@ -128,7 +128,7 @@ pub(crate) fn signed(
 /// Sends a request, and returns the messages of the response once the peer has accepted it.
 ///
 /// # Errors
-/// The peer's refusal, or what the transport said.
+/// The peer's refusal, or an error of the transport.
 pub(crate) async fn accepted(
     mut channel: Channel,
     request: http::Request<Body>,

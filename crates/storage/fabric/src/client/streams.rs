@@ -1,4 +1,7 @@
-//! The client's side of shard streams. Their frames are written and read by hand on the bulk connections.
+//! The client's side of uploads. Their frames are encoded by hand, so that blocks are not copied.
+//!
+//! A *target* is a drive of the peer that receives one shard. *Joined* blocks are those of several
+//! targets in one message.
 
 use std::{ops::Range, sync::Arc};
 
@@ -27,7 +30,7 @@ use super::{
     stream_error,
 };
 
-/// The method that takes shards.
+/// The method of an upload.
 pub(crate) const UPLOAD_PATH: &str = "/holdfast.fabric.v1.Bulk/Upload";
 
 struct RemoteUpload {
@@ -37,8 +40,8 @@ struct RemoteUpload {
     answer: MessageReader<Body>,
     /// The error that ended the stream early. Every later call returns it.
     ended: Option<DriveError>,
-    /// One permit, which joined blocks hold until the socket has taken them. HTTP/2 would queue
-    /// several such messages, whose memory nobody counts.
+    /// One permit, which joined blocks hold until they are written to the socket. Without it,
+    /// HTTP/2 would queue several such messages, and no limit accounts for that memory.
     joined_turn: Arc<Semaphore>,
     _place: StreamPermit,
 }
@@ -58,7 +61,7 @@ impl AsRef<[u8]> for JoinedBlocks {
 /// Opens an upload. Returns when the node has accepted it.
 ///
 /// # Errors
-/// The node's refusal, or why it could not be asked.
+/// The node's refusal, or why it is unreachable.
 pub async fn upload(
     url: &str,
     session: &ClientSession,
@@ -162,7 +165,7 @@ impl ShardUpload for RemoteUpload {
         if let Err(error) = self.push(OutgoingFrame::Message(last, Bytes::new())).await {
             return self.all(&error);
         }
-        // A quick node has answered already, and takes nothing more.
+        // This can fail, because a fast node may already have replied and closed the stream.
         let _ = tokio::time::timeout(STREAM_IDLE, self.queue.send(OutgoingFrame::End(None))).await;
         let results = self.results().await;
         results.unwrap_or_else(|error| self.all(&error))
@@ -170,7 +173,7 @@ impl ShardUpload for RemoteUpload {
 }
 
 impl RemoteUpload {
-    /// Queues bytes. If the node has given the stream up, the error has its reason.
+    /// Queues a frame. If the node has ended the stream, the error has the node's reason.
     async fn push(&mut self, outgoing: OutgoingFrame) -> Result<(), DriveError> {
         let sent = tokio::time::timeout(STREAM_IDLE, self.queue.send(outgoing)).await;
         let error = match sent {
@@ -204,8 +207,8 @@ impl RemoteUpload {
         error.unwrap_or_else(|| broken_stream(&self.url, DriveId::NIL, "the node closed it early"))
     }
 
-    /// Waits for the node's answer. No byte moves while the drives sync, so that the progress deadline covers the whole
-    /// wait.
+    /// Waits for the node's reply. No bytes arrive while its drives sync, so [`STREAM_IDLE`] limits
+    /// the whole wait.
     async fn results(&mut self) -> Result<Vec<Result<UploadHandle, DriveError>>, DriveError> {
         let failed = |status: &Status| stream_error(&self.url, status, DriveId::NIL);
         match self.answer.next(MESSAGE_BYTES_MAX).await {
@@ -235,7 +238,7 @@ impl RemoteUpload {
         }
     }
 
-    /// The same error for every target, with the target's name.
+    /// The same error for every target. An error that names no drive gets the target's drive.
     fn all(&self, error: &DriveError) -> Vec<Result<UploadHandle, DriveError>> {
         let of = |target: &UploadTarget| match error.clone() {
             DriveError::Failed { drive: DriveId::NIL, class, message } => {

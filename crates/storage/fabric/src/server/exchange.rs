@@ -1,7 +1,7 @@
-//! The server's side of an exchange. One task for each stream reads the calls, has the drives work on all of them at
-//! once, and sends each reply when it is there. A caller that accepts parts gets the first answers while slow drives
-//! still work. Scans and large batches get tasks of their own, so that deciding and encoding them
-//! holds up no other call of the peer.
+//! The server's side of an exchange. One task for each stream reads the calls, runs them on the
+//! drives concurrently, and sends results as they become ready, so a slow drive does not delay the
+//! results of others. Scans and large batches get their own tasks, so that executing and encoding
+//! them delays no other call of the peer.
 
 use std::{sync::Arc, time::Duration};
 
@@ -40,7 +40,7 @@ use super::{
     streams::grpc_answer,
 };
 
-/// Replies are encoded as parts already.
+/// Passes replies through, because they are already encoded as parts.
 struct Answering;
 
 impl PartMaker for Answering {
@@ -106,7 +106,7 @@ impl Serving {
         let mut calls: FuturesUnordered<BoxFuture<'static, ReplyPart>> = FuturesUnordered::new();
         let mut drain = self.host.draining();
         let draining = async {
-            // The host lives as long as this task, so that only the value can end the wait.
+            // This task keeps the host alive, so only a change of the value ends the wait.
             let _ = drain.wait_for(|draining| *draining).await;
         };
         tokio::pin!(draining);
@@ -120,7 +120,7 @@ impl Serving {
                     }
                 }
                 message = messages.next_whenever(EXCHANGE_MESSAGE_BYTES_MAX), if open => {
-                    // A caller that has gone needs no answers. Work that the drives have begun goes on.
+                    // The caller has disconnected. Work that the drives have begun continues.
                     let Ok(Some(message)) = message else { return };
                     match self.take(message.into_bytes()) {
                         Ok(more) => calls.extend(more),
@@ -146,7 +146,7 @@ impl Serving {
         let bytes = message.len();
         let (time, parts) = sealed::open(&mut self.mac, message)?;
         let clock = check_clock(self.host.clock().wall_micros(), time).map_err(Status::from);
-        // Held until the last call of the frame is answered, because their bytes share one piece of memory.
+        // Held until the frame's last call is complete, because its calls share one buffer.
         let room = clock.and_then(|()| self.host.admit_bytes(bytes)).map(Arc::new);
         let begin = |part: v1::ExchangePart| {
             let number = part.number;
@@ -173,7 +173,7 @@ impl Serving {
         let (deadline, batch) = wire::read_call(call).map_err(|error| malformed(&error))?;
         let number = part.number;
         if batch.is_empty() {
-            // An empty call is a probe: it asks whether the node answers and knows the session.
+            // An empty call is a probe, which checks that the node responds and knows the session.
             let answer = FramePart::new(number, PartKind::Reply, &v1::CallReply::default());
             return Ok(ReplyPart::last(answer));
         }
@@ -193,18 +193,18 @@ impl Serving {
     }
 }
 
-/// Whether a call costs much more than the task that it then gets.
+/// Whether a call costs enough to be worth a task of its own.
 fn is_heavy(batch: &[(DriveId, DriveRequest)]) -> bool {
     let is_scan = |(_, request): &(DriveId, DriveRequest)| matches!(request, DriveRequest::Scan(_));
     batch.len() >= HEAVY_CALL_REQUESTS || batch.iter().any(is_scan)
 }
 
-/// A call that the drives work on.
+/// A call that the drives are executing.
 struct Called {
     number: u64,
     answers: Answers,
     asked: usize,
-    /// The number of requests without an answer.
+    /// The number of requests without a result.
     left: usize,
     is_heavy: bool,
     is_packed: bool,
@@ -244,9 +244,9 @@ impl Called {
     }
 }
 
-/// Results as a message within its limit. Results that do not fit are replaced by an error.
+/// Encodes results within the message size limit. Those that do not fit are replaced by an error.
 fn reply(said: &node::AnswerPart) -> v1::CallReply {
-    /// The tag and length of a result, and room for the error that may replace it.
+    /// The tag and length of a result, and space for the error that may replace it.
     const OVERHEAD_BYTES: usize = 256;
     let mut left = limits::CONTROL_MESSAGE_BYTES_MAX;
     let fitting = said.iter().map(|(_, result)| {

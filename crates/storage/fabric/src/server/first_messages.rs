@@ -1,14 +1,16 @@
-//! Holds the first messages of calls and streams until their senders are authenticated.
+//! Limits the memory of requests whose senders are not authenticated yet (INV-FAB-4). A signature
+//! covers the first message, so that message has to be read before the sender is known.
 //!
 //! ```text
-//! head judged --> waiting, bytes held here --> signature holds --> a peer's call, in the peers' budgets
-//!                    | others come, and there is no room; or time is up
-//!                    v
-//!                 refused
+//! headers checked --> waiting, bytes counted here --> signature valid --> under the peers' limits
+//!                        | evicted by newer messages, or timed out
+//!                        v
+//!                     refused
 //! ```
-//! Peers send their messages at once, while strangers may hold theirs back. When memory is short, the message that has
-//! waited longest is dropped. A peer is therefore refused only when strangers can fill all of the memory in the time
-//! that its message takes.
+//!
+//! A peer sends its message at once, while an attacker may hold one back. When memory is short, the
+//! message that has waited longest is evicted. A peer is therefore refused only if attackers can
+//! fill all of the memory while its message is in transit.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -24,22 +26,22 @@ use crate::{
     wire::{fault::refusal, frame::MessageReader},
 };
 
-/// The bounds of a method's first message.
+/// The limits on a method's first message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Allowance {
-    /// Its bytes, without the header.
+    /// The most bytes, without the header.
     pub bytes_max: usize,
-    /// The time from its first byte to its last.
+    /// The longest time to wait for the whole message.
     pub time_max: Duration,
 }
 
-/// The first messages under way, with common bounds.
+/// The first messages that are being read, under common limits.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct FirstMessages(Arc<Mutex<WaitingMessages>>);
 
 #[derive(Debug, Default)]
 struct WaitingMessages {
-    /// The messages in the order in which they came.
+    /// The messages in the order of their arrival.
     messages: BTreeMap<u64, HeldMessage>,
     bytes: usize,
     next: u64,
@@ -48,7 +50,7 @@ struct WaitingMessages {
 #[derive(Debug)]
 struct HeldMessage {
     bytes: usize,
-    /// Notified when the message has to make room.
+    /// Notified when the message is evicted.
     leave: Arc<Notify>,
 }
 
@@ -61,7 +63,7 @@ impl WaitingMessages {
         (number, leave)
     }
 
-    /// Reserves `bytes` more for a message. False when the message had to make room.
+    /// Reserves `bytes` more for a message. Returns false if the message was evicted.
     fn hold(&mut self, number: u64, bytes: usize) -> bool {
         let Some(held) = self.messages.get_mut(&number) else { return false };
         held.bytes += bytes;
@@ -85,7 +87,7 @@ impl WaitingMessages {
     }
 }
 
-/// A message's place in the list, given back when dropped.
+/// Removes a message from the list when it is dropped.
 struct MessageSlot<'a>(&'a FirstMessages, u64);
 
 impl Drop for MessageSlot<'_> {
@@ -98,7 +100,7 @@ impl FirstMessages {
     /// Reads the first message of a call or stream, with its header.
     ///
     /// # Errors
-    /// When it breaks off, is longer than allowed, takes too long, or others need its room.
+    /// When it is truncated, is too long, takes too long, or is evicted.
     pub async fn read<B>(
         &self,
         messages: &mut MessageReader<B>,

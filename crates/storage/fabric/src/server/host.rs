@@ -1,5 +1,5 @@
-//! The state that a node serves its peers with: its identity, its drives once they are open, its sessions, and its
-//! bounds.
+//! [`Host`]: the state that all connections of the fabric server share. It has the node's identity,
+//! its drives once they are open, the sessions of its peers, and the limits on their requests.
 
 use std::sync::{Arc, OnceLock};
 
@@ -35,22 +35,25 @@ use super::{
 /// The log reports refused handshakes at most this often.
 const TELL_AGAIN_MICROS: u64 = 5_000_000;
 
-/// A node's work for its peers before there is a layout. The daemon implements it.
+/// The requests of peers that concern the node instead of a drive. Some arrive before there is a
+/// layout.
 #[dyn_async]
 pub trait Startup: Send + Sync + 'static {
-    /// Surveys the drives of this node. The incarnations of the caller's drives are first kept durably.
+    /// Lists the state of this node's drives, after durably storing the incarnations of the
+    /// caller's.
     async fn survey(
         &self,
         incarnations: Vec<v1::DriveIncarnation>,
     ) -> Result<v1::SurveyReply, DriveError>;
 
-    /// Keeps a proposed layout on every drive of this node, durably.
+    /// Durably stores a proposed layout on every drive of this node.
     async fn propose(&self, document: Bytes) -> Result<(), DriveError>;
 
-    /// Formats the drives of this node by a layout that was proposed, durably; repeating is harmless.
+    /// Durably formats this node's drives with a layout that was proposed. It is safe to repeat.
     async fn commit(&self, document: Bytes) -> Result<(), DriveError>;
 
-    /// Remembers an operator's order that the peer is about to carry out. Returns whether it was known before.
+    /// Records an admin request that the peer is about to execute, so that a replay is noticed.
+    /// Returns whether it was already recorded.
     fn witness(&self, order: &str) -> bool;
 
     /// Checks that this node belongs to the request's cluster, and marks its open drives durably
@@ -60,40 +63,40 @@ pub trait Startup: Send + Sync + 'static {
     /// The node's record of the progress of drives.
     fn progress(&self) -> &dyn ProgressWitness;
 
-    /// Answers an operator's question about this node, in JSON documents. The peer passes them on.
+    /// Replies to a query about this node with JSON documents, which the peer passes on.
     ///
     /// # Errors
-    /// When this release does not know the question, or the node is still starting.
+    /// When this release does not know the query, or the node is still starting.
     fn report(
         &self,
         question: &str,
     ) -> Result<BoxStream<'static, Result<Bytes, String>>, DriveError>;
 }
 
-/// The parts of a node that its fabric server works with.
+/// The parts of a node that its fabric server needs.
 pub struct HostConfig {
     /// The cluster secret's key.
     pub key: CallKey,
-    /// What this process tells about itself.
+    /// The facts about this process, for handshakes.
     pub here: watch::Receiver<LocalNodeInfo>,
-    /// Its work before there is a layout.
+    /// Serves the `Startup` service.
     pub startup: Arc<dyn Startup>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
     /// The source of randomness.
     pub random: Arc<dyn Random>,
-    /// The bounds of its work.
+    /// The limits on the requests of peers.
     pub limits: PeerLimits,
 }
 
-/// The bounds of a node's work for its peers. Calls beyond them are refused as overloaded.
+/// The limits on the concurrent requests of all peers. More are refused as overloaded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PeerLimits {
-    /// Calls.
+    /// The most calls.
     pub calls: usize,
-    /// Bytes of calls in memory.
+    /// The most bytes of calls in memory.
     pub call_bytes: usize,
-    /// Shard reads, and as many uploads.
+    /// The most shard reads, and separately the most uploads.
     pub streams: usize,
 }
 
@@ -107,14 +110,14 @@ impl Default for PeerLimits {
     }
 }
 
-/// The sender of a call or stream, as the head names it. It is believed once the signature holds.
+/// The sender that a request's headers name. It is not trusted until the signature is verified.
 pub(crate) struct ClaimedSender {
     key: CallKey,
     stamp: Stamp,
     peer: Arc<SessionPeer>,
 }
 
-/// Who was let in.
+/// An authenticated request.
 pub(crate) struct Admitted {
     /// The session's key.
     pub key: CallKey,
@@ -164,14 +167,15 @@ impl Host {
         })
     }
 
-    /// Opens the drives to the peers. This happens once.
+    /// Gives peers access to the drives. It must be called only once.
     pub fn serve(&self, node: Arc<dyn Node>) {
         let first = self.node.set(node).is_ok();
         assert!(first, "a host serves one node in its life");
     }
 
-    /// Ends the exchanges with peers when the calls under way are answered, because connections end only when their
-    /// streams have. Used for a shutdown: from then on peers find the node away.
+    /// Begins a shutdown: exchanges and read streams end once their requests in progress are
+    /// complete, and uploads fail. This is needed because a connection closes only after its
+    /// streams.
     pub fn drain(&self) {
         self.draining.send_replace(true);
     }
@@ -222,13 +226,13 @@ impl Host {
         &self.config.startup
     }
 
-    /// Reserves room for one call.
+    /// Reserves a slot for one call.
     pub(crate) fn admit_call(&self) -> Result<OwnedSemaphorePermit, Status> {
         let busy = |_| refusal(ErrorClass::Overloaded, "too many concurrent calls from peers");
         self.calls.clone().try_acquire_owned().map_err(busy)
     }
 
-    /// Reserves room for `bytes` more of a call.
+    /// Reserves memory for `bytes` of calls.
     pub(crate) fn admit_bytes(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Status> {
         let busy =
             |_| refusal(ErrorClass::Overloaded, "too much data in concurrent calls from peers");
@@ -242,7 +246,7 @@ impl Host {
         self.uploads.clone().try_acquire_owned().map_err(busy)
     }
 
-    /// Reserves room for the stream of one read.
+    /// Reserves a slot for one shard read.
     pub(crate) fn admit_stream(&self) -> Result<OwnedSemaphorePermit, Status> {
         let busy = |_| refusal(ErrorClass::Overloaded, "too many concurrent streams from peers");
         self.reads.clone().try_acquire_owned().map_err(busy)
@@ -258,7 +262,8 @@ impl Host {
         &self.first_messages
     }
 
-    /// Checks the head of a call or stream before its body is read. Senders without a session get no memory here.
+    /// Checks a request's headers before its body is read, so a sender without a session uses no
+    /// memory.
     pub(crate) fn claim(&self, headers: &HeaderMap) -> Result<ClaimedSender, Status> {
         let stamp = auth::stamp_of(headers)?;
         let key = self.sessions.lock().key(stamp.session, stamp.number)?;
@@ -267,7 +272,7 @@ impl Host {
         Ok(ClaimedSender { key, stamp, peer })
     }
 
-    /// Admits a call or stream of a session once.
+    /// Verifies the signature of a request within a session, and refuses a replay.
     pub(crate) fn authenticate(
         &self,
         path: &str,
@@ -282,7 +287,8 @@ impl Host {
         Ok(Admitted { key, number: stamp.number, peer })
     }
 
-    /// Admits a handshake by the cluster secret. [`Self::shake_hands`] checks its clock and nonce.
+    /// Verifies a handshake against the cluster secret. [`Self::shake_hands`] checks its clock and
+    /// nonce.
     pub(crate) fn authenticate_handshake(
         &self,
         path: &str,
@@ -292,7 +298,8 @@ impl Host {
         Ok(auth::verify(&self.config.key, path, headers, message)?)
     }
 
-    /// Whether a refusal is to be logged. Anybody may repeat a captured handshake as often as he likes.
+    /// Whether to log a refused handshake. The log is rate-limited, because any client can replay a
+    /// captured handshake without end.
     fn may_tell(&self) -> bool {
         let now = self.config.clock.monotonic_micros();
         let mut logged = self.logged_micros.lock();
@@ -303,7 +310,8 @@ impl Host {
         due
     }
 
-    /// Answers a handshake of a peer that knows the secret, if clocks, versions and clusters agree.
+    /// Opens a session for a peer that knows the secret, if the clocks, versions and clusters
+    /// agree.
     pub(crate) fn shake_hands(
         &self,
         asked: &v1::HandshakeRequest,
@@ -321,8 +329,9 @@ impl Host {
         check_cluster(here.cluster, asked)?;
         let peer = SessionPeer { name: asked.name.clone(), protocol };
         self.check_level(&peer)?;
-        // The peer may send what only its level allows. This node has forgotten a raise if all its
-        // drives were offline then, and it has restarted since (INV-LEVEL-1).
+        // Adopt the peer's level, because the peer may send what only that level allows. This node
+        // misses a raise if all its drives were offline during it, and it has restarted since
+        // (INV-LEVEL-1).
         let is_member = here.cluster.is_some() && !asked.cluster.is_empty();
         if is_member {
             let levels = (ClusterLevel::FIRST.0..=ClusterLevel::NEWEST.0).map(ClusterLevel);

@@ -1,5 +1,7 @@
-//! The server: a tower service that gives peers access to the drives of this node. Authenticated handshakes and startup
-//! calls are passed to tonic's generated servers. Exchanges and shard streams are read and written by hand.
+//! The server: a tower service that gives peers access to the drives of this node.
+//!
+//! It authenticates every request, and passes handshakes and `Startup` calls to tonic's generated
+//! servers. Exchanges, read streams and uploads are encoded and decoded by hand.
 
 pub mod exchange;
 pub mod first_messages;
@@ -48,8 +50,9 @@ const STARTUP_PREFIX: &str = "/holdfast.fabric.v1.Startup/";
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Marks the response to a caller that has shown that it knows the cluster's secret. A handshake does not show it: one
-/// that was captured on its way to another node is as good as a new one, but gives nobody the key of its session.
+/// Marks the response to a caller that has proved that it knows the cluster secret. A handshake is
+/// not such proof, because one that was captured on its way to another node can be replayed here. A
+/// replay does not yield the session's key, so any later request is proof.
 #[derive(Debug, Clone, Copy)]
 pub struct AskedByPeer;
 
@@ -75,12 +78,13 @@ impl FabricService {
         }
     }
 
-    /// Ends the exchanges with peers when the calls under way are answered ([`Host::drain`]).
+    /// Ends the streams of peers once the calls in progress have their replies ([`Host::drain`]).
     pub fn drain(&self) {
         self.host.drain();
     }
 
-    /// Checks head, first message and signature. Each is checked before the next takes any memory (INV-FAB-4).
+    /// Checks the headers, the size of the first message and its signature, and then dispatches the
+    /// request. Each check passes before the next one uses any memory (INV-FAB-4).
     async fn handle<B>(self, request: http::Request<B>) -> Result<http::Response<Body>, Status>
     where
         B: HttpBody<Data = Bytes> + Send + Unpin + 'static,
@@ -136,10 +140,10 @@ impl FabricService {
     }
 }
 
-/// The bounds of the first message to `path`. Senders without a session may send handshakes alone.
+/// The limits on the first message to `path`. Without a session, only a handshake gets this far.
 fn allowance(path: &str) -> Allowance {
     let (bytes_max, time_max) = match path {
-        // Handshakes take no longer.
+        // The client gives up a handshake after this time.
         HANDSHAKE_PATH => (settings::HANDSHAKE_BYTES_MAX, settings::CONNECT_TIMEOUT),
         UPLOAD_PATH => (settings::STREAM_OPENING_BYTES_MAX, STREAM_IDLE),
         _ if path.starts_with(STARTUP_PREFIX) => (limits::CONTROL_MESSAGE_BYTES_MAX, STREAM_IDLE),
@@ -189,7 +193,7 @@ where
     }
 }
 
-/// The generated services' methods.
+/// Implements the generated service traits for a [`Host`].
 #[derive(Clone)]
 struct Adapter(Arc<Host>);
 

@@ -44,7 +44,7 @@ use super::{
     streams::grpc_answer,
 };
 
-/// Serves a read stream that was authenticated.
+/// Serves an authenticated read stream.
 pub(crate) fn read_shards<B>(
     host: &Arc<Host>,
     admitted: &Admitted,
@@ -95,7 +95,7 @@ struct ReadServer {
     /// The reads in progress, by number.
     controls: HashMap<u64, ReadControl>,
     replies: SelectAll<Abortable<BoxStream<'static, v1::BlocksReply>>>,
-    /// Encoded replies. No further command is read until they have left.
+    /// Encoded replies. No further command is read until they are sent.
     outgoing: VecDeque<Bytes>,
     _permit: OwnedSemaphorePermit,
 }
@@ -175,7 +175,8 @@ impl ReadServer {
         }
         check_clock(self.host.clock().wall_micros(), time_micros)?;
         let read = wire::read_shard_read(open).map_err(|error| malformed(&error))?;
-        // A chunk is sent if there is credit for its first block, and is paid for afterwards.
+        // A chunk is sent if there is credit for its first block. The credit for all its blocks is
+        // deducted before the next chunk.
         let credit = Arc::new(Semaphore::new(credit.saturating_sub(1)));
         let served = ServedRead {
             _permit: self.host.admit_stream()?,

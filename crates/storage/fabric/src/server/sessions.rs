@@ -1,5 +1,5 @@
-//! The sessions that peers have opened here, and which of their calls were seen. All of it is bounded: a peer whose
-//! session was forgotten shakes hands again.
+//! The sessions that peers have opened with this node, and the protection against replays
+//! (INV-FAB-3). Its memory is limited: a peer whose session was evicted opens a new one.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -7,28 +7,28 @@ use holdfast_types::limits;
 
 use crate::wire::auth::{AuthError, CallKey, check_clock};
 
-/// The most sessions. Beyond it the one that has been unused for longest is dropped. Hundreds of nodes with several
-/// processes each fit.
+/// The most sessions, enough for hundreds of nodes with several sessions each. Beyond it, the least
+/// recently used one is evicted.
 const SESSIONS_MAX: usize = 4096;
 
-/// The most handshakes that are remembered within the time window. Beyond it handshakes are refused until the oldest
-/// leave the window, because a flood of replays must not remove the protection against them.
+/// The most handshakes that are remembered within the allowed clock skew. Further ones are refused
+/// until the oldest expire, because evicting them would let a flood enable replays.
 const HANDSHAKES_MAX: usize = 65_536;
 
-/// Calls of one session may overtake each other by this many numbers. Older numbers are refused. A session never has as
-/// many calls under way.
+/// The requests of a session may arrive out of order by this many numbers, and older numbers are
+/// refused. A session never has that many requests in flight.
 const WINDOW_CALLS: u64 = 65_536;
 
 /// The process that opened a session. Each open exchange of the session holds a reference.
 #[derive(Debug, Default)]
 pub struct SessionPeer {
-    /// Its name for itself.
+    /// The name that it reports.
     pub name: String,
     /// The protocol version that was agreed.
     pub protocol: u32,
 }
 
-/// The calls of one session.
+/// One session, and the request numbers that it has used.
 struct ServerSession {
     key: CallKey,
     peer: Arc<SessionPeer>,
@@ -50,7 +50,7 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// Admits a handshake once.
+    /// Admits a handshake, unless its nonce was seen before.
     ///
     /// # Errors
     /// [`AuthError::Skewed`], [`AuthError::Replayed`].

@@ -1,4 +1,4 @@
-//! The server's side of shard streams.
+//! The server's side of uploads.
 
 use bytes::{Buf, Bytes};
 use holdfast_drive_api::node::ShardUpload;
@@ -23,8 +23,8 @@ use crate::{
 
 use super::host::Host;
 
-/// Receives the shards of an upload. The response's headers are sent at once, so that the sender knows that it was
-/// accepted.
+/// Receives the shards of an upload. The response's headers are sent at once, which tells the
+/// sender that the upload was admitted.
 pub(crate) async fn upload<B>(
     host: &Host,
     first: &Bytes,
@@ -43,7 +43,7 @@ where
     let (queue, outgoing) = mpsc::channel(MESSAGES_IN_FLIGHT);
     let mut draining = host.draining();
     let taking = async move {
-        // A draining node takes no Accept, so the sender has to continue without it in any case.
+        // A draining node serves no Accept, so the sender has to continue without this node anyway.
         let drained = async { draining.wait_for(|draining| *draining).await.is_ok() };
         let reply = tokio::select! {
             reply = take(upload, count, messages) => reply,
@@ -58,7 +58,7 @@ where
             }
             Err(status) => status,
         };
-        // A peer that has gone needs no answer.
+        // This fails only if the peer has disconnected.
         let _ = queue.send(OutgoingFrame::End(Some(trailers(&status)))).await;
     };
     tokio::spawn(taking.in_current_span());
@@ -107,7 +107,7 @@ fn read<M: Message + Default>(message: impl Buf) -> Result<M, Status> {
     M::decode(message).map_err(wrong)
 }
 
-/// An answer whose body is a stream.
+/// A gRPC response with this body.
 pub(crate) fn grpc_answer(body: Body) -> http::Response<Body> {
     let mut response = http::Response::new(body);
     let grpc = http::HeaderValue::from_static("application/grpc");

@@ -1,18 +1,23 @@
-//! Authenticates calls: everybody who knows the cluster secret may call, and each call is accepted once.
+//! Authenticates requests. Any process that knows the cluster secret may call, and each request is
+//! accepted only once (INV-FAB-3).
 //!
 //! ```text
 //! client                                     server
-//!   | Handshake, MAC under the secret ------> | window of time, nonce not seen before
+//!   | Handshake, MAC under the secret ------> | clocks agree, nonce not seen before
 //!   | <------ its nonce, session, proof       | session key = HMAC(secret, both nonces)
 //!   | call n of the session, MAC under        |
-//!   | the session's key --------------------> | window of time, n not seen before
+//!   | the session's key --------------------> | clocks agree, n not seen before
 //! ```
 //!
-//! A MAC covers method, time, nonce (or session and number) and the digest of the first message. A captured call is
-//! therefore worth nothing: a second time, later, on another method, at another node, or after a restart, for both have
-//! other sessions (INV-FAB-3). A captured handshake is answered by other nodes, too, but the answer gives nobody the
-//! session's key, so that only calls within a session show a peer. The first message authenticates a stream. TLS protects the rest against tampering on the
-//! path.
+//! A MAC covers the method, the time, the session, the request's number and the digest of the first
+//! message. A captured request is therefore refused if it is sent again, later, or to another
+//! method. Another node, or the same one after a restart, does not know its session.
+//!
+//! Other nodes do reply to a captured handshake, but the reply does not reveal the session's key.
+//! So only a request within a session proves that its sender is a peer.
+//!
+//! The first message authenticates a stream. The frames of an exchange and the commands of a read
+//! stream have their own MACs. Only TLS protects the other messages against tampering.
 
 use hmac::{Hmac, KeyInit, Mac};
 use holdfast_types::limits;
@@ -48,7 +53,7 @@ pub enum AuthError {
          call, and HOLDFAST_CLUSTER_SECRET must be the same on all of them"
     )]
     Unsigned,
-    /// The MAC is of another key.
+    /// The MAC was computed with another key.
     #[error(
         "authentication failed: the call was signed with a different cluster secret; set \
          HOLDFAST_CLUSTER_SECRET to the same value on all nodes"
@@ -62,13 +67,13 @@ pub enum AuthError {
         limits::CLOCK_SKEW_MICROS_MAX / 1_000_000
     )]
     Skewed {
-        /// By how much.
+        /// The difference.
         skew_micros: u64,
     },
     /// The call was seen before, or is older than the calls that are remembered.
     #[error("authentication failed: the call is a replay")]
     Replayed,
-    /// This process does not know the session, because it was restarted, say.
+    /// This process does not know the session, for example because it has restarted.
     #[error("authentication failed: the session is not known")]
     UnknownSession,
 }
@@ -86,13 +91,13 @@ impl CallKey {
         Self(mac(&self.0, &[b"session", client, server]))
     }
 
-    /// What the server shows to prove that it knows the secret.
+    /// The value with which the server proves that it knows the secret.
     #[must_use]
     pub fn proof(&self, client: &[u8], server: &[u8]) -> [u8; 32] {
         mac(&self.0, &[b"proof", client, server])
     }
 
-    /// A fingerprint of a setting's value, which tells nothing to those who do not know the secret.
+    /// A fingerprint of a setting's value, which reveals nothing without the secret.
     #[must_use]
     pub fn fingerprint(&self, name: &str, value: &str) -> [u8; 32] {
         mac(&self.0, &[b"setting", name.as_bytes(), value.as_bytes()])
@@ -105,7 +110,7 @@ impl CallKey {
     }
 }
 
-/// What a signature covers besides the message.
+/// The values that a signature covers besides the method and the message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stamp {
     /// The sender's wall clock.
@@ -116,7 +121,7 @@ pub struct Stamp {
     pub number: u64,
 }
 
-/// Signs a call: adds the headers that go with `first_message` to `path`.
+/// Adds the headers that sign a request to `path` with this first message.
 pub fn sign(
     key: &CallKey,
     path: &str,
@@ -135,7 +140,7 @@ pub fn sign(
     put(MAC, hex::encode(code));
 }
 
-/// Reads a call's headers. Nothing of them is trusted before [`verify`].
+/// Reads a request's headers. The result must not be trusted before [`verify`].
 ///
 /// # Errors
 /// [`AuthError::Unsigned`] when a header is missing or malformed.
@@ -150,7 +155,7 @@ pub fn stamp_of(headers: &HeaderMap) -> Result<Stamp, AuthError> {
 /// Checks the signature of a call.
 ///
 /// # Errors
-/// [`AuthError::WrongSecret`] when it is not of this key, path and message.
+/// [`AuthError::WrongSecret`] when it does not match this key, path and message.
 pub fn verify(
     key: &CallKey,
     path: &str,
@@ -175,11 +180,11 @@ pub enum Direction {
     Answer,
 }
 
-/// Signs or verifies the frames of one direction of one exchange, each at its place in the stream. No frame can be
-/// changed, repeated, left out or carried elsewhere (INV-FAB-3).
+/// Signs or verifies the frames of one direction of one stream. A MAC covers the frame's position,
+/// so no frame can be changed, repeated, dropped or moved to another stream (INV-FAB-3).
 pub struct FrameMac {
-    /// BLAKE3 under the stream's key. Frames carry the shards of small objects, and on processors without SHA
-    /// extensions an HMAC would cost more than everything else that is done to them.
+    /// The stream's key, for keyed BLAKE3. Frames carry the shards of small objects, and on
+    /// processors without SHA extensions an HMAC would cost more than all their other processing.
     key: [u8; 32],
     next: u64,
 }
@@ -209,7 +214,7 @@ impl FrameMac {
         blake3::Hasher::new_keyed(&self.key).update(&first).update(rest).finalize().into()
     }
 
-    /// Whether `shown` is the MAC of the next frame. After a wrong frame no other is accepted.
+    /// Whether `shown` is the MAC of the next frame. If it is not, the caller must end the stream.
     pub fn verify(&mut self, time_micros: u64, content: &[u8], shown: &[u8]) -> bool {
         same(&self.sign(time_micros, content), shown)
     }
@@ -241,7 +246,7 @@ fn call_mac(
     mac(&key.0, &fields)
 }
 
-/// An HMAC over fields. Each field's length precedes it, so that different lists of fields never look alike.
+/// An HMAC over fields. Each is prefixed with its length, so different lists never encode alike.
 fn mac(key: &[u8], fields: &[&[u8]]) -> [u8; 32] {
     let mut code = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
     for field in fields {
@@ -251,7 +256,7 @@ fn mac(key: &[u8], fields: &[&[u8]]) -> [u8; 32] {
     code.finalize().into_bytes().into()
 }
 
-/// Compares in constant time, which does not show how much of a guess is right.
+/// Compares in constant time, so that timing does not reveal how much of a guess is right.
 fn same(expected: &[u8; 32], shown: &[u8]) -> bool {
     shown.len() == expected.len()
         && expected.iter().zip(shown).fold(0, |diff, (a, b)| diff | (a ^ b)) == 0

@@ -1,4 +1,5 @@
-//! Errors of drives: refusals keep their ballots, failures their class.
+//! Converts drive errors to and from messages. A refusal keeps its ballot, and a failure its class
+//! (INV-FAB-1).
 
 use holdfast_drive_api::DriveError;
 use holdfast_proto::{WireError, v1, value};

@@ -1,4 +1,5 @@
-//! gRPC statuses as errors of drives and back.
+//! Converts between gRPC statuses and drive errors, and decides whether a failed call may have been
+//! executed.
 
 use bytes::Bytes;
 use holdfast_drive_api::DriveError;
@@ -17,16 +18,16 @@ const CLOCK_SKEW: &str = "holdfast-clock-skew";
 /// The failure of a whole call, as its caller sees it.
 #[derive(Debug, Clone)]
 pub enum CallFault {
-    /// The peer refused the call, and did not carry it out.
+    /// The peer refused the call, and did not execute it.
     Refused(DriveError),
     /// The call was certainly not sent.
     NotSent(String),
-    /// The call may have been sent and carried out.
+    /// The call may have been sent and executed.
     Lost(String),
 }
 
 impl CallFault {
-    /// The fault that a status means for a call that was handed to a connection.
+    /// Classifies the status of a call that was handed to a connection.
     #[must_use]
     pub fn of(status: &Status) -> Self {
         match status::class_named(status) {
@@ -50,7 +51,7 @@ impl CallFault {
         DriveError::failed(drive, class, format!("call to {node} failed: {message}"))
     }
 
-    /// Whether the peer refused the call because it does not know the session.
+    /// Whether the peer's fabric denied the call, as it does if it does not know the session.
     #[must_use]
     pub(crate) fn is_denied(&self) -> bool {
         let by_the_fabric = DriveId::NIL;
@@ -83,7 +84,7 @@ fn never_connected(status: &Status) -> bool {
     false
 }
 
-/// The message of a status that the transport made, with the causes that its own message leaves out.
+/// The message of a status, followed by those of its causes that it does not already contain.
 pub(crate) fn describe(status: &Status) -> String {
     let mut text = status.message().to_owned();
     let mut source = std::error::Error::source(status);

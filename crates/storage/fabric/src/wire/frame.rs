@@ -1,5 +1,5 @@
-//! gRPC messages as frames, without the copies that prost makes: a message keeps the `Bytes` that it came in or goes
-//! out as.
+//! gRPC framing without the copies that prost makes. Blocks are sent from their own `Bytes`, and
+//! received bytes stay in the pieces in which they arrived.
 //!
 //! ```text
 //! compressed u8 = 0 | length u32 | message (protobuf)
@@ -100,7 +100,7 @@ pub(crate) fn put_header(frame: &mut impl BufMut, length: usize) {
     frame.put_u32(u32::try_from(length).expect("messages are far below 4 GiB"));
 }
 
-/// What a stream's task sends to its body.
+/// An item in the queue of a `QueueBody`.
 #[derive(Debug)]
 pub enum OutgoingFrame {
     /// A frame's head and the bytes that follow it.
@@ -109,8 +109,8 @@ pub enum OutgoingFrame {
     End(Option<HeaderMap>),
 }
 
-/// A body that is fed by a queue. A queue that closes without [`OutgoingFrame::End`] resets the stream, so that the other
-/// side never takes a cut stream for a whole one.
+/// A body that is fed by a queue. If the queue closes without [`OutgoingFrame::End`], the stream is
+/// reset, so that the receiver never mistakes a truncated stream for a complete one.
 #[derive(Debug)]
 pub(crate) struct QueueBody {
     queue: mpsc::Receiver<OutgoingFrame>,
@@ -119,8 +119,8 @@ pub(crate) struct QueueBody {
 }
 
 impl QueueBody {
-    /// A body that `queue` feeds. The queue is bounded, so that a slow peer holds its sender back. A tokio queue takes
-    /// part in tokio's budget, so that a busy body does not starve its connection.
+    /// A body that `queue` feeds. The queue is bounded, so a slow peer slows its sender down. A
+    /// tokio queue uses tokio's cooperative budget, so a busy body does not starve its connection.
     #[must_use]
     pub const fn new(queue: mpsc::Receiver<OutgoingFrame>) -> Self {
         Self { queue, payload: None, ended: false }
@@ -173,7 +173,7 @@ impl ReceivedPieces {
         }
     }
 
-    /// Takes the first `len` bytes out. The caller knows that there are as many.
+    /// Removes and returns the first `len` bytes, which must be there.
     pub(crate) fn split_to(&mut self, len: usize) -> Self {
         assert!(len <= self.remaining, "the caller waited for {len} bytes");
         let mut front = Self::default();
@@ -256,10 +256,11 @@ where
         Self { body, received: ReceivedPieces::default(), expected: None, trailers: None }
     }
 
-    /// The next message; `None` at the end. Each piece of it has to come within the progress deadline.
+    /// The next message, or `None` at the end. Each piece must arrive within `STREAM_IDLE`.
     ///
     /// # Errors
-    /// A status without a class when the stream broke, and one with a class when the peer broke the format.
+    /// A status without an error class if the stream failed, and one with a class if the peer
+    /// violated the format.
     pub async fn next(&mut self, bytes_max: usize) -> Result<Option<ReceivedPieces>, Status> {
         self.next_within(bytes_max, Some(STREAM_IDLE)).await
     }
@@ -276,8 +277,8 @@ where
         self.next_within(bytes_max, Some(silence)).await
     }
 
-    /// As [`Self::next`], for a stream that may be silent without limit between messages. The future may be dropped,
-    /// and the function called again: received bytes are kept.
+    /// As [`Self::next`], for a stream that may be silent without limit between messages. It is
+    /// cancel-safe: received bytes are kept for the next call.
     ///
     /// # Errors
     /// As [`Self::next`].
@@ -312,16 +313,17 @@ where
         Ok(Some(self.received.split_to(length)))
     }
 
-    /// Takes a header, which has come, out of the received bytes.
+    /// Consumes a header that has been received, and returns the message's length.
     fn header(&mut self, bytes_max: usize) -> Result<usize, Status> {
         length_of(&mut self.received, bytes_max)
     }
 
-    /// The first message of an unauthenticated sender, with its header. It is copied into one piece, because a piece of
-    /// one byte would hold the whole buffer that it came in. `hold` reserves memory for bytes before they are kept.
+    /// The first message of an unauthenticated sender, with its header. It is copied into one
+    /// buffer, because even a piece of one byte would keep its whole receive buffer alive. `hold`
+    /// is called to reserve memory before bytes are kept.
     ///
     /// # Errors
-    /// What `hold` says, or as [`Self::next`].
+    /// The error of `hold`, or as [`Self::next`].
     pub async fn opening(
         &mut self,
         bytes_max: usize,
@@ -335,7 +337,8 @@ where
                 let kept = piece.split_to(piece.len().min(wanted - message.len()));
                 hold(kept.len())?;
                 message.extend_from_slice(&kept);
-                // The remaining bytes belong to the message, once its header is there, or to the next one.
+                // The remaining bytes belong to this message, if only its header was wanted so far,
+                // or to the next one.
                 self.received.push(piece);
             }
             if wanted > HEADER_BYTES {
@@ -348,7 +351,7 @@ where
         }
     }
 
-    /// The next piece, whether it was received before or comes now; `None` at the end.
+    /// The next piece, from the received bytes or else from the body; `None` at the end.
     async fn piece(&mut self) -> Result<Option<Bytes>, Status> {
         while self.received.remaining == 0 {
             match self.body.frame().await {
@@ -360,7 +363,7 @@ where
         Ok(Some(self.received.split_to(first).into_bytes()))
     }
 
-    /// Keeps what a frame brought.
+    /// Keeps the data or the trailers of a frame.
     fn take(&mut self, frame: Result<Frame<Bytes>, B::Error>) -> Result<(), Status> {
         match frame.map_err(|broken| Status::from_error(broken.into()))?.into_data() {
             Ok(data) => self.received.push(data),
@@ -374,7 +377,8 @@ where
         self.trailers.as_ref()
     }
 
-    /// Waits for `wanted` bytes, and for each piece at most `silence`. False when the stream ends before.
+    /// Waits for `wanted` bytes, and at most `silence` for each piece. Returns false if the stream
+    /// ends first.
     async fn fill(&mut self, wanted: usize, silence: Option<Duration>) -> Result<bool, Status> {
         while self.received.remaining < wanted {
             let frame = match silence {
@@ -404,12 +408,12 @@ fn length_of(mut header: impl Buf, bytes_max: usize) -> Result<usize, Status> {
     Ok(length)
 }
 
-/// A status as the trailers of an answer.
+/// A status as the trailers of a response.
 #[must_use]
 pub fn trailers(status: &Status) -> HeaderMap {
     let mut trailers = HeaderMap::new();
     if status.add_header(&mut trailers).is_err() {
-        // Encoding fails only for metadata that is no header text. This status has digits alone.
+        // Encoding fails only if the status is not valid header text. Code 13 is INTERNAL.
         trailers.insert("grpc-status", http::HeaderValue::from_static("13"));
     }
     trailers

@@ -1,4 +1,4 @@
-//! Requests about members of sets as messages and back.
+//! Converts the requests about a set's membership, and their replies, to and from messages.
 
 use bytes::Bytes;
 use holdfast_drive_api::{
@@ -16,7 +16,7 @@ use super::{
     values::{operation, read_source, read_status, source},
 };
 
-/// The most buckets of a table, far more than a cluster has.
+/// The most bucket stamps in one message, far more than a cluster has buckets.
 const BUCKETS_MAX: usize = 1 << 20;
 
 pub(crate) fn request(asked: &MemberRequest) -> v1::MemberRequest {

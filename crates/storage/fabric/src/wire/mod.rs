@@ -1,4 +1,4 @@
-//! Commands, replies and errors as protocol messages and back, without loss (INV-FAB-2).
+//! Converts requests, replies and errors to and from messages, without loss (INV-FAB-2).
 
 pub mod auth;
 mod error;
@@ -35,8 +35,8 @@ pub(crate) struct Tables<'a> {
     keys: Vec<Bytes>,
     key_index: HashMap<&'a RegisterKey, u32>,
     entries: Vec<Bytes>,
-    /// Candidates by ballot and operation. The entry itself decides, so that two contents under one ballot, which would
-    /// be a defect elsewhere, are not merged here.
+    /// The entries with each ballot and operation. They are still compared in full, so that two
+    /// contents under one ballot, which only a bug elsewhere could cause, are not merged here.
     entry_index: HashMap<(Ballot, OperationId), Vec<(&'a Entry, u32)>>,
 }
 
@@ -69,7 +69,7 @@ fn at<'a, T>(items: &'a [T], index: u32, field: &'static str) -> Result<&'a T, W
     items.get(index as usize).ok_or(WireError::Malformed(field))
 }
 
-/// Reads each of a list. Collecting results would know no length, and copy what it has whenever it grows.
+/// Decodes each message of a list. Unlike `collect` on results, it allocates only once.
 fn read_all<M, T>(
     messages: impl IntoIterator<Item = M, IntoIter: ExactSizeIterator>,
     mut read: impl FnMut(M) -> Result<T, WireError>,
@@ -109,7 +109,7 @@ const fn read_handle(message: v1::UploadHandle) -> UploadHandle {
     UploadHandle { open: message.open, upload: message.upload }
 }
 
-/// The outcome of an upload, for each target.
+/// Encodes the outcome of an upload for one target.
 pub(crate) fn upload_result(
     outcome: &Result<UploadHandle, holdfast_drive_api::DriveError>,
 ) -> v1::UploadResult {

@@ -1,4 +1,4 @@
-//! Replies of drives as messages and back.
+//! Converts the replies of drives to and from messages.
 
 use holdfast_drive_api::{
     DeviceFacts, DriveFacts, DriveReply, DriveResult, InlineShard, PendingItem, ScanPage,
@@ -20,7 +20,7 @@ use super::{
     values::read_status,
 };
 
-/// One drive's answer to one request as a message.
+/// Encodes one drive's result for one request.
 #[must_use]
 pub fn result(result: &DriveResult) -> v1::DriveResult {
     use v1::drive_result::Result as Kind;

@@ -1,5 +1,5 @@
-//! Requests to drives as messages and back. The requests of one message name keys and entries by index, so that a batch
-//! to all drives of a node carries them once.
+//! Converts requests to drives to and from messages. The requests of one message refer to keys and
+//! entries by index, so a batch for all drives of a node carries each of them only once.
 
 use std::time::Duration;
 
@@ -443,7 +443,7 @@ impl DecodedRecords {
     }
 }
 
-/// The most results that may be asked for at once, because memory is reserved for them.
+/// The highest limit that a request may set on its results, because memory is reserved for them.
 fn read_limit(limit: u32) -> Result<u32, WireError> {
     let most = limits::BATCH_REQUESTS_MAX as u32;
     if limit <= most { Ok(limit) } else { Err(WireError::TooLong("limit")) }

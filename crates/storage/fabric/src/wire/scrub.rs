@@ -1,4 +1,4 @@
-//! Orders to the scrub, and its status, as messages and back.
+//! Converts the scrub's commands and status to and from messages.
 
 use holdfast_drive_api::scrub::{ScrubPass, ScrubPhase, ScrubStatus, ShardCount};
 use holdfast_proto::{WireError, v1, value};

@@ -1,11 +1,14 @@
-//! Frames of an exchange. Everything that waits when the stream takes bytes leaves as one gRPC message under one MAC.
+//! The frames of an exchange, and of the commands on a read stream. A *part* is one call, reply or
+//! command. All parts that are queued when the stream can send form one gRPC message. Its *seal* is
+//! the sender's time and a MAC.
 //!
 //! ```text
 //! 0 | length u32 | 1: time fixed64 | 2: mac 32 bytes | 3: content = parts
 //!                                    part = 1: number | 2 call, 3 reply or 4 refused: its bytes
 //! ```
-//! A single call leaves at once in a frame of its own. Calls that come while the connection is busy share the next
-//! frame, its MAC, its system call and the wake-ups at both ends. No call waits for others to come.
+//! A single call is sent at once, in its own frame. Calls that are queued while the connection is
+//! busy share the next frame, and so its MAC, its system call and the wake-ups at both ends. A call
+//! is never delayed to wait for others.
 
 use std::{
     pin::Pin,
@@ -38,7 +41,7 @@ const SEAL_BYTES: usize = 1 + 8 + 2 + MAC_BYTES;
 /// The longest head of a frame: the header, the seal, and the tag and length of the content.
 const HEAD_BYTES_MAX: usize = HEADER_BYTES + SEAL_BYTES + 1 + 5;
 
-/// The kind of a part's content, which is encoded already.
+/// The kind of a part's content. The values are the field numbers in `ExchangePart`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PartKind {
     /// A CallRequest.
@@ -85,14 +88,14 @@ const fn field_len(bytes: usize) -> usize {
     1 + encoded_len_varint(bytes as u64) + bytes
 }
 
-/// Makes the frames of one direction of a stream.
+/// Builds and signs the frames of one direction of a stream.
 pub(crate) struct FrameSigner {
     mac: FrameMac,
     clock: Arc<dyn Clock>,
 }
 
 impl FrameSigner {
-    /// Frames under `mac`, stamped by `clock`.
+    /// A signer that uses `mac`, and the time of `clock`.
     pub const fn new(mac: FrameMac, clock: Arc<dyn Clock>) -> Self {
         Self { mac, clock }
     }
@@ -124,10 +127,11 @@ impl FrameSigner {
     }
 }
 
-/// Checks the seal of a frame and reads its parts. Returns the sender's clock, too.
+/// Verifies a frame's MAC, and returns the sender's time and the decoded parts.
 ///
 /// # Errors
-/// [`AuthError::WrongSecret`] for a frame that is not the next one of this stream, or a status for a malformed one.
+/// [`AuthError::WrongSecret`] if the frame is not the next one of this stream, or another status if
+/// it is malformed.
 pub fn open(mac: &mut FrameMac, message: Bytes) -> Result<(u64, Vec<v1::ExchangePart>), Status> {
     let malformed = |_| refusal(holdfast_types::ErrorClass::Invalid, "decode frame of an exchange");
     let frame = v1::SealedFrame::decode(message).map_err(malformed)?;
@@ -138,15 +142,15 @@ pub fn open(mac: &mut FrameMac, message: Bytes) -> Result<(u64, Vec<v1::Exchange
     Ok((frame.time_micros, content.parts))
 }
 
-/// An element of a body's queue: something that becomes a part when it leaves, or the stream's end.
+/// An item in the queue of a body: a future part, or the status that ends the stream.
 pub type QueuedPart<T> = Result<T, Status>;
 
-/// Turns a queued element into a part at the moment when it leaves; `None` when it need not leave any more.
+/// Turns a queued item into a part at the moment when it is sent.
 pub trait PartMaker: Send + 'static {
-    /// What is queued.
+    /// The type of the queued items.
     type Item: Send + 'static;
 
-    /// The part.
+    /// The part, or `None` if the item need not be sent after all.
     fn part(&mut self, item: Self::Item) -> Option<FramePart>;
 }
 
@@ -171,7 +175,8 @@ impl<L: PartMaker> FrameBody<L> {
         Self { opening, queue, leaving, frame_signer, end: None, ended: false }
     }
 
-    /// The waiting parts, up to a frame's size; pending when there are none. An end that follows them is kept.
+    /// The queued parts, up to the size of a frame; pending if there are none. If the stream's end
+    /// follows them, it is kept in `self.end`.
     fn poll_parts(&mut self, cx: &mut Context<'_>) -> Poll<Vec<FramePart>> {
         let (mut parts, mut bytes) = (Vec::new(), 0);
         while bytes < EXCHANGE_FRAME_BYTES && self.end.is_none() {

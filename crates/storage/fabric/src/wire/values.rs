@@ -1,4 +1,4 @@
-//! Values that commands and replies have in common, as messages and back.
+//! Converts the values that requests and replies have in common to and from messages.
 
 use holdfast_drive_api::ShardSource;
 use holdfast_proto::{WireError, v1, value};
