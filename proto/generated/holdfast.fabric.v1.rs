@@ -14,10 +14,10 @@ pub struct HandshakeRequest {
     pub layout_generation: u32,
     #[prost(uint64, tag = "5")]
     pub wall_micros: u64,
-    /// 16 random bytes, one half of the session key's salt.
+    /// 16 random bytes. The session's key is derived from the nonces of both sides.
     #[prost(bytes = "bytes", tag = "6")]
     pub nonce: ::prost::bytes::Bytes,
-    /// Who asks, for messages to people.
+    /// The caller's name, for logs and error messages.
     #[prost(string, tag = "7")]
     pub name: ::prost::alloc::string::String,
 }
@@ -40,10 +40,10 @@ pub struct HandshakeReply {
     /// Whether the drives can be called.
     #[prost(bool, tag = "8")]
     pub serving: bool,
-    /// HMAC over both nonces under the cluster secret: the answerer is no stranger either.
+    /// An HMAC over both nonces, which proves that the server knows the cluster secret too.
     #[prost(bytes = "bytes", tag = "9")]
     pub proof: ::prost::bytes::Bytes,
-    /// What all nodes must have set alike.
+    /// The settings that must be the same on all nodes.
     #[prost(message, repeated, tag = "10")]
     pub settings: ::prost::alloc::vec::Vec<SettingFingerprint>,
 }
@@ -51,11 +51,11 @@ pub struct HandshakeReply {
 pub struct SettingFingerprint {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Of its value, keyed by the cluster secret.
+    /// An HMAC of the name and the value, keyed by the cluster secret.
     #[prost(bytes = "bytes", tag = "2")]
     pub fingerprint: ::prost::bytes::Bytes,
 }
-/// Written by hand in front of the content's own bytes, the fields in this order.
+/// Encoded by hand, with the fields in this order, so that the content is not copied.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SealedFrame {
     /// The sender's wall clock.
@@ -64,7 +64,7 @@ pub struct SealedFrame {
     /// Keyed BLAKE3 over the frame's number, time_micros and content.
     #[prost(bytes = "bytes", tag = "2")]
     pub mac: ::prost::bytes::Bytes,
-    /// ExchangeContent: whatever was waiting when the stream took bytes.
+    /// An encoded ExchangeContent, with the parts that were queued when the frame was sent.
     #[prost(bytes = "bytes", tag = "3")]
     pub content: ::prost::bytes::Bytes,
 }
@@ -75,7 +75,7 @@ pub struct ExchangeContent {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExchangePart {
-    /// Drawn by the caller, once in a stream; the answer repeats it.
+    /// Chosen by the caller, and unique within the stream. The reply repeats it.
     #[prost(uint64, tag = "1")]
     pub number: u64,
     #[prost(oneof = "exchange_part::Content", tags = "2, 3, 4, 5")]
@@ -89,7 +89,7 @@ pub mod exchange_part {
         Call(super::CallRequest),
         #[prost(message, tag = "3")]
         Reply(super::CallReply),
-        /// The call was not carried out.
+        /// The call was not executed.
         #[prost(message, tag = "4")]
         Refused(super::DriveError),
         /// Only in ReadShards.
@@ -97,12 +97,13 @@ pub mod exchange_part {
         Read(::prost::alloc::boxed::Box<super::ReadCommand>),
     }
 }
-/// Requests for the drives of the node; one result a request, in order.
+/// A batch of requests for the drives of the node. Each request gets one result.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CallRequest {
     #[prost(uint64, tag = "1")]
     pub deadline_micros: u64,
-    /// Entries and keys that the requests name by index, each once however many drives get it.
+    /// The entries and keys that the requests refer to by index. Each is sent once, however many
+    /// drives get it.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub entries: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     #[prost(bytes = "bytes", repeated, tag = "3")]
@@ -118,8 +119,8 @@ pub struct CallRequest {
     /// in parts: first the results that are ready, and later those of slow drives.
     #[prost(bool, tag = "7")]
     pub parts: bool,
-    /// Since protocol 6, instead of `requests`: requests in the form of fabric/src/wire/packed.rs, and
-    /// their inline shards.
+    /// Replaces `requests` if every request has a packed form (fabric/src/wire/packed.rs). `shards`
+    /// then has their inline shards.
     #[prost(bytes = "bytes", tag = "8")]
     pub packed: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", repeated, tag = "9")]
@@ -129,14 +130,15 @@ pub struct CallRequest {
 pub struct CallReply {
     #[prost(message, repeated, tag = "1")]
     pub results: ::prost::alloc::vec::Vec<DriveResult>,
-    /// Of each result, the index of its request in CallRequest.requests. Empty when they are all, in order.
+    /// For each result, the index of its request in the call. Empty if this reply has all results, in
+    /// order.
     #[prost(uint32, repeated, tag = "2")]
     pub places: ::prost::alloc::vec::Vec<u32>,
-    /// Further replies with the same number will come.
+    /// More replies with the same number follow.
     #[prost(bool, tag = "3")]
     pub more: bool,
-    /// Instead of `results`, if the call was packed and they all succeeded: results in the form of
-    /// fabric/src/wire/packed_reply.rs, and their inline shards.
+    /// Replaces `results` if the call was packed and every result has a packed form
+    /// (fabric/src/wire/packed_reply.rs). `shards` then has their inline shards.
     #[prost(bytes = "bytes", tag = "4")]
     pub packed: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", repeated, tag = "5")]
@@ -151,7 +153,7 @@ pub struct Scope {
     pub set: u32,
     #[prost(uint64, tag = "3")]
     pub set_epoch: u64,
-    /// the ballot lies far ahead of its writer's clock, led there by what drives hold
+    /// The ballot is far ahead of its writer's clock, because it must exceed those on the drives.
     #[prost(bool, tag = "4")]
     pub ahead_of_clock: bool,
 }
@@ -354,7 +356,7 @@ pub struct Pin {
     #[prost(bool, tag = "4")]
     pub discards_uploads: bool,
 }
-/// A shard could not be read: the drive looks for itself.
+/// Reports that a shard could not be read. The drive verifies the shard itself.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Verify {
     #[prost(message, optional, tag = "1")]
@@ -366,13 +368,13 @@ pub struct Verify {
     #[prost(uint32, tag = "4")]
     pub shard: u32,
 }
-/// The scrub: every live byte is read again.
+/// Controls the scrub, which rereads and verifies every live byte of the drive.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ScrubOrder {
     /// 0 status, 1 start, 2 pause, 3 resume, 4 rate
     #[prost(uint32, tag = "1")]
     pub order: u32,
-    /// bytes a second
+    /// bytes per second
     #[prost(uint64, tag = "2")]
     pub rate: u64,
 }
@@ -427,8 +429,7 @@ pub struct ScrubStatus {
 pub struct DriveRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub drive: ::prost::bytes::Bytes,
-    /// With `facts`: asks for the usage of these buckets instead, 16 bytes each. An older node ignores
-    /// this field, whereas an unknown request would fail the whole call.
+    /// With `facts`, requests the usage of these buckets instead. Each ID has 16 bytes.
     #[prost(bytes = "bytes", optional, tag = "16")]
     pub usage_of: ::core::option::Option<::prost::bytes::Bytes>,
     #[prost(
@@ -469,12 +470,12 @@ pub mod drive_request {
         Verify(super::Verify),
         #[prost(message, tag = "15")]
         Scrub(super::ScrubOrder),
-        /// in its packed form; from protocol version 7 on
+        /// in its packed form
         #[prost(bytes, tag = "17")]
         SettleBatch(::prost::bytes::Bytes),
     }
 }
-/// How drives come and go.
+/// A membership that the drive must adopt.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Issue {
     #[prost(uint32, tag = "1")]
@@ -643,12 +644,12 @@ pub struct ScannedKey {
     #[prost(message, optional, tag = "2")]
     pub view: ::core::option::Option<KeyView>,
 }
-/// Names or encoded registers about which the drive says nothing.
+/// A range of names or encoded registers that the page does not fully report.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Gap {
     #[prost(bytes = "bytes", tag = "1")]
     pub first: ::prost::bytes::Bytes,
-    /// exclusive; absent: it does not end
+    /// exclusive; absent if the range has no end
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub end: ::core::option::Option<::prost::bytes::Bytes>,
 }
@@ -739,7 +740,7 @@ pub struct DriveFacts {
     /// Narrow versions, narrow bytes, tiny bytes and record bytes; empty while they are unknown.
     #[prost(uint64, repeated, tag = "19")]
     pub footprint: ::prost::alloc::vec::Vec<u64>,
-    /// For how long its log or its reads have waited for the device without any completion.
+    /// How long the drive's log or reads have waited for the device without any completion.
     #[prost(uint64, optional, tag = "20")]
     pub stalled_micros: ::core::option::Option<u64>,
     /// DriveCause; always set
@@ -810,7 +811,7 @@ pub struct Membership {
     pub document: ::prost::bytes::Bytes,
     #[prost(uint32, tag = "3")]
     pub standing: u32,
-    /// ranges of registers that rot hid and that are not filled
+    /// the number of corrupt ranges of registers that are not filled yet
     #[prost(uint32, tag = "4")]
     pub unfilled: u32,
 }
@@ -924,7 +925,7 @@ pub struct Failure {
     #[prost(string, tag = "2")]
     pub message: ::prost::alloc::string::String,
 }
-/// Also the details of a call's status, so that typed errors survive the wire.
+/// Also sent as the details of a gRPC status, so that an error keeps its type.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DriveError {
     #[prost(bytes = "bytes", tag = "1")]
@@ -980,8 +981,7 @@ pub struct OpenUpload {
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
-/// The fields of a message with blocks are written by hand in front of the blocks' own bytes, so
-/// `blocks` comes last.
+/// `blocks` is encoded last and by hand, so that its bytes are not copied.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UploadMessage {
     #[prost(message, optional, tag = "1")]
@@ -992,7 +992,7 @@ pub struct UploadMessage {
     pub finish: bool,
     #[prost(bytes = "bytes", tag = "4")]
     pub blocks: ::prost::bytes::Bytes,
-    /// From protocol 7 on: `blocks` is divided equally among `target` and this many targets after it.
+    /// `blocks` is divided equally among `target` and this many targets after it.
     #[prost(uint32, tag = "5")]
     pub more_targets: u32,
 }
@@ -1067,19 +1067,19 @@ pub struct BlocksReply {
     #[prost(bytes = "bytes", tag = "4")]
     pub blocks: ::prost::bytes::Bytes,
 }
-/// How often a drive was opened, and where it was opened last, as far as the sender knows.
+/// A drive's open count and its latest location, as far as the sender knows them.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DriveIncarnation {
     #[prost(bytes = "bytes", tag = "1")]
     pub drive: ::prost::bytes::Bytes,
     #[prost(uint64, tag = "2")]
     pub open_count: u64,
-    /// The node, by its URL in the layout, and the folder there. Empty when only the count is known.
+    /// The node's URL in the layout, and the directory there. Empty if only the count is known.
     #[prost(string, tag = "3")]
     pub node: ::prost::alloc::string::String,
     #[prost(string, tag = "4")]
     pub path: ::prost::alloc::string::String,
-    /// How it lay there: its folder's path within its file system, and the disk. Empty when nobody said.
+    /// The directory's path within its file system, and the disk. Empty if they are unknown.
     #[prost(string, tag = "5")]
     pub within: ::prost::alloc::string::String,
     #[prost(string, tag = "6")]
@@ -1108,7 +1108,7 @@ pub struct ProgressReport {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SurveyRequest {
-    /// Of the asker's own drives. Whoever is asked keeps them durably before it answers.
+    /// Those of the caller's own drives. The receiver stores them durably before it replies.
     #[prost(message, repeated, tag = "1")]
     pub incarnations: ::prost::alloc::vec::Vec<DriveIncarnation>,
 }
@@ -1124,13 +1124,13 @@ pub struct SurveyedDrive {
     pub drive: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "4")]
     pub cluster: ::prost::bytes::Bytes,
-    /// The layout document it carries, proposed or in force.
+    /// The layout document on the drive, whether proposed or in force.
     #[prost(bytes = "bytes", tag = "5")]
     pub layout: ::prost::bytes::Bytes,
-    /// One line of cause and one of cure, when it is unusable.
+    /// The cause and the fix, one line each, if it is unusable.
     #[prost(string, tag = "6")]
     pub reason: ::prost::alloc::string::String,
-    /// Bytes that objects could use on it. 0 from older releases, and when all of the node's drives are formatted.
+    /// The bytes that objects could use on it. 0 if all of the node's drives are formatted.
     #[prost(uint64, tag = "7")]
     pub usable_bytes: u64,
 }
@@ -1140,10 +1140,10 @@ pub struct SurveyReply {
     pub node: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]
     pub drives: ::prost::alloc::vec::Vec<SurveyedDrive>,
-    /// Of every drive that the node was told of.
+    /// Those of every drive that the node knows of.
     #[prost(message, repeated, tag = "3")]
     pub incarnations: ::prost::alloc::vec::Vec<DriveIncarnation>,
-    /// The volume arguments that the node was started with. Empty from older releases.
+    /// The volume arguments that the node was started with.
     #[prost(string, repeated, tag = "4")]
     pub arguments: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -1156,13 +1156,13 @@ pub struct LayoutDocument {
 pub struct LayoutKept {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Order {
-    /// When it was signed, and what it asks for.
+    /// Identifies an admin request by its content and the time when it was signed.
     #[prost(string, tag = "1")]
     pub order: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OrderWitnessed {
-    /// It was known before.
+    /// The node had already seen the request.
     #[prost(bool, tag = "1")]
     pub known: bool,
 }
@@ -1189,13 +1189,13 @@ pub struct LevelReply {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Question {
-    /// JSON, as holdfast_types::view::NodeQuestion has it.
+    /// A holdfast_types::view::NodeQuestion as JSON.
     #[prost(string, tag = "1")]
     pub question: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportPart {
-    /// A JSON document. A report that goes on has one after another.
+    /// One JSON document. A continuous report sends many.
     #[prost(bytes = "bytes", tag = "1")]
     pub document: ::prost::bytes::Bytes,
 }
@@ -1210,7 +1210,7 @@ pub mod control_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Small batched messages.
+    /// Sessions, and batches of small requests to drives.
     #[derive(Debug, Clone)]
     pub struct ControlClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1291,7 +1291,7 @@ pub mod control_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Opens a session: who are you, do we speak the same protocol, do our clocks agree.
+        /// Opens a session, if the cluster, the protocol versions and the clocks of both sides agree.
         pub async fn handshake(
             &mut self,
             request: impl tonic::IntoRequest<super::HandshakeRequest>,
@@ -1313,8 +1313,9 @@ pub mod control_client {
                 .insert(GrpcMethod::new("holdfast.fabric.v1.Control", "Handshake"));
             self.inner.unary(req, path, codec).await
         }
-        /// Calls and their answers, in any order, for as long as the session lasts. First an empty message
-        /// that the session's key signs, then frames, each sealed under a key of its stream and direction.
+        /// Carries calls and their replies, in any order, until the session ends. The first message is
+        /// empty, and signed with the session's key. Each later frame has a MAC under a key that is
+        /// specific to the stream and the direction.
         pub async fn exchange(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::SealedFrame>,
@@ -1354,7 +1355,7 @@ pub mod control_server {
     /// Generated trait containing gRPC methods that should be implemented for use with ControlServer.
     #[async_trait]
     pub trait Control: std::marker::Send + std::marker::Sync + 'static {
-        /// Opens a session: who are you, do we speak the same protocol, do our clocks agree.
+        /// Opens a session, if the cluster, the protocol versions and the clocks of both sides agree.
         async fn handshake(
             &self,
             request: tonic::Request<super::HandshakeRequest>,
@@ -1365,14 +1366,15 @@ pub mod control_server {
             >
             + std::marker::Send
             + 'static;
-        /// Calls and their answers, in any order, for as long as the session lasts. First an empty message
-        /// that the session's key signs, then frames, each sealed under a key of its stream and direction.
+        /// Carries calls and their replies, in any order, until the session ends. The first message is
+        /// empty, and signed with the session's key. Each later frame has a MAC under a key that is
+        /// specific to the stream and the direction.
         async fn exchange(
             &self,
             request: tonic::Request<tonic::Streaming<super::SealedFrame>>,
         ) -> std::result::Result<tonic::Response<Self::ExchangeStream>, tonic::Status>;
     }
-    /// Small batched messages.
+    /// Sessions, and batches of small requests to drives.
     #[derive(Debug)]
     pub struct ControlServer<T> {
         inner: Arc<T>,
@@ -1587,7 +1589,7 @@ pub mod bulk_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Shard streams, on connections of their own. A session's key authenticates their first message.
+    /// Shard data, on separate connections. The session's key signs the first message of each stream.
     #[derive(Debug, Clone)]
     pub struct BulkClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1668,8 +1670,8 @@ pub mod bulk_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// First `open`, then blocks of any target, last `finish`. A stream that ends without `finish`
-        /// leaves nothing behind.
+        /// The first message has `open`, and the last has `finish`. Those in between have blocks for any
+        /// of the targets. A stream that ends without `finish` leaves nothing behind.
         pub async fn upload(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::UploadMessage>,
@@ -1732,8 +1734,8 @@ pub mod bulk_server {
     /// Generated trait containing gRPC methods that should be implemented for use with BulkServer.
     #[async_trait]
     pub trait Bulk: std::marker::Send + std::marker::Sync + 'static {
-        /// First `open`, then blocks of any target, last `finish`. A stream that ends without `finish`
-        /// leaves nothing behind.
+        /// The first message has `open`, and the last has `finish`. Those in between have blocks for any
+        /// of the targets. A stream that ends without `finish` leaves nothing behind.
         async fn upload(
             &self,
             request: tonic::Request<tonic::Streaming<super::UploadMessage>>,
@@ -1751,7 +1753,7 @@ pub mod bulk_server {
             request: tonic::Request<tonic::Streaming<super::SealedFrame>>,
         ) -> std::result::Result<tonic::Response<Self::ReadShardsStream>, tonic::Status>;
     }
-    /// Shard streams, on connections of their own. A session's key authenticates their first message.
+    /// Shard data, on separate connections. The session's key signs the first message of each stream.
     #[derive(Debug)]
     pub struct BulkServer<T> {
         inner: Arc<T>,
@@ -1970,7 +1972,7 @@ pub mod startup_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// What nodes tell each other before there is a layout.
+    /// Requests that concern a node instead of a drive. The first three work before there is a layout.
     #[derive(Debug, Clone)]
     pub struct StartupClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -2051,7 +2053,7 @@ pub mod startup_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// What is on the drives of the node.
+        /// Lists the state of the node's drives.
         pub async fn survey(
             &mut self,
             request: impl tonic::IntoRequest<super::SurveyRequest>,
@@ -2073,7 +2075,7 @@ pub mod startup_client {
                 .insert(GrpcMethod::new("holdfast.fabric.v1.Startup", "Survey"));
             self.inner.unary(req, path, codec).await
         }
-        /// Step one of formatting: keep this layout on every drive as proposed.
+        /// Step one of formatting: stores this layout on every drive as a proposal.
         pub async fn propose(
             &mut self,
             request: impl tonic::IntoRequest<super::LayoutDocument>,
@@ -2095,7 +2097,7 @@ pub mod startup_client {
                 .insert(GrpcMethod::new("holdfast.fabric.v1.Startup", "Propose"));
             self.inner.unary(req, path, codec).await
         }
-        /// Step two: every drive of the cluster has kept it; format the drives by it.
+        /// Step two, once every drive of the cluster has the proposal: formats the drives with it.
         pub async fn commit(
             &mut self,
             request: impl tonic::IntoRequest<super::LayoutDocument>,
@@ -2117,7 +2119,7 @@ pub mod startup_client {
                 .insert(GrpcMethod::new("holdfast.fabric.v1.Startup", "Commit"));
             self.inner.unary(req, path, codec).await
         }
-        /// At any time: the sender is about to carry out an operator's order.
+        /// Reports an admin request that the sender is about to execute, so that a replay is noticed.
         pub async fn witness(
             &mut self,
             request: impl tonic::IntoRequest<super::Order>,
@@ -2139,7 +2141,7 @@ pub mod startup_client {
                 .insert(GrpcMethod::new("holdfast.fabric.v1.Startup", "Witness"));
             self.inner.unary(req, path, codec).await
         }
-        /// At any time: what an operator wants to know of the node.
+        /// Queries the node on behalf of an operator.
         pub async fn report(
             &mut self,
             request: impl tonic::IntoRequest<super::Question>,
@@ -2164,7 +2166,7 @@ pub mod startup_client {
                 .insert(GrpcMethod::new("holdfast.fabric.v1.Startup", "Report"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// At any time, from protocol 4 on: the node's cluster level, raised first if the request says so.
+        /// Returns the node's cluster level, after raising it if the request says so.
         pub async fn level(
             &mut self,
             request: impl tonic::IntoRequest<super::LevelRequest>,
@@ -2186,7 +2188,8 @@ pub mod startup_client {
                 .insert(GrpcMethod::new("holdfast.fabric.v1.Startup", "Level"));
             self.inner.unary(req, path, codec).await
         }
-        /// From protocol 7 on. Before a session is used, both sides send `stored`. Later calls send `own`.
+        /// Exchanges progress marks. Before a session is used, both sides send `stored`. Later calls send
+        /// `own`.
         pub async fn progress(
             &mut self,
             request: impl tonic::IntoRequest<super::ProgressReport>,
@@ -2223,22 +2226,22 @@ pub mod startup_server {
     /// Generated trait containing gRPC methods that should be implemented for use with StartupServer.
     #[async_trait]
     pub trait Startup: std::marker::Send + std::marker::Sync + 'static {
-        /// What is on the drives of the node.
+        /// Lists the state of the node's drives.
         async fn survey(
             &self,
             request: tonic::Request<super::SurveyRequest>,
         ) -> std::result::Result<tonic::Response<super::SurveyReply>, tonic::Status>;
-        /// Step one of formatting: keep this layout on every drive as proposed.
+        /// Step one of formatting: stores this layout on every drive as a proposal.
         async fn propose(
             &self,
             request: tonic::Request<super::LayoutDocument>,
         ) -> std::result::Result<tonic::Response<super::LayoutKept>, tonic::Status>;
-        /// Step two: every drive of the cluster has kept it; format the drives by it.
+        /// Step two, once every drive of the cluster has the proposal: formats the drives with it.
         async fn commit(
             &self,
             request: tonic::Request<super::LayoutDocument>,
         ) -> std::result::Result<tonic::Response<super::LayoutKept>, tonic::Status>;
-        /// At any time: the sender is about to carry out an operator's order.
+        /// Reports an admin request that the sender is about to execute, so that a replay is noticed.
         async fn witness(
             &self,
             request: tonic::Request<super::Order>,
@@ -2249,23 +2252,24 @@ pub mod startup_server {
             >
             + std::marker::Send
             + 'static;
-        /// At any time: what an operator wants to know of the node.
+        /// Queries the node on behalf of an operator.
         async fn report(
             &self,
             request: tonic::Request<super::Question>,
         ) -> std::result::Result<tonic::Response<Self::ReportStream>, tonic::Status>;
-        /// At any time, from protocol 4 on: the node's cluster level, raised first if the request says so.
+        /// Returns the node's cluster level, after raising it if the request says so.
         async fn level(
             &self,
             request: tonic::Request<super::LevelRequest>,
         ) -> std::result::Result<tonic::Response<super::LevelReply>, tonic::Status>;
-        /// From protocol 7 on. Before a session is used, both sides send `stored`. Later calls send `own`.
+        /// Exchanges progress marks. Before a session is used, both sides send `stored`. Later calls send
+        /// `own`.
         async fn progress(
             &self,
             request: tonic::Request<super::ProgressReport>,
         ) -> std::result::Result<tonic::Response<super::ProgressReport>, tonic::Status>;
     }
-    /// What nodes tell each other before there is a layout.
+    /// Requests that concern a node instead of a drive. The first three work before there is a layout.
     #[derive(Debug)]
     pub struct StartupServer<T> {
         inner: Arc<T>,
