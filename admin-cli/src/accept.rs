@@ -1,4 +1,6 @@
-//! `adminctl drive accept`: shows what may be lost, and then takes the steps that accept it.
+//! `adminctl drive accept`: lets a cluster continue with drives that have lost writes. The command
+//! shows a plan of what may be lost, asks for confirmation, and then sends the steps of that plan
+//! to a node one by one.
 
 use std::{cell::RefCell, collections::BTreeSet, io::Write as _, time::Duration};
 
@@ -24,7 +26,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 const SETS_AT_ONCE: usize = 8;
 
-/// A plan shows this many of the changes that a log loses. The result has all of them.
+/// The most lost changes that a plan prints for each set. The final report has all of them.
 const CHANGES_SHOWN: usize = 20;
 
 const CONSEQUENCES: &str = "\
@@ -87,7 +89,8 @@ pub(crate) async fn run(
     if args.dry_run {
         return print(json, &plan, || describe_plan(&plan));
     }
-    // A later plan would not show that a restored set was left out.
+    // Obstacles end the command here, because later plans are requested without `restored`, and
+    // would not show that a restored set was left out.
     if args.restored && !plan.obstacles.is_empty() {
         let report = AcceptReport { errors: plan.obstacles, ..AcceptReport::default() };
         return Err(ClientError::PartlyDone(print(json, &report, || report.errors.join("\n"))?));
@@ -137,14 +140,16 @@ impl AcceptRun {
     }
 
     async fn carry_out(&self, plan: &AcceptPlan) -> Result<(), ClientError> {
-        // The marks make a repeated command include every set, and keep the first drives that open
-        // from starting a rebuild of the others.
+        // The `mark` step records on the drives that this command has begun. A repeated command
+        // then includes every set, and the first drives that open do not start a rebuild of the
+        // others.
         for set in &plan.sets {
             self.step(set, "mark", &[]).await?;
         }
         let mut changes: Vec<_> = plan.sets.iter().flat_map(|set| set.changes.clone()).collect();
         let reconciled = self.reconcile_all(plan, &mut changes).await;
-        // The logs are cut even if a later step has failed.
+        // Report the lost changes even if a step has failed, because the drives' logs may already
+        // have been truncated.
         let names = reconciled.as_ref().map(|it| it.buckets.clone()).unwrap_or_default();
         for change in changes {
             self.record(change.named(&names))?;
@@ -176,15 +181,16 @@ impl AcceptRun {
         self.post(&[("step", "buckets")]).await
     }
 
-    /// The keys that were given up with the ranges, while the drives can still name them.
-    /// The confirmed plan lacks those of a range that was found just before it.
+    /// Returns the keys that are lost with the corrupt ranges. This must run before the ranges are
+    /// closed, while the drives can still name the keys. The confirmed plan is not enough, because
+    /// it lacks the keys of a range that was found just before it was made.
     async fn find_lost_keys(&self, confirmed: &AcceptPlan) -> Result<Vec<LossView>, ClientError> {
         let mut sets = self.plan(false).await?.sets;
         sets.retain(|set| confirmed.sets.iter().any(|it| it.set == set.set));
         Ok(sets.into_iter().flat_map(|set| set.changes).collect())
     }
 
-    /// Raises the set's epoch first, and returns the new one.
+    /// Raises the set's epoch, reconciles its records, and returns the new epoch.
     async fn reconcile_records(&self, set: &SetAcceptance) -> Result<u64, ClientError> {
         let has_ranges = !set.ranges.is_empty();
         let epoch = self.step(set, "begin", &[("ranges", &has_ranges.to_string())]).await?.epoch;
@@ -245,7 +251,8 @@ impl AcceptRun {
     }
 }
 
-/// Lets the other sets finish if one fails, because their responses name what they have lost.
+/// Runs a step for all sets. If one set fails, the others still finish, because their responses
+/// name what they have lost.
 async fn finish_all<T>(
     sets: impl Iterator<Item = impl Future<Output = Result<T, ClientError>>>,
 ) -> Result<Vec<T>, ClientError> {

@@ -1,4 +1,5 @@
-//! Edits a bucket policy for `anonymous set` of the image's `mc`, a script that cannot parse JSON.
+//! Edits a bucket policy for `mc anonymous set`. The `mc` in Holdfast's container image is a script
+//! that cannot parse JSON, so it calls this command.
 //!
 //! The statements have the form that MinIO's client writes, so each can edit those of the other.
 
@@ -18,7 +19,8 @@ pub(crate) struct AnonymousArgs {
     path: String,
 }
 
-/// Returns the edited policy from standard input. An empty text stands for no policy.
+/// Reads a policy from standard input, and returns the edited policy. In both, an empty string
+/// means that the bucket has no policy.
 pub(crate) fn run(args: &AnonymousArgs) -> Result<String, String> {
     let mut policy = read_policy().map_err(|error| format!("read the bucket policy: {error}"))?;
     let (bucket, prefix) = args.path.split_once('/').unwrap_or((&args.path, ""));
@@ -137,7 +139,7 @@ fn allow(statements: &mut Vec<Value>, actions: &[&str], resource: &str) {
     statements.push(public_statement(actions, resource));
 }
 
-/// Takes actions on one resource away. A statement keeps its other actions and resources.
+/// Revokes `actions` on one resource. A statement keeps its other actions and resources.
 fn revoke(statements: &mut Vec<Value>, actions: &[&str], resource: &str) {
     for mut statement in std::mem::take(statements) {
         let is_affected = is_editable(&statement)
@@ -170,7 +172,7 @@ fn prefix_condition(prefixes: &Value) -> Value {
     json!({ "StringEquals": { "s3:prefix": prefixes } })
 }
 
-/// The prefixes of a statement that does nothing but let everyone list them.
+/// The list of prefixes in `statement`, if the statement only lets everyone list those prefixes.
 fn listed_prefixes<'s>(statement: &'s mut Value, bucket: &str) -> Option<&'s mut Value> {
     let is_listing = is_public(statement)
         && items(&statement["Action"]) == [LIST]
@@ -188,7 +190,7 @@ fn is_editable(statement: &Value) -> bool {
     is_public(statement) && statement["Condition"].is_null() && statement["NotResource"].is_null()
 }
 
-/// Policies may write a list of one item as that item.
+/// The items of a list. A policy may write a list of one item as just that item.
 fn items(list: &Value) -> &[Value] {
     match list {
         Value::Null => &[],

@@ -12,7 +12,7 @@ use crate::{
     users::input,
 };
 
-/// The node responds when it has written all buckets, of which a file may have thousands.
+/// The node responds only after it has written all buckets, and a file may have thousands.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Args)]

@@ -1,4 +1,5 @@
-//! The commands around a backup of the drives (docs/backup.md).
+//! `adminctl backup`: pauses the rewriting of objects while an operator copies the drives
+//! (docs/backup.md).
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
-//! Signed admin requests. One that changes something is sent with a ticket.
+//! The client that signs admin requests and sends them to one node.
+//!
+//! A request that changes something carries a *ticket*: a token that the client fetches from the
+//! node just before. A ticket is valid once and only at that node, so a captured request cannot be
+//! replayed.
 
 pub(crate) mod transport;
 
@@ -21,22 +25,23 @@ use serde::de::DeserializeOwned;
 
 use self::transport::open_transport;
 
-/// A node that has not answered after this time is not going to.
+/// The default time limit for a response.
 const ANSWER_SECONDS_MAX: u64 = 30;
 
-/// The longest response. A cluster of 1,000 drives is described in under a megabyte.
+/// The largest accepted response. The report of a cluster with 1,000 drives is under a megabyte.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// Holdfast accepts any region, because it is only part of what is signed.
+/// The region in signatures. Holdfast accepts any region.
 pub(crate) const REGION: &str = "us-east-1";
 
-/// Gives a ticket for one order.
+/// The route that issues a ticket.
 const TICKET_PATH: &str = "/_admin/v1/ticket";
 
-/// The most tries of an order. A balancer may take it to another node than its ticket, which refuses it.
+/// The most attempts at a request with a ticket. A load balancer may route the request to another
+/// node than the one that issued the ticket, and that node refuses it.
 const TICKETS_MAX: usize = 16;
 
-/// Why there is no answer to print.
+/// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ClientError {
     #[error("no credentials")]
@@ -53,7 +58,7 @@ pub(crate) enum ClientError {
     Strange { detail: String },
     #[error("{0}")]
     Unknown(String),
-    /// Of users and what belongs to them; the field is how the command calls it.
+    /// A user, group, policy or access key does not exist. The fields are its kind and its name.
     #[error("there is no {0} {1}")]
     Missing(&'static str, String),
     #[error("{0}")]
@@ -72,7 +77,8 @@ pub(crate) enum ClientError {
     NotWritten { path: String, detail: String },
     #[error("cannot write the output: {0}")]
     Output(#[from] std::io::Error),
-    /// The report of a command that did only part of its work. It is printed like any other.
+    /// The report of a command that did only part of its work. It is printed as normal output, but
+    /// the exit code is 1.
     #[error("{0}")]
     PartlyDone(String),
     #[error("the command failed on every node:\n{0}")]
@@ -88,7 +94,7 @@ pub(crate) enum ClientError {
     SourceCredentials(String),
 }
 
-/// What a node answers is JSON by agreement.
+/// Invalid JSON means that the server is not a compatible Holdfast node.
 impl From<serde_json::Error> for ClientError {
     fn from(error: serde_json::Error) -> Self {
         Self::Strange { detail: error.to_string() }
@@ -107,7 +113,7 @@ impl From<CallError> for ClientError {
 }
 
 impl ClientError {
-    /// What to do next.
+    /// The next step for the operator, which is printed below the error.
     pub(crate) fn cure(&self) -> &'static str {
         match self {
             Self::NoCredentials => {
@@ -191,13 +197,13 @@ fn fix_for_code(code: &str) -> &'static str {
     }
 }
 
-/// The endpoint, and the keys that requests are signed with.
+/// A node's endpoint, and the credentials that sign requests to it.
 pub(crate) struct Client {
     endpoint: String,
     signer: S3Endpoint,
     http: HttpClient,
     ca: Option<PathBuf>,
-    /// How long an answer may take.
+    /// The time limit for a response.
     timeout: Duration,
 }
 
@@ -216,47 +222,46 @@ impl Client {
         Ok(Self { endpoint: endpoint.to_owned(), signer, http, ca, timeout })
     }
 
-    /// An S3 client of the same node. It has connections of its own, so that it never takes the one
-    /// that a ticket came on.
+    /// An S3 client for the same node. It has its own connections, so that it never takes the
+    /// connection on which a ticket was fetched.
     pub(crate) fn s3(&self) -> Result<PooledClient, ClientError> {
         let Self { http, signer, .. } = self.at(&self.endpoint)?;
         Ok(PooledClient::new(http, signer, ServerRole::Destination))
     }
 
-    /// This client, for answers that take up to `timeout`.
+    /// Sets the time limit for responses.
     pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
 
-    /// This client, with the token of temporary credentials.
+    /// Sets the session token of temporary credentials. An empty token counts as none.
     pub(crate) fn with_session_token(mut self, token: Option<String>) -> Self {
         self.signer.session_token = token.filter(|token| !token.is_empty());
         self
     }
 
-    /// Its keys, unless they are temporary credentials.
+    /// The client's keys, or `None` if they are temporary credentials.
     pub(crate) fn permanent_keys(&self) -> Option<&sign::Credentials> {
         self.signer.session_token.is_none().then_some(&self.signer.credentials)
     }
 
-    /// Its endpoint.
     pub(crate) fn endpoint(&self) -> &str {
         &self.endpoint
     }
 
-    /// A text without the secret that requests are signed with.
+    /// Redacts the client's secret key in `text`.
     pub(crate) fn without_secret(&self, text: &str) -> String {
         text.replace(&self.signer.credentials.secret_key, "[secret]")
     }
 
-    /// As this client, for another endpoint.
+    /// A client for `endpoint` with the same credentials and CA, and the default time limit.
     pub(crate) fn at(&self, endpoint: &str) -> Result<Self, ClientError> {
         let keys = self.signer.credentials.clone();
         let client = Self::new(endpoint, self.ca.as_deref(), keys.access_key, keys.secret_key)?;
         Ok(client.with_session_token(self.signer.session_token.clone()))
     }
 
-    /// The body of a successful response.
+    /// Sends a GET request, and returns the body of a successful response.
     pub(crate) async fn get(
         &self,
         path: &str,
@@ -267,12 +272,13 @@ impl Client {
         if status == StatusCode::OK { Ok(body) } else { Err(refusal(status, &body)) }
     }
 
-    /// The view at a path.
+    /// Sends a GET request, and parses the response as JSON.
     pub(crate) async fn view<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
         Ok(serde_json::from_slice(&self.get(path, &[]).await?)?)
     }
 
-    /// The body of a successful response that goes on for as long as both sides are there.
+    /// Sends a GET request whose response is an endless stream, and returns that stream. The time
+    /// limit does not apply to reading it.
     pub(crate) async fn follow(
         &self,
         path: &str,
@@ -289,7 +295,7 @@ impl Client {
         self.bounded(asking).await
     }
 
-    /// Sends an order to the node, and returns its line of text.
+    /// Sends a POST request with a ticket and no body, and returns the response as text.
     pub(crate) async fn post(
         &self,
         path: &str,
@@ -299,7 +305,8 @@ impl Client {
         Ok(String::from_utf8_lossy(&answer).into_owned())
     }
 
-    /// Sends an order with a body, and returns that of the answer.
+    /// Sends a POST request with a ticket and a body, and returns the body of the response. It
+    /// retries with a new ticket if the node reports a stale one.
     pub(crate) async fn order(
         &self,
         path: &str,
@@ -323,7 +330,7 @@ impl Client {
         ))
     }
 
-    /// Sends an order with a ticket, so that nobody can send a captured one again.
+    /// Makes one attempt: fetches a ticket, and sends the request with it.
     async fn with_ticket(
         &self,
         path: &str,
@@ -334,7 +341,7 @@ impl Client {
         let (status, answer) = asked.await?;
         let ticket = match status {
             StatusCode::OK => Some(ticket_in(&answer)?),
-            // The node's release knows no tickets.
+            // The node runs an older release, which has no tickets.
             StatusCode::NOT_IMPLEMENTED => None,
             _ => return Ok((status, answer)),
         };
@@ -393,7 +400,8 @@ impl Client {
     }
 }
 
-/// The documents of an answer, one a line. A node that has none says why, as `node` and `error`.
+/// Parses a response with one JSON document on each line. A node that could not report has a
+/// document with the fields `node` and `error`.
 pub(crate) fn documents<T: DeserializeOwned>(answer: &[u8]) -> Result<Vec<T>, ClientError> {
     let lines = answer.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
     lines.map(|line| Ok(serde_json::from_slice(line)?)).collect()

@@ -2,7 +2,7 @@
 
 use std::io::IsTerminal as _;
 
-/// Whether the operator types `yes`. Without a terminal, nobody does.
+/// Prompts the operator, and returns whether they typed `yes`. Returns false without a terminal.
 pub(crate) fn is_confirmed() -> bool {
     if !std::io::stdin().is_terminal() {
         return false;

@@ -1,4 +1,4 @@
-//! `adminctl jobs`: long passes over buckets, and waiting for them.
+//! `adminctl jobs`: lists and controls bucket jobs. Other commands use it to wait for a job.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -11,7 +11,7 @@ use crate::{
     tables::{moment, print, table},
 };
 
-/// The pause between polls grows by this much each time, up to [`SLOW_POLL`] times.
+/// The pause between polls grows by this much with each of the first [`SLOW_POLL`] polls.
 const POLL_STEP: Duration = Duration::from_millis(100);
 const SLOW_POLL: u32 = 10;
 
@@ -53,7 +53,7 @@ struct ShownJobs {
 struct ShownJob {
     #[serde(flatten)]
     job: JobView,
-    /// Nodes of older releases send none.
+    /// A summary of the job's result. Nodes of older releases send none.
     #[serde(default)]
     verdict: String,
 }
@@ -131,7 +131,7 @@ fn list(view: &ShownJobs) -> String {
     format!("{jobs}\npace: {}", paces.join(", "))
 }
 
-/// All that is known of a job, in several lines.
+/// Describes a job in several lines.
 pub(crate) fn describe(job: &JobView) -> String {
     describe_with(job, "")
 }

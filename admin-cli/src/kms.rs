@@ -133,7 +133,7 @@ fn rewrapped(total: &RewrapView) -> String {
     }
 }
 
-/// Writes a backup durably. An existing file may be the only copy of other keys, so it stays.
+/// Writes a backup durably. It never overwrites a file, which may be the only copy of other keys.
 fn save(path: &Path, bytes: &[u8]) -> Result<(), ClientError> {
     let write = || {
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;

@@ -54,7 +54,8 @@ pub(crate) async fn run(
     }
 }
 
-/// A node of an older release takes its own highest level for the newest, and sees no obstacle.
+/// Adds an obstacle if the node runs an older release than adminctl. Such a node reports its own
+/// highest level as the newest, and so reports no obstacle itself.
 fn with_older_node(view: &LevelView) -> LevelView {
     if view.level < view.newest || view.level >= ClusterLevel::NEWEST {
         return view.clone();

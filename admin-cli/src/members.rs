@@ -1,5 +1,5 @@
-//! Commands about drives, sets and healing. A command about a drive goes to the drive's node. Each node heals by
-//! itself, so that commands about healing go to all nodes.
+//! `adminctl drive`, `set` and `heal`. A command for a drive is sent to the drive's node. A `heal`
+//! command is sent to all nodes, because each node heals independently.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use crate::{
     tables::{self, print},
 };
 
-/// What a node knows without asking anybody comes within this time, or not at all.
+/// The time limit for a report that a node can make without contacting other nodes.
 pub(crate) const NODE_TIME: Duration = Duration::from_secs(5);
 
-/// One drive: shown, or told what to do.
+/// Runs `adminctl drive show`, `offline`, `online` or `replace`.
 pub(crate) async fn drive(
     client: &Client,
     command: &DriveCommand,
@@ -44,7 +44,7 @@ pub(crate) async fn drive(
     client.at(&found.node)?.post(&path, &query).await
 }
 
-/// Sets: listed, shown, recovered.
+/// Runs an `adminctl set` command.
 pub(crate) async fn set(
     client: &Client,
     command: SetCommand,
@@ -72,7 +72,7 @@ pub(crate) async fn set(
     }
 }
 
-/// Healing at every node.
+/// Runs an `adminctl heal` command on every node.
 pub(crate) async fn heal(
     client: &Client,
     command: &HealCommand,
@@ -115,7 +115,7 @@ pub(crate) async fn heal(
     }
 }
 
-/// The answer of a node, or why there is none.
+/// Requests a node's healing status. A failure is returned in the view's `error`.
 async fn status(client: &Client, node: &str) -> HealView {
     let asked =
         async { client.at(node)?.with_timeout(NODE_TIME).get("/_admin/v1/heal", &[]).await };
@@ -127,7 +127,7 @@ async fn status(client: &Client, node: &str) -> HealView {
     HealView { node: node.to_owned(), ..view.unwrap_or_else(silent) }
 }
 
-/// The drive with an id, or with a path that no other drive has.
+/// Finds a drive by its ID, by its URL, or by a path that no other drive has.
 fn find<'a>(drives: &'a [DriveView], wanted: &str) -> Result<&'a DriveView, ClientError> {
     if let Some(found) = drives.iter().find(|drive| drive.drive == wanted) {
         return Ok(found);

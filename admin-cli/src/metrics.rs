@@ -1,4 +1,4 @@
-//! What Prometheus reads of a node, and what it needs for that.
+//! `adminctl metrics`: a node's Prometheus metrics, and the bearer token for scraping them.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -24,14 +24,14 @@ pub(crate) enum MetricsCommand {
     Show,
 }
 
-/// A token of who has these keys.
+/// Creates a bearer token for `user`, signed with their secret key.
 pub(crate) fn token(user: &str, password: &str, days: Option<u64>) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs());
     let ends = days.map(|days| i64::try_from(now + days * DAY_SECONDS).unwrap_or(i64::MAX));
     token::make(user, password, ends)
 }
 
-/// The figures of a node.
+/// Fetches the node's metrics in Prometheus text format.
 pub(crate) async fn show(client: &Client) -> Result<String, ClientError> {
     let text = client.get("/_metrics", &[]).await?;
     Ok(String::from_utf8_lossy(&text).trim_end().to_owned())

@@ -1,5 +1,5 @@
-//! `adminctl preflight --nodes`: whether all nodes are fit, and the network between them. Each daemon looks at its own
-//! machine; what they find is judged here.
+//! `adminctl preflight --nodes`: checks the machines of all nodes, and the network between them.
+//! Each daemon collects the facts about its own machine, and adminctl evaluates them.
 
 use std::time::Duration;
 
@@ -13,14 +13,14 @@ use crate::{
     perf,
 };
 
-/// A node asks its drives how they are, and each answers within seconds.
+/// The time limit for the nodes' reports. A node queries its drives, and each may take seconds.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Each node receives from each other for so long, and so many bytes at a time at most.
+/// The duration of the network test for each pair of nodes, and the size limit of one transfer.
 const LINK_TIME: Duration = Duration::from_millis(300);
 const LINK_BYTES: u64 = 16 << 20;
 
-/// The checks, and whether none failed.
+/// Runs the checks. Returns the output, and whether no check failed.
 pub(crate) async fn run(
     client: Client,
     names: &[String],
@@ -36,7 +36,7 @@ pub(crate) async fn run(
     Ok((text, is_good))
 }
 
-/// The checks of the named nodes; of all without names.
+/// Checks the named nodes, or all nodes if `names` is empty.
 pub(crate) async fn report(client: Client, names: &[String]) -> Result<Report, ClientError> {
     let wanted = expand(names)?;
     let client = reachable(client, &wanted).await?.with_timeout(TIMEOUT);
@@ -66,7 +66,7 @@ pub(crate) async fn report(client: Client, names: &[String]) -> Result<Report, C
     let mut links: Vec<NodeLink> = perf::links(&client, LINK_BYTES, LINK_TIME).await?;
     let runs = |url: &str| links.iter().any(|link| link.from == url && link.error.is_empty());
     let daemons = daemons(nodes.len(), &silent, &unknown, runs);
-    // Of a node that does not answer one line says so, not one for each way to it.
+    // An unreachable node gets one line in the `daemons` check, instead of one for each link.
     let answers = |url: &str| nodes.iter().any(|node| node.node == url);
     links.retain(|link| answers(&link.from) && answers(&link.to));
     let mut report = judge_nodes(&nodes, &links);
@@ -74,7 +74,8 @@ pub(crate) async fn report(client: Client, names: &[String]) -> Result<Report, C
     Ok(report)
 }
 
-/// Whether all nodes answer the one that was asked. Others may know that a node `runs` which does not.
+/// The check that all nodes respond to the endpoint node. `silent` has the nodes that do not, and
+/// `runs` returns whether another node could reach such a node.
 fn daemons(
     count: usize,
     silent: &[(String, String)],
@@ -102,7 +103,7 @@ fn daemons(
     Check { name: "daemons", verdict, found, why, cure }
 }
 
-/// `storage-node{1...8}` as eight names.
+/// Expands patterns such as `storage-node{1...8}` into names.
 fn expand(names: &[String]) -> Result<Vec<String>, ClientError> {
     let wrong = |error: holdfast_placement::PlacementError| {
         ClientError::Wrong(format!("invalid --nodes: {error}; {}", error.cure()))
@@ -114,7 +115,8 @@ fn expand(names: &[String]) -> Result<Vec<String>, ClientError> {
     Ok(all)
 }
 
-/// The endpoint, or when nobody is there the first of the named nodes that answers at its port.
+/// Returns `client` if its endpoint is reachable, and otherwise a client for the first `wanted`
+/// node that responds. A name without a port gets the endpoint's port.
 async fn reachable(client: Client, wanted: &[String]) -> Result<Client, ClientError> {
     let alive = client.get("/_health/live", &[]).await;
     let Err(refused @ ClientError::Unreachable { .. }) = alive else { return Ok(client) };

@@ -1,5 +1,5 @@
-//! `adminctl perf`: how fast drives, the network and objects are, while the cluster serves. A test is an order to all
-//! nodes; what stands out is named in a line.
+//! `adminctl perf`: measures the speed of drives, the network and S3 requests in a running cluster.
+//! The endpoint node has all nodes run the test, and the output names the slowest outlier.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,10 +24,11 @@ use crate::{
     tables::{number, print, table},
 };
 
-/// What is this much slower than the median stands out. Sound drives of a kind differ by less.
+/// A result that is further below the median is reported as an outlier. Healthy drives of one model
+/// differ by less.
 const SLOWER_PERCENT_MAX: u64 = 20;
 
-/// Sixty drives that are each tested for ten minutes twice take most of it.
+/// Enough for a node with 60 drives, each written and then read for the maximum of ten minutes.
 const TIMEOUT: Duration = Duration::from_secs(86_400);
 
 #[derive(Subcommand)]
@@ -77,7 +78,7 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text.trim()).map_err(expected)
 }
 
-/// The figures and what stands out; whether all was measured.
+/// Runs a test. Returns the output, and whether everything could be measured.
 pub(crate) async fn run(
     client: Client,
     test: &Perf,
@@ -106,7 +107,8 @@ pub(crate) async fn run(
     }
 }
 
-/// What every node receives from every other. A node that does not answer measured nothing: its ways have the reason.
+/// Measures the link from every node to every other. If a node does not respond, each link to it
+/// has that error instead of a result.
 pub(crate) async fn links(
     client: &Client,
     size: u64,
@@ -146,12 +148,12 @@ async fn order<T: DeserializeOwned>(
     documents(answer.as_bytes())
 }
 
-/// `2.1 GiB/s`.
+/// Formats bytes per second, such as `2.1 GiB/s`.
 fn a_second(rate: u64) -> String {
     format!("{}/s", show_bytes(rate))
 }
 
-/// A line on the slowest of several things.
+/// A line that compares the slowest of the named rates with their median.
 fn judgement(what: &str, figures: &[(String, u64)]) -> String {
     let Some((slowest, rate)) = figures.iter().min_by_key(|(_, rate)| *rate) else {
         return format!("{what}: nothing was measured");
@@ -192,7 +194,7 @@ fn drive_rows(drives: &[DriveSpeedView]) -> String {
     lines.join("\n")
 }
 
-/// Rows send, columns receive.
+/// A table of all links, with a row for each sender and a column for each receiver.
 fn matrix(links: &[NodeLink]) -> String {
     let names = short_names(links.iter().flat_map(|link| [&*link.from, &*link.to]));
     let by_ends: BTreeMap<(&str, &str), &NodeLink> =
@@ -218,7 +220,7 @@ fn matrix(links: &[NodeLink]) -> String {
     lines.join("\n")
 }
 
-/// A line for each way that failed, and one for a node none of whose ways was measured.
+/// A line for each failed link. A node whose links have all failed gets one line instead.
 fn failures(links: &[NodeLink]) -> Vec<String> {
     let ends = |link: &NodeLink, url: &str| link.from == url || link.to == url;
     let good = || links.iter().filter(|link| link.error.is_empty());

@@ -1,4 +1,4 @@
-//! `adminctl preflight`: whether this machine is fit for a node. Asks no daemon.
+//! `adminctl preflight`: checks that this machine is ready to run a node. It needs no daemon.
 
 use std::{
     fs, io,
@@ -28,7 +28,7 @@ pub(crate) struct Preflight {
     save_hardware: Option<PathBuf>,
 }
 
-/// Prints what came of the checks.
+/// Runs the checks and prints their results, or only saves the hardware details.
 pub(crate) fn run(asked: &Preflight, json: bool) -> ExitCode {
     if let Some(file) = &asked.save_hardware {
         return match save(&Hardware::gather(&Computer::here()), file) {
@@ -66,7 +66,7 @@ fn no_volumes(has_no_drives: bool) -> Check {
     }
 }
 
-/// A node that reads meanwhile finds the old file or the new one.
+/// Replaces the file atomically, because a node may be reading it.
 fn save(hardware: &Hardware, file: &Path) -> io::Result<()> {
     let new = file.with_extension("new");
     fs::write(&new, serde_json::to_vec_pretty(hardware)?)?;

@@ -1,6 +1,8 @@
-//! `adminctl drive prepare`: gives this machine's empty data drives file systems, mounts and an owner.
+//! `adminctl drive prepare`: formats and mounts this machine's empty data drives, and sets their
+//! owner. It needs no daemon.
 //!
-//! The plan is made by `holdfast_preflight::prepare`; here it is shown, agreed to and carried out. Asks no daemon.
+//! `holdfast_preflight::prepare` makes the plan. This module shows it, asks for confirmation and
+//! carries it out.
 
 mod device;
 mod steps;
@@ -23,7 +25,7 @@ use crate::volumes;
 
 const FSTAB: &str = "/etc/fstab";
 
-/// What to do after a failure.
+/// The advice after a failure.
 const AGAIN: &str = "Fix the cause and run the command again; it continues where it stopped";
 
 /// What is asked.
@@ -80,7 +82,7 @@ fn a_path(text: &str) -> Result<String, String> {
 fn a_label(text: &str) -> Result<String, String> {
     let is_fit =
         !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || c == '-');
-    // A number follows, which must not grow by a digit of the prefix.
+    // The drive's number is appended, and a digit before it would look like part of that number.
     let is_fit = is_fit && !text.ends_with(|c: char| c.is_ascii_digit());
     if is_fit {
         Ok(text.to_owned())
@@ -120,10 +122,11 @@ fn carried_out(asked: &PrepareArgs, json: bool) -> Result<String, String> {
     let group =
         SystemUsers::gather(&machine).of(&asked.owner).map_or(request.owner, |(_, group)| group);
     let failed = steps::carry_out(&machine, &open, &asked.fstab, (request.owner, group));
-    // What counts is what the machine says afterwards, not what the steps did. There is nothing to erase any more.
+    // Check the result by planning again from the machine's new state, with nothing to erase.
     let (_, after) = planned(&machine, asked, &[]).map_err(|reason| match &failed[..] {
         [] => reason,
-        // A disk whose step failed may still hold what no plan touches. The step says why.
+        // Planning can fail because a failed step has left data on a disk. The step's own error is
+        // more useful.
         failed => format!("{}\n{AGAIN}", failed.join("\n")),
     })?;
     let is_done =
@@ -173,7 +176,7 @@ fn planned(
     let mounts = MountTables::gather(machine).with_fstab(&table);
     let look = |disk: holdfast_preflight::gather::DiskFacts| {
         let is_asked = request.devices.is_empty() || request.devices.contains(&disk.name);
-        // What the system is on is none of our business.
+        // System disks are never read.
         let contents = match is_asked && !disk.is_system() && disk.bytes > 0 {
             true => device::contents(machine, &disk),
             false => Err("the disk was not inspected".to_owned()),
@@ -197,7 +200,7 @@ fn planned(
     Ok((request, plan))
 }
 
-/// The plan for people.
+/// Formats the plan as text.
 fn shown(plan: &Plan, owner: &str) -> String {
     let mut text = String::new();
     for job in &plan.jobs {
@@ -245,7 +248,7 @@ fn shown(plan: &Plan, owner: &str) -> String {
     printable(text.trim_end())
 }
 
-/// Asks on a terminal; elsewhere `--yes` has to say it.
+/// Asks for confirmation at a terminal. Without a terminal, `--yes` is required.
 fn agree(yes: bool, loses: bool) -> Result<(), String> {
     if yes {
         return Ok(());

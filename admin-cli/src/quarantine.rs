@@ -1,5 +1,5 @@
-//! Versions that cannot be restored. Every node is asked for its record, and an order to restore goes to the node that
-//! has the version on record.
+//! `adminctl quarantine`: the object versions that cannot be restored. Each node has its own list,
+//! so all nodes are queried, and a restore request is sent to each node that lists the version.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -12,10 +12,11 @@ use crate::{
     tables::{moment, number, print, table},
 };
 
-/// A node that has versions on record asks the cluster for the names of their buckets, and may wait for a drive that hangs.
+/// The time limit for a node's list. The node looks up the bucket names of its entries, and may
+/// have to wait for a hung drive.
 const RECORD_TIME: Duration = Duration::from_secs(15);
 
-/// Lists, shows or tries to restore.
+/// Runs an `adminctl quarantine` command.
 pub(crate) async fn quarantine(
     client: &Client,
     command: &QuarantineCommand,
@@ -58,7 +59,7 @@ pub(crate) async fn quarantine(
     }
 }
 
-/// The record of each node, or why it does not answer.
+/// Requests the list of every node. A failure is returned in that node's `error`.
 async fn ask(client: &Client) -> Result<Vec<QuarantineView>, ClientError> {
     let cluster: ClusterView = client.view("/_admin/v1/cluster").await?;
     let mut views = Vec::new();
@@ -75,7 +76,7 @@ async fn list_of(client: &Client, node: &str) -> Result<QuarantineView, ClientEr
     client.at(node)?.with_timeout(RECORD_TIME).view("/_admin/v1/quarantine").await
 }
 
-/// The rows of one key, by the nodes that have them.
+/// The entries for one key, grouped by node. Fails if there are none.
 fn of(
     views: &[QuarantineView],
     bucket: &str,
@@ -109,12 +110,13 @@ fn name(row: &QuarantineRow) -> String {
     format!("{}/{}{part} ({})", row.bucket, row.key, row.version)
 }
 
-/// A line for each version. Below them, the nodes that do not answer, or have more than they keep.
+/// A table with a row for each version, followed by the nodes that did not respond or whose list is
+/// full.
 fn rows(views: &[QuarantineView]) -> String {
     let mut rows =
         table(&["NODE", "SET", "BUCKET/KEY (VERSION)", "GOOD", "NEEDS", "SINCE", "REASON"]);
     let mut text = Vec::new();
-    // Several nodes may have one version on record, each for another reason.
+    // Several nodes may list one version, with different reasons. The first is shown.
     let mut known: BTreeMap<(u32, String), (&QuarantineRow, Vec<&str>)> = BTreeMap::new();
     for view in views {
         for row in &view.entries {

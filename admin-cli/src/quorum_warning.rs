@@ -1,4 +1,4 @@
-//! Warns before a command takes a drive that its erasure set needs for a quorum.
+//! Warns before a command takes a drive out of service that its erasure set needs for a quorum.
 
 use std::io::{IsTerminal as _, stderr, stdin};
 
@@ -22,7 +22,7 @@ pub(crate) fn confirm_removal(
     if yes || !is_interactive || is_confirmed() { Ok(()) } else { Err(ClientError::NotConfirmed) }
 }
 
-/// What a set lacks without one drive that is in `state`.
+/// Describes the quorum that a set would lack without one drive that is in `state`, if any.
 fn quorum_loss(set: &SetView, state: DriveState) -> Option<&'static str> {
     let has_no_spare = |left: Option<u32>| matches!(left, None | Some(0));
     if state.counts() && has_no_spare(set.read_failures_left) {

@@ -1,4 +1,5 @@
-//! The scrub: orders to the drives of all nodes, which any node passes on, and the status of each drive.
+//! `adminctl scrub`: controls the scrub and shows its status. The endpoint node forwards a command
+//! to the drives of all nodes.
 
 use comfy_table::Cell;
 use holdfast_types::view::{ScrubPassView, ScrubRow, ScrubView};
@@ -10,7 +11,7 @@ use crate::{
     tables::{bytes, moment, number, table},
 };
 
-/// Tells all drives, or shows them.
+/// Runs an `adminctl scrub` command.
 pub(crate) async fn scrub(
     client: &Client,
     command: &ScrubCommand,
@@ -35,7 +36,7 @@ pub(crate) async fn scrub(
     if report.lines().count() > 1 { Err(ClientError::PartlyDone(report)) } else { Ok(report) }
 }
 
-/// A line for each drive, and problems below them.
+/// A table with a row for each drive, followed by any problems.
 fn rows(view: &ScrubView) -> String {
     let mut rows = table(&[
         "NODE",
@@ -79,7 +80,7 @@ fn whole(pass: &ScrubPassView) -> String {
     format!("{at}, pass {}: {shards} shards, {read} in {took} s, {found} corrupt", pass.pass)
 }
 
-/// The problems of a drive that an operator has to know of.
+/// A line for a drive that did not respond, or whose last pass was incomplete.
 fn trouble(row: &ScrubRow) -> Option<String> {
     let place = format!("{}{}", row.node, row.path);
     if !row.error.is_empty() {

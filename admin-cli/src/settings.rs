@@ -1,4 +1,4 @@
-//! The settings of the node on this machine, for whatever the command line leaves out.
+//! Reads the settings of the node on this machine, which supply defaults for the command line.
 //!
 //! The environment takes precedence over the files of the service. Within each, the rules are
 //! those of `holdfastd`: Holdfast's names before MinIO's, and credentials only as a pair.
@@ -61,7 +61,7 @@ impl NodeSettings {
             })
         };
         let mut service = variables(env_file::of_systemd(&text_of(SERVICE_FILE)));
-        // MinIO's file is a leftover once the service's own file names the drives.
+        // MinIO's file is ignored once the service's own file names the drives.
         if service.get(VOLUMES[0]).is_none_or(|volumes| volumes.trim().is_empty()) {
             for (name, value) in variables(env_file::of_systemd(&text_of(MINIO_FILE))) {
                 service.entry(name).or_insert(value);
@@ -78,13 +78,13 @@ impl NodeSettings {
         Self { layers, unreadable, read }
     }
 
-    /// The volumes, as one text.
+    /// The volumes setting, unparsed.
     pub(crate) fn volumes(&self) -> Option<&str> {
         self.layers.iter().find_map(|layer| first(layer, &VOLUMES))
     }
 
-    /// Fills in what is missing of the user and the password. A key that was given is completed
-    /// only from a `_FILE` variable of the environment, never with half of another pair.
+    /// Fills in a missing user or password. If one of the two was given, the other comes only from
+    /// Holdfast's variable in the environment or its `_FILE` form, never from another pair.
     pub(crate) fn complete_credentials(&self, given: [Option<String>; 2]) -> [Option<String>; 2] {
         let given = given.map(|key| key.filter(|key| !key.is_empty()));
         let pair = |layer, names: [&[&str]; 2]| names.map(|names| self.secret(layer, names));
@@ -165,15 +165,15 @@ fn secret_path(file: &str) -> String {
     if file.contains('/') { file.to_owned() } else { format!("/run/secrets/{file}") }
 }
 
-/// The first name that leads to this machine and is in the certificate. A user who cannot read
-/// the private key cannot check the second condition.
+/// The first name that resolves to this machine and is covered by the certificate. The certificate
+/// is not checked if this user cannot read the private key.
 fn local_name<'a>(certs_dir: &Path, mut names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let certs = Certs::open(certs_dir).ok();
     let is_covered = |name: &str| certs.as_ref().is_none_or(|it| it.check_name(name).is_ok());
     names.find(|name| !name.is_empty() && is_covered(name) && is_local(name))
 }
 
-/// Only an address of this machine can be bound.
+/// Whether `host` resolves to this machine, which is the case if its address can be bound.
 fn is_local(host: &str) -> bool {
     (host, 0).to_socket_addrs().is_ok_and(|mut all| all.any(|it| UdpSocket::bind(it).is_ok()))
 }

@@ -19,7 +19,7 @@ const STATUS_PATH: &str = "/_admin/v1/site";
 
 const POLL_EVERY: Duration = Duration::from_millis(500);
 
-/// Waiting ends when the cluster has reported a problem this many times in a row, for a minute.
+/// Waiting ends after this many polls in a row have reported a problem, which takes a minute.
 const PROBLEM_POLLS_MAX: u32 = 120;
 
 /// A command changes the role of every bucket, and there may be thousands.
@@ -179,7 +179,8 @@ async fn wait_until_standby(client: &Client, mut view: SiteView) -> Result<SiteV
     Err(ClientError::PartlyDone(format!("another command intervened, and this cluster is {role}")))
 }
 
-/// The state of a paired cluster. A cluster without a quorum or of an older release has none.
+/// The site status, if the cluster is paired. Returns `None` for a cluster that lacks a write
+/// quorum or runs an older release.
 pub(crate) async fn if_paired(client: &Client, cluster: &ClusterView) -> Option<SiteView> {
     if cluster.sets.iter().any(|set| set.write_failures_left.is_none()) {
         return None;

@@ -1,4 +1,4 @@
-//! The bounds and sizes of each node. Every node is asked for its own.
+//! `adminctl cluster sizes`: the limits and buffer sizes of each node.
 
 use comfy_table::Cell;
 use holdfast_types::view::{ClusterView, SizesView};
@@ -9,7 +9,7 @@ use crate::{
     tables::{bytes, number, print, table},
 };
 
-/// Asks all nodes.
+/// Requests the sizes from every node.
 pub(crate) async fn sizes(client: &Client, json: bool) -> Result<String, ClientError> {
     let cluster: ClusterView = client.view("/_admin/v1/cluster").await?;
     let mut views = Vec::new();
@@ -27,7 +27,7 @@ pub(crate) async fn sizes(client: &Client, json: bool) -> Result<String, ClientE
     print(json, &views, || rows(&views))
 }
 
-/// A line for each node and drive, and below them the nodes that do not answer.
+/// A table of nodes and one of drives, followed by the nodes that did not respond.
 fn rows(views: &[SizesView]) -> String {
     let mut nodes = table(&[
         "NODE",

@@ -1,5 +1,6 @@
-//! `adminctl support bundle`: an archive with all that helps to find a fault, as text and JSON that anybody can read
-//! before he passes it on. Secrets are left out by the nodes, and looked for again here.
+//! `adminctl support bundle`: writes an archive for troubleshooting. It has only text and JSON, so
+//! that an operator can review it before sharing it. The nodes leave secrets out, and this module
+//! also redacts the caller's secret key.
 
 use std::{
     fs::OpenOptions,
@@ -42,7 +43,7 @@ pub(crate) struct Bundle {
 /// The longest that a node may take to show its metrics.
 const METRICS_TIME: Duration = Duration::from_secs(5);
 
-/// What the archive says of itself.
+/// The archive's README.txt.
 const ABOUT: &str =
     "Holdfast support bundle: the cluster as seen by one node, and each node's own report.
 
@@ -66,7 +67,7 @@ struct BundleFile {
     text: String,
 }
 
-/// Writes the archive, and says where it is.
+/// Writes the archive, and returns a message with its path.
 pub(crate) async fn bundle(client: &Client, asked: &Bundle) -> Result<String, ClientError> {
     let now = OffsetDateTime::now_utc();
     let date = now.format(format_description!("[year][month][day]-[hour][minute][second]"));
@@ -87,9 +88,9 @@ pub(crate) async fn bundle(client: &Client, asked: &Bundle) -> Result<String, Cl
 }
 
 async fn gather(client: &Client) -> Result<Vec<BundleFile>, ClientError> {
-    // Without this one nothing else is to be had.
+    // Only this request must succeed. Later failures are listed in errors.txt.
     let cluster = client.get("/_admin/v1/cluster", &[]).await?;
-    // A node with a disk that hangs answers late, and the answers of all come as one.
+    // The reports of all nodes arrive in one response, so a node with a hung disk delays them all.
     let client = &client.at(client.endpoint())?.with_timeout(nodes::TIMEOUT);
     let mut all = Gathered { client, entries: Vec::new(), errors: Vec::new() };
     all.add("README.txt", ABOUT.to_owned());
@@ -132,7 +133,7 @@ impl Gathered<'_> {
         }
     }
 
-    /// The documents that all nodes have at a path.
+    /// Requests a route that returns documents from all nodes. Failures are added to `errors`.
     async fn ask(&mut self, path: &str) -> Vec<Value> {
         let answer = self.client.get(&format!("/_admin/v1/{path}"), &[]).await;
         let found: Result<Vec<Value>, _> = answer.and_then(|answer| documents(&answer));
@@ -166,7 +167,8 @@ impl Gathered<'_> {
         }
     }
 
-    /// What nodes show to Prometheus. Some show nothing, or not to everybody.
+    /// Adds each node's Prometheus metrics, unless they are disabled or this user may not read
+    /// them.
     async fn metrics(&mut self, cluster: &[u8]) {
         let cluster: ClusterView = serde_json::from_slice(cluster).unwrap_or_default();
         for node in cluster.nodes.into_iter().filter(|node| node.answers) {
@@ -189,13 +191,14 @@ impl Gathered<'_> {
     }
 }
 
-/// Whether a document only says why a node told nothing.
+/// Whether a document has only the error of a node that did not report.
 fn is_silent(document: &Value) -> bool {
     let fields = document.as_object().map(serde_json::Map::len);
     fields == Some(2) && document["node"].is_string() && document["error"].is_string()
 }
 
-/// The folder for what a node told: its host and port.
+/// The directory in the archive for the node that sent `document`: its host and port, with unsafe
+/// characters replaced.
 fn folder(document: &Value) -> String {
     let url = document["node"].as_str().unwrap_or("unknown");
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
@@ -211,7 +214,8 @@ fn pretty(text: &[u8]) -> String {
     }
 }
 
-/// Writes the files below one folder of the archive, which is for its owner alone; how many bytes it has.
+/// Writes the archive, with all files in one top-level directory, and returns its size in bytes. A
+/// new archive file is readable only by its owner.
 fn write(
     path: &Path,
     folder: &str,
@@ -236,7 +240,7 @@ fn write(
 mod tests {
     use super::*;
 
-    /// Goal: no name that a node tells leads out of its folder.
+    /// Goal: a node's name cannot lead to a path outside its directory.
     #[test]
     fn folders_are_plain() {
         let of = |url: &str| folder(&serde_json::json!({ "node": url }));

@@ -1,4 +1,4 @@
-//! Tables for people.
+//! Formats the cluster's reports as text tables.
 
 use comfy_table::{Cell, CellAlignment, ContentArrangement, Table, presets::UTF8_HORIZONTAL_ONLY};
 pub(crate) use holdfast_types::amount::show_bytes as bytes;
@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::client::ClientError;
 
-/// A view as JSON or, for people, as a text.
+/// Returns `view` as JSON if `json` is set, and otherwise the result of `text`.
 pub(crate) fn print<T: Serialize + ?Sized>(
     json: bool,
     view: &T,
@@ -16,7 +16,7 @@ pub(crate) fn print<T: Serialize + ?Sized>(
     if json { Ok(serde_json::to_string_pretty(view)?) } else { Ok(text()) }
 }
 
-/// Nodes, pools, sets.
+/// The output of `cluster info`: tables of nodes, pools and sets.
 pub(crate) fn cluster(view: &ClusterView) -> String {
     let mut nodes = table(&["NODE", "ONLINE", "DRIVES"]);
     for node in &view.nodes {
@@ -45,7 +45,7 @@ pub(crate) fn cluster(view: &ClusterView) -> String {
     )
 }
 
-/// Every set.
+/// A table of sets, followed by warnings about uneven and stopped sets.
 pub(crate) fn sets(sets: &[SetView]) -> String {
     let mut rows = table(&[
         "SET",
@@ -83,7 +83,7 @@ pub(crate) fn sets(sets: &[SetView]) -> String {
     format!("{rows}{}", uneven.chain(stopped).collect::<String>())
 }
 
-/// Rebuilds and workers of every node.
+/// The rebuilds, workers and re-encoding of every node.
 pub(crate) fn heal(nodes: &[HealView]) -> String {
     let mut rebuilds = table(&[
         "NODE",
@@ -166,7 +166,7 @@ fn reencoding(nodes: &[HealView]) -> String {
     rows.to_string()
 }
 
-/// Every drive.
+/// A table of drives.
 pub(crate) fn drives(drives: &[DriveView]) -> String {
     let mut rows = table(&["NODE", "PATH", "STATE", "SET", "USED", "CAPACITY", "DRIVE", "DETAIL"]);
     for drive in drives {
@@ -193,7 +193,7 @@ fn detail(drive: &DriveView) -> String {
     }
 }
 
-/// Every shard of an object.
+/// The output of `object locate`: a table of an object's shards.
 pub(crate) fn object(view: &ObjectView) -> String {
     let mut rows = table(&["SHARD", "KIND", "PART", "STATE", "NODE", "PATH", "LOCATION"]);
     for shard in &view.shards {
@@ -241,13 +241,13 @@ fn failures(left: Option<u32>) -> String {
     }
 }
 
-/// `3.20 s`, `12.5 ms`.
+/// Formats a duration, such as `3.20 s` or `12.5 ms`.
 pub(crate) fn time(micros: u64) -> String {
     let seconds = micros as f64 / 1e6;
     if seconds >= 1.0 { format!("{seconds:.2} s") } else { format!("{:.1} ms", seconds * 1e3) }
 }
 
-/// A time in seconds since 1970, in UTC.
+/// Formats seconds since 1970 as a date and time in UTC.
 pub(crate) fn moment(seconds: u64) -> String {
     let at = time::OffsetDateTime::from_unix_timestamp(seconds as i64);
     let format =

@@ -1,4 +1,4 @@
-//! `adminctl trace`: the requests of all nodes' clients, each as it ends.
+//! `adminctl trace`: prints the client requests of all nodes as they complete.
 
 use std::{convert::Infallible, io, os::fd::AsFd as _, time::Duration};
 
@@ -25,13 +25,15 @@ mod operations;
 
 const PATH: &str = "/_admin/v1/requests";
 
-/// A node that is there sends an empty line every five seconds at least.
+/// The connection counts as lost after this long without data. A running node sends at least an
+/// empty line every five seconds.
 const QUIET_MAX: Duration = Duration::from_secs(20);
 
-/// A node that went away is asked again after this time.
+/// The pause before each attempt to reconnect.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// The longest line: a key takes a few kilobytes, and a client's name no more than its head may have.
+/// The longest accepted line. A key takes a few kilobytes, and other text from a client is limited
+/// by the size of a request's headers.
 const LINE_BYTES_MAX: usize = 1 << 20;
 
 /// Which requests are shown: those that fit every condition. In texts, * stands for any characters.
@@ -80,7 +82,8 @@ impl Trace {
     }
 }
 
-/// Prints requests until nobody reads them. A node that goes away is waited for, once it has answered.
+/// Prints requests until standard output is closed. If the first connection fails, the command
+/// fails. After that, it reconnects whenever the node becomes unreachable.
 pub(crate) async fn run(
     client: &Client,
     asked: &Trace,
@@ -115,7 +118,7 @@ async fn print_all(
     }
 }
 
-/// Prints what a node tells until it ends, and returns the reason.
+/// Prints the lines of the stream until it ends, and returns why it ended.
 async fn print_lines(feed: &mut Incoming, json: bool) -> Result<String, ClientError> {
     let mut lines = Lines::default();
     loop {
@@ -141,7 +144,7 @@ async fn reconnect(client: &Client, query: &[(&str, &str)]) -> Result<Incoming, 
         tokio::time::sleep(AGAIN).await;
         match client.follow(PATH, query).await {
             Err(ClientError::Unreachable { .. }) => {}
-            // It is starting, or has no room.
+            // The node is starting or overloaded.
             Err(ClientError::Refused { code, .. })
                 if ["ServiceUnavailable", "SlowDown"].contains(&&*code) => {}
             answer => return answer,
@@ -149,23 +152,23 @@ async fn reconnect(client: &Client, query: &[(&str, &str)]) -> Result<Incoming, 
     }
 }
 
-/// Resolves when nobody reads standard output any more, so that `| head` ends while no client asks for anything. Files are always
-/// read.
+/// Completes when the reader of standard output has gone, so that `| head` ends the command even
+/// while there are no requests. It never completes if the output is a file.
 async fn unread() {
     let output = io::stdout().as_fd().try_clone_to_owned();
-    // Nothing is written through it, so that it may block as it does.
+    // Nothing is written through this handle, so the descriptor can stay in blocking mode.
     match output.and_then(pipe::Sender::from_owned_fd_unchecked) {
         Ok(output) => drop(output.ready(Interest::ERROR).await),
         Err(_) => std::future::pending().await,
     }
 }
 
-/// Bytes that become lines.
+/// A buffer that splits received bytes into lines.
 #[derive(Default)]
 struct Lines(BytesMut);
 
 impl Lines {
-    /// The next whole line. Empty ones only show that the node is there.
+    /// The next complete line. Empty lines are keep-alives, and are skipped.
     fn next(&mut self) -> Option<Bytes> {
         loop {
             let end = self.0.iter().position(|byte| *byte == b'\n')?;
@@ -183,7 +186,7 @@ fn print(document: &[u8], json: bool) -> Result<(), ClientError> {
     Ok(writeln!(io::stdout(), "{line}")?)
 }
 
-/// A document in a line for people.
+/// Formats a request or a notice as one line of text.
 fn text(document: &[u8]) -> Result<String, ClientError> {
     let request: RequestView = serde_json::from_slice(document)?;
     let line = match request.operation.as_str() {
@@ -193,7 +196,8 @@ fn text(document: &[u8]) -> Result<String, ClientError> {
     Ok(printable(&line).replace('\n', r"\u{a}"))
 }
 
-/// `08:40:03.125 n1:9000 GetObject 404 0.3 ms 0 B ann@10.0.0.7 photos/none (NoSuchKey)`, in columns.
+/// Formats a request in columns: `08:40:03.125 n1:9000 GetObject 404 0.3 ms 0 B ann@10.0.0.7
+/// photos/none (NoSuchKey)`.
 fn request_text(request: &RequestView) -> String {
     let RequestView { node, operation, status, error, bucket, key, .. } = request;
     let node = authority_of(node);

@@ -1,4 +1,5 @@
-//! Volumes on the command line, for commands about this machine. They are written as for `holdfastd server`.
+//! Parses the volumes for the commands that work on this machine. The syntax is that of `holdfastd
+//! server`.
 
 use std::path::Path;
 
@@ -23,10 +24,10 @@ pub(crate) struct Volumes {
 }
 
 impl Volumes {
-    /// The nodes that they name; none when there are none.
+    /// The nodes that the volumes name. The list is empty if no volumes are known.
     ///
     /// # Errors
-    /// What is wrong with them, and what to write.
+    /// If the volumes are invalid. The message includes the fix.
     pub(crate) fn nodes(&self) -> Result<Vec<NamedNode>, String> {
         nodes(&self.volumes)
     }
@@ -68,7 +69,7 @@ fn parse(given: &[String], setting: &str) -> Result<Vec<NamedNode>, PlacementErr
     let mut nodes: Vec<NamedNode> = Vec::new();
     for pool in parse_volumes(&volumes)? {
         for (url, drives) in pool.by_node() {
-            // Folders without a host are this machine's.
+            // Directories without a host are on this machine.
             let authority = url.map_or("127.0.0.1:9000", authority_of);
             let named =
                 NamedNode::at(authority, drives.iter().map(|drive| drive.path.clone()).collect());
@@ -86,7 +87,8 @@ fn parse(given: &[String], setting: &str) -> Result<Vec<NamedNode>, PlacementErr
 mod tests {
     use super::*;
 
-    /// Goal: nodes are what the daemon takes them for. Method: two pools on the same nodes, an address of IPv6, folders.
+    /// Goal: adminctl finds the same nodes as the daemon. Method: two pools on the same nodes, an
+    /// IPv6 address, and plain directories.
     #[test]
     fn volumes_name_nodes() {
         let read = |volumes: &[&str]| {

@@ -1,8 +1,10 @@
 //! `adminctl cluster wipe`: removes a cluster's files from this machine's drives.
 //!
-//! Needs no daemon, and refuses while one uses the drives, or another node of the volumes runs. Everything is looked at,
-//! named and agreed to before the first file goes. Folders keep what Holdfast did not make. The notes beside their mount
-//! points (docs/internals/format/identity.md) stay as well, for the disks still belong there.
+//! It needs no daemon, and refuses to run while a daemon uses the drives or another node of the
+//! volumes is listening. All directories are inspected, listed and confirmed before the first file
+//! is deleted. Files that Holdfast did not create are kept. So are the notes beside the mount
+//! points (docs/internals/format/identity.md), because the disks are still meant to be mounted
+//! there.
 
 mod files;
 mod peers;
@@ -36,19 +38,19 @@ pub(crate) struct Wipe {
     cluster: Option<String>,
 }
 
-/// A folder that files are removed from.
+/// A directory from which files are removed.
 #[derive(Serialize)]
 struct WipedFolder {
     path: String,
     cluster: String,
     #[serde(flatten)]
     inventory: FolderInventory,
-    /// Keeps daemons away until the end.
+    /// The lock on the directory, which keeps a daemon from opening the drive during the wipe.
     #[serde(skip)]
     _claim: File,
 }
 
-/// Looks, asks and removes.
+/// Inspects the directories, asks for confirmation, and removes the files.
 pub(crate) fn run(asked: &Wipe, json: bool) -> ExitCode {
     let nodes = asked.volumes.nodes().and_then(|nodes| match nodes.is_empty() {
         true => Err(format!("no volumes are known: {}", volumes::explain_missing())),
@@ -61,7 +63,8 @@ pub(crate) fn run(asked: &Wipe, json: bool) -> ExitCode {
 }
 
 fn wiped(nodes: &[NamedNode], named: Option<&str>, json: bool) -> Result<String, String> {
-    // Nodes have folders of the same names. What is on this machine is decided by what is in them.
+    // Check the paths of all nodes, which are usually the same. A directory is wiped if it has
+    // Holdfast's files on this machine.
     let folders: BTreeSet<&str> =
         nodes.iter().flat_map(|node| &node.folders).map(String::as_str).collect();
     let mut drives = Vec::new();
@@ -105,7 +108,8 @@ fn wiped(nodes: &[NamedNode], named: Option<&str>, json: bool) -> Result<String,
         })?;
         eprintln!("{}: removed", printable(&drive.path));
     }
-    // A dead disk must not keep the others from being wiped.
+    // An unmounted disk is reported only now, because a dead disk must not keep the others from
+    // being wiped.
     mounted?;
     let text = || {
         format!("cluster {cluster} was removed from {} directories on this machine", drives.len())
@@ -138,7 +142,7 @@ fn check_mounted<'a>(directories: impl Iterator<Item = &'a str>) -> Result<(), S
     ))
 }
 
-/// A folder with files of Holdfast, claimed; `None` when it has none.
+/// Locks a directory and lists its files. Returns `None` if it has no files of Holdfast.
 fn drive(path: &str) -> Result<Option<WipedFolder>, String> {
     let folder = Path::new(path);
     let failed =
@@ -184,7 +188,7 @@ fn shown(drives: &[WipedFolder]) -> String {
     printable(drives.iter().map(line).collect::<String>().trim_end())
 }
 
-/// Whoever wipes a cluster types its whole id.
+/// Requires the full cluster ID as confirmation, from `--cluster` or from the terminal.
 fn agree(cluster: &str, named: Option<&str>) -> Result<(), String> {
     let typed = match named {
         Some(named) => named.to_owned(),
@@ -192,7 +196,7 @@ fn agree(cluster: &str, named: Option<&str>) -> Result<(), String> {
             eprint!("These objects will be lost permanently. Type the cluster ID to continue: ");
             let _ = std::io::stderr().flush();
             let mut typed = String::new();
-            // Without an answer nothing was typed.
+            // A failed read leaves the text empty, which does not match the ID.
             let _ = std::io::stdin().read_line(&mut typed);
             typed
         }

@@ -1,4 +1,4 @@
-//! The process `adminctl`.
+//! The entry point of `adminctl`.
 
 use std::process::ExitCode;
 

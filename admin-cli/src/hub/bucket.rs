@@ -15,9 +15,9 @@ use serde_json::Value;
 use super::{header_text, note};
 use crate::client::{Client, ClientError};
 
-/// An object, compared with a file of a commit.
+/// The result of comparing an object with a file of a commit.
 pub(super) enum ObjectContent {
-    /// With the ETag of the bytes that were hashed.
+    /// The object has the file's content. The field is the ETag of the object that was hashed.
     Intact(String),
     Different,
     Missing,
@@ -26,14 +26,14 @@ pub(super) enum ObjectContent {
 pub(super) struct HubBucket {
     pub(super) s3: PooledClient,
     pub(super) name: String,
-    /// Whether all nodes read lists with shared files.
+    /// Whether all nodes can read commit lists that point to files of other commits.
     pub(super) can_share: bool,
 }
 
 impl HubBucket {
-    /// Asks the node which bucket it serves.
+    /// Requests the name of the hub's bucket from the node.
     pub(super) async fn open(client: &Client) -> Result<Self, ClientError> {
-        // An older node takes the path for a bucket's.
+        // The codes for a hub that is off. An older node reads `_hub` as a bucket name.
         let when_off = ["404", "InvalidBucketName", "NoSuchBucket"];
         let view = match client.view::<Value>("/_hub/api/holdfast").await {
             Err(ClientError::Refused { code, .. }) if when_off.contains(&&*code) => Value::Null,
@@ -89,7 +89,7 @@ impl HubBucket {
         Ok(revisions)
     }
 
-    /// The same by repository. A prefix that selects nothing is an error.
+    /// Like [`Self::catalog`], grouped by repository. A prefix that selects nothing is an error.
     pub(super) async fn repositories(
         &self,
         prefix: Option<&str>,
@@ -108,7 +108,7 @@ impl HubBucket {
         Ok(all)
     }
 
-    /// Hashes an object, unless its size already differs.
+    /// Compares the object at `key` with `file`. The object is hashed unless its size differs.
     pub(super) async fn check_content(
         &self,
         key: &str,
@@ -152,7 +152,8 @@ impl HubBucket {
         Ok(())
     }
 
-    /// Makes a repository local, and returns whether it was pulled through.
+    /// Makes a repository local by deleting the marker that lets pull-through fetch into it.
+    /// Returns whether there was such a marker.
     pub(super) async fn stop_pull_through(
         &self,
         repository: &Repository,
@@ -162,15 +163,17 @@ impl HubBucket {
         if repo.read(&marker).await?.is_none() {
             return Ok(false);
         }
-        // Upstream's branches are cached under a key that starts like the marker's.
+        // This also deletes the cached list of upstream's branches, whose key starts with the
+        // marker's key.
         for object in repo.list(&marker).await?.iter().rev() {
             repo.delete(&format!("{marker}{}", object.path)).await?;
         }
         Ok(true)
     }
 
-    /// Aborts the uploads that killed or failed commands have left. Each leaves only a few, so one
-    /// page is enough. A failure costs only space, and is a warning.
+    /// Aborts the multipart uploads that killed or failed commands have left. Each command leaves
+    /// only a few, so one page of the listing is enough. A failure only wastes space, so it is
+    /// reported as a warning.
     pub(super) async fn abort_uploads(&self, prefix: &str) {
         let aborting = async {
             let xml = self.get("", &[("uploads", ""), ("prefix", prefix)]).await?;

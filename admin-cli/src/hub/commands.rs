@@ -13,7 +13,8 @@ use url::Url;
 
 pub(super) const PUBLIC_HUB: &str = "https://huggingface.co/";
 
-/// All paths together. With the most files, a commit's list then still fits a node's cache.
+/// The limit for the total length of a commit's paths. It lets the list of a commit with the most
+/// files fit a node's cache.
 const PATHS_BYTES_MAX: usize = 16 << 20;
 
 const TOKEN_SECONDS_MAX: u64 = 3_650 * 86_400;

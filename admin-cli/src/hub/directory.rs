@@ -12,7 +12,8 @@ use tokio_util::io::ReaderStream;
 use super::{FILES_AT_ONCE, commands::HubPushArgs, note};
 use crate::tables::bytes;
 
-/// Larger files are identified by SHA-256, as Git LFS files are. Commit IDs depend on this value.
+/// A file of this size or more is identified by its SHA-256, as in Git LFS. Commit IDs depend on
+/// this value.
 const LFS_BYTES_MIN: u64 = 10 << 20;
 
 /// The specification of Git LFS limits a pointer to this size.
@@ -20,7 +21,7 @@ const POINTER_BYTES_MAX: u64 = 1_024;
 
 const READ_BYTES: usize = 1 << 20;
 
-/// The bookkeeping of `git clone` and `hf download`.
+/// The metadata directories of `git clone` and `hf download`, which are never published.
 const LEFT_OUT: [&str; 2] = [".git", ".cache/huggingface"];
 
 pub(super) struct LocalDirectory<'a>(pub(super) &'a HubPushArgs);
@@ -72,7 +73,8 @@ impl LocalDirectory<'_> {
         Ok(())
     }
 
-    /// Rules above the directory do not count, because projects usually ignore their own models.
+    /// Reads one file of ignore rules. Rules from above the pushed directory are never read,
+    /// because projects usually ignore their own models.
     fn read_rules(&self, prefix: &str, name: &str) -> Result<Gitignore, CallError> {
         let file = self.0.directory.join(prefix).join(name);
         let absent = [ErrorKind::NotFound, ErrorKind::NotADirectory];
@@ -120,7 +122,7 @@ impl ContentSource for LocalDirectory<'_> {
     }
 }
 
-/// The first rules that match decide, so those of the innermost directory come first.
+/// The first set of rules that matches decides, so `rules` starts with the innermost directory.
 fn is_ignored(rules: &[&Gitignore], path: &str, is_directory: bool) -> bool {
     let mut matches = rules.iter().map(|rules| rules.matched(format!("/{path}"), is_directory));
     matches.find(|found| !found.is_none()).is_some_and(|found| found.is_ignore())

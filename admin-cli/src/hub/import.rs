@@ -1,4 +1,4 @@
-//! `import`: chooses the files of another hub's commit.
+//! `adminctl hub import`: selects files from a commit of another hub, and publishes them.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -43,12 +43,12 @@ pub(super) async fn run(
     let tag = args.tag.as_deref().or((!is_commit(revision)).then_some(revision));
     let repo = bucket.repo(repository);
     if !repo.exists().await? {
-        // The removal of a fetched repository's last commit leaves its marker.
+        // A pull-through repository keeps its marker when its last commit is removed.
         bucket.stop_pull_through(repository).await?;
     }
     let origin = repo.origin().await?;
     let (mut list, selected) = select_files(repo, origin, source, args, tag).await?;
-    // Pull-through would serve a selection under upstream's ID as the whole commit.
+    // Under upstream's ID, pull-through would serve the selected files as the whole commit.
     let needs_own_id = origin == RepoOrigin::Upstream && args.replace && !args.patterns.is_empty();
     let commit = if needs_own_id { list.fingerprint() } else { source.commit.clone() };
     let url = args.from.origin().ascii_serialization() + args.from.path();
@@ -67,7 +67,8 @@ pub(super) async fn run(
     Ok(publication)
 }
 
-/// The commit's list, and the paths to store. Only a pulled-through list has further paths.
+/// Returns the commit's list, and the paths to store now. The list has other paths too only if
+/// pull-through can fetch them later.
 async fn select_files(
     repo: RepoStore<'_>,
     origin: RepoOrigin,
@@ -102,8 +103,8 @@ async fn select_files(
     Ok((CommitList { on_demand, ..CommitList::new(files) }, selected))
 }
 
-/// The repository that clients already get under `name`, if it is a copy of the same model. A new
-/// repository of that name would hide its files.
+/// Returns the repository that clients already get under `name` through an alias or another letter
+/// case, if it is a copy of the same model. A new repository called `name` would hide its files.
 async fn follow_alias(
     bucket: &HubBucket,
     name: &Repository,
@@ -136,7 +137,8 @@ fn open_hub(args: &HubImportArgs) -> UpstreamHub {
     }
 }
 
-/// `HF_TOKEN` goes only to huggingface.co, and only if it is not a token of Holdfast.
+/// The token for the source hub. `HF_TOKEN` is sent only to huggingface.co, and only if it is not a
+/// Holdfast token.
 fn source_token(source: &Url) -> Option<String> {
     let read = |name: &str| {
         Some(std::env::var(name).ok()?.trim().to_owned()).filter(|token| !token.is_empty())

@@ -1,4 +1,4 @@
-//! `list`, `tag`, `alias`, `materialize` and `remove`.
+//! The `adminctl hub` commands `list`, `tag`, `alias`, `materialize` and `remove`.
 
 use comfy_table::Cell;
 use holdfast_hub_format::{
@@ -149,7 +149,8 @@ async fn remove_confirmed(
 ) -> Result<String, CallError> {
     let RevisionTarget { repository, revision } = target;
     let repo = bucket.repo(repository);
-    // Otherwise a client could add a commit during the removal, which would then be left local.
+    // Stop pull-through first. Otherwise a client's request could add a commit during the removal,
+    // and that commit would remain as a local repository.
     if revision.is_none() {
         bucket.stop_pull_through(repository).await?;
     }

@@ -1,4 +1,8 @@
-//! `adminctl hub`: the repositories of the model hub. Everything is done with S3 requests.
+//! `adminctl hub`: manages the repositories of the model hub, using only S3 requests.
+//!
+//! A commit consists of its files and its *list*, a document with the path, size, hash and ETag of
+//! each file. A *hold* keeps concurrent deletions away from the files of a commit that is being
+//! written. docs/internals/format/hub.md describes both.
 //!
 //! | module | holds |
 //! |---|---|
@@ -6,7 +10,7 @@
 //! | `bucket` | requests to the hub's bucket |
 //! | `import`, `directory` | the two sources: another hub, and local files |
 //! | `model_card` | the metadata in README.md |
-//! | `upload`, `transfer` | storing one verified file, and all of a commit |
+//! | `upload`, `transfer` | storing one verified file, and all files of a commit |
 //! | `publish` | storing a commit |
 //! | `manage` | `list`, `tag`, `alias`, `materialize` and `remove` |
 //! | `verify`, `prune` | the commands of those names |
@@ -40,7 +44,8 @@ use crate::{
     tables,
 };
 
-/// Each of these holds up to two parts in memory: one that arrives, and one that is sent.
+/// The files that are processed concurrently. Each keeps up to two parts in memory: one that is
+/// being read, and one that is being sent.
 const FILES_AT_ONCE: usize = 8;
 
 pub(crate) async fn run(
@@ -95,7 +100,7 @@ async fn token(client: &Client, lifetime: Duration, json: bool) -> Result<String
     let keys = client.permanent_keys().ok_or_else(|| {
         ClientError::Hub("a token needs a user or an access key, not temporary credentials".into())
     })?;
-    // Wrong credentials would otherwise give a token that fails only later.
+    // Check the credentials now, because a token made from wrong ones would fail only when used.
     match client.get("/", &[]).await {
         Err(ClientError::Refused { code, .. }) if code == "AccessDenied" => {}
         response => drop(response?),

@@ -1,4 +1,4 @@
-//! `prune`: plans for every repository, asks once, and then deletes.
+//! `adminctl hub prune`: plans the deletions in every repository, asks once, and then deletes.
 
 use comfy_table::Cell;
 use holdfast_hub_format::{PruneRules, RemovalReport, Repository, plan_prune, prune};

@@ -158,7 +158,8 @@ impl CommitDraft<'_> {
         Ok((merged, copied_bytes))
     }
 
-    /// Readers of `s3://` would otherwise load what a killed import with other patterns has left.
+    /// Deletes the files in the commit's directory that a killed import with other patterns has
+    /// left. Clients that read `s3://` directly would otherwise load them.
     async fn delete_leftovers(&self, prefix: &str, list: &CommitList) -> Result<(), CallError> {
         let Self { bucket, repository, .. } = *self;
         // Nodes may be fetching the other files of a pulled-through commit.
@@ -183,7 +184,8 @@ impl CommitDraft<'_> {
     }
 }
 
-/// Clients cache the file list of a commit, so an ID that was ever published keeps its files.
+/// Returns `wanted` as the commit ID, unless that ID was ever published with other files. In that
+/// case it returns the list's fingerprint, because clients cache the file list of a commit.
 async fn choose_commit(
     repo: RepoStore<'_>,
     list: &CommitList,

@@ -1,4 +1,5 @@
-//! Brings files into their commit's directory, from the repository itself where that has them.
+//! Stores the files of a commit in its directory. A file is copied within the cluster if the
+//! repository already has its content, and is read from the source otherwise.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,7 +21,7 @@ use crate::tables::bytes;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A hold lasts a day.
+/// How often the commit's hold is renewed. A hold expires after a day.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(3_600);
 
 pub(super) type FilesByPath = BTreeMap<String, CommitFile>;
@@ -73,7 +74,7 @@ impl CommitTransfer<'_> {
                 )),
             }
         }
-        // Other commits may share an object that was just restored.
+        // If a damaged object was replaced, other commits that share it need its new ETag.
         let mut replaced = BTreeMap::new();
         for (path, file) in &stored {
             let key = format!("{prefix}{path}");
@@ -89,7 +90,8 @@ impl CommitTransfer<'_> {
         Ok((stored, counters.copied_bytes.get()))
     }
 
-    /// For each wanted hash, the objects that the repository's lists name with it.
+    /// For the hash of each wanted file, finds the objects that have this hash according to the
+    /// repository's commit lists.
     async fn find_copies<'f>(
         &self,
         wanted: &'f FilesByPath,
@@ -117,7 +119,8 @@ impl CommitTransfer<'_> {
     }
 }
 
-/// Copies files of a published commit inside the cluster, and returns those that it could.
+/// Copies files of a published commit into its directory from equal files of the repository.
+/// Returns the files that are now stored there.
 pub(super) async fn copy_within(
     bucket: &HubBucket,
     repository: &Repository,

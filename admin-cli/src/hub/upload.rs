@@ -23,7 +23,7 @@ const COPY_PART_BYTES: u64 = 64 << 20;
 /// The name and value of the header that makes a write conditional.
 type WriteGuard<'a> = (&'a str, &'a str);
 
-/// An object as a commit's list names it.
+/// An object as a commit's list records it.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct VerifiedObject {
     pub(super) key: String,
@@ -43,9 +43,9 @@ impl VerifiedObject {
 
 #[derive(Default)]
 pub(super) struct UploadCounters {
-    /// From the source.
+    /// Bytes that were read from the source.
     pub(super) copied_bytes: Cell<u64>,
-    /// Found in place, or copied inside the cluster.
+    /// Bytes that were already stored, or were copied inside the cluster.
     pub(super) reused_bytes: Cell<u64>,
 }
 
@@ -108,7 +108,8 @@ impl FileUpload<'_> {
         }
     }
 
-    /// The condition on the original's ETag stands in for hashing it again.
+    /// Copies `from` inside the cluster. The copy is conditional on the original's ETag, so the
+    /// content need not be hashed again.
     async fn copy(
         &self,
         from: &VerifiedObject,
@@ -178,7 +179,7 @@ impl FileUpload<'_> {
         };
         let completed = completing.await;
         if completed.is_err() {
-            // Publishing or removing the commit aborts the uploads that are left.
+            // A failure is ignored, because publishing or removing the commit aborts old uploads.
             let _ = self.bucket.abort_upload(&self.key, upload).await;
         }
         Ok(completed?.text_of("ETag").to_owned())

@@ -1,4 +1,4 @@
-//! `verify`: compares the lists of commits with the objects, and repairs what it can.
+//! `adminctl hub verify`: compares the commit lists with the objects, and repairs what it can.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +33,7 @@ struct CommitProblem {
     /// Empty if the problem concerns the whole commit.
     path: String,
     problem: String,
-    /// What was done about it.
+    /// How the problem was repaired, if it was.
     repair: Option<&'static str>,
 }
 
@@ -110,7 +110,7 @@ impl RepoCheck<'_> {
         let mut lost: BTreeMap<&str, Vec<(usize, &SuspectFile)>> = BTreeMap::new();
         for suspect @ SuspectFile { commit, path, key, file } in &suspects {
             match &contents[&(key.as_str(), file.content_hash())] {
-                // It was stored after the listing.
+                // The object was stored after the listing.
                 Ok(ObjectContent::Intact(etag)) if *etag == file.etag => {}
                 Ok(ObjectContent::Intact(etag)) => {
                     intact.insert(key.clone(), CommitFile { etag: etag.clone(), ..file.clone() });
@@ -177,7 +177,8 @@ impl RepoCheck<'_> {
         Ok(suspects)
     }
 
-    /// Takes each file from an intact copy, or leaves it to pull-through. Each has its report row.
+    /// Restores each lost file from an intact copy, or else leaves it for pull-through to fetch.
+    /// `lost` pairs each file with the index of its row in the report.
     async fn restore(
         &mut self,
         commit: &str,
@@ -220,7 +221,8 @@ impl RepoCheck<'_> {
     }
 }
 
-/// By key and expected hash, so that a shared object is read once.
+/// Hashes the suspects' objects. Results are indexed by key and expected hash, so that an object
+/// that several commits share is read only once.
 async fn hash_objects<'a>(
     bucket: &HubBucket,
     suspects: &'a [SuspectFile],

@@ -1,4 +1,4 @@
-//! Decides what makes the stored versions of a key equal to the source's. Pure.
+//! Decides which steps make the stored versions of a key equal to the source's. It does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,20 +6,21 @@ use holdfast_types::view::ImportedVersion;
 
 use super::{destination::PlacedVersion, source::SourceVersion};
 
-/// What is to be done about one version.
+/// The action for one version.
 pub(super) enum KeyStep<'a> {
-    /// It is stored with the right content and rank. Its details may still differ.
+    /// The version is stored with the right content and order. Its details may still differ.
     Check(&'a SourceVersion, &'a ImportedVersion),
-    /// It must be copied for this reason, in place of what is stored under its ID.
+    /// The version must be copied for the reason `why`. It replaces any copies with its ID.
     Copy { placed: PlacedVersion<'a>, replaces: Vec<&'a ImportedVersion>, why: &'static str },
-    /// The source does not list it.
+    /// The source does not list this stored version.
     Remove(&'a ImportedVersion),
 }
 
-/// Both lists are newest first, and the steps are oldest first.
+/// Returns the steps for one key, oldest version first. Both input lists are newest first.
 ///
-/// The source's list gives the order, because its times can be equal or even run backwards. A
-/// version is ranked by its time, raised to a microsecond after the version before it.
+/// The source's listing decides the order, because modification times can be equal or even run
+/// backwards. A version's order is its modification time, raised if necessary to one microsecond
+/// after the order of the previous version.
 pub(super) fn steps<'a>(
     source: &'a [SourceVersion],
     stored: &'a [ImportedVersion],
@@ -34,7 +35,7 @@ pub(super) fn steps<'a>(
     // A listing repeats versions if its marker is deleted between two pages.
     for version in source.iter().rev().filter(|version| seen.insert(version.id)) {
         let replaces = by_id.remove(version.id.to_string().as_str()).unwrap_or_default();
-        // An ID of Holdfast's own form fixes the order.
+        // A version ID that Holdfast generated contains the version's order.
         let fixed = version.id.order().map(|order| order.time.micros());
         let order_micros = match kept_order(version, &replaces, fixed.map_or(floor, |_| 0)) {
             Ok(order_micros) => {

@@ -27,7 +27,7 @@ pub(super) struct DestinationBucket<'a> {
     pub(super) name: &'a str,
 }
 
-/// A version of the source, and its place among the versions of its key.
+/// A version of the source, and the order that its copy gets among the versions of its key.
 #[derive(Clone, Copy)]
 pub(super) struct PlacedVersion<'a> {
     pub(super) version: &'a SourceVersion,
@@ -108,7 +108,8 @@ impl DestinationBucket<'_> {
         self.fetch(&call).await.map(drop)
     }
 
-    /// Removes a version, whose legal hold the source must have lifted before it did the same.
+    /// Removes a version. Any legal hold is lifted first, because the source can only have deleted
+    /// the version after lifting the hold.
     pub(super) async fn remove(&self, version: &ImportedVersion) -> Result<(), CallError> {
         if version.details.legal_hold == Some(true) {
             let released = VersionDetails { legal_hold: Some(false), ..version.details.clone() };
@@ -118,7 +119,7 @@ impl DestinationBucket<'_> {
         self.fetch(&call.query("versionId", &version.version)).await.map(drop)
     }
 
-    /// Reads a range of a version only for its MD5.
+    /// Reads a range of a version, and returns its MD5.
     pub(super) async fn digest(
         &self,
         version: &ImportedVersion,
@@ -167,7 +168,7 @@ impl DestinationBucket<'_> {
         Ok(header_text(response.headers(), "etag").trim_matches('"').to_owned())
     }
 
-    /// Returns false if the version was there already, so that the upload is still open.
+    /// Returns false if the version was already stored. The upload is then still open.
     pub(super) async fn complete_upload(
         &self,
         placed: PlacedVersion<'_>,
@@ -244,7 +245,8 @@ pub(super) fn parse_json<T: serde::de::DeserializeOwned>(json: &[u8]) -> Result<
     serde_json::from_slice(json).map_err(invalid)
 }
 
-/// A version that is there already was stored by an earlier attempt or by another importer.
+/// Treats `PreconditionFailed` as success: an earlier attempt or another import process has already
+/// stored the version.
 fn stored<T>(outcome: Result<T, CallError>) -> Result<(), CallError> {
     match outcome {
         Err(error) if error.has_code("PreconditionFailed") => Ok(()),

@@ -1,4 +1,4 @@
-//! A version's metadata, tags, lock and encryption, from headers and to headers.
+//! Converts a version's metadata, tags, lock and encryption to and from HTTP headers.
 
 use std::{
     collections::BTreeMap,
@@ -37,13 +37,13 @@ pub(super) enum SourceEncryption {
     #[default]
     None,
     S3,
-    /// With the ID of the key. The ETag is not an MD5.
+    /// SSE-KMS, with the ID of the key. The ETag is not an MD5.
     Kms(String),
-    /// Only a client has the key.
+    /// SSE-C. Only a client has the key.
     Customer,
 }
 
-/// What the source reports of a version beside its size, time and ETag.
+/// The attributes of a version at the source, other than its size, time and ETag.
 #[derive(Debug, Clone, Default)]
 pub(super) struct SourceDetails {
     pub(super) details: VersionDetails,
@@ -73,7 +73,7 @@ impl SourceDetails {
         if let Some(codings) =
             all.get_mut("content-encoding").filter(|it| it.contains("aws-chunked"))
         {
-            // It described the upload, and Holdfast does not store it.
+            // `aws-chunked` only described the upload, and Holdfast does not store it.
             let own = codings.split(',').map(str::trim).filter(|coding| *coding != "aws-chunked");
             *codings = own.collect::<Vec<_>>().join(", ");
         }
@@ -103,7 +103,8 @@ impl SourceDetails {
         }
     }
 
-    /// The details that the copy should have. It keeps those that are unknown at the source.
+    /// The details that the copy should have. Tags and locks that are unknown at the source keep
+    /// their `stored` values.
     pub(super) fn or_stored(self, stored: &VersionDetails) -> VersionDetails {
         let mut details = self.details;
         if self.has_unknown_tags {
@@ -120,7 +121,8 @@ impl SourceDetails {
         matches!(self.encryption, SourceEncryption::Kms(_))
     }
 
-    /// The headers that give a new object all of this. `kms_key` replaces the source's key.
+    /// The headers that give a new object these details and this encryption. `kms_key` replaces the
+    /// source's KMS key.
     pub(super) fn request_headers(&self, kms_key: Option<&str>) -> Vec<(String, String)> {
         let mut headers = request_headers(&self.details);
         let mut add = |name: &str, value: &str| headers.push((name.to_owned(), value.to_owned()));
@@ -163,7 +165,7 @@ pub(super) fn metadata_bytes(details: &VersionDetails) -> usize {
     details.headers.iter().filter_map(bytes).sum()
 }
 
-/// What differs between two sets of details, if anything does.
+/// Names the details that differ; `None` if they are equal.
 pub(super) fn difference(source: &VersionDetails, stored: &VersionDetails) -> Option<String> {
     let parts = [
         ("metadata", source.headers != stored.headers),

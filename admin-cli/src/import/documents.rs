@@ -1,5 +1,5 @@
-//! The documents of bucket settings: what Holdfast can take of them, and when two mean the same.
-//! Pure.
+//! Adapts the documents of bucket settings to what Holdfast supports, and normalizes them for
+//! comparison. It does no I/O.
 
 use std::collections::BTreeSet;
 
@@ -33,8 +33,8 @@ pub(super) fn remove_transitions(lifecycle: &mut XmlElement) -> bool {
     has_removed
 }
 
-/// MinIO accepts elements of a lifecycle rule that exclude each other in S3, if only one of them
-/// says something. This removes the others.
+/// Removes the empty ones among the elements of a lifecycle rule that exclude each other in S3.
+/// MinIO accepts such elements together, as long as only one of them has a value.
 pub(super) fn remove_empty_alternatives(rule: &mut XmlElement) {
     let is_empty = |element: &XmlElement| element.canonical().is_empty();
     if let (Some(prefix), Some(_)) = (rule.child("Prefix"), rule.child("Filter")) {
@@ -56,7 +56,8 @@ pub(super) fn remove_system_tags(tagging: &mut XmlElement) -> bool {
     tags.children.len() < count
 }
 
-/// MinIO lets notification rules share an ID, which its events never show.
+/// Removes rule IDs that an earlier rule already has. MinIO allows that, and never shows the IDs in
+/// its events.
 pub(super) fn remove_repeated_ids(notification: &mut XmlElement) {
     let mut seen = BTreeSet::new();
     for rule in &mut notification.children {

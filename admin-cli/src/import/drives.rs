@@ -1,5 +1,5 @@
-//! The drives of a stopped MinIO as the source. Their reader blocks, so bodies and listings are
-//! read on other threads.
+//! Uses the drives of a stopped MinIO as the source. `holdfast_minio_drives` does blocking I/O, so
+//! bodies and listings are read on other threads.
 
 use std::{
     cell::{Cell, RefCell},
@@ -31,10 +31,10 @@ use super::{
 };
 use crate::client::ClientError;
 
-/// With the deployment ID after it, this takes the place of a URL in the marks of buckets.
+/// A bucket's import mark records this prefix and the deployment ID instead of a source URL.
 pub(super) const DRIVES_SCHEME: &str = "drives:";
 
-/// A page ends with the key at which it has this many versions.
+/// A page ends after the key that brings it to this many versions.
 const PAGE_VERSIONS: usize = 500;
 
 /// Opens the directories of `--drives`.
@@ -51,7 +51,8 @@ pub(super) fn open_drives(patterns: &[String]) -> Result<MinioDrives, ClientErro
     Ok(MinioDrives::open(&paths).map_err(unreadable)?)
 }
 
-/// Reports something that is not imported. Returns whether the command line accepts that.
+/// Reports something on the drives that is not imported. Returns whether `--accept-unknown` allows
+/// that, which makes it a warning instead of a problem.
 pub(super) fn report_unread(
     report: &ImportReport,
     subject: FindingSubject<'_>,
@@ -76,7 +77,8 @@ pub(super) fn unreadable(error: MinioError) -> CallError {
     CallError::Invalid(error.to_string())
 }
 
-/// MinIO lists milliseconds, and an import from the running server must find the same times.
+/// Truncates a time to milliseconds, as MinIO's listings do. An import from the drives and one from
+/// the running server must find the same times.
 pub(super) const fn listed_micros(nanos: u64) -> u64 {
     nanos / 1_000_000 * 1_000
 }
@@ -121,7 +123,8 @@ impl BucketOnDrives {
         (keys, Some(next))
     }
 
-    /// Reads one key without its leftovers, which the listing reports.
+    /// Reads the versions of one key. Errors of kind `MinioError::Leftover` are ignored, because
+    /// the pass over the listing reports them.
     pub(super) fn key(&self, key: &str) -> Result<MinioKey, CallError> {
         let mut found = self.drives.key(&self.name, key);
         let mut errors = std::mem::take(&mut found.problems).into_iter().map(|(_, error)| error);
@@ -135,8 +138,8 @@ impl BucketOnDrives {
 #[derive(Debug)]
 pub(super) struct VersionOnDrives {
     pub(super) stored: MinioVersion,
-    /// A body that breaks off looks like a network error, so its request is retried. The retry
-    /// ends with this cause.
+    /// The first error in reading the body. A failed body looks like a network error, so the
+    /// request is retried. The retry then fails at once with this error.
     failure: Arc<OnceLock<MinioError>>,
 }
 
@@ -145,7 +148,7 @@ impl VersionOnDrives {
         Self { stored, failure: Arc::default() }
     }
 
-    /// An entry of its metadata; empty if there is none.
+    /// The value of a metadata entry; empty if there is none.
     pub(super) fn text(&self, name: &str) -> String {
         self.stored.metadata.get(name).map(|value| utf8(value).into_owned()).unwrap_or_default()
     }

@@ -1,5 +1,5 @@
-//! Metadata that a source returns as the encoded words of RFC 2047. AWS and MinIO's last releases
-//! do that for text that is not ASCII, which makes it up to three times as long. Pure.
+//! Decodes metadata that a source returns as the encoded words of RFC 2047. AWS and MinIO's last
+//! releases encode text that is not ASCII in this way, which makes it up to three times as long.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use holdfast_types::{limits::USER_METADATA_BYTES_MAX, view::VersionDetails};

@@ -1,5 +1,5 @@
-//! Checks whether MinIO's drives still have what they had when a bucket's import was finished.
-//! The copy cannot show that, because clients may have changed it since.
+//! Checks whether a bucket on MinIO's drives has changed since its import was finished. A
+//! comparison with the copy cannot show that, because clients may have changed the copy since.
 
 use holdfast_minio_drives::{MinioDrives, MinioFingerprint};
 use holdfast_types::view::ImportMarkView;
@@ -10,17 +10,19 @@ use super::{
     report::{FindingSubject, ImportReport},
 };
 
-/// An entry of `GET import`.
+/// An entry in the response to `GET /_admin/v1/import`.
 #[derive(Deserialize)]
 pub(super) struct RecordedImport {
     #[serde(flatten)]
     pub(super) mark: ImportMarkView,
-    /// Only a `finish --drives` that has verified the bucket records one.
+    /// A hash of the bucket on MinIO's drives. Only a `finish --drives` that has verified the
+    /// bucket records one.
     fingerprint: Option<String>,
 }
 
 impl RecordedImport {
-    /// Reports a finished bucket, to which no pass can write.
+    /// Reports that a pass skips this finished bucket. That is a problem if the drives have changed
+    /// since, and a warning otherwise.
     pub(super) async fn check(&self, drives: Option<&MinioDrives>, report: &ImportReport) {
         let subject = FindingSubject::bucket(&self.mark.bucket);
         let unknown = "skipped, because its import is finished; later changes at the source are \
@@ -46,7 +48,7 @@ impl RecordedImport {
     }
 }
 
-/// Whether a `finish` without `--bucket` has ended the import that has this mark.
+/// Whether the cut-over has happened: a `finish` without `--bucket` has ended this import.
 pub(super) const fn is_cut_over(mark: &ImportMarkView) -> bool {
     mark.is_finished && !mark.has_pending_users
 }

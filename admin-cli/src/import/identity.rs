@@ -9,7 +9,8 @@ const NEXT_STEP: &str = "the copy was left as it is, and may be the only one. Ch
                          volumes. To follow this source anyway, pass --accept-new-source to `run`; \
                          to keep the copy, use `finish --force`";
 
-/// Fails if earlier passes, whose `marks` these are, recorded only other deployment IDs.
+/// Fails if the `marks` of earlier passes have deployment IDs, and `deployment_id` is not among
+/// them.
 pub(super) fn check_server(
     marks: &[ImportMarkView],
     deployment_id: Option<&str>,
@@ -67,7 +68,7 @@ async fn compare(
     let doubt = match (before.created_micros, now.created_micros) {
         (None, None) => return Ok(()),
         (Some(before), Some(now)) if before == now => return Ok(()),
-        // Earlier releases recorded only when the import began.
+        // A mark from an earlier release has no creation date, only the start of the import.
         (None, Some(now)) if now <= started_micros => return Ok(()),
         (_, Some(now)) => format!("was recreated: its creation date is now {}", format_micros(now)),
         (_, None) => "may have been recreated: its creation date can no longer be read".to_owned(),
@@ -80,7 +81,8 @@ async fn compare(
     Err(CallError::Invalid(format!("the source's bucket {doubt}; {NEXT_STEP}")))
 }
 
-/// Whether one of the first copies is still at the source with its time, or there is no copy.
+/// Whether the first pages of both listings have a version with the same key, time and ETag, or the
+/// destination is empty.
 async fn shares_a_version(
     source: &SourceBucket<'_>,
     destination: DestinationBucket<'_>,

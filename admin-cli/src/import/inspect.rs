@@ -1,7 +1,8 @@
 //! Reads the metadata, tags and lock of a version at the source.
 //!
-//! GetObject and HeadObject omit the lock, without an error, for a key that may not read it. A
-//! missing header therefore proves nothing, and the operation that does report an error is called.
+//! GetObject and HeadObject omit the lock, without an error, if the access key may not read it. A
+//! missing header therefore proves nothing, so this module also calls GetObjectRetention and
+//! GetObjectLegalHold, which do report an error.
 
 use bytes::Bytes;
 use holdfast_remote::s3::{CallBody, CallError, ServerRole, XmlElement, retrying};
@@ -27,7 +28,7 @@ const NOT_SET_CODES: [&str; 7] = [
 
 /// The response to a request for the tags, retention or legal hold of a version.
 enum SubresourceReply {
-    /// It is empty if nothing is set.
+    /// The document, which is empty if nothing is set.
     Document(XmlElement),
     NotImplemented,
     Unreadable,
@@ -142,7 +143,8 @@ impl SourceBucket<'_> {
         let not_set = || SubresourceReply::Document(XmlElement::default());
         let outcome = retrying(async || {
             let (head, body) = http.send(&call, CallBody::Whole(Bytes::new())).await?.into_parts();
-            // A server without the operation sends the object, and has only headers to tell by.
+            // A server that lacks the operation sends the object instead. Its headers, which showed
+            // nothing, are then the only source of tags and locks.
             let is_object = head.headers.contains_key("etag")
                 && header_text(&head.headers, "content-length") == version.size.to_string();
             if is_object {

@@ -1,7 +1,7 @@
 //! Reads the file of `--keys`, as editors, shells and spreadsheets save it.
 //!
-//! A key can contain quotes and blanks, so a line can have several readings. The source decides
-//! which of them exist.
+//! A key can contain quotes and blanks, so a line can be read in several ways. This module returns
+//! all *readings*, and the import checks which of them exist at the source.
 
 use std::{collections::BTreeSet, path::Path};
 

@@ -1,5 +1,5 @@
-//! One pass over the keys of a bucket: those that either side lists, those of `--keys`, and those
-//! that clients see. It stores no state.
+//! One pass over the keys of a bucket. It handles the keys in either side's version listing, then
+//! those of `--keys`, and then those that differ in ListObjectsV2. It stores no state.
 
 use std::{
     cell::{Cell, RefCell},
@@ -25,10 +25,10 @@ use super::{
     visible::{VisibleBucket, confirm_difference, disputed_keys},
 };
 
-/// Keys that the listing is ahead of the copies, so that these never wait for a page.
+/// How many keys the listing may be ahead of the copying, so that copying does not wait for a page.
 const KEYS_AHEAD: usize = 1_000;
 
-/// Unlisted keys that are kept in memory to be reported.
+/// The most unlisted keys that are kept in memory to be reported.
 const UNLISTED_MAX: usize = 100_000;
 
 pub(super) struct KeysPass<'a> {
@@ -40,7 +40,7 @@ pub(super) struct KeysPass<'a> {
     removals: PendingRemovals<'a>,
     /// The versions that the destination had before this pass.
     stored_count: Cell<usize>,
-    /// The copied keys that the source has although its listing lacks them.
+    /// The copied keys that exist at the source although its listing omits them.
     unlisted: RefCell<BTreeSet<String>>,
 }
 
@@ -73,7 +73,8 @@ impl<'a> KeysPass<'a> {
     pub(super) async fn run(&self, lines: &[KeyLine]) -> Result<(), CallError> {
         self.listed_keys().await?;
         let has_named_keys = self.named_keys(lines).await?;
-        // Both of MinIO's listings have the same keys, so its early passes save the second one.
+        // MinIO has the same keys in both kinds of listing, so a pass that compares only listings
+        // skips ListObjectsV2.
         let is_early = self.options.depth == CompareDepth::Listing && self.source.server.is_minio;
         if self.report.mode != PassMode::Plan && !is_early && self.source.on_drives.is_none() {
             self.visible_keys().await?;
@@ -127,7 +128,8 @@ impl<'a> KeysPass<'a> {
         Ok(())
     }
 
-    /// The listing of drives hides no key, and names what it cannot read.
+    /// Handles a key from MinIO's drives. It needs no lookup, because the listing of drives omits
+    /// no key and names everything that it cannot read.
     async fn key_on_drives(&self, listed: KeyOnBothSides) -> Result<(), CallError> {
         let KeyOnBothSides { key, mut source, stored, .. } = listed;
         self.stored_count.set(self.stored_count.get() + stored.len());
@@ -153,7 +155,7 @@ impl<'a> KeysPass<'a> {
         });
     }
 
-    /// Handles a key by requests of its own. Returns whether the source was found to have it.
+    /// Looks a key up at the source, and synchronizes it. Returns whether the source has the key.
     async fn look_up(
         &self,
         key: &str,
@@ -229,7 +231,8 @@ impl<'a> KeysPass<'a> {
         Ok(true)
     }
 
-    /// Compares what clients see. `run` looks up the keys that differ, and copies them.
+    /// Compares the current objects as clients see them. `run` looks up the keys that differ, and
+    /// copies them.
     async fn visible_keys(&self) -> Result<(), CallError> {
         let name = self.source.name;
         let source = &VisibleBucket { http: self.source.server.http()?, name };
@@ -252,7 +255,8 @@ impl<'a> KeysPass<'a> {
         .await
     }
 
-    /// A listing that omits copied keys may omit others, unless `--keys` has named them all.
+    /// Reports the copied keys that the source's listing omits. Such a listing may also omit keys
+    /// that were never copied, which is a problem for `verify` unless `--keys` names keys.
     fn report_unlisted(&self, has_named_keys: bool) {
         let unlisted = self.unlisted.take();
         for key in &unlisted {

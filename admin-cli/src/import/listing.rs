@@ -14,9 +14,9 @@ pub(super) struct KeyOnBothSides {
     pub(super) key: String,
     pub(super) source: Vec<SourceVersion>,
     pub(super) stored: Vec<ImportedVersion>,
-    /// Whether the source listed it after a higher key. It may then come up twice.
+    /// Whether the source listed this key after a higher one. The key may then be returned twice.
     pub(super) is_out_of_order: bool,
-    /// Whether the source's listing claimed to end with it.
+    /// Whether the source's listing claimed to end with this key.
     pub(super) is_last: bool,
 }
 

@@ -1,5 +1,5 @@
-//! Finds the versions of one key with requests for that key alone. This is the second observation
-//! for every key that the bucket's listing omits or leaves in doubt.
+//! Finds the versions of one key with requests for that key alone. Such a *lookup* is a second
+//! check for every key that the bucket's listing omits or leaves in doubt.
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
@@ -34,7 +34,7 @@ pub(super) async fn find_versions(
     }
     let mut versions = list_key(source, key).await?;
     if !ids_in(&versions).is_superset(&ids_in(listed)) {
-        // The key has just changed, or its own listing is the less complete one.
+        // Merge both listings: the key has just changed, or its own listing is incomplete.
         let known = ids_in(listed);
         versions.retain(|version| !known.contains(&version.id));
         versions.extend_from_slice(listed);
@@ -43,7 +43,7 @@ pub(super) async fn find_versions(
     }
     let is_hidden = versions.is_empty();
     let has_latest = has_one_latest(&versions);
-    // The source's own IDs of these are lost, so no request can name them.
+    // The copies whose ID is a hash of the source's ID. No request can name them at the source.
     let mut hashed = Vec::new();
     for copy in unlisted(&versions, stored) {
         let id: VersionId =
@@ -89,7 +89,8 @@ async fn find_current(
     Ok(current)
 }
 
-/// MinIO sends no time for a delete marker. It gets that of its copy, or of the newest version.
+/// Gives a delete marker the time of its copy, or else of the newest stored version. MinIO's
+/// response to HEAD has no time for a delete marker.
 fn with_stored_time(mut found: SourceVersion, stored: &[ImportedVersion]) -> SourceVersion {
     if found.is_delete_marker {
         let id = found.id.to_string();
@@ -119,7 +120,8 @@ async fn list_key(source: &SourceBucket<'_>, key: &str) -> Result<Vec<SourceVers
     };
     let mut listed = list("").await?;
     if !source.server.is_minio && has_tied_marker(&listed) {
-        // A page with one row cannot be regrouped. Not every server can continue within a key.
+        // List one row at a time, so that the server cannot group delete markers apart from
+        // versions. Not every server can continue a listing within a key.
         match list("1").await {
             Ok(singly) if ids_in(&singly) == ids_in(&listed) => listed = singly,
             Err(error) if error.is_transient() => return Err(error),

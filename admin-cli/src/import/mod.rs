@@ -1,5 +1,12 @@
 //! `adminctl import`: moves buckets and users from another S3 server into a cluster
-//! (`docs/import.md`). The destination is its only state, so it can be killed at any time.
+//! (`docs/import.md`). All state is at the destination, so the command can be killed at any time.
+//!
+//! - A *pass* compares both sides once. `plan` counts the differences, `run` removes them, and
+//!   `verify` reports them as problems.
+//! - A *mark* is the bucket setting that records an import's source and whether it is finished.
+//!   Clients cannot write to a bucket until its import is finished.
+//! - The *details* of a version are its metadata, tags, retention and legal hold.
+//! - The *cut-over* is a `finish` without `--bucket`, which also ends the import of users.
 //!
 //! | module | holds |
 //! |---|---|
@@ -15,12 +22,12 @@
 //! | `removals`, `replacement` | the checks before a copy is deleted or overwritten |
 //! | `inspect`, `unknown` | tags and locks, and what the source does not show |
 //! | `prerequisites` | the KMS keys and notification targets that the destination must have |
-//! | `documents` | what Holdfast can take of a setting, and when two mean the same |
+//! | `documents` | adapting and comparing the documents of bucket settings |
 //! | `refusals` | what `plan` expects the destination to refuse |
 //! | `seaweedfs`, `encoded_words` | corrections of some servers' listings and metadata |
 //! | `transfer` | the copy of one body |
 //! | `details` | metadata, tags and locks as headers |
-//! | `report`, `progress` | what is printed |
+//! | `report`, `progress` | the final report, and the progress lines |
 
 mod commands;
 mod compare;
@@ -88,7 +95,7 @@ use crate::client::{Client, ClientError, transport::open_transport};
 const ACCESS_KEY: &str = "SOURCE_ACCESS_KEY";
 const SECRET_KEY: &str = "SOURCE_SECRET_KEY";
 
-/// Returns what is printed, and whether there were no problems.
+/// Runs an import command. Returns its output, and whether there were no problems.
 pub(crate) async fn run(
     client: Client,
     command: &ImportCommand,
@@ -135,7 +142,8 @@ pub(crate) async fn run(
         is_verify,
         report,
     };
-    // They are read first, so that they include no change that the verification has missed.
+    // Read the fingerprints before the verification, so that they cannot include a change that the
+    // verification has missed.
     let fingerprints = match command {
         ImportCommand::Finish { force: false, .. } => job.read_fingerprints().await?,
         _ => BTreeMap::new(),
@@ -171,7 +179,7 @@ struct ImportJob<'a> {
     args: &'a ImportArgs,
     url: String,
     drives: Option<MinioDrives>,
-    /// The source's, once it is known.
+    /// The source's deployment ID, once it is known.
     deployment_id: OnceCell<String>,
     admin: Client,
     destination: PooledClient,
@@ -296,7 +304,8 @@ impl ImportJob<'_> {
         self.admin.view("/_admin/v1/import").await
     }
 
-    /// A MinIO and its drives are one source, so that each can continue the other's import.
+    /// Whether a mark belongs to this command's source. A MinIO server and its drives count as one
+    /// source, so that each can continue the other's import.
     fn is_own(&self, mark: &ImportMarkView) -> bool {
         let involves_drives = self.drives.is_some() || mark.source.starts_with(DRIVES_SCHEME);
         let id = mark.identity.deployment_id.as_ref();
@@ -390,7 +399,8 @@ impl ImportJob<'_> {
         Err(ClientError::Import(problem.to_owned()))
     }
 
-    /// Starts the import of a bucket into which another source's passes have copied nothing.
+    /// Restarts the import of a bucket that is marked with another source. Fails unless that import
+    /// is unfinished and has copied nothing.
     async fn take_over(
         &self,
         source: &ImportSource,
@@ -412,7 +422,8 @@ impl ImportJob<'_> {
         Ok(())
     }
 
-    /// Checks that a marked bucket still has the same source. `run` records what is new about it.
+    /// Checks that a marked bucket still has the same source. `run` also stores any change of the
+    /// source's identity in the mark.
     async fn resume(
         &self,
         source: &ImportSource,
@@ -430,7 +441,8 @@ impl ImportJob<'_> {
             let bucket = SourceBucket::read(source, name, &[]).await?;
             let destination = DestinationBucket { http: &self.destination, name };
             identity::check_bucket(&bucket, destination, mark).await?;
-            // A key with fewer permissions must not erase what an earlier pass has recorded.
+            // An access key with fewer permissions must not erase what an earlier pass has
+            // recorded.
             now.deployment_id = now.deployment_id.or_else(|| mark.identity.deployment_id.clone());
             now.created_micros = now.created_micros.or(mark.identity.created_micros);
         }
@@ -451,7 +463,7 @@ impl ImportJob<'_> {
         self.admin.post("/_admin/v1/import/start", &query).await.map(drop)
     }
 
-    /// Users follow the source until a `finish` without `--bucket`.
+    /// Imports or compares the users. They are kept equal to the source's until the cut-over.
     async fn users(&self, source: &ImportSource, buckets: &[String]) -> Result<(), ClientError> {
         let args = self.args;
         if args.skip_users {
@@ -527,8 +539,9 @@ impl ImportJob<'_> {
         self.args.prefix.as_deref().unwrap_or_default()
     }
 
-    /// The size of the whole pass. During the cut-over it is taken from the destination, because a
-    /// second listing of the source would prolong the downtime.
+    /// Measures the whole pass for the progress lines. Only a `run` that compares listings lists
+    /// the source for this. The final passes use the destination's usage instead, because a second
+    /// listing would prolong the downtime.
     async fn measure(&self, source: &ImportSource, buckets: &[String]) -> Option<PassSize> {
         let mut size = PassSize::default();
         if self.report.mode == PassMode::Run && self.depth == CompareDepth::Listing {
@@ -550,7 +563,7 @@ impl ImportJob<'_> {
         Some(size)
     }
 
-    /// The state on the drives of each bucket that `finish` would open.
+    /// Hashes each bucket on MinIO's drives that `finish` would open to clients.
     async fn read_fingerprints(&self) -> Result<BTreeMap<String, String>, ClientError> {
         let mut hashes = BTreeMap::new();
         let Some(drives) = &self.drives else { return Ok(hashes) };

@@ -21,7 +21,7 @@ use super::{
     transfer::{BodyTransfer, TransferOutcome},
 };
 
-/// After this many versions in a row have run out of retries, a server is taken to be down.
+/// After this many versions in a row have run out of retries, a server is assumed to be down.
 const FAILURES_IN_A_ROW_MAX: u32 = 8;
 
 /// The storage classes whose objects are on the source's own drives.
@@ -33,11 +33,11 @@ const ARCHIVE_CLASSES: [&str; 2] = ["GLACIER", "DEEP_ARCHIVE"];
 /// How thoroughly a version that is stored is compared.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum CompareDepth {
-    /// By what the source's listing shows.
+    /// Compare only the attributes in the source's listing.
     Listing,
-    /// Also by its metadata, tags and lock, with a request of its own if the listing lacks them.
+    /// Also compare metadata, tags and lock, with separate requests if the listing lacks them.
     Details,
-    /// Also by its bytes.
+    /// Also compare the bytes.
     Content,
 }
 
@@ -59,7 +59,7 @@ pub(super) struct ObjectPass<'a> {
     report: &'a ImportReport,
     streams: Semaphore,
     failures_in_a_row: Cell<u32>,
-    /// Whether `plan` has found that the source's key can read a version.
+    /// Whether `plan` has found that the source's access key can read a version.
     has_tried_details: Cell<bool>,
     /// The KMS keys that were reported as missing.
     missing_keys: RefCell<BTreeSet<String>>,
@@ -84,8 +84,8 @@ impl<'a> ObjectPass<'a> {
         }
     }
 
-    /// Both lists are newest first. Returns the copies that the source does not have, and fails
-    /// only if the whole pass has to stop.
+    /// Copies and updates the versions of one key. Both lists are newest first. Returns the copies
+    /// that the source does not have, and fails only if the whole pass has to stop.
     pub(super) async fn key(
         &self,
         key: &str,
@@ -130,7 +130,8 @@ impl<'a> ObjectPass<'a> {
         self.failures_in_a_row.set(failures);
         let Err(error) = outcome else { return Ok(()) };
         if failures >= FAILURES_IN_A_ROW_MAX {
-            // Objects that the source has lost must not keep a pass from those behind them.
+            // If the source still serves a listing, it has only lost these objects. That must not
+            // keep the pass from the later ones.
             if !error.is_from(ServerRole::Source) {
                 return Err(error);
             }
@@ -174,7 +175,7 @@ impl<'a> ObjectPass<'a> {
                 let order_micros = stored.order_micros.unwrap_or_default();
                 let placed = PlacedVersion { version, order_micros };
                 if self.report.mode == PassMode::Verify {
-                    // The error says which side is corrupt.
+                    // This is called for its error, which says which side is corrupt.
                     Box::pin(check_replacement(&self.transfer(placed), stored, false)).await?;
                 }
                 return self.copy(subject, placed, &[stored], "different content").await;
@@ -267,7 +268,7 @@ impl<'a> ObjectPass<'a> {
         Ok(())
     }
 
-    /// Whether a version needs a KMS key that the destination lacks. Each is reported once.
+    /// Whether a version needs a KMS key that the destination lacks. Each key is reported once.
     fn lacks_key(&self, subject: FindingSubject<'_>, found: &SourceDetails) -> bool {
         let SourceEncryption::Kms(key) = &found.encryption else { return false };
         let Some(need) = self.options.prerequisites.missing_key(key) else { return false };
@@ -277,7 +278,8 @@ impl<'a> ObjectPass<'a> {
         true
     }
 
-    /// Fails if `run` could not copy a version, as far as that shows without reading its body.
+    /// Fails if `run` could not copy a version, as far as that is known without reading the whole
+    /// body.
     async fn plan_copy(
         &self,
         subject: FindingSubject<'_>,
@@ -303,7 +305,7 @@ impl<'a> ObjectPass<'a> {
         Ok(())
     }
 
-    /// Names what an operator should know before a version is copied.
+    /// Warns about anything that an operator should know before a version is copied.
     fn warn_of_plan(
         &self,
         subject: FindingSubject<'_>,
@@ -337,7 +339,7 @@ impl<'a> ObjectPass<'a> {
     }
 }
 
-/// An import never destroys what a client has written.
+/// Fails if a client wrote this version, because an import never destroys a client's data.
 fn check_is_replica(stored: &ImportedVersion) -> Result<(), CallError> {
     let message = "a client wrote this version to the destination, so the import leaves it alone";
     stored.order_micros.map(drop).ok_or_else(|| CallError::Invalid(message.to_owned()))

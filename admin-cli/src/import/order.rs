@@ -1,5 +1,5 @@
-//! The order of a key's versions. S3 lists them newest first, but moto and Versity Gateway list
-//! delete markers apart from versions. Pure.
+//! Sorts the listed versions of a key. S3 lists them newest first, but moto and Versity Gateway
+//! list delete markers apart from versions.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -39,7 +39,8 @@ pub(super) fn has_one_latest(versions: &[SourceVersion]) -> bool {
     versions.iter().filter(|version| version.is_latest).count() == 1
 }
 
-/// Whether only the listing can order a noncurrent delete marker and a noncurrent version.
+/// Whether a noncurrent delete marker and a noncurrent version have the same time, so that only
+/// their positions in a listing can order them.
 pub(super) fn has_tied_marker(versions: &[SourceVersion]) -> bool {
     let times = |of_markers: bool| -> BTreeSet<u64> {
         let noncurrent = versions.iter().filter(|it| !it.is_latest && it.id.order().is_none());

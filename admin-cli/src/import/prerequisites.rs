@@ -1,5 +1,5 @@
-//! What an operator must set up at the destination, because no import can read it at the source:
-//! KMS keys and notification targets.
+//! Checks for the KMS keys and notification targets that an operator must create at the
+//! destination, because an import cannot read them from the source.
 
 use holdfast_types::view::KmsView;
 use serde::Deserialize;
@@ -18,8 +18,8 @@ struct ListedTarget {
     source: String,
 }
 
-/// What the destination has. A list that the importing user may not read is `None`, and the write
-/// that needs an entry of it then finds out.
+/// The destination's KMS keys and notification targets. A list is `None` if the importing user may
+/// not read it. A missing entry is then noticed only by the write that needs it.
 pub(super) struct ImportPrerequisites {
     kms: Option<KmsView>,
     targets: Option<Vec<ListedTarget>>,
@@ -34,7 +34,8 @@ impl ImportPrerequisites {
         Self { kms, targets, kms_key }
     }
 
-    /// What to do before something that the source encrypts with `source_key` can be imported.
+    /// If the destination lacks the KMS key for data that the source encrypts with `source_key`,
+    /// returns a message with the fix.
     pub(super) fn missing_key(&self, source_key: &str) -> Option<String> {
         let kms = self.kms.as_ref()?;
         let name = self.kms_key.as_deref().unwrap_or(source_key);

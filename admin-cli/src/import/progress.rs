@@ -1,4 +1,4 @@
-//! Prints how far a pass has come, and estimates the time that is left.
+//! Prints the progress of a pass, and estimates the time that is left.
 
 use std::{
     cell::Cell,
@@ -12,7 +12,7 @@ use crate::tables::bytes;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// A version takes about as long as this many bytes, whatever its size.
+/// The fixed cost of a version in the estimate, expressed as bytes to transfer.
 const VERSION_BYTES: u64 = 256 << 10;
 
 /// The versions and bytes of a pass, or of the part of it that is done.
@@ -42,7 +42,7 @@ pub(super) async fn show(
             let versions = report.total(|counts| counts.versions + counts.delete_markers);
             let done = PassSize { versions, bytes: report.total(|counts| counts.bytes) };
             let copied = report.total(|counts| counts.copied_bytes);
-            // The pass goes on if nobody reads this.
+            // The pass continues if standard error is closed.
             let _ = writeln!(stderr(), "{}", line(done, copied, total.get(), started.elapsed()));
             tokio::time::sleep(INTERVAL).await;
         }

@@ -1,5 +1,5 @@
-//! Removes the copies of versions that the source has deleted. Removals wait until the bucket has
-//! been listed, because only then is their share known.
+//! Removes the copies of versions that the source has deleted. Removals wait until the whole bucket
+//! has been listed, because only then is it known whether they are a mass deletion.
 
 use std::{
     cell::{Cell, RefCell},
@@ -18,7 +18,7 @@ use super::{
     source::SourceBucket,
 };
 
-/// The removals that wait in memory. So many are a mass deletion in a bucket of any size.
+/// The most removals that wait in memory. This many are a mass deletion in a bucket of any size.
 const WAITING_MAX: usize = 100_000;
 
 pub(super) struct PendingRemovals<'a> {
@@ -28,7 +28,7 @@ pub(super) struct PendingRemovals<'a> {
     workers: usize,
     allows_mass_delete: bool,
     by_key: RefCell<BTreeMap<String, Vec<ImportedVersion>>>,
-    /// It includes the versions for which `by_key` had no space.
+    /// The number of versions to remove, including those for which `by_key` had no space.
     count: Cell<usize>,
 }
 
@@ -76,7 +76,8 @@ impl<'a> PendingRemovals<'a> {
         Ok(())
     }
 
-    /// Ends a pass that found `stored` versions at the destination.
+    /// Carries out the waiting removals at the end of a pass, unless they are a mass deletion that
+    /// the command line does not allow. `stored` is the number of versions at the destination.
     pub(super) async fn apply(&self, stored: usize) -> Result<(), CallError> {
         let count = self.count.get();
         if self.allows_mass_delete || !is_mass_delete(count, stored) {
@@ -100,7 +101,8 @@ impl<'a> PendingRemovals<'a> {
         keys.try_for_each_concurrent(self.workers, |(key, gone)| self.remove(key, gone)).await
     }
 
-    /// The key is looked up again, because the source may have lacked it only for a while.
+    /// Looks the key up again before removing its copies, because the source may have lacked them
+    /// only temporarily.
     async fn remove(&self, key: &str, gone: &[ImportedVersion]) -> Result<(), CallError> {
         let found = find_versions(self.source, key, &[], gone).await?;
         for stored in gone {
@@ -124,7 +126,8 @@ impl<'a> PendingRemovals<'a> {
     }
 }
 
-/// The fewer the removals, the larger their share must be, so that small buckets can change.
+/// Whether so many removals need `--allow-mass-delete`. The fewer they are, the larger their share
+/// must be, so that ordinary changes of a small bucket do not count.
 const fn is_mass_delete(removed: usize, stored: usize) -> bool {
     removed >= WAITING_MAX
         || (removed >= 10 && removed * 4 > stored)

@@ -5,7 +5,7 @@ use holdfast_types::view::ImportedVersion;
 
 use super::{destination::PlacedVersion, transfer::BodyTransfer, unknown::UnknownKind};
 
-/// Whether storing a version replaces `stored` atomically. Otherwise that must be removed first.
+/// Whether storing `placed` replaces `stored` atomically. If not, `stored` must be removed first.
 pub(super) fn is_overwritten(stored: &ImportedVersion, placed: PlacedVersion<'_>) -> bool {
     placed.version.id.is_null()
         && stored.order_micros < Some(placed.order_micros)

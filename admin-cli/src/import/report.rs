@@ -1,4 +1,4 @@
-//! What an import command has found and done: counts, problems and warnings.
+//! The report of an import command: counts, problems and warnings.
 
 use std::{
     cell::RefCell,
@@ -16,23 +16,23 @@ use crate::{
     tables::{bytes, number, table},
 };
 
-/// Problems that are printed. The report file has all of them.
+/// The most problems that are printed. The report file has all of them.
 const SHOWN_MAX: usize = 50;
 
-/// Kinds of warnings that are printed.
+/// The most distinct warnings that are printed.
 const WARNINGS_MAX: usize = 1_000;
 
-/// Keys whose problems are kept track of. Further keys may be reported by two checks.
+/// The most keys with problems that are remembered. Further keys may be reported twice.
 const PROBLEM_KEYS_MAX: usize = 100_000;
 
 /// What a pass does about differences.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum PassMode {
-    /// It counts them.
+    /// Count them.
     Plan,
-    /// It removes them.
+    /// Remove them by changing the destination.
     Run,
-    /// It reports each as a problem.
+    /// Report each as a problem.
     Verify,
 }
 
@@ -57,7 +57,7 @@ struct ImportFinding {
     key: String,
     version: String,
     message: String,
-    /// How many of its kind there are, if it stands for them all.
+    /// The number of equal warnings that this one represents.
     count: u64,
 }
 
@@ -172,7 +172,7 @@ impl ImportReport {
         }
     }
 
-    /// Records something that the operator should know. Equal warnings are printed once a bucket.
+    /// Records a warning. Equal warnings are printed once for each bucket.
     pub(super) fn warn(&self, subject: FindingSubject<'_>, message: &str) {
         let finding = self.record("warning", subject, message);
         let warnings = &mut self.summary.borrow_mut().warnings;

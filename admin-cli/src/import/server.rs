@@ -14,7 +14,8 @@ use super::{
     drives::{listed_micros, unreadable},
 };
 
-/// The owner of everything in MinIO. It identifies MinIO behind a proxy that sets `Server`.
+/// The owner ID that MinIO always reports. It identifies MinIO behind a proxy that replaces the
+/// `Server` header.
 const MINIO_OWNER: &str = "02d6176db174dc93cb1b899f7c6078f08654445fe8cf1b6ce98d8855f66bdbf4";
 
 /// How the source is read.
@@ -27,14 +28,14 @@ pub(super) struct ImportSource {
     access: SourceAccess,
     pub(super) is_minio: bool,
     pub(super) is_seaweedfs: bool,
-    /// Whether it is MinIO and the key may read everything. For other keys, MinIO leaves tags out
-    /// of its listings and locks out of its headers, without an error.
+    /// Whether the source is MinIO and the access key may read everything. For other access keys,
+    /// MinIO leaves tags out of its listings and locks out of its headers, without an error.
     pub(super) shows_all_details: bool,
-    /// As it was when the command began.
+    /// The source's identity and buckets when the command began.
     pub(super) catalog: SourceCatalog,
 }
 
-/// What tells a server and its buckets from others with the same URL and names.
+/// The values that distinguish a server and its buckets from others with the same URL and names.
 #[derive(Default)]
 pub(super) struct SourceCatalog {
     pub(super) deployment_id: Option<String>,

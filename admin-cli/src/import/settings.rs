@@ -1,4 +1,5 @@
-//! The settings of a bucket: compared by their meaning, and set through their S3 operations.
+//! Imports the settings of a bucket. They are compared by their meaning instead of their text, and
+//! set through their S3 operations.
 
 use bytes::Bytes;
 use holdfast_remote::s3::{CallError, S3Call, ServerRole, XmlElement, expect_root};
@@ -32,7 +33,7 @@ const DOCUMENTS: [(&str, &str); 8] = [
     (NOTIFICATION, "NotificationConfiguration"),
 ];
 
-/// The settings that are only reported.
+/// The settings that are not imported. A bucket that has one gets a warning.
 const LEFT_BEHIND: [(&str, &str); 4] = [
     ("acl", "AccessControlPolicy"),
     ("replication", "ReplicationConfiguration"),
@@ -71,7 +72,8 @@ impl SettingsPass<'_> {
         for (name, root) in DOCUMENTS.into_iter().filter(|(name, _)| is_wanted(name)) {
             self.record(name, self.document(name, root).await)?;
         }
-        // It may open the bucket, so it comes after the settings that close it.
+        // A policy may make the bucket public, so it is set after the settings that restrict
+        // access.
         if is_wanted(POLICY) {
             self.record(POLICY, self.policy().await)?;
         }
@@ -109,7 +111,7 @@ impl SettingsPass<'_> {
         }
     }
 
-    /// Runs `change` if the pass removes differences.
+    /// Records that a setting differs, and runs `change` if this pass is a `run`.
     async fn differs(
         &self,
         name: &str,
@@ -171,8 +173,9 @@ impl SettingsPass<'_> {
         self.differs(name, self.put(name, text.into())).await
     }
 
-    /// MinIO accepts `public-read` on uploads and ignores it, so applications send it for objects
-    /// that are private. This is not a setting of the source, so it is not counted as one.
+    /// Sets `IgnorePublicAcls` at the destination. MinIO accepts `public-read` on uploads and
+    /// ignores it, so applications may send it for objects that must stay private. This is not a
+    /// setting of the source, so it is not counted as one.
     async fn ignore_public_acls(&self, root: &str) -> Result<(), CallError> {
         const SWITCH: &str = "IgnorePublicAcls";
         let stored = self.of_destination(PUBLIC_ACCESS_BLOCK).await?;
@@ -294,7 +297,8 @@ impl SettingsPass<'_> {
         self.differs(POLICY, change).await
     }
 
-    /// Deletes a setting if the same source returns `found` for it a second time.
+    /// Deletes a setting at the destination, after a second read has confirmed that the same source
+    /// still returns `found`, which sets nothing.
     async fn delete(&self, name: &'static str, found: &Bytes) -> Result<(), CallError> {
         self.confirm_removal(self.of_source(name).await?.as_ref() == Some(found)).await?;
         // S3 has no request that deletes notification rules.
@@ -318,7 +322,8 @@ impl SettingsPass<'_> {
         self.destination.http.fetch(&call, text).await.map(drop)
     }
 
-    /// Only a policy that arrives in MinIO's archive keeps the meaning that it has in MinIO.
+    /// Sends the policy in MinIO's archive format, because only then does the destination evaluate
+    /// it by MinIO's rules.
     async fn policy_of_minio(&self, policy: &[u8]) -> Result<(), CallError> {
         let bucket = self.source.name;
         let file = (format!("{bucket}/policy.json"), String::from_utf8_lossy(policy).into_owned());
@@ -388,7 +393,7 @@ impl SettingsPass<'_> {
     }
 }
 
-/// The bytes in MinIO's quota document, which has two fields for them; 0 if there is no quota.
+/// The quota in bytes, from either of the two fields of MinIO's document; 0 if there is no quota.
 fn quota_in(response: Result<Bytes, CallError>) -> Result<u64, CallError> {
     let document: Value = match response {
         Err(error) if error.is_unset_at_source() => return Ok(0),

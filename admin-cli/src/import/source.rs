@@ -1,5 +1,5 @@
-//! A bucket of the source. The import sends a server nothing but GET and HEAD, and only reads
-//! drives.
+//! Reads a bucket of the source. The import never changes the source: it sends a server only GET
+//! and HEAD requests, and only reads drives.
 
 use std::{cell::RefCell, collections::BTreeSet, ops::Range, rc::Rc};
 
@@ -32,10 +32,10 @@ pub(super) struct SourceVersion {
     /// Its ID in Holdfast.
     pub(super) id: VersionId,
     pub(super) modified_micros: u64,
-    /// Whether that time is from a HEAD response, which has whole seconds.
+    /// Whether `modified_micros` is from a HEAD response, which has only whole seconds.
     pub(super) has_whole_seconds: bool,
     pub(super) is_delete_marker: bool,
-    /// Also true if the source does not say.
+    /// `IsLatest` from the listing. It is true if the source omits that field.
     pub(super) is_latest: bool,
     pub(super) size: u64,
     /// Without quotes.
@@ -43,7 +43,7 @@ pub(super) struct SourceVersion {
     pub(super) storage_class: String,
     /// Whether its row in the listing lacks a valid time or size.
     pub(super) is_malformed: bool,
-    /// Only MinIO lists them.
+    /// The details from the listing. Only MinIO lists them.
     pub(super) listed: Option<SourceDetails>,
     pub(super) on_drives: Option<Rc<VersionOnDrives>>,
     /// Set if this row only names something on the drives that cannot be imported.
@@ -90,7 +90,7 @@ pub(super) struct SourceBucket<'a> {
     pub(super) may_have_locks: bool,
     /// The values of `--accept-unknown`.
     pub(super) acceptable: &'a [UnknownKind],
-    /// Those of them that this pass has needed.
+    /// The values in `acceptable` that this pass has needed.
     pub(super) accepted: RefCell<BTreeSet<UnknownKind>>,
 }
 
@@ -141,7 +141,7 @@ impl<'a> SourceBucket<'a> {
         Ok((versioning, may_have_locks))
     }
 
-    /// Fails unless the command line accepts that something is unknown.
+    /// Fails unless `--accept-unknown` names `kind`.
     pub(super) fn accept_unknown(&self, kind: UnknownKind) -> Result<(), CallError> {
         if !self.acceptable.contains(&kind) {
             return Err(CallError::Invalid(kind.problem().to_owned()));
@@ -150,7 +150,8 @@ impl<'a> SourceBucket<'a> {
         Ok(())
     }
 
-    /// Some servers have no requests for versions, so these are used only where they are needed.
+    /// Whether versioning was ever enabled. Version requests are sent only then, because some
+    /// servers do not implement them.
     pub(super) fn has_versions(&self) -> bool {
         !self.versioning.text_of("Status").is_empty()
     }
@@ -200,8 +201,9 @@ impl<'a> SourceBucket<'a> {
         }
     }
 
-    /// SeaweedFS compares `If-Match` with the current version, whichever version is requested. It
-    /// also lists a noncurrent version `null` as the latest.
+    /// Whether a request for this version must go without `If-Match`. SeaweedFS compares that
+    /// header with the current version, whichever version is requested. It also lists a noncurrent
+    /// version `null` as the latest.
     fn omits_condition(&self, version: &SourceVersion) -> bool {
         let may_be_noncurrent = !version.is_latest || version.id == VersionId::NULL;
         !self.server.is_minio && self.has_versions() && may_be_noncurrent
@@ -244,7 +246,7 @@ impl<'a> SourceBucket<'a> {
         }
     }
 
-    /// Reads a range of a version only for its MD5.
+    /// Reads a range of a version, and returns its MD5.
     pub(super) async fn digest(
         &self,
         version: &SourceVersion,
@@ -277,7 +279,7 @@ impl<'a> SourceBucket<'a> {
         }
     }
 
-    /// A version or delete marker, found without a listing. An empty ID is the current one.
+    /// Finds a version or delete marker without a listing. An empty ID means the current version.
     pub(super) async fn find(
         &self,
         key: &str,
@@ -417,7 +419,7 @@ fn read_page(list: &XmlElement, is_minio: bool) -> ListedPage<SourceVersion> {
     (versions, next)
 }
 
-/// The version and variant bits of the UUIDs that stand for other IDs: version 5, name-based.
+/// The version and variant bits of a UUID that is derived from another ID: version 5, name-based.
 const DERIVED_BITS: u128 = 0x5 << 76 | 0b10 << 62;
 const DERIVED_MASK: u128 = 0xf << 76 | 0b11 << 62;
 

@@ -1,4 +1,5 @@
-//! Copies the body of one version, streamed from server to server and checked before it is stored.
+//! Copies the body of one version. It is streamed between the servers, and checked before it is
+//! stored.
 //!
 //! The source's ETag is the checksum wherever it is an MD5, or the MD5 of the parts' MD5s.
 //! Otherwise the body is read twice, and the MD5 of the first read checks the second.
@@ -30,7 +31,8 @@ const PART_BYTES: u64 = 64 << 20;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum TransferOutcome {
     Checked,
-    /// Two reads were equal, but the ETag that should match them does not.
+    /// The ETag should be a checksum of the body, but does not match it. Two reads of the body were
+    /// equal.
     EtagMismatch,
     /// The ETag is not a checksum of the body, so only the checksums on the drives were used.
     OpaqueEtag,
@@ -43,7 +45,7 @@ pub(super) struct BodyTransfer<'a> {
     /// Limits the bodies that are in flight in the whole process.
     pub(super) streams: &'a Semaphore,
     pub(super) kms_key: Option<&'a str>,
-    /// Whether the ETag is known to match the content, so that other bytes are never stored.
+    /// Whether an earlier read has matched the ETag. Bytes that do not match it are then refused.
     pub(super) requires_etag_match: bool,
 }
 
@@ -56,7 +58,7 @@ impl BodyTransfer<'_> {
         }
     }
 
-    /// Whether a body, of which `digest` returns the MD5 of a range, matches the version's ETag.
+    /// Whether a body matches the version's ETag. `digest` returns the MD5 of a range of that body.
     pub(super) async fn matches_etag(
         &self,
         digest: impl AsyncFn(Range<u64>) -> Result<[u8; 16], CallError>,
@@ -114,7 +116,8 @@ impl BodyTransfer<'_> {
         Ok(outcome)
     }
 
-    /// Returns false, and stores nothing, if `md5` is from an ETag that turns out not to be one.
+    /// Copies the body with one PUT. Returns false and stores nothing if `md5` was taken from the
+    /// ETag and the object turns out to use SSE-KMS, whose ETags are not MD5s.
     async fn put(&self, md5: [u8; 16], is_from_etag: bool) -> Result<bool, CallError> {
         let version = self.placed.version;
         let (headers, body) = self.source.open(version, &(0..version.size)).await?;
@@ -149,7 +152,7 @@ impl BodyTransfer<'_> {
         let is_open =
             uploaded.as_ref().map_or_else(|error| !error.is_transient(), |(_, done)| !done);
         if is_open {
-            // The next pass aborts the uploads that are left.
+            // A failure is ignored, because the next pass aborts old uploads.
             let _ = self.destination.abort_upload(&version.key, &upload).await;
         }
         uploaded.map(|(outcome, _)| outcome)
@@ -205,8 +208,8 @@ impl BodyTransfer<'_> {
     }
 }
 
-/// Checks a body that does not match its ETag. The checksum of a block is not enough, because it
-/// does not show that the block belongs at this place of this object.
+/// Checks a body on MinIO's drives that does not match its ETag. Block checksums are not enough,
+/// because they do not show that a block belongs at this offset of this object.
 async fn check_on_drives(stored: &MinioVersion, etag: &str) -> Result<TransferOutcome, CallError> {
     // When MinIO moves an object to another pool, it computes the ETag from the compressed parts.
     let mut parts = Vec::new();
@@ -224,7 +227,8 @@ async fn check_on_drives(stored: &MinioVersion, etag: &str) -> Result<TransferOu
     })
 }
 
-/// With `--no-compat`, MinIO uses a version 4 UUID or, in older releases, random bytes and `-1`.
+/// Whether an ETag may be random. With `--no-compat`, MinIO uses a version 4 UUID or, in older
+/// releases, random bytes and `-1`.
 fn may_be_random(etag: &str) -> bool {
     part_count(etag) == Some(1) || md5_in(etag).is_some_and(|it| it[6] >> 4 == 4 && it[8] >> 6 == 2)
 }

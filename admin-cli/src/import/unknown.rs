@@ -1,4 +1,5 @@
-//! What a source can leave unknown. Each kind fails a command unless `--accept-unknown` names it.
+//! The kinds of facts that a source can leave unknown. Each kind fails a command unless
+//! `--accept-unknown` names it.
 
 use clap::ValueEnum;
 
@@ -44,7 +45,7 @@ impl UnknownKind {
         }
     }
 
-    /// The warning for a bucket in which it was accepted.
+    /// The warning that replaces the problem if `--accept-unknown` names this kind.
     pub(super) const fn warning(self) -> &'static str {
         match self {
             Self::Locks => "retention and legal holds that cannot be read were left out",

@@ -1,5 +1,5 @@
-//! Users, groups, policies and access keys, by way of MinIO's export archive. The archive contains
-//! secret keys, and is never written to a file.
+//! Imports users, groups, policies and access keys through MinIO's export archive. The archive
+//! contains secret keys, and is never written to a file.
 
 use bytes::Bytes;
 use holdfast_minio_drives::MinioIdentities;
@@ -30,7 +30,7 @@ pub(super) struct UsersPass<'a> {
     pub(super) since_micros: u64,
     pub(super) acceptable: &'a [UnknownKind],
     pub(super) prunes: bool,
-    /// Whether the users have been cut over, so that differences are only reported.
+    /// Whether the cut-over has happened, so that differences are only reported.
     pub(super) is_finished: bool,
 }
 
@@ -57,7 +57,7 @@ impl UsersPass<'_> {
             Some(_) => Value::Null,
             None => self.source.minio_info("info").await?,
         };
-        // A change takes some seconds to reach every node, so it is made only if there is one.
+        // Start with a dry run, because a real import takes some seconds to reach every node.
         let tried = self.send(archive.clone(), &info, true).await?;
         if self.report.mode != PassMode::Run || self.is_finished || !tried.iter().any(is_change) {
             return Ok(tried);
@@ -83,7 +83,7 @@ impl UsersPass<'_> {
             let subject = FindingSubject::default();
             is_complete &= report_unread(self.report, subject, error, self.acceptable);
         }
-        // Without a lost group or policy, a user could have more permissions than before.
+        // If a group or policy is lost, a user could have more permissions than at the source.
         if !is_complete {
             return Err(ClientError::Import("some entries may be lost".to_owned()));
         }
@@ -135,7 +135,8 @@ impl UsersPass<'_> {
     }
 }
 
-/// What MinIO's server information says about LDAP. Anything that it does not say is left out.
+/// The query parameters that describe the source's use of LDAP. A parameter is left out if MinIO's
+/// server information does not show its value.
 fn ldap_parameters<'a>(info: &Value) -> Vec<(&'a str, &'a str)> {
     let word = |is_true: bool| if is_true { "true" } else { "false" };
     let mut parameters = Vec::new();

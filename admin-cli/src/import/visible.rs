@@ -11,7 +11,8 @@ use http::Method;
 
 use super::{details::url_decoded, source::header_text};
 
-/// The pages end at other keys than those of the copy, in case a server loses keys between pages.
+/// An unusual page size, so that pages end at other keys than in the listing that the copy used. A
+/// server may lose keys between pages.
 const PAGE_KEYS: &str = "997";
 
 /// A bucket on either side, as a client sees it.
@@ -32,7 +33,8 @@ pub(super) struct DisputedKey {
     at_source: Option<VisibleObject>,
 }
 
-/// Hidden keys and listings that are out of order are disputed too; see [`confirm_difference`].
+/// The keys whose entries differ between the two listings. These include keys that a listing omits
+/// or has out of order, so each must be checked with [`confirm_difference`].
 pub(super) fn disputed_keys<'a>(
     source: &'a VisibleBucket<'a>,
     destination: &'a VisibleBucket<'a>,
@@ -54,7 +56,7 @@ pub(super) fn disputed_keys<'a>(
     })
 }
 
-/// What differs for a client that reads a disputed key, if anything does.
+/// Checks a disputed key with HEAD requests, and describes the difference if there is one.
 pub(super) async fn confirm_difference(
     source: &VisibleBucket<'_>,
     destination: &VisibleBucket<'_>,

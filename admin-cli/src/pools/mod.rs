@@ -17,10 +17,11 @@ use crate::{
     tables::print,
 };
 
-/// `pool add` waits this long for the new drives to be formatted. The cluster goes on without it.
+/// `pool add` waits this long for the new drives to be formatted. The cluster continues afterwards
+/// even if adminctl has exited.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// How often it checks.
+/// How often `pool add` checks whether the pool has joined.
 const JOIN_POLL: Duration = Duration::from_millis(500);
 
 #[derive(Subcommand)]
@@ -181,7 +182,7 @@ pub(crate) async fn run(
 async fn list(client: &Client, json: bool) -> Result<String, ClientError> {
     let pools = match client.view::<PoolsView>("/_admin/v1/pools").await {
         Ok(view) => view.pools,
-        // A node of an older release.
+        // A node of an older release lacks this route.
         Err(ClientError::Refused { code, .. }) if code == "NotImplemented" => {
             let view: ClusterView = client.view("/_admin/v1/cluster").await?;
             view.pools
@@ -226,7 +227,8 @@ async fn plan_and_start(
     print(json, &plan, || outcome.to_owned())
 }
 
-/// Returns once the cluster takes the next command, or if this user cannot see its pools.
+/// Waits until no pool is joining, so that the cluster accepts the next pool command. Returns at
+/// once if the pools cannot be read, for example because this user lacks the permission.
 async fn wait_for_joining_pool(client: &Client) {
     let is_joining = |view: PoolsView| view.pools.iter().any(|it| it.state == PoolPhase::Joining);
     while client.view("/_admin/v1/pools").await.is_ok_and(is_joining) {

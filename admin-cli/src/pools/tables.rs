@@ -8,7 +8,7 @@ use holdfast_types::view::{PoolPhase, PoolPlanView, PoolStatus, PoolsView};
 
 use crate::tables::{bytes, number, table};
 
-/// `pool list`.
+/// The output of `pool list`.
 pub(super) fn pools(pools: &[PoolStatus]) -> String {
     let weights = pools.iter().map(|status| status.pool.weight).fold(0, u64::saturating_add);
     let mut rows = table(&[
@@ -40,7 +40,7 @@ pub(super) fn pools(pools: &[PoolStatus]) -> String {
     rows.to_string()
 }
 
-/// A command's plan.
+/// The plan of a pool command.
 pub(super) fn plan(plan: &PoolPlanView) -> String {
     if plan.pools.is_empty() {
         return plan.summary.clone();
@@ -58,7 +58,7 @@ pub(super) fn plan(plan: &PoolPlanView) -> String {
     format!("{rows}\n{}", plan.summary)
 }
 
-/// `pool status`.
+/// The output of `pool status`.
 pub(super) fn status(view: &PoolsView) -> String {
     let mut rows = table(&["POOL", "STATE", "WEIGHT", "STORED", "FULL", "SHARE NOW", "GOAL"]);
     for PoolStatus { pool, state, share_now, share_goal, .. } in &view.pools {
@@ -114,7 +114,7 @@ pub(super) fn status(view: &PoolsView) -> String {
         let describe = |set| format!("set {set} of pool {} was abandoned", pool.index);
         lines.extend(lost_sets.iter().map(describe));
     }
-    // Keys are users' text.
+    // Object keys come from clients, and may contain control characters.
     let lines: Vec<String> = lines.iter().map(|line| printable(line)).collect();
     format!("{rows}\n{}", lines.join("\n"))
 }

@@ -1,4 +1,4 @@
-//! Looks at devices and mount points.
+//! Inspects block devices and mount points.
 
 use std::{
     fs::{self, File},
@@ -15,18 +15,19 @@ use holdfast_preflight::{
 };
 use rustix::fs::{major, minor};
 
-/// Signatures of file systems, volumes and partition tables lie in the first or the last mebibyte. What began in a first
-/// partition, whose table is gone, lies right behind it.
+/// The bytes that are checked at each end of a disk. File systems, volumes and partition tables
+/// have their signatures in the first or last mebibyte. The signature of a first partition whose
+/// table was deleted comes right after the first mebibyte.
 const EDGE: u64 = 4 << 20;
 
-/// Blocks between the edges that are looked at as well: data without a signature is data.
+/// Blocks between the ends are sampled too, because data need not have a signature.
 const SAMPLES: u64 = 256;
 const SAMPLE: u64 = 4 << 10;
 
-/// The name of a disk in `/sys/block`, by any path that leads to it.
+/// Returns a disk's name in `/sys/block`, given any path to the disk.
 ///
 /// # Errors
-/// It is no whole disk.
+/// If the path is not a whole disk.
 pub(super) fn name_of(machine: &Computer, path: &Path) -> Known<String> {
     let shown = path.display();
     let real = fs::canonicalize(path).map_err(|error| match error.kind() {
@@ -39,7 +40,7 @@ pub(super) fn name_of(machine: &Computer, path: &Path) -> Known<String> {
     if !found.file_type().is_block_device() {
         return Err(format!("{shown} is not a disk; run `lsblk --nodeps` to list the disks"));
     }
-    // A node of another name may be made anywhere: the number says which disk it is.
+    // A device file can have any name, so the disk is identified by its device number.
     let number = format!("{}:{}", major(found.rdev()), minor(found.rdev()));
     let mut names = machine.names("/sys/block").into_iter();
     names
@@ -47,10 +48,10 @@ pub(super) fn name_of(machine: &Computer, path: &Path) -> Known<String> {
         .ok_or_else(|| format!("{shown} is not a whole disk; pass the disk, not a partition"))
 }
 
-/// What lies on a disk.
+/// Finds out what a disk contains.
 ///
 /// # Errors
-/// It cannot be read.
+/// If the disk cannot be read.
 pub(super) fn contents(machine: &Computer, disk: &DiskFacts) -> Known<DiskContents> {
     let path = format!("/dev/{}", disk.name);
     let file = File::open(&path).map_err(|error| match error.kind() {
@@ -71,7 +72,8 @@ pub(super) fn contents(machine: &Computer, disk: &DiskFacts) -> Known<DiskConten
     })
 }
 
-/// Whether a device holds one repeated byte at its edges and at places between, as new and as discarded ones do.
+/// Whether both ends of a device and the samples between them are all 0x00 or all 0xff, as on a new
+/// or discarded disk.
 pub(super) fn is_empty(mut file: File) -> std::io::Result<bool> {
     let end = file.seek(SeekFrom::End(0))?;
     let edges = [(0, EDGE), (end.saturating_sub(EDGE), EDGE)];

@@ -1,12 +1,13 @@
-//! Carries a plan out. Every step leaves the machine as a plan can take it up again.
+//! Carries out the plan of `adminctl drive prepare`. After a crash in any step, a new plan can
+//! continue from the machine's state.
 //!
-//! 0. The lines of `/etc/fstab` that name what is about to be erased are removed. If they were
+//! 1. Remove the lines of `/etc/fstab` that name disks that are about to be erased. If they were
 //!    removed later, a crash could leave a machine that does not boot.
-//! 1. File systems, on all disks at once, once all of them were looked at; before that, each disk erases itself if it shall.
-//!    A crash leaves some disks with labels, and one or more half-made, which are then taken for data: `--erase` says that
-//!    they are not.
-//! 2. `/etc/fstab`, replaced as a whole. A crash leaves the old or the new one.
-//! 3. Mounts and owners, one after the other.
+//! 2. Erase the disks if requested, and create the file systems, on all disks in parallel. A crash
+//!    can leave incomplete file systems. The next plan treats those as data, so the operator must
+//!    pass `--erase` for them.
+//! 3. Add the new lines to `/etc/fstab`. The file is replaced atomically.
+//! 4. Mount the disks and set their owners, one after the other.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -27,13 +28,14 @@ use rustix::fs::OFlags;
 
 use super::device;
 
-/// The time that a drive has to erase itself, in milliseconds: two hours. When it is over, the kernel resets the drive.
+/// The time limit for a secure erase: two hours, in milliseconds. The kernel resets the drive after
+/// it.
 const ERASE_MILLIS_MAX: &str = "--timeout=7200000";
 
-/// More backups than anybody keeps.
+/// The limit for the numbers of fstab backups.
 const BACKUPS_MAX: u32 = 10_000;
 
-/// Does what the jobs say, and returns what went wrong, a text for each disk.
+/// Carries out the jobs, and returns an error message for each failure.
 pub(super) fn carry_out(
     machine: &Computer,
     jobs: &[&DrivePlan],
@@ -42,8 +44,8 @@ pub(super) fn carry_out(
 ) -> Vec<String> {
     let begun = Instant::now();
     let mut failed = Vec::new();
-    // A program holds for a moment, while it starts, what this one has open. So no disk is open any more when the first
-    // one starts, or the next would find its disk in use.
+    // Check and close all disks before any program is started. While a child process starts, it
+    // briefly holds this process's open files, so another program could find its disk in use.
     let seen: Vec<_> = jobs.iter().map(|&job| (job, is_as_planned(job))).collect();
     let fit = seen.iter().filter(|(_, seen)| seen.is_ok());
     let stale: Vec<_> = fit.flat_map(|(job, _)| &job.fstab_removed).collect();
@@ -81,7 +83,7 @@ pub(super) fn carry_out(
         failed.push(format!("cannot write {}: {error}", table.display()));
         return failed;
     }
-    // Where there is no systemd or udev, nobody has to be told.
+    // Failures are ignored, because the machine may have neither systemd nor udev.
     let _ = machine.live().run(&["systemctl", "daemon-reload"]);
     let _ = machine.live().run(&["udevadm", "settle", "--timeout=10"]);
     for job in sound {
@@ -93,13 +95,14 @@ pub(super) fn carry_out(
     failed
 }
 
-/// Whether a disk that gets a file system is still as the plan saw it.
+/// Checks that a disk that is to be formatted is not in use, and is still empty unless the plan
+/// erases it.
 fn is_as_planned(job: &DrivePlan) -> Result<(), String> {
     if !job.formats {
         return Ok(());
     }
     let path = format!("/dev/{}", job.disk);
-    // Fails when anybody uses the disk or a part of it, in whatever container.
+    // `O_EXCL` fails if the disk or one of its partitions is in use, even in another container.
     let exclusive = i32::try_from(OFlags::EXCL.bits()).expect("a flag of open");
     let file = OpenOptions::new().read(true).write(true).custom_flags(exclusive).open(&path);
     let file = file.map_err(|error| format!("{path} is in use: {error}"))?;
@@ -113,22 +116,24 @@ fn is_as_planned(job: &DrivePlan) -> Result<(), String> {
     }
 }
 
-/// Makes a file system.
+/// Erases the disk if the plan says so, and creates its file system.
 fn format(job: &DrivePlan) -> Result<(), String> {
     let path = format!("/dev/{}", job.disk);
     if job.secure_erase {
-        // All user data; a drive that encrypts may forget its key instead, so nobody has to find out which do. Without
-        // --force it would wait ten seconds for second thoughts.
+        // `--ses=1` erases all user data. A drive that encrypts may discard its key instead, so
+        // both kinds of drive take the same command. Without `--force`, nvme would first wait ten
+        // seconds.
         run(&["nvme", "format", &path, "--ses=1", "--force", ERASE_MILLIS_MAX])?;
         eprintln!("{}: erased", job.disk);
     } else if job.erases.is_some() {
         run(&["wipefs", "--quiet", "--all", &path])?;
     }
-    // Without --force: it looks once more, and refuses a disk that has a file system by now.
+    // Without its force option, mkfs.xfs refuses a disk that has got a file system meanwhile.
     run(&["mkfs.xfs", "-q", "-L", &job.label, &path])
 }
 
-/// Runs a program for as long as it takes: a file system on a large disk begins with the disk forgetting everything.
+/// Runs a program without a time limit, because mkfs first discards all blocks of a disk, which can
+/// take long.
 fn run(command: &[&str]) -> Result<(), String> {
     let (program, arguments) = command.split_first().expect("a command has a name");
     let ran = Command::new(program).args(arguments).stdin(Stdio::null()).output();
@@ -154,7 +159,7 @@ fn mount(job: &DrivePlan, table: &Path, (user, group): (u32, u32)) -> Result<(),
     Ok(())
 }
 
-/// Adds lines to the table of file systems. The table as it was stays beside it.
+/// Appends lines to fstab, and keeps a backup of the old file beside it.
 fn add_lines(table: &Path, lines: &[String]) -> io::Result<()> {
     if lines.is_empty() {
         return Ok(());
@@ -165,7 +170,7 @@ fn add_lines(table: &Path, lines: &[String]) -> io::Result<()> {
 
 /// Replaces the table atomically, after saving a backup. `change` describes the edit to the user.
 fn rewrite(table: &Path, change: &str, edit: impl FnOnce(&[u8]) -> Vec<u8>) -> io::Result<()> {
-    // A link stays a link.
+    // If fstab is a symbolic link, replace its target and keep the link.
     let table = fs::canonicalize(table)?;
     let (before, found) = (fs::read(&table)?, fs::metadata(&table)?);
     let beside = |end: &str| PathBuf::from(format!("{}{end}", table.display()));
@@ -180,7 +185,7 @@ fn rewrite(table: &Path, change: &str, edit: impl FnOnce(&[u8]) -> Vec<u8>) -> i
     let backup = backups.find(|path| !path.exists()).ok_or(io::ErrorKind::AlreadyExists)?;
     write(&backup, &before)?;
     let new = beside(".holdfast.tmp");
-    // One that a crash left is nobody's.
+    // A crash may have left this temporary file.
     let _ = fs::remove_file(&new);
     write(&new, &edit(&before))?;
     fs::rename(&new, &table)?;

@@ -120,7 +120,7 @@ impl DestinationArgs {
     }
 }
 
-/// The endpoint and the path.
+/// Splits a URL into its endpoint and its path.
 fn split_url(url: &str) -> Option<(&str, &str)> {
     let url = url.trim_end_matches('/');
     let (_, path) = url.split_once("://")?.1.split_once('/')?;

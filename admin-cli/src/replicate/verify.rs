@@ -14,7 +14,7 @@ use crate::{
 
 const PATH: &str = "/_admin/v1/replication/verify";
 
-/// The counters of what is not compared, and their meaning.
+/// The job counters for what was not compared, each with its description.
 const EXCLUSIONS: [(&str, &str); 7] = [
     ("skipped", "versions that the rules exclude or the destination's lifecycle expires"),
     ("outside_prefix", "versions outside the replicated prefixes"),
@@ -83,7 +83,8 @@ pub(super) async fn run(
         ended.extend(run_jobs(client, arguments, "false").await?);
     }
     let text = print(json, &ended, || ended.iter().map(report).collect::<Vec<_>>().join("\n\n"))?;
-    // A version that could not be fetched is no difference if a deletion may explain it.
+    // Check the failures too, because a version that could not be fetched does not count as a
+    // difference if a deletion may explain it.
     let is_complete =
         ended.iter().all(|job| has_passed(job) && job.count("failed") + job.count("corrupt") == 0);
     if is_complete { Ok(text) } else { Err(ClientError::PartlyDone(text)) }

@@ -1,4 +1,5 @@
-//! `adminctl status`: capacity, problems, whether a node may stop, level and version, a line each.
+//! `adminctl status`: the cluster's capacity, problems, level and version, and whether a node can
+//! be stopped safely.
 
 mod request;
 mod versions;
@@ -20,7 +21,8 @@ use crate::{
     tables::print,
 };
 
-/// Sets differ by so much without a reason.
+/// The fullest set is named only if it is more than this many percentage points above the cluster's
+/// average. Smaller differences are normal.
 const EVEN_PERCENT: u64 = 5;
 
 /// What is asked; all but requests when nothing is.
@@ -58,7 +60,7 @@ struct CapacityReport {
     percent: u64,
     #[serde(flatten)]
     bytes: view::Capacity,
-    /// Drives that report no space, and whose part of the figures is an estimate.
+    /// The number of drives that report no capacity, and whose share is therefore estimated.
     estimated_drives: usize,
     fullest_set: u32,
     fullest_percent: u64,
@@ -69,7 +71,7 @@ struct CapacityReport {
 struct StopCheck {
     node: String,
     may_stop: bool,
-    /// The sets that would take no writes.
+    /// The sets that would lose their write quorum.
     stopped_sets: Vec<u32>,
     pending_repairs: Vec<DriveBacklog>,
     /// The sets with versions that lack shards and would become unreadable.
@@ -85,7 +87,8 @@ struct DriveBacklog {
     stalled: bool,
 }
 
-/// The answer, and whether it is yes.
+/// Runs an `adminctl status` command. Returns the output, and false if `status stop` finds that the
+/// node must not stop.
 pub(crate) async fn run(
     client: &Client,
     asked: &StatusArgs,
@@ -145,7 +148,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Without a read quorum, a node cannot read the users, so it authorizes only root.
+/// Explains a `NoQuorum` error: without a read quorum, a node cannot read the users, so it
+/// authorizes only root.
 fn explain(error: ClientError) -> ClientError {
     match error {
         ClientError::Refused { code, cause: cause @ Some(ErrorCause::NoQuorum), .. } => {
@@ -176,7 +180,7 @@ fn overview(
         true => format!("{} must not stop until writes work again", stop.node),
         false => stop.text(),
     };
-    // A node that could not read the stored level reports the first one.
+    // A node that could not read the stored level reports the lowest level.
     let level = match has_outage && cluster.level < ClusterLevel::NEWEST {
         true => "unknown without a quorum".to_owned(),
         false => level::summary(cluster.level),
@@ -184,7 +188,7 @@ fn overview(
     format!("capacity  {}\nproblems  {worst}\nstop      {stop}\nlevel     {level}", capacity.text())
 }
 
-/// How each node fares.
+/// Requests the condition of every node.
 async fn conditions(client: &Client) -> Result<Vec<NodeConditionView>, ClientError> {
     documents(&client.get("/_admin/v1/nodes", &[]).await?)
 }
@@ -234,14 +238,15 @@ async fn stop(
     };
     let stopped_sets = cluster.stopped_sets(false, Some(&node));
     let pending_repairs = match client.get("/_admin/v1/repairs", &[("node", &node)]).await {
-        // A node of an older release.
+        // A node of an older release lacks this route.
         Err(ClientError::Refused { code, .. }) if code == "NotImplemented" => Vec::new(),
         reply => serde_json::from_slice(&reply?)?,
     };
     Ok(StopCheck::new(node, stopped_sets, pending_repairs).with_redundancy(cluster))
 }
 
-/// The URL of a node that is named by it, or by its host, with a port where several nodes have one.
+/// Finds a node's URL, given that URL or its host. The port is needed if several nodes share the
+/// host.
 fn find(cluster: &ClusterView, named: &str) -> Result<String, ClientError> {
     let named = named.trim_end_matches('/');
     let mut found = cluster.nodes.iter().filter(|node| is_named(&node.node, named));
@@ -340,7 +345,8 @@ mod tests {
         assert!(problems::find(&cluster, &[])[0].what.starts_with("set 0 has reduced redundancy"));
     }
 
-    /// Goal: each answer fits a line and is right. Method: a cluster with known figures, and one that can lose nothing.
+    /// Goal: each result is correct and fits a line. Method: a cluster with known values, and one
+    /// that tolerates no failure.
     #[test]
     fn answers_are_a_line_each() {
         let mut cluster = cluster();

@@ -1,4 +1,5 @@
-//! Why a request was slow: where its time went, by what the node remembers.
+//! `adminctl status request`: shows where a request spent its time, from the nodes' records of slow
+//! and failed requests.
 
 use comfy_table::Cell;
 use holdfast_types::view::RequestView;
@@ -8,10 +9,10 @@ use crate::{
     tables::{number, print, table, time},
 };
 
-/// Rows of a list: what fits a screen.
+/// The most requests in the list, so that it fits a screen.
 const ROWS_MAX: usize = 20;
 
-/// One request by its id, or the slowest and those that failed.
+/// Explains the request with this ID or, without one, lists the slowest and the failed requests.
 pub(super) async fn explain(
     client: &Client,
     id: Option<&str>,
@@ -20,7 +21,7 @@ pub(super) async fn explain(
     let query: Vec<(&str, &str)> = id.map(|id| ("id", id.trim())).into_iter().collect();
     let found: Vec<serde_json::Value> =
         documents(&client.get("/_admin/v1/nodes/requests", &query).await?)?;
-    // A node that is away has an error and no request.
+    // An unreachable node has a document with an error instead of a request.
     let requests = found.into_iter().filter(|found| found["request_id"].is_string());
     let requests = requests.map(serde_json::from_value).collect::<Result<Vec<RequestView>, _>>()?;
     match (id, &requests[..]) {
@@ -44,7 +45,7 @@ fn sentence(request: &RequestView) -> String {
     )
 }
 
-/// What took how long, the longest first. What took less than a hundredth is left out.
+/// Lists the phases of a request, longest first. Phases of up to 1 % of its time are left out.
 fn shares(request: &RequestView) -> String {
     let times = &request.times;
     let in_drives = times.drives_micros + times.reading_micros;
@@ -75,7 +76,7 @@ fn list(requests: &[RequestView]) -> String {
         return "no client requests in the last 15 minutes".to_owned();
     }
     let mut shown: Vec<&RequestView> = requests.iter().collect();
-    // Failures of nodes first, then by time.
+    // Server errors come first. Within each group, sort by the time without waits for the client.
     shown.sort_by_key(|one| (one.status < 500, std::cmp::Reverse(one.own_micros())));
     let mut rows = table(&["REQUEST", "STATUS", "TOOK", "OPERATION", "PATH", "MOST OF THE TIME"]);
     for request in shown.into_iter().take(ROWS_MAX) {

@@ -1,4 +1,4 @@
-//! Requests by operation.
+//! `adminctl top api`: request rates and latencies by operation.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::{rows, silent, spans};
 use crate::tables::{number, time};
 
-/// What clients asked for between two looks.
+/// The clients' requests between two samples.
 #[derive(Serialize)]
 pub(super) struct ApiRates {
     /// The most frequent first.
@@ -31,10 +31,11 @@ struct OperationRates {
     received_bytes: f64,
     sent_bytes: f64,
     in_flight: u64,
-    /// So many percent took no longer; `None` without requests, and when that is longer than nodes tell apart.
+    /// The percentiles, as upper bounds of histogram buckets. `None` if there were no requests, or
+    /// if the percentile is above the highest bound.
     median_micros: Option<u64>,
     p99_micros: Option<u64>,
-    /// Requests by the longest time that they may have taken.
+    /// The latency histogram: the number of requests by the upper bound of their bucket.
     #[serde(skip)]
     durations: BTreeMap<u64, u64>,
 }
@@ -87,7 +88,7 @@ impl OperationRates {
     }
 }
 
-/// The shortest bound that so many percent of the requests kept.
+/// The lowest bucket bound that covers `percent` of the requests.
 fn within(durations: &BTreeMap<u64, u64>, percent: u64) -> Option<u64> {
     let wanted = (durations.values().sum::<u64>() * percent).div_ceil(100);
     let mut seen = 0;

@@ -1,4 +1,4 @@
-//! Drives by what their devices do.
+//! `adminctl top drive`: the I/O rates of each drive.
 
 use std::time::Instant;
 
@@ -13,7 +13,7 @@ use crate::{
     tables::{number, time},
 };
 
-/// All drives at a time.
+/// One sample of the counters of all drives.
 pub(super) struct DrivesSnapshot {
     at: Instant,
     drives: Vec<DriveView>,
@@ -24,7 +24,7 @@ pub(super) async fn look(client: &Client) -> Result<DrivesSnapshot, ClientError>
     Ok(DrivesSnapshot { at: Instant::now(), drives })
 }
 
-/// What a drive did between two looks. Rates are per second.
+/// A drive's activity between two samples. Rates are per second.
 #[derive(Serialize)]
 pub(super) struct DriveRates {
     node: String,
@@ -35,23 +35,23 @@ pub(super) struct DriveRates {
     writes: f64,
     read_bytes: f64,
     written_bytes: f64,
-    /// What requests waited for a call on average; `None` without calls.
+    /// The average duration of the I/O calls that requests waited for; `None` if there were none.
     call_micros: Option<u64>,
-    /// Calls under way, or waiting for their turn, now.
+    /// The number of calls that are in progress or queued now.
     waiting: u64,
-    /// Of the space that objects may take.
+    /// The used share of the space that is available to objects.
     used_percent: u64,
     /// The time of all calls together.
     #[serde(skip)]
     busy_micros: u64,
 }
 
-/// The busiest first.
+/// Computes the rates of all drives, busiest first.
 pub(super) fn rates(before: &DrivesSnapshot, now: &DrivesSnapshot) -> Vec<DriveRates> {
     let seconds = now.at.duration_since(before.at).as_secs_f64().max(1e-6);
     let of = |drive: &DriveView| {
         let known = before.drives.iter().find(|known| known.drive == drive.drive);
-        // Of a drive that did not answer nothing is known.
+        // A drive that was not serving at the first sample has no baseline, so its rates are zero.
         let known = known.filter(|known| known.state.serves()).map_or(drive.io, |known| known.io);
         drive_rates(drive, &known, seconds)
     };
@@ -61,7 +61,7 @@ pub(super) fn rates(before: &DrivesSnapshot, now: &DrivesSnapshot) -> Vec<DriveR
 }
 
 fn drive_rates(drive: &DriveView, before: &DriveIo, seconds: f64) -> DriveRates {
-    // The counters of a drive that was opened anew began anew.
+    // A drive's counters restart from zero when it is reopened.
     let grown = |figure: fn(&DriveIo) -> u64| {
         figure(&drive.io).checked_sub(figure(before)).unwrap_or(figure(&drive.io))
     };
@@ -122,8 +122,8 @@ mod tests {
         serde_json::from_value(drive).expect("a drive")
     }
 
-    /// Goal: the busiest drive comes first, and no drive has rates from a time when it was not seen. Method: two drives that went on,
-    /// one that was opened anew, one that was away.
+    /// Goal: the busiest drive comes first, and no drive has rates from a time when it was not
+    /// seen. Method: two drives that kept running, one that was reopened, and one that was offline.
     #[test]
     fn rates_are_of_this_span_alone() {
         let at = Instant::now();

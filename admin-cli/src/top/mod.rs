@@ -1,4 +1,5 @@
-//! `adminctl top`: what requests, drives and the network do now. Two looks at counters make a measurement.
+//! `adminctl top`: live rates of requests, drive I/O and network traffic. Each rate is the
+//! difference between two samples of the nodes' counters.
 
 mod api;
 mod drive;
@@ -21,13 +22,13 @@ use crate::{
     tables::table,
 };
 
-/// A shorter measurement would mostly see itself.
+/// A shorter interval would mostly measure the sampling requests themselves.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// A longer one is for Prometheus.
+/// For longer intervals, use Prometheus.
 const INTERVAL_MAX: Duration = Duration::from_secs(3600);
 
-/// Rows and columns of a terminal that does not say.
+/// The rows and columns that are assumed if the terminal does not report its size.
 const SCREEN: (u16, u16) = (24, 80);
 
 #[derive(Subcommand)]
@@ -58,7 +59,8 @@ fn parse_interval(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| "expected an interval from 100ms to 1h".to_owned())
 }
 
-/// Shows measurements until the process is ended, or returns the only one.
+/// Redraws the rates until the process is ended. With `--once`, with `--json` or without a
+/// terminal, it returns one measurement instead.
 pub(crate) async fn run(client: &Client, top: &Top, json: bool) -> Result<String, ClientError> {
     let counters = async || {
         let answer = client.get("/_admin/v1/nodes/counters", &[]).await?;
@@ -109,35 +111,35 @@ fn draw(text: &str) -> io::Result<()> {
     let size = rustix::termios::tcgetwinsize(io::stdout());
     let size = size.map_or(SCREEN, |size| (size.ws_row, size.ws_col));
     let (rows, columns) = if size.0 < 2 || size.1 == 0 { SCREEN } else { size };
-    // From the upper left corner on, everything is cleared.
+    // Move the cursor to the upper left corner, and clear the screen.
     let screen = format!("\x1b[H\x1b[J{}", fit(text, rows.into(), columns.into()));
     let mut output = io::stdout().lock();
     output.write_all(screen.as_bytes())?;
     output.flush()
 }
 
-/// The text without what a screen has no place for. The last row is the cursor's.
+/// Cuts the text to the size of the screen. The last row stays free for the cursor.
 fn fit(text: &str, rows: usize, columns: usize) -> String {
     let lines = text.lines().take(rows - 1);
     lines.map(|line| line.chars().take(columns).chain(['\n']).collect::<String>()).collect()
 }
 
-/// A table without lines between its rows, of which a screen shows more.
+/// A table without lines between its rows, so that more rows fit the screen.
 fn rows(head: &[&str]) -> Table {
     let mut rows = table(head);
     rows.load_preset(NOTHING);
     rows
 }
 
-/// What a node counted between two looks.
+/// Two samples of one node's counters.
 struct CountedInterval<'a> {
-    /// `None` when its process began in between.
+    /// `None` if the node restarted between the samples.
     before: Option<&'a CountersView>,
     now: &'a CountersView,
     seconds: f64,
 }
 
-/// The spans of all nodes that answered both times.
+/// Pairs the samples of each node that responded both times.
 fn spans<'a>(before: &'a [CountersView], now: &'a [CountersView]) -> Vec<CountedInterval<'a>> {
     let span = |now: &'a CountersView| {
         let is_same = |view: &&CountersView| view.node == now.node && view.error.is_empty();
@@ -149,7 +151,7 @@ fn spans<'a>(before: &'a [CountersView], now: &'a [CountersView]) -> Vec<Counted
     now.iter().filter_map(span).collect()
 }
 
-/// Nodes that say nothing, with the reason.
+/// The nodes that did not respond, each with the error.
 fn silent(nodes: &[CountersView]) -> Vec<String> {
     let silent = nodes.iter().filter(|node| !node.error.is_empty());
     silent.map(|node| format!("{}: {}", node.node, node.error)).collect()
@@ -159,8 +161,8 @@ fn silent(nodes: &[CountersView]) -> Vec<String> {
 mod tests {
     use super::*;
 
-    /// Goal: rates are over the time that a node counted. Method: a node that went on, one that was started anew, one that was away
-    /// before, one that is away now.
+    /// Goal: rates are over the time that a node counted. Method: a node that kept running, one
+    /// that restarted, one that was offline before, and one that is offline now.
     #[test]
     fn nodes_count_by_their_own_clocks() {
         let node = |node: &str, seconds: u64, error: &str| CountersView {

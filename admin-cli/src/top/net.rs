@@ -1,5 +1,6 @@
-//! Traffic between nodes. Each node counts both ways on the connections that it made, so that a way is the sum of what both
-//! ends counted.
+//! `adminctl top net`: the traffic between nodes. Each node counts both directions, but only on the
+//! connections that it opened. The traffic in one direction is therefore the sum of the counts of
+//! both nodes.
 
 use std::collections::BTreeMap;
 
@@ -14,12 +15,13 @@ use serde::Serialize;
 use super::{rows, silent, spans};
 use crate::tables::number;
 
-/// What nodes sent each other between two looks.
+/// The traffic between two samples.
 #[derive(Serialize)]
 pub(super) struct Flows {
-    /// The most first.
+    /// Sorted by rate, highest first.
     flows: Vec<Flow>,
-    /// Nodes that say nothing, with the reason. What they sent over their own connections is missing.
+    /// The nodes that did not respond, each with the error. The traffic on the connections that
+    /// they opened is missing.
     silent: Vec<String>,
 }
 
@@ -27,7 +29,7 @@ pub(super) struct Flows {
 struct Flow {
     from: String,
     to: String,
-    /// Per second.
+    /// Bytes per second.
     bytes: f64,
 }
 

@@ -1,4 +1,4 @@
-//! The operations that requests are told by, as `--call` names them.
+//! The operation names that `adminctl trace --call` accepts.
 
 use std::ffi::OsStr;
 
@@ -8,7 +8,7 @@ use clap::{
 };
 use holdfast_types::view::{RequestFilter, RequestView};
 
-/// Those of S3 and STS, and what other requests are counted as.
+/// The operations of S3 and STS, and the names under which other requests are counted.
 const OPERATIONS: [&str; 93] = [
     "AbortMultipartUpload",
     "Admin",
@@ -105,7 +105,7 @@ const OPERATIONS: [&str; 93] = [
     "UploadPartCopy",
 ];
 
-/// Reads names and patterns of operations, and refuses those that fit none.
+/// Parses an operation name or pattern, and refuses one that matches no operation.
 #[derive(Clone)]
 pub(super) struct OperationsParser;
 
@@ -120,14 +120,14 @@ impl TypedValueParser for OperationsParser {
     ) -> Result<String, clap::Error> {
         match value.to_str().and_then(pattern) {
             Some(pattern) => Ok(pattern),
-            // It refuses, and names the nearest.
+            // This parser fails too, with an error that suggests the most similar name.
             None => PossibleValuesParser::new(OPERATIONS).parse_ref(command, argument, value),
         }
     }
 }
 
-/// The pattern for a text that people write: `GetObject`, `s3.GetObject` as MinIO's client shows it, or `get` for all that
-/// begin so.
+/// Converts a `--call` value to a pattern. It accepts `GetObject`, `s3.GetObject` as in MinIO's
+/// client, and a prefix such as `get`.
 fn pattern(text: &str) -> Option<String> {
     let name = text.strip_prefix("s3.").unwrap_or(text);
     let fits = |pattern: &String| {

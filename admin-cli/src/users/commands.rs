@@ -1,6 +1,7 @@
 //! The command line of `adminctl user`, `group`, `policy` and `accesskey`.
 //!
-//! No field here is called `user` or `password`: those are of whoever signs, and hold for all commands.
+//! No field here may be called `user` or `password`. clap would merge it with the global option of
+//! that name, which holds the credentials that sign the request.
 
 use std::path::PathBuf;
 
@@ -182,8 +183,8 @@ pub(crate) enum PolicyCommand {
 
 /// The request to evaluate.
 //
-// `--user` is somebody else here than on the rest of the command line. For that, the option of whoever signs has another
-// name in this command.
+// In this command, `--user` names the user to evaluate. The global option for the signing user is
+// therefore renamed to `--sign-as`.
 #[derive(Args)]
 #[command(arg = Arg::new("user").long("sign-as").hide(true))]
 pub(crate) struct Explain {
@@ -214,8 +215,9 @@ pub(crate) struct Explain {
 }
 
 impl Explain {
-    /// Settles whom it is about. `--user` signs, and is returned, where something else says that, and where he has come
-    /// `alone` with his password: scripts may rely on it.
+    /// Decides whether `--user` names the user to evaluate or the signing user, and returns it in
+    /// the second case. It names the signing user if `--for` or `--anonymous` is given, or if
+    /// `alone` is set because no other user fits the password. Scripts may rely on this.
     pub(crate) fn settle(&mut self, alone: bool) -> Option<String> {
         let user = self.named.take()?;
         if alone || self.anonymous || self.whom.is_some() {
@@ -279,8 +281,9 @@ mod tests {
     use super::PolicyCommand;
     use crate::{AdminCommand, Arguments};
 
-    /// The story: `policy explain --for bob` signed as bob, for clap takes arguments of one name for one and the same.
-    /// Goal: whoever a command is about, the given keys sign. Method: commands that name users.
+    /// Goal: the given keys sign a command, whichever user the command is about. clap merges
+    /// arguments with the same name, so `policy explain --for bob` could be signed as bob. Method:
+    /// commands that name users.
     #[test]
     fn commands_about_users_are_signed_by_the_given_keys() {
         for command in [
@@ -299,8 +302,9 @@ mod tests {
         }
     }
 
-    /// Goal: `policy explain --user` is about that user, and lines that were written when it signed mean the same as then.
-    /// Method: who signs and whom it is about, for each way to write it.
+    /// Goal: `policy explain --user` names the user to evaluate, and command lines that use it for
+    /// the signing user keep their meaning. Method: check both users for each way to write the
+    /// command.
     #[test]
     fn explanations_are_about_the_user_that_is_named() {
         for (options, signs, whom) in [

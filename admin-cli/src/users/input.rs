@@ -1,4 +1,4 @@
-//! What people give besides the command line: secret keys, policies, times.
+//! Reads secret keys and policies from files or the terminal, and parses expiry times.
 
 use std::{
     fs,
@@ -14,14 +14,15 @@ use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use super::commands::SecretSource;
 use crate::client::ClientError;
 
-/// A secret key; empty when one is to be made.
+/// Reads a secret key from the password file or the terminal. An empty result means that the node
+/// generates one.
 pub(super) fn secret(source: &SecretSource, name: &str) -> Result<SecretText, ClientError> {
     let text = match &source.password_file {
         Some(path) => text(path)?,
         None if io::stdin().is_terminal() => {
             asked(name).map_err(|error| unreadable(Path::new("terminal"), &error))?
         }
-        // A script that says nothing must not wait for somebody who never answers.
+        // Without a terminal, do not wait for input that a script may never send.
         None => String::new(),
     };
     let line = text.lines().next().unwrap_or_default();
@@ -33,7 +34,7 @@ pub(super) fn secret(source: &SecretSource, name: &str) -> Result<SecretText, Cl
     Ok(SecretText(line.to_owned()))
 }
 
-/// Asks at the terminal, which does not show what is typed.
+/// Prompts for a secret key, with the terminal's echo turned off.
 fn asked(name: &str) -> io::Result<String> {
     eprint!("secret key for {name} (leave empty to generate one): ");
     io::stderr().flush()?;
@@ -73,7 +74,8 @@ fn since_1970(time: SystemTime) -> Option<u64> {
     time.duration_since(UNIX_EPOCH).ok().as_ref().map(Duration::as_secs)
 }
 
-/// When something ends, in seconds since 1970: `90d` from now, or the beginning of `2030-12-31` in UTC.
+/// Parses an expiry time into seconds since 1970. `90d` counts from now, and `2030-12-31` is the
+/// start of that day in UTC.
 pub(super) fn end(text: &str) -> Result<u64, ClientError> {
     let ends = match humantime::parse_duration(text) {
         Ok(after) => SystemTime::now().checked_add(after),

@@ -3,8 +3,8 @@
 //! | module | holds |
 //! |---|---|
 //! | `commands` | the command line |
-//! | `input` | secret keys, policies and times as people give them |
-//! | `tables` | what is shown |
+//! | `input` | reading secret keys, policies and expiry times |
+//! | `tables` | the text output |
 
 mod commands;
 pub(crate) mod input;
@@ -26,13 +26,13 @@ use crate::{
     tables::print,
 };
 
-/// What the paths of these calls begin with.
+/// The common prefix of the routes for users.
 const CALLS: &str = "/minio/admin/holdfast/v1/";
 
-/// The code for policies that are attached, or not attached, as they should be.
+/// The error code for attaching a policy that is already attached, or detaching one that is not.
 const ALREADY: &str = "XMinioAdminPolicyChangeAlreadyApplied";
 
-/// Whoever waits longer is told why.
+/// If a change takes longer than this, the command explains the wait.
 const QUIET_MAX: Duration = Duration::from_secs(1);
 
 /// Carries out a command about users.
@@ -252,7 +252,6 @@ fn find<T>(
     all.into_iter().find(is_wanted).ok_or_else(missing)
 }
 
-/// Sends an order. What it did is one line, or a new secret key.
 /// Stores a policy, and warns if that replaced MinIO's rules without `--aws`.
 async fn set_policy(
     client: &Client,
@@ -279,10 +278,11 @@ async fn set_policy(
     Ok(String::from_utf8_lossy(&response).into_owned())
 }
 
+/// Sends a change, and returns the node's confirmation or the new secret key.
 async fn send(client: &Client, order: &UserOrder, json: bool) -> Result<String, ClientError> {
     let body: Bytes = serde_json::to_vec(order)?.into();
     let answer = match waiting(client.order(&call("users"), &[], body)).await {
-        // It is as it was asked for, which scripts take for success.
+        // The requested state already exists, which scripts expect to count as success.
         Err(ClientError::Refused { code, message, .. }) if code == ALREADY => return Ok(message),
         answer => answer?,
     };
@@ -292,7 +292,7 @@ async fn send(client: &Client, order: &UserOrder, json: bool) -> Result<String, 
     }
 }
 
-/// Waits for an answer, and says why it takes its time.
+/// Waits for a response, and explains the wait if it takes longer than [`QUIET_MAX`].
 async fn waiting<T>(answer: impl Future<Output = T>) -> T {
     let mut answer = std::pin::pin!(answer);
     match tokio::time::timeout(QUIET_MAX, &mut answer).await {

@@ -1,4 +1,4 @@
-//! Users, groups, policies and access keys as tables for people.
+//! Formats users, groups, policies and access keys as text tables.
 
 use comfy_table::{Cell, ContentArrangement};
 use holdfast_types::view::{
@@ -58,9 +58,9 @@ pub(super) fn policies(policies: &[PolicyView]) -> String {
     rows.to_string()
 }
 
-/// The same JSON without characters that adminctl would escape for the terminal, because those
-/// escapes are not JSON. Raw tabs and carriage returns can only be white space between tokens, and
-/// all other such characters can only be inside strings.
+/// Rewrites JSON so that it has no characters that adminctl escapes for the terminal, because those
+/// escapes are not valid JSON. Raw tabs and carriage returns can only be white space between
+/// tokens, and all other such characters can only be inside strings.
 pub(super) fn printable_json(json: &str) -> String {
     let mut shown = String::with_capacity(json.len());
     for character in json.chars() {
@@ -145,7 +145,7 @@ const fn state(is_enabled: bool) -> &'static str {
     if is_enabled { "enabled" } else { "disabled" }
 }
 
-/// Whether an access key may sign at this time, in seconds since 1970.
+/// The state of an access key at `now`, in seconds since 1970.
 const fn state_of(key: &AccessKeyView, now: u64) -> &'static str {
     let has_ended = key.expires_at != 0 && key.expires_at <= now;
     if has_ended { "expired" } else { state(key.is_enabled) }

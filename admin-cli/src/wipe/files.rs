@@ -1,4 +1,5 @@
-//! Which files of a folder Holdfast made (docs/internals/format/identity.md), and how they go.
+//! Finds and removes the files that Holdfast created in a drive's directory
+//! (docs/internals/format/identity.md).
 
 use std::{
     ffi::OsStr,
@@ -14,26 +15,26 @@ use serde::Serialize;
 const IDENTITY: &str = "identity";
 const IDENTITY_COPY: &str = "manifest/identity";
 const MAGIC: &[u8] = b"HFDRIVE";
-/// Where an identity has the cluster's id, and how long it is.
+/// The position of the cluster ID in an identity file, and the size of that file.
 const CLUSTER: std::ops::Range<usize> = 24..40;
 const IDENTITY_BYTES: usize = 66;
 
-/// Blocks as `stat` counts them.
+/// The unit of the block count that `stat` reports.
 const BLOCK: u64 = 512;
 
-/// What a folder holds.
+/// The contents of a drive's directory.
 #[derive(Default, Serialize)]
 pub(super) struct FolderInventory {
-    /// Bytes of Holdfast's files, as far as they take space.
+    /// The disk space that Holdfast's files occupy.
     pub(super) bytes: u64,
-    /// Holdfast's files, by their paths within the folder.
+    /// Holdfast's files, relative to the directory.
     #[serde(skip)]
     pub(super) files: Vec<PathBuf>,
-    /// What others made.
+    /// The files and directories that Holdfast did not create.
     pub(super) others: Vec<PathBuf>,
 }
 
-/// Looks through a folder. Links are not followed, and other file systems not entered.
+/// Lists a drive's directory. It follows no symbolic links, and enters no other file systems.
 pub(super) fn survey(root: &Path) -> io::Result<FolderInventory> {
     let device = fs::metadata(root)?.dev();
     let mut found = FolderInventory::default();
@@ -60,7 +61,8 @@ pub(super) fn survey(root: &Path) -> io::Result<FolderInventory> {
     Ok(found)
 }
 
-/// Removes what a survey found. The identities go last: until then a drive that is wiped in part says whose it is.
+/// Removes the files that [`survey`] found. The identity files are removed last, so that a partly
+/// wiped drive still names its cluster.
 pub(super) fn remove(root: &Path, found: &FolderInventory) -> io::Result<()> {
     let is_identity =
         |path: &&PathBuf| [IDENTITY, IDENTITY_COPY].iter().any(|name| path == &Path::new(name));
@@ -74,7 +76,7 @@ pub(super) fn remove(root: &Path, found: &FolderInventory) -> io::Result<()> {
     for path in last {
         fs::remove_file(root.join(path))?;
     }
-    // Folders that still have something stay, and so do those above them.
+    // `remove_dir` fails for a directory that is not empty, so that one and its parents are kept.
     let mut folders: Vec<&Path> =
         found.files.iter().flat_map(|path| path.ancestors().skip(1)).collect();
     folders.extend(
@@ -89,7 +91,8 @@ pub(super) fn remove(root: &Path, found: &FolderInventory) -> io::Result<()> {
     File::open(root)?.sync_all()
 }
 
-/// The cluster that a folder's files are of, by its identity, the copy of it, or a layout that was proposed.
+/// The ID of the cluster that a directory belongs to. It is read from the identity file, its copy,
+/// the layout or a proposed layout, in that order.
 pub(super) fn cluster_of(root: &Path) -> Option<String> {
     let read = |name: &str| fs::read(root.join(name)).ok();
     let by_identity = |name: &str| {
@@ -107,7 +110,7 @@ pub(super) fn cluster_of(root: &Path) -> Option<String> {
         .or_else(|| by_layout("layout.proposed"))
 }
 
-/// A path's names; `None` when one is no text, as ours are.
+/// The components of a path; `None` if one is not UTF-8, which Holdfast's names always are.
 fn parts(path: &Path) -> Option<Vec<&str>> {
     path.iter().map(OsStr::to_str).collect()
 }
@@ -167,8 +170,8 @@ mod tests {
         }
     }
 
-    /// Goal: Holdfast's files go, and nothing else does. Method: a drive with files of others in every folder of its, and
-    /// a link out of it.
+    /// Goal: only Holdfast's files are removed. Method: a drive with unrelated files in each of its
+    /// directories, and a link that leads out of it.
     #[test]
     fn only_our_files_go() {
         let folder = tempfile::tempdir().expect("a folder");
@@ -209,7 +212,7 @@ mod tests {
         std::os::unix::fs::symlink(&outside, root.join("index.aside")).expect("a link");
         let found = survey(&root).expect("a folder");
         assert_eq!(found.files.len(), ours.len());
-        // Folders that are not ours are named as one.
+        // An unrelated directory counts as one entry.
         assert_eq!(found.others.len(), theirs.len() + 1, "{:?}", found.others);
         remove(&root, &found).expect("files");
         assert!(theirs.iter().all(|name| root.join(name).exists()));

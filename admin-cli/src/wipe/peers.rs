@@ -1,4 +1,5 @@
-//! Nodes that run. Where one does, the cluster is not to be given up: the files of this machine would be missed there.
+//! Checks that no node is running before a wipe, because a running cluster would still need this
+//! machine's drives.
 
 use std::{
     io::ErrorKind,
@@ -9,16 +10,17 @@ use std::{
 
 use holdfast_preflight::NamedNode;
 
-/// How long a machine may take to answer.
+/// The time limit for connecting to a node.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What folders without a host have. Their drives are locked while a daemon uses them.
+/// The host that directories without a host are given. It is not probed, because a running daemon
+/// is detected by the locks on its drives.
 const HERE: &str = "127.0.0.1";
 
 /// Checks that no node of the volumes is listening. Returns the nodes whose state is unknown.
 ///
 /// # Errors
-/// The first node that is listening, and what to do.
+/// If a node is listening. The message names the first such node and the fix.
 pub(super) fn check_stopped(nodes: &[NamedNode]) -> Result<Vec<String>, String> {
     let others = nodes.iter().filter(|node| node.host != HERE);
     thread::scope(|scope| {
