@@ -1,4 +1,5 @@
-//! Zip archives of small files in memory. MinIO's tools export users in them, and settings of buckets.
+//! Reads and writes zip archives of small files in memory. MinIO's tools export users and bucket
+//! settings in this format.
 //!
 //! An archive is untrusted input, so its files are counted and measured before they are unpacked.
 
@@ -12,10 +13,12 @@ use zip::{
     write::SimpleFileOptions,
 };
 
-/// Files of an archive. MinIO's have seven for all users, and up to ten for each bucket.
+/// The most files in an archive. MinIO's have seven files for all users, or up to ten for each
+/// bucket.
 pub const FILES_MAX: usize = 16_384;
 
-/// Bytes of all files of an archive: a full directory, as JSON.
+/// The limit for the unpacked size of all files, which is enough for the largest user directory as
+/// JSON.
 const BYTES_MAX: usize = 128 << 20;
 
 /// The signature of a file's entry in the central directory, and the offset of its 32-bit size
@@ -27,17 +30,18 @@ const SIZE_AT: usize = 24;
 const END: &[u8] = b"PK\x05\x06";
 const ENDS_MAX: usize = 8;
 
-/// A plain file that its owner alone can read: there are secrets in it.
+/// The Unix mode of each entry: a regular file that only its owner can read, because it may contain
+/// secrets.
 const MODE: u32 = 0o100_600;
 
 const NOT_ZIP: &str = "it is not a zip archive, or it is truncated";
 const TOO_MANY: &str = "it has too many files";
 const DAMAGED: &str = "a file in it is damaged";
 
-/// The files of an archive, by their paths.
+/// Unpacks an archive, and returns the path and content of each file.
 ///
 /// # Errors
-/// Why it cannot be read.
+/// If the archive is damaged, unsupported or too large. The message is for the user.
 pub fn read(archive: &[u8]) -> Result<Vec<(String, Vec<u8>)>, &'static str> {
     let mut zip = open(archive)?;
     let mut bytes_left = unpacked_bytes_max(archive) as u64;
@@ -63,7 +67,7 @@ pub fn read(archive: &[u8]) -> Result<Vec<(String, Vec<u8>)>, &'static str> {
     Ok(files)
 }
 
-/// The most bytes that [`read`] unpacks from this archive. Finding that out takes no memory.
+/// An upper limit for the bytes that [`read`] unpacks from this archive. It allocates no memory.
 pub fn unpacked_bytes_max(archive: &[u8]) -> usize {
     let size = |entry: usize| {
         let size = archive.get(entry + SIZE_AT..)?.first_chunk()?;
@@ -72,9 +76,10 @@ pub fn unpacked_bytes_max(archive: &[u8]) -> usize {
     find_iter(archive, ENTRY).filter_map(size).fold(0, usize::saturating_add).min(BYTES_MAX)
 }
 
-/// Whether [`write()`] made an archive. MinIO and zip tools record when each file was written, and
-/// Holdfast writes midnight of the first day with a fixed mode. Exports of releases that did not
-/// record the dialect of policies can only be told from MinIO's in this way.
+/// Whether [`write()`] created an archive. MinIO and zip tools record when each file was written,
+/// but Holdfast always writes 1980-01-01 00:00 and a fixed mode. Exports of older releases do not
+/// record whether a policy follows MinIO's or AWS's rules, so only this check distinguishes them
+/// from MinIO's exports.
 pub fn is_own(archive: &[u8]) -> bool {
     let Ok(mut zip) = open(archive) else { return false };
     zip.by_index_raw(0).is_ok_and(|first| {
@@ -84,7 +89,7 @@ pub fn is_own(archive: &[u8]) -> bool {
     })
 }
 
-/// An archive of these files.
+/// Creates an archive from pairs of path and content.
 ///
 /// # Panics
 /// If two of them have the same path.
@@ -92,7 +97,7 @@ pub fn write(files: &[(String, String)]) -> Vec<u8> {
     write_dated(files, DateTime::default()).expect("the paths are unique")
 }
 
-/// Like [`write()`] for files from MinIO, so that [`is_own`] is false.
+/// Like [`write()`], but for files that come from MinIO: [`is_own`] is false for the result.
 pub fn write_foreign(files: &[(String, String)]) -> Vec<u8> {
     let second_day = DateTime::from_date_and_time(1980, 1, 2, 0, 0, 0).expect("it is a date");
     write_dated(files, second_day).expect("the paths are unique")
@@ -113,7 +118,7 @@ fn write_dated(files: &[(String, String)], time: DateTime) -> ZipResult<Vec<u8>>
 }
 
 fn open(archive: &[u8]) -> Result<ZipArchive<Cursor<&[u8]>>, &'static str> {
-    // The library has no limits: it loads every entry, and starts again for every end record.
+    // The zip library has no limits: it loads every entry, and starts again for every end record.
     if find_iter(archive, ENTRY).count() > 2 * FILES_MAX {
         return Err(TOO_MANY);
     }
@@ -125,7 +130,7 @@ fn open(archive: &[u8]) -> Result<ZipArchive<Cursor<&[u8]>>, &'static str> {
     if zip.len() > FILES_MAX {
         return Err(TOO_MANY);
     }
-    // It also keeps only the last of several files with one path.
+    // The library also hides duplicates, by keeping only the last file with each path.
     let directory = archive.get(zip.central_directory_start() as usize..).ok_or(NOT_ZIP)?;
     if find_iter(directory, ENTRY).count() != zip.len() {
         return Err("a path appears twice in it, or its list of files is damaged");
@@ -167,8 +172,9 @@ mod tests {
         assert!(texts.eq([("stored", &b"one"[..]), ("iam-assets/deflated", b"twotwotwotwo")]));
     }
 
-    /// Goal: nothing that strangers send costs more than its bound, or is taken for something else. Method: an archive
-    /// cut and changed at each byte; too many files; a file that says to be shorter than it is.
+    /// Goal: untrusted input never exceeds the limits, and is never misread. Method: an archive
+    /// that is truncated or changed at each byte, one with too many files, and a file that is
+    /// longer than it claims.
     #[test]
     fn damaged_archives_are_refused() {
         let archive = write(&files(&[("a", "aaaaaaaaaaaaaaaa"), ("b", "b")]));

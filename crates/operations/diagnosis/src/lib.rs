@@ -16,10 +16,11 @@ use serde::Serialize;
 
 pub use crate::outage::headline;
 
-/// Above it an operator should make room: a set that is full takes no writes.
+/// From this usage on, a set is reported as nearly full, because a full set accepts no writes.
 const FULL_PERCENT: u64 = 85;
 
-/// A node remembers this many failed requests of each minute; there may have been more.
+/// A node keeps at most this many failed requests for each minute, so a count that reaches this
+/// value may be too low.
 const REMEMBERED_MAX: u64 = 64;
 
 /// How urgent a problem is.
@@ -46,12 +47,12 @@ enum Area {
     Other,
 }
 
-/// Something that is wrong.
+/// A problem of the cluster, with its fix.
 #[derive(Serialize, PartialEq, Eq, Debug)]
 pub struct Problem {
-    /// What is wrong.
+    /// The description of the problem.
     pub what: String,
-    /// What to do; empty when it goes by itself, or `what` says it.
+    /// The fix. It is empty if the problem ends by itself, or if `what` includes the fix.
     cure: String,
     severity: Severity,
     area: Area,
@@ -65,7 +66,7 @@ fn critical(area: Area, what: String, cure: &str) -> Problem {
     Problem { severity: Severity::Critical, ..problem(area, what, cure) }
 }
 
-/// A line for each.
+/// Formats the problems as text, one on each line.
 #[must_use]
 pub fn text(problems: &[Problem]) -> String {
     let line = |problem: &Problem| match problem.cure.as_str() {
@@ -78,7 +79,7 @@ pub fn text(problems: &[Problem]) -> String {
     problems.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// Everything that is wrong, the worst first.
+/// Finds all problems in the reports of a cluster and its nodes, the worst first.
 #[must_use]
 pub fn find(cluster: &ClusterView, nodes: &[NodeConditionView]) -> Vec<Problem> {
     let mut found = Vec::from_iter(outage::find(cluster));
@@ -114,7 +115,7 @@ pub fn fullest(cluster: &ClusterView, set: u32) -> u64 {
     drives.map(|drive| drive.space().percent()).max().unwrap_or_default()
 }
 
-/// Whether a node is known not to answer, which is a problem of its own.
+/// Whether a node is known to be unreachable, which is reported as a separate problem.
 fn is_away(cluster: &ClusterView, url: &str) -> bool {
     cluster.nodes.iter().any(|node| node.node == url && !node.answers)
 }
@@ -165,7 +166,8 @@ fn abandoned_uploads(node: &NodeConditionView) -> Option<Problem> {
     Some(problem(Area::Other, what, cure))
 }
 
-/// Drives that do not serve at nodes that answer, those that say something, and those that are being rebuilt.
+/// Reports the drives of reachable nodes that are out of service, have a warning, or are being
+/// rebuilt.
 fn drives(cluster: &ClusterView) -> Vec<Problem> {
     let mut found = Vec::new();
     for drive in cluster.drives.iter().filter(|drive| !is_away(cluster, &drive.node)) {
@@ -189,11 +191,12 @@ fn drives(cluster: &ClusterView) -> Vec<Problem> {
     found
 }
 
-/// Sets that the next failure stops, and those that are nearly full.
+/// Reports the sets that would stop accepting writes after one more failure, and those that are
+/// nearly full.
 fn weak(cluster: &ClusterView) -> Vec<Problem> {
     let mut found = Vec::new();
     for set in &cluster.sets {
-        // A single drive can never lose one.
+        // A set with a single drive never tolerates a failure, so that is not reported.
         if set.write_failures_left == Some(0) && set.drives > 1 {
             let what =
                 format!("set {} will stop accepting writes if one more drive fails", set.set);
@@ -233,7 +236,7 @@ fn is_crowded(drive: &DriveView) -> bool {
     drive.state.serves() && is_tight && others > space.capacity_bytes / 2
 }
 
-/// What failed at a node.
+/// Reports a node's missing status, failed requests and healing errors.
 fn failures(node: &NodeConditionView) -> Vec<Problem> {
     let NodeConditionView { node: url, heal, error, failed_requests, .. } = node;
     let mut found = Vec::new();

@@ -1,4 +1,4 @@
-//! What has stopped and why, in one sentence.
+//! Describes outages and unreachable nodes, with their causes, in one sentence each.
 
 use holdfast_types::{
     DriveCause,
@@ -10,7 +10,8 @@ use crate::{Area, Problem, critical, is_away, problem};
 /// A sentence names this many nodes or sets, and counts the others.
 const NAMES_MAX: usize = 4;
 
-/// Whether a message reports that a request found no quorum. Warnings have no field for that.
+/// Whether a message reports that a request found no quorum. It matches the text, because warnings
+/// have no field for their cause.
 pub(crate) fn is_quorum_error(message: &str) -> bool {
     message.contains(" lacks drives: need ")
 }
@@ -79,7 +80,7 @@ pub(crate) fn nodes(cluster: &ClusterView) -> impl Iterator<Item = Problem> {
     })
 }
 
-/// A chain of errors without the links that only name a layer of the network stack.
+/// Shortens a chain of errors by removing the parts that only name a layer of the network stack.
 fn plain_cause(chain: &str) -> String {
     let chain = chain.split(" (os error").next().unwrap_or_default();
     let is_cause = |link: &&str| !matches!(*link, "transport error" | "connection error");
@@ -122,7 +123,7 @@ fn count_drives(count: usize, singular: &str, plural: &str) -> Option<String> {
     }
 }
 
-/// `a, b and c`.
+/// Joins names as `a, b and c`. A long list ends with the number of omitted names.
 fn join(mut names: Vec<String>) -> String {
     if names.len() > NAMES_MAX {
         let others = names.split_off(NAMES_MAX - 1).len();

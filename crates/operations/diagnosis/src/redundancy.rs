@@ -1,4 +1,4 @@
-//! Sets whose drives lack shards.
+//! Reports the sets whose drives lack shards.
 
 use holdfast_types::view::{ComparisonView, RedundancyState, SetView};
 

@@ -1,4 +1,4 @@
-//! Destinations of replication that fail, lag or have no recovery point.
+//! Reports the replication destinations that fail, lag or have no recovery point.
 
 use holdfast_types::view::DestinationView;
 

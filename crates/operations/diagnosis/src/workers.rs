@@ -1,4 +1,4 @@
-//! Background workers that keep failing, or that have panicked.
+//! Reports the background workers that keep failing or have panicked.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,8 @@ pub(crate) fn find(nodes: &[NodeConditionView]) -> Vec<Problem> {
 
 fn lasting_failure(node: &NodeConditionView, worker: &NodeWorkerView) -> Option<Problem> {
     let NodeWorkerView { name, last_error, .. } = worker;
-    // One failed refresh already leaves people with access that they have lost.
+    // LDAP failures are reported at once, because after one failed refresh, users keep access that
+    // was revoked.
     let seconds_min = if name == "ldap" { 0 } else { FAILING_SECONDS_MIN };
     let seconds = worker.failing_seconds.filter(|seconds| *seconds >= seconds_min)?;
     let what = format!("{}: worker {name} has failed for {seconds} s ({last_error})", node.node);
