@@ -201,7 +201,8 @@ impl CommitList {
         has_valid_location && file.has_valid_hashes() && file.size <= FILE_BYTES_MAX
     }
 
-    /// Earlier releases did not record whether an import named an ID, so all of theirs count.
+    /// Whether a prune keeps the commit without a tag. Earlier releases did not record whether an
+    /// import named a commit ID, so all of their imports count as pinned.
     pub(crate) fn is_pinned(&self, commit: &str) -> bool {
         self.pinned || (self.created.is_none() && self.fingerprint() != commit)
     }

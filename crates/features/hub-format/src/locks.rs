@@ -1,6 +1,9 @@
 //! Keeps a deletion away from the files that a list is about to name.
 //!
-//! A writer stores a hold and then looks for sweeps. A sweep stores its lock and then reads the
+//! A *hold* is an object that names the files that a writer needs. A *sweep* deletes unused files
+//! under a lock object.
+//!
+//! A writer stores its hold and then looks for sweeps. A sweep stores its lock and then reads the
 //! holds. At least one sees the other: the writer waits, or the sweep keeps the writer's files.
 
 use std::{
@@ -140,7 +143,8 @@ impl<'a> SweepLock<'a> {
         result
     }
 
-    /// Retries a refused lock. Returns whether it had to, and so may have let a writer pass.
+    /// Writes the lock again if a full bucket had refused it. Returns true in that case, because a
+    /// writer may have started while there was no lock.
     pub(crate) async fn retry_if_refused(&self) -> Result<bool, CallError> {
         if !self.was_refused.swap(false, Relaxed) {
             return Ok(false);

@@ -244,7 +244,8 @@ async fn read_tags(repo: RepoStore<'_>) -> Result<BTreeMap<String, String>, Call
     Ok(commits)
 }
 
-/// Deletes lists, and returns the keys and fingerprints that a full bucket has refused.
+/// Deletes the lists of `commits`, and stores a fingerprint in place of each. Returns the key and
+/// content of the fingerprints that could not be stored because the bucket is full.
 async fn unpublish(
     repo: RepoStore<'_>,
     commits: &[String],

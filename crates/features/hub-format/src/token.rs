@@ -13,7 +13,8 @@ pub struct HubToken {
 }
 
 impl HubToken {
-    /// Tells our tokens from those of huggingface.co. Some clients require the `hf_`.
+    /// Distinguishes Holdfast's tokens from those of huggingface.co. Some clients require the
+    /// `hf_`.
     pub const PREFIX: &str = "hf_holdfast";
 
     /// The text of a new token.

@@ -45,7 +45,7 @@ impl UpstreamHub {
     /// Finds the commit of a branch, a tag or a commit ID.
     ///
     /// # Errors
-    /// [`UpstreamError`] tells a missing revision from a failure.
+    /// [`UpstreamError`] distinguishes a missing revision from a failure.
     #[dyn_async]
     pub async fn resolve(
         &self,

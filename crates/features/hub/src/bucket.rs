@@ -138,7 +138,7 @@ impl HubStore for ServedBucket {
     }
 }
 
-/// Tells an object from those that replace it.
+/// Distinguishes an object from the later objects under its key.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct ObjectIdentity {
     pub(crate) etag: String,

@@ -96,7 +96,7 @@ impl From<CallError> for HubError {
     }
 }
 
-/// Whether an object is missing or forbidden. S3 tells these apart only for users who may list.
+/// Whether an object is missing or forbidden. S3 distinguishes these only for users who may list.
 pub(crate) fn is_hidden(error: &CallError) -> bool {
     matches!(error, CallError::Refused { status, .. } if matches!(status.as_u16(), 403 | 404))
 }

@@ -18,8 +18,8 @@ struct InterruptibleBody {
     event: Option<JoinHandle<()>>,
 }
 
-/// The same body until `event` completes. The connection is then cut, so that the browser does not
-/// take the part for the whole.
+/// Passes `body` on until `event` completes. The connection is then cut, so that the browser does
+/// not treat a partial body as complete.
 pub(crate) fn at(
     event: impl Future<Output = ()> + Send + 'static,
     body: ConsoleBody,

@@ -14,14 +14,14 @@ use crate::{
     message::{ConsoleError, ConsoleResponse, ConsoleResult, json_response},
 };
 
-/// The most questions in one request. A page has fewer controls.
+/// The most permission checks in one request. A page has fewer controls.
 const QUESTIONS_MAX: usize = 32;
 
-/// A page waits this long for the answers.
+/// A page waits this long for the results.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Asks the gateway's authorizer whether the user may do something. A resource that ends with `*`
-/// is allowed if some name in its place is.
+/// is allowed if any name that matches it is allowed.
 pub(crate) async fn is_allowed(
     client: &UserClient,
     question: &DecisionQuestion,
@@ -37,8 +37,8 @@ pub(crate) async fn is_allowed(
     Ok(serde_json::from_str::<DecisionView>(&decision).is_ok_and(|it| it.is_allowed))
 }
 
-/// Responds with a boolean for each question. If the cluster cannot decide now, the control is
-/// offered: using it then shows the real error.
+/// Responds with a boolean for each permission check. If the cluster cannot decide now, the control
+/// is offered: using it then shows the real error.
 pub(crate) async fn check_all(
     client: &UserClient,
     questions: &[DecisionQuestion],

@@ -101,7 +101,8 @@ pub(crate) fn admit(
     Ok(address)
 }
 
-/// The name of the user whom the gateway finds for the client's keys. The request is audited.
+/// The name of the user that owns the client's keys, according to the gateway. The request is
+/// audited.
 pub(crate) async fn identify(client: &UserClient) -> ConsoleResult<String> {
     let request = StoreRequest::new(Method::POST, "/", &[("Action", "GetCallerIdentity")]);
     Ok(xml_text(&client.fetch(request, Bytes::new()).await?, "Account"))

@@ -36,7 +36,7 @@ pub(crate) enum DeliveryError {
 
 pub(crate) type DeliveryResult = Result<(), DeliveryError>;
 
-/// A target's checked settings, and the way to its servers.
+/// A target's checked settings, and the connector for its servers.
 pub(crate) struct TargetRoute {
     pub(crate) settings: TargetSettings,
     pub(crate) servers: Vec<(String, u16)>,

@@ -39,7 +39,7 @@ const ERROR_MICROS: u64 = 30_000_000;
 pub struct TargetContext {
     /// The addresses that may be used.
     pub guard: OutboundGuard,
-    /// The way to them.
+    /// Opens the connections to them.
     pub connector: Connector,
     /// What events say about the cluster.
     pub site: EventSite,

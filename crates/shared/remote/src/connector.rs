@@ -30,7 +30,8 @@ const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 /// The limit for the guard's lookup of a proxied server. Behind a proxy, DNS may never respond.
 const PROXIED_LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The way to other servers. The default has the system's network and CAs, no proxy and no guard.
+/// Opens connections to other servers. The default has the system's network and CAs, no proxy and
+/// no guard.
 #[derive(Clone)]
 pub struct Connector {
     network: Arc<dyn TargetNetwork>,

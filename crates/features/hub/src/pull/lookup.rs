@@ -130,7 +130,8 @@ impl PullThrough {
             && client.may_fetch(&name.tag_key(revision)).await?)
     }
 
-    /// Fails unless the patterns also allow what the name turns out to be.
+    /// Resolves a revision at upstream. Fails unless `HOLDFAST_HUB_ALLOW` also allows the
+    /// repository that upstream reports, which may be renamed, gated or private.
     pub(super) async fn ask(
         self: &Arc<Self>,
         name: &Repository,

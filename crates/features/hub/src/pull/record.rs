@@ -136,7 +136,8 @@ impl<'a> RecordSlot<'a> {
         if let Some(old) = self.object.replace(ObjectIdentity::of(&response))
             && old.version.as_deref().is_some_and(|version| version != "null")
         {
-            // The cleanup finds a version that is left when it has deleted the newer ones.
+            // A failure is ignored. The cleanup finds this version once it has deleted the newer
+            // ones.
             let _ = self.bucket.delete(&self.key, &old).await;
         }
         Ok(())

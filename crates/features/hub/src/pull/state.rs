@@ -27,7 +27,7 @@ const MISS_SECONDS: u64 = 60;
 /// Lets a burst of clients share one response or failure.
 const BURST_SECONDS: u64 = 2;
 
-/// Four ranges, a piece and two parts.
+/// The memory of one large fetch: four ranges, a piece and two parts.
 const FETCH_MEMORY_BYTES: u64 = 80 << 20;
 
 /// What a node needs for pull-through.

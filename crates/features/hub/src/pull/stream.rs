@@ -31,7 +31,8 @@ use crate::{
 /// Clients wait 10 seconds for a byte. Until the headers are sent, a failure can have a message.
 const HEADERS_WAIT: Duration = Duration::from_secs(8);
 
-/// While a fetch stalls, the client gets one of these bytes at this interval, for 17 minutes.
+/// The bytes that [`with_reserve`] holds back. While a fetch stalls, the client gets one of them in
+/// each `RESERVE_INTERVAL`, which lasts for 17 minutes.
 const RESERVE_BYTES: usize = 512;
 const RESERVE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -41,7 +42,8 @@ const PEEK_BYTES: u64 = 1 << 20;
 /// A range up to this size comes from upstream if the fetch does not reach it in time.
 const PASSED_BYTES_MAX: u64 = 16 << 20;
 
-/// A piece is missing between its deletion and the news that the file is stored.
+/// Limits the retries for a missing piece. Pieces are deleted shortly before readers learn that the
+/// file is stored.
 const PIECE_RETRIES_MAX: u32 = 100;
 const PIECE_RETRY_PAUSE: Duration = Duration::from_millis(200);
 
@@ -239,7 +241,8 @@ impl FetchReader {
     }
 }
 
-/// Delays the newest bytes, and spends them on keeping the client connected during a stall.
+/// Holds back the newest bytes, and sends them one by one during a stall, so that the client does
+/// not time out.
 fn with_reserve(chunks: ContentStream<'static>) -> ContentStream<'static> {
     let steps =
         stream::unfold((chunks.fuse(), Bytes::new()), |(mut chunks, mut reserve)| async move {

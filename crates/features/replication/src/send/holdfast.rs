@@ -57,8 +57,9 @@ pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
     }
 }
 
-/// The usual case in one read. A version that a client wrote is in no other bucket of that name
-/// and keeps its order, so the change says all else. Any failure is left to the general path.
+/// The fast path for a small, new version that a client wrote, which needs only one read. Such a
+/// version cannot be in another bucket of the same name, and its order never changes, so the change
+/// has all other facts. Returns `None` on any failure, and the general path then takes over.
 async fn read_new_version(transfer: &ChangeTransfer<'_>) -> Option<ObjectRead> {
     let change = transfer.change;
     if change.kind != ChangeKind::Written
@@ -156,7 +157,8 @@ async fn replica_call(
     write_call(transfer, method, replica_headers::of_version(meta, order, read_micros)).await
 }
 
-/// Must follow the read of the version, so that a standby waits for settings that are as new.
+/// Builds a write request. Call it after reading the version, so that a standby waits for bucket
+/// settings that are at least as new as the version.
 async fn write_call(
     transfer: &ChangeTransfer<'_>,
     method: Method,

@@ -118,7 +118,8 @@ impl DestinationLink {
         rate.saturating_mul(SMALL_SECONDS_MAX).clamp(TINY_BYTES, LARGE_BODY_BYTES)
     }
 
-    /// Whether little should be in flight, because much time would be lost with it.
+    /// Whether the link is slow or has a bandwidth limit. Little should be in flight then, because
+    /// a failed request would waste much time.
     pub(super) fn is_narrow(&self) -> bool {
         self.was_slow() || self.bandwidth.rate().is_some()
     }

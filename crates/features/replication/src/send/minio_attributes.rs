@@ -132,7 +132,8 @@ pub(super) fn check_removable(transfer: &ChangeTransfer<'_>, found: &HeaderMap) 
     Ok(())
 }
 
-/// Only the copy stores a timestamp, which MinIO sends when these tags are removed there.
+/// Sends the tags, where it is safe also with a copy of the version onto itself. Only that copy
+/// stores the tags' timestamp, which MinIO sends back when the tags are removed there.
 async fn put_tags(
     transfer: &ChangeTransfer<'_>,
     state: &LocalVersion,
@@ -148,7 +149,7 @@ async fn put_tags(
             .header(replica::TAGS_TIME, date(state.meta.times.tags));
         transfer.request(call).await?;
     }
-    // MinIO has erased the tags if it took the copy for stale.
+    // Always set the tags too, because MinIO erases them if it considers the copy stale.
     let call = attribute_call(transfer, "tagging");
     transfer.request_with(call, headers::tagging(tags)).await.map(drop)
 }

@@ -93,7 +93,7 @@ async fn source_of(transfer: &ChangeTransfer<'_>) -> SendResult<MirrorSource> {
     Ok(MirrorSource::new(&transfer.context.cluster, transfer.destination, settings.as_deref()))
 }
 
-/// Whether the mirror's object may be overwritten with `state`, or else deleted.
+/// Whether the mirror's object may be overwritten with `state` or, if that is `None`, deleted.
 async fn may_replace(
     transfer: &ChangeTransfer<'_>,
     origin: CopyOrigin,
@@ -121,7 +121,8 @@ async fn may_replace(
     if change.deleted_micros().is_some() { Ok(true) } else { Err(SendError::Gone) }
 }
 
-/// Whether a loss instead of a delete may explain that a write has no object (INV-REPAIR-2).
+/// Whether the object of a write may be missing at the source because it was lost, and not because
+/// it was deleted (INV-REPAIR-2).
 async fn may_be_lost(transfer: &ChangeTransfer<'_>, copy: HybridTime) -> SendResult<bool> {
     let change = transfer.change;
     let store = &transfer.context.store;

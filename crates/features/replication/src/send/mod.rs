@@ -229,7 +229,8 @@ impl Replicator {
     }
 }
 
-/// Whether this is a write that the operator lets deletes pass. It is then retried among them.
+/// Whether `adminctl replicate unblock` lets deletes pass this write. The write is then retried
+/// together with the deletes.
 fn is_unblocked(destination: &RemoteDestination, change: &VersionChange) -> bool {
     let path = format!("{}/{}", change.bucket, String::from_utf8_lossy(&change.key));
     let mut unblocked = destination.unblocked.iter();

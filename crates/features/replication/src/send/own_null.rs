@@ -30,7 +30,7 @@ pub(super) async fn may_send(transfer: &ChangeTransfer<'_>) -> SendResult<bool> 
     };
     let own = found.filter(|found| text(found, "x-amz-replication-status") != "REPLICA");
     let Some(own) = own else { return Ok(true) };
-    // Only the delete of a replica is meant for the other side's original.
+    // The destination's own object is deleted only if the source has deleted a replica of it.
     let Some(state) = state else {
         return Ok(change.removed.as_ref().is_some_and(|meta| meta.origin.is_some()));
     };

@@ -29,7 +29,7 @@ pub(super) fn upload_checksum(meta: &ObjectMeta, kind: DestinationKind) -> Optio
     let whole = meta.checksum.as_ref().filter(|_| !meta.parts.is_empty())?;
     let is_supported = match kind {
         DestinationKind::Holdfast | DestinationKind::Site => true,
-        // Those that its older releases know too.
+        // Only the algorithms that older releases of MinIO support too.
         DestinationKind::Minio => {
             whole.composite && ["CRC32", "CRC32C", "SHA1", "SHA256"].contains(&&*whole.algorithm)
         }

@@ -17,7 +17,7 @@ use holdfast_types::{limits::CLOCK_SKEW_MICROS_MAX, seam::Clock};
 
 use super::error::{SendError, SendResult};
 
-/// The pause after a scan is so many times as long as the scan.
+/// The pause after a scan is this many times as long as the scan.
 const PAUSE_FACTOR: u64 = 4;
 
 /// A change that would wait longer for the next scan is left to the backlog.
@@ -76,7 +76,8 @@ impl ReusedKeys {
         false
     }
 
-    /// A scan that has the deletes before `state`. If scans are slow, those before the change do.
+    /// Returns a scan that includes all deletes before `state`. If scans are slow, it need only
+    /// include the deletes before `change`.
     pub(super) async fn scan_for(
         &self,
         feed: &ChangeFeed,

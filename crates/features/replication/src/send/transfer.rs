@@ -40,7 +40,7 @@ pub(super) struct SenderContext {
     pub(super) feed: Weak<ChangeFeed>,
 }
 
-/// What the source has now in the place of a change.
+/// The source's current state of the version that a change names.
 pub(super) enum SourceState {
     Present(LocalVersion),
     Absent,
@@ -48,7 +48,7 @@ pub(super) enum SourceState {
     BucketGone,
 }
 
-/// What a protocol has left at the destination.
+/// The state that a transfer has left at the destination.
 pub(super) enum Arrival {
     /// The change or a later state.
     Current,
@@ -206,7 +206,7 @@ impl ChangeTransfer<'_> {
         Ok(self.read(state, 0..0).await?.info.meta)
     }
 
-    /// Asks for one more change of the same key.
+    /// Builds the change that corrects this key at the destination.
     pub(super) fn overtaken(&self, kind: ChangeKind, state: &LocalVersion) -> Arrival {
         let is_removed = kind == ChangeKind::Removed;
         Arrival::Overtaken(Box::new(VersionChange {

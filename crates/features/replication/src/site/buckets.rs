@@ -1,5 +1,5 @@
-//! Gives each bucket the role of its cluster. The role is a setting, so the bucket's epoch fences
-//! the writes that are in flight when it changes.
+//! Gives each bucket the role of its cluster. The role is a bucket setting, so a change raises the
+//! bucket's epoch, and drives then reject the writes that were in flight under the old role.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -12,7 +12,8 @@ use holdfast_types::{ClusterLevel, OperationId};
 
 use super::{local::LocalSite, refused};
 
-/// Without the provisioning record, a restart after a failover would restore removed users.
+/// The names of the shared documents. The provisioning record is among them, because a restart
+/// after a failover would otherwise restore removed users.
 pub(super) const fn shared(site: &LocalSite) -> [&'static str; 3] {
     [users::DOCUMENT, targets::DOCUMENT, site.config.provisioning.name]
 }
@@ -28,8 +29,8 @@ pub(super) async fn read(
     })
 }
 
-/// A document under other keys. One that was never written becomes an empty one. `local` has the
-/// standby's own users, if it is about to replace them.
+/// Encrypts a document again under other keys. A document that was never written becomes an empty
+/// one. `local` has the standby's own users, if the result is about to replace them.
 pub(super) fn reencrypt(
     site: &LocalSite,
     name: &str,

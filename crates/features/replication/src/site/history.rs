@@ -72,7 +72,8 @@ pub(super) struct SiteHistory {
 }
 
 impl SiteHistory {
-    /// Follows this cluster's own state. Losses from before a pairing do not concern the peer.
+    /// Records a new peer, or new losses of this cluster's drives. Losses from before a pairing do
+    /// not concern the peer.
     pub(super) fn refresh(&mut self, peer_cluster: &str, drive_losses: usize) {
         if self.peer_cluster != peer_cluster {
             let peer_cluster = peer_cluster.to_owned();
@@ -88,7 +89,7 @@ impl SiteHistory {
         self.peer_cluster.clear();
     }
 
-    /// Follows a report, which may be late or repeated.
+    /// Applies a report of the other site, which may be late or repeated.
     pub(super) fn observe(&mut self, report: &SiteReport) {
         if report.seen > self.position {
             self.position = report.seen;

@@ -126,7 +126,7 @@ pub(super) struct LinkMessage {
     pub(super) report: Option<SiteReport>,
 }
 
-/// The way to the other site, for one state of this cluster.
+/// A client of the other site, for one state of this cluster.
 pub(super) struct SitePeer {
     pub(super) state: Arc<SiteState>,
     pub(super) keys: SealingKeys,
@@ -161,7 +161,8 @@ impl SitePeer {
         Box::pin(self.exchange(site, LinkRequest::Hello, Some(report))).await
     }
 
-    /// An entry of [`SiteState::last_messages`]. That of a read-only site announces its promotion.
+    /// Builds an entry of [`SiteState::last_messages`]. For a read-only site, the message announces
+    /// its promotion.
     pub(super) fn last_message(&self, site: &LocalSite) -> String {
         let mut last = SiteState::clone(&self.state);
         if !last.role.sends() {
@@ -262,8 +263,9 @@ impl SitePeer {
         Ok(expect_root(&xml, "LocationConstraint").map_err(failure)?.text)
     }
 
-    /// The last message in the error of a site that replaced this primary and then left the pair.
-    /// For any other site that is not paired, the error says what is known of it.
+    /// Reads the error of a site that is not paired with this one. Returns the last message in it
+    /// if that site has replaced this primary and then left the pair. Otherwise, it fails with what
+    /// is known about that site.
     fn read_last_message(&self, error: &str, is_hello: bool) -> Result<LinkMessage, StoreError> {
         let body = error.rsplit(' ').next().and_then(|word| hex::decode(word).ok());
         let last = body.and_then(|body| decrypt(&self.keys, LEAVING_CONTEXT, &body).ok());

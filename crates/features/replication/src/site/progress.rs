@@ -1,4 +1,5 @@
-//! What a cluster has achieved in one term. It is apart from the role because it changes often.
+//! The recovery point, problem and notes of a site in one term. They are stored apart from the
+//! role, because they change often.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

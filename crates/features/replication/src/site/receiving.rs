@@ -1,4 +1,4 @@
-//! Answers the other site's requests.
+//! Handles the other site's requests.
 
 use std::collections::BTreeMap;
 

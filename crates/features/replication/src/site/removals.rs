@@ -17,8 +17,9 @@ use super::{
     losses,
 };
 
-/// The standby's buckets that can be deleted now. The writes for which the others wait also hold
-/// the recovery point back. A bucket that nobody deleted is recorded as a loss.
+/// Returns the standby's buckets that can be deleted now. The other deleted buckets wait for
+/// earlier writes, which also hold the recovery point back. A bucket that the primary lacks
+/// although nobody deleted it is recorded as a loss.
 pub(super) async fn find_due(
     site: &LocalSite,
     state: &SiteState,

@@ -69,7 +69,8 @@ async fn rescue(
     let target = RescueBucket::new(site, term);
     let mover = VersionMover { site, peer, store: &*store, target, bucket };
     let has_leftovers = mover.move_all(theirs.is_some()).await?;
-    // If the primary's settings cannot hold the leftovers, the bucket is given up as a whole.
+    // If the versions that remain need settings that the primary's bucket lacks, treat the whole
+    // bucket as one that the primary does not have.
     let own = shared_settings(&settings.texts);
     if theirs.take_if(|it| has_leftovers && check_change(&own, it, level).is_err()).is_some() {
         mover.move_all(false).await?;

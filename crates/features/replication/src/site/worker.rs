@@ -99,7 +99,8 @@ impl SiteWorker {
         let site = &*self.site.clone();
         // The point accounts only for the resyncs that had started before it was taken.
         let resynced = losses::current(site, before).await?.resynced;
-        // Taken first, because it counts only once the settings of that time are sent too.
+        // The recovery point is read first, because it is valid only once the settings of that time
+        // have been sent too.
         let point = match before.role.sends() && !before.needs_resync {
             true => {
                 let id = before.destination_id();

@@ -73,7 +73,7 @@ pub(super) struct ComparedVersion {
     pub(super) original: Option<VersionSummary>,
     pub(super) copy: Option<VersionSummary>,
     pub(super) verdict: VersionVerdict,
-    /// Those of an original that differs. They reveal a change that was undone.
+    /// The attribute times of an original that differs. They reveal a change that was undone.
     pub(super) times: AttributeTimes,
     /// Whether the side that lacks it probably had it once.
     pub(super) was_shared: bool,

@@ -60,7 +60,8 @@ pub(super) async fn confirm(
     Ok(keys)
 }
 
-/// Whether this job is a repair for which the deletes wait, so that it cannot wait for them.
+/// Whether this job is a repair that holds back the feed's deletes. Such a job must not wait for
+/// those deletes.
 async fn holds_deletes(pair: &BucketPair) -> Result<bool, StoreError> {
     let read = || Box::pin(pair.context.repair_horizon(&pair.destination.id));
     Ok(pair.is_repair && retry_outages(read).await? == u64::MAX)

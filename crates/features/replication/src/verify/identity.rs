@@ -36,8 +36,9 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// The version that a trial delete names. No object has it.
 const TRIAL_VERSION: &str = "00000000-0000-4000-8000-000000000001";
 
-/// An entry is older than its record in the feed by less than this part of lifecycle's day, which
-/// is more than a request and the clock skew together. The minimum is for shortened days.
+/// Lifecycle's day divided by this is the longest time between the write of an entry and that of
+/// its record in the feed. It exceeds a request's duration plus the clock skew. `DELAY_MIN` applies
+/// if the day is shortened.
 const DELAYS_A_DAY: u32 = 1000;
 const DELAY_MIN: Duration = Duration::from_secs(2);
 

@@ -101,7 +101,8 @@ async fn compare_key(
     Ok(ComparedKey { key: listed.key, versions })
 }
 
-/// Finds out whether an extra version came from the source. No deletion explains any other.
+/// Finds out whether an extra version came from the source. If it did not, a deletion at the source
+/// cannot explain it.
 async fn check_origin(
     pair: &BucketPair,
     key: &str,
@@ -123,7 +124,8 @@ async fn check_origin(
         let call = pair.call(Method::HEAD, key).query("versionId", copy.id.to_string());
         let found = pair.client.probe(&call, &[400, 403, 404, 405]).await.map_err(remote_error)?;
         let status = header_text(&found.headers, "x-amz-replication-status");
-        // The destination's own retention outlasts a delete. One from the source would prevent it.
+        // A retention that the destination added keeps the version after a delete at the source. A
+        // retention from the source would have prevented that delete.
         let now = pair.context.clock.wall_micros();
         let is_retained = lock_in(&found.headers).retention.is_some_and(|it| it.until_micros > now);
         if is_retained && !pair.has_object_lock && !pair.restores {

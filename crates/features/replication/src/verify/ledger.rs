@@ -29,8 +29,9 @@ const WEEK_MICROS: u64 = 7 * 24 * 3_600_000_000;
 const RETRY_MICROS_MIN: u64 = 10_000_000;
 const RETRY_MICROS_MAX: u64 = 300_000_000;
 
-/// The IDs of the destinations where a copy had bad bytes, which no listing shows, and no repair
-/// has read all since. It is apart from the ledger, which a node of an older release rewrites.
+/// The IDs of the destinations where a copy had corrupt bytes, and no repair has read all bodies
+/// since. No listing shows such corruption. The set is stored apart from the ledger, because a node
+/// of an older release would drop it when rewriting the ledger.
 pub(super) type CorruptDestinations = BTreeSet<String>;
 
 /// By destination ID.

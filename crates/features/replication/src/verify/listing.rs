@@ -63,7 +63,7 @@ impl<'a> PairListing<'a> {
             if key > self.position {
                 self.position.clone_from(&key);
             } else if !originals_of(pair, &key).await?.is_empty() {
-                // SeaweedFS lists some keys out of order. This one has had its turn.
+                // SeaweedFS lists some keys out of order. This key was already compared.
                 continue;
             }
             versions += originals.len().max(copies.len()).max(1);

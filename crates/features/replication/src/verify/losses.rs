@@ -13,7 +13,7 @@ use super::{
     pair::BucketPair,
 };
 
-/// The counter of the corrupt copies that a repair has not made good.
+/// The counter of the corrupt copies that a repair has not fixed.
 pub(super) const CORRUPT: &str = "corrupt";
 
 /// How many of a bucket's first keys show whether a destination still has its objects.
@@ -134,7 +134,7 @@ pub(super) async fn recheck_corrupt(
     Ok(())
 }
 
-/// Whether a key has a loss that only reading its bodies shows. An archived copy is none.
+/// Whether a key has a loss that only reading its bodies shows. An archived copy is not a loss.
 fn is_corrupt(pair: &BucketPair, key: &ComparedKey) -> bool {
     pair.compares_content
         && key.versions.iter().any(|it| match (&it.verdict, &it.original, &it.copy) {

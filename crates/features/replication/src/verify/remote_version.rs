@@ -95,7 +95,8 @@ impl RemoteCopy<'_> {
         self.pair.version_call(method, self.key, self.listed.id)
     }
 
-    /// Makes the write name the source's own version, and keep what a copy does not have.
+    /// Gives the fetched version the ID and order of the source's own record, and the attributes
+    /// that the copy lacks.
     async fn adopt_own_record(&self, version: &mut RemoteVersion) -> Result<(), JobError> {
         let BucketPair { context, bucket, .. } = self.pair;
         let key = Bytes::from(self.key.to_owned());

@@ -118,7 +118,8 @@ impl RepairWork {
         Ok(())
     }
 
-    /// Requests without a response fail only after many minutes, which another node may not need.
+    /// Returns an error once this node cannot reach the destination and another node could take the
+    /// job. Requests without a response would fail only after many minutes.
     async fn wait_until_cut_off(&self, destination: &str) -> JobError {
         let ComparisonContext { feed, replicator, .. } = &*self.context;
         loop {

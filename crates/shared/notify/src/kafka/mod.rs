@@ -57,7 +57,7 @@ impl KafkaClient {
             matches!(result, None | Some(Err(DeliveryError::Unavailable(_))))
         };
         let mut results = vec![None; events.len()];
-        // The second round gets over a change of leader, and an idle connection that was closed.
+        // The second round recovers from a change of leader, or an idle connection that was closed.
         for _ in 0..2 {
             let open: Vec<usize> = (0..events.len()).filter(|at| is_open(&results[*at])).collect();
             let Some(&first) = open.first() else { break };

@@ -222,7 +222,8 @@ impl WorkerRunner {
         }
     }
 
-    /// A long round is woken by each reply that it gets, which tells it from one that hangs.
+    /// Runs a round, and records each time that it is polled. A long round is woken by every reply
+    /// that it gets, which distinguishes it from one that hangs.
     async fn run_round(
         &self,
         worker: &mut dyn Worker,
