@@ -3,9 +3,38 @@
 /// Names that differ by at most this many letters may be meant for each other.
 pub(super) const SLIPS_MAX: usize = 2;
 
-/// By how many letters one name differs from another. Two that changed places are one.
+/// By how many letters one name differs from another. Two that changed places are one. Any
+/// distance above [`SLIPS_MAX`] is returned as `SLIPS_MAX + 1`.
+///
+/// At startup every variable is compared with every setting, and the exact distance is slow to
+/// compute. Two cheap lower bounds rule out almost all pairs first.
 pub(super) fn slips(one: &str, other: &str) -> usize {
-    strsim::damerau_levenshtein(one, other)
+    let too_many = SLIPS_MAX + 1;
+    if one.chars().count().abs_diff(other.chars().count()) >= too_many
+        || has_too_many_other_letters(one, other)
+    {
+        return too_many;
+    }
+    strsim::damerau_levenshtein(one, other).min(too_many)
+}
+
+/// Whether `one` has more than [`SLIPS_MAX`] letters that `other` lacks, in any order. Each of them
+/// takes an edit. All characters outside ASCII count as the same letter.
+fn has_too_many_other_letters(one: &str, other: &str) -> bool {
+    const NOT_ASCII: usize = 128;
+    let index = |letter: char| (letter as usize).min(NOT_ASCII);
+    let mut available = [0_usize; NOT_ASCII + 1];
+    for letter in other.chars() {
+        available[index(letter)] += 1;
+    }
+    let mut lacking = 0;
+    for letter in one.chars() {
+        match &mut available[index(letter)] {
+            0 => lacking += 1,
+            count => *count -= 1,
+        }
+    }
+    lacking > SLIPS_MAX
 }
 
 /// Whether Kubernetes made the variable for a service whose name begins with a prefix of settings: `HOLDFAST_SERVICE_HOST`,
@@ -17,4 +46,27 @@ pub(super) fn is_service_link(name: &str, value: &str) -> bool {
         rest.split('_').next().is_some_and(|number| number.parse::<u16>().is_ok())
     });
     service || link || port
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Goal: the lower bounds never change a distance that matters. Method: all pairs of short
+    /// names from a small alphabet, against the exact distance.
+    #[test]
+    fn slips_equal_the_exact_distance_up_to_the_limit() {
+        let mut names = vec![String::new()];
+        for shorter in 0..1 + 4 + 16 {
+            let longer = ['A', 'B', 'é', 'ü'].map(|letter| format!("{}{letter}", names[shorter]));
+            names.extend(longer);
+        }
+        names.extend(["ABBA", "BAAB", "AABBéé", "ABABéü"].map(str::to_owned));
+        for one in &names {
+            for other in &names {
+                let exact = strsim::damerau_levenshtein(one, other);
+                assert_eq!(slips(one, other), exact.min(SLIPS_MAX + 1), "{one} and {other}");
+            }
+        }
+    }
 }
