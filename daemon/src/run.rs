@@ -21,7 +21,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use holdfast_admin::{KnownOrders, reports::cluster::PeerList};
+use holdfast_admin::KnownOrders;
 use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_drive_api::{
     node::Node,
@@ -30,7 +30,7 @@ use holdfast_drive_api::{
 use holdfast_engine::{Engine, EngineConfig};
 use holdfast_engine_api::keys::KeySettings;
 use holdfast_fabric::{
-    FabricService, Host, HostConfig, LocalNodeInfo, ProgressWitness, RemoteNode,
+    FabricService, Host, HostConfig, LocalNodeInfo, PeerList, ProgressWitness, RemoteNode,
     wire::auth::CallKey,
 };
 use holdfast_jobs::WorkerRunner;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, future::join_all};
 use holdfast_admin::{
     KnownOrders,
-    reports::{ReportStream, cluster::ReportSource, documents::why},
+    reports::{ReportStream, cluster::ReportSource},
 };
 use holdfast_drive_api::{DriveError, node::Node};
 use holdfast_fabric::{ProgressWitness, RemoteNode, Startup};
@@ -351,8 +351,13 @@ impl StartupNode {
         let question = serde_json::to_string(question).expect("questions are plain values");
         let first = async {
             let mut report = match self {
-                Self::Me(local) => local.report(&question).map_err(why)?,
-                Self::Peer(peer) => peer.report(question).await.map_err(why)?.map_err(why).boxed(),
+                Self::Me(local) => local.report(&question).map_err(DriveError::into_message)?,
+                Self::Peer(peer) => peer
+                    .report(question)
+                    .await
+                    .map_err(DriveError::into_message)?
+                    .map_err(DriveError::into_message)
+                    .boxed(),
             };
             report.try_next().await
         };

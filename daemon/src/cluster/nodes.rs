@@ -5,12 +5,11 @@ use std::{
     sync::Arc,
 };
 
-use holdfast_admin::reports::cluster::PeerList;
 use holdfast_drive_api::{
     node::Node,
     traced::{Side, Traced},
 };
-use holdfast_fabric::RemoteNode;
+use holdfast_fabric::{PeerList, RemoteNode};
 use holdfast_placement::{Layout, NodeSpec};
 use holdfast_types::{NodeIndex, Quorum};
 use parking_lot::Mutex;

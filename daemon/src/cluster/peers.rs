@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use holdfast_admin::{OrderWitness, reports::cluster::PeerList};
+use holdfast_admin::OrderWitness;
 use holdfast_fabric::{
-    Dialer, LocalNodeInfo, ProgressWitness, RemoteConfig, RemoteNode, wire::auth::CallKey,
+    Dialer, LocalNodeInfo, PeerList, ProgressWitness, RemoteConfig, RemoteNode, wire::auth::CallKey,
 };
 use holdfast_macros::dyn_async;
 use holdfast_placement::{Scheme, endpoint::authority_of};

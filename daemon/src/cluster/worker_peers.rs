@@ -1,8 +1,8 @@
 //! The other nodes, as the runner of background workers sees them.
 
 use futures::StreamExt as _;
-use holdfast_admin::reports::cluster::PeerList;
 use holdfast_drive_api::node::Node as _;
+use holdfast_fabric::PeerList;
 use holdfast_jobs::{PeerWorkers, WorkerPeers};
 use holdfast_macros::dyn_async;
 use holdfast_types::{ErrorClass, node_url::authority_of, view::NodeQuestion};

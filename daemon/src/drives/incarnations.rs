@@ -21,11 +21,10 @@ use std::{
 };
 
 use futures::future::join_all;
-use holdfast_admin::reports::cluster::PeerList;
 use holdfast_drive::device::{Disk, read_file};
 use holdfast_drive_api::DriveFacts;
 use holdfast_engine::{Engine, Places};
-use holdfast_fabric::RemoteNode;
+use holdfast_fabric::{PeerList, RemoteNode};
 use holdfast_jobs::{Worker, WorkerError};
 use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, layout::DOCUMENT_BYTES_MAX};

@@ -31,9 +31,10 @@ mod workers;
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_admin::{Admin, reports::cluster::PeerList};
+use holdfast_admin::Admin;
 use holdfast_drive::host::supervisor::{NodeHandle, SeatFigures};
 use holdfast_engine::Engine;
+use holdfast_fabric::PeerList;
 use holdfast_s3_gateway::{GatewayService, activity::Activity, lifecycle::AbandonedCounter};
 use holdfast_services::Services;
 use holdfast_tls::Certs;

@@ -17,10 +17,10 @@ use std::{
 };
 
 use futures::future::join_all;
-use holdfast_admin::reports::cluster::PeerList;
 use holdfast_drive::host::supervisor::{NodeHandle, SeatReport, Trouble};
 use holdfast_drive_api::{DriveReply, DriveRequest, MemberReply, MemberRequest, Standing};
 use holdfast_engine::{Engine, Holdings};
+use holdfast_fabric::PeerList;
 use holdfast_jobs::{Worker, WorkerError};
 use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, PoolSpec};

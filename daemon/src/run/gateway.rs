@@ -4,16 +4,13 @@ use std::sync::Arc;
 
 use holdfast_admin::{
     Admin, AdminConfig, AdminView,
-    reports::{
-        cluster::{ClusterReports, PeerList},
-        documents::Secrets,
-        first_documents,
-    },
+    reports::{cluster::ClusterReports, documents::Secrets, first_documents},
 };
 use holdfast_console::ConsoleConfig;
 use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_engine::Engine;
 use holdfast_engine_api::ObjectStore;
+use holdfast_fabric::PeerList;
 use holdfast_hub::{Hub, PullConfig};
 use holdfast_notify::event::EventSite;
 use holdfast_placement::endpoint::authority_of;

@@ -6,13 +6,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use holdfast_admin::reports::cluster::PeerList;
 use holdfast_drive::{
     acceptance::{is_marked, lost_keys, lost_tail, set_marked},
     device::Disk,
     host::supervisor::{NodeHandle, SeatReport, Trouble},
 };
 use holdfast_engine::Engine;
+use holdfast_fabric::PeerList;
 use holdfast_types::{
     DriveId, NodeIndex, RegisterKey,
     view::{ACCEPT_COMMAND, AcceptOrder, InspectedDrive, LossKind, LossView},

@@ -8,9 +8,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_admin::reports::cluster::PeerList;
 use holdfast_console::{Console, ConsoleConfig, PeerGateways};
 use holdfast_drive_api::node::Node as _;
+use holdfast_fabric::PeerList;
 use holdfast_macros::dyn_async;
 use holdfast_remote::{Connector, HttpClient, TlsSettings};
 use holdfast_tls::{Certs, HTTP_1};

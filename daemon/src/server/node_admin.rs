@@ -2,11 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_admin::{AdminAction, AdminView, reports::cluster::PeerList};
+use holdfast_admin::{AdminAction, AdminView};
 use holdfast_drive::host::supervisor::{NodeHandle, SeatReport};
 use holdfast_drive_api::node::Node as _;
 use holdfast_engine::{Acceptance, Engine, Holdings};
 use holdfast_engine_api::StoreError;
+use holdfast_fabric::PeerList;
 use holdfast_macros::dyn_async;
 use holdfast_types::{
     DriveId, NodeIndex, ScrubOrder, VersionId,

@@ -27,6 +27,15 @@ pub enum DriveError {
 }
 
 impl DriveError {
+    /// The message without the drive's ID, for a call to a node that concerns no drive.
+    #[must_use]
+    pub fn into_message(self) -> String {
+        match self {
+            Self::Failed { message, .. } => message,
+            refused @ Self::Refused { .. } => refused.to_string(),
+        }
+    }
+
     /// The error's class, which tells the caller how to react.
     #[must_use]
     pub const fn class(&self) -> ErrorClass {

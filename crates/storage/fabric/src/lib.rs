@@ -19,10 +19,12 @@
 //! | [`server`] | [`FabricService`]: authenticates peers, and serves their requests |
 //! | [`wire`] | Encoding of requests, replies and errors; frames, keys and signatures |
 //! | [`settings`] | Limits and timeouts, each with its reason |
+//! | `peer_list` | [`PeerList`]: the links to the cluster's other nodes |
 //! | `progress` | The hook that finds stale drives before a session is used |
 //! | `shared_settings` | Settings that must be the same on all nodes |
 
 pub mod client;
+mod peer_list;
 mod progress;
 pub mod server;
 pub mod settings;
@@ -33,6 +35,7 @@ pub use client::{
     LocalNodeInfo, RemoteConfig, RemoteNode,
     dial::{Connection, Dialer, TcpDialer},
 };
+pub use peer_list::PeerList;
 pub use progress::ProgressWitness;
 pub use server::{
     FabricService,

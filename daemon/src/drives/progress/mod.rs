@@ -17,9 +17,8 @@ use std::{
 };
 
 use futures::future::join_all;
-use holdfast_admin::reports::cluster::PeerList;
 use holdfast_drive::{DriveProgress, device::Disk, host::supervisor::NodeHandle};
-use holdfast_fabric::{ProgressWitness, RemoteNode};
+use holdfast_fabric::{PeerList, ProgressWitness, RemoteNode};
 use holdfast_jobs::{Worker, WorkerError, WorkerRunner};
 use holdfast_macros::dyn_async;
 use holdfast_placement::Layout;

@@ -11,8 +11,8 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::{StreamExt as _, future::try_join_all, stream};
 use holdfast_admin::reports::ReportStream;
-use holdfast_admin::reports::documents::{document, one, why};
-use holdfast_drive_api::node::Node as _;
+use holdfast_admin::reports::documents::{document, one};
+use holdfast_drive_api::{DriveError, node::Node as _};
 use holdfast_fabric::{RemoteNode, settings::BULK_CONNECTIONS};
 use holdfast_placement::endpoint::authority_of;
 use holdfast_preflight::{NodeLink, nodes::median};
@@ -136,9 +136,10 @@ async fn look(
 /// How long an answer takes, and how far the clock there is ahead, both in microseconds.
 async fn ask_time(peer: &RemoteNode, clock: &Arc<dyn Clock>) -> Result<(u64, i64), String> {
     let (began, here) = (clock.monotonic_micros(), clock.wall_micros());
-    let mut answer = peer.report(text(&NodeQuestion::Time)).await.map_err(why)?;
+    let mut answer =
+        peer.report(text(&NodeQuestion::Time)).await.map_err(DriveError::into_message)?;
     let there = answer.next().await.ok_or("the peer did not report its time")?;
-    let there = there.map_err(why)?;
+    let there = there.map_err(DriveError::into_message)?;
     let took = clock.monotonic_micros() - began;
     let there: i64 = serde_json::from_slice(&there).map_err(|error| error.to_string())?;
     let middle = i64::try_from(here + took / 2).map_err(|error| error.to_string())?;
@@ -150,10 +151,10 @@ async fn pull(peer: &RemoteNode, bytes: u64) -> Result<(), String> {
     let share = bytes.div_ceil(BULK_CONNECTIONS as u64);
     let one = || async {
         let question = text(&NodeQuestion::Payload(share));
-        let mut parts = peer.report_in_bulk(question).await.map_err(why)?;
+        let mut parts = peer.report_in_bulk(question).await.map_err(DriveError::into_message)?;
         let mut left = share;
         while let Some(part) = parts.next().await {
-            left = left.saturating_sub(part.map_err(why)?.len() as u64);
+            left = left.saturating_sub(part.map_err(DriveError::into_message)?.len() as u64);
         }
         if left == 0 { Ok(()) } else { Err(format!("{left} of {share} bytes did not arrive")) }
     };

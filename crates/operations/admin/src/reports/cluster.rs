@@ -3,14 +3,13 @@
 use std::sync::Arc;
 
 use futures::{StreamExt, future::join_all};
-use holdfast_drive_api::node::Node as _;
-use holdfast_fabric::RemoteNode;
+use holdfast_drive_api::{DriveError, node::Node as _};
+use holdfast_fabric::{PeerList, RemoteNode};
 use holdfast_macros::dyn_async;
-use holdfast_types::{node_url::authority_of, view::NodeQuestion};
-use parking_lot::RwLock;
+use holdfast_types::view::NodeQuestion;
 use tokio_util::sync::CancellationToken;
 
-use super::{NodeReport, NodeReports, ReportStream, documents::why, requests};
+use super::{NodeReport, NodeReports, ReportStream, requests};
 
 /// What a node reports about itself. The daemon implements it.
 pub trait ReportSource: Send + Sync + 'static {
@@ -22,29 +21,6 @@ pub trait ReportSource: Send + Sync + 'static {
     /// # Errors
     /// Why it has none.
     fn answer(&self, question: &NodeQuestion) -> Result<ReportStream, String>;
-}
-
-/// The cluster's other nodes, which change when pools are added and retired. Clones share the list.
-#[derive(Clone, Default)]
-pub struct PeerList(Arc<RwLock<Vec<Arc<RemoteNode>>>>);
-
-impl PeerList {
-    /// The nodes at this moment.
-    #[must_use]
-    pub fn now(&self) -> Vec<Arc<RemoteNode>> {
-        self.0.read().clone()
-    }
-
-    /// Their hosts and ports.
-    #[must_use]
-    pub fn hosts(&self) -> Vec<String> {
-        self.0.read().iter().map(|peer| authority_of(peer.name()).to_owned()).collect()
-    }
-
-    /// Replaces the nodes.
-    pub fn set(&self, peers: Vec<Arc<RemoteNode>>) {
-        *self.0.write() = peers;
-    }
 }
 
 /// This node's reports and those of its peers.
@@ -74,8 +50,8 @@ impl ClusterReports {
     /// What a peer answers.
     async fn ask_peer(peer: &RemoteNode, text: String) -> NodeReport {
         let report = peer.report(text).await;
-        let report = report.map(|parts| parts.map(|part| part.map_err(why)));
-        let report = report.map(StreamExt::boxed).map_err(why);
+        let report = report.map(|parts| parts.map(|part| part.map_err(DriveError::into_message)));
+        let report = report.map(StreamExt::boxed).map_err(DriveError::into_message);
         NodeReport { node: peer.name().to_owned(), report }
     }
 }

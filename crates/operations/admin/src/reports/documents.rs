@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use futures::{StreamExt as _, future::ready, stream};
-use holdfast_drive_api::DriveError;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -10,14 +9,6 @@ use super::ReportStream;
 
 /// What stands in the place of a secret.
 const HIDDEN: &str = "[secret]";
-
-/// Why another node says nothing. The error of its fabric names a drive, which a report has none of.
-pub fn why(error: DriveError) -> String {
-    match error {
-        DriveError::Failed { message, .. } => message,
-        refused @ DriveError::Refused { .. } => refused.to_string(),
-    }
-}
 
 /// A document.
 ///

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use holdfast_drive_api::node::Node as _;
+use holdfast_drive_api::{DriveError, node::Node as _};
 use holdfast_fabric::RemoteNode;
 use holdfast_s3_gateway::activity::Activity;
 use holdfast_types::view::{FeedNotice, RequestFilter, RequestView};
@@ -113,7 +113,7 @@ impl PeerFeed {
             }
             match self.peer.report(self.question.clone()).await {
                 Ok(documents) => {
-                    let documents = documents.map(|part| part.map_err(documents::why));
+                    let documents = documents.map(|part| part.map_err(DriveError::into_message));
                     self.documents = Some(documents.boxed());
                     if std::mem::take(&mut self.is_away) {
                         return self.notice(String::new(), true);
@@ -121,7 +121,7 @@ impl PeerFeed {
                 }
                 Err(error) if !self.is_away => {
                     self.is_away = true;
-                    return self.notice(documents::why(error), false);
+                    return self.notice(error.into_message(), false);
                 }
                 Err(_) => {}
             }
