@@ -3,11 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use holdfast_engine_api::keys::KeyRing;
+use holdfast_services::openid::WebIdentity;
 use holdfast_types::seam::{Clock, Random};
 
-use crate::{
-    activity::Activity, identity::LdapDirectory, proxies::TrustedProxies, sts::WebIdentity,
-};
+use crate::{activity::Activity, identity::LdapDirectory, proxies::TrustedProxies};
 
 /// The default region, which is also the one that clients assume unless they are configured.
 pub(crate) const REGION_DEFAULT: &str = "us-east-1";

@@ -98,13 +98,13 @@ fn array(documents: &[Bytes]) -> Bytes {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_services::NodeSecret;
     use tokio::{
         io::{AsyncReadExt as _, AsyncWriteExt as _},
         net::TcpListener,
     };
 
     use super::*;
-    use crate::config::NodeSecret;
 
     /// Goal: a server gets what it needs to take the requests, and its answer decides whether they are sent again. Method: a
     /// server that answers with several statuses, and one that is not there.

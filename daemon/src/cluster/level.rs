@@ -10,13 +10,13 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use holdfast_admin::LevelControl;
 use holdfast_drive_api::node::Node as _;
 use holdfast_engine::Engine;
 use holdfast_engine_api::StoreError;
 use holdfast_fabric::{Host, PeerList, RemoteNode};
 use holdfast_macros::dyn_async;
 use holdfast_proto::{v1, value};
+use holdfast_services::control::LevelControl;
 use holdfast_types::{
     ClusterId, ClusterLevel, SharedLevel, node_url::authority_of, view::LevelView,
 };

@@ -5,9 +5,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use holdfast_services::NodeSecret;
 use http::{HeaderValue, Uri};
 
-use super::{NodeSecret, secrets::PASSWORD_CHARS_MIN, web_url::web_url};
+use super::{secrets::PASSWORD_CHARS_MIN, web_url::web_url};
 use crate::failure::FatalError;
 
 /// Where every request is told.

@@ -8,10 +8,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use holdfast_services::NodeSecret;
 use rustix::{fs::Mode, process::umask};
 
 use crate::{
-    config::{NodeSecret, RootKeys, env_file, minio, settings_files::USUAL},
+    config::{RootKeys, env_file, minio, settings_files::USUAL},
     failure::FatalError,
     system::clock_and_random::draw_secret,
 };

@@ -2,8 +2,8 @@
 
 use holdfast_hub::PullSettings;
 use holdfast_s3_gateway::is_new_bucket_name;
+use holdfast_services::NodeSecret;
 
-use super::secrets::NodeSecret;
 use crate::failure::FatalError;
 
 /// Where the hub fetches missing models.

@@ -5,11 +5,12 @@ use std::time::Duration;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use holdfast_engine_api::keys::{Key, is_key_name};
 use holdfast_s3_gateway::config::DefaultEncryption;
+use holdfast_services::NodeSecret;
 use holdfast_types::amount::parse_duration;
 
 use crate::failure::FatalError;
 
-use super::{secrets::NodeSecret, vault::VaultSettings};
+use super::vault::VaultSettings;
 
 /// MinIO's settings for key servers that Holdfast cannot use.
 const KEY_SERVERS: [&str; 2] = ["MINIO_KMS_KES_ENDPOINT", "MINIO_KMS_SERVER"];

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use holdfast_services::NodeSecret;
 use holdfast_types::amount::parse_duration;
 use http::uri::Authority;
 use ldap3::ldap_escape;
 
-use super::{openid::parse_switch, secrets::NodeSecret};
+use super::openid::parse_switch;
 use crate::failure::FatalError;
 
 const SERVER_ADDR: &str = "HOLDFAST_LDAP_SERVER_ADDR";

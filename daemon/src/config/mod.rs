@@ -43,11 +43,9 @@ use holdfast_placement::{
 use holdfast_preflight::env_file;
 use holdfast_remote::{Connector, OutboundGuard, ProxySettings, TrustedCas};
 use holdfast_s3_gateway::TrustedProxies;
+use holdfast_services::NodeSecret;
 
-pub use self::{
-    address::Listen,
-    secrets::{NodeSecret, RootKeys},
-};
+pub use self::{address::Listen, secrets::RootKeys};
 
 use crate::failure::FatalError;
 

@@ -6,9 +6,10 @@ use std::{
     path::PathBuf,
 };
 
+use holdfast_services::NodeSecret;
 use http::Uri;
 
-use super::{NodeSecret, web_url::web_url};
+use super::web_url::web_url;
 use crate::failure::FatalError;
 
 const CONFIG_URL: &str = "HOLDFAST_OPENID_CONFIG_URL";

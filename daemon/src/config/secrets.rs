@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use holdfast_fabric::wire::auth::SECRET_BYTES_MIN;
+use holdfast_services::NodeSecret;
 
 use crate::failure::FatalError;
 
@@ -24,16 +25,6 @@ pub struct RootKeys {
 impl std::fmt::Debug for RootKeys {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "RootKeys({}, ..)", self.user)
-    }
-}
-
-/// The cluster secret, or a token; never printed.
-#[derive(Clone, PartialEq, Eq)]
-pub struct NodeSecret(pub String);
-
-impl std::fmt::Debug for NodeSecret {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Secret(..)")
     }
 }
 

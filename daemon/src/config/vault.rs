@@ -2,10 +2,9 @@
 
 use std::path::PathBuf;
 
-use super::{
-    secrets::{NodeSecret, VAULT_TOKEN_FILE as TOKEN_FILE},
-    web_url::web_url,
-};
+use holdfast_services::NodeSecret;
+
+use super::{secrets::VAULT_TOKEN_FILE as TOKEN_FILE, web_url::web_url};
 use crate::failure::FatalError;
 
 const URL: &str = "HOLDFAST_KMS_VAULT_URL";

@@ -18,10 +18,11 @@ use holdfast_admin::{Admin, reports::keys};
 use holdfast_engine_api::keys::{KeyRing, KeySettings, LocalRootKey, RootKey};
 use holdfast_jobs::{Worker, WorkerError, WorkerRunner};
 use holdfast_macros::dyn_async;
+use holdfast_services::NodeSecret;
 
 use self::vault::Vault;
 use crate::{
-    config::{Config, NodeSecret, kms::NamedKey},
+    config::{Config, kms::NamedKey},
     failure::FatalError,
 };
 

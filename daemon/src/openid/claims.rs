@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_s3_gateway::sts::{WebClaims, WebIdentityError};
+use holdfast_services::openid::{WebClaims, WebIdentityError};
 use serde_json::{Map, Value};
 
 /// How far the clocks of provider and node may be apart.

@@ -3,8 +3,8 @@
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use holdfast_console::{CodeExchange, LoginProvider, ProviderTokens};
 use holdfast_macros::dyn_async;
+use holdfast_services::openid::{CodeExchange, LoginProvider, ProviderTokens};
 use holdfast_sigv4::text;
 use http::{Request, Uri, header};
 use serde_json::Value;

@@ -21,7 +21,7 @@ mod userinfo;
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use holdfast_remote::HttpClient;
-use holdfast_s3_gateway::sts::{WebClaims, WebIdentityError};
+use holdfast_services::openid::{WebClaims, WebIdentityError};
 use holdfast_types::seam::Clock;
 use http::Uri;
 

@@ -3,10 +3,9 @@
 use std::{cmp::Reverse, sync::Arc};
 
 use futures::future::join_all;
-use holdfast_console::LoginProvider;
 use holdfast_macros::dyn_async;
 use holdfast_remote::HttpClient;
-use holdfast_s3_gateway::sts::{WebClaims, WebIdentity, WebIdentityError};
+use holdfast_services::openid::{LoginProvider, WebClaims, WebIdentity, WebIdentityError};
 use holdfast_types::seam::Clock;
 use serde_json::Value;
 

@@ -1,7 +1,7 @@
 //! Claims from a provider's UserInfo endpoint (OpenID Connect Core 1.0, section 5.3).
 
 use bytes::Bytes;
-use holdfast_s3_gateway::sts::WebIdentityError;
+use holdfast_services::openid::WebIdentityError;
 use http::{Request, StatusCode, header};
 use serde_json::{Map, Value};
 

@@ -4,9 +4,9 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures::future::join_all;
-use holdfast_admin::{CommandOptions, LevelControl as _};
 use holdfast_engine_api::StoreError;
 use holdfast_placement::{DriveSlot, Layout, PoolState, SetLayout};
+use holdfast_services::control::{CommandOptions, LevelControl as _};
 use holdfast_types::{
     ClusterLevel, DriveId, Quorum, SetIndex,
     limits::SET_SILENCE_MIN,

@@ -11,13 +11,13 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::join_all;
-use holdfast_admin::CommandOptions;
 use holdfast_drive_api::{DriveRequest, MemberRequest};
 use holdfast_engine_api::StoreError;
 use holdfast_placement::{
     DriveSlot, Layout, NamedVolumes, Pool, PoolChange, PoolSpace, PoolSpec, PoolState, Scheme,
     parse_volumes,
 };
+use holdfast_services::control::CommandOptions;
 use holdfast_types::{NodeIndex, Quorum, amount::show_bytes, view::PoolPlanView};
 
 use super::{PoolManager, invalid, refused, shorten, view::plan_view};

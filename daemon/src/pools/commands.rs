@@ -1,12 +1,12 @@
 //! Operators' commands. Each is planned on the current layout, and stores a new map.
 
-use holdfast_admin::{CommandOptions, MoveControl, PoolCommand, PoolControl};
 use holdfast_engine_api::{ObjectStore as _, StoreError};
 use holdfast_macros::dyn_async;
 use holdfast_placement::{
     Layout, MapReason, PlanError, PoolChange, PoolMap, PoolPlan, PoolSpace, PoolState,
     parse_volumes,
 };
+use holdfast_services::control::{CommandOptions, MoveControl, PoolCommand, PoolControl};
 use holdfast_types::{
     ClusterLevel,
     amount::show_bytes,

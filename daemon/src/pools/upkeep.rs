@@ -4,12 +4,12 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use holdfast_admin::CommandOptions;
 use holdfast_drive_api::node::Node as _;
 use holdfast_engine_api::StoreError;
 use holdfast_jobs::{Worker, WorkerError, WorkerScope};
 use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, NamedVolumes, PoolChange, PoolSpec, needs_rebalance};
+use holdfast_services::control::CommandOptions;
 use holdfast_types::{ClusterLevel, SetIndex, moves::PoolProof};
 use tokio::sync::watch;
 

@@ -23,13 +23,13 @@ use holdfast_iam::directory::{
     Directory, Parent, SealingKeys, limits,
     sessions::{self, SessionError, SessionRequest},
 };
+use holdfast_services::openid::WebIdentity;
 use holdfast_types::seam::{Clock, Random};
 use http::{HeaderValue, Response, StatusCode, request::Parts};
 use http_body_util::{BodyExt as _, Limited};
 use s3s::{Body, S3Result};
 use sha2::{Digest as _, Sha256};
 
-pub use self::web::{WebClaims, WebIdentity, WebIdentityError};
 pub(crate) use self::{answer::refused, ldap::LdapSignIn};
 use self::{
     answer::{StsResult, answer},

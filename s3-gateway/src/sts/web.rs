@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_iam::directory::{Directory, ExternalUser, Parent, limits, sessions::SessionRequest};
-use holdfast_macros::dyn_async;
+use holdfast_services::openid::{WebClaims, WebIdentityError};
 use s3s::S3Result;
 
 use super::{
@@ -21,81 +21,15 @@ const ACTION: &str = "sts:AssumeRoleWithWebIdentity";
 /// The most unknown policies that an error names. The claim may list hundreds of groups.
 const NAMES_SHOWN_MAX: usize = 10;
 
-/// The verified claims of an identity provider's token.
-#[derive(Debug, Clone, Default)]
-pub struct WebClaims {
-    /// The provider's name, which prefixes the names of its users, such as `idp.example`.
-    pub provider: String,
-    /// The user's ID at the provider.
-    pub subject: String,
-    /// The client ID that the token was issued for.
-    pub audience: String,
-    /// Names of the policies that the user has here.
-    pub policies: Vec<String>,
-    /// The values of condition keys such as `jwt:email`. A list has one line for each value.
-    pub claims: BTreeMap<String, String>,
-    /// When the token expires, in seconds since 1970.
-    pub expires: u64,
-    /// When the token was issued, in seconds since 1970; 0 if it does not say.
-    pub issued: u64,
-}
-
-impl WebClaims {
-    /// Marks the session of a pod or CI job: its provider has no sign-in page, and all of its
-    /// tokens get the same policies.
-    pub const WORKLOAD_CLAIM: &str = "holdfast:workload";
-}
-
-/// Why a token is rejected, with a message for its sender. The variant determines the error code,
-/// which tells clients whether to retry.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum WebIdentityError {
-    /// The token will never be accepted.
-    #[error("{0}")]
-    Invalid(String),
-    /// The token is genuine, but gives its user no policies.
-    #[error("{message}")]
-    NoPolicies {
-        /// `PROVIDER/SUBJECT`.
-        user: String,
-        /// The client ID that the token matched.
-        client: String,
-        /// See [`WebClaims::issued`].
-        issued: u64,
-        /// The cause and the fix.
-        message: String,
-    },
-    /// The token has expired. A new one may be accepted.
-    #[error("{0}")]
-    Expired(String),
-    /// The provider is unreachable. The same token may be accepted later.
-    #[error("{0}")]
-    Unreachable(String),
-}
-
-impl WebIdentityError {
-    /// The error code (STS API, AssumeRoleWithWebIdentity, "Errors").
-    const fn code(&self) -> &'static str {
-        match self {
-            Self::Invalid(_) | Self::NoPolicies { .. } => "InvalidIdentityToken",
-            Self::Expired(_) => "ExpiredTokenException",
-            Self::Unreachable(_) => "IDPCommunicationError",
+/// The error code (STS API, AssumeRoleWithWebIdentity, "Errors").
+const fn error_code(error: &WebIdentityError) -> &'static str {
+    match error {
+        WebIdentityError::Invalid(_) | WebIdentityError::NoPolicies { .. } => {
+            "InvalidIdentityToken"
         }
+        WebIdentityError::Expired(_) => "ExpiredTokenException",
+        WebIdentityError::Unreachable(_) => "IDPCommunicationError",
     }
-}
-
-/// Verifies tokens of the identity providers that the operator trusts.
-#[dyn_async]
-pub trait WebIdentity: Send + Sync + 'static {
-    /// The claims of a token. `access_token` is for the provider's UserInfo endpoint.
-    ///
-    /// # Errors
-    /// When the token is rejected or cannot be verified.
-    async fn verify(
-        &self,
-        token: &str,
-        access_token: Option<&str>,
-    ) -> Result<WebClaims, WebIdentityError>;
 }
 
 impl TokenService {
@@ -154,7 +88,7 @@ impl TokenService {
             let said = WebClaims { claims, issued: *issued, ..WebClaims::default() };
             self.record_token(user, &said, 0).await?;
         }
-        let mut said = said.map_err(|error| invalid(error.code(), error.to_string()))?;
+        let mut said = said.map_err(|error| invalid(error_code(&error), error.to_string()))?;
         said.claims.insert(ExternalUser::CLIENT_CLAIM.to_owned(), said.audience.clone());
         let user = format!("{}/{}", said.provider, said.subject);
         self.record_token(&user, &said, duration(field)?).await?;

@@ -5,10 +5,8 @@ use std::{net::IpAddr, sync::Arc};
 
 use crate::support::{Call, Harness, get, put, sign};
 use holdfast_macros::dyn_async;
-use holdfast_s3_gateway::{
-    activity::{Activity, ClientAddress},
-    sts::{WebClaims, WebIdentity, WebIdentityError},
-};
+use holdfast_s3_gateway::activity::{Activity, ClientAddress};
+use holdfast_services::openid::{WebClaims, WebIdentity, WebIdentityError};
 use holdfast_types::{
     seam::ManualClock,
     view::{RequestView, UserOrder},

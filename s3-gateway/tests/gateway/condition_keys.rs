@@ -8,11 +8,8 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use holdfast_iam::directory::{Change, Directory};
 use holdfast_macros::dyn_async;
-use holdfast_s3_gateway::{
-    TrustedProxies,
-    activity::ClientAddress,
-    sts::{WebClaims, WebIdentity, WebIdentityError},
-};
+use holdfast_s3_gateway::{TrustedProxies, activity::ClientAddress};
+use holdfast_services::openid::{WebClaims, WebIdentity, WebIdentityError};
 use http::Request;
 use http_body_util::{BodyExt as _, Full};
 use serde_json::{Value, json};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::support::{ACCESS_KEY, Answer, Call, Harness, now};
 use holdfast_macros::dyn_async;
-use holdfast_s3_gateway::sts::{WebClaims, WebIdentity, WebIdentityError};
+use holdfast_services::openid::{WebClaims, WebIdentity, WebIdentityError};
 
 /// A call with these parameters in its body.
 fn form(parameters: &str) -> Call {

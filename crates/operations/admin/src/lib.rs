@@ -17,8 +17,6 @@
 //! | `minio` | `/minio/admin/v3/...` |
 //! | `operations` | [`Admin`], which both APIs call |
 //! | `cluster` | [`AdminView`] and [`AdminAction`]: drives, healing and scrubs |
-//! | `level` | [`LevelControl`]: the cluster level |
-//! | `pools` | [`PoolControl`]: adding, emptying and rebalancing pools |
 //! | `users` | users, groups, policies and access keys |
 //! | `kms` | the key ring for encryption at rest |
 //! | `kms_rewrap` | the bucket job that rewraps object keys |
@@ -46,10 +44,8 @@ mod kms;
 mod kms_removal;
 mod kms_rewrap;
 mod kms_usage;
-mod level;
 mod minio;
 mod operations;
-mod pools;
 pub mod provision;
 mod quota;
 mod replay_guard;
@@ -66,10 +62,8 @@ mod users;
 
 pub use cluster::{AdminAction, AdminView};
 pub use import::import_marks;
-pub use level::LevelControl;
 pub use minio::cluster::uuid;
 pub use operations::{Admin, AdminConfig};
-pub use pools::{CommandOptions, MoveControl, PoolCommand, PoolControl};
 pub use replay_guard::{KnownOrders, OrderWitness};
 pub use replication::watch_destinations;
 pub use service::install;

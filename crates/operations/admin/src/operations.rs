@@ -15,7 +15,11 @@ use holdfast_s3_gateway::{
     },
 };
 use holdfast_services::{
-    Services, destinations::DestinationRegistry, events::Notifier, site::SiteDocument,
+    Services,
+    control::{LevelControl, PoolControl},
+    destinations::DestinationRegistry,
+    events::Notifier,
+    site::SiteDocument,
     usage::UsageCounter,
 };
 use holdfast_types::{
@@ -26,8 +30,6 @@ use holdfast_types::{
 use crate::{
     cluster::AdminView,
     health::ClusterHealth,
-    level::LevelControl,
-    pools::PoolControl,
     replay_guard::{KnownOrders, NodeHosts, OrderWitness, ReplayGuard},
     reports::{self, NodeReport, NodeReports},
     restart::RestartTurn,

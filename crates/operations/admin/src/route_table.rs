@@ -9,6 +9,7 @@ use holdfast_replication::{
     verify::{REPAIR, VERIFY},
 };
 use holdfast_s3_gateway::admin::AdminBody;
+use holdfast_services::control::{MoveControl::*, PoolCommand::*};
 use holdfast_types::{
     ScrubOrder,
     view::{NodeQuestion, TicketView},
@@ -29,11 +30,14 @@ use crate::{
         pools::PoolCall,
         refusals::{self, refuse},
     },
-    pools::{MoveControl::*, PoolCommand::*},
     quota,
     replication::{self, blocking::unblock},
     response::{ResponseForm, json, typed},
-    route::{AdminApi, AdminRoute, HandlerInput, ReplayRule, ReplayRule::*, RouteAccess::*},
+    route::{
+        AdminApi, AdminRoute, HandlerInput,
+        ReplayRule::{self, *},
+        RouteAccess::*,
+    },
     routes::{
         self, accept,
         cluster::{self, act, drive_id},

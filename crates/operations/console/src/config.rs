@@ -7,6 +7,7 @@ use holdfast_admin::reports::NodeReports;
 use holdfast_engine_api::ObjectStore;
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::{GatewayService, TrustedProxies};
+use holdfast_services::openid::LoginProvider;
 use holdfast_types::seam::{Clock, Random};
 use http::{Request, StatusCode};
 
@@ -69,51 +70,4 @@ pub trait PeerGateways: Send + Sync + 'static {
     /// # Errors
     /// Why the node did not respond.
     async fn send(&self, request: Request<Bytes>) -> Result<(StatusCode, Bytes), String>;
-}
-
-/// An authorization code, with the values that it was requested with.
-pub struct CodeExchange<'a> {
-    /// The code.
-    pub code: &'a str,
-    /// The PKCE code verifier.
-    pub verifier: &'a str,
-    /// Where the provider sent the browser.
-    pub redirect_uri: &'a str,
-}
-
-/// The tokens that a provider issues for a code. They are not verified yet.
-pub struct ProviderTokens {
-    /// The ID token.
-    pub id_token: String,
-    /// The access token, if it is needed for the UserInfo endpoint.
-    pub access_token: Option<String>,
-}
-
-/// An OpenID Connect provider's side of the authorization code flow.
-#[dyn_async]
-pub trait LoginProvider: Send + Sync + 'static {
-    /// Identifies the provider on every node.
-    fn id(&self) -> &str;
-
-    /// Its name on the sign-in page; `None` if it is known to have no sign-in for people.
-    fn label(&self) -> Option<&str>;
-
-    /// The URL that ends the user's session at the provider, with `parameters` and the client id.
-    /// `None` if the provider has no such page.
-    ///
-    /// # Errors
-    /// Why the provider cannot be used.
-    async fn sign_out_url(&self, parameters: &[(&str, &str)]) -> Result<Option<String>, String>;
-
-    /// The URL of the provider's sign-in page, with `parameters`, client id and scopes.
-    ///
-    /// # Errors
-    /// Why the provider cannot be used, for an unauthenticated user.
-    async fn authorization_url(&self, parameters: &[(&str, &str)]) -> Result<String, String>;
-
-    /// Exchanges a code for tokens.
-    ///
-    /// # Errors
-    /// Why there is no token, for an unauthenticated user.
-    async fn redeem(&self, exchange: CodeExchange<'_>) -> Result<ProviderTokens, String>;
 }

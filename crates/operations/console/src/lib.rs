@@ -49,6 +49,6 @@ mod sign_outs;
 mod stored_tokens;
 mod zip;
 
-pub use config::{CodeExchange, ConsoleConfig, LoginProvider, PeerGateways, ProviderTokens};
+pub use config::{ConsoleConfig, PeerGateways};
 pub use message::ConsoleBody;
 pub use service::Console;

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use holdfast_services::openid::{CodeExchange, LoginProvider, ProviderTokens};
 use http::{HeaderMap, StatusCode, request::Parts};
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
@@ -13,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::{
     client::{UserClient, UserKeys},
-    config::{CodeExchange, ConsoleConfig, LoginProvider, ProviderTokens},
+    config::ConsoleConfig,
     cookie::EncryptedCookie,
     message::{ConsoleError, ConsoleResult, json_response},
     session::{ProviderSession, credential_seconds, uses_https},

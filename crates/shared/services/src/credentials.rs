@@ -9,6 +9,16 @@ pub trait CredentialSource: Send + Sync + 'static {
     async fn secret_key(&self, access_key: &str) -> Option<String>;
 }
 
+/// The cluster secret, or a token; never printed.
+#[derive(Clone, PartialEq, Eq)]
+pub struct NodeSecret(pub String);
+
+impl std::fmt::Debug for NodeSecret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Secret(..)")
+    }
+}
+
 /// The keys that the nodes were started with. Who has them may do everything.
 #[derive(Clone)]
 pub struct RootCredentials {

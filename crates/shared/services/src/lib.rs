@@ -6,6 +6,7 @@
 //! | [`users`] | [`Users`], the directory of users |
 //! | `caller`, `credentials` | the owner of an access key; root's keys and the cluster's secrets |
 //! | `external` | [`LdapDirectory`], and the records of users who sign in elsewhere |
+//! | [`openid`] | the interfaces to OpenID Connect providers |
 //! | `token_order` | the newest token of each OpenID user |
 //! | [`site`] | the role in a pair of sites, and the other site's key |
 //! | [`events`] | bucket notifications: rules, targets and listeners |
@@ -13,15 +14,18 @@
 //! | `encrypted_entries` | the stored form of targets and destinations |
 //! | [`usage`] | the last known usage of all buckets |
 //! | [`settings_cache`] | parsed bucket settings |
+//! | [`control`] | the interfaces through which the admin API changes pools, drives and the level |
 //! | `refresh` | the workers that keep this node's copies current |
 
 mod caller;
 mod config;
+pub mod control;
 mod credentials;
 pub mod destinations;
 mod encrypted_entries;
 pub mod events;
 mod external;
+pub mod openid;
 mod refresh;
 mod services;
 pub mod settings_cache;
@@ -32,7 +36,7 @@ pub mod users;
 
 pub use caller::Caller;
 pub use config::ServicesConfig;
-pub use credentials::{ClusterSecrets, CredentialSource, RootCredentials};
+pub use credentials::{ClusterSecrets, CredentialSource, NodeSecret, RootCredentials};
 pub use external::LdapDirectory;
 pub use services::Services;
 pub use users::Users;

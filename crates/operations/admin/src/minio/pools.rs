@@ -4,14 +4,12 @@ use holdfast_s3_gateway::admin::{
     AdminRequest,
     error::{AdminResult, invalid},
 };
+use holdfast_services::control::{CommandOptions, MoveControl, PoolCommand};
 use holdfast_types::view::{ClusterView, PoolPhase, PoolStatus, PoolsView};
 use serde_json::{Value, json};
 
 use super::{refusals, rfc_3339};
-use crate::{
-    operations::Admin,
-    pools::{CommandOptions, MoveControl, PoolCommand},
-};
+use crate::operations::Admin;
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
 

@@ -6,15 +6,11 @@ use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
     error::{AdminResult, invalid},
 };
+use holdfast_services::control::{CommandOptions, MoveControl, PoolCommand};
 use holdfast_types::SetIndex;
 use http::Response;
 
-use crate::{
-    operations::Admin,
-    pools::{CommandOptions, MoveControl, PoolCommand},
-    response,
-    route::AdminApi,
-};
+use crate::{operations::Admin, response, route::AdminApi};
 
 /// Returns the plan of a command, and starts it unless this is a dry run.
 pub(crate) async fn command(

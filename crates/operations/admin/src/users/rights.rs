@@ -18,9 +18,8 @@ use holdfast_s3_gateway::{
         error::{AdminError, AdminResult, denied},
     },
     identity::Caller,
-    sts::WebClaims,
 };
-use holdfast_services::users::UsersError;
+use holdfast_services::{openid::WebClaims, users::UsersError};
 
 use super::{
     order::{DirectoryOrder, OrderPrecondition},

@@ -49,7 +49,7 @@ pub enum MoveControl {
     FinishBackup,
 }
 
-/// The pools of a cluster. The daemon implements it, because it formats drives on other nodes.
+/// The pools of a cluster. The node implements it, because it formats drives on other nodes.
 #[dyn_async]
 pub trait PoolControl: Send + Sync + 'static {
     /// The pools and the move. This responds however degraded the cluster is.
