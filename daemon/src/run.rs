@@ -21,7 +21,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use holdfast_admin::KnownOrders;
+use holdfast_admin::{EngineAdmin, KnownOrders};
 use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_drive_api::{
     node::Node,
@@ -292,7 +292,8 @@ impl Process {
         let level = self.level_keeper(&engine, levels);
         let manager = self.pool_manager(&level, &members, pools, Some(startup.clone()));
         let reconciler = self.reconciler(&manager, &startup, my_index, &drives);
-        let admin = Arc::new(NodeAdmin::new(&reconciler));
+        let control = Arc::new(NodeAdmin::new(&reconciler));
+        let admin = Arc::new(EngineAdmin { engine: engine.clone(), drives: Some(control) });
         let drives = Some(drives);
         let seats = drives.clone();
         startup.report_by(self.open_s3(&router, &engine, admin, &level, seats, &sizes, &manager));
@@ -456,7 +457,8 @@ impl Process {
         let others = members.others.clone();
         let level = self.level_keeper(&engine, LevelNodes { me: None, others: others.clone() });
         let manager = self.pool_manager(&level, &members, &[], None);
-        self.open_s3(&router, &engine, engine.clone(), &level, None, &sizes, &manager);
+        let admin = Arc::new(EngineAdmin { engine: engine.clone(), drives: None });
+        self.open_s3(&router, &engine, admin, &level, None, &sizes, &manager);
         self.workers.start(DriveLocator::new(engine.clone(), others));
         let (drives, asking) = (None, Vec::new());
         Ok(Running {

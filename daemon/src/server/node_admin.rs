@@ -1,19 +1,17 @@
-//! The administration of this node: the engine's view for operators, and their orders for the node's drives.
+//! [`NodeAdmin`]: operators' commands for the drives of this node.
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_admin::{AdminAction, AdminView};
 use holdfast_drive::host::supervisor::{NodeHandle, SeatReport};
 use holdfast_drive_api::node::Node as _;
-use holdfast_engine::{Acceptance, Engine, Holdings};
+use holdfast_engine::{Engine, Holdings};
 use holdfast_engine_api::StoreError;
 use holdfast_fabric::PeerList;
 use holdfast_macros::dyn_async;
+use holdfast_services::control::DriveControl;
 use holdfast_types::{
-    DriveId, NodeIndex, ScrubOrder, VersionId,
-    view::{
-        AcceptOrder, ClusterView, HealView, InspectedDrive, ObjectView, QuarantineView, ScrubView,
-    },
+    DriveId, NodeIndex,
+    view::{AcceptOrder, ClusterView, InspectedDrive},
 };
 
 use crate::{
@@ -115,58 +113,42 @@ impl NodeAdmin {
 }
 
 #[dyn_async]
-impl AdminView for NodeAdmin {
-    async fn cluster(&self) -> ClusterView {
-        let mut view = self.engine.overview.cluster().await;
+impl DriveControl for NodeAdmin {
+    fn add_details(&self, view: &mut ClusterView) {
         let peers = self.peers.now();
         for node in view.nodes.iter_mut().filter(|node| !node.answers) {
             let peer = peers.iter().find(|peer| peer.name() == node.node);
             node.detail = peer.and_then(|peer| peer.why_down()).unwrap_or_default();
         }
-        let mut warnings = failure_domains::of_cluster(
-            &self.engine.membership.current_layout(),
-            &self.incarnations,
-        );
-        warnings.extend(peers.iter().filter_map(|peer| peer.unlike()));
-        ClusterView { warnings, ..view }
+        let layout = self.engine.membership.current_layout();
+        view.warnings = failure_domains::of_cluster(&layout, &self.incarnations);
+        view.warnings.extend(peers.iter().filter_map(|peer| peer.unlike()));
     }
 
-    async fn locate(
-        &self,
-        bucket: &str,
-        key: &[u8],
-        version: Option<VersionId>,
-    ) -> Result<ObjectView, StoreError> {
-        self.engine.overview.locate(bucket, key, version).await
+    async fn take_offline(&self, drive: DriveId) -> Result<String, StoreError> {
+        let spare = self.spare_of(drive).await;
+        let confirmation = self.desired(drive, DesiredState::Offline, "will be taken offline")?;
+        self.wait_until_offline(drive).await;
+        Ok(match spare {
+            Some((set, Some(0) | None)) => format!(
+                "{confirmation}; set {set} cannot accept writes until this drive or another one \
+                 is back"
+            ),
+            _ => confirmation,
+        })
     }
 
-    async fn heal(&self) -> HealView {
-        self.engine.overview.heal()
+    async fn bring_online(&self, drive: DriveId) -> Result<String, StoreError> {
+        self.desired(drive, DesiredState::Online, "will be brought online")
     }
 
-    async fn heal_version(
-        &self,
-        bucket: &str,
-        key: &[u8],
-        version: VersionId,
-    ) -> Result<Option<String>, StoreError> {
-        self.engine.comparisons.heal_version(bucket, key, version).await
-    }
-
-    async fn repairs_before_stop(&self, node: &str) -> Vec<holdfast_engine::PendingRepairs> {
-        self.engine.overview.repairs_before_stop(node).await
-    }
-
-    async fn scrub(&self) -> ScrubView {
-        self.engine.scrubs.order(ScrubOrder::Status).await
-    }
-
-    async fn quarantine(&self) -> QuarantineView {
-        self.engine.quarantine.view().await
-    }
-
-    fn acceptance(&self) -> Option<Acceptance> {
-        Some(self.engine.acceptance())
+    async fn replace(&self, drive: DriveId) -> Result<String, StoreError> {
+        let holdings = if self.serves(drive) { Holdings::Served } else { Holdings::Lost };
+        if let Some((set, _)) = self.engine.membership.current_layout().slot_of(drive) {
+            self.engine.membership.check_replaceable(set.index, drive, holdings).await?;
+        }
+        let what = "will have its files moved aside and be replaced with a new drive";
+        self.desired(drive, DesiredState::Replace, what)
     }
 
     async fn accept_drives(&self, order: AcceptOrder) -> Result<Vec<InspectedDrive>, String> {
@@ -175,40 +157,5 @@ impl AdminView for NodeAdmin {
 
     fn unfinished_acceptance(&self) -> Option<String> {
         self.acceptance.warning()
-    }
-
-    async fn act(&self, action: AdminAction) -> Result<String, StoreError> {
-        match action {
-            AdminAction::DriveOffline(drive) => {
-                let spare = self.spare_of(drive).await;
-                let confirmation =
-                    self.desired(drive, DesiredState::Offline, "will be taken offline")?;
-                self.wait_until_offline(drive).await;
-                Ok(match spare {
-                    Some((set, Some(0) | None)) => {
-                        format!(
-                            "{confirmation}; set {set} cannot accept writes until this drive or \
-                             another one is back"
-                        )
-                    }
-                    _ => confirmation,
-                })
-            }
-            AdminAction::DriveOnline(drive) => {
-                self.desired(drive, DesiredState::Online, "will be brought online")
-            }
-            AdminAction::DriveReplace(drive) => {
-                let holdings = if self.serves(drive) { Holdings::Served } else { Holdings::Lost };
-                if let Some((set, _)) = self.engine.membership.current_layout().slot_of(drive) {
-                    self.engine.membership.check_replaceable(set.index, drive, holdings).await?;
-                }
-                self.desired(
-                    drive,
-                    DesiredState::Replace,
-                    "will have its files moved aside and be replaced with a new drive",
-                )
-            }
-            other => AdminView::act(self.engine.as_ref(), other).await,
-        }
     }
 }

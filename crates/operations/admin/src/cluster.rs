@@ -1,8 +1,11 @@
 //! The drives and sets of a cluster, as operators see and change them.
 
+use std::sync::Arc;
+
 use holdfast_engine::{Acceptance, Engine, PendingRepairs};
 use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
+use holdfast_services::control::DriveControl;
 use holdfast_types::{
     DriveId, ScrubOrder, SetIndex, VersionId,
     view::{
@@ -105,10 +108,29 @@ pub trait AdminView: Send + Sync + 'static {
     }
 }
 
+/// The [`AdminView`] of a running process.
+pub struct EngineAdmin {
+    /// The sets.
+    pub engine: Arc<Engine>,
+    /// This node's drives; `None` on a gateway.
+    pub drives: Option<Arc<dyn DriveControl>>,
+}
+
+impl EngineAdmin {
+    fn local_drives(&self) -> Result<&dyn DriveControl, StoreError> {
+        let what = "drive commands on a node without drives";
+        self.drives.as_deref().ok_or(StoreError::Unsupported { what })
+    }
+}
+
 #[dyn_async]
-impl AdminView for Engine {
+impl AdminView for EngineAdmin {
     async fn cluster(&self) -> ClusterView {
-        self.overview.cluster().await
+        let mut view = self.engine.overview.cluster().await;
+        if let Some(drives) = &self.drives {
+            drives.add_details(&mut view);
+        }
+        view
     }
 
     async fn locate(
@@ -117,11 +139,11 @@ impl AdminView for Engine {
         key: &[u8],
         version: Option<VersionId>,
     ) -> Result<ObjectView, StoreError> {
-        self.overview.locate(bucket, key, version).await
+        self.engine.overview.locate(bucket, key, version).await
     }
 
     async fn heal(&self) -> HealView {
-        self.overview.heal()
+        self.engine.overview.heal()
     }
 
     async fn heal_version(
@@ -130,23 +152,34 @@ impl AdminView for Engine {
         key: &[u8],
         version: VersionId,
     ) -> Result<Option<String>, StoreError> {
-        self.comparisons.heal_version(bucket, key, version).await
+        self.engine.comparisons.heal_version(bucket, key, version).await
     }
 
     async fn repairs_before_stop(&self, node: &str) -> Vec<PendingRepairs> {
-        self.overview.repairs_before_stop(node).await
+        self.engine.overview.repairs_before_stop(node).await
     }
 
     async fn scrub(&self) -> ScrubView {
-        self.scrubs.order(ScrubOrder::Status).await
+        self.engine.scrubs.order(ScrubOrder::Status).await
     }
 
     async fn quarantine(&self) -> QuarantineView {
-        self.quarantine.view().await
+        self.engine.quarantine.view().await
     }
 
     fn acceptance(&self) -> Option<Acceptance> {
-        Some(Self::acceptance(self))
+        Some(self.engine.acceptance())
+    }
+
+    async fn accept_drives(&self, order: AcceptOrder) -> Result<Vec<InspectedDrive>, String> {
+        match &self.drives {
+            Some(drives) => drives.accept_drives(order).await,
+            None => Ok(Vec::new()),
+        }
+    }
+
+    fn unfinished_acceptance(&self) -> Option<String> {
+        self.drives.as_ref()?.unfinished_acceptance()
     }
 
     async fn act(&self, action: AdminAction) -> Result<String, StoreError> {
@@ -157,12 +190,12 @@ impl AdminView for Engine {
                         .to_owned();
                 return Err(StoreError::InvalidArgument { message });
             }
-            AdminAction::Scrub(order) => summary(&self.scrubs.order(order).await)?,
+            AdminAction::Scrub(order) => summary(&self.engine.scrubs.order(order).await)?,
             AdminAction::HealStart => {
-                let requested = self.comparisons.request_all().await;
-                self.workers.heal_now().await;
+                let requested = self.engine.comparisons.request_all().await;
+                self.engine.workers.heal_now().await;
                 requested?;
-                let (is_paused, _) = self.rebuilds.bounds();
+                let (is_paused, _) = self.engine.rebuilds.bounds();
                 if is_paused {
                     "the pending repairs and the comparison of all drives start after `adminctl \
                      heal resume`"
@@ -173,29 +206,27 @@ impl AdminView for Engine {
                 .to_owned()
             }
             AdminAction::HealPause(paused) => {
-                self.rebuilds.pause(paused);
+                self.engine.rebuilds.pause(paused);
                 if paused { "rebuilds are paused" } else { "rebuilds are resumed" }.to_owned()
             }
             AdminAction::HealRate(bytes) => {
-                self.rebuilds.limit(bytes);
+                self.engine.rebuilds.limit(bytes);
                 format!("rebuilds are limited to {bytes} bytes per second (0 means no limit)")
             }
-            AdminAction::QuarantineRestore(register) => self.quarantine.restore(&register).await?,
+            AdminAction::QuarantineRestore(register) => {
+                self.engine.quarantine.restore(&register).await?
+            }
             AdminAction::SetRecover { set, dead } => {
-                let epoch = self.membership.recover_set(set, &dead).await?.epoch.0;
+                let epoch = self.engine.membership.recover_set(set, &dead).await?.epoch.0;
                 format!(
                     "set {set} is recovered with epoch {epoch}; replace the {} lost drives with \
                      empty ones, or empty their directories",
                     dead.len()
                 )
             }
-            AdminAction::DriveOffline(_)
-            | AdminAction::DriveOnline(_)
-            | AdminAction::DriveReplace(_) => {
-                return Err(StoreError::Unsupported {
-                    what: "drive commands on a node without drives",
-                });
-            }
+            AdminAction::DriveOffline(drive) => self.local_drives()?.take_offline(drive).await?,
+            AdminAction::DriveOnline(drive) => self.local_drives()?.bring_online(drive).await?,
+            AdminAction::DriveReplace(drive) => self.local_drives()?.replace(drive).await?,
         })
     }
 }

@@ -60,7 +60,7 @@ mod sealed;
 mod service;
 mod users;
 
-pub use cluster::{AdminAction, AdminView};
+pub use cluster::{AdminAction, AdminView, EngineAdmin};
 pub use import::import_marks;
 pub use minio::cluster::uuid;
 pub use operations::{Admin, AdminConfig};

@@ -1,8 +1,10 @@
 //! The interfaces through which the admin API changes a node and its cluster. `holdfast-node`
 //! implements them. They are here so that neither of those two crates depends on the other.
 
+mod drives;
 mod level;
 mod pools;
 
+pub use drives::DriveControl;
 pub use level::LevelControl;
 pub use pools::{CommandOptions, MoveControl, PoolCommand, PoolControl};
