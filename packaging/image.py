@@ -7,7 +7,8 @@ them load, and authorities for TLS. All but the programs comes from Debian's pac
 root nor the architecture's processor. Tools that build images need a store and rights.
 
 Containers start as root, as those of MinIO's image do, for engines make volumes and the host's folders for root alone.
-The node gives its drives' folders to a user without rights and serves as this one (`daemon/src/drives/handover.rs`).
+The node gives its drives' folders to a user without rights and serves as this one
+(`crates/operations/node/src/drives/handover.rs`).
 A second archive has the same files, and starts as this user: for places that let nothing begin as root.
 """
 

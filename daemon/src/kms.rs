@@ -1,16 +1,4 @@
 //! The root keys of this node.
-//!
-//! | module | holds |
-//! |---|---|
-//! | `vault` | Vault's Transit engine as a root key |
-//! | `approle` | logging in to Vault |
-//! | `login_history` | which logins cannot cause a lockout, given those of all nodes |
-//! | `vault_client` | HTTP requests to Vault, with its redirects and rate limits |
-
-mod approle;
-mod login_history;
-mod vault;
-mod vault_client;
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,13 +6,11 @@ use holdfast_admin::{Admin, reports::keys};
 use holdfast_engine_api::keys::{KeyRing, KeySettings, LocalRootKey, RootKey};
 use holdfast_jobs::{Worker, WorkerError, WorkerRunner};
 use holdfast_macros::dyn_async;
+use holdfast_node::failure::FatalError;
+use holdfast_providers::vault::Vault;
 use holdfast_services::NodeSecret;
 
-use self::vault::Vault;
-use crate::{
-    config::{Config, kms::NamedKey},
-    failure::FatalError,
-};
+use crate::config::{Config, kms::NamedKey};
 
 /// Keys are unwrapped again this many times within their lifetime in the cache, so that a short
 /// outage of the KMS goes unnoticed.
@@ -55,7 +41,13 @@ pub(crate) fn key_settings(config: &Config) -> Result<KeySettings, FatalError> {
     let mut roots: Vec<Arc<dyn RootKey>> = local.map(|root| Arc::new(root) as _).collect();
     if let Some(settings) = &kms.vault {
         let position = if settings.is_old { roots.len() } else { 0 };
-        roots.insert(position, Arc::new(Vault::new(settings.clone(), config.connector())?));
+        let vault = Vault::new(settings.clone(), config.connector()).map_err(|error| {
+            FatalError::new(
+                format!("cannot load the CA certificates for Vault: {error}"),
+                "set HOLDFAST_KMS_VAULT_CA to a PEM file that this user can read",
+            )
+        })?;
+        roots.insert(position, Arc::new(vault));
     }
     let defaults = KeySettings::default();
     let lifetime = kms.cache_ttl.unwrap_or(defaults.lifetime);

@@ -2,24 +2,24 @@
 
 use std::{collections::HashMap, net::IpAddr, sync::Arc};
 
-use holdfast_drive::host::supervisor::DiskFactory;
+use holdfast_drive::{device::real::RealDisk, host::supervisor::DiskFactory};
 use holdfast_fabric::{Dialer, TcpDialer};
 use holdfast_macros::dyn_async;
+use holdfast_node::{
+    drives::{local_storage::LocalStorage, storage::Storage},
+    failure::FatalError,
+    system::resources::{self, MemoryLimit},
+};
 use holdfast_remote::network::{TargetNetwork, TcpNetwork};
 use holdfast_tls::Certs;
 use holdfast_types::seam::{Clock, Random};
 
 use crate::{
     config::{Listen, own_addresses::is_own},
-    drives::{local_storage::LocalStorage, storage::Storage},
-    failure::FatalError,
     faults::Faults,
     platform::{Listener, Platform},
     server::{listener, tls::TlsDialer},
-    system::{
-        clock_and_random::{SystemClock, SystemRandom},
-        resources::{self, MemoryLimit},
-    },
+    system::clock_and_random::{SystemClock, SystemRandom},
 };
 
 /// The machine that this process runs on.
@@ -94,6 +94,7 @@ impl Platform for LinuxPlatform {
     fn disk_factory(&self, path: &str) -> DiskFactory {
         let faults = self.faults.clone();
         let path = path.to_owned();
-        Arc::new(move || Ok(faults.disk(&path, LocalStorage.open(&path)?)))
+        // Not through `LocalStorage`, whose crate would compile `Disk`'s default methods for size.
+        Arc::new(move || Ok(faults.disk(&path, Arc::new(RealDisk::new(&path)?))))
     }
 }

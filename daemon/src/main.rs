@@ -12,8 +12,6 @@ use holdfast_daemon::{
         provision::ProvisionSettings,
         settings_files::{self, SettingsFiles},
     },
-    drives::handover,
-    failure::FatalError,
     linux::LinuxPlatform,
     observe::{
         output::{self, OutputStream},
@@ -21,12 +19,12 @@ use holdfast_daemon::{
     },
     run::{self, StopSignal},
     salvage,
-    system::{
-        allocator,
-        ending::{Ending, STOPPED},
-        program::Program,
-        runtimes::Runtimes,
-    },
+    system::{allocator, clock_and_random::SystemClock, program::Program, runtimes::Runtimes},
+};
+use holdfast_node::{
+    drives::handover,
+    failure::FatalError,
+    system::ending::{Ending, STOPPED},
 };
 use holdfast_tls::Certs;
 use tokio::signal::unix::{SignalKind, signal};
@@ -138,7 +136,8 @@ fn run_with(cli: &Cli, translated: &Translated) -> Result<Ending, FatalError> {
     let (Environment { settings: env, notes, .. }, config) = read(cli, translated)?;
     plant(&env)?;
     allocator::adapt_to_memory(config.memory_bytes);
-    let handed_over = handover::leave_root(&config)?;
+    let handed_over =
+        handover::leave_root(config.handover_volumes(), Arc::new(SystemClock::default()))?;
     output::queue_panics();
     let runtimes = Runtimes::start(config.runtimes);
     let runtimes = runtimes.map_err(|e| machine("cannot start threads", e))?;

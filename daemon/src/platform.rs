@@ -13,14 +13,15 @@ use futures::{StreamExt as _, stream::BoxStream};
 use holdfast_drive::{DriveOptions, host::supervisor::DiskFactory};
 use holdfast_fabric::{Connection, Dialer};
 use holdfast_macros::dyn_async;
+use holdfast_node::{
+    drives::storage::Storage, failure::FatalError, system::resources::MemoryLimit,
+};
 use holdfast_remote::network::TargetNetwork;
 use holdfast_tls::Certs;
 use holdfast_types::seam::{Clock, Random};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::{
-    config::Listen, drives::storage::Storage, failure::FatalError, system::resources::MemoryLimit,
-};
+use crate::config::Listen;
 
 /// A node's clock, randomness, size, network and disks.
 #[dyn_async]

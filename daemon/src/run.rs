@@ -11,6 +11,7 @@ mod opening;
 mod provisioning;
 mod readiness;
 mod secret_check;
+mod sizes;
 
 use std::{
     collections::HashMap,
@@ -21,7 +22,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use holdfast_admin::{EngineAdmin, KnownOrders};
+use holdfast_admin::{EngineAdmin, KnownOrders, reports::cluster::ReportSource as _};
 use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_drive_api::{
     node::Node,
@@ -35,6 +36,33 @@ use holdfast_fabric::{
 };
 use holdfast_jobs::WorkerRunner;
 use holdfast_macros::dyn_async;
+use holdfast_node::{
+    cluster::{
+        addresses,
+        bootstrap::check_volumes,
+        layout_discovery::{LocalStartup, StartupNode, fetch_layout, find_layout, my_index},
+        level::{LevelKeeper, LevelNodes},
+        node_level::NodeLevel,
+        nodes::{ClusterNodes, others_in},
+        peers::{Links, Peers},
+    },
+    drives::{
+        folders::{Folders, wait_free},
+        incarnations::{DriveLocator, Incarnations},
+        layout_document::LayoutDocument,
+        progress::ProgressWatch,
+    },
+    failure::FatalError,
+    node_admin::NodeAdmin,
+    node_sizes::NodeSizes,
+    pools::PoolManager,
+    reconciler::{Reconciler, history::History},
+    system::{
+        ending::{EndOrders, Ending, StartCheck},
+        open_files,
+        sizing::Sizes,
+    },
+};
 use holdfast_placement::{Layout, NodeSpec, PlacementError, PoolSpec};
 use holdfast_tls::Certs;
 use holdfast_types::{
@@ -45,40 +73,17 @@ use tokio::{runtime::Handle, sync::watch, task::JoinHandle};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
+use self::sizes::{node_sizes, transfer_sizes};
 use crate::{
     audit::Audit,
     cluster::{
-        addresses,
-        bootstrap::check_volumes,
-        layout_discovery::{LocalStartup, StartupNode, fetch_layout, find_layout, my_index},
-        level::{LevelKeeper, LevelNodes},
         local_node::{Addresses, find_me, host_and_port, my_paths},
-        node_level::NodeLevel,
-        nodes::{ClusterNodes, others_in},
-        peers::{Links, Peers},
+        node_link::MovableNode,
     },
     config::{Config, DEFAULT_DATA, Role, RootKeys, generated_secrets},
-    drives::{
-        folders::{Folders, wait_free},
-        incarnations::{DriveLocator, Incarnations},
-        layout_document::LayoutDocument,
-        path_checks::FolderRules,
-        progress::ProgressWatch,
-    },
-    failure::FatalError,
-    node_sizes::{NodeSizes, transfer_sizes},
     observe::{container, systemd::notify},
     platform::{Listener, Platform},
-    pools::PoolManager,
-    reconciler::{Reconciler, history::History},
-    server::{
-        console::ConsoleListener, listener, node_admin::NodeAdmin, router::RequestRouter, tls,
-    },
-    system::{
-        ending::{EndOrders, Ending, StartCheck},
-        open_files,
-        sizing::Sizes,
-    },
+    server::{console::ConsoleListener, listener, router::RequestRouter, tls},
 };
 
 /// Drives have this long to close. Busy connections have [`listener::DRAIN`] before that, and idle ones no time.
@@ -140,6 +145,12 @@ impl Running {
     fn missing(&self) -> Option<String> {
         self.members.missing(&self.engine.membership.nodes_of_sets())
     }
+
+    /// Follows the stored cluster level. Never returns.
+    async fn follow_level<T>(&self) -> T {
+        self.level.follow_until_newest().await;
+        std::future::pending().await
+    }
 }
 
 /// Runs until `stop`, or until an operator orders the end. `check` is asked before a restart.
@@ -173,7 +184,7 @@ pub async fn run(
         match process.become_ready(&running).await {
             Ok(()) => tokio::select! {
                 failure = process.watch_readiness(&running) => failure,
-                failure = running.level.follow() => failure,
+                failure = running.follow_level() => failure,
             },
             Err(failure) => failure,
         }
@@ -287,7 +298,8 @@ impl Process {
         let drives = self.opening(my_index, &asked, &sizes).open(&startup, &document).await?;
         let local: Arc<dyn Node> = Traced::new(drives.node(), Side::Local);
         host.serve(local.clone());
-        let members = Arc::new(ClusterNodes::new(peers, others, Some((my_index, local))));
+        let local = Some((my_index, local));
+        let members = Arc::new(ClusterNodes::new(peers, others, local, MovableNode::link));
         let engine = self.engine(&document, &members, &sizes.current());
         let level = self.level_keeper(&engine, levels);
         let manager = self.pool_manager(&level, &members, pools, Some(startup.clone()));
@@ -296,7 +308,8 @@ impl Process {
         let admin = Arc::new(EngineAdmin { engine: engine.clone(), drives: Some(control) });
         let drives = Some(drives);
         let seats = drives.clone();
-        startup.report_by(self.open_s3(&router, &engine, admin, &level, seats, &sizes, &manager));
+        let reports = self.open_s3(&router, &engine, admin, &level, seats, &sizes, &manager);
+        startup.report_by(Box::new(move |question| reports.answer(question)));
         startup.progress.start(&self.workers, members.others.clone());
         self.workers.start(reconciler);
         Ok(Running {
@@ -387,8 +400,9 @@ impl Process {
         let progress =
             ProgressWatch::new(self.platform.storage(), self.clock.clone(), incarnations.clone());
         progress.read(folders.paths());
-        let sizes = NodeSizes::new(&*self.platform, &self.config, url, folders.paths()).await;
+        let sizes = node_sizes(&*self.platform, &self.config, url, folders.paths()).await;
         folders.limit_segment_bytes(&sizes.current());
+        let orders = self.orders.clone();
         Arc::new(LocalStartup {
             url: url.to_owned(),
             arguments: pools.iter().flat_map(PoolSpec::arguments).collect(),
@@ -401,7 +415,7 @@ impl Process {
                 level: self.level_mark.clone(),
                 drives: OnceLock::new(),
             },
-            orders: self.orders.clone(),
+            witness: Box::new(move |order| orders.witness(order)),
             reports: OnceLock::new(),
         })
     }
@@ -416,9 +430,7 @@ impl Process {
         paths: Vec<String>,
         allows_system: bool,
     ) -> Result<Folders, FatalError> {
-        let is_single = self.config.node_urls().len() < 2;
-        let takes_buckets = is_single && self.config.is_for_minio;
-        let rules = FolderRules { allows_system, is_single, takes_buckets };
+        let rules = self.config.folder_rules(allows_system);
         let storage = self.platform.storage();
         let paths = wait_free(&*storage, paths).await;
         Folders::prepare(storage, paths, rules, self.clock.clone())
@@ -450,9 +462,10 @@ impl Process {
         let nodes: Vec<_> = urls.iter().map(|url| peers.reach(url)).collect();
         let document = fetch_layout(&nodes, self.clock.as_ref()).await?;
         here.send_modify(|here| belong(here, &document));
-        let members = Arc::new(ClusterNodes::new(peers, PeerList::default(), None));
+        let members =
+            Arc::new(ClusterNodes::new(peers, PeerList::default(), None, MovableNode::link));
         members.follow(&document.layout, &[]);
-        let sizes = NodeSizes::new(&*self.platform, &self.config, &name, &[]).await;
+        let sizes = node_sizes(&*self.platform, &self.config, &name, &[]).await;
         let engine = self.engine(&document, &members, &sizes.current());
         let others = members.others.clone();
         let level = self.level_keeper(&engine, LevelNodes { me: None, others: others.clone() });

@@ -10,17 +10,15 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use holdfast_engine_api::keys::Key;
+use holdfast_node::{drives::progress, failure::FatalError, system::open_files};
 use holdfast_placement::notation;
 use holdfast_salvage::{SalvageKeys, SalvageOptions, SalvageProgress, SalvageTotals, salvage};
 use holdfast_types::amount::show_bytes;
 
 use crate::{
     config::{Config, cli::SalvageArgs},
-    drives::progress,
-    failure::FatalError,
     kms,
     observe::output::OutputStream,
-    system::open_files,
 };
 
 /// The exit code if something is lost or unknown. 1 is for errors, and 2 for wrong usage.

@@ -159,8 +159,8 @@ fn is_our_file(parts: &[&str]) -> bool {
 mod tests {
     use super::*;
 
-    /// The daemon's list of names.
-    const NAMES: &str = include_str!("../../../daemon/src/drives/file_names.rs");
+    /// The node's list of names.
+    const NAMES: &str = include_str!("../../../crates/operations/node/src/drives/file_names.rs");
 
     fn fill(root: &Path, names: &[&str]) {
         for name in names {

@@ -10,9 +10,9 @@ use std::{
 
 use bytes::Bytes;
 use holdfast_macros::dyn_async;
+use holdfast_node::failure::FatalError;
 
 use super::delivery::{Receiver, Undelivered};
-use crate::failure::FatalError;
 
 /// Names of keys and clients are for nobody else. Whoever makes the file before the node does may decide otherwise.
 const PRIVATE: u32 = 0o600;

@@ -30,6 +30,7 @@ use futures::FutureExt as _;
 use holdfast_admin::reports::documents::document;
 use holdfast_jobs::{Worker, WorkerError, WorkerRunner};
 use holdfast_macros::dyn_async;
+use holdfast_node::failure::FatalError;
 use holdfast_remote::Connector;
 use holdfast_s3_gateway::activity::Activity;
 use holdfast_types::view::RequestView;
@@ -44,7 +45,7 @@ use tokio_util::{
     task::{TaskTracker, task_tracker::TaskTrackerToken},
 };
 
-use crate::{config::audit::AuditSettings, failure::FatalError};
+use crate::config::audit::AuditSettings;
 
 use self::{
     delivery::{AuditDelivery, IDLE_PAUSE, Receiver},

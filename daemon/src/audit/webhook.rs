@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_macros::dyn_async;
+use holdfast_node::failure::FatalError;
 use holdfast_remote::{Connector, HttpClient, within};
 use http::{HeaderValue, Request, StatusCode, Uri, header};
 
 use super::delivery::{Receiver, Undelivered};
-use crate::{config::audit::WebhookSettings, failure::FatalError};
+use crate::config::audit::WebhookSettings;
 
 /// A server that has not answered after this time may have taken the requests or not. They are sent again.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -6,12 +6,13 @@ use std::{
     net::{IpAddr, Ipv4Addr},
 };
 
+use holdfast_node::failure::FatalError;
 use holdfast_placement::{
     PoolSpec,
     endpoint::{Scheme, authority_of},
 };
 
-use crate::{config::Listen, failure::FatalError};
+use crate::config::Listen;
 
 /// Addresses that the machine knows.
 #[derive(Debug, Clone, Default)]

@@ -11,6 +11,7 @@ use holdfast_drive_api::{
 };
 use holdfast_fabric::RemoteNode;
 use holdfast_macros::dyn_async;
+use holdfast_node::cluster::nodes::NodeLink;
 use holdfast_types::DriveId;
 
 /// A node at its newest address. Addresses form a list that only grows, so a request finds the
@@ -21,26 +22,30 @@ pub(crate) struct MovableNode {
 }
 
 impl MovableNode {
-    pub fn new(remote: Arc<RemoteNode>) -> Self {
+    pub(crate) fn link(remote: Arc<RemoteNode>) -> Arc<dyn NodeLink> {
+        Arc::new(Self::new(remote))
+    }
+
+    fn new(remote: Arc<RemoteNode>) -> Self {
         Self { remote, next: OnceLock::new() }
     }
 
-    /// The link to the newest address.
-    pub fn current(&self) -> &Arc<RemoteNode> {
+    fn last(&self) -> &Self {
+        self.next.get().map_or(self, |next| next.last())
+    }
+}
+
+impl NodeLink for MovableNode {
+    fn current(&self) -> &Arc<RemoteNode> {
         &self.last().remote
     }
 
-    /// Sends all further requests through `remote`.
-    pub(crate) fn switch_to(&self, remote: Arc<RemoteNode>) {
+    fn switch_to(&self, remote: Arc<RemoteNode>) {
         let last = self.last();
         if !Arc::ptr_eq(&last.remote, &remote) {
             tracing::info!("node {} moved to {}", last.remote.name(), remote.name());
             last.next.get_or_init(|| Box::new(Self::new(remote)));
         }
-    }
-
-    fn last(&self) -> &Self {
-        self.next.get().map_or(self, |next| next.last())
     }
 }
 

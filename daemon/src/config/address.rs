@@ -5,7 +5,9 @@ use std::{
     net::{IpAddr, SocketAddr, ToSocketAddrs as _},
 };
 
-use crate::{config::own_addresses::is_own, failure::FatalError};
+use holdfast_node::failure::FatalError;
+
+use crate::config::own_addresses::is_own;
 
 /// The address of the listener when none is given.
 pub(super) const DEFAULT: &str = ":9000";

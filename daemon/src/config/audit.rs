@@ -5,11 +5,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use holdfast_node::failure::FatalError;
 use holdfast_services::NodeSecret;
 use http::{HeaderValue, Uri};
 
 use super::{secrets::PASSWORD_CHARS_MIN, web_url::web_url};
-use crate::failure::FatalError;
 
 /// Where every request is told.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

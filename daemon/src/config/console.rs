@@ -1,9 +1,9 @@
 //! The settings of the web console.
 
+use holdfast_node::failure::FatalError;
 use holdfast_types::amount::parse_duration;
 
 use super::{Listen, address, web_url::web_url};
-use crate::failure::FatalError;
 
 /// The port of a node that is started without arguments, as in MinIO's examples.
 const DEFAULT_PORT: u16 = 9001;

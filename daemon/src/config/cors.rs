@@ -1,6 +1,6 @@
 //! The origins whose scripts may use buckets that have no CORS rules.
 
-use crate::failure::FatalError;
+use holdfast_node::failure::FatalError;
 
 /// Reads `HOLDFAST_CORS_ALLOW_ORIGIN`: origins separated by commas, or `off`.
 ///

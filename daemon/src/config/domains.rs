@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::failure::FatalError;
+use holdfast_node::failure::FatalError;
 
 /// Checks domains. One text may hold several, with commas.
 ///

@@ -6,6 +6,7 @@
 
 use std::{collections::HashMap, io, sync::LazyLock};
 
+use holdfast_node::failure::FatalError;
 use holdfast_settings::{PREFIX, Setting};
 
 use super::{
@@ -13,7 +14,6 @@ use super::{
     names::{SLIPS_MAX, is_service_link, slips},
     openid,
 };
-use crate::failure::FatalError;
 
 /// The settings of the daemon and of adminctl, without the prefix. They are sorted, so that the
 /// correction of a misspelt name does not depend on the order of the help.

@@ -8,12 +8,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use holdfast_node::failure::FatalError;
 use holdfast_services::NodeSecret;
 use rustix::{fs::Mode, process::umask};
 
 use crate::{
     config::{RootKeys, env_file, minio, settings_files::USUAL},
-    failure::FatalError,
     system::clock_and_random::draw_secret,
 };
 
@@ -125,7 +125,7 @@ pub(crate) fn tell_open_files(certs: Option<&Path>, data: &Path, named: &[PathBu
     let settings = settings.into_iter().chain(USUAL.map(str::to_owned)).map(PathBuf::from);
     for file in open_files(certs, data, named, settings) {
         let file = file.display();
-        if crate::system::container::is_pod() {
+        if holdfast_node::system::container::is_pod() {
             tracing::warn!(
                 "every user of this pod can read {file}: set `defaultMode: 0440` on its volume, \
                  and `fsGroup` in the pod's securityContext"

@@ -1,10 +1,9 @@
 //! The settings of the model hub.
 
 use holdfast_hub::PullSettings;
+use holdfast_node::failure::FatalError;
 use holdfast_s3_gateway::is_new_bucket_name;
 use holdfast_services::NodeSecret;
-
-use crate::failure::FatalError;
 
 /// Where the hub fetches missing models.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,13 +4,11 @@ use std::time::Duration;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use holdfast_engine_api::keys::{Key, is_key_name};
+use holdfast_node::failure::FatalError;
+use holdfast_providers::vault::VaultSettings;
 use holdfast_s3_gateway::config::DefaultEncryption;
 use holdfast_services::NodeSecret;
 use holdfast_types::amount::parse_duration;
-
-use crate::failure::FatalError;
-
-use super::vault::VaultSettings;
 
 /// MinIO's settings for key servers that Holdfast cannot use.
 const KEY_SERVERS: [&str; 2] = ["MINIO_KMS_KES_ENDPOINT", "MINIO_KMS_SERVER"];
@@ -57,7 +55,7 @@ impl KmsSettings {
             default_key: default_key.or_else(|| key.as_ref().map(|key| key.name.clone())),
             key,
             old_key: named("HOLDFAST_KMS_KEY_OLD")?,
-            vault: VaultSettings::read(&env)?,
+            vault: super::vault::read(&env)?,
             cache_ttl: env("HOLDFAST_KMS_CACHE_TTL").map(parse_cache_ttl).transpose()?,
             mode: if is_minio_mode { DefaultEncryption::Kms } else { mode.unwrap_or_default() },
             is_minio_mode,
@@ -88,14 +86,14 @@ impl KmsSettings {
             ("HOLDFAST_KMS_DEFAULT_KEY", self.default_key.clone()),
             ("HOLDFAST_KMS_CACHE_TTL", self.cache_ttl.map(|time| format!("{time:?}"))),
         ];
-        all.extend(self.vault.iter().flat_map(VaultSettings::redacted));
+        all.extend(self.vault.iter().flat_map(super::vault::redacted));
         all
     }
 
     /// The values that must never be shown.
     pub(super) fn secrets(&self) -> impl Iterator<Item = String> {
         let keys = self.key.iter().chain(&self.old_key).map(|key| &key.secret);
-        keys.chain(self.vault.iter().filter_map(VaultSettings::secret)).map(|it| it.0.clone())
+        keys.chain(self.vault.iter().filter_map(super::vault::secret)).map(|it| it.0.clone())
     }
 }
 

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use holdfast_node::failure::FatalError;
+use holdfast_providers::ldap::{LdapSearch, LdapSettings, LdapTransport};
 use holdfast_services::NodeSecret;
 use holdfast_types::amount::parse_duration;
 use http::uri::Authority;
-use ldap3::ldap_escape;
 
 use super::openid::parse_switch;
-use crate::failure::FatalError;
 
 const SERVER_ADDR: &str = "HOLDFAST_LDAP_SERVER_ADDR";
 const STARTTLS: &str = "HOLDFAST_LDAP_SERVER_STARTTLS";
@@ -24,129 +24,89 @@ const REFRESH: &str = "HOLDFAST_LDAP_REFRESH_INTERVAL";
 
 const REFRESH_DEFAULT: Duration = Duration::from_secs(300);
 
-/// How to reach the server, and how to find users and groups in it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LdapSettings {
-    /// The hosts and ports of equivalent servers.
-    pub(crate) servers: Vec<(String, u16)>,
-    pub(crate) transport: LdapTransport,
-    pub(crate) skips_verification: bool,
-    /// The lookup account; empty for anonymous searches.
-    pub(crate) bind_dn: String,
-    pub(crate) bind_password: Option<NodeSecret>,
-    pub(crate) users: LdapSearch,
-    pub(crate) groups: LdapSearch,
-    pub(crate) refresh_interval: Duration,
+/// Reads the settings; `None` without a server address.
+pub(super) fn read<'a>(
+    env: impl Fn(&str) -> Option<&'a str>,
+) -> Result<Option<LdapSettings>, FatalError> {
+    let Some(addresses) = env(SERVER_ADDR) else { return Ok(None) };
+    let is_on = |name| env(name).map_or(Ok(false), |text| parse_switch(name, text));
+    let transport = match (is_on(STARTTLS)?, is_on(INSECURE)?) {
+        (true, _) => LdapTransport::StartTls,
+        (false, true) => LdapTransport::Plain,
+        (false, false) => LdapTransport::Tls,
+    };
+    let servers = addresses.split(',').map(|address| parse_server(address.trim(), transport));
+    let users = read_search(&env, USER_BASE, USER_FILTER, "(uid=%s)")?;
+    if users.filter.contains("%d") {
+        return Err(invalid(USER_FILTER, "contains %d", "write %s for the login name"));
+    }
+    let groups = match env(GROUP_BASE).or(env(GROUP_FILTER)) {
+        Some(_) => read_search(&env, GROUP_BASE, GROUP_FILTER, "(member=%d)")?,
+        None => LdapSearch::default(),
+    };
+    let refresh_interval = env(REFRESH).map_or(Some(REFRESH_DEFAULT), parse_duration);
+    let refresh_interval = refresh_interval.filter(|interval| interval.as_secs() >= 1);
+    Ok(Some(LdapSettings {
+        servers: servers.collect::<Result<_, _>>()?,
+        transport,
+        skips_verification: is_on(SKIP_VERIFY)?,
+        bind_dn: env(BIND_DN).unwrap_or_default().to_owned(),
+        bind_password: env(BIND_PASSWORD).map(|password| NodeSecret(password.to_owned())),
+        users,
+        groups,
+        refresh_interval: refresh_interval.ok_or_else(|| {
+            invalid(REFRESH, "is not a duration of at least 1s", "write, for example, 5m")
+        })?,
+    }))
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LdapTransport {
-    Tls,
-    StartTls,
-    Plain,
+/// The settings by their names, without the password.
+pub(super) fn redacted(settings: &LdapSettings) -> [(&'static str, Option<String>); 10] {
+    let switch = |is_on| if is_on { "on" } else { "off" }.to_owned();
+    let servers = settings.servers.iter().map(|(host, port)| format!("{host}:{port}"));
+    let all = [
+        (SERVER_ADDR, servers.collect::<Vec<_>>().join(",")),
+        (STARTTLS, switch(settings.transport == LdapTransport::StartTls)),
+        (INSECURE, switch(settings.transport == LdapTransport::Plain)),
+        (SKIP_VERIFY, switch(settings.skips_verification)),
+        (BIND_DN, settings.bind_dn.clone()),
+        (USER_BASE, settings.users.bases.join(";")),
+        (USER_FILTER, settings.users.filter.clone()),
+        (GROUP_BASE, settings.groups.bases.join(";")),
+        (GROUP_FILTER, settings.groups.filter.clone()),
+        (REFRESH, format!("{:?}", settings.refresh_interval)),
+    ];
+    all.map(|(name, value)| (name, Some(value).filter(|value| !value.is_empty())))
 }
 
-/// A search in any number of subtrees.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct LdapSearch {
-    pub(crate) bases: Vec<String>,
-    /// `%s` stands for the login name, and `%d` for the user's DN.
-    pub(crate) filter: String,
+/// What must be the same on all nodes, or their refreshes would undo each other's changes.
+pub(super) fn shared(settings: &LdapSettings) -> String {
+    let search = |it: &LdapSearch| format!("{} {}", it.bases.join(";"), it.filter);
+    format!("{} {}", search(&settings.users), search(&settings.groups))
 }
 
-impl LdapSettings {
-    /// Reads the settings; `None` without a server address.
-    pub(super) fn read<'a>(
-        env: impl Fn(&str) -> Option<&'a str>,
-    ) -> Result<Option<Self>, FatalError> {
-        let Some(addresses) = env(SERVER_ADDR) else { return Ok(None) };
-        let is_on = |name| env(name).map_or(Ok(false), |text| parse_switch(name, text));
-        let transport = match (is_on(STARTTLS)?, is_on(INSECURE)?) {
-            (true, _) => LdapTransport::StartTls,
-            (false, true) => LdapTransport::Plain,
-            (false, false) => LdapTransport::Tls,
-        };
-        let servers = addresses.split(',').map(|address| parse_server(address.trim(), transport));
-        let users = LdapSearch::read(&env, USER_BASE, USER_FILTER, "(uid=%s)")?;
-        if users.filter.contains("%d") {
-            return Err(invalid(USER_FILTER, "contains %d", "write %s for the login name"));
-        }
-        let groups = match env(GROUP_BASE).or(env(GROUP_FILTER)) {
-            Some(_) => LdapSearch::read(&env, GROUP_BASE, GROUP_FILTER, "(member=%d)")?,
-            None => LdapSearch::default(),
-        };
-        let refresh_interval = env(REFRESH).map_or(Some(REFRESH_DEFAULT), parse_duration);
-        let refresh_interval = refresh_interval.filter(|interval| interval.as_secs() >= 1);
-        Ok(Some(Self {
-            servers: servers.collect::<Result<_, _>>()?,
-            transport,
-            skips_verification: is_on(SKIP_VERIFY)?,
-            bind_dn: env(BIND_DN).unwrap_or_default().to_owned(),
-            bind_password: env(BIND_PASSWORD).map(|password| NodeSecret(password.to_owned())),
-            users,
-            groups,
-            refresh_interval: refresh_interval.ok_or_else(|| {
-                invalid(REFRESH, "is not a duration of at least 1s", "write, for example, 5m")
-            })?,
-        }))
+fn read_search<'a>(
+    env: impl Fn(&str) -> Option<&'a str>,
+    base_name: &str,
+    filter_name: &str,
+    example: &str,
+) -> Result<LdapSearch, FatalError> {
+    let bases = env(base_name).unwrap_or_default().split(';').map(str::trim);
+    let bases: Vec<_> = bases.filter(|base| !base.is_empty()).map(str::to_owned).collect();
+    if bases.is_empty() || !bases.iter().all(|base| base.contains('=')) {
+        let fix = "write a DN such as dc=example,dc=org, or several separated by `;`";
+        return Err(invalid(base_name, "is missing or is not a DN", fix));
     }
-
-    /// The settings by their names, without the password.
-    pub(super) fn redacted(&self) -> [(&'static str, Option<String>); 10] {
-        let switch = |is_on| if is_on { "on" } else { "off" }.to_owned();
-        let servers = self.servers.iter().map(|(host, port)| format!("{host}:{port}"));
-        let all = [
-            (SERVER_ADDR, servers.collect::<Vec<_>>().join(",")),
-            (STARTTLS, switch(self.transport == LdapTransport::StartTls)),
-            (INSECURE, switch(self.transport == LdapTransport::Plain)),
-            (SKIP_VERIFY, switch(self.skips_verification)),
-            (BIND_DN, self.bind_dn.clone()),
-            (USER_BASE, self.users.bases.join(";")),
-            (USER_FILTER, self.users.filter.clone()),
-            (GROUP_BASE, self.groups.bases.join(";")),
-            (GROUP_FILTER, self.groups.filter.clone()),
-            (REFRESH, format!("{:?}", self.refresh_interval)),
-        ];
-        all.map(|(name, value)| (name, Some(value).filter(|value| !value.is_empty())))
+    let search =
+        LdapSearch { bases, filter: env(filter_name).unwrap_or_default().trim().to_owned() };
+    let fix = format!("write a filter such as {example}");
+    if !search.has_valid_filter() {
+        return Err(invalid(filter_name, "is missing or is not an LDAP filter", &fix));
     }
-
-    /// What must be the same on all nodes, or their refreshes would undo each other's changes.
-    pub(super) fn shared(&self) -> String {
-        let search = |it: &LdapSearch| format!("{} {}", it.bases.join(";"), it.filter);
-        format!("{} {}", search(&self.users), search(&self.groups))
+    if search.filter_for("name", "cn=name") == search.filter {
+        return Err(invalid(filter_name, "would find the same entries for every user", &fix));
     }
-}
-
-impl LdapSearch {
-    fn read<'a>(
-        env: impl Fn(&str) -> Option<&'a str>,
-        base_name: &str,
-        filter_name: &str,
-        example: &str,
-    ) -> Result<Self, FatalError> {
-        let bases = env(base_name).unwrap_or_default().split(';').map(str::trim);
-        let bases: Vec<_> = bases.filter(|base| !base.is_empty()).map(str::to_owned).collect();
-        if bases.is_empty() || !bases.iter().all(|base| base.contains('=')) {
-            let fix = "write a DN such as dc=example,dc=org, or several separated by `;`";
-            return Err(invalid(base_name, "is missing or is not a DN", fix));
-        }
-        let search = Self { bases, filter: env(filter_name).unwrap_or_default().trim().to_owned() };
-        let filled = search.filter_for("name", "cn=name");
-        let fix = format!("write a filter such as {example}");
-        if ldap3::parse_filter(&filled).is_err() {
-            return Err(invalid(filter_name, "is missing or is not an LDAP filter", &fix));
-        }
-        if filled == search.filter {
-            return Err(invalid(filter_name, "would find the same entries for every user", &fix));
-        }
-        Ok(search)
-    }
-
-    /// The filter for one user. The values are escaped, and are not searched for placeholders.
-    pub(crate) fn filter_for(&self, name: &str, dn: &str) -> String {
-        let parts = self.filter.split("%s").map(|part| part.replace("%d", &ldap_escape(dn)));
-        parts.collect::<Vec<_>>().join(&*ldap_escape(name))
-    }
+    Ok(search)
 }
 
 fn parse_server(text: &str, transport: LdapTransport) -> Result<(String, u16), FatalError> {

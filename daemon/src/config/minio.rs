@@ -18,15 +18,14 @@ use holdfast_notify::syntax::EnvironmentTargets;
 
 pub use self::flags::take_out;
 
+use holdfast_node::failure::FatalError;
+
 use self::{keys::KEYS, unused::meaning_of};
-use crate::{
-    config::{
-        console::missing_form,
-        env_file::{self, Assignment},
-        names::{SLIPS_MAX, is_service_link, slips},
-        openid::suffixes_of,
-    },
-    failure::FatalError,
+use crate::config::{
+    console::missing_form,
+    env_file::{self, Assignment},
+    names::{SLIPS_MAX, is_service_link, slips},
+    openid::suffixes_of,
 };
 
 /// What MinIO's variables begin with.

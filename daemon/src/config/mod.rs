@@ -35,6 +35,7 @@ use std::{
     time::Duration,
 };
 
+use holdfast_node::drives::{handover::HandoverVolumes, path_checks::FolderRules};
 use holdfast_notify::syntax::EnvironmentTargets;
 use holdfast_placement::{
     Endpoint, PoolSpec, Scheme, notation, parse_volumes,
@@ -47,19 +48,18 @@ use holdfast_services::NodeSecret;
 
 pub use self::{address::Listen, secrets::RootKeys};
 
-use crate::failure::FatalError;
+use holdfast_node::failure::FatalError;
+use holdfast_providers::{ldap::LdapSettings, openid::OpenIdSettings};
 
 use self::{
     audit::AuditSettings,
     cli::{Cli, CommonArgs, DaemonCommand, GatewayArgs, ServerArgs},
     console::ConsoleSettings,
     kms::KmsSettings,
-    ldap::LdapSettings,
     numbers::{
         parse_arbiters, parse_memory, parse_read_cache, parse_requests, parse_runtimes,
         parse_scale, parse_uploads_expiry,
     },
-    openid::OpenIdSettings,
     secrets::{cluster_secret, root_keys},
 };
 
@@ -156,9 +156,10 @@ pub struct Config {
     pub outbound_proxies: ProxySettings,
     /// The CAs of such servers.
     pub outbound_cas: TrustedCas,
-    /// What the sizes of drives are divided by, in tests ([`crate::system::sizing`]).
+    /// What the sizes of drives are divided by, in tests ([`holdfast_node::system::sizing`]).
     pub scale: u32,
-    /// Whether settings of MinIO are in use, whose buckets are folders ([`crate::drives::bucket_folders`]).
+    /// Whether settings of MinIO are in use, whose buckets are folders
+    /// ([`holdfast_node::drives::bucket_folders`]).
     pub is_for_minio: bool,
     /// The program's commit, or empty. `main` sets it, so that simulated runs do not depend on it.
     pub commit: &'static str,
@@ -176,7 +177,7 @@ impl Config {
         base: &str,
         is_folder: &dyn Fn(&str) -> bool,
     ) -> Result<Self, FatalError> {
-        let openid = OpenIdSettings::read_all(env)?;
+        let openid = openid::read_all(env)?;
         let event_targets = EnvironmentTargets::read(env);
         let env = |name: &str| env.get(name).map(String::as_str).filter(|text| !text.is_empty());
         let as_server =
@@ -229,7 +230,7 @@ impl Config {
             provision: provision::ProvisionSettings::default(),
             trusted_proxies: proxies::parse(env("HOLDFAST_TRUSTED_PROXIES").unwrap_or_default())?,
             openid,
-            ldap: LdapSettings::read(env)?,
+            ldap: ldap::read(env)?,
             audit: AuditSettings::read(env, base)?,
             event_targets,
             outbound: parse_outbound(env("HOLDFAST_OUTBOUND_ALLOW").unwrap_or_default())?,
@@ -270,6 +271,20 @@ impl Config {
             }
         }
         urls
+    }
+
+    /// Where this node may create drives. `allows_system` permits the root file system.
+    pub(crate) fn folder_rules(&self, allows_system: bool) -> FolderRules {
+        let is_single = self.node_urls().len() < 2;
+        FolderRules { allows_system, is_single, takes_buckets: is_single && self.is_for_minio }
+    }
+
+    /// The directories that root gives to a container's user; `None` on a gateway.
+    #[must_use]
+    pub fn handover_volumes(&self) -> Option<HandoverVolumes<'_>> {
+        let Role::Server { pools, defaults, allow_root_disk } = &self.role else { return None };
+        let store = defaults.then_some(Path::new(DEFAULT_DATA));
+        Some(HandoverVolumes { pools, store, rules: self.folder_rules(*allow_root_disk) })
     }
 
     fn check_together(&self) -> Result<(), FatalError> {

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use holdfast_node::failure::FatalError;
 use holdfast_provision::parse_quantity;
 use holdfast_types::amount::parse_duration;
 
-use crate::{failure::FatalError, system::runtimes::RUNTIMES_MAX};
+use crate::system::runtimes::RUNTIMES_MAX;
 
 /// The most actor threads, more than any node has drives.
 const ARBITERS_MAX: usize = 256;

@@ -6,11 +6,12 @@ use std::{
     path::PathBuf,
 };
 
+use holdfast_node::failure::FatalError;
+use holdfast_providers::openid::OpenIdSettings;
 use holdfast_services::NodeSecret;
 use http::Uri;
 
 use super::web_url::web_url;
-use crate::failure::FatalError;
 
 const CONFIG_URL: &str = "HOLDFAST_OPENID_CONFIG_URL";
 const CLIENT_ID: &str = "HOLDFAST_OPENID_CLIENT_ID";
@@ -29,117 +30,80 @@ const CLAIM_NAME_DEFAULT: &str = "policy";
 
 const SCOPES_DEFAULT: &str = "openid profile email";
 
-/// A provider, and the requirements for its tokens.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct OpenIdSettings {
-    /// The ending of its variables: empty, or `_` and its name.
-    pub suffix: String,
-    /// Its discovery document.
-    pub url: Uri,
-    /// The client that tokens must be issued for.
-    pub client_id: String,
-    /// `None` for a public client.
-    pub client_secret: Option<NodeSecret>,
-    /// The claim that names policies.
-    pub claim_name: String,
-    /// Whether the provider's UserInfo endpoint adds claims to those of a token.
-    pub uses_userinfo: bool,
-    /// Comma-separated policies that every token gets, in place of those in the claim.
-    pub role_policy: Option<String>,
-    /// Subjects, or prefixes that end in `*`, each with comma-separated policies.
-    pub subject_policies: Vec<(String, String)>,
-    /// The directory with `token` and `ca.crt`, if the provider is a Kubernetes API server.
-    pub service_account_dir: Option<PathBuf>,
-    /// The scopes that the console requests, with spaces between them.
-    pub scopes: String,
-    /// Its name on the console's sign-in page.
-    pub display_name: Option<String>,
-    /// Whether signing out of the console also signs out at the provider.
-    pub signs_out: bool,
-}
-
-impl OpenIdSettings {
-    /// The comma-separated policies of a subject, which may be none. `None` if a claim names them.
-    pub(crate) fn policies_of(&self, subject: &str) -> Option<String> {
-        let is_match = |pattern: &str| {
-            pattern.strip_suffix('*').map_or(pattern == subject, |it| subject.starts_with(it))
-        };
-        let own = self.subject_policies.iter().filter(|(pattern, _)| is_match(pattern));
-        let all: Vec<_> =
-            own.map(|(_, it)| it.as_str()).chain(self.role_policy.as_deref()).collect();
-        (self.role_policy.is_some() || !self.subject_policies.is_empty()).then(|| all.join(","))
-    }
-
-    /// Reads the settings of all providers.
-    ///
-    /// # Errors
-    /// [`FatalError`] for an invalid value, a URL without a client ID or the reverse, and providers
-    /// whose tokens cannot be told apart.
-    pub(super) fn read_all(variables: &HashMap<String, String>) -> Result<Vec<Self>, FatalError> {
-        let mut all: Vec<Self> = Vec::new();
-        for suffix in suffixes(variables) {
-            let next = Self::read(variables, suffix)?;
-            let is_same = |it: &&Self| it.url == next.url && it.client_id == next.client_id;
-            if let Some(first) = all.iter().find(is_same) {
-                return Err(FatalError::new(
-                    format!(
-                        "read settings: {CLIENT_ID}{} and {CLIENT_ID}{} name the same client of \
-                         the same provider",
-                        first.suffix, next.suffix
-                    ),
-                    "register a second client at the provider, or remove one set of variables",
-                ));
-            }
-            all.push(next);
-        }
-        Ok(all)
-    }
-
-    fn read(variables: &HashMap<String, String>, suffix: String) -> Result<Self, FatalError> {
-        let env = |name: &str| {
-            variables.get(&format!("{name}{suffix}")).filter(|text| !text.trim().is_empty())
-        };
-        let switch = |name: &str, default: bool| {
-            env(name).map_or(Ok(default), |word| parse_switch(&format!("{name}{suffix}"), word))
-        };
-        let (url, client_id) = env(CONFIG_URL).zip(env(CLIENT_ID)).ok_or_else(|| {
-            FatalError::new(
-                format!(
-                    "read settings: an identity provider needs both {CONFIG_URL}{suffix} and \
-                     {CLIENT_ID}{suffix}"
-                ),
-                "set both, or neither",
-            )
-        })?;
-        let scopes = env(SCOPES).map_or(SCOPES_DEFAULT, String::as_str).split([',', ' ']);
-        let scopes = scopes.filter(|scope| !scope.is_empty() && *scope != "openid");
-        let url = parse_url(url, &suffix)?;
-        let service_account_dir = env(SERVICE_ACCOUNT_DIR).map(PathBuf::from);
-        if service_account_dir.is_some() && url.scheme_str() != Some("https") {
+/// Reads the settings of all providers.
+///
+/// # Errors
+/// [`FatalError`] for an invalid value, a URL without a client ID or the reverse, and providers
+/// whose tokens cannot be told apart.
+pub(super) fn read_all(
+    variables: &HashMap<String, String>,
+) -> Result<Vec<OpenIdSettings>, FatalError> {
+    let mut all: Vec<OpenIdSettings> = Vec::new();
+    for suffix in suffixes(variables) {
+        let next = read_provider(variables, suffix)?;
+        let is_same = |it: &&OpenIdSettings| it.url == next.url && it.client_id == next.client_id;
+        if let Some(first) = all.iter().find(is_same) {
             return Err(FatalError::new(
                 format!(
-                    "read settings: the token in {SERVICE_ACCOUNT_DIR}{suffix} would be sent \
-                     without TLS"
+                    "read settings: {CLIENT_ID}{} and {CLIENT_ID}{} name the same client of \
+                     the same provider",
+                    first.suffix, next.suffix
                 ),
-                format!("use the API server's https:// URL in {CONFIG_URL}{suffix}"),
+                "register a second client at the provider, or remove one set of variables",
             ));
         }
-        let subjects = env(SUBJECT_POLICIES).map_or("", String::as_str);
-        Ok(Self {
-            url,
-            service_account_dir,
-            client_id: client_id.clone(),
-            client_secret: env(CLIENT_SECRET).cloned().map(NodeSecret),
-            claim_name: env(CLAIM_NAME).map_or(CLAIM_NAME_DEFAULT, String::as_str).to_owned(),
-            uses_userinfo: switch(CLAIM_USERINFO, false)?,
-            role_policy: env(ROLE_POLICY).cloned(),
-            subject_policies: parse_subjects(subjects, &suffix)?,
-            scopes: std::iter::once("openid").chain(scopes).collect::<Vec<_>>().join(" "),
-            display_name: env(DISPLAY_NAME).cloned(),
-            signs_out: switch(SIGN_OUT, true)?,
-            suffix,
-        })
+        all.push(next);
     }
+    Ok(all)
+}
+
+fn read_provider(
+    variables: &HashMap<String, String>,
+    suffix: String,
+) -> Result<OpenIdSettings, FatalError> {
+    let env = |name: &str| {
+        variables.get(&format!("{name}{suffix}")).filter(|text| !text.trim().is_empty())
+    };
+    let switch = |name: &str, default: bool| {
+        env(name).map_or(Ok(default), |word| parse_switch(&format!("{name}{suffix}"), word))
+    };
+    let (url, client_id) = env(CONFIG_URL).zip(env(CLIENT_ID)).ok_or_else(|| {
+        FatalError::new(
+            format!(
+                "read settings: an identity provider needs both {CONFIG_URL}{suffix} and \
+                 {CLIENT_ID}{suffix}"
+            ),
+            "set both, or neither",
+        )
+    })?;
+    let scopes = env(SCOPES).map_or(SCOPES_DEFAULT, String::as_str).split([',', ' ']);
+    let scopes = scopes.filter(|scope| !scope.is_empty() && *scope != "openid");
+    let url = parse_url(url, &suffix)?;
+    let service_account_dir = env(SERVICE_ACCOUNT_DIR).map(PathBuf::from);
+    if service_account_dir.is_some() && url.scheme_str() != Some("https") {
+        return Err(FatalError::new(
+            format!(
+                "read settings: the token in {SERVICE_ACCOUNT_DIR}{suffix} would be sent \
+                 without TLS"
+            ),
+            format!("use the API server's https:// URL in {CONFIG_URL}{suffix}"),
+        ));
+    }
+    let subjects = env(SUBJECT_POLICIES).map_or("", String::as_str);
+    Ok(OpenIdSettings {
+        url,
+        service_account_dir,
+        client_id: client_id.clone(),
+        client_secret: env(CLIENT_SECRET).cloned().map(NodeSecret),
+        claim_name: env(CLAIM_NAME).map_or(CLAIM_NAME_DEFAULT, String::as_str).to_owned(),
+        uses_userinfo: switch(CLAIM_USERINFO, false)?,
+        role_policy: env(ROLE_POLICY).cloned(),
+        subject_policies: parse_subjects(subjects, &suffix)?,
+        scopes: std::iter::once("openid").chain(scopes).collect::<Vec<_>>().join(" "),
+        display_name: env(DISPLAY_NAME).cloned(),
+        signs_out: switch(SIGN_OUT, true)?,
+        suffix,
+    })
 }
 
 /// The suffix of each provider that has a URL or a client ID.
@@ -237,7 +201,7 @@ mod tests {
 
     fn read(settings: &[(&str, &'static str)]) -> Result<Option<OpenIdSettings>, FatalError> {
         let owned = settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        OpenIdSettings::read_all(&owned.collect()).map(|mut all| all.pop())
+        read_all(&owned.collect()).map(|mut all| all.pop())
     }
 
     const URL: (&str, &str) =

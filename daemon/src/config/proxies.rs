@@ -1,8 +1,7 @@
 //! The proxies that are believed about who their clients are.
 
+use holdfast_node::failure::FatalError;
 use holdfast_s3_gateway::TrustedProxies;
-
-use crate::failure::FatalError;
 
 /// Reads addresses and networks.
 ///

@@ -1,6 +1,6 @@
 //! What those may read who do not sign.
 
-use crate::failure::FatalError;
+use holdfast_node::failure::FatalError;
 
 /// The value of `HOLDFAST_PUBLIC_ACCESS` with which only bucket policies give public access.
 pub(super) const IGNORE_ACLS: &str = "ignore-acls";

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use holdfast_placement::{PoolSpec, endpoint::authority_of};
 use holdfast_preflight::NamedNode;
 
-use super::{Config, Role, RootKeys, audit::WebhookSettings, ldap::LdapSettings, openid};
+use super::{Config, Role, RootKeys, audit::WebhookSettings, openid};
 
 /// The settings by their names in the environment. Secrets are left out.
 #[must_use]
@@ -68,7 +68,7 @@ pub fn settings(config: &Config) -> BTreeMap<String, String> {
         ("HOLDFAST_SCALE", (*scale != 1).then(|| scale.to_string())),
     ];
     let all = all.into_iter().chain(config.console.redacted()).chain(config.kms.redacted());
-    let all = all.chain(config.ldap.iter().flat_map(LdapSettings::redacted));
+    let all = all.chain(config.ldap.iter().flat_map(super::ldap::redacted));
     let all = all.filter_map(|(name, value)| Some((name.to_owned(), value?)));
     all.chain(openid::redacted(openid)).collect()
 }

@@ -1,6 +1,6 @@
 //! The region that clients are told. They may sign for any.
 
-use crate::failure::FatalError;
+use holdfast_node::failure::FatalError;
 
 /// Longer than every region's name.
 const REGION_BYTES_MAX: usize = 64;

@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 
 use holdfast_fabric::wire::auth::SECRET_BYTES_MIN;
+use holdfast_node::failure::FatalError;
 use holdfast_services::NodeSecret;
-
-use crate::failure::FatalError;
 
 /// The fewest characters of a password. Shorter ones can be guessed from one signature.
 pub(crate) const PASSWORD_CHARS_MIN: usize = 8;

@@ -10,12 +10,11 @@ use std::{
     os::{fd::AsFd as _, unix::fs::FileExt as _},
 };
 
-use crate::{
-    config::{
-        env_file::{self, Assignment},
-        minio,
-    },
-    failure::FatalError,
+use holdfast_node::failure::FatalError;
+
+use crate::config::{
+    env_file::{self, Assignment},
+    minio,
 };
 
 /// Where Holdfast's unit and MinIO's have their settings.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use holdfast_fabric::SharedSettings;
 
-use super::{Config, RootKeys, ldap::LdapSettings, openid};
+use super::{Config, RootKeys, openid};
 
 impl Config {
     /// The settings that must be the same on all nodes, for clients may reach any of them.
@@ -19,7 +19,7 @@ impl Config {
             ("HOLDFAST_ROOT_PASSWORD", root.password.clone()),
             ("HOLDFAST_DOMAIN", domains.join(",")),
             ("HOLDFAST_ENCRYPTION", format!("{:?}", self.kms.mode)),
-            ("HOLDFAST_LDAP_*", self.ldap.as_ref().map(LdapSettings::shared).unwrap_or_default()),
+            ("HOLDFAST_LDAP_*", self.ldap.as_ref().map(super::ldap::shared).unwrap_or_default()),
             ("HOLDFAST_PUBLIC_ACCESS", self.allows_public.to_string()),
             ("MINIO_NOTIFY_*", format!("{targets:?}")),
             ("HOLDFAST_SCALE", self.scale.to_string()),

@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
+use holdfast_node::failure::FatalError;
+use holdfast_providers::vault::{VaultLogin, VaultSettings};
 use holdfast_services::NodeSecret;
 
 use super::{secrets::VAULT_TOKEN_FILE as TOKEN_FILE, web_url::web_url};
-use crate::failure::FatalError;
 
 const URL: &str = "HOLDFAST_KMS_VAULT_URL";
 const OLD_URL: &str = "HOLDFAST_KMS_VAULT_URL_OLD";
@@ -16,103 +17,67 @@ const MOUNT: &str = "HOLDFAST_KMS_VAULT_MOUNT";
 const NAMESPACE: &str = "HOLDFAST_KMS_VAULT_NAMESPACE";
 const CA: &str = "HOLDFAST_KMS_VAULT_CA";
 
-/// A Vault server, and how to authenticate to it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct VaultSettings {
-    /// Its URL, without a slash at the end.
-    pub url: String,
-    /// Whether it only unwraps, because the cluster is moving to another root key.
-    pub is_old: bool,
-    /// The path at which the Transit engine is mounted.
-    pub mount: String,
-    /// The namespace, if the server has namespaces.
-    pub namespace: Option<String>,
-    /// The CA certificates for an `https` URL; `None` for the system's.
-    pub ca: Option<PathBuf>,
-    /// The credentials.
-    pub login: VaultLogin,
+/// Reads the settings; `None` if there is no Vault.
+pub(super) fn read<'a>(
+    env: impl Fn(&str) -> Option<&'a str>,
+) -> Result<Option<VaultSettings>, FatalError> {
+    let (setting, url) = match (env(URL), env(OLD_URL)) {
+        (Some(url), None) => (URL, url),
+        (None, Some(url)) => (OLD_URL, url),
+        (Some(_), Some(_)) => {
+            let cause = format!("{URL} and {OLD_URL} are both set");
+            return Err(invalid(cause, "unset one of them; a node uses only one Vault"));
+        }
+        (None, None) => {
+            let others = [TOKEN_FILE, ROLE_ID, SECRET_ID, MOUNT, NAMESPACE, CA];
+            return match others.into_iter().find(|name| env(name).is_some()) {
+                Some(name) => {
+                    Err(invalid(format!("{name} is set and {URL} is not"), "set both or neither"))
+                }
+                None => Ok(None),
+            };
+        }
+    };
+    if web_url(url).is_none_or(|url| url.query().is_some()) {
+        let cause = format!("{setting} is not an HTTP or HTTPS URL");
+        return Err(invalid(cause, "use the form https://HOST:8200"));
+    }
+    let login = match (env(TOKEN_FILE), env(ROLE_ID), env(SECRET_ID)) {
+        (Some(file), None, None) => VaultLogin::TokenFile(file.into()),
+        (None, Some(role_id), Some(secret_id)) => VaultLogin::AppRole {
+            role_id: role_id.to_owned(),
+            secret_id: NodeSecret(secret_id.to_owned()),
+            secret_id_file: env(SECRET_ID_FILE).map(PathBuf::from),
+        },
+        _ => {
+            let cure = format!("set either {TOKEN_FILE}, or {ROLE_ID} and {SECRET_ID}");
+            return Err(invalid("Vault needs exactly one way to authenticate".into(), cure));
+        }
+    };
+    let path = |name| env(name).map(|text| parse_path(name, text)).transpose();
+    Ok(Some(VaultSettings {
+        url: url.trim_end_matches('/').to_owned(),
+        is_old: setting == OLD_URL,
+        mount: path(MOUNT)?.unwrap_or_else(|| "transit".to_owned()),
+        namespace: path(NAMESPACE)?,
+        ca: env(CA).map(PathBuf::from),
+        login,
+    }))
 }
 
-/// How a node gets its Vault token.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum VaultLogin {
-    /// From a file, which is read for every request so that Vault Agent can renew it.
-    TokenFile(PathBuf),
-    /// By logging in with an AppRole.
-    AppRole {
-        /// The role.
-        role_id: String,
-        /// Its password.
-        secret_id: NodeSecret,
-        /// The file that the secret ID came from. It is read again for every login.
-        secret_id_file: Option<PathBuf>,
-    },
+/// The settings that are not secret, by their names.
+pub(super) fn redacted(settings: &VaultSettings) -> [(&'static str, Option<String>); 3] {
+    [
+        (if settings.is_old { OLD_URL } else { URL }, Some(settings.url.clone())),
+        (MOUNT, Some(settings.mount.clone())),
+        (NAMESPACE, settings.namespace.clone()),
+    ]
 }
 
-impl VaultSettings {
-    /// Reads the settings; `None` if there is no Vault.
-    pub(super) fn read<'a>(
-        env: impl Fn(&str) -> Option<&'a str>,
-    ) -> Result<Option<Self>, FatalError> {
-        let (setting, url) = match (env(URL), env(OLD_URL)) {
-            (Some(url), None) => (URL, url),
-            (None, Some(url)) => (OLD_URL, url),
-            (Some(_), Some(_)) => {
-                let cause = format!("{URL} and {OLD_URL} are both set");
-                return Err(invalid(cause, "unset one of them; a node uses only one Vault"));
-            }
-            (None, None) => {
-                let others = [TOKEN_FILE, ROLE_ID, SECRET_ID, MOUNT, NAMESPACE, CA];
-                return match others.into_iter().find(|name| env(name).is_some()) {
-                    Some(name) => Err(invalid(
-                        format!("{name} is set and {URL} is not"),
-                        "set both or neither",
-                    )),
-                    None => Ok(None),
-                };
-            }
-        };
-        if web_url(url).is_none_or(|url| url.query().is_some()) {
-            let cause = format!("{setting} is not an HTTP or HTTPS URL");
-            return Err(invalid(cause, "use the form https://HOST:8200"));
-        }
-        let login = match (env(TOKEN_FILE), env(ROLE_ID), env(SECRET_ID)) {
-            (Some(file), None, None) => VaultLogin::TokenFile(file.into()),
-            (None, Some(role_id), Some(secret_id)) => VaultLogin::AppRole {
-                role_id: role_id.to_owned(),
-                secret_id: NodeSecret(secret_id.to_owned()),
-                secret_id_file: env(SECRET_ID_FILE).map(PathBuf::from),
-            },
-            _ => {
-                let cure = format!("set either {TOKEN_FILE}, or {ROLE_ID} and {SECRET_ID}");
-                return Err(invalid("Vault needs exactly one way to authenticate".into(), cure));
-            }
-        };
-        let path = |name| env(name).map(|text| parse_path(name, text)).transpose();
-        Ok(Some(Self {
-            url: url.trim_end_matches('/').to_owned(),
-            is_old: setting == OLD_URL,
-            mount: path(MOUNT)?.unwrap_or_else(|| "transit".to_owned()),
-            namespace: path(NAMESPACE)?,
-            ca: env(CA).map(PathBuf::from),
-            login,
-        }))
-    }
-
-    /// The settings that are not secret, by their names.
-    pub(super) fn redacted(&self) -> [(&'static str, Option<String>); 3] {
-        [
-            (if self.is_old { OLD_URL } else { URL }, Some(self.url.clone())),
-            (MOUNT, Some(self.mount.clone())),
-            (NAMESPACE, self.namespace.clone()),
-        ]
-    }
-
-    pub(super) const fn secret(&self) -> Option<&NodeSecret> {
-        match &self.login {
-            VaultLogin::AppRole { secret_id, .. } => Some(secret_id),
-            VaultLogin::TokenFile(_) => None,
-        }
+pub(super) const fn secret(settings: &VaultSettings) -> Option<&NodeSecret> {
+    match &settings.login {
+        VaultLogin::AppRole { secret_id, .. } => Some(secret_id),
+        VaultLogin::TokenFile(_) => None,
     }
 }
 
@@ -136,7 +101,7 @@ mod tests {
     use super::*;
 
     fn read(settings: &[(&str, &'static str)]) -> Result<Option<VaultSettings>, FatalError> {
-        VaultSettings::read(|name| settings.iter().find(|(known, _)| *known == name).map(|at| at.1))
+        super::read(|name| settings.iter().find(|(known, _)| *known == name).map(|at| at.1))
     }
 
     #[test]

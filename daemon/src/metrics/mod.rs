@@ -35,6 +35,7 @@ use holdfast_admin::Admin;
 use holdfast_drive::host::supervisor::{NodeHandle, SeatFigures};
 use holdfast_engine::Engine;
 use holdfast_fabric::PeerList;
+use holdfast_node::node_sizes::NodeSizes;
 use holdfast_s3_gateway::{GatewayService, activity::Activity, lifecycle::AbandonedCounter};
 use holdfast_services::Services;
 use holdfast_tls::Certs;
@@ -46,7 +47,6 @@ use tokio::sync::Semaphore;
 use crate::{
     destinations::DestinationMonitor,
     events::{BACKLOG_WORKER, EventMonitor},
-    node_sizes::NodeSizes,
 };
 
 use self::{access::MetricsAccess, exposition::MetricFamily, process::ProcessFigures};

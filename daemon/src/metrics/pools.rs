@@ -1,5 +1,6 @@
 //! The pools' states, and the move between them. Every node reports the same values.
 
+use holdfast_node::pools::view::{is_in_progress, phase_of};
 use holdfast_placement::MapId;
 use holdfast_types::{moves::MoveStatus, view::PoolPhase};
 
@@ -7,7 +8,6 @@ use super::{
     MetricSources, TIMEOUT,
     exposition::{MetricFamily, labels},
 };
-use crate::pools::view::{is_in_progress, phase_of};
 
 /// The move's metrics are left out while its status cannot be read.
 pub(super) async fn families(sources: &MetricSources) -> Vec<MetricFamily> {

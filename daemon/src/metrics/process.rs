@@ -2,13 +2,14 @@
 
 use std::fs;
 
+use holdfast_node::system::open_files;
 use rustix::param::{clock_ticks_per_second, page_size};
 
 use super::{
     MetricSources,
     exposition::{MetricFamily, labels},
 };
-use crate::{observe::output, system::open_files};
+use crate::observe::output;
 
 /// What the process takes. What Linux does not tell is 0.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use holdfast_node::failure::FatalError;
 use holdfast_remote::{Connector, TlsSettings};
 use holdfast_tls::{H2, HTTP_1};
 use hyper_util::rt::TokioIo;
@@ -28,15 +29,12 @@ use tracing_subscriber::{
     util::SubscriberInitExt,
 };
 
-use crate::{
-    failure::FatalError,
-    observe::{
-        collector::{self, Collector, OtlpProtocol},
-        exporter::{HttpExporter, LoggingExporter},
-        log_tail::TailWriter,
-        output::OutputStream,
-        span_filter::{SpanFilter, is_ours},
-    },
+use crate::observe::{
+    collector::{self, Collector, OtlpProtocol},
+    exporter::{HttpExporter, LoggingExporter},
+    log_tail::TailWriter,
+    output::OutputStream,
+    span_filter::{SpanFilter, is_ours},
 };
 
 /// The log filter when none is set.

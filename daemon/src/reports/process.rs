@@ -7,16 +7,16 @@ use std::sync::{
 
 use holdfast_admin::reports::ReportStream;
 use holdfast_admin::reports::documents::one;
+use holdfast_node::{
+    failure::FatalError,
+    system::ending::{EndOrders, Ending},
+};
 use holdfast_types::{
     seam::Clock,
     view::{ProcessOrder, ProcessView},
 };
 
-use crate::{
-    failure::FatalError,
-    reports::parts::NodeParts,
-    system::ending::{EndOrders, Ending},
-};
+use crate::reports::parts::NodeParts;
 
 /// The process.
 pub(crate) struct ProcessReports {

@@ -1,9 +1,9 @@
 //! Makes the buckets that folders ask for, before the node calls itself ready.
 
 use holdfast_engine_api::{ObjectStore, StoreError};
+use holdfast_node::drives::bucket_folders;
 
 use super::Running;
-use crate::drives::bucket_folders;
 
 impl Running {
     /// Makes the buckets that folders of this node ask for. For one that cannot be made the wish is kept until the next

@@ -12,8 +12,18 @@ use holdfast_engine::Engine;
 use holdfast_engine_api::ObjectStore;
 use holdfast_fabric::PeerList;
 use holdfast_hub::{Hub, PullConfig};
+use holdfast_node::{
+    cluster::{level::LevelKeeper, worker_peers::FabricWorkerPeers},
+    node_sizes::NodeSizes,
+    pools::{PoolManager, upkeep},
+    system::{open_files, sizing::Sizes},
+};
 use holdfast_notify::event::EventSite;
 use holdfast_placement::endpoint::authority_of;
+use holdfast_providers::{
+    ldap::{self, LdapClient},
+    openid::OpenIdProviders,
+};
 use holdfast_replication::{
     Replicator,
     site::{self, LocalSite, SiteConfig},
@@ -29,18 +39,11 @@ use holdfast_services::{ClusterSecrets, RootCredentials, Services, ServicesConfi
 
 use super::Process;
 use crate::{
-    cluster::{
-        level::LevelKeeper, local_node::host_and_port, peers::PeerWitnesses,
-        worker_peers::FabricWorkerPeers,
-    },
+    cluster::{local_node::host_and_port, witnesses::PeerWitnesses},
     config::redacted,
     destinations::DestinationMonitor,
     events::EventMonitor,
-    ldap::{self, LdapClient},
     metrics::{MetricSources, Metrics},
-    node_sizes::NodeSizes,
-    openid::OpenIdProviders,
-    pools::{PoolManager, upkeep},
     reports::{
         LocalReports,
         parts::NodeParts,
@@ -48,7 +51,6 @@ use crate::{
         speed::{self, SpeedTests},
     },
     server::{console::PeerS3Ports, router::RequestRouter},
-    system::{open_files, sizing::Sizes},
 };
 
 impl Process {
@@ -255,7 +257,8 @@ impl Process {
         sizes: &Arc<NodeSizes>,
         pools: &Arc<PoolManager>,
     ) -> Arc<LocalReports> {
-        let openid = OpenIdProviders::open(&self.config, &self.clock);
+        let openid =
+            OpenIdProviders::open(&self.config.openid, &self.config.connector(), &self.clock);
         let mut config = self.gateway_config(engine, &sizes.current(), &openid);
         config.encryption = self.start_encryption(engine);
         let store: Arc<dyn ObjectStore> = engine.store.clone();

@@ -7,6 +7,8 @@ use std::{env, fmt::Display, io, process::Stdio, time::Duration};
 
 use holdfast_admin::{import_marks, provision};
 use holdfast_engine_api::{ObjectStore as _, api::Document};
+use holdfast_node::failure::FatalError;
+use holdfast_providers::ldap;
 use holdfast_types::OperationId;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncRead, BufReader},
@@ -17,7 +19,6 @@ use super::{
     Process, Running,
     minio_source::{MinioSourceState, find_deployment},
 };
-use crate::{failure::FatalError, ldap};
 
 /// It exists once the import is finished, and contains a [`MinioSourceState`] as JSON. Earlier
 /// releases stored the setting's value, and check only that it exists.

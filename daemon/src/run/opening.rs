@@ -7,10 +7,7 @@ use holdfast_drive::{
     host::supervisor::{NodeConfig, NodeHandle, Seat, start_supervisor},
 };
 use holdfast_fabric::RemoteNode;
-use holdfast_placement::Layout;
-use holdfast_types::{DriveId, NodeIndex, SharedLevel};
-
-use crate::{
+use holdfast_node::{
     cluster::layout_discovery::LocalStartup,
     drives::{
         folder_contents::{FolderContents, SurveyedFolder},
@@ -19,8 +16,11 @@ use crate::{
     },
     failure::FatalError,
     node_sizes::NodeSizes,
-    platform::Platform,
 };
+use holdfast_placement::Layout;
+use holdfast_types::{DriveId, NodeIndex, SharedLevel};
+
+use crate::platform::Platform;
 
 /// Opens this node's drives in the background.
 ///
@@ -73,7 +73,7 @@ fn open(
 
 /// The drive that has to be in a folder: the one that is there, if it was at this node when it was opened last, and
 /// else the layout's. A member of the cluster that was at another node last is not opened before the other nodes were
-/// asked ([`crate::reconciler::action`], INV-MEMBER-4).
+/// asked ([`holdfast_node::reconciler::action`], INV-MEMBER-4).
 fn expected(
     layout: &Layout,
     me: NodeIndex,
@@ -187,11 +187,11 @@ async fn tell_opens(
 
 #[cfg(test)]
 mod tests {
+    use holdfast_node::drives::incarnations::{DriveLocation, Incarnation};
     use holdfast_placement::parse_volumes;
     use holdfast_types::{ClusterId, seam::SeededRandom};
 
     use super::*;
-    use crate::drives::incarnations::{DriveLocation, Incarnation};
 
     /// Goal: a drive of this node keeps its identity when it moves, and one that was at another node last is not opened
     /// unasked, though the layout has it here.

@@ -11,13 +11,12 @@ use holdfast_admin::{
 };
 use holdfast_jobs::{Worker, WorkerError};
 use holdfast_macros::dyn_async;
+use holdfast_node::{cluster::level::LevelKeeper, failure::FatalError};
 use holdfast_provision::{BucketSpec, LineError, Manifest};
 use tokio::sync::watch;
 
 use super::{Process, Running};
-use crate::{
-    cluster::level::LevelKeeper, config::provision::ProvisionSettings, failure::FatalError,
-};
+use crate::config::provision::ProvisionSettings;
 
 const RETRY_EVERY: Duration = Duration::from_secs(2);
 

@@ -3,12 +3,14 @@
 use std::{collections::HashMap, path::Path, sync::atomic::Ordering, time::Duration};
 
 use holdfast_engine::Knobs;
+use holdfast_node::{
+    cluster::layout_discovery::{Reports, check_clocks},
+    failure::FatalError,
+};
 
 use super::{Process, Running, minio_import::import_once, provisioning::provision};
 use crate::{
-    cluster::layout_discovery::{Reports, check_clocks},
     config::{DEFAULT_DATA, generated_secrets},
-    failure::FatalError,
     observe::{output::OutputStream, systemd::watchdog_every},
 };
 

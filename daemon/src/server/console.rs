@@ -12,6 +12,7 @@ use holdfast_console::{Console, ConsoleConfig, PeerGateways};
 use holdfast_drive_api::node::Node as _;
 use holdfast_fabric::PeerList;
 use holdfast_macros::dyn_async;
+use holdfast_node::system::open_files;
 use holdfast_remote::{Connector, HttpClient, TlsSettings};
 use holdfast_tls::{Certs, HTTP_1};
 use http::{Request, StatusCode};
@@ -26,7 +27,6 @@ use crate::{
     },
     platform::Listener,
     server::{console_redirect::ConsoleRedirect, listener, router::RequestRouter},
-    system::open_files,
 };
 
 /// The console may have one connection for this many of the S3 port.
@@ -96,7 +96,7 @@ impl ConsoleListener {
         let acceptor = certs.map(|certs| TlsAcceptor::from(certs.server_config()));
         let connections = open_files::connections(open_files::raise_open_files());
         let connections = connections.div_ceil(CONNECTIONS_SHARE);
-        let sizes = crate::system::sizing::TransferSizes::SMALL;
+        let sizes = holdfast_node::system::sizing::TransferSizes::SMALL;
         let stop = self.stop.subscribe();
         let socket = Listener::Tcp(socket);
         let serving =

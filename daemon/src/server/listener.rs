@@ -9,6 +9,7 @@ use std::{
 
 use futures::TryFutureExt as _;
 use holdfast_fabric::{Connection, client::reads::READ_SHARDS_PATH, settings};
+use holdfast_node::{failure::FatalError, system::sizing::TransferSizes};
 use holdfast_types::limits;
 use hyper::{
     body::Incoming,
@@ -28,7 +29,6 @@ use tokio_util::task::TaskTracker;
 
 use crate::{
     config::Listen,
-    failure::FatalError,
     platform::{AcceptedConnection, Listener},
     server::{
         connections::{ClientConnection, ClientConnections, ConnectionPermit},
@@ -37,7 +37,6 @@ use crate::{
         router::RequestRouter,
         tls,
     },
-    system::sizing::TransferSizes,
 };
 
 /// The most headers of a request. S3 takes 8 KiB of them, and this is how many fit, each with one byte of metadata.

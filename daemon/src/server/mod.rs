@@ -1,8 +1,7 @@
-//! The network: one listener for S3 and the fabric, its connections, TLS, and what operators ask of this node.
+//! The network: one listener for S3 and the fabric, its connections, and TLS.
 //!
 //! | module | holds |
 //! |---|---|
-//! | `acceptance` | this node's part of `adminctl drive accept` |
 //! | [`listener`] | connections in, and their end |
 //! | [`router`] | requests to S3 or to the fabric |
 //! | [`connections`] | who is connected, how long a connection may be idle, and which one makes room for others |
@@ -11,9 +10,7 @@
 //! | [`health`] | health checks |
 //! | [`rollout`] | whether a node should get clients, and whether it may stop |
 //! | [`tls`] | TLS at the listener and towards peers, renewal of certificates |
-//! | [`node_admin`] | what operators see of this node and ask of it |
 
-mod acceptance;
 pub mod connections;
 pub(crate) mod console;
 mod console_redirect;
@@ -21,7 +18,6 @@ mod gathered_body;
 pub mod health;
 pub mod idle_timeout;
 pub mod listener;
-pub mod node_admin;
 pub mod rollout;
 pub mod router;
 pub mod tls;

@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use holdfast_fabric::{Connection, Dialer, client::dial::connect_tcp};
 use holdfast_jobs::{Worker, WorkerError, WorkerRunner};
 use holdfast_macros::dyn_async;
+use holdfast_node::system::sizing::TransferSizes;
 use holdfast_tls::{Certs, TlsError, peer::explain, roots::server_name};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, BufReader},
@@ -17,8 +18,6 @@ use tokio::{
     signal::unix::{Signal, SignalKind, signal},
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
-
-use crate::{failure::FatalError, system::sizing::TransferSizes};
 
 /// A client has this long for its handshake, so that silent connections do not pile up.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,17 +37,6 @@ const PEER_BUFFER_BYTES: usize = 256 << 10;
 
 /// The first byte of a TLS connection: a handshake record (RFC 8446, section 5.1).
 const HANDSHAKE_RECORD: u8 = 0x16;
-
-impl From<TlsError> for FatalError {
-    fn from(error: TlsError) -> Self {
-        let failure = Self::new(error.to_string(), error.cure());
-        match error {
-            // The folder may be another one.
-            TlsError::Unreadable { .. } => failure.in_setting("HOLDFAST_CERTS_DIR"),
-            _ => failure,
-        }
-    }
-}
 
 /// Accepts a client's TLS handshake. A client that speaks without TLS gets an explanation.
 ///

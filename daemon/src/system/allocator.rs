@@ -11,6 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use holdfast_node::system::resources;
 use holdfast_trace::Counter;
 use libmimalloc_sys::{
     mi_free, mi_malloc, mi_malloc_aligned, mi_realloc, mi_realloc_aligned, mi_zalloc,
@@ -109,7 +110,7 @@ pub fn start() {
 
 /// Turns huge pages off on a node with little memory, unless `MIMALLOC_ALLOW_THP` decides.
 pub fn adapt_to_memory(configured_bytes: Option<u64>) {
-    let bytes = super::resources::memory().bytes.min(configured_bytes.unwrap_or(u64::MAX));
+    let bytes = resources::memory().bytes.min(configured_bytes.unwrap_or(u64::MAX));
     if bytes < HUGE_PAGES_MEMORY_MIN && std::env::var_os("MIMALLOC_ALLOW_THP").is_none() {
         // A kernel that refuses has no huge pages.
         let _ = rustix::thread::disable_transparent_huge_pages(true);

@@ -6,6 +6,7 @@
 
 use std::io;
 
+use holdfast_node::system::resources;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 /// Every runtime opens its own connections to every peer, so their number is limited.
@@ -27,7 +28,7 @@ impl Runtimes {
     /// # Errors
     /// When the system has no threads or descriptors left.
     pub fn start(count: Option<usize>) -> io::Result<Self> {
-        let workers = workers_by_runtime(super::resources::processors(), count);
+        let workers = workers_by_runtime(resources::processors(), count);
         let start = |(index, count): (usize, &usize)| {
             let mut builder = Builder::new_multi_thread();
             if workers.len() > 1 {

@@ -8,11 +8,9 @@ use std::{
 };
 
 use holdfast_daemon::{
-    observe::telemetry::FLUSH_TIMEOUT,
-    run::CLOSE_TIMEOUT,
-    server::listener::DRAIN,
-    system::open_files::{CLIENTS_SHARE, CONNECTIONS_MAX},
+    observe::telemetry::FLUSH_TIMEOUT, run::CLOSE_TIMEOUT, server::listener::DRAIN,
 };
+use holdfast_node::system::open_files::{CLIENTS_SHARE, CONNECTIONS_MAX};
 use rustix::process::Signal;
 
 use crate::{

@@ -23,12 +23,12 @@ use anyhow::{Result, bail, ensure};
 use holdfast_daemon::{
     config::{Config, cli::Cli},
     run::run,
-    system::ending::Ending,
 };
 use holdfast_drive::{
     DriveOptions,
     device::sim::{Mishap, SimDisk},
 };
+use holdfast_node::system::ending::Ending;
 use holdfast_testbed::machines::{DriveAction, NodeAction};
 use holdfast_types::seam::{Random, SeededRandom};
 use parking_lot::Mutex;

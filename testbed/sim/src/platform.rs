@@ -7,14 +7,14 @@ use std::{
 
 use holdfast_daemon::{
     config::Listen,
-    drives::storage::Storage,
-    failure::FatalError,
     platform::{Listener, Platform},
-    system::resources::MemoryLimit,
 };
 use holdfast_drive::{DriveOptions, host::supervisor::DiskFactory};
 use holdfast_fabric::Dialer;
 use holdfast_macros::dyn_async;
+use holdfast_node::{
+    drives::storage::Storage, failure::FatalError, system::resources::MemoryLimit,
+};
 use holdfast_remote::network::TargetNetwork;
 use holdfast_tls::Certs;
 use holdfast_types::seam::{Clock, Random};

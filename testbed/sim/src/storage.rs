@@ -8,8 +8,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use holdfast_daemon::drives::storage::Storage;
 use holdfast_drive::device::{Disk, DiskError, DiskErrorKind, sim::SimDisk};
+use holdfast_node::drives::storage::Storage;
 use holdfast_testbed::machines::DriveAction;
 use holdfast_types::seam::Random;
 

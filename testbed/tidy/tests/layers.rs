@@ -14,9 +14,8 @@ const GATEWAY_LAYERS: &str = "service admin request ops response admission lifec
     headers error idle_timeout context query dates activity";
 
 /// The daemon's top-level modules. Only `main` can name the real machine, `linux`.
-const DAEMON_LAYERS: &str = "main linux faults run server reconciler reports metrics pools cluster \
-    salvage destinations events kms ldap openid audit observe node_sizes platform drives config \
-    system failure";
+const DAEMON_LAYERS: &str = "main linux faults run server reports metrics cluster salvage \
+    destinations events kms audit observe platform config system";
 
 /// The imports that go upward, and the modules that have no place in `layers`.
 fn upward_imports(layers: &str, files: &BTreeMap<String, String>) -> Vec<String> {

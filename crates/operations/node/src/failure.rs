@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use holdfast_tls::TlsError;
+
 /// What stopped the daemon, and what to do about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FatalError {
@@ -21,9 +23,9 @@ impl FatalError {
     }
 
     /// The same, with a setting that may be the cause. Where it stands in a file, the line is told
-    /// ([`crate::config::settings_files`]).
+    /// (the daemon's `config::settings_files`).
     #[must_use]
-    pub(crate) fn in_setting(mut self, name: &'static str) -> Self {
+    pub fn in_setting(mut self, name: &'static str) -> Self {
         self.settings.push(name);
         self
     }
@@ -49,6 +51,17 @@ impl fmt::Display for FatalError {
 }
 
 impl std::error::Error for FatalError {}
+
+impl From<TlsError> for FatalError {
+    fn from(error: TlsError) -> Self {
+        let failure = Self::new(error.to_string(), error.cure());
+        match error {
+            // The folder may be another one.
+            TlsError::Unreadable { .. } => failure.in_setting("HOLDFAST_CERTS_DIR"),
+            _ => failure,
+        }
+    }
+}
 
 impl From<holdfast_placement::PlacementError> for FatalError {
     fn from(error: holdfast_placement::PlacementError) -> Self {

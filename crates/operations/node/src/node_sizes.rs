@@ -3,17 +3,15 @@
 use std::{sync::Arc, time::Duration};
 
 use holdfast_drive::{DriveOptions, device::open_files::open_files_max};
+use holdfast_macros::dyn_async;
 use holdfast_types::{amount::show_bytes, view::SizesView};
 use parking_lot::Mutex;
 
 use crate::{
-    config::{Config, Role},
     drives::storage::Storage,
-    platform::Platform,
     system::{
         open_files,
-        resources::MemoryLimit,
-        sizing::{MachineResources, Sizes, TransferSizes},
+        sizing::{MachineResources, Sizes},
     },
 };
 
@@ -35,43 +33,32 @@ pub struct NodeSizes {
 
 impl NodeSizes {
     /// The sizes for `node`, whose drives are at `paths`.
+    #[dyn_async]
     pub async fn new(
-        platform: &dyn Platform,
-        config: &Config,
+        machine: MachineResources,
+        storage: Arc<dyn Storage>,
         node: &str,
         paths: &[String],
+        allow_root_disk: bool,
     ) -> Arc<Self> {
-        let memory = memory(platform.memory(), config.memory_bytes);
-        let machine = MachineResources {
-            memory_bytes: memory.bytes,
-            memory_of: memory.of,
-            processors: platform.processors(),
-            drives: vec![0; paths.len()],
-            requests: config.requests,
-            read_cache_bytes: config.read_cache_bytes,
-            scale: config.scale,
-        };
-        let is_only_drive = paths.len() == 1 && config.node_urls().len() < 2;
-        let allow_root_disk =
-            is_only_drive || !matches!(config.role, Role::Server { allow_root_disk: false, .. });
         let sizes = Self {
             machine: Mutex::new(machine),
             node: node.to_owned(),
-            storage: platform.storage(),
+            storage,
             paths: paths.to_vec(),
             allow_root_disk,
         };
         sizes.measure().await;
         let now = sizes.current();
-        if config.read_cache_bytes.is_some_and(|bytes| bytes > now.read_cache_bytes) {
+        if now.machine.read_cache_bytes.is_some_and(|bytes| bytes > now.read_cache_bytes) {
             tracing::warn!(
                 "HOLDFAST_READ_CACHE is more than a quarter of the node's memory; using {}",
                 show_bytes(now.read_cache_bytes)
             );
         }
         tracing::info!(
-            memory = show_bytes(memory.bytes),
-            of = memory.of,
+            memory = show_bytes(now.machine.memory_bytes),
+            of = now.machine.memory_of,
             processors = now.machine.processors,
             requests = now.requests,
             bodies = show_bytes(now.body_bytes),
@@ -83,6 +70,7 @@ impl NodeSizes {
     }
 
     /// Measures the drives' capacities again.
+    #[dyn_async]
     pub async fn measure(&self) {
         let drives = capacities(&self.storage, &self.paths, self.allow_root_disk).await;
         self.machine.lock().drives = drives;
@@ -119,28 +107,6 @@ impl NodeSizes {
         view.drives.iter_mut().for_each(|drive| drive.open_files_max = open_files_max() as u64);
         view
     }
-}
-
-/// The memory for the process: what an operator sets, or what there is.
-fn memory(found: MemoryLimit, set: Option<u64>) -> MemoryLimit {
-    match set {
-        Some(bytes) if bytes > found.bytes => {
-            tracing::warn!(
-                "HOLDFAST_MEMORY is {}, but the {} has only {}; using the smaller value",
-                show_bytes(bytes),
-                found.of,
-                show_bytes(found.bytes)
-            );
-            found
-        }
-        Some(bytes) => MemoryLimit { bytes, of: "setting" },
-        None => found,
-    }
-}
-
-/// The transfer sizes, for connections that are made before the drives are measured.
-pub(crate) fn transfer_sizes(platform: &dyn Platform, config: &Config) -> TransferSizes {
-    TransferSizes::of(platform.memory().bytes.min(config.memory_bytes.unwrap_or(u64::MAX)))
 }
 
 /// The capacity of each of `paths`, or its part when several share a device. A device that does not

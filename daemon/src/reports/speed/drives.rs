@@ -16,19 +16,19 @@ use holdfast_drive::{
     device::{Access, AlignedBuf, Disk, DiskError, DiskFile, Space, real::RealDisk},
     host::supervisor::{NodeHandle, SeatReport},
 };
+use holdfast_node::{
+    drives::{file_names::SPEED_TEST, storage::Storage},
+    node_sizes::NodeSizes,
+};
 use holdfast_types::{
     amount::show_bytes,
     view::{DriveSpeedView, TestBounds},
 };
 use rand::RngCore as _;
 
-use crate::{
-    drives::{file_names::SPEED_TEST, storage::Storage},
-    node_sizes::NodeSizes,
-    reports::{
-        parts::NodeParts,
-        speed::{LEFT_PERCENT, RunningTest, rate},
-    },
+use crate::reports::{
+    parts::NodeParts,
+    speed::{LEFT_PERCENT, RunningTest, rate},
 };
 
 /// Bytes of one write or read: as many as the drives' own for large objects.
@@ -181,8 +181,9 @@ fn in_bursts(
 mod tests {
     use std::fs;
 
+    use holdfast_node::drives::local_storage::LocalStorage;
+
     use super::*;
-    use crate::drives::local_storage::LocalStorage;
 
     const MIB: u64 = 1 << 20;
 

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use futures::future::join_all;
+use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, PoolSpec, endpoint::authority_of};
 use holdfast_types::{ClusterLevel, DriveId, NodeIndex};
 
@@ -28,7 +29,8 @@ use crate::{
 ///
 /// # Errors
 /// [`FatalError`] when the node has moved and must not.
-pub(crate) async fn enter_own(
+#[dyn_async]
+pub async fn enter_own(
     document: LayoutDocument,
     named: &[String],
     own: &NodeSurvey,

@@ -7,11 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{StreamExt as _, TryStreamExt as _, future::join_all};
-use holdfast_admin::{
-    KnownOrders,
-    reports::{ReportStream, cluster::ReportSource},
-};
+use futures::{StreamExt as _, TryStreamExt as _, future::join_all, stream::BoxStream};
 use holdfast_drive_api::{DriveError, node::Node};
 use holdfast_fabric::{ProgressWitness, RemoteNode, Startup};
 use holdfast_macros::dyn_async;
@@ -56,8 +52,13 @@ pub(crate) const REPORT_MICROS: u64 = 10_000_000;
 /// A survey of one node takes this long at most.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Returns the JSON documents of one of this node's reports, or why there are none.
+pub type Reporter = Box<dyn Fn(&NodeQuestion) -> Result<ReportParts, String> + Send + Sync>;
+
+type ReportParts = BoxStream<'static, Result<Bytes, String>>;
+
 /// This node's drives as its peers see them before there is a layout.
-pub(crate) struct LocalStartup {
+pub struct LocalStartup {
     /// The node's URL.
     pub url: String,
     /// The volume arguments that it was started with.
@@ -72,15 +73,15 @@ pub(crate) struct LocalStartup {
     pub sizes: Arc<NodeSizes>,
     /// The cluster level that its drives are marked with.
     pub level: NodeLevel,
-    /// Orders of operators that were carried out.
-    pub orders: Arc<KnownOrders>,
+    /// Records an admin request that another node has received. Returns whether to refuse it.
+    pub witness: Box<dyn Fn(&str) -> bool + Send + Sync>,
     /// What operators want to know of this node, once it serves.
-    pub reports: OnceLock<Arc<dyn ReportSource>>,
+    pub reports: OnceLock<Reporter>,
 }
 
 impl LocalStartup {
     /// Answers operators' questions from now on. This happens once.
-    pub(crate) fn report_by(&self, reports: Arc<dyn ReportSource>) {
+    pub fn report_by(&self, reports: Reporter) {
         assert!(self.reports.set(reports).is_ok(), "a node has one source of reports");
     }
 
@@ -102,7 +103,7 @@ impl LocalStartup {
 ///
 /// # Errors
 /// [`FatalError`] when the layout has no such node.
-pub(crate) fn my_index(layout: &Layout, url: &str) -> Result<NodeIndex, FatalError> {
+pub fn my_index(layout: &Layout, url: &str) -> Result<NodeIndex, FatalError> {
     let alone = (layout.nodes.len() == 1).then_some(NodeIndex(0));
     layout.node(url).or(alone).ok_or_else(|| {
         FatalError::new(
@@ -187,16 +188,16 @@ impl Startup for LocalStartup {
     }
 
     fn witness(&self, order: &str) -> bool {
-        self.orders.witness(order)
+        (self.witness)(order)
     }
 
-    fn report(&self, question: &str) -> Result<ReportStream, DriveError> {
+    fn report(&self, question: &str) -> Result<ReportParts, DriveError> {
         let failed = |class, message| DriveError::failed(DriveId::NIL, class, message);
         let starting = || failed(ErrorClass::Unavailable, "the node is starting".to_owned());
         let reports = self.reports.get().ok_or_else(starting)?;
         let unknown = |_| failed(ErrorClass::Invalid, "this release has no such report".to_owned());
         let question = serde_json::from_str(question).map_err(unknown)?;
-        reports.answer(&question).map_err(|message| failed(ErrorClass::Internal, message))
+        reports(&question).map_err(|message| failed(ErrorClass::Internal, message))
     }
 }
 
@@ -293,7 +294,7 @@ pub(crate) struct NodeInventory {
 
 /// One node of the cluster as this process reaches it.
 #[derive(Clone)]
-pub(crate) enum StartupNode {
+pub enum StartupNode {
     /// This process.
     Me(Arc<LocalStartup>),
     /// Another one.
@@ -302,6 +303,7 @@ pub(crate) enum StartupNode {
 
 impl StartupNode {
     /// The contents of the node's folders, or why it does not say.
+    #[dyn_async]
     pub async fn survey(&self) -> NodeSurvey {
         match self {
             Self::Me(local) => {
@@ -324,7 +326,7 @@ impl StartupNode {
     ///
     /// # Errors
     /// Why the node does not report them.
-    pub async fn inventory(&self) -> Result<NodeInventory, String> {
+    pub(crate) async fn inventory(&self) -> Result<NodeInventory, String> {
         let reply = match self {
             Self::Me(local) => local.survey(Vec::new()).await.map_err(|error| error.to_string())?,
             Self::Peer(peer) => {
@@ -390,7 +392,8 @@ impl StartupNode {
 ///
 /// # Errors
 /// [`FatalError`] when waiting does not help.
-pub(crate) async fn find_layout(
+#[dyn_async]
+pub async fn find_layout(
     me: usize,
     members: &[StartupNode],
     levels: &LevelNodes,
@@ -488,7 +491,7 @@ async fn form(
 ///
 /// # Errors
 /// [`FatalError`] that names one of them.
-pub(crate) fn check_clocks<'a>(
+pub fn check_clocks<'a>(
     peers: impl IntoIterator<Item = &'a Arc<RemoteNode>>,
 ) -> Result<(), FatalError> {
     let (mut all, mut agree, mut skewed) = (0, 0, Vec::new());
@@ -518,7 +521,8 @@ const fn is_own_clock_wrong(peers: usize, agree: usize, skewed: usize) -> bool {
 ///
 /// # Errors
 /// [`FatalError`] when the clocks differ.
-pub(crate) async fn fetch_layout(
+#[dyn_async]
+pub async fn fetch_layout(
     peers: &[Arc<RemoteNode>],
     clock: &dyn Clock,
 ) -> Result<LayoutDocument, FatalError> {
@@ -565,7 +569,7 @@ impl<'a> Reports<'a> {
     }
 
     /// Reports at once something that people have to do.
-    pub(crate) fn calling(&mut self, why: &str) {
+    pub fn calling(&mut self, why: &str) {
         let now = self.clock.monotonic_micros();
         if self.called != why || now >= self.next_micros {
             tracing::warn!("waiting: {why}");

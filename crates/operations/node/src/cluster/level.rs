@@ -80,7 +80,7 @@ fn is_unreachable(name: &str) -> String {
 }
 
 /// All nodes that have drives.
-pub(crate) struct LevelNodes {
+pub struct LevelNodes {
     /// This process and its URL, unless it has no drives.
     pub me: Option<(Arc<Host>, String)>,
     /// The other nodes.
@@ -94,7 +94,8 @@ impl LevelNodes {
     }
 
     /// Sets the mark of a starting node to the highest that its drives at `paths` or a peer have.
-    pub(crate) async fn learn_mark(&self, mark: &NodeLevel, paths: &[String], cluster: ClusterId) {
+    #[dyn_async]
+    pub async fn learn_mark(&self, mark: &NodeLevel, paths: &[String], cluster: ClusterId) {
         // A single node has no peers to stay compatible with.
         if self.others.now().is_empty() {
             mark.level.raise(ClusterLevel::NEWEST);
@@ -181,7 +182,7 @@ fn request(cluster: ClusterId, mark: u8) -> v1::LevelRequest {
 }
 
 /// The cluster level of a running process.
-pub(crate) struct LevelKeeper {
+pub struct LevelKeeper {
     /// Stores the level.
     pub engine: Arc<Engine>,
     /// The nodes that must agree to a raise.
@@ -212,7 +213,8 @@ impl LevelKeeper {
     }
 
     /// Finishes a raise that has begun, so that a ready node of a new cluster has all features.
-    pub(crate) async fn catch_up_at_startup(&self) {
+    #[dyn_async]
+    pub async fn catch_up_at_startup(&self) {
         for _ in 0..STARTUP_TRIES {
             self.catch_up().await;
             if self.engine.level() >= self.mark.get() {
@@ -231,13 +233,13 @@ impl LevelKeeper {
         self.mark.raise(self.engine.level().min(ClusterLevel::NEWEST));
     }
 
-    /// Follows the stored level. Never returns.
-    pub async fn follow<T>(&self) -> T {
+    /// Follows the stored level until it is the newest.
+    #[dyn_async]
+    pub async fn follow_until_newest(&self) {
         while self.engine.level().min(self.mark.get()) < ClusterLevel::NEWEST {
             tokio::time::sleep(READ_EVERY).await;
             self.catch_up().await;
         }
-        std::future::pending().await
     }
 }
 

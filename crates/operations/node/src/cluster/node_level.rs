@@ -20,7 +20,7 @@ const MARK_TIMEOUT: Duration = Duration::from_secs(8);
 const CHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// The level of this node.
-pub(crate) struct NodeLevel {
+pub struct NodeLevel {
     /// Has the drives, whose marks are read before they are open.
     pub storage: Arc<dyn Storage>,
     /// Shared with the drives and the fabric.

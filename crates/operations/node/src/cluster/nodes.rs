@@ -14,16 +14,30 @@ use holdfast_placement::{Layout, NodeSpec};
 use holdfast_types::{NodeIndex, Quorum};
 use parking_lot::Mutex;
 
-use crate::cluster::{node_link::MovableNode, peers::Peers};
+use crate::cluster::peers::Peers;
+
+/// The link to a node whose address can change. Every request to that node's drives passes through
+/// it, so the daemon implements it: this crate is optimised for size.
+pub trait NodeLink: Node {
+    /// The link to the newest address.
+    fn current(&self) -> &Arc<RemoteNode>;
+
+    /// Sends all further requests through `remote`.
+    fn switch_to(&self, remote: Arc<RemoteNode>);
+}
+
+/// Creates a [`NodeLink`] that starts at the given address.
+pub type NewLink = fn(Arc<RemoteNode>) -> Arc<dyn NodeLink>;
 
 /// The nodes of a layout. They change while the process runs.
-pub(crate) struct ClusterNodes {
+pub struct ClusterNodes {
     /// The links by URL.
     pub peers: Arc<Peers>,
     /// The other nodes that have drives in a pool that is not retired.
     pub others: PeerList,
     local: Option<(NodeIndex, Arc<dyn Node>)>,
-    links: Mutex<BTreeMap<NodeIndex, Arc<MovableNode>>>,
+    links: Mutex<BTreeMap<NodeIndex, Arc<dyn NodeLink>>>,
+    new_link: NewLink,
 }
 
 impl ClusterNodes {
@@ -32,8 +46,9 @@ impl ClusterNodes {
         peers: Arc<Peers>,
         others: PeerList,
         local: Option<(NodeIndex, Arc<dyn Node>)>,
+        new_link: NewLink,
     ) -> Self {
-        Self { peers, others, local, links: Mutex::default() }
+        Self { peers, others, local, links: Mutex::default(), new_link }
     }
 
     /// This process's index, unless it has no drives.
@@ -46,7 +61,7 @@ impl ClusterNodes {
         if let Some((_, local)) = self.local.as_ref().filter(|(me, _)| *me == index) {
             return local.clone();
         }
-        let start = || Arc::new(MovableNode::new(self.peers.reach(&spec.url)));
+        let start = || (self.new_link)(self.peers.reach(&spec.url));
         let link = self.links.lock().entry(index).or_insert_with(start).clone();
         Traced::new(link, Side::Remote)
     }
@@ -84,7 +99,7 @@ impl ClusterNodes {
 }
 
 /// The nodes except `me` that are in `sets` or have a slot in a pool that is not retired.
-pub(crate) fn others_in(
+pub fn others_in(
     layout: &Layout,
     sets: &[Vec<NodeIndex>],
     me: Option<NodeIndex>,

@@ -1,20 +1,14 @@
 //! The links to other nodes, by URL.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
-use futures::future::join_all;
-use holdfast_admin::OrderWitness;
 use holdfast_fabric::{
-    Dialer, LocalNodeInfo, PeerList, ProgressWitness, RemoteConfig, RemoteNode, wire::auth::CallKey,
+    Dialer, LocalNodeInfo, ProgressWitness, RemoteConfig, RemoteNode, wire::auth::CallKey,
 };
-use holdfast_macros::dyn_async;
 use holdfast_placement::{Scheme, endpoint::authority_of};
 use holdfast_types::seam::{Clock, Random};
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::watch};
-
-/// An order waits this long for other nodes.
-const WITNESS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The parts that all links are made with.
 pub struct Links {
@@ -82,20 +76,5 @@ impl Peers {
     /// The links that are connected, whether the layout or the settings name their nodes.
     pub(crate) fn connected(&self) -> Vec<Arc<RemoteNode>> {
         self.known.lock().values().filter(|peer| peer.is_up()).cloned().collect()
-    }
-}
-
-/// The other nodes as witnesses of operators' orders.
-pub(crate) struct PeerWitnesses(pub PeerList);
-
-#[dyn_async]
-impl OrderWitness for PeerWitnesses {
-    async fn knows(&self, order: &str) -> bool {
-        // One that is away hears nothing; it refuses what was signed before it began.
-        let ask = |peer: Arc<RemoteNode>| async move {
-            let asked = tokio::time::timeout(WITNESS_TIMEOUT, peer.witness(order.to_owned())).await;
-            asked.is_ok_and(|answer| answer.unwrap_or(false))
-        };
-        join_all(self.0.now().into_iter().map(ask)).await.contains(&true)
     }
 }

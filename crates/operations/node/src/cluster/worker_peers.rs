@@ -7,9 +7,11 @@ use holdfast_jobs::{PeerWorkers, WorkerPeers};
 use holdfast_macros::dyn_async;
 use holdfast_types::{ErrorClass, node_url::authority_of, view::NodeQuestion};
 
-pub(crate) struct FabricWorkerPeers {
+/// Asks the other nodes about their workers, over the fabric.
+pub struct FabricWorkerPeers {
     /// This node's URL; `None` on a gateway.
     pub node: Option<String>,
+    /// The other nodes.
     pub others: PeerList,
 }
 

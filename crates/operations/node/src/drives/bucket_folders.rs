@@ -59,7 +59,7 @@ pub fn take(path: &str) -> io::Result<()> {
 
 /// The buckets that are asked for.
 #[must_use]
-pub(crate) fn requested(path: &str) -> Vec<String> {
+pub fn requested(path: &str) -> Vec<String> {
     let mut names = names_in(&requests(path)).unwrap_or_default();
     names.retain(|name| is_new_bucket_name(name));
     names

@@ -14,7 +14,7 @@ pub(crate) const LAYOUT_COPY: &str = "manifest/layout";
 pub(crate) const PROPOSED: &str = "layout.proposed";
 
 /// The file of a test of speed. It has its name for a moment.
-pub(crate) const SPEED_TEST: &str = "speed-test";
+pub const SPEED_TEST: &str = "speed-test";
 
 /// The folder for the files of a drive that lost its memory. Only people read them.
 pub(crate) const ASIDE: &str = "aside";

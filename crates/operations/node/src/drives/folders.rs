@@ -14,6 +14,7 @@ use holdfast_drive::{
     device::{Disk, replace_file},
 };
 use holdfast_drive_api::Standing;
+use holdfast_macros::dyn_async;
 use holdfast_types::{ClusterId, DriveId, NodeIndex, SetIndex, SharedLevel, seam::Clock};
 
 use crate::{
@@ -55,7 +56,8 @@ pub struct Folders {
 }
 
 /// Waits while another process uses all folders of this node, for a limited time, and returns them.
-pub(crate) async fn wait_free(storage: &dyn Storage, paths: Vec<String>) -> Vec<String> {
+#[dyn_async]
+pub async fn wait_free(storage: &dyn Storage, paths: Vec<String>) -> Vec<String> {
     let begun = Instant::now();
     let is_taken = || !paths.is_empty() && paths.iter().all(|path| storage.is_locked(path));
     while is_taken() && begun.elapsed() < FREE_WITHIN {
@@ -88,7 +90,7 @@ impl Folders {
 
     /// Limits the size of the log segments that a new drive is formatted with. A full drive has no
     /// space to compact segments that are longer than those it writes later.
-    pub(crate) fn limit_segment_bytes(&mut self, sizes: &Sizes) {
+    pub fn limit_segment_bytes(&mut self, sizes: &Sizes) {
         let later = sizes.drives.iter().map(|drive| drive.segment_bytes);
         self.options.segment_bytes = later.fold(self.options.segment_bytes, u64::min);
     }
@@ -124,7 +126,7 @@ impl Folders {
     }
 
     /// The storage that has the directories.
-    pub(crate) fn storage(&self) -> &dyn Storage {
+    pub fn storage(&self) -> &dyn Storage {
         &*self.storage
     }
 

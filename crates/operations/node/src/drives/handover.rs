@@ -21,12 +21,12 @@ use std::{
 };
 
 use holdfast_placement::PoolSpec;
+use holdfast_types::seam::Clock;
 use rustix::fs::{
     AtFlags, Dir, FileType, Mode, OFlags, Uid, chownat, fchown, fstat, open, openat, statat,
 };
 
 use crate::{
-    config::{Config, DEFAULT_DATA, Role},
     drives::{
         folder_contents::{FolderContents, survey_folder},
         folders::Folders,
@@ -35,15 +35,28 @@ use crate::{
         path_checks::FolderRules,
     },
     failure::FatalError,
-    system::{clock_and_random::SystemClock, user::SystemUser},
+    system::user::SystemUser,
 };
+
+/// The directories that a node with drives gives to the image's user.
+pub struct HandoverVolumes<'a> {
+    /// All drives of the cluster.
+    pub pools: &'a [PoolSpec],
+    /// The directory with the default volumes and the generated keys, if the node uses it.
+    pub store: Option<&'a Path>,
+    /// Where new drives may be created.
+    pub rules: FolderRules,
+}
 
 /// Gives the drives to the image's user and becomes it, if root started this container. Returns what was done, a line
 /// each.
 ///
 /// # Errors
 /// [`FatalError`] when no drive may be made in a folder, or root may not become another user.
-pub fn leave_root(config: &Config) -> Result<Vec<String>, FatalError> {
+pub fn leave_root(
+    volumes: Option<HandoverVolumes<'_>>,
+    clock: Arc<dyn Clock>,
+) -> Result<Vec<String>, FatalError> {
     let Some(user) = SystemUser::to_become() else { return Ok(Vec::new()) };
     if !SystemUser::can_switch() {
         return Ok(vec![format!(
@@ -53,15 +66,10 @@ pub fn leave_root(config: &Config) -> Result<Vec<String>, FatalError> {
         )]);
     }
     let mut log_lines = Vec::new();
-    if let Role::Server { pools, defaults, allow_root_disk } = &config.role {
-        let is_single = config.node_urls().len() < 2;
-        let takes_buckets = is_single && config.is_for_minio;
-        let rules = FolderRules { allows_system: *allow_root_disk, is_single, takes_buckets };
-        // The keys of a node with default volumes lie beside them.
-        let store = defaults.then_some(Path::new(DEFAULT_DATA));
+    if let Some(HandoverVolumes { pools, store, rules }) = volumes {
         let drives = paths(pools);
         drives.iter().for_each(|path| reserve_note(Path::new(path), user));
-        log_lines = hand_over(drives, store, rules, user)?;
+        log_lines = hand_over(drives, store, rules, user, clock)?;
     }
     user.become_for_good()?;
     Ok(log_lines)
@@ -77,6 +85,7 @@ fn hand_over(
     store: Option<&Path>,
     rules: FolderRules,
     user: SystemUser,
+    clock: Arc<dyn Clock>,
 ) -> Result<Vec<String>, FatalError> {
     let of_drives = || drives.iter().map(PathBuf::from).collect();
     let folders: Vec<PathBuf> = store.map_or_else(of_drives, |store| vec![store.to_owned()]);
@@ -87,12 +96,7 @@ fn hand_over(
     };
     // Root can make the folders that are missing. In a cluster drives are mounted, and some may be those of peers.
     if rules.is_single && folders.iter().any(is_others) {
-        drop(Folders::prepare(
-            Arc::new(LocalStorage),
-            drives,
-            rules,
-            Arc::new(SystemClock::default()),
-        )?);
+        drop(Folders::prepare(Arc::new(LocalStorage), drives, rules, clock)?);
     }
     let (mut log_lines, mut strange) = (Vec::new(), Vec::new());
     for folder in folders.iter().filter(|folder| folder.exists()) {
@@ -180,6 +184,7 @@ fn give_inside(folder: &OwnedFd, device: u64, user: SystemUser) -> io::Result<()
 mod tests {
     use std::os::unix::fs::{PermissionsExt, symlink};
 
+    use holdfast_types::seam::ManualClock;
     use rustix::{
         process::geteuid,
         thread::{Gid, Uid},
@@ -192,7 +197,7 @@ mod tests {
         let user = SystemUser { uid: Uid::from_raw(65532), gid: Gid::from_raw(65532) };
         let rules = FolderRules { allows_system: true, is_single: true, takes_buckets: false };
         let drives = vec![path.display().to_string()];
-        hand_over(drives, None, rules, user)
+        hand_over(drives, None, rules, user, Arc::new(ManualClock::at(0)))
     }
 
     /// Goal: a drive's folder becomes the user's with its modes, once, and nothing else does. Method: a folder of root's

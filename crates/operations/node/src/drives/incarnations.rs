@@ -351,7 +351,7 @@ pub(super) fn open_counts(disk: &dyn Disk) -> Vec<(DriveId, u64)> {
 /// The incarnations of the drives that are open at `node`, by their facts. A drive that hangs does not say how often it
 /// was opened.
 #[must_use]
-pub(crate) fn of_facts(node: &str, facts: &[DriveFacts]) -> Vec<(DriveId, Incarnation)> {
+pub fn of_facts(node: &str, facts: &[DriveFacts]) -> Vec<(DriveId, Incarnation)> {
     let is_open = |facts: &&DriveFacts| facts.open_count > 0;
     let open = |facts: &DriveFacts| {
         let place = DriveLocation { node: node.to_owned(), path: facts.path.clone() };
@@ -362,6 +362,7 @@ pub(crate) fn of_facts(node: &str, facts: &[DriveFacts]) -> Vec<(DriveId, Incarn
 
 /// Tells every peer that answers within `timeout` the incarnations of this node's drives, which it keeps, and takes in
 /// what it knows.
+#[dyn_async]
 pub async fn exchange(
     incarnations: &Incarnations,
     peers: &[Arc<RemoteNode>],
@@ -389,14 +390,15 @@ pub async fn exchange(
 }
 
 /// Keeps a process without drives informed of where they are.
-pub(crate) struct DriveLocator {
+pub struct DriveLocator {
     engine: Arc<Engine>,
     peers: PeerList,
     incarnations: Incarnations,
 }
 
 impl DriveLocator {
-    pub(crate) fn new(engine: Arc<Engine>, peers: PeerList) -> Self {
+    /// A worker that asks `peers` where their drives are.
+    pub fn new(engine: Arc<Engine>, peers: PeerList) -> Self {
         Self { engine, peers, incarnations: Incarnations::default() }
     }
 }

@@ -32,7 +32,7 @@ const ASIDE_MAX: u32 = 1000;
 const TRIAL: (&str, [u8; 4096]) = ("layout.proposed.tmp", [0; 4096]);
 
 /// This machine's file systems.
-pub(crate) struct LocalStorage;
+pub struct LocalStorage;
 
 impl Storage for LocalStorage {
     fn open(&self, path: &str) -> Result<Arc<dyn Disk>, DiskError> {

@@ -13,7 +13,7 @@
 //! | [`mounts`], [`expected_mounts`] | on which file system a folder is; mount points that wait for their disks |
 //! | [`layout_document`] | the layout as drives keep it |
 //! | [`incarnations`] | how often each drive of the cluster was opened, and where it was opened last |
-//! | `progress` | how far each drive has written, which reveals one that went back in time |
+//! | [`progress`] | how far each drive has written, which reveals one that went back in time |
 //! | [`disk_locations`] | on which disk each drive was, and where in its file system |
 //! | [`failure_domains`] | drives that are lost together |
 //! | [`quarantine_file`] | objects that cannot be restored, on record |
@@ -33,6 +33,6 @@ pub mod local_storage;
 pub mod mounts;
 pub mod path_checks;
 pub mod permissions;
-pub(crate) mod progress;
+pub mod progress;
 pub mod quarantine_file;
 pub mod storage;

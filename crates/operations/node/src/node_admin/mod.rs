@@ -1,7 +1,10 @@
 //! [`NodeAdmin`]: operators' commands for the drives of this node.
 
+mod acceptance;
+
 use std::{sync::Arc, time::Duration};
 
+use self::acceptance::DriveAcceptance;
 use holdfast_drive::host::supervisor::{NodeHandle, SeatReport};
 use holdfast_drive_api::node::Node as _;
 use holdfast_engine::{Engine, Holdings};
@@ -20,7 +23,6 @@ use crate::{
         Reconciler,
         desired_state::{DesiredState, DesiredStates},
     },
-    server::acceptance::DriveAcceptance,
 };
 
 /// How long `drive offline` waits for the reconciler, which runs every two seconds.
@@ -28,7 +30,7 @@ const OFFLINE_WAIT: Duration = Duration::from_secs(10);
 const OFFLINE_POLL: Duration = Duration::from_millis(50);
 
 /// The administration of a node with drives.
-pub(crate) struct NodeAdmin {
+pub struct NodeAdmin {
     /// The sets.
     pub engine: Arc<Engine>,
     /// The node.

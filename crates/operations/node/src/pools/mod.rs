@@ -9,15 +9,15 @@
 //! | `adding` | checking, formatting and activating a new pool |
 //! | `retiring` | checking that the other nodes can do without an emptied pool |
 //! | `abandoning` | giving up a pool or a set that is gone for good |
-//! | `upkeep` | following the layout, and finishing what commands began |
+//! | [`upkeep`] | following the layout, and finishing what commands began |
 //! | [`view`] | the pools and the move as operators see them |
 
 mod abandoning;
 mod adding;
 mod commands;
 mod retiring;
-pub(crate) mod upkeep;
-pub(crate) mod view;
+pub mod upkeep;
+pub mod view;
 
 use std::{
     collections::BTreeSet,
@@ -46,7 +46,7 @@ const COMMANDS_WORKER: &str = "pools";
 const VOLUMES_WORKER: &str = "appended-pools";
 
 /// The pool management of one process.
-pub(crate) struct PoolManager {
+pub struct PoolManager {
     /// Stores the layout and moves objects.
     pub engine: Arc<Engine>,
     /// The layout's nodes.

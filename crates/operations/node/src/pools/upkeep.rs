@@ -43,7 +43,7 @@ enum PoolDuty {
 }
 
 /// Starts the workers of one process.
-pub(crate) fn start(manager: &Arc<PoolManager>) {
+pub fn start(manager: &Arc<PoolManager>) {
     let worker = |duty| PoolUpkeep {
         manager: manager.clone(),
         duty,

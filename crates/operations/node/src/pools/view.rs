@@ -98,7 +98,7 @@ pub(super) fn pools_to_retire(layout: &Layout) -> Vec<usize> {
 }
 
 /// Whether the last pool command has not finished.
-pub(crate) fn is_in_progress(layout: &Layout, status: &MoveStatus) -> bool {
+pub fn is_in_progress(layout: &Layout, status: &MoveStatus) -> bool {
     layout.adding().is_some()
         || layout.has_pending_loss()
         || !has_moved(layout, status)
@@ -106,7 +106,7 @@ pub(crate) fn is_in_progress(layout: &Layout, status: &MoveStatus) -> bool {
 }
 
 /// What a pool is doing.
-pub(crate) fn phase_of(layout: &Layout, pool: usize, in_progress: bool) -> PoolPhase {
+pub fn phase_of(layout: &Layout, pool: usize, in_progress: bool) -> PoolPhase {
     let goal = layout.goal_map();
     let before = layout.map(MapId(layout.goal().0 - 1)).unwrap_or_else(|| goal.clone());
     let is_moving = in_progress && layout.adding().is_none();

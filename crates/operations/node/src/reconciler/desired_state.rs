@@ -14,7 +14,7 @@ pub(crate) const TAKEN_OFFLINE: &str =
 
 /// What an operator wants of a drive, until it is done or the node restarts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum DesiredState {
+pub enum DesiredState {
     /// Out of service.
     Offline,
     /// Back in service.
@@ -25,7 +25,7 @@ pub(crate) enum DesiredState {
 
 /// The desired states of a node's drives.
 #[derive(Default)]
-pub(crate) struct DesiredStates(Mutex<BTreeMap<DriveId, DesiredState>>);
+pub struct DesiredStates(Mutex<BTreeMap<DriveId, DesiredState>>);
 
 impl DesiredStates {
     /// The lock guards no value that a panic could leave half changed.

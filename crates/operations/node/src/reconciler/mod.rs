@@ -80,7 +80,7 @@ const TRIED_AGAIN: &str =
     "its node retries opening it within two minutes, or run `adminctl drive online` to retry now";
 
 /// Reconciles the drives of a node.
-pub(crate) struct Reconciler {
+pub struct Reconciler {
     /// The node's folders.
     pub folders: Arc<Folders>,
     /// Its drives.

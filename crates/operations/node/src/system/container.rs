@@ -17,6 +17,6 @@ pub(crate) fn is_container() -> bool {
 }
 
 /// Whether this process runs in a Kubernetes pod.
-pub(crate) fn is_pod() -> bool {
+pub fn is_pod() -> bool {
     env::var_os("KUBERNETES_SERVICE_HOST").is_some()
 }

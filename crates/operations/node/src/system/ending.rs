@@ -22,11 +22,11 @@ pub enum Ending {
 }
 
 /// Says whether another start would find all that it needs.
-pub(crate) type StartCheck = Arc<dyn Fn() -> Result<(), FatalError> + Send + Sync>;
+pub type StartCheck = Arc<dyn Fn() -> Result<(), FatalError> + Send + Sync>;
 
 /// Orders to end, from whoever takes them to whoever carries them out.
 #[derive(Clone)]
-pub(crate) struct EndOrders {
+pub struct EndOrders {
     given: watch::Sender<Option<Ending>>,
     check: StartCheck,
 }
@@ -42,7 +42,7 @@ impl EndOrders {
     ///
     /// # Errors
     /// Why it could not.
-    pub(crate) fn check_restart(&self) -> Result<(), FatalError> {
+    pub fn check_restart(&self) -> Result<(), FatalError> {
         (self.check)()
     }
 
@@ -67,7 +67,7 @@ impl EndOrders {
 mod tests {
     use super::*;
 
-    const UNIT: &str = include_str!("../../../packaging/systemd/holdfast.service");
+    const UNIT: &str = include_str!("../../../../../packaging/systemd/holdfast.service");
 
     /// Goal: a node that was told to stop stays so under systemd, and has not failed. Method: the unit.
     #[test]

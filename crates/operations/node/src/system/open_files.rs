@@ -11,14 +11,14 @@ pub const CLIENTS_SHARE: usize = 4;
 
 /// Files and connections that the process may have open now.
 #[must_use]
-pub(crate) fn allowed() -> u64 {
+pub fn allowed() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
 /// Raises the limit of open files to what the system allows this process, and returns it. A shell's usual 1,024 exists
 /// for programs that use `select`.
 #[must_use]
-pub(crate) fn raise_open_files() -> usize {
+pub fn raise_open_files() -> usize {
     let mut limit = getrlimit(Resource::Nofile);
     if limit.current != limit.maximum {
         let wanted = rustix::process::Rlimit { current: limit.maximum, ..limit };
@@ -38,7 +38,7 @@ pub fn connections(open_files: usize) -> usize {
 
 /// Raises the limit of open files, warns when it is low, and returns how many connections it allows.
 #[must_use]
-pub(crate) fn take_all() -> usize {
+pub fn take_all() -> usize {
     let files = raise_open_files();
     let connections = connections(files);
     if connections < CONNECTIONS_MAX {

@@ -25,7 +25,7 @@ pub struct MemoryLimit {
 }
 
 /// The memory that the machine and the control groups allow this process.
-pub(crate) fn memory() -> MemoryLimit {
+pub fn memory() -> MemoryLimit {
     memory_by(&|path| fs::read_to_string(path).ok())
 }
 

@@ -127,7 +127,7 @@ pub struct TransferSizes {
 impl TransferSizes {
     /// No buffers beyond those that rustls has by default: reads bypass a buffer of one byte, which
     /// is the smallest that tokio allows.
-    pub(crate) const SMALL: Self = Self {
+    pub const SMALL: Self = Self {
         chunk_bytes: CHUNK_BYTES,
         tls_read_bytes: 1,
         tls_write_bytes: 64 << 10,
@@ -143,14 +143,15 @@ impl TransferSizes {
         ..Self::SMALL
     };
 
-    pub(crate) const fn of(memory_bytes: u64) -> Self {
+    /// The sizes for a node with this much memory.
+    pub const fn of(memory_bytes: u64) -> Self {
         let sizes = if memory_bytes >= 16 * GIB { Self::LARGE } else { Self::SMALL };
         // Large buffers take about 1 MiB for a connection, and so 1/32 of the memory at most.
         Self { large_connections: (memory_bytes / (32 * MIB)) as usize, ..sizes }
     }
 
     /// The sizes for a new connection, with which there are `connections` of clients.
-    pub(crate) const fn for_connection(self, connections: usize) -> Self {
+    pub const fn for_connection(self, connections: usize) -> Self {
         if connections > self.large_connections {
             return self;
         }

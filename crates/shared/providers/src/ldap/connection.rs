@@ -12,7 +12,7 @@ use ldap3::{
 use tokio::net::TcpStream;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::config::ldap::{LdapSettings, LdapTransport};
+use crate::ldap::settings::{LdapSettings, LdapTransport};
 
 /// The time for each step. Active Directory can take seconds to expand nested groups.
 const TIMEOUT: Duration = Duration::from_secs(10);

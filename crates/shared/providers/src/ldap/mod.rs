@@ -9,32 +9,37 @@
 //! | `connection` | binds and searches, with timeouts |
 //! | `queries` | finding users and groups |
 //! | `refresh` | the task that keeps the records of LDAP users current |
+//! | `settings` | the servers, the lookup account and the searches |
 
 mod account;
 mod connection;
 mod queries;
 mod refresh;
+mod settings;
 
 use std::{net::SocketAddr, sync::Arc};
 
 use holdfast_iam::directory::{DistinguishedName, LdapUser};
 use holdfast_macros::dyn_async;
 use holdfast_remote::Connector;
-use holdfast_s3_gateway::identity::LdapDirectory;
+use holdfast_services::LdapDirectory;
 use holdfast_types::seam::Clock;
 use parking_lot::Mutex;
 
-pub(crate) use self::refresh::{keep_refreshing, refresh_once};
 use self::{
     connection::{LdapConnection, guarded},
     queries::LdapQueries,
 };
-use crate::config::ldap::LdapSettings;
+pub use self::{
+    refresh::{keep_refreshing, refresh_once},
+    settings::{LdapSearch, LdapSettings, LdapTransport},
+};
 
 /// Longer login names are refused without a query.
 const NAME_BYTES_MAX: usize = 512;
 
-pub(crate) struct LdapClient {
+/// Signs users in at an LDAP server, and looks up users and groups there.
+pub struct LdapClient {
     settings: LdapSettings,
     connector: Connector,
     clock: Arc<dyn Clock>,
@@ -43,7 +48,8 @@ pub(crate) struct LdapClient {
 }
 
 impl LdapClient {
-    pub(crate) fn new(settings: LdapSettings, connector: Connector, clock: Arc<dyn Clock>) -> Self {
+    /// A client that has not connected yet.
+    pub fn new(settings: LdapSettings, connector: Connector, clock: Arc<dyn Clock>) -> Self {
         Self { settings, connector, clock, last_reached: Mutex::default() }
     }
 

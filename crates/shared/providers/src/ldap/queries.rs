@@ -9,7 +9,7 @@ use super::{
     account,
     connection::{ANY_ENTRY, LdapConnection},
 };
-use crate::config::ldap::{LdapSearch, LdapSettings};
+use crate::ldap::settings::{LdapSearch, LdapSettings};
 
 /// Asks for no attribute (RFC 4511, section 4.5.1.8).
 const NO_ATTRIBUTE: &str = "1.1";

@@ -11,7 +11,7 @@ use holdfast_services::{Services, Users};
 use holdfast_types::seam::Clock;
 
 use super::LdapClient;
-use crate::config::ldap::LdapTransport;
+use crate::ldap::settings::LdapTransport;
 
 const FAILURE: &str = "cannot refresh LDAP users completely, so some may keep their permissions";
 
@@ -19,7 +19,7 @@ const FAILURE: &str = "cannot refresh LDAP users completely, so some may keep th
 const STORE_AFTER_MICROS: u64 = 5_000_000;
 
 /// Refreshes at startup, which also reports wrong settings, and then at the configured interval.
-pub(crate) fn keep_refreshing(client: LdapClient, services: &Services, clock: Arc<dyn Clock>) {
+pub fn keep_refreshing(client: LdapClient, services: &Services, clock: Arc<dyn Clock>) {
     if client.settings.transport == LdapTransport::Plain || client.settings.skips_verification {
         tracing::warn!(
             "LDAP passwords can be intercepted; turn off HOLDFAST_LDAP_SERVER_INSECURE and \
@@ -52,7 +52,8 @@ impl Worker for LdapRefresher {
 }
 
 /// Refreshes now, and logs a failure.
-pub(crate) async fn refresh_once(client: &LdapClient, users: Arc<Users>, clock: &dyn Clock) {
+#[dyn_async]
+pub async fn refresh_once(client: &LdapClient, users: Arc<Users>, clock: &dyn Clock) {
     if let Err(cause) = refresh(client, users, clock.wall_micros()).await {
         tracing::warn!("{FAILURE}: {cause}");
     }

@@ -296,7 +296,7 @@ mod tests {
     /// Goal: a policy that asks for a claim gets it. Method: the keys that policies can name.
     #[test]
     fn every_condition_of_policies_has_its_claim() {
-        let keys = include_str!("../../../crates/shared/iam/src/keys.rs");
+        let keys = include_str!("../../../iam/src/keys.rs");
         let known = keys.split_whitespace().filter_map(|word| word.strip_prefix("jwt:"));
         assert_eq!(known.collect::<Vec<_>>(), CONDITIONS);
     }

@@ -15,6 +15,7 @@ mod login;
 mod p521;
 mod provider;
 mod selection;
+mod settings;
 mod token;
 mod userinfo;
 
@@ -25,13 +26,12 @@ use holdfast_services::openid::{WebClaims, WebIdentityError};
 use holdfast_types::seam::Clock;
 use http::Uri;
 
-pub(crate) use self::selection::OpenIdProviders;
 use self::{
     claims::ExpectedClaims,
     provider::{Away, Provider},
     token::{IdToken, SignatureCheck},
 };
-use crate::config::openid::OpenIdSettings;
+pub use self::{selection::OpenIdProviders, settings::OpenIdSettings};
 
 /// How long a provider may take for all that is fetched at a time. Clients wait for it. It is shorter than the pause
 /// between two questions, so whoever waited for an answer does not ask again.

@@ -4,7 +4,7 @@ use std::{cmp::Reverse, sync::Arc};
 
 use futures::future::join_all;
 use holdfast_macros::dyn_async;
-use holdfast_remote::HttpClient;
+use holdfast_remote::{Connector, HttpClient};
 use holdfast_services::openid::{LoginProvider, WebClaims, WebIdentity, WebIdentityError};
 use holdfast_types::seam::Clock;
 use serde_json::Value;
@@ -13,30 +13,34 @@ use super::{
     OpenId, claims::ClientMatch, invalid, kubernetes, provider::Away, token::IdToken,
     unreachable_now,
 };
-use crate::config::{Config, openid::OpenIdSettings};
+use crate::openid::settings::OpenIdSettings;
 
 /// All configured providers.
 #[derive(Clone)]
-pub(crate) struct OpenIdProviders(Vec<Arc<OpenId>>);
+pub struct OpenIdProviders(Vec<Arc<OpenId>>);
 
 impl OpenIdProviders {
     /// Starts to fetch the documents of each provider.
-    pub(crate) fn open(config: &Config, clock: &Arc<dyn Clock>) -> Self {
+    pub fn open(
+        providers: &[OpenIdSettings],
+        connector: &Connector,
+        clock: &Arc<dyn Clock>,
+    ) -> Self {
         let open = |settings: OpenIdSettings| {
             let tls = settings.service_account_dir.as_deref().map(kubernetes::tls_settings);
-            let connector = config.connector().with_tls(tls.unwrap_or_default());
+            let connector = connector.clone().with_tls(tls.unwrap_or_default());
             OpenId::open(settings, clock.clone(), HttpClient::new(connector))
         };
-        Self(config.openid.iter().cloned().map(open).collect())
+        Self(providers.iter().cloned().map(open).collect())
     }
 
     /// The providers as STS uses them; `None` if there are none.
-    pub(crate) fn for_sts(&self) -> Option<Arc<dyn WebIdentity>> {
+    pub fn for_sts(&self) -> Option<Arc<dyn WebIdentity>> {
         if self.0.is_empty() { None } else { Some(Arc::new(self.clone())) }
     }
 
     /// The providers as the console uses them.
-    pub(crate) fn for_console(&self) -> Vec<Arc<dyn LoginProvider>> {
+    pub fn for_console(&self) -> Vec<Arc<dyn LoginProvider>> {
         let for_people = self.0.iter().filter(|it| it.settings.service_account_dir.is_none());
         for_people.map(|it| it.clone() as Arc<dyn LoginProvider>).collect()
     }

@@ -1,5 +1,17 @@
 //! The Transit engine of Vault or OpenBao as a root key. Each ring key is wrapped by the Transit
 //! key of the same name, which the operator creates. Vault never sees an object or its key.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `approle` | logging in to Vault |
+//! | `login_history` | which logins cannot cause a lockout, given those of all nodes |
+//! | `settings` | the server, and how to authenticate to it |
+//! | `vault_client` | HTTP requests to Vault, with its redirects and rate limits |
+
+mod approle;
+mod login_history;
+mod settings;
+mod vault_client;
 
 use std::{
     sync::{Arc, Weak},
@@ -16,13 +28,10 @@ use holdfast_remote::Connector;
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use super::{
+pub use self::settings::{VaultLogin, VaultSettings};
+use self::{
     approle::{AppRole, AppRoleCredentials},
     vault_client::{VaultClient, VaultResponse, unavailable},
-};
-use crate::{
-    config::vault::{VaultLogin, VaultSettings},
-    failure::FatalError,
 };
 
 /// The ID in the key ring. It has no URL, so that Vault can move to another address.
@@ -32,13 +41,17 @@ const ID: &str = "vault";
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The Transit engine of one Vault server.
-pub(super) struct Vault {
+pub struct Vault {
     client: Arc<VaultClient>,
     approle: Arc<AppRole>,
 }
 
 impl Vault {
-    pub(super) fn new(settings: VaultSettings, connector: Connector) -> Result<Self, FatalError> {
+    /// A client that has not logged in yet.
+    ///
+    /// # Errors
+    /// Why the CA certificates for an `https` URL cannot be loaded.
+    pub fn new(settings: VaultSettings, connector: Connector) -> Result<Self, String> {
         let client = Arc::new(VaultClient::new(settings, connector)?);
         Ok(Self { approle: Arc::new(AppRole::new(client.clone())), client })
     }

@@ -14,7 +14,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
 
 use self::VaultFailure::{NotExecuted, Unknown};
-use crate::{config::vault::VaultSettings, failure::FatalError};
+use crate::vault::settings::VaultSettings;
 
 /// A standby needs one. More happen when it redirects to a load balancer, or during an election.
 const REDIRECTS_MAX: usize = 5;
@@ -61,17 +61,12 @@ pub(super) struct VaultResponse {
 }
 
 impl VaultClient {
-    pub(super) fn new(settings: VaultSettings, connector: Connector) -> Result<Self, FatalError> {
+    pub(super) fn new(settings: VaultSettings, connector: Connector) -> Result<Self, String> {
         let is_tls =
             settings.url.get(..6).is_some_and(|start| start.eq_ignore_ascii_case("https:"));
         let tls = TlsSettings { ca_file: settings.ca.clone(), ..TlsSettings::default() };
         let connector = connector.with_tls(tls);
-        is_tls.then(|| connector.tls_config()).transpose().map_err(|error| {
-            FatalError::new(
-                format!("cannot load the CA certificates for Vault: {error}"),
-                "set HOLDFAST_KMS_VAULT_CA to a PEM file that this user can read",
-            )
-        })?;
+        is_tls.then(|| connector.tls_config()).transpose().map_err(|error| error.to_string())?;
         let guarded_http = HttpClient::new(connector.clone().with_guard(OutboundGuard::default()));
         Ok(Self {
             settings,

@@ -192,7 +192,7 @@ fn missing(node: &NodeSurvey) -> Option<String> {
 
 /// The layout that formatted drives carry. Of several clusters the one with the most drives counts, in its newest
 /// layout, with the newest membership of each set.
-pub(crate) fn in_force(nodes: &[NodeSurvey]) -> Result<Option<LayoutDocument>, FatalError> {
+pub fn in_force(nodes: &[NodeSurvey]) -> Result<Option<LayoutDocument>, FatalError> {
     let mut clusters: BTreeMap<ClusterId, (usize, Option<LayoutDocument>)> = BTreeMap::new();
     for surveyed in drives(nodes) {
         let FolderContents::Formatted { cluster, document, .. } = &surveyed.found else { continue };

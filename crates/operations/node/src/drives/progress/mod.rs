@@ -51,7 +51,7 @@ pub(crate) const WENT_BACK: &str =
     "its data is older than the other drives expect; was it restored from a copy or snapshot?";
 
 /// Publishes, stores and checks the progress of drives.
-pub(crate) struct ProgressWatch {
+pub struct ProgressWatch {
     storage: Arc<dyn Storage>,
     clock: Arc<dyn Clock>,
     incarnations: Arc<Incarnations>,
@@ -64,6 +64,7 @@ pub(crate) struct ProgressWatch {
 }
 
 impl ProgressWatch {
+    /// A watch that has no records yet.
     pub fn new(
         storage: Arc<dyn Storage>,
         clock: Arc<dyn Clock>,
@@ -120,6 +121,7 @@ impl ProgressWatch {
     }
 
     /// Sends new marks to the peers, and saves all records on this node's drives.
+    #[dyn_async]
     pub async fn publish(self: &Arc<Self>, peers: &[Arc<RemoteNode>]) {
         let is_new = self.update(|ledger| ledger.publish(self.clock.wall_micros()));
         let mut tasks = self.save();
@@ -237,7 +239,7 @@ impl ProgressWitness for ProgressWatch {
 }
 
 /// The progress of the cluster's drives, according to the open counts and marks on one drive.
-pub(crate) fn recorded_on(disk: &dyn Disk) -> Vec<(DriveId, DriveProgress)> {
+pub fn recorded_on(disk: &dyn Disk) -> Vec<(DriveId, DriveProgress)> {
     let opened = incarnations::open_counts(disk).into_iter();
     let opened = opened.map(|(drive, open_count)| (drive, DriveProgress { open_count, batch: 0 }));
     let marks = file::read(disk).into_iter().filter_map(|record| match record {

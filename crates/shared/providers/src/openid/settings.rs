@@ -1,0 +1,48 @@
+//! The settings of an OpenID Connect provider.
+
+use std::path::PathBuf;
+
+use holdfast_services::NodeSecret;
+use http::Uri;
+
+/// A provider, and the requirements for its tokens.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct OpenIdSettings {
+    /// The ending of its variables: empty, or `_` and its name.
+    pub suffix: String,
+    /// Its discovery document.
+    pub url: Uri,
+    /// The client that tokens must be issued for.
+    pub client_id: String,
+    /// `None` for a public client.
+    pub client_secret: Option<NodeSecret>,
+    /// The claim that names policies.
+    pub claim_name: String,
+    /// Whether the provider's UserInfo endpoint adds claims to those of a token.
+    pub uses_userinfo: bool,
+    /// Comma-separated policies that every token gets, in place of those in the claim.
+    pub role_policy: Option<String>,
+    /// Subjects, or prefixes that end in `*`, each with comma-separated policies.
+    pub subject_policies: Vec<(String, String)>,
+    /// The directory with `token` and `ca.crt`, if the provider is a Kubernetes API server.
+    pub service_account_dir: Option<PathBuf>,
+    /// The scopes that the console requests, with spaces between them.
+    pub scopes: String,
+    /// Its name on the console's sign-in page.
+    pub display_name: Option<String>,
+    /// Whether signing out of the console also signs out at the provider.
+    pub signs_out: bool,
+}
+
+impl OpenIdSettings {
+    /// The comma-separated policies of a subject, which may be none. `None` if a claim names them.
+    pub(crate) fn policies_of(&self, subject: &str) -> Option<String> {
+        let is_match = |pattern: &str| {
+            pattern.strip_suffix('*').map_or(pattern == subject, |it| subject.starts_with(it))
+        };
+        let own = self.subject_policies.iter().filter(|(pattern, _)| is_match(pattern));
+        let all: Vec<_> =
+            own.map(|(_, it)| it.as_str()).chain(self.role_policy.as_deref()).collect();
+        (self.role_policy.is_some() || !self.subject_policies.is_empty()).then(|| all.join(","))
+    }
+}

@@ -1,0 +1,26 @@
+//! [`PeerWitnesses`]: asks the other nodes whether they have already received an admin request.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::join_all;
+use holdfast_admin::OrderWitness;
+use holdfast_fabric::{PeerList, RemoteNode};
+use holdfast_macros::dyn_async;
+
+/// An order waits this long for other nodes.
+const WITNESS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The other nodes as witnesses of operators' orders.
+pub(crate) struct PeerWitnesses(pub PeerList);
+
+#[dyn_async]
+impl OrderWitness for PeerWitnesses {
+    async fn knows(&self, order: &str) -> bool {
+        // One that is away hears nothing; it refuses what was signed before it began.
+        let ask = |peer: Arc<RemoteNode>| async move {
+            let asked = tokio::time::timeout(WITNESS_TIMEOUT, peer.witness(order.to_owned())).await;
+            asked.is_ok_and(|answer| answer.unwrap_or(false))
+        };
+        join_all(self.0.now().into_iter().map(ask)).await.contains(&true)
+    }
+}

@@ -1,0 +1,62 @@
+//! Combines the machine's size with the settings that limit it.
+
+use std::sync::Arc;
+
+use holdfast_node::{
+    node_sizes::NodeSizes,
+    system::{
+        resources::MemoryLimit,
+        sizing::{MachineResources, TransferSizes},
+    },
+};
+use holdfast_types::amount::show_bytes;
+
+use crate::{
+    config::{Config, Role},
+    platform::Platform,
+};
+
+/// The sizes for `node`, whose drives are at `paths`.
+pub(super) async fn node_sizes(
+    platform: &dyn Platform,
+    config: &Config,
+    node: &str,
+    paths: &[String],
+) -> Arc<NodeSizes> {
+    let memory = memory(platform.memory(), config.memory_bytes);
+    let machine = MachineResources {
+        memory_bytes: memory.bytes,
+        memory_of: memory.of,
+        processors: platform.processors(),
+        drives: vec![0; paths.len()],
+        requests: config.requests,
+        read_cache_bytes: config.read_cache_bytes,
+        scale: config.scale,
+    };
+    let is_only_drive = paths.len() == 1 && config.node_urls().len() < 2;
+    let allow_root_disk =
+        is_only_drive || !matches!(config.role, Role::Server { allow_root_disk: false, .. });
+    NodeSizes::new(machine, platform.storage(), node, paths, allow_root_disk).await
+}
+
+/// The memory for the process: what an operator sets, or what there is.
+fn memory(found: MemoryLimit, set: Option<u64>) -> MemoryLimit {
+    match set {
+        Some(bytes) if bytes > found.bytes => {
+            tracing::warn!(
+                "HOLDFAST_MEMORY is {}, but the {} has only {}; using the smaller value",
+                show_bytes(bytes),
+                found.of,
+                show_bytes(found.bytes)
+            );
+            found
+        }
+        Some(bytes) => MemoryLimit { bytes, of: "setting" },
+        None => found,
+    }
+}
+
+/// The transfer sizes, for connections that are made before the drives are measured.
+pub(super) fn transfer_sizes(platform: &dyn Platform, config: &Config) -> TransferSizes {
+    TransferSizes::of(platform.memory().bytes.min(config.memory_bytes.unwrap_or(u64::MAX)))
+}
