@@ -13,6 +13,9 @@ const GATEWAY_LAYERS: &str = "service admin request ops response admission lifec
     cached_count sse config sts proxies identity cors xml convert extra_checksums body post_form \
     headers error idle_timeout context query dates activity";
 
+/// The top-level modules of `holdfast-node`.
+const NODE_LAYERS: &str = "node_admin pools reconciler cluster node_sizes drives system failure";
+
 /// The daemon's top-level modules. Only `main` can name the real machine, `linux`.
 const DAEMON_LAYERS: &str = "main linux faults run server reports metrics cluster salvage \
     destinations events kms audit observe platform config system";
@@ -51,6 +54,12 @@ fn the_daemon_has_no_upward_imports() {
 fn the_engine_has_no_upward_imports() {
     let files = product_files("crates/storage/engine/src/");
     report("against ENGINE_LAYERS", &upward_imports(ENGINE_LAYERS, &files));
+}
+
+#[test]
+fn the_node_has_no_upward_imports() {
+    let files = product_files("crates/operations/node/src/");
+    report("against NODE_LAYERS", &upward_imports(NODE_LAYERS, &files));
 }
 
 #[test]
