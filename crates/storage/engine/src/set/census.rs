@@ -1,7 +1,8 @@
-//! What all drives of a set together have of one version: whether its bytes can still be restored.
+//! [`Census`]: counts the shards of one version on all drives of a set, to find out whether its
+//! bytes can still be restored.
 //!
-//! The bytes of an object that was sent in parts are those of its parts, and each part is restored from its own shards:
-//! drives that lack different parts may restore them for each other. So each part is counted by itself.
+//! Each part of a multipart object is counted separately, because it is restored from its own
+//! shards. Drives that lack different parts can restore them for each other.
 
 use futures::{StreamExt, stream};
 use holdfast_drive_api::{DriveReply, ShardSource};
@@ -15,34 +16,36 @@ use crate::{
     set::Set,
 };
 
-/// Parts asked after at once: a message to each drive for every one of them.
+/// The number of parts that are queried concurrently. Each takes a request to every holder.
 const PARTS_AT_ONCE: usize = 16;
 
-/// What all drives of a set say of a version.
+/// The shards of one version, as all drives of its set report them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Census {
     pub(crate) set: SetIndex,
-    /// Shards of drives that hold all they should of it.
+    /// By shard index, the drives that have their shard of the body, or of every part.
     pub(crate) whole: HolderMask,
-    /// Drives that hold its entry.
+    /// The number of drives that hold the entry.
     pub(crate) held: u8,
-    /// Drives that did not say all they could: they may have what is lacking.
+    /// The number of drives that may have shards without having reported them. For a multipart
+    /// object this includes drives without the entry, because they are not queried for parts.
     pub(crate) silent: u8,
-    /// Shards of the drives that replied to every request that they were sent.
+    /// By shard index, the drives that replied to every request that they were sent.
     pub(crate) heard: HolderMask,
-    /// Good shards of its own bytes, or of the part that has fewest beyond its need.
+    /// The number of intact shards of the body, or of the part with the fewest spare shards.
     pub(crate) good: u8,
-    /// Shards that those bytes need.
+    /// The number of shards needed to restore that body or part.
     pub(crate) need: u8,
 }
 
 impl Census {
-    /// Whether all drives together cannot restore it: each has answered.
+    /// Whether the version certainly cannot be restored: no drive is silent, and too few shards
+    /// exist.
     pub(crate) const fn is_lost(&self) -> bool {
         self.held > 0 && self.silent == 0 && self.good < self.need
     }
 
-    /// Counts one of the bodies it is made of: what is true of the worst is true of all.
+    /// Counts the body or one part. `good` and `need` keep the values of the worst one.
     fn count(&mut self, whole: HolderMask, need: u8) {
         let margin = |good: u8, need: u8| i16::from(good) - i16::from(need);
         if self.need == 0 || margin(whole.count(), need) < margin(self.good, self.need) {
@@ -53,10 +56,11 @@ impl Census {
 }
 
 impl Census {
-    /// Asks every drive of the set what it has of the version that `operation` wrote.
+    /// Queries every drive of the set for the version that `operation` wrote.
     ///
     /// # Errors
-    /// [`StoreError::BucketChanged`] and [`StoreError::SetChanged`]: to be asked again.
+    /// [`StoreError::BucketChanged`] and [`StoreError::SetChanged`], after which the caller
+    /// retries.
     pub(crate) async fn take(
         set: &Set,
         scope: BucketStamp,
@@ -108,7 +112,7 @@ impl Census {
         Ok(census)
     }
 
-    /// Counts the shards of each part. Only drives that hold the entry tell which parts they have.
+    /// Counts the shards of each part. Only drives that hold the entry can report their parts.
     async fn count_parts(
         &mut self,
         register: &RegisterAt,

@@ -1,12 +1,16 @@
-//! The quorum coordinator: it drives a machine of `holdfast-register`. It carries out the machine's steps, turns commands
-//! into requests and answers into replies, keeps the time, and settles what was chosen
+//! [`QuorumCoordinator`]: runs one machine of `holdfast-register` against the drives of a set
 //! (`docs/internals/protocol.md`).
 //!
+//! The machine does no I/O, and only returns the next [`Step`]. The coordinator carries it out,
+//! enforces the deadlines, and settles the chosen entry. A *straggler* is a drive that has not
+//! replied yet when the machine is done.
+//!
 //! ```text
-//! machine --Send--> one message a node --answers--> replies --> machine
-//!         --Ballot--> drawn above what won (after a random wait when others write, too)
-//!         --Grace--> timer --> on_grace
-//!         --Done--> the answer leaves; stragglers are heard in the background, then Settle
+//! machine --Ballot--> pick a higher ballot, after a random wait on a retry --> on_ballot
+//!         --Send----> one message for each node
+//!         --Wait----> the next reply --> on_reply
+//!         --Grace---> as Wait, until a timer expires --> on_grace
+//!         --Done----> the caller responds; a task waits for stragglers, then sends Settle
 //! ```
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
@@ -41,23 +45,23 @@ use super::{
     staged::Staged,
 };
 
-/// A wait between ballots doubles up to this many times.
+/// The limit on the wait between ballots doubles up to this many times.
 const BACKOFF_DOUBLINGS_MAX: u32 = 6;
 
-/// The first wait between ballots, at most: about a round trip with its fdatasync.
+/// The limit on the wait between ballots before it is doubled: about one round trip with its flush.
 const BACKOFF_MICROS: u64 = 2_000;
 
-/// No wait is longer.
+/// The longest wait between ballots.
 const BACKOFF_MICROS_MAX: u64 = 500_000;
 
-/// Marks the replies to Install, which are not for the machine.
+/// The round number of Install requests, whose replies the machine does not get.
 const INSTALL_ROUND: u32 = u32::MAX;
 
-/// Where a machine stopped.
+/// The reason why [`QuorumCoordinator::run`] returned.
 pub(crate) enum Pause<O> {
-    /// It wants a decision on this.
+    /// The machine needs the caller's decision on this current value.
     Evaluate(Option<Candidate>),
-    /// It is over.
+    /// The machine has finished.
     Done(O),
 }
 
@@ -65,41 +69,41 @@ pub(crate) enum Pause<O> {
 pub(crate) struct QuorumCoordinator<M: Machine> {
     pub(super) set: Set,
     pub(crate) machine: M,
-    /// The writer's own entry and shards, for commands that name them.
+    /// The writer's own entry and shards, for commands that refer to them.
     pub(crate) staged: Option<Arc<Staged>>,
-    /// Inline shards that came along with answers, when asked for.
+    /// The inline shards that came with the replies, if they were requested.
     pub(crate) inline: Vec<InlineShard>,
     pub(super) bucket: FollowedBucket<StoreError>,
-    /// The set epoch of all commands under the present ballot: a promise of an older epoch must not back
-    /// an Accept of a newer one.
+    /// The set epoch of all commands under the current ballot. A promise under an older epoch must
+    /// not back an Accept under a newer one.
     pub(super) epoch: SetEpoch,
-    /// When the present ballot was drawn.
+    /// When the current ballot was picked, in microseconds on the monotonic clock.
     drawn_at: u64,
-    /// How far ahead of the clock the next ballot is drawn, so that it is still the newest after
+    /// How far ahead of the clock the next ballot is picked, so that it is still the newest after
     /// its destination was recorded.
     lead_micros: u64,
-    /// Every ballot is drawn above this time.
+    /// Every ballot is picked above this time.
     pub(super) floor: HybridTime,
     /// Set for a mover's write to a version, which gets its ballots from the key's batches.
     pub(super) batched: Option<Box<BatchedWrite>>,
-    /// Whether a ballot was led ahead of the clock, now or before: the drives' memory is asked with more care
-    /// then.
+    /// Whether any ballot so far had to be far ahead of the clock. Requests then carry this flag,
+    /// so that drives accept the ballot (INV-REG-7).
     ahead_of_clock: bool,
     pub(super) route: Route,
     wants_inline: bool,
     /// An entry that drives only confirm in their replies to a Read.
     pub(super) known: Option<Box<Entry>>,
-    /// Answers later than this count as silence, when the machine can ask others.
+    /// A later reply counts as silence, as long as the machine can still query other drives.
     timeout: Option<Duration>,
-    /// Whether drives that are stuck count as silent once the others are enough to write anew.
+    /// Whether stuck drives count as silent if the other drives are enough for another attempt.
     leaves_stuck: bool,
     calls: Calls,
     round: Round,
-    /// Replies that came in one message are given to the machine one by one, each step carried out
-    /// before the next.
+    /// Replies that the machine has not seen yet. It gets them one by one, and each resulting step
+    /// is carried out before the next reply.
     replies: VecDeque<(Round, u8, Reply)>,
     unheard: HolderMask,
-    /// The drive that was heard last.
+    /// The drive that replied last.
     heard_last: Option<u8>,
     asked: HolderMask,
     /// The drives that refused a ballot because it was below the ceiling of their restart.
@@ -153,12 +157,12 @@ impl<M: Machine> QuorumCoordinator<M> {
         }
     }
 
-    /// Fails when drives know a newer bucket than the one that the caller's request was decided for.
+    /// Fails if a drive has named a newer bucket stamp than the request was authorized for.
     pub(super) fn check_bucket(&self) -> Result<(), StoreError> {
         self.bucket.changed().map_or(Ok(()), |current| Err(StoreError::BucketChanged { current }))
     }
 
-    /// Whether what was chosen may not be settled yet, because its event may not be in the feed
+    /// Whether Settle must wait, because the chosen entry's event may not be in the feed yet
     /// (INV-FEED-1).
     pub(super) fn owes_event(&self) -> bool {
         let owing = self.machine.settlement().filter(|settlement| settlement.owes_event);
@@ -166,7 +170,6 @@ impl<M: Machine> QuorumCoordinator<M> {
             && self.route.key.space == Keyspace::Object
     }
 
-    /// The set's drives.
     pub(super) fn drives(&self) -> &Arc<SetDrives> {
         &self.set.drives
     }
@@ -175,24 +178,24 @@ impl<M: Machine> QuorumCoordinator<M> {
         Self { staged: Some(staged), ..self }
     }
 
-    /// For reads: whether inline shards are wanted, and when an answer is late.
+    /// Configures a read: whether it wants inline shards, and when a reply counts as late.
     pub(crate) fn reading(self, inline: bool, timeout: Duration) -> Self {
         Self { wants_inline: inline, timeout: Some(timeout), ..self }
     }
 
-    /// For writers that can begin again: they wait for drives that are stuck only while the set cannot
-    /// do without them.
+    /// For writers that can retry: waits for stuck drives only if the set cannot write without
+    /// them.
     pub(crate) fn leaving_stuck(self) -> Self {
         Self { leaves_stuck: true, ..self }
     }
 
-    /// What is to be written: from now on the same, if it `may_begin_again`.
+    /// Sets the entry to write. With `may_begin_again`, this implies [`Self::leaving_stuck`].
     pub(crate) fn stage(&mut self, staged: Arc<Staged>, may_begin_again: bool) {
         self.leaves_stuck = may_begin_again;
         self.staged = Some(staged);
     }
 
-    /// Whether another attempt needs the body in a new shape, or uploaded again.
+    /// Whether another attempt needs the body encoded or uploaded again.
     pub(super) fn needs_reshaping(&self) -> bool {
         self.staged.as_ref().is_some_and(|staged| {
             let is_lost =
@@ -203,7 +206,7 @@ impl<M: Machine> QuorumCoordinator<M> {
         })
     }
 
-    /// Carries out `step` and what follows, until the machine wants a decision or is over.
+    /// Carries out `step` and the following steps, until the machine needs a decision or is done.
     pub(crate) async fn run(&mut self, step: Step<M::Outcome>) -> Pause<M::Outcome> {
         let began = self.drives().clock.monotonic_micros();
         let pause = self.carry_out(step).await;
@@ -212,8 +215,8 @@ impl<M: Machine> QuorumCoordinator<M> {
         pause
     }
 
-    /// After a read, waits for the other drives that it asked, until k inline shards of `entry` are
-    /// there or the drives are late.
+    /// After a read, waits for the other queried drives until `k_v` inline shards of `entry` have
+    /// arrived, or no reply comes within `timeout`.
     pub(super) async fn collect_inline(&mut self, entry: &Entry, timeout: Duration) {
         let began = self.drives().clock.monotonic_micros();
         let is_wanted = |shard: &&InlineShard| shard.operation == entry.operation;
@@ -234,7 +237,7 @@ impl<M: Machine> QuorumCoordinator<M> {
         waits::waited(took, || self.late_drives());
     }
 
-    /// The drives that are not heard yet, and the one that was heard last.
+    /// The addresses of the drives that have not replied yet, and of the one that replied last.
     fn late_drives(&self) -> Vec<String> {
         let late = self.unheard.iter().chain(self.heard_last);
         late.map(|shard| self.drives().place(self.slot(shard))).collect()
@@ -280,7 +283,8 @@ impl<M: Machine> QuorumCoordinator<M> {
 
     async fn draw(&mut self, above: Ballot, attempt: u32) -> Ballot {
         if attempt > 1 {
-            // A writer that comes back sooner than the other can be done outbids it, and is outbid by it in turn.
+            // If a writer retries before its competitor can finish, they keep outbidding each
+            // other. The limit on the wait therefore grows with the time that the last ballot took.
             let took = self.drives().clock.monotonic_micros().saturating_sub(self.drawn_at);
             let doublings = (attempt - 1).min(BACKOFF_DOUBLINGS_MAX);
             let most = (BACKOFF_MICROS << doublings)
@@ -314,7 +318,7 @@ impl<M: Machine> QuorumCoordinator<M> {
     }
 
     /// Sends a round in step with its batch. A round that the batch does not admit counts as
-    /// refused by all drives, so the machine draws another ballot.
+    /// refused by all drives, so the machine picks another ballot.
     async fn send_batched(&mut self, round: Round, mut commands: Vec<(u8, Command)>) {
         let batched = self.batched.take().expect("the caller has checked it");
         let own = self.staged.as_ref().map(|staged| staged.draft.operation);
@@ -329,7 +333,7 @@ impl<M: Machine> QuorumCoordinator<M> {
         self.batched = Some(batched);
     }
 
-    /// Sends a round's commands; one that cannot be made is answered by silence.
+    /// Sends a round's commands. A command whose shard is not available counts as unanswered.
     async fn send(&mut self, round: Round, commands: Vec<(u8, Command)>) {
         assert!(round >= self.round, "late replies are told by the round that they answer");
         if round != self.round {
@@ -374,9 +378,11 @@ impl<M: Machine> QuorumCoordinator<M> {
         }
     }
 
-    /// Goes on under the stamp that drives have named. A client's write has that decided anew (INV-BUCKET-5); when it is
-    /// refused nothing more is sent, which the machine takes for silence.
-    /// If it is withdrawn and `commands` must not be sent, this returns the reply to them.
+    /// Switches to the newest bucket stamp that drives have named. A client's write is first
+    /// authorized again (INV-BUCKET-5). If that fails, nothing more is sent, which the machine sees
+    /// as silence.
+    ///
+    /// If the write is withdrawn and `commands` must not be sent, this returns the reply to them.
     async fn follow_bucket(&mut self, commands: &[(u8, Command)]) -> Option<Reply> {
         let changed = self.bucket.advance()?;
         let client = self.staged.as_ref()?.draft.client.clone()?;
@@ -429,7 +435,7 @@ impl<M: Machine> QuorumCoordinator<M> {
         if wanted.is_empty() { Restored::default() } else { Box::pin(self.restored(wanted)).await }
     }
 
-    /// Shards of one entry, made anew.
+    /// Reconstructs shards of one entry from the other drives' shards.
     async fn restored(&mut self, wanted: Vec<(u8, VersionId, Entry)>) -> Restored {
         let (_, version, entry) = wanted[0].clone();
         let shards: Vec<u8> = wanted.into_iter().map(|(shard, ..)| shard).collect();
@@ -498,7 +504,7 @@ impl<M: Machine> QuorumCoordinator<M> {
         })
     }
 
-    /// Waits for the next node's answers, at most until the grace is over.
+    /// Waits for the next node's replies, at most until `grace_at`.
     async fn hear(&mut self, grace_at: Option<Instant>) -> Step<M::Outcome> {
         let timeout = self.timeout.filter(|_| self.has_unasked());
         let heard = match grace_at.map(task::until).or(timeout) {
@@ -510,7 +516,7 @@ impl<M: Machine> QuorumCoordinator<M> {
             Some((round, results)) => self.take(round, results),
             None if grace_at.is_some() => return self.machine.on_grace(),
             None => {
-                // Nothing came in time: the drives that the machine still waits for are silent.
+                // No reply came in time, so the drives that the machine waits for count as silent.
                 assert!(!self.unheard.is_empty(), "a machine waits only for commands it sent");
                 self.reasons.absent = true;
                 let silent = self.unheard.iter().map(|shard| (self.round, shard, Reply::Silent));
@@ -520,9 +526,8 @@ impl<M: Machine> QuorumCoordinator<M> {
         Step::Wait
     }
 
-    /// The next node's answers; `None` when the drives that owe them count as down, and the drives
-    /// left can write without them. Busy drives are waited for, because a retry only adds to their
-    /// work.
+    /// The next node's replies. Returns `None` if the outstanding drives count as down, and the set
+    /// can write without them. It waits for busy drives, because a retry only adds to their work.
     async fn next_unless_stuck(&mut self) -> Option<(u32, Vec<(u8, DriveResult)>)> {
         let drives = self.drives().clone();
         let late_at = task::after(drives.deadline(Wait::Stuck));
@@ -545,15 +550,15 @@ impl<M: Machine> QuorumCoordinator<M> {
         }
     }
 
-    /// Whether drives that are up have not been asked.
+    /// Whether some drive that is up has not been sent a command yet.
     fn has_unasked(&self) -> bool {
         let health = self.drives().health.view();
         let is_unasked = |shard| !self.asked.has(shard) && !health.is_down(self.slot(shard));
         self.drives().asked(&self.route).any(is_unasked)
     }
 
-    /// Whether none but stuck drives have not answered, and the set can write without them. Once
-    /// the answers are late, drives that are down for another reason count, too.
+    /// Whether only stuck drives have not replied, and the set can write without them. Once the
+    /// replies are late, drives that are down for another reason count as stuck too.
     fn waits_for_stuck(&self, is_late: bool) -> bool {
         let drives = self.drives();
         let health = drives.health.view();
@@ -629,8 +634,9 @@ impl<M: Machine + Send + 'static> QuorumCoordinator<M>
 where
     M::Outcome: Send,
 {
-    /// Settles what was chosen: at once when all drives were heard, else once the stragglers are in, or are
-    /// so late that readers should not wait for them: then they get repair records.
+    /// Settles the chosen entry, at once if all drives have replied. Otherwise a task waits for the
+    /// stragglers, for at most `settle_without` so that readers are not delayed. Drives that reply
+    /// later get repair records.
     pub(crate) fn settle(self) {
         self.settle_written(None);
     }
@@ -659,8 +665,8 @@ where
             self.note();
             return;
         }
-        // Stragglers must not keep the body in memory. What they hold is on its way to the drives
-        // that lack it, and bounded: beyond that they are cut off.
+        // Waiting for stragglers must not keep the body in memory. Only the shards in flight to
+        // them remain, and the calls are cancelled if those exceed the node's limit.
         let shard = self.staged.take().map_or(0, |staged| staged.inline_shard_bytes());
         let held = shard * usize::from(lacking.count());
         let Some(room) = self.set.bodies.admission.straggler(held) else {
@@ -672,7 +678,8 @@ where
             let _room = room;
             self.hear_stragglers(spare).await;
             self.note();
-            // What is on its way to drives that are later yet takes room until they are heard.
+            // Shards in flight to even later drives use memory, so keep the permit until they
+            // reply.
             while self.calls.next().await.is_some() {}
         });
     }

@@ -46,7 +46,7 @@ struct KeyQueue {
     members: usize,
 }
 
-/// A coordinator's way through the batches of its key.
+/// One coordinator's membership in the batches of its key.
 pub(super) struct BatchedWrite {
     may_share: bool,
     member: Option<Member>,
@@ -69,10 +69,10 @@ struct BatchState {
 
 enum MemberPhase {
     Reading,
-    /// It waits for this signal to send its Accepts.
+    /// The member waits for this signal to send its Accepts.
     Ready(oneshot::Sender<()>),
     Sending,
-    /// It has sent its Accepts, or left without them.
+    /// The member has sent its Accepts, or left without sending them.
     Done,
 }
 
@@ -146,7 +146,7 @@ impl BatchedWrite {
         }
     }
 
-    /// Gives up the present ballot.
+    /// Gives up the current ballot.
     pub(super) fn leave(&mut self) {
         self.member = None;
     }
@@ -176,7 +176,7 @@ impl CopyBatches {
 impl Member {
     async fn start_batch(&self, set: &Set) -> StartedBatch {
         let lock = self.lock.clone().lock_owned().await;
-        // The successors of the previous batch's writes are about to join.
+        // Yield while writes keep joining: those that follow the previous batch are about to come.
         let mut size = 0;
         while size < self.batch_size() {
             size = self.batch_size();
@@ -187,7 +187,7 @@ impl Member {
         let epoch = set.drives.members.epoch();
         let mut first = set.draw_above(state.floor);
         if state.phases.len() > 1 {
-            // The IDs next to this process' own belong to its other ballots.
+            // The IDs next to this process's own belong to its other ballots.
             let random = WriterId::draw(set.drives.random.as_ref());
             first.ballot.writer = WriterId(random.0 << POSITION_BITS);
         }

@@ -1,5 +1,6 @@
-//! Pages by digest: one drive of a read quorum sends the keys of its page, and the others send a
-//! digest of theirs. A drive whose digest differs is asked for its keys (INV-LIST-4).
+//! Scan pages that are confirmed by digest. One drive of a read quorum sends the keys of its page,
+//! and the others send a digest of theirs. A drive whose digest differs is queried again for its
+//! keys (INV-LIST-4).
 
 use holdfast_drive_api::{DigestInput, ScanPage, ScannedKey};
 use xxhash_rust::xxh3::xxh3_128;
@@ -12,11 +13,11 @@ fn digest_of(keys: &[ScannedKey]) -> [u8; 16] {
 /// The replies to one scan, by slot.
 #[derive(Default)]
 pub(super) struct HeardPages {
-    /// The first has its keys. Any that has a digest instead has the same keys as the first.
+    /// The first page has its keys. A page with a digest instead has the same keys as the first.
     pub(super) pages: Vec<(usize, ScanPage)>,
     /// Digests that were not compared yet, because no keys have arrived.
     pub(super) unmatched: Vec<(usize, ScanPage)>,
-    /// Of the first page, once it was needed.
+    /// The digest of the first page, computed when it is first needed.
     first_digest: Option<[u8; 16]>,
 }
 
@@ -43,7 +44,7 @@ impl HeardPages {
         differing
     }
 
-    /// Whether all drives count, hide nothing, and say the same about the same range.
+    /// Whether all pages come from counting drives, have no gaps, and show the same keys and end.
     pub(super) fn are_unanimous(&self) -> bool {
         let [(_, first), others @ ..] = &self.pages[..] else { return false };
         let is_same = |page: &ScanPage| {

@@ -19,7 +19,7 @@ const LEVEL_DOCUMENT: &str = "level";
 
 const LAYOUT_DOCUMENT: &str = "layout";
 
-/// Makes the next layout from the newest one. It may be called several times.
+/// Computes the next layout from the newest one. It may be called several times.
 pub type LayoutChange<'a> = dyn Fn(&Layout) -> Result<Layout, StoreError> + Sync + 'a;
 
 impl Sets {
@@ -82,7 +82,7 @@ impl Sets {
         Ok(self.layout())
     }
 
-    /// Stores what `change` makes of the newest layout, and adopts it.
+    /// Applies `change` to the newest layout, and stores and adopts the result.
     pub(crate) async fn change_layout(
         &self,
         change: &LayoutChange<'_>,

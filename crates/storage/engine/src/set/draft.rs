@@ -1,4 +1,5 @@
-//! What a caller wants written, before a ballot is drawn for it.
+//! [`Draft`]: the content of a write before it has a ballot or an encoding. This module also has
+//! the other types that callers exchange with a set's operations.
 
 use std::{fmt, sync::Arc};
 
@@ -21,24 +22,23 @@ use holdfast_types::{
 
 use crate::body::data::Data;
 
-/// An entry to be: everything but its ballots.
+/// A future entry, without its ballot and order.
 #[derive(Clone, Debug)]
 pub(crate) struct Draft {
-    /// What it says.
     pub(crate) kind: EntryKind,
-    /// The engine's record, encoded.
+    /// The encoded metadata, such as an object's `ObjectMeta`.
     pub(crate) metadata: Bytes,
     /// Parts of a completed multipart object.
     pub(crate) parts: PartList<PartRef>,
-    /// Its own bytes.
+    /// The body that the entry stores itself, as opposed to its parts.
     pub(crate) data: Data,
-    /// The operation that names it. The caller draws a new one after the bucket has changed.
+    /// The caller picks a new operation ID after the bucket has changed.
     pub(crate) operation: OperationId,
-    /// A condition on another register of the same drives, for this operation under every ballot; it
-    /// goes before that of the key's route.
+    /// A condition on another register of the same drives. It applies to this operation under every
+    /// ballot, and replaces the guard of the key's route.
     pub(crate) guard: Option<Guard>,
-    /// Who decides anew when the bucket changes while a client's write is under way. Without one it goes on, as
-    /// upkeep does.
+    /// Decides whether the write continues if its bucket changes meanwhile. Without it the write
+    /// always continues, which suits background work.
     pub(crate) client: Option<Arc<dyn Reconsider>>,
     /// Whether it is the register's current version with other metadata, and so keeps its order.
     pub(crate) is_revision: bool,
@@ -48,11 +48,12 @@ pub(crate) struct Draft {
     pub(crate) replica_order: Option<Box<Ballot>>,
 }
 
-/// Decides anew whether a client's write may go on.
+/// The request behind a write. It authorizes the write again when the bucket changes, and supplies
+/// the write's note.
 #[dyn_async]
 pub(crate) trait Reconsider: fmt::Debug + Send + Sync {
-    /// The stamp under which the write of `key` in `set` goes on, now that drives have named
-    /// `changed`.
+    /// Returns the stamp under which the write of `key` in `set` continues, now that drives have
+    /// named the newer stamp `changed`.
     ///
     /// # Errors
     /// [`StoreError::BucketChanged`] with the stamp under which the write is to be withdrawn
@@ -79,13 +80,14 @@ pub(crate) trait Reconsider: fmt::Debug + Send + Sync {
         false
     }
 
-    /// Stores which operation is about to be sent to which register, for whoever has to seal it.
+    /// Stores which operation is about to be sent to which register, so that another node can seal
+    /// it.
     async fn record_destination(&self, _: VersionId, _: OperationId) -> Result<(), StoreError> {
         Ok(())
     }
 }
 
-/// A writer that never goes on under a newer stamp.
+/// A writer that never continues under a newer stamp.
 #[derive(Debug)]
 pub(crate) struct Fenced;
 
@@ -102,7 +104,7 @@ impl Reconsider for Fenced {
     }
 }
 
-/// What a mover's copy keeps of the entry that it is made of.
+/// The properties of the original entry that a mover's copy depends on.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Original {
     /// The copy's ballot is above this time, so that later writes rank above its order.
@@ -112,7 +114,7 @@ pub(crate) struct Original {
 }
 
 impl Draft {
-    /// An entry without data: registries, upload registers.
+    /// An entry without a body, such as a bucket's record or an upload's register.
     pub(crate) const fn record(operation: OperationId, metadata: Bytes) -> Self {
         Self {
             kind: EntryKind::Put,
@@ -128,12 +130,12 @@ impl Draft {
         }
     }
 
-    /// The version is gone.
+    /// A draft that deletes the version.
     pub(crate) fn tombstone(operation: OperationId) -> Self {
         Self { kind: EntryKind::Tombstone, ..Self::record(operation, Bytes::new()) }
     }
 
-    /// The same with data. Uploaded shards bring their own operation id.
+    /// Sets the body. An uploaded body brings its own operation ID.
     pub(crate) fn with_data(self, data: Data) -> Self {
         assert!(self.kind == EntryKind::Put && self.parts.is_empty(), "bytes have one place");
         let operation = match &data {
@@ -143,18 +145,16 @@ impl Draft {
         Self { data, operation, ..self }
     }
 
-    /// The same under a condition on another register.
     pub(crate) fn with_guard(self, guard: Guard) -> Self {
         Self { guard: Some(guard), ..self }
     }
 
-    /// The same for a client.
     pub(crate) fn of_client(self, client: Arc<dyn Reconsider>) -> Self {
         Self { client: Some(client), ..self }
     }
 
     /// Checks that the object lock of `current` lets this draft replace it, and adds the mark that
-    /// drives then insist on (INV-LOCK-1).
+    /// drives then require (INV-LOCK-1).
     pub(crate) fn replacing(self, current: &Entry, now_micros: u64) -> Result<Self, StoreError> {
         let Self { is_revision, bypass_governance, .. } = self;
         let new = Successor { metadata: &self.metadata, is_revision, bypass_governance };
@@ -163,39 +163,38 @@ impl Draft {
         Ok(self.marked(metadata))
     }
 
-    /// The same with `metadata`, which is its own with or without the mark of a lock.
+    /// Sets `metadata`, which must be the draft's own, with or without a lock's mark.
     pub(super) fn marked(self, metadata: Bytes) -> Self {
-        // A delete may be decided twice, before and after its version got a lock. An operation has
-        // one content, so the marked tombstone is another one.
+        // A delete may be decided twice, before and after its version got a lock. An operation ID
+        // identifies one content, so the marked tombstone needs another ID.
         let is_other = self.kind == EntryKind::Tombstone && metadata != self.metadata;
         let operation = OperationId(self.operation.0 ^ u128::from(is_other));
         Self { metadata, operation, ..self }
     }
 
-    /// The same, made up of parts.
     pub(crate) fn with_parts(self, parts: Vec<PartRef>) -> Self {
         assert!(matches!(self.data, Data::None), "bytes have one place");
         Self { parts: parts.into(), ..self }
     }
 }
 
-/// What a conditional write's caller decides on the current value.
+/// The decision of a conditional write's caller, given the current value.
 #[derive(Debug)]
 pub(crate) enum DraftDecision<T> {
-    /// Write this; once it is acknowledged the update answers `T`.
+    /// Write the draft, and return `T` once it is acknowledged.
     Write(Draft, T),
-    /// Write nothing and answer this.
+    /// Write nothing, and return `T`.
     Keep(T),
 }
 
 /// A page of a keyspace of one set.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ScanResult {
-    /// Keys in rising order, each with its latest version that is not gone. Under a bucket in phase
-    /// `Deleting` nothing is resolved and open tombstones are shown, too.
+    /// Keys in ascending order, each with its latest version that is not deleted. In a bucket in
+    /// phase `Deleting`, nothing is resolved and open tombstones are included.
     pub(crate) entries: Vec<(RegisterKey, Candidate)>,
-    /// Continue with this name as `start`; `None` when the range is exhausted. A page may be empty
-    /// and yet not the last one: everything in it was gone.
+    /// The `start` of the next page; `None` if the range is exhausted. A page can be empty without
+    /// being the last one, if all its keys were deleted.
     pub(crate) next: Option<Bytes>,
     /// Whether a drive ended its page early, because it had read past many deleted keys.
     pub(crate) has_skipped_many: bool,

@@ -1,4 +1,4 @@
-//! What a machine's failure means to a client, and whether a write is retried.
+//! Turns a machine's failure into a [`StoreError`], and decides whether a write is retried.
 
 use holdfast_engine_api::StoreError;
 use holdfast_register::{Candidate, Failure, HolderMask, Machine, Refusal};
@@ -27,8 +27,9 @@ impl<M: Machine> QuorumCoordinator<M> {
         with_space.count() < seen.quorum.acknowledged(data_shards)
     }
 
-    /// The stamp under which a write that may have left traces is retried, if it is. As between two
-    /// rounds, it follows the set's epoch, and the bucket's if its client may (INV-BUCKET-5).
+    /// Returns the bucket stamp for a retry of a failed write, or `None` if it must not be retried.
+    /// As between two rounds, the write follows a newer set epoch, and follows a newer bucket epoch
+    /// if its client allows that (INV-BUCKET-5).
     pub(super) async fn retry_scope(&mut self, failure: Failure) -> Option<BucketStamp> {
         // A seal needs no space, so only the next attempt shows whether the set is full.
         let is_full = !matches!(failure, Failure::Overtaken) && self.lacks_space();
@@ -64,8 +65,9 @@ impl<M: Machine> QuorumCoordinator<M> {
         (scope.phase == BucketPhase::Live).then_some(scope)
     }
 
-    /// As [`Self::explain`]. When a client's write was refused half-way, for its bucket had changed, the key is sealed first:
-    /// what drives took of the write cannot come up any more, unless a reader has finished it meanwhile.
+    /// As [`Self::explain`], but first seals the register if a bucket change stopped the write
+    /// halfway. The entries that some drives accepted then cannot appear later. The cause of the
+    /// refusal is reported only if the seal shows that no reader has finished the write meanwhile.
     pub(super) async fn ended(&mut self, failure: Failure, version: VersionId) -> StoreError {
         let explained = self.explain(failure);
         let (Failure::Unknown { .. }, Some(refused)) = (failure, self.bucket.take_refused()) else {
@@ -89,7 +91,7 @@ impl<M: Machine> QuorumCoordinator<M> {
         }
     }
 
-    /// What a machine's failure means to a client.
+    /// The error that the client gets for a machine's failure.
     pub(crate) fn explain(&self, failure: Failure) -> StoreError {
         let drives = self.drives();
         let crowd = self.reasons.crowd().filter(|_| drives.health.down_count() == 0);
@@ -121,7 +123,8 @@ impl<M: Machine> QuorumCoordinator<M> {
             Failure::Unavailable { need, have } | Failure::Short { need, have, .. } => {
                 drives.below_quorum(need, have, &self.failures)
             }
-            // Drives forget what they accepted, and when they start again.
+            // Enough drives replied, but they forget accepted operations over time and on a
+            // restart.
             Failure::Unknown { need, have } if have >= need && self.failures.is_empty() => {
                 StoreError::Unknown { message: UNDETERMINED.to_owned() }
             }
@@ -172,7 +175,7 @@ pub(super) struct UnknownCause {
 }
 
 impl UnknownCause {
-    /// Returns what to report for an attempt that failed with `error`.
+    /// Returns the error to report for an attempt that failed with `error`.
     pub(super) fn note(&mut self, mut error: StoreError, is_outdated: bool) -> StoreError {
         if let StoreError::Unknown { message } = &mut error {
             self.was_undetermined |= message == UNDETERMINED;

@@ -1,8 +1,10 @@
-//! Writers of one key at this node go one after the other. Each that works at the same time as another outbids it, and has to
-//! begin again: a dozen can outbid each other until all give up, or until no drive can tell any more whose write took effect.
-//! With a lock for each key only writers of different nodes meet.
+//! [`KeyLocks`]: serializes the writers of one key within this process.
 //!
-//! A lock is there for as long as somebody has it or waits for it. A writer that waits in vain wrote nothing.
+//! Concurrent writers outbid each other and have to retry. A dozen of them can do so until all give
+//! up, or until the drives can no longer tell whose write took effect. With a lock for each key,
+//! only writers on different nodes compete.
+//!
+//! A lock exists only while a writer holds it or waits for it.
 
 use std::{
     collections::HashMap,
@@ -19,14 +21,14 @@ use tokio::sync::OwnedMutexGuard;
 
 use crate::task;
 
-/// The lock of a stripe, and how often it was taken.
+/// The lock for one key hash, and how often it was acquired.
 #[derive(Default)]
 struct Lock {
     mutex: Arc<tokio::sync::Mutex<()>>,
     turns: AtomicU64,
 }
 
-/// The locks of one set at one node, striped by the hash of the key.
+/// The locks of one set in this process, by the 64-bit hash of the key.
 #[derive(Default)]
 pub(crate) struct KeyLocks {
     stripes: parking_lot::Mutex<HashMap<u64, Arc<Lock>>>,
@@ -42,13 +44,14 @@ pub(crate) struct KeyLock<'a> {
 }
 
 impl KeyLocks {
-    /// The lock of `key`; `None` when it is not free within `timeout`.
+    /// Acquires the lock of `key`; `None` if it is not free within `timeout`.
     pub(crate) async fn take(&self, key: &RegisterKey, timeout: Duration) -> Option<KeyLock<'_>> {
         self.take_in_turn(key, timeout, timeout).await
     }
 
-    /// The same while others have their turns, for `most` at most; `None` when nobody has got it for as long as `timeout`, for
-    /// whoever has it does not get on.
+    /// As [`Self::take`], but waits up to `most` while the lock keeps passing from one writer to
+    /// the next. Returns `None` earlier if no writer acquires it for `timeout`, as its holder is
+    /// stuck.
     pub(crate) async fn take_in_turn(
         &self,
         key: &RegisterKey,
@@ -59,7 +62,7 @@ impl KeyLocks {
         let stripe = self.hasher.hash_one(key);
         let lock = self.stripes.lock().entry(stripe).or_default().clone();
         let mut taken = KeyLock { locks: self, stripe, lock, held: None };
-        // Nearly always there is nobody.
+        // The lock is nearly always free, and this path needs no timer.
         taken.held = match taken.lock.mutex.clone().try_lock_owned() {
             Ok(held) => Some(held),
             Err(_) => taken.lock.turn(timeout, most).await,
@@ -73,7 +76,7 @@ impl KeyLocks {
 impl Lock {
     async fn turn(&self, timeout: Duration, most: Duration) -> Option<OwnedMutexGuard<()>> {
         let over = task::after(most);
-        // One place in the queue, however often it is looked whether that moves.
+        // One future for all iterations keeps this writer's position in the queue.
         let mut turn = std::pin::pin!(self.mutex.clone().lock_owned());
         loop {
             let before = self.turns.load(Relaxed);
@@ -92,7 +95,7 @@ impl Drop for KeyLock<'_> {
     fn drop(&mut self) {
         self.held = None;
         let mut stripes = self.locks.stripes.lock();
-        // The map's reference, and this one: others are taken under the map's lock.
+        // Two references are the map's and this one. New ones are taken only under the map's lock.
         if Arc::strong_count(&self.lock) <= 2 {
             stripes.remove(&self.stripe);
         }
@@ -117,8 +120,8 @@ mod tests {
         drop((waited, stranger));
         assert!(locks.stripes.lock().is_empty());
     }
-    /// Goal: who waits behind others that get on waits for his turn, however many they are; who waits behind one that does not,
-    /// waits no longer than his patience. Method: five writers of 600 ms each, with a patience of a second.
+    /// Goal: a writer keeps waiting while the queue moves, however long it is, and gives up after
+    /// its timeout if it does not. Method: five writers of 600 ms each, with a timeout of a second.
     #[tokio::test(start_paused = true)]
     async fn a_queue_that_moves_is_waited_for() {
         let (locks, second) = (KeyLocks::default(), Duration::from_secs(1));

@@ -1,4 +1,5 @@
-//! Which drives of a set lack versions that another one may hold alone.
+//! Reads the repair records of a set's drives to find drives that lack shards. The checks before a
+//! drive is replaced use this.
 
 use std::sync::Arc;
 
@@ -6,20 +7,21 @@ use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingItem, Pen
 
 use crate::drives::SetDrives;
 
-/// Items asked for at a time.
+/// The number of repair records in one request.
 const PAGE: u32 = 1000;
 
-/// The first drive but that of `gone` of which some drive knows that it lacks a version. What lacks nothing but `gone`'s shards
-/// can do without them. This reads what the healers read in each of their passes, once.
+/// Returns the slot of a drive other than `gone` that lacks a shard of some version. Versions that
+/// lack only the shard of `gone` are ignored, because all their other shards exist. This reads the
+/// repair records of all other drives once.
 ///
 /// # Errors
-/// The slot of a drive that does not tell.
+/// The slot of a drive that does not list its repair records.
 pub(super) async fn besides(drives: &Arc<SetDrives>, gone: usize) -> Result<Option<usize>, usize> {
     let others: Vec<_> = (0..usize::from(drives.n())).filter(|slot| *slot != gone).collect();
     among(drives, &others, 0).await
 }
 
-/// One of `slots` that lacks a version which more than `spare` of them lack.
+/// Finds a version that more than `spare` of the drives in `slots` lack, and returns one of them.
 ///
 /// # Errors
 /// The slot of a drive that does not list its repair records.
@@ -49,7 +51,7 @@ pub(super) async fn among(
     Ok(None)
 }
 
-/// The first of `slots` that lacks the item, after `spare` others that do.
+/// Skips `spare` of the `slots` that lack the item, and returns the next one that lacks it.
 fn excess(drives: &SetDrives, item: &PendingItem, slots: &[usize], spare: usize) -> Option<usize> {
     let route = drives.route(&item.key).ok()?;
     slots.iter().copied().filter(|slot| item.missing.has(route.shard_of(*slot))).nth(spare)

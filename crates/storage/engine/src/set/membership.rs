@@ -1,15 +1,19 @@
-//! How a set's membership changes (`docs/internals/protocol.md`, INV-MEMBER-1).
+//! Changes of a set's membership (`docs/internals/protocol.md`, INV-MEMBER-1).
 //!
-//! ```text
-//! 1 decide  the set's register goes from epoch e to e + 1        crash: nobody acts on it; decided again
-//! 2 issue   min(W, n - 1) others adopt e + 1, and tell floors    crash: issued again, by whoever finds it
-//! 3 begin   the new drive gets its floor, and accepts            crash: it is joining, and begins again
-//! 4 rebuild (`rebuild`)                                          crash: what is there is there
-//! 5 counts  the drive first, then the register, epoch e + 2      crash: its node repeats it
-//! ```
+//! To *issue* a membership is to have the drives adopt its epoch, after which they refuse requests
+//! with an older one. A new drive joins in five steps:
 //!
-//! With fewer than W drives that count (n <= 2, or after [`Membership::recover_set`]) the register cannot be
-//! written: those are all there is, and what every one of them adopts is the decision.
+//! | Step | Action | After a crash |
+//! |---|---|---|
+//! | 1 decide | The set's register goes from epoch e to e + 1. | It is decided again. |
+//! | 2 issue | min(W, n - 1) others adopt e + 1 and report floors. | Any node issues it again. |
+//! | 3 begin | The new drive gets its floor and accepts writes. | Steps 2 and 3 are repeated. |
+//! | 4 rebuild | `repair::rebuild` fills the drive. | Restored shards are kept. |
+//! | 5 count | The drive counts, then the register goes to e + 2. | Its node repeats the step. |
+//!
+//! The register cannot be written with fewer than W counting drives, which happens if n <= 2 or
+//! after [`Membership::recover_set`]. A membership is then decided once all counting drives have
+//! adopted it.
 
 use std::sync::Arc;
 
@@ -33,19 +37,19 @@ use super::{
     sets::{EPOCHS_PER_LOSS, Sets},
 };
 
-/// What a drive that is to be replaced still holds of what its set was promised.
+/// The state of the data on a drive that is to be replaced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Holdings {
-    /// It serves what it holds, if it says so itself.
+    /// The drive is assumed to serve its data. [`Membership::check_replaceable`] queries it.
     Served,
-    /// It does not open, for its medium does not give everything back.
+    /// The drive does not open because of unreadable sectors, but may have shards that others lack.
     Unread,
-    /// Nothing that counts: it is gone, or has forgotten a part.
+    /// The drive's data does not count, because the drive is gone or amnesic.
     Lost,
 }
 
 impl Holdings {
-    /// The membership after `slot` has gone to `fresh`.
+    /// The membership after `slot` is assigned to `fresh`.
     fn replace(
         self,
         known: &SetLayout,
@@ -60,24 +64,24 @@ impl Holdings {
     }
 }
 
-/// Who is in the sets, and how that changes.
+/// Reports and changes the memberships of all sets.
 pub struct Membership {
     pub(crate) sets: Arc<Sets>,
 }
 
-/// How a drive stands in its set, by its own word.
+/// A drive's own report of its state in its set.
 pub(crate) struct Stands {
     pub(crate) slot: usize,
     pub(crate) epoch: SetEpoch,
     pub(crate) standing: Standing,
-    /// Ranges of registers that rot hid and that are not filled.
+    /// The number of corrupt ranges of registers that are not refilled yet.
     pub(crate) unfilled: u32,
 }
 
-/// What changes a membership, given the newest.
+/// Computes the next membership from the newest one.
 type MembershipChange<'a> = &'a (dyn Fn(&SetLayout) -> Result<SetLayout, StoreError> + Sync);
 
-/// One set, to change its membership.
+/// The membership changes of one set.
 pub(crate) struct MembersOf<'a>(pub(crate) &'a Set);
 
 impl MembersOf<'_> {
@@ -85,7 +89,7 @@ impl MembersOf<'_> {
         &self.0.drives
     }
 
-    /// Changes the membership, and issues the outcome. Answers what the others told.
+    /// Decides a change and issues it. Returns the new membership and the drives' merged reports.
     async fn change(
         &self,
         change: MembershipChange<'_>,
@@ -93,8 +97,8 @@ impl MembersOf<'_> {
         self.change_beside(change, None).await
     }
 
-    /// The membership under an epoch that is newer than `older`, adopted by enough drives beside `slot`: a new
-    /// one is decided unless that was done before.
+    /// Returns a membership with an epoch above `older`, once enough drives other than `slot` have
+    /// adopted it. It decides a new epoch unless one is known already.
     pub(crate) async fn renew(
         &self,
         older: SetEpoch,
@@ -109,8 +113,8 @@ impl MembersOf<'_> {
         Ok(self.change_beside(&change, Some(slot)).await?.0)
     }
 
-    /// Raises the epoch of a set whose drives were accepted. The set's register may be in a lost
-    /// key range, and what the drives adopt is then the decision.
+    /// Raises the set's epoch for `adminctl drive accept`. The set's register may be in a lost key
+    /// range. The membership that the drives adopt is then the decision.
     pub(crate) async fn renew_after_loss(
         &self,
         has_lost_ranges: bool,
@@ -137,7 +141,7 @@ impl MembersOf<'_> {
         beside: Option<usize>,
     ) -> Result<(SetLayout, Issued), StoreError> {
         let drives = self.drives();
-        // A register needs W drives that count; with fewer, what all that count adopt is the decision.
+        // The register needs W counting drives. With fewer, their adoption is the decision.
         drives.hear_members().await;
         let membership = self.0.membership();
         let (known, proposed) = (membership.epoch, change(&membership)?);
@@ -149,17 +153,18 @@ impl MembersOf<'_> {
         }
         let gathered = self.issue(&next, beside).await?;
         if !decides {
-            // Not before all have adopted it: another decider may have been quicker.
+            // Use it only after all drives have adopted it, because another node may have been
+            // first.
             drives.learn_membership(&next).await;
-            // The register follows when it can be written again; until then what the drives have adopted
-            // is what is asked.
+            // The register catches up when it is writable again. Until then, nodes get the
+            // membership from the drives.
             let kept = |known: &SetLayout| Ok(known.clone());
             let _ = self.decide(&kept).await;
         }
         Ok((next, gathered))
     }
 
-    /// Step 1: the register.
+    /// Step 1: applies `change` to the set's register with a conditional write.
     async fn decide(&self, change: MembershipChange<'_>) -> Result<SetLayout, StoreError> {
         let decide = |current: Option<&Candidate>| {
             let known = self.newest(current)?;
@@ -176,7 +181,7 @@ impl MembersOf<'_> {
         self.0.update(BucketStamp::UNFENCED, key, VersionId::NULL, decide).await
     }
 
-    /// The newer of what the register holds and what drives have adopted.
+    /// The newer of the register's membership and the one that this process knows.
     fn newest(&self, current: Option<&Candidate>) -> Result<SetLayout, StoreError> {
         let known = self.0.membership();
         let Some(candidate) = current.filter(|c| c.entry.kind == EntryKind::Put) else {
@@ -189,9 +194,9 @@ impl MembersOf<'_> {
         Ok(if stored.epoch > known.epoch { stored } else { known })
     }
 
-    /// Step 2: the drives adopt `next`. Drives that are joining or away do not count; enough others
-    /// must, so that no coordinator of an older epoch finds a quorum any more. Nor does the drive of the slot
-    /// `beside`, for whose sake it is done.
+    /// Step 2: has the drives adopt `next`. Enough of them must do so that no coordinator with an
+    /// older epoch can reach a quorum. Drives that are being rebuilt do not count towards that, and
+    /// neither does the drive in slot `beside`, for which the epoch is raised.
     async fn issue(&self, next: &SetLayout, beside: Option<usize>) -> Result<Issued, StoreError> {
         let drives = self.drives();
         assert_eq!(next.drives.len(), usize::from(drives.n()), "a set keeps its width");
@@ -212,7 +217,7 @@ impl MembersOf<'_> {
                 Err(error) => missing.push((slot, describe(&error))),
             }
         }
-        // With fewer than W left that count (n <= 2, or a recovery) it takes all of them.
+        // With fewer than W counting drives (n <= 2, or a recovery), all of them are needed.
         let spared = usize::from(beside.is_some_and(|slot| !next.drives[slot].rebuilding));
         let left = (next.counting() - spared) as u8;
         let need = drives.quorum.write().min(drives.n() - 1).min(left);
@@ -231,8 +236,8 @@ impl Membership {
         self.sets.current_layout()
     }
 
-    /// A set with fewer drives than a write needs. Asks them: a link that is up, or no bad news, does not
-    /// say that the drives behind it are open.
+    /// Describes a set that has fewer drives than a write needs, if there is one. It queries the
+    /// drives, because neither a working connection nor the cached health shows that they are open.
     #[dyn_async]
     pub async fn short_set(&self) -> Option<String> {
         for set in self.sets.all().iter().map(|set| &set.drives) {
@@ -263,7 +268,7 @@ impl Membership {
         Some(format!("set {} has {have} of the {need} drives that writes need", set.index))
     }
 
-    /// The drives of the active sets that respond to this process now, and say that they serve.
+    /// The drives of the active sets that reply to this process now, and report that they serve.
     #[dyn_async]
     pub async fn serving_drives(&self) -> Vec<DriveId> {
         let mut replies = self.sets.ask_every_drive(&DriveRequest::Facts).await;
@@ -271,18 +276,20 @@ impl Membership {
         replies.into_keys().collect()
     }
 
-    /// Notified whenever a membership or the layout has changed.
+    /// A receiver that is notified whenever a membership or the layout has changed.
     #[must_use]
     pub fn changes(&self) -> tokio::sync::watch::Receiver<u64> {
         self.sets.changes.subscribe()
     }
 
-    /// Gives the slot of `gone` to a new drive, `fresh`, which is to be formatted as joining and taken in
-    /// by [`Self::take_in`] then. Repeating it for a slot whose drive never began is harmless.
-    /// A drive that is [`Holdings::Lost`] need not wait for the rebuild of others (INV-MEMBER-7).
+    /// Assigns the slot of `gone` to the new drive `fresh`. The caller then formats that drive as
+    /// joining, and calls [`Self::take_in`]. It is safe to repeat this for a slot whose new drive
+    /// never began. A drive that is [`Holdings::Lost`] need not wait for the rebuild of others
+    /// (INV-MEMBER-7).
     ///
     /// # Errors
-    /// [`StoreError`]; [`StoreError::InvalidArgument`] when another drive of the set is being rebuilt.
+    /// [`StoreError::InvalidArgument`] if `gone` is not a member or another drive of the set is
+    /// being rebuilt, and other errors if the change cannot be decided or issued.
     #[dyn_async]
     pub async fn replace_holding(
         &self,
@@ -316,13 +323,13 @@ impl Membership {
         self.replace_holding(set, gone, fresh, Holdings::Served).await
     }
 
-    /// Whether [`Self::replace_holding`] can be done now, so that nothing is given up for it in
-    /// vain. A drive that holds what others may lack is given up only when all others of its set
-    /// are there and whole.
+    /// Checks that [`Self::replace_holding`] can succeed now, so that the caller does not give up a
+    /// drive in vain. A drive that may have shards that others lack is given up only if all other
+    /// drives of its set are online and intact.
     ///
     /// # Errors
-    /// [`StoreError::InvalidArgument`] when the drive is the set's only one, or another is being rebuilt;
-    /// [`StoreError::BelowQuorum`] naming the drives that are missing.
+    /// [`StoreError::InvalidArgument`] if the drive is the set's only one, or another is being
+    /// rebuilt; [`StoreError::BelowQuorum`] with the drives that are not available.
     #[dyn_async]
     pub async fn check_replaceable(
         &self,
@@ -358,7 +365,7 @@ impl Membership {
             let why = match answer {
                 Err(error) => describe(error),
                 Ok(_) if next.drives[*other].rebuilding => "it is being rebuilt".to_owned(),
-                // From memory it answers all the same.
+                // A drive whose device hangs still replies to this query from memory.
                 Ok(_) if drives.health.is_down(*other) || drives.health.is_stuck(*other) => {
                     "it does not respond in time".to_owned()
                 }
@@ -419,13 +426,15 @@ impl Membership {
         Err(drives.below_quorum(need, need - 1, &[(slot, why.to_owned())]))
     }
 
-    /// Gives up drives that are gone for good, more of them than the set can do without: every other one
-    /// adopts a membership in which their slots are to be rebuilt. New drives take them over then, as
-    /// blank folders are found; what has too few shards left is listed by their rebuilds.
+    /// Gives up permanently lost drives, when they are more than the set tolerates. All other
+    /// drives adopt a membership in which the slots of `dead` are to be rebuilt. New drives take
+    /// those slots as empty directories are found, and their rebuilds list the versions that have
+    /// too few shards left.
     ///
     /// # Errors
-    /// [`StoreError::InvalidArgument`] when a named drive is no member, or serves, or one that is not named does not
-    /// answer; [`StoreError::BelowQuorum`] when fewer than R would be left.
+    /// [`StoreError::InvalidArgument`] if a drive in `dead` is not a member or is online, or
+    /// another drive does not reply; [`StoreError::BelowQuorum`] if fewer than R drives would be
+    /// left.
     #[dyn_async]
     pub async fn recover_set(
         &self,
@@ -479,10 +488,10 @@ impl Membership {
         Ok(next)
     }
 
-    /// Steps 2 and 3 for a joining drive: the others issue the epoch (again), and it begins.
+    /// Steps 2 and 3 for a joining drive: issues the epoch again, and gives the drive its floor.
     ///
     /// # Errors
-    /// [`StoreError`] when too few others answer, or the drive does not.
+    /// [`StoreError`] if too few other drives reply, or the joining drive does not.
     #[dyn_async]
     pub async fn take_in(&self, set: SetIndex, drive: DriveId) -> Result<(), StoreError> {
         let handle = self.sets.at(set)?;
@@ -503,7 +512,7 @@ impl Membership {
         }
     }
 
-    /// Notes in the register that a rebuilt drive counts.
+    /// Step 5: records in the register that a rebuilt drive counts.
     pub(crate) async fn note_rebuilt(&self, set: &Set, drive: DriveId) -> Result<(), StoreError> {
         let change = |known: &SetLayout| match known.slot_of(drive) {
             Some(slot) if known.drives[slot].rebuilding => Ok(known.with_rebuilt(slot)),
@@ -514,16 +523,18 @@ impl Membership {
         Ok(())
     }
 
-    /// Writes the layout register, so that a node that finds no file finds it there. A failure costs a try
-    /// with the next change: the sets' own registers rule.
+    /// Writes the memberships to the stored layout, for nodes that have no layout file. After a
+    /// failure the next change tries again. That is enough, because the sets' own registers are
+    /// authoritative.
     async fn publish_layout(&self) {
         if let Err(error) = self.sets.change_layout(&|newest| Ok(newest.clone())).await {
             tracing::warn!(%error, "cannot write the layout register");
         }
     }
 
-    /// Takes in where drives are, by the word of the nodes that have them: requests go there from now on. No set epoch
-    /// is needed, for a request to the former place finds no such drive.
+    /// Records the node and path of each drive as its node reports them, and sends requests there
+    /// from now on. This needs no new set epoch, because a request to the former node finds no such
+    /// drive.
     #[dyn_async]
     pub async fn locate_drives(&self, places: Places) {
         let places = Arc::new(places);
@@ -532,7 +543,7 @@ impl Membership {
         }
     }
 
-    /// Takes in how often a drive was opened, so that writes allow for recent restarts.
+    /// Records a drive's open count, so that writes allow for recent restarts.
     pub fn note_open_count(&self, drive: DriveId, count: u64) {
         for set in self.sets.all() {
             if set.drives.members.now().set.slot_of(drive).is_some() {
@@ -551,13 +562,15 @@ impl Membership {
         self.sets.every().iter().map(of).collect()
     }
 
-    /// Learns the newest memberships from the drives that are there: at the start, when files may be old.
+    /// Fetches the newest memberships from the online drives. A starting node does this, because
+    /// its files may be outdated.
     #[dyn_async]
     pub async fn hear(&self) {
         self.sets.hear_memberships().await;
     }
 
-    /// Learns the newest memberships from the registers: what was decided and reached no drive yet.
+    /// Reads the newest memberships from the sets' registers. This finds those that were decided
+    /// but have not been issued to any drive.
     #[dyn_async]
     pub async fn learn(&self) {
         for set in self.sets.all() {

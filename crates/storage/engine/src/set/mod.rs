@@ -1,15 +1,19 @@
-//! One set, and the registers on its drives: each operation is a module of its own.
+//! [`Set`]: reads, writes and scans of the registers of one erasure set.
+//!
+//! Each operation runs a state machine of `holdfast-register`, a *machine* for short, in a
+//! coordinator that exchanges its messages with the drives. A `scope` parameter is the bucket stamp
+//! that those messages carry.
 //!
 //! | module | holds |
 //! |---|---|
 //! | `actor` | the owner of the set's membership, drive health, batches and repair schedule |
-//! | `read`, `resolve` | linearizable reads of a key; finishing what a writer left open |
-//! | `write`, `update`, `seal` | blind writes; conditional writes; keeping older writes from coming up |
-//! | `scan`, `version_scan` | ordered pages of a keyspace; of all versions of objects |
+//! | `read`, `resolve` | linearizable reads of a key; resolving an open register |
+//! | `write`, `update`, `seal` | unconditional writes; conditional writes; sealing a register |
+//! | `scan`, `version_scan` | ordered pages of a keyspace; pages of all versions of objects |
 //! | `digests` | comparing the pages of several drives without fetching them all |
-//! | `coordinator`, `explain` | the quorum coordinator, which drives the machines of `holdfast-register` for all of these |
-//! | `draft`, `staged` | what a caller wants written; the same shaped and encoded for its drives |
-//! | `settler` | telling drives what was chosen |
+//! | `coordinator`, `explain` | the coordinator; the errors and retries that follow its failures |
+//! | `draft`, `staged` | the content of a write; the same content encoded for its drives |
+//! | `settler` | sending Settle for chosen operations |
 //! | `spare_shards` | the shards of a chosen write for restarted drives that refused its ballot |
 //! | `thin` | encoding a version again that a client is about to see without a spare shard |
 //! | `notes` | the notes that drafts get for notifications and replication |
@@ -22,8 +26,8 @@
 //! | `transfer` | the scans and writes of a move between pools |
 //! | `copy_batch` | a mover's writes to many versions of a key under one promise |
 //! | `space` | the free space that background work may use |
-//! | `membership` | how the drives of a set change |
-//! | `key_locks` | writers of one key go one after the other |
+//! | `membership`, `lacking` | replacing drives; checking repair records before a replacement |
+//! | `key_locks` | serializing this process's writers of one key |
 
 pub(crate) mod actor;
 pub(crate) mod census;
@@ -98,15 +102,15 @@ use self::{
     write::Writing,
 };
 
-/// Ballots do not follow the layout's generation. A drive's floor covers all its keys, so a process
-/// with an older layout could never outbid it.
+/// The generation in every ballot. It does not follow the layout's generation, because a drive's
+/// floor covers all its keys, so a process with an older layout could never exceed that floor.
 const BALLOT_GENERATION: u32 = 1;
 
-/// Thin versions that one read waits for. A node that alone cannot reach another one finds every
-/// new version of a busy key thin.
+/// The most thin versions that one read waits for. Without a limit the read might never end: a node
+/// that is cut off from one peer sees every new version of a busy key as thin.
 const THIN_VERSIONS_MAX: u32 = 3;
 
-/// The handle of one set's actor and of its view. Any number of requests share it.
+/// A handle to one set's actor and drives. Any number of requests share it.
 #[derive(Clone)]
 pub(crate) struct Set {
     pub(crate) drives: Arc<SetDrives>,
@@ -114,7 +118,7 @@ pub(crate) struct Set {
     coordination: Arc<Coordination>,
 }
 
-/// What all coordinators of a set at this node share.
+/// The state that all coordinators of a set share within this process.
 struct Coordination {
     ballots: Arc<BallotClock>,
     actor: Addr<SetActor>,
@@ -127,7 +131,7 @@ struct Coordination {
 }
 
 impl Set {
-    /// The way to `drives`, under ballots of this process.
+    /// Creates the handle. All sets of a process share `ballots`.
     fn new(
         actor: Addr<SetActor>,
         drives: Arc<SetDrives>,
@@ -152,18 +156,17 @@ impl Set {
         Self { drives, bodies, coordination }
     }
 
-    /// The same way for the background: shards are made anew behind those that clients wait for.
+    /// A handle for background work, whose shard reconstruction has a lower priority than that of
+    /// client requests.
     pub(crate) fn for_repair(&self) -> Self {
         let bodies = Bodies { purpose: RestorePurpose::Repair, ..self.bodies.clone() };
         Self { bodies, ..self.clone() }
     }
 
-    /// Its index.
     pub(crate) fn index(&self) -> SetIndex {
         self.drives.index
     }
 
-    /// Its quorums.
     pub(crate) fn quorum(&self) -> Quorum {
         self.drives.quorum
     }
@@ -173,11 +176,11 @@ impl Set {
         self.drives.members.now().set.clone()
     }
 
-    /// The value of a register (or of the key's latest version, when `version` is `None`), a tombstone
-    /// included: linearizable, so what is open is resolved first.
+    /// Returns the value of a register, or the key's latest version if `version` is `None`. The
+    /// value may be a tombstone. The read is linearizable, so it resolves an open register first.
     ///
     /// # Errors
-    /// [`StoreError::BelowQuorum`] when too few drives answer.
+    /// [`StoreError::BelowQuorum`] if too few drives reply.
     pub(crate) async fn read(
         &self,
         scope: BucketStamp,
@@ -235,7 +238,7 @@ impl Set {
         KeyLookup { set: self, question, has_versions, known }.run().await
     }
 
-    /// The bytes `range` of what a question found.
+    /// Opens the bytes `range` of the value that `question` returned.
     pub(crate) async fn open_found(
         &self,
         question: &Question,
@@ -259,10 +262,10 @@ impl Set {
         self.bodies.open(question.scope, &question.route.key, &found.candidate, range).await
     }
 
-    /// Brings an open register to a conclusion and answers its value.
+    /// Resolves a register and returns its value.
     ///
-    /// A part whose upload does not allow changes stays as it is ([`Route`]); the healer and rebuilds may
-    /// still write again what was chosen.
+    /// An open part stays as it is if its upload allows no changes (see [`Route`]). The healer and
+    /// rebuilds may still rewrite a part that was chosen.
     #[tracing::instrument(name = "set.resolve", target = "holdfast_trace", skip_all, fields(set = %self.index(), key = ?route.key))]
     pub(crate) async fn resolve(
         &self,
@@ -284,11 +287,11 @@ impl Set {
         tokio::time::sleep(2 * self.drives.knobs.settle_every).await;
     }
 
-    /// Writes an entry, whatever is there. Returns the version that it has become.
+    /// Writes an entry unconditionally, and returns its version ID.
     ///
     /// # Errors
-    /// [`StoreError::BelowQuorum`] when too few drives are there and nothing was written,
-    /// [`StoreError::Unknown`] when the outcome cannot be known.
+    /// [`StoreError::BelowQuorum`] if too few drives are online and nothing was written, and
+    /// [`StoreError::Unknown`] if the outcome cannot be determined.
     #[tracing::instrument(name = "set.write", target = "holdfast_trace", skip_all, fields(set = %self.index(), ?key))]
     pub(crate) async fn write(
         &self,
@@ -307,7 +310,7 @@ impl Set {
             let delete = async move { set.write_on(scope, &route, to, draft).await };
             return Box::pin(DeleteBatcher::run(&self.coordination.actor, delete)).await;
         }
-        // Not by `write_on`: each async function on the way keeps a copy of the draft.
+        // This avoids `write_on`, because each nested async function stores a copy of the draft.
         Writing::new(self, scope, &route, to).run(draft).await
     }
 
@@ -322,15 +325,18 @@ impl Set {
         Writing::new(self, scope, route, to).run(draft).await
     }
 
-    /// Decides on the current value of a register and writes under the promise that nothing came in
-    /// between. A tombstone is shown as such.
+    /// A conditional write: passes the register's current value, which may be a tombstone, to
+    /// `decide`, and applies the decision only if no other write came in between.
     ///
-    /// `decide` is called again when another writer wins meanwhile. A draft whose content depends on
-    /// what was shown needs a fresh operation id each time: the id names the content.
+    /// `decide` is called again if another writer wins meanwhile. A draft whose content depends on
+    /// the current value needs a new operation ID each time, because the ID identifies the content.
     ///
     /// # Errors
-    /// What `decide` answers; [`StoreError::BelowQuorum`] when nothing was written,
-    /// [`StoreError::Unknown`], [`StoreError::ConditionalConflict`] when others won too often, or were before it for too long.
+    /// - The error of `decide`.
+    /// - [`StoreError::BelowQuorum`] if too few drives are online and nothing was written.
+    /// - [`StoreError::Unknown`] if the outcome cannot be determined.
+    /// - [`StoreError::ConditionalConflict`] if other writers won too often, or held the key's lock
+    ///   for too long.
     pub(crate) async fn update<T: Send>(
         &self,
         scope: BucketStamp,
@@ -362,7 +368,7 @@ impl Set {
             Updating { set: self, scope, key, destination, subject, original: None, decide }
                 .run()
                 .await;
-        // The outcome of a condition tells the client about the version (INV-QUORUM-3).
+        // The outcome of a condition reveals the version to the client (INV-QUORUM-3).
         if let Some(thin) = thin {
             thin.add_spares().await;
         }
@@ -388,13 +394,14 @@ impl Set {
             .0)
     }
 
-    /// One page of a keyspace of this set, in key order: names from `start` up to, not including,
-    /// `end`. Every key is judged, and resolved when it is open, but under a bucket in phase
-    /// `Deleting`, where open entries are returned as they are. Keys that are gone are left out; part
-    /// lists are left out of entries.
+    /// Returns one page of a keyspace in key order, from `start` up to, not including, `end`.
+    /// Deleted keys are left out, and entries have no part lists.
+    ///
+    /// Open entries are resolved, unless the bucket is in phase `Deleting`. Then they are returned
+    /// as they are.
     ///
     /// # Errors
-    /// [`StoreError::BelowQuorum`] when fewer than R drives that count answer.
+    /// [`StoreError::BelowQuorum`] if fewer than R counting drives reply.
     #[tracing::instrument(name = "set.scan", target = "holdfast_trace", skip_all, fields(set = %self.index(), ?space))]
     pub(crate) async fn scan(
         &self,
@@ -409,8 +416,7 @@ impl Set {
         self.scan_with(scope, space, (start, end), limit, open).await
     }
 
-    /// As [`Self::scan`] over the names from the first of `names` up to the second, with a say in what
-    /// is done about open entries.
+    /// As [`Self::scan`], but `open` says how to treat open entries. `names` is the start and end.
     pub(crate) async fn scan_with(
         &self,
         scope: BucketStamp,
@@ -425,8 +431,8 @@ impl Set {
         Scanning { set: self, range }.run().await
     }
 
-    /// The settled value of a register, brought under a fresh ballot (a tombstone when there is none):
-    /// nothing that was drawn below it can come up any more.
+    /// Seals a register: writes its value again under a new ballot, or a tombstone if it has none,
+    /// so that no write with a lower ballot can appear later. Returns the value that it found.
     pub(crate) async fn seal(
         &self,
         scope: BucketStamp,
@@ -436,7 +442,8 @@ impl Set {
         Sealing { set: self, scope, key, version }.run().await
     }
 
-    /// What all drives together say of a key, nothing resolved: who holds it is known exactly.
+    /// Evaluates a key from the replies of all drives, so that its holders are known exactly. It
+    /// resolves nothing.
     pub(crate) async fn judged_by_all(
         &self,
         scope: BucketStamp,
@@ -447,7 +454,7 @@ impl Set {
         question.judged(&self.drives).await
     }
 
-    /// As [`Self::judged_by_all`], of one version. A tombstone is shown as such.
+    /// As [`Self::judged_by_all`], for one version. The result may be a tombstone.
     pub(crate) async fn version_judged_by_all(
         &self,
         scope: BucketStamp,
@@ -459,12 +466,13 @@ impl Set {
         question.judged(&self.drives).await
     }
 
-    /// A ballot above all this process drew or was shown, and above `floor`.
+    /// Picks a ballot above `floor`. Within the clock skew limit, it is also above all earlier
+    /// ballots and floors of this process.
     pub(crate) fn draw_above(&self, floor: HybridTime) -> Drawn {
         self.coordination.ballots.draw_above(BALLOT_GENERATION, floor)
     }
 
-    /// Has the drives told what was chosen, with the next batch.
+    /// Queues a Settle for the actor's next batch.
     fn settle_soon(&self, chosen: Chosen) {
         self.coordination.actor.do_send(chosen);
     }

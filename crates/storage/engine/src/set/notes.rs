@@ -1,4 +1,5 @@
-//! Gives a draft the note that has its event and its change stored in the feed.
+//! Adds a note to a draft. The note describes the write's notification event and its change for
+//! replication, which are stored in the feed once the write is chosen.
 
 use holdfast_engine_api::{
     ObjectMeta,
@@ -12,7 +13,7 @@ use prost::Message;
 use super::draft::Draft;
 
 impl Draft {
-    /// The same with the note of its client's change to `key`, if the bucket's settings need one.
+    /// Adds the note of a client's change to `key`, if the bucket's settings need one.
     pub(crate) fn noting(self, key: &[u8], change: ObjectChange) -> Self {
         self.noting_as(key, change, WriteCause::Client)
     }
@@ -77,7 +78,8 @@ impl Draft {
         let mut replication = None;
         if let Some(write) = write {
             replication = write.note(key, ObjectChange::Removed, &mut meta, removal);
-            // A delete may be decided again after a revision, and an operation has one content.
+            // A delete may be decided again after a revision, which changes its note. An operation
+            // ID identifies one content, so it has to change too.
             self.operation = OperationId(self.operation.0 ^ found.entry.operation.0);
         }
         let deleted_version = version.0.to_be_bytes().to_vec();

@@ -1,10 +1,11 @@
-//! The event that an entry with a note owes. It is in the feed before the entry is acknowledged,
-//! settled, installed, revised or moved (INV-FEED-1).
+//! Stores the events of entries in the feed. An entry with a note *owes* its event until then. The
+//! event is stored before the entry is acknowledged, settled, installed, revised or moved
+//! (INV-FEED-1).
 //!
 //! | coordinator | with an entry that owes its event |
 //! |---|---|
 //! | its writer; the resolver; one that seals the register | stores the event, then sends Settle |
-//! | a reader or another writer that adopted it | sends no Settle, so the resolver comes |
+//! | a reader or another writer that adopted it | sends no Settle, and leaves it to the resolver |
 //! | a repair, a revision, a move | waits a moment for the writer's Settle, or stores the event |
 
 use std::sync::{
@@ -24,7 +25,7 @@ use crate::drives::question::Question;
 
 use super::{Set, coordinator::QuorumCoordinator};
 
-/// How often an entry is read again for its writer's Settle, which leaves within 100 ms.
+/// How often an entry is read again to see its writer's Settle, which is sent within 100 ms.
 const SETTLE_LOOKS: u32 = 10;
 
 /// Stores events durably.
@@ -42,18 +43,18 @@ pub(crate) trait EventRecorder: Send + Sync {
     fn expected(&self) -> &ExpectedEvents;
 }
 
-/// Counts the writes with a note that wait for their drives, so that a record can wait for them.
+/// Counts the writes in flight that have a note, so that a feed record can wait for their events.
 #[derive(Default)]
 pub(crate) struct ExpectedEvents {
     writes: AtomicUsize,
     none_left: Notify,
 }
 
-/// One write of [`ExpectedEvents`], until this is dropped.
+/// Counts as one write in [`ExpectedEvents`] until it is dropped.
 pub(super) struct ExpectedEvent<'a>(&'a ExpectedEvents);
 
 impl ExpectedEvents {
-    /// Waits for a moment at which there is no such write.
+    /// Waits until no such write is in flight.
     pub(crate) async fn arrived(&self) {
         let none_left = self.none_left.notified();
         if self.writes.load(SeqCst) > 0 {
@@ -82,7 +83,7 @@ pub(super) fn expect_event<'a>(
     Some(ExpectedEvent(expected))
 }
 
-/// The recorder of all sets. It is filled in after them, because it writes to them.
+/// The recorder of all sets. It is set after the sets are created, because it writes to them.
 pub(crate) type RecorderSlot = Arc<OnceLock<Arc<dyn EventRecorder>>>;
 
 /// Whether an entry has a note. The metadata of other keyspaces may begin with any bytes.
@@ -114,7 +115,8 @@ pub(crate) async fn ensure_event(
     Box::pin(wait_or_record(set, scope, key, found)).await
 }
 
-/// The writer is most likely alive, and waiting for it saves a duplicate.
+/// Waits for the writer's Settle, and stores the event if none comes. The writer is most likely
+/// alive, so waiting avoids a duplicate event.
 async fn wait_or_record(
     set: &Set,
     scope: BucketStamp,

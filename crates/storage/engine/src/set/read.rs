@@ -1,12 +1,12 @@
-//! Reading a key: just enough drives, locals first; more only when what they say is not conclusive
-//! (`docs/internals/protocol.md`).
+//! Linearizable reads of a key (`docs/internals/protocol.md`). A read queries as few drives as
+//! possible, local ones first, and more only if their replies are not conclusive.
 //!
 //! ```text
-//!  ask R drives, others when one is late --conclusive--> answer
+//!  query R drives, and others if one is late --conclusive--> return
 //!       | open
-//!  give a young writer a moment, ask all --conclusive--> answer
+//!  wait briefly for the writer, query all ----conclusive--> return
 //!       | open
-//!  resolve --> answer
+//!  resolve --> return
 //! ```
 
 use std::time::Duration;
@@ -33,25 +33,25 @@ use super::{
 /// The pauses between attempts to resolve an entry double up to this length: 2.5 s in total.
 pub(super) const RETRY_PAUSE_MAX: Duration = Duration::from_millis(1_280);
 
-/// Open tombstones that one read resolves on its way to the latest version.
+/// The most open tombstones that one read resolves before it reaches the latest version.
 const TOMBSTONES_MAX: u32 = 1_000;
 
-/// A key's value, with what the drives sent along.
+/// A key's value, and those of its inline shards that came with the replies.
 pub(crate) struct FoundValue {
     pub(crate) candidate: Candidate,
     pub(crate) inline: Vec<InlineShard>,
 }
 
-/// How a read goes about it.
+/// Which drives a read queries, and how long it waits for them.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Manner {
-    /// R drives; others when one is late.
+    /// R drives, and others if one is late.
     Quick,
-    /// Everybody, for as long as a call may take.
+    /// All drives, with the full deadline of a call.
     Thorough,
 }
 
-/// One look at a key.
+/// One read of a key.
 pub(super) struct KeyLookup<'a> {
     pub(super) set: &'a Set,
     pub(super) question: &'a Question,
@@ -100,7 +100,7 @@ impl KeyLookup<'_> {
                 Err(_) if open.is_thin(drives.quorum) => {
                     return Ok(Some(with_inline(open, inline)));
                 }
-                // An older version may be the latest.
+                // This version was deleted, so read again: an older one may be the latest.
                 Ok(Some(found))
                     if found.entry.kind == EntryKind::Tombstone && self.is_about_versions() =>
                 {
@@ -138,7 +138,7 @@ impl KeyLookup<'_> {
         let is_get = *inline && manner == Manner::Quick && route.key.space == Keyspace::Object;
         let is_wide = is_get && self.known.is_none() && drives.size_hint.expects_medium();
         let first = coordinator.machine.start_with(match manner {
-            // Any R replies have to do, because a drive that hangs is given a long time.
+            // Query all at once and use any R replies, because a hung drive has a long deadline.
             Manner::Thorough => drives.n(),
             Manner::Quick if is_wide => drives.quorum.data(),
             Manner::Quick => 0,
@@ -146,7 +146,7 @@ impl KeyLookup<'_> {
         let Pause::Done(outcome) = coordinator.run(first).await else {
             unreachable!("reads have no condition")
         };
-        // What a client may read was decided for the bucket as it was.
+        // The client was authorized only for the bucket stamp that the read began with.
         coordinator.check_bucket()?;
         if is_get && let Ok(Seen::Found(found)) = &outcome {
             let medium = found.as_ref().map(|found| &found.entry).filter(|entry| {

@@ -28,7 +28,7 @@ use super::{
 /// Documents whose names begin with this belong to their set, and never move.
 pub(crate) const PINNED_PREFIX: &[u8] = b"set/";
 
-/// The document that says where the registry went from this set.
+/// The document that records the registry's move out of this set.
 const RECORD: &str = "set/registry";
 
 /// How often a request that waits for a frozen window reads its record.
@@ -106,7 +106,7 @@ impl Sets {
         }
     }
 
-    /// Learns what a failed request needs for its next attempt, or returns its error.
+    /// Prepares the retry of a failed request, or returns its error if it is not retried.
     async fn before_retry(
         &self,
         error: StoreError,
@@ -125,7 +125,7 @@ impl Sets {
         }
     }
 
-    /// The registry's set and stamp as they are remembered, once no freeze is in the way.
+    /// The registry's cached set and stamp. While the registry is frozen, this waits.
     async fn registry(&self) -> Result<(&Set, BucketStamp), StoreError> {
         let mut home = self.home.read().clone();
         while let Some(limit) = home.ownership.frozen_window().map(freeze_limit) {
@@ -134,8 +134,9 @@ impl Sets {
         Ok((self.registry_set(home.set())?, home.stamp()))
     }
 
-    /// A process that has missed a whole move gets the new pool from its peers' drives, because the
-    /// stored layout is in that pool.
+    /// Returns a retryable error for an unknown set. A process that has missed a whole move must
+    /// first learn of the new pool from its peers' drives, because the stored layout is in that
+    /// pool.
     fn registry_set(&self, index: SetIndex) -> Result<&Set, StoreError> {
         self.at(index).map_err(|_| StoreError::Overloaded {
             message:

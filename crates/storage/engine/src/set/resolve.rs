@@ -1,4 +1,4 @@
-//! Resolving what a writer left open, by adoption (`docs/internals/protocol.md`).
+//! Resolves a register that a writer left open, by adoption (`docs/internals/protocol.md`).
 
 use holdfast_engine_api::StoreError;
 use holdfast_register::{Candidate, Judgement, Machine, Reach, Resolve, Target, Verdict};
@@ -12,7 +12,7 @@ use super::{
     owed::store_event,
 };
 
-/// One register being brought to a conclusion.
+/// One resolution of a register.
 pub(super) struct Resolving<'a> {
     pub(super) set: &'a Set,
     pub(super) scope: BucketStamp,
@@ -56,7 +56,8 @@ impl Resolving<'_> {
                 }
                 let checked = coordinator.check_bucket();
                 coordinator.settle();
-                // Upkeep goes on in whatever bucket there is; a reader was let into the one before.
+                // Background work continues under any stamp, but a reader was authorized for the
+                // old one.
                 if matches!(self.reach, Reach::Open) {
                     checked?;
                 }
@@ -66,7 +67,8 @@ impl Resolving<'_> {
         }
     }
 
-    /// The route, with what was chosen excepted from its condition when the background writes it again.
+    /// The route to use. For background work, a chosen operation is exempt from the route's guard,
+    /// so that it can be written again.
     async fn allowed_route(&self) -> Result<Route, StoreError> {
         let route = self.route.clone();
         if !route.is_guarded() || matches!(self.reach, Reach::Open) {

@@ -1,9 +1,12 @@
-//! Scanning a keyspace of one set: the ordered entries of R drives that count, merged and judged key
-//! by key.
+//! Scans a keyspace of one set: merges the sorted pages of R counting drives, and evaluates them
+//! key by key.
 //!
-//! Drives leave settled tombstones out, and name the ranges in which they did. A name that no page
-//! shows is gone. A name that one page shows and another may have left out is read from that other
-//! drive before it is judged (INV-LIST-3).
+//! Drives skip settled tombstones, and report the ranges in which they did. A name that no page
+//! shows is deleted. If one page shows a name that another drive may have skipped, the name is read
+//! from that drive before it is evaluated (INV-LIST-3).
+//!
+//! A *gap* is a range that a drive cannot report, usually because of corruption. The drive counts
+//! as silent there. A *spare* is a drive that is queried only if others are late or fail.
 
 use std::{collections::BTreeSet, mem, vec};
 
@@ -27,21 +30,21 @@ use crate::drives::{
 
 use super::{Set, digests::HeardPages, draft::ScanResult};
 
-/// Skipped names that are read at once: their requests share messages.
+/// The number of skipped names that are read concurrently. Their requests share messages.
 const READS_AT_ONCE: usize = 256;
 
 /// Shorter pages are fetched in full: digests would save less than a second round costs.
 const DIGEST_KEYS_MIN: usize = 64;
 
-/// What a scan does about entries that are open by the word of the drives that showed them.
+/// How a scan treats entries that the pages show as open.
 #[derive(Clone, Debug)]
 pub(crate) enum OpenOnes {
     /// They are resolved.
     Resolve,
     /// As [`Self::Resolve`], and drives may leave out the keys behind delete markers (INV-LIST-5).
     ResolveSkippingMarkers,
-    /// They are resolved by the completion that has frozen them, and only drives that are frozen are
-    /// heard.
+    /// They are resolved on behalf of the multipart completion that froze their upload. Only drives
+    /// that hold the frozen upload are queried.
     Frozen(FrozenUpload),
     /// They are returned as they are, open tombstones included.
     Leave,
@@ -64,7 +67,7 @@ impl ScanPosition {
     }
 }
 
-/// What is scanned.
+/// The range and options of a scan.
 #[derive(Clone, Debug)]
 pub(super) struct ScanRange {
     pub(super) scope: BucketStamp,
@@ -83,20 +86,20 @@ pub(super) struct Scanning<'a> {
     pub(super) range: ScanRange,
 }
 
-/// A drive whose page came: what it says of names that its page covers and does not show.
+/// A drive that sent a page. These fields say what it means if the page lacks a name.
 struct CoveringDrive {
     slot: usize,
     counts: bool,
     gaps: Vec<Gap>,
 }
 
-/// Pages of several drives being merged, each in the order of its names.
+/// Merges the sorted pages of several drives.
 pub(super) struct PageMerge {
     asked: Vec<CoveringDrive>,
     rest: Vec<vec::IntoIter<ScannedKey>>,
     /// A name to begin with, whether a page shows it or not.
     first: Option<Bytes>,
-    /// Nothing from here on is known of every drive; `None` when the range is exhausted.
+    /// The first position that some page does not cover; `None` if the range is exhausted.
     pub(super) end: Option<ScanPosition>,
 }
 
@@ -163,7 +166,7 @@ impl Scanning<'_> {
         Ok(ScanResult { entries, next: end.map(|end| end.name), has_skipped_many: false })
     }
 
-    /// Pages of at least R drives, with what they skipped and another one shows.
+    /// Merges pages of at least R drives, after reading the skipped names that another page shows.
     pub(super) async fn merged_pages(&self) -> Result<PageMerge, StoreError> {
         self.merge(self.pages(true, false).await?).await
     }
@@ -181,8 +184,8 @@ impl Scanning<'_> {
         Ok(PageMerge::of(self.pages(false, false).await?.into_full()))
     }
 
-    /// Adds to each page what its drive holds of the names that it skipped and some page shows.
-    /// False when a drive does not answer: the pages cannot be judged then.
+    /// Adds to each page its drive's registers for the names that it skipped and another page
+    /// shows. Returns false if a drive does not reply, in which case the pages cannot be evaluated.
     async fn read_skipped(&self, pages: &mut [(usize, ScanPage)]) -> bool {
         let end = common_end(pages);
         let mut wanted = BTreeSet::new();
@@ -216,7 +219,7 @@ impl Scanning<'_> {
         true
     }
 
-    /// What one drive holds of a name; `None` when it does not answer.
+    /// Reads one name from one drive; `None` if the drive does not reply or does not count.
     async fn read_one(&self, slot: usize, name: Bytes) -> Option<ScannedKey> {
         let ScanRange { scope, space, versions_from, .. } = self.range;
         // Only tombstones of `null` are skipped.
@@ -232,10 +235,11 @@ impl Scanning<'_> {
         }
     }
 
-    /// Pages of at least R drives that count, for every name. Nobody waits for one that is late while
-    /// others can be asked: as many as are late, for a page costs its drive a thousand keys.
+    /// Fetches pages until at least R counting drives cover every name. If drives are late, it
+    /// queries spares, but only as many as it lacks pages, because a page costs a drive up to a
+    /// thousand keys.
     ///
-    /// With `digests`, only the first drive and the spares are asked for their keys.
+    /// With `digests`, only the first drive and the spares send their keys.
     async fn pages(&self, skip_deleted: bool, digests: bool) -> Result<HeardPages, StoreError> {
         assert!(self.range.limit > 0, "a page has room for a name");
         let drives = &self.set.drives;
@@ -294,7 +298,7 @@ impl Scanning<'_> {
         Err(drives.below_quorum(drives.quorum.read(), have(&heard) as u8, &failures))
     }
 
-    /// The views of a key as one answer for each drive of the set.
+    /// Converts the views of a key to one [`Answer`] for each drive of the set, by shard index.
     pub(super) fn answers(&self, views: Vec<(u8, KeyView)>) -> Vec<Answer> {
         let mut answers = vec![Answer::None; usize::from(self.set.drives.n())];
         for (shard, view) in views {
@@ -303,8 +307,8 @@ impl Scanning<'_> {
         answers
     }
 
-    /// A version of a key, or its latest one, by the judgement of the pages, or by reading the key
-    /// when that is not enough. `None` when it is gone.
+    /// Returns a version of a key, or its latest one; `None` if it is deleted. It uses the pages'
+    /// `judgement` if that is conclusive, and otherwise reads the key.
     pub(super) async fn conclude(
         &self,
         key: &RegisterKey,
@@ -347,8 +351,8 @@ impl Scanning<'_> {
     }
 }
 
-/// The latest version by the fronts in pages. Unlike the reply to a read, a page may end a front
-/// before it reaches a live version.
+/// Evaluates the latest version from the fronts in pages. Unlike the reply to a read, a page may
+/// end a front before it reaches a live version.
 fn judge_front(quorum: Quorum, answers: &[Answer]) -> Judgement {
     let ends_early = |answer: &Answer| {
         let Answer::View(view) = answer else { return false };
@@ -362,7 +366,7 @@ fn judge_front(quorum: Quorum, answers: &[Answer]) -> Judgement {
 }
 
 impl ScanRange {
-    /// Whether this is a long page of a client's list.
+    /// Whether this is a long page of a client's listing.
     const fn takes_digests(&self) -> bool {
         matches!(
             (self.space, &self.open),
@@ -385,7 +389,8 @@ impl ScanRange {
         })
     }
 
-    /// Whether a page is in order and makes progress, as drives send it: merging rests on that.
+    /// Checks that a page is sorted, matches the request and makes progress. The merge relies on
+    /// that.
     fn fits(&self, page: &ScanPage, skip_deleted: bool, digest: bool) -> bool {
         page.keys.is_sorted_by(|one, next| one.name < next.name)
             && (digest || page.digest.is_none())
@@ -409,12 +414,13 @@ fn shows_skipped_name(pages: &[(usize, ScanPage)]) -> bool {
     skipping.any(|(_, page)| pages[0].1.keys.iter().any(|key| has_skipped(page, &key.name)))
 }
 
-/// The first position that not every page covers. A page that has more covers names up to its last
-/// one, or up to where it says.
+/// The first position that not every page covers. A truncated page ends at the position that it
+/// names, or else after its last key.
 fn common_end(pages: &[(usize, ScanPage)]) -> Option<ScanPosition> {
     let end = |(_, page): &(usize, ScanPage)| match &page.next {
         Some(next) => Some(ScanPosition { name: next.clone(), version: page.next_version }),
-        // A page that says "more" and names no end would cover nothing; drives never send it.
+        // A truncated page with neither an end nor a key would cover nothing. Drives never send
+        // one.
         None => page
             .keys
             .last()
@@ -423,7 +429,7 @@ fn common_end(pages: &[(usize, ScanPage)]) -> Option<ScanPosition> {
     pages.iter().filter(|(_, page)| page.more).filter_map(end).min()
 }
 
-/// The first byte string behind everything that begins with `prefix`; `None` when there is none.
+/// The first byte string after all that begin with `prefix`; `None` if there is none.
 pub(crate) fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     let keep = prefix.iter().rposition(|byte| *byte != 0xff)?;
     let mut end = prefix[..=keep].to_vec();
@@ -431,7 +437,7 @@ pub(crate) fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     Some(end)
 }
 
-/// The start of the page behind `name`: the first name that follows it.
+/// The smallest name that sorts after `name`.
 fn name_after(name: &[u8]) -> Bytes {
     let mut next = Vec::with_capacity(name.len() + 1);
     next.extend_from_slice(name);
@@ -439,8 +445,8 @@ fn name_after(name: &[u8]) -> Bytes {
     next.into()
 }
 
-/// The fewest drives that count and show what they hold, over all names: where a gap begins, and nowhere
-/// else, their number falls.
+/// The lowest number of counting drives that cover any one name. That number falls only where a gap
+/// begins, so only those names are checked.
 fn fewest(pages: &[(usize, ScanPage)]) -> usize {
     let counting = || pages.iter().map(|(_, page)| page).filter(|page| page.counts);
     let gaps = || pages.iter().flat_map(|(_, page)| &page.gaps);
@@ -450,7 +456,7 @@ fn fewest(pages: &[(usize, ScanPage)]) -> usize {
 }
 
 impl PageMerge {
-    /// Nothing beyond the smallest page end is known of every drive, so nothing there is returned.
+    /// The merge stops at the earliest page end, because later names are not known for every drive.
     fn of(pages: Vec<(usize, ScanPage)>) -> Self {
         let end = common_end(&pages);
         let split = |(slot, page): (usize, ScanPage)| {
@@ -465,7 +471,7 @@ impl PageMerge {
         self.first = Some(start);
     }
 
-    /// The next key, and in `said` what the drives say of it, by shard index.
+    /// Returns the next key, and fills `said` with each drive's view of it, by shard index.
     pub(super) fn next_key(
         &mut self,
         scanning: &Scanning<'_>,
@@ -482,8 +488,8 @@ impl PageMerge {
         said.clear();
         for (CoveringDrive { slot, counts, gaps }, page) in self.asked.iter().zip(&mut self.rest) {
             let shows = page.as_slice().first().is_some_and(|shown| shown.name == key.name);
-            // A drive whose page covers the name and does not show it holds nothing; in a gap it is
-            // silent.
+            // If a page covers the name and does not show it, its drive holds nothing for the name.
+            // Within a gap, the drive counts as silent instead.
             let view = if shows {
                 page.next().map(|shown| shown.view)
             } else {

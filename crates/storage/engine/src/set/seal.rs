@@ -1,5 +1,5 @@
-//! Sealing a register: its value is written again under a fresh ballot, so that nothing that was drawn below it can come
-//! up any more.
+//! Seals a register: writes its value again under a new ballot, so that no write with a lower
+//! ballot can appear later.
 
 use holdfast_engine_api::StoreError;
 use holdfast_register::{Candidate, Conditional, Decided, Decision, Machine, Subject};

@@ -30,13 +30,13 @@ use super::{Set, actor::SetActor, owed::RecorderSlot};
 /// A drive also keeps its epoch when the membership itself is lost.
 pub(super) const EPOCHS_PER_LOSS: u64 = 1_000_000;
 
-/// An operator waits this long for a node; a healthy one answers in milliseconds.
+/// How long an operator's query waits for a node. A healthy node replies in milliseconds.
 pub(crate) const FACTS_WAIT: Duration = Duration::from_secs(3);
 
-/// What each drive answered, or why it did not.
+/// Each drive's reply, or the reason why there is none.
 pub(crate) type DriveResults = BTreeMap<DriveId, Result<DriveReply, String>>;
 
-/// Where the registry is.
+/// The record that says which set stores the registry.
 #[derive(Clone, Debug)]
 pub(crate) struct RegistryHome {
     /// The set that stores this record.
@@ -69,7 +69,7 @@ pub(crate) struct Sets {
     pub(crate) changes: MembershipChanges,
     pub(crate) cache: Arc<ReadCache>,
     pub(crate) recorder: RecorderSlot,
-    /// It may be outdated; drives that know a newer stamp say so.
+    /// The cached location of the registry. If it is outdated, drives refuse its stamp.
     pub(super) home: RwLock<RegistryHome>,
     known: Latest<KnownSets>,
     /// Locked while a layout is adopted.
@@ -86,7 +86,8 @@ struct KnownSets {
 }
 
 impl Sets {
-    /// The sets of `layout`, with ballots of a writer of their own. Must be called within a tokio runtime.
+    /// Starts the sets of `layout`, and picks the writer ID of their ballots. Must be called within
+    /// a tokio runtime.
     pub(crate) fn new(
         seams: Seams,
         layout: Arc<Layout>,
@@ -110,8 +111,8 @@ impl Sets {
         sets
     }
 
-    /// Takes in what `other` knows beyond this process: pools, maps and nodes. Must be called
-    /// within a tokio runtime.
+    /// Adopts the pools, maps and nodes of `other` that this process does not know yet. Must be
+    /// called within a tokio runtime.
     pub(crate) fn adopt(&self, other: &Layout) {
         let connect = self.connect.lock();
         let known = self.layout();
@@ -126,7 +127,7 @@ impl Sets {
         self.seams.nodes.extend_to(&merged.nodes, &**connect);
         self.known.replace(self.launch(Arc::new(merged)));
         if is_newer {
-            // The remembered set may be retired, and then no drive would refuse its stamp.
+            // The cached set may be retired, and then no drive would refuse its stamp.
             let mut home = self.home.write();
             let is_active = |set| self.layout().state_of(set) == Some(PoolState::Active);
             if registry != known.registry || !is_active(home.record_at) || !is_active(home.set()) {
@@ -161,7 +162,7 @@ impl Sets {
         &self.known.get().layout
     }
 
-    /// The sets that are in service. Their positions are not their indexes.
+    /// The sets that are in service. A set's position in the slice is not its index.
     pub(crate) fn all(&self) -> &[Set] {
         &self.known.get().active
     }
@@ -171,7 +172,7 @@ impl Sets {
         &self.known.get().every
     }
 
-    /// How often a set was abandoned, or accepted with lost writes.
+    /// How many times a set was abandoned, or had its lost writes accepted by an operator.
     pub(crate) fn losses(&self) -> usize {
         let epochs = self.every().iter().map(|set| set.drives.members.epoch().0);
         let accepted: u64 = epochs.map(|epoch| epoch / EPOCHS_PER_LOSS).sum();
@@ -209,14 +210,14 @@ impl Sets {
         &self.every()[0]
     }
 
-    /// The set that somebody named.
+    /// The set with this index, which may come from a request and so may not exist.
     pub(crate) fn at(&self, index: SetIndex) -> Result<&Set, StoreError> {
         let unknown =
             || StoreError::InvalidArgument { message: format!("there is no set {index}") };
         self.every().get(index.get()).ok_or_else(unknown)
     }
 
-    /// A fresh operation id.
+    /// A new random operation ID.
     pub(crate) fn draw_operation(&self) -> OperationId {
         OperationId::draw(self.seams.random.as_ref())
     }
@@ -226,18 +227,19 @@ impl Sets {
         self.seams.clock.wall_micros()
     }
 
-    /// The name of the node that this process is; empty when it has no drives.
+    /// The name of this node; empty if the process has no drives.
     pub(crate) fn local_name(&self) -> String {
         let local = self.seams.local.and_then(|node| self.seams.nodes.get(node.get()));
         local.map_or_else(String::new, |node| node.name().to_owned())
     }
 
-    /// Learns the newest memberships from the drives that are there.
+    /// Fetches the newest memberships from the online drives.
     pub(crate) async fn hear_memberships(&self) {
         join_all(self.all().iter().map(|set| set.drives.hear_members())).await;
     }
 
-    /// Asks every drive, one message a node, however ill it is thought to be.
+    /// Sends `request` to every drive of the active sets, whatever its health, in one message for
+    /// each node.
     pub(crate) async fn ask_every_drive(&self, request: &DriveRequest) -> DriveResults {
         let mut by_node: BTreeMap<NodeIndex, Vec<DriveId>> = BTreeMap::new();
         for set in self.all() {

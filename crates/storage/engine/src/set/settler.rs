@@ -1,7 +1,7 @@
-//! Telling drives what was chosen. The set's actor collects the notes into batches.
+//! Sends Settle for chosen operations, which the set's actor collects into batches.
 //!
-//! A note that is lost costs nothing but a resolve: the drives hold the entry unsettled, and after
-//! `resolve_after` their node resolves it.
+//! A lost Settle costs only a resolution: the drives keep the entry unsettled, and their node
+//! resolves it after `resolve_after`.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -14,10 +14,10 @@ use holdfast_types::{
 
 use crate::drives::{SetDrives, messages::Calls, placement::Route};
 
-/// Notes of one batch. Below cluster level 5, each is a request to every drive.
+/// The most operations in one batch. Below cluster level 5, each takes a request to every drive.
 pub(super) const BATCH_NOTES_MAX: usize = limits::BATCH_REQUESTS_MAX / DRIVES_MAX as usize;
 
-/// An operation that was chosen, and who holds its shards.
+/// An operation that was chosen, and the drives that hold its shards.
 #[derive(Clone, Debug)]
 pub(crate) struct Chosen {
     pub(crate) route: Route,
@@ -28,10 +28,10 @@ pub(crate) struct Chosen {
     pub(crate) holders: HolderMask,
 }
 
-/// Tells all drives that are up what was chosen, one message a node, and waits for their answers.
+/// Sends Settle to all drives that are up, in one message for each node, and waits for the replies.
 ///
-/// Notes whose bucket has a newer stamp are sent once more. Each step of a move would otherwise
-/// leave the writes just before it to the resolver, and their space in use.
+/// If a bucket has a newer stamp, its Settles are sent once more. Otherwise each step of a move
+/// would leave the writes just before it to the resolver, and the space that they free in use.
 pub(crate) async fn settle(drives: &Arc<SetDrives>, mut notes: Vec<Chosen>) {
     assert!(notes.len() <= BATCH_NOTES_MAX, "a message has room for all notes");
     let newer = send(drives, &notes).await;
@@ -46,7 +46,7 @@ pub(crate) async fn settle(drives: &Arc<SetDrives>, mut notes: Vec<Chosen>) {
 
 /// Returns the newer stamps of live buckets that drives have named.
 async fn send(drives: &Arc<SetDrives>, notes: &[Chosen]) -> BTreeMap<BucketId, BucketStamp> {
-    // Older releases do not know a batch, and level 5 keeps them out (INV-LEVEL-2).
+    // Older releases cannot decode a `SettleBatch`, and level 5 excludes them (INV-LEVEL-2).
     let requests = match drives.level.get() >= ClusterLevel::INTEGRITY {
         true => batched_requests(drives, notes),
         false => single_requests(drives, notes),
@@ -68,7 +68,7 @@ async fn send(drives: &Arc<SetDrives>, notes: &[Chosen]) -> BTreeMap<BucketId, B
     newer
 }
 
-/// One request to each drive for the notes that have the same bucket stamp and the same drives.
+/// Builds one request to each drive for all operations with the same bucket stamp and drives.
 fn batched_requests(drives: &SetDrives, notes: &[Chosen]) -> Vec<(usize, DriveRequest)> {
     let mut groups: Vec<((BucketStamp, HolderMask), Vec<SettleItem>)> = Vec::new();
     for Chosen { route, scope, version, operation, holders } in notes {

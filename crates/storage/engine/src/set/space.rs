@@ -14,14 +14,14 @@ const RECORD_BYTES: usize = 256;
 /// Bytes on each drive of a set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DriveBytes {
-    /// In all.
+    /// All bytes, including those in the log.
     pub(crate) total: u64,
-    /// Of those, in the log.
+    /// The bytes in the log.
     pub(crate) log: u64,
 }
 
 impl DriveBytes {
-    /// What a new body of `size` bytes takes, with the drives that are online now.
+    /// The space that a new body of `size` bytes takes, with the drives that are online now.
     pub(crate) fn of_body(set: &Set, size: u64) -> Self {
         let geometry = Geometry::new(set.drives.width(size), set.drives.n(), size);
         let total = geometry.shard_len() + Footprint::of_record(RECORD_BYTES).overhead_bytes();
@@ -46,7 +46,7 @@ impl DriveBytes {
     }
 }
 
-/// What the serving drives of a set report, by slot.
+/// The facts that the serving drives of a set report, by slot.
 pub(crate) struct SetSpace(pub(crate) Vec<(usize, DriveFacts)>);
 
 impl SetSpace {
@@ -71,7 +71,7 @@ impl SetSpace {
         if have >= need { Ok(space) } else { Err(set.drives.below_quorum(need, have, &[])) }
     }
 
-    /// What every drive can take and still have `percent` of its space free for clients.
+    /// The bytes that every drive can store and still have `percent` of its space free for clients.
     pub(crate) fn spare(&self, percent: u64) -> DriveBytes {
         let each = || self.0.iter().map(|(_, facts)| self.spare_of(facts, percent));
         DriveBytes {

@@ -1,4 +1,4 @@
-//! Giving a chosen write's shards to restarted drives that refused its ballot
+//! Sends a chosen write's shards to restarted drives that refused its ballot
 //! (`docs/internals/protocol.md`).
 //!
 //! The healer would come a second later, and needs `k_v` other shards. If a node stops in that

@@ -1,4 +1,7 @@
-//! A draft made ready for its drives: shaped, encoded, and turned into one Accept a shard.
+//! [`Staged`]: a draft whose body is erasure-coded and, if it is large, uploaded to the drives.
+//!
+//! A body's *shape* is its geometry. The number of data shards depends on how many drives are up.
+//! An operation has only one shape, so a body in a new shape needs a new operation ID.
 
 use bytes::Bytes;
 use holdfast_drive_api::ShardSource;
@@ -18,14 +21,14 @@ use super::draft::Draft;
 pub(crate) struct Staged {
     pub(crate) draft: Draft,
     pub(crate) geometry: Geometry,
-    /// Shards that travel inside Accept, by shard index; empty when none do.
+    /// The shards that are sent inside Accept, by shard index. Empty unless the body is inline.
     inline: Vec<Bytes>,
 }
 
 impl Staged {
-    /// Shapes a draft for the set as it stands now. A body whose shards are too large for Accept, as
-    /// may be when drives are away, is uploaded. An uploaded body that has too few drives left is
-    /// uploaded again. Either may change the operation id.
+    /// Encodes a draft for the drives that are up now. A buffered body is uploaded if its shards
+    /// are too large for Accept, which can happen while drives are offline. An uploaded body that
+    /// has too few drives left is uploaded again. Either may change the operation ID.
     pub(crate) async fn new(
         bodies: &Bodies,
         scope: BucketStamp,
@@ -69,8 +72,8 @@ impl Staged {
         Self { geometry: uploaded.geometry, draft, inline: Vec::new() }
     }
 
-    /// The same body for the drives that are up now. It gets a new operation id, because drives may
-    /// hold shards of the old shape.
+    /// Encodes the same body for the drives that are up now. It gets a new operation ID, because
+    /// drives may hold shards of the old shape.
     pub(crate) async fn reshaped(
         &self,
         bodies: &Bodies,
@@ -99,25 +102,25 @@ impl Staged {
         }
     }
 
-    /// Shards that the writer has, of those whose drives are up.
+    /// The drives in `up` for which the writer has a shard.
     pub(crate) fn own(&self, up: HolderMask) -> HolderMask {
         let Data::Uploaded(uploaded) = &self.draft.data else { return up };
         uploaded.holders().intersection(up)
     }
 
-    /// Records that every drive that replied has accepted the entry.
+    /// Records that the entry was chosen and not outbid on any drive, so no upload is left to free.
     pub(crate) fn mark_stored(&self) {
         if let Data::Uploaded(uploaded) = &self.draft.data {
             uploaded.lease.mark_stored();
         }
     }
 
-    /// Bytes of each shard that travels inside Accept.
+    /// The size of each inline shard, or 0 if there are none.
     pub(crate) fn inline_shard_bytes(&self) -> usize {
         self.inline.first().map_or(0, Bytes::len)
     }
 
-    /// The entry under a ballot the writer draws for it.
+    /// The draft's entry, with `ballot` as its ballot and its order.
     pub(crate) fn entry(&self, ballot: Ballot) -> Entry {
         Entry {
             ballot,
@@ -130,7 +133,7 @@ impl Staged {
         }
     }
 
-    /// Where the drive of a shard finds its bytes.
+    /// The source from which a drive gets the bytes of `shard`.
     pub(crate) fn source(&self, shard: u8) -> ShardSource {
         let at = usize::from(shard);
         debug_assert!(!self.geometry.has_data() || shard < self.geometry.total_shards);

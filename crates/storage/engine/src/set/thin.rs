@@ -57,8 +57,9 @@ impl<'a> ThinVersion<'a> {
         is_due.then_some(Self { set, scope, key, version: *version, operation: entry.operation })
     }
 
-    /// A failure is only logged, because the version has to stay readable. The future is boxed so
-    /// that it does not enlarge those of all reads.
+    /// Encodes the version again, unless its writer fixes it first. A failure is only logged,
+    /// because the version has to stay readable. The future is boxed so that it does not enlarge
+    /// the future of every read.
     pub(super) fn add_spares(self) -> BoxFuture<'a, ()> {
         let run = async move {
             if let Err(error) = self.run().await {

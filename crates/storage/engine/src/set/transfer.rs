@@ -1,4 +1,5 @@
-//! What a move between pools needs of a set: all registers of a range, and writes of copies.
+//! The operations on a set that a move between pools needs: scanning all registers of a range, and
+//! writing copies.
 
 use std::{mem, sync::Arc};
 
@@ -68,7 +69,8 @@ impl Set {
     }
 
     /// Replaces a register of a key that this set does not own with a mover's copy or tombstone.
-    /// Returns the operation that was decided on, which a body may still change.
+    /// Returns the operation ID of the draft as decided. Encoding the body again may change that
+    /// ID.
     ///
     /// This is the only write that replaces a version whatever its lock. It is above every earlier
     /// copy (INV-MOVE-10), and it ends when the bucket's epoch rises (INV-MOVE-2).
@@ -99,7 +101,8 @@ impl Set {
     }
 }
 
-/// The bytes of a scanned entry. Its parts are not listed, but an object's record has its size.
+/// The body size of a scanned entry. Scans leave out part lists, so the size of a multipart object
+/// comes from its metadata.
 pub(crate) fn scanned_bytes(space: Keyspace, entry: &Entry) -> u64 {
     if space == Keyspace::Object && entry.kind == EntryKind::Put && entry.geometry.size == 0 {
         return ListedMeta::from_bytes(&entry.metadata).map_or(0, |meta| meta.size);

@@ -1,5 +1,5 @@
-//! Conditional writes: Prepare, judge, decide, Accept under the promise
-//! (`docs/internals/protocol.md`).
+//! Conditional writes: send Prepare, evaluate the replies, let the caller decide, and send Accept
+//! under the promise (`docs/internals/protocol.md`).
 
 use std::{mem, sync::Arc};
 
@@ -36,14 +36,14 @@ pub(super) struct Updating<'a, D> {
     pub(super) key: &'a RegisterKey,
     pub(super) destination: Destination,
     pub(super) subject: Subject,
-    /// Set for a mover's write, which neither locks nor the phase of an upload bind.
+    /// Set for a mover's write, which ignores object locks and the phase of an upload.
     pub(super) original: Option<Original>,
     /// Decides on the current value, and on the versions if they are the subject.
     pub(super) decide: D,
 }
 
 impl<D> Updating<'_, D> {
-    /// Returns what was decided, and the register that was written to, if any was.
+    /// Returns the result of the caller's decision, and the register that was written to, if any.
     pub(super) async fn run<T: Send>(self) -> Result<(T, VersionId), StoreError>
     where
         D: FnMut(Option<&Candidate>, &[Candidate]) -> Result<DraftDecision<T>, StoreError> + Send,
@@ -68,7 +68,7 @@ impl<D> Updating<'_, D> {
 
 type IndexedDecision = Result<DraftDecision<usize>, StoreError>;
 
-/// A caller's closure, with each of its answers replaced by an index. This lets all callers share
+/// A caller's closure, with each of its results replaced by an index. This lets all callers share
 /// one compiled copy of the protocol.
 struct IndexedDecider<'a>(
     &'a mut (dyn FnMut(Option<&Candidate>, &[Candidate]) -> IndexedDecision + Send),
@@ -78,7 +78,8 @@ impl Updating<'_, IndexedDecider<'_>> {
     #[dyn_async]
     async fn run_indexed(&mut self) -> Result<(usize, VersionId), StoreError> {
         let drives = &self.set.drives;
-        // Who waits for drives keeps nobody else from the key.
+        // Wait for drives before taking the lock, so that this does not block the key's other
+        // writers.
         drives.writable().await?;
         let _lock = if self.is_batched() {
             None
@@ -100,7 +101,7 @@ impl Updating<'_, IndexedDecider<'_>> {
                 {
                     changes += 1;
                 }
-                // Nothing was written: again, under the set's newer membership.
+                // Nothing was written, so retry under the set's newer membership.
                 Err(StoreError::SetChanged { current }) if changes < SET_CHANGES_MAX => {
                     changes += 1;
                     drives.refresh(current).await;
@@ -110,12 +111,12 @@ impl Updating<'_, IndexedDecider<'_>> {
         }
     }
 
-    /// Whether it is a mover's write to a version. Those wait for their key in batches.
+    /// Whether this is a mover's write to a version. Those use batches instead of the key's lock.
     fn is_batched(&self) -> bool {
         self.original.is_some() && self.key.space == Keyspace::Object
     }
 
-    /// All attempts under one membership of the set.
+    /// Runs all attempts under one membership of the set.
     async fn under_membership(&mut self, route: &Route) -> Result<(usize, VersionId), StoreError> {
         let drives = &self.set.drives;
         let end = task::after(drives.knobs.call);
@@ -194,7 +195,8 @@ impl Updating<'_, IndexedDecider<'_>> {
         }
     }
 
-    /// What the caller decides, unless an object lock protects the entry that it would replace.
+    /// Returns the caller's decision, or fails if an object lock protects the entry that it
+    /// replaces.
     fn decision(&mut self, current: Option<&Candidate>, versions: &[Candidate]) -> IndexedDecision {
         let decided = (self.decide.0)(current, versions)?;
         let register = match self.destination {
@@ -213,7 +215,8 @@ impl Updating<'_, IndexedDecider<'_>> {
         }
     }
 
-    /// Drives one machine to its end, in as many shapes as the set needs.
+    /// Runs one machine to its end. If the outcome is unknown, it continues with the same machine,
+    /// and with the body in a new shape if necessary.
     async fn as_one_operation(
         &mut self,
         route: &Route,
@@ -285,15 +288,15 @@ impl Updating<'_, IndexedDecider<'_>> {
     }
 }
 
-/// What was decided so far.
+/// The decisions and drafts of one conditional write, over all its attempts.
 struct Drafts<'a> {
     bodies: &'a Bodies,
     cause: UnknownCause,
-    /// The newest stamp under which the write may go on.
+    /// The newest stamp under which the write may continue.
     scope: BucketStamp,
     route: &'a Route,
     answers: DecidedAnswers<usize, StoreError>,
-    /// The last one to write, in its last shape.
+    /// The most recent draft, in its most recent shape.
     staged: Option<Arc<Staged>>,
     is_first_attempt: bool,
 }
@@ -315,9 +318,8 @@ impl<'a> Drafts<'a> {
         self.cause.note(error, coordinator.is_outdated())
     }
 
-    /// What to write, ready for its drives. One operation has one shape: drives that took the first attempt
-    /// hold its shards, and `k_v` may have changed with the drives that are up. So what is decided once more
-    /// is written in the shape that it has come to.
+    /// Encodes a decided draft. If the same operation is decided again, it keeps its shape even if
+    /// `k_v` has changed meanwhile, because drives may hold shards from the earlier attempt.
     async fn stage(&mut self, draft: Draft, answer: usize) -> Result<Arc<Staged>, StoreError> {
         let is_same = self.answers.write(draft.operation, answer);
         if let Some(staged) = self.staged.as_ref().filter(|_| is_same) {
@@ -332,8 +334,8 @@ impl<'a> Drafts<'a> {
         Ok(staged)
     }
 
-    /// What was written last: in the same shape, or as a new operation if it `needs_reshaping`.
-    /// `None` when nothing was written, when the new shape cannot be stored, or when another
+    /// Returns the most recent draft for a retry, as a new operation if it `needs_reshaping`.
+    /// Returns `None` if there is no draft, if the new shape cannot be stored, or if another
     /// register names the operation (INV-UPLOAD-2).
     async fn reshaped(&mut self, needs_reshaping: bool) -> Option<Arc<Staged>> {
         let staged = self.staged.clone()?;
@@ -347,7 +349,7 @@ impl<'a> Drafts<'a> {
         self.staged.clone()
     }
 
-    /// Makes what was written last a new operation, in a shape for the drives that are up.
+    /// Gives the most recent draft a new operation ID, and a shape for the drives that are up.
     async fn renew(&mut self) -> Result<(), StoreError> {
         let Some(staged) = &self.staged else { return Ok(()) };
         let staged = staged.reshaped(self.bodies, self.scope, self.route).await?;

@@ -1,5 +1,5 @@
-//! Scanning all versions of the objects of one set, by key and newest first. A page may end within
-//! a key. Drives store `null` before all other versions, so it is put in its place by its order.
+//! Scans all versions of the objects of one set, by key and newest first. A page may end within a
+//! key. Drives store `null` before all other versions, so the scan sorts it in by its order.
 
 use bytes::Bytes;
 use holdfast_engine_api::StoreError;
@@ -51,7 +51,7 @@ impl Set {
     /// One page of versions from `start` up to, not including, the key `end`.
     ///
     /// # Errors
-    /// [`StoreError::BelowQuorum`] when fewer than R drives that count answer.
+    /// [`StoreError::BelowQuorum`] if fewer than R counting drives reply.
     #[tracing::instrument(
         name = "set.scan",
         target = "holdfast_trace",
@@ -77,7 +77,7 @@ impl Set {
         let scanning = Scanning { set: self, range };
         let mut pages = scanning.merged_pages().await?;
         if !start.version.is_null() {
-            // Its `null` may follow even if no page has another version of it.
+            // The key's `null` may rank after `start`, even if no page shows another version of it.
             pages.include(start.name.clone());
         }
         let mut versions = Vec::new();
@@ -108,7 +108,7 @@ impl Scanning<'_> {
         };
         let mut latest = None;
         if !ranks.from.is_null() {
-            // The pages begin behind `null`, and perhaps behind the latest version.
+            // The pages begin after `null`, and perhaps after the latest version, so read both.
             let read = |version| self.read_key(&key, version);
             let (null, newest) = futures::try_join!(read(Some(VersionId::NULL)), read(None))?;
             live.extend(null.filter(|null| null.entry.kind != EntryKind::Tombstone));
@@ -127,7 +127,7 @@ impl Scanning<'_> {
         Ok(())
     }
 
-    /// The value of each register that all pages cover, unless it is gone.
+    /// The value of each register that all pages cover, unless it is deleted.
     async fn judge_each(
         &self,
         key: &RegisterKey,

@@ -1,16 +1,15 @@
-//! Blind writes: one round, whatever is there (`docs/internals/protocol.md`).
+//! Unconditional (*blind*) writes, which normally take one round (`docs/internals/protocol.md`).
 //!
 //! ```text
-//! shape, encode --> one round --------------------------------------------------> written
-//!      ^               | nothing was written, the set is narrower than thought
-//!      |<--------------+
-//!      |               | unknown: drives vanished, or lost the upload
-//!      |<-- a new operation when the shape is another one; ask first what was done
-//!      |               | overtaken among the key's versions, and sealed
-//!      `<-- a new operation
+//! encode --> one round --> written
+//!   ^            |
+//!   |<-----------+ nothing was written: retry, for fewer drives if necessary
+//!   |<-----------+ outcome unknown, as drives went offline or lost the upload: finish it
+//!   `<-----------+ overtaken among the key's versions, and sealed: retry as a new operation
 //! ```
 //!
-//! A drive that holds shards of one shape under an operation cannot take those of another one: an operation has one shape.
+//! A retry that needs the body in another shape is a new operation, because drives may hold shards
+//! of the old shape. An attempt leaves *traces* if some drives may have accepted its entry.
 
 use std::{sync::Arc, time::Duration};
 
@@ -40,17 +39,17 @@ use super::{
     staged::Staged,
 };
 
-/// Before a write is attempted for the third time. Then it was overtaken, most likely, by another that lacks holders,
-/// too, whose writer still waits for the drives that vanished: nobody else can do anything for the key, and all
-/// attempts would be used up before that one's second.
+/// The pause before the third attempt and later ones. The likely obstacle by then is another write
+/// that also lacks holders, and whose writer still waits for the lost drives. No other writer can
+/// succeed meanwhile, so without a pause all attempts would be used up before that one retries.
 const OVERTAKEN_PAUSE: Duration = Duration::from_millis(500);
 
-/// A write waits for those of the same key at this node while they get on. One that takes longer than this beyond
-/// [`Wait::Stuck`] does not: its drives are not there, and to outbid each other is the lesser evil.
+/// If a key's lock does not change hands for [`Wait::Stuck`] plus this time, its holder's drives
+/// are probably offline. A waiting write then proceeds without the lock, and risks being outbid.
 const LOCK_SLACK: Duration = Duration::from_secs(1);
 
-/// A write that has left no traces yet waits so long for its turn while the others get on. Whatever was begun is over within a
-/// request's time (`limits::REQUEST_MICROS_MAX`).
+/// How long a write without traces waits for its key's lock while the queue moves. It is short
+/// enough for the write to end within `limits::REQUEST_MICROS_MAX`.
 const TURN_MAX: Duration = Duration::from_secs(20);
 
 /// Waits before a write is attempted again.
@@ -60,7 +59,7 @@ pub(super) async fn pause(attempt: u32) {
     }
 }
 
-/// The first wait of an overtaken write is at most this long: about a round trip with its flush.
+/// The limit on an overtaken write's wait before it is doubled: about a round trip with its flush.
 const OVERTAKEN_BACKOFF_MICROS: u64 = 4_000;
 
 /// Waits for a random time that doubles with each attempt, so that the writers of a key take turns.
@@ -69,40 +68,41 @@ pub(super) async fn back_off(drives: &SetDrives, attempt: u32) {
     tokio::time::sleep(Duration::from_micros(drives.random.next_u64() % most)).await;
 }
 
-/// How an attempt to write came out.
+/// The outcome of one attempt.
 enum AttemptOutcome {
     Written(VersionId),
-    /// To be attempted again with this.
+    /// Retry with this draft.
     Again(Draft),
-    /// To be attempted again as a new operation.
+    /// Retry as a new operation.
     Overtaken(Arc<Staged>),
 }
 
 /// An attempt that may have left traces.
 struct UnknownAttempt {
     machine: Blind,
-    /// Its shape.
+    /// The draft in the shape that the attempt used.
     staged: Arc<Staged>,
     /// Whether the next attempt needs another shape.
     needs_reshaping: bool,
-    /// What a client would be told.
+    /// The error for the client if no further attempt is possible.
     error: StoreError,
 }
 
-/// One blind write over its attempts.
+/// The state of one unconditional write over all its attempts.
 pub(super) struct Writing<'a> {
     set: &'a Set,
     scope: BucketStamp,
     route: &'a Route,
     destination: Destination,
-    /// Boxed, for it is rare and large, and a bulk delete is a thousand writes at once.
+    /// Boxed because it is rare and large, and a bulk delete runs a thousand writes at once.
     unknown: Option<Box<UnknownAttempt>>,
     cause: UnknownCause,
     /// Whether an earlier operation was sealed.
     was_overtaken: bool,
-    /// Times the set's membership was learnt anew.
+    /// How often the write was retried under a newer membership.
     set_changes: u32,
-    /// When no more attempts begin: some time after its first turn.
+    /// An attempt that begins after this time is the last. It is set after the first wait for the
+    /// key's lock.
     end: Option<Instant>,
 }
 
@@ -179,7 +179,8 @@ impl<'a> Writing<'a> {
         let most = if traces { timeout } else { TURN_MAX };
         let lock = locks.take_in_turn(&self.route.key, timeout, most).await;
         self.end.get_or_insert_with(|| task::after(self.set.drives.knobs.call));
-        // `unknown` lasts to the end of the attempt: its shape holds the body's room in memory.
+        // `unknown` lives until the attempt ends, because its `staged` holds the body's memory
+        // permit.
         let machine = self.machine(&staged, unknown.as_deref());
         let coordinator = QuorumCoordinator::new(self.set, self.scope, self.route, machine);
         let coordinator = coordinator.staged(staged.clone());
@@ -206,7 +207,7 @@ impl<'a> Writing<'a> {
     }
 
     /// Decides whether a failed attempt is retried. `traces` says that an earlier attempt may have
-    /// left some.
+    /// left traces.
     async fn after_failure(
         &mut self,
         mut coordinator: QuorumCoordinator<Blind>,
@@ -217,7 +218,7 @@ impl<'a> Writing<'a> {
         let staged = coordinator.staged.clone().expect("every attempt has its entry");
         let draft = || staged.draft.clone();
         let version = coordinator.machine.version();
-        // After a change, a request that has written nothing starts again as a whole.
+        // If the bucket or set has changed and nothing was written, the whole request is retried.
         let has_written = matches!(failure, Failure::Unknown { .. } | Failure::Overtaken);
         let may_retry = !last
             && !self.yields_to_duplicate(&staged.draft)
@@ -231,11 +232,11 @@ impl<'a> Writing<'a> {
                 Ok(AttemptOutcome::Overtaken(staged))
             }
             Failure::Overtaken | Failure::Withdrawn => Err(coordinator.end_sealed(failure)),
-            // Nothing was written. The set may be narrower than thought: shape the body for it.
+            // Nothing was written. Fewer drives may be up than expected, so encode the body again.
             Failure::Unavailable { .. } if again && coordinator.needs_reshaping() => {
                 Ok(AttemptOutcome::Again(draft()))
             }
-            // Nothing was written. Other writers were ahead.
+            // Nothing was written, because other writers had higher ballots.
             Failure::Contended { .. } if again => {
                 tokio::time::sleep(self.drives().knobs.settle_every).await;
                 Ok(AttemptOutcome::Again(draft()))
@@ -265,7 +266,7 @@ impl<'a> Writing<'a> {
                 Ok(AttemptOutcome::Again(draft()))
             }
             _ => match coordinator.ended(failure, version).await {
-                // Nothing was written: again, under the set's newer membership.
+                // Nothing was written, so retry under the set's newer membership.
                 StoreError::SetChanged { current }
                     if !last && !traces && self.set_changes < SET_CHANGES_MAX =>
                 {
@@ -311,8 +312,8 @@ impl<'a> Writing<'a> {
         }
     }
 
-    /// The draft in a shape for the set as it stands now. What may have left traces keeps its shape, or
-    /// becomes a new operation: drives hold shards of the old one, and an operation has one shape.
+    /// Encodes the draft for the drives that are up now. After an attempt that may have left
+    /// traces, the draft either keeps its shape or becomes a new operation.
     async fn stage(
         &mut self,
         draft: Draft,

@@ -1,8 +1,8 @@
 //! The batches of a set's actor. Each batch goes to the drives with one message for each node.
 //!
-//! Settles leave every `settle_every`, or when a message is full. A client waits for its delete, so
-//! deletes are batched only while many are in flight, and leave as soon as the runtime has run its
-//! other ready tasks.
+//! Settles are sent every `settle_every`, or when a message is full. A client waits for its delete,
+//! so deletes are batched only while many are in flight, and are sent as soon as the runtime has
+//! run its other ready tasks.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -30,7 +30,7 @@ const DIRECT_DELETES_MAX: usize = 8;
 /// One task runs a batch, so larger ones would leave processors idle.
 const BATCH_DELETES_MAX: usize = 32;
 
-/// What waits for its batch.
+/// The settles and deletes that wait for their batch.
 #[derive(Default)]
 pub(super) struct Batches {
     settles: Vec<Chosen>,
@@ -101,7 +101,8 @@ pub(crate) struct DeleteBatcher {
 }
 
 impl DeleteBatcher {
-    /// Permits a delete to run in its own task while the guard lives. `None` means [`Self::run`].
+    /// Permits a delete to run in its own task while the guard lives. If this returns `None`, the
+    /// caller uses [`Self::run`].
     pub(crate) fn try_direct(&self) -> Option<CountGuard<'_>> {
         let in_flight = self.direct.load(Relaxed);
         (in_flight < DIRECT_DELETES_MAX).then(|| CountGuard::of(&self.direct))

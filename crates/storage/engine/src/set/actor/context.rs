@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 
 use crate::task;
 
-/// What an actor does when something that it waited for is ready.
+/// The callback that runs in the actor when a future that it waited for is ready.
 type Continuation<A> = Box<dyn FnOnce(&mut A, &mut TaskContext<A>) + Send>;
 
 /// The context of an actor that runs as a tokio task.

@@ -36,8 +36,8 @@ pub(super) use self::batches::DeleteBatcher;
 
 use self::{batches::Batches, context::TaskContext};
 
-/// After this many probes of drives that stay down, all drives are asked for the membership:
-/// another drive may have taken the slot over.
+/// After this many probes of drives that stay down, all drives are queried for the membership,
+/// because another drive may have taken over the slot.
 const PROBES_PER_MEMBERSHIP_QUERY: u32 = 10;
 
 /// The actor of one erasure set. It ends when the last handle of its set is dropped.
@@ -59,7 +59,7 @@ impl SetActor {
         set: &SetLayout,
         changes: &MembershipChanges,
     ) -> (Addr<Self>, Arc<SetDrives>) {
-        // `do_send` ignores the capacity: admission control bounds what is sent.
+        // `do_send` ignores the capacity. Admission control limits the number of messages.
         let (sender, mailbox) = channel(0);
         let address = Addr::new(sender);
         let ctx = TaskContext::new();

@@ -1,6 +1,6 @@
-//! The repair schedule of a set's actor. A job is with the actor while it waits and in a task of
-//! its own during a pass, so passes of one job never overlap. The worker runner records the
-//! outcome of each pass, and catches its panic.
+//! The repair schedule of a set's actor. The actor owns a job between passes, and moves it into a
+//! task for each pass, so passes of one job never overlap. The worker runner records the outcome of
+//! each pass, and catches its panic.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,7 +14,7 @@ use crate::background::worker_error;
 
 use super::SetActor;
 
-/// Every so many passes, a job also takes the work that other nodes have left undone.
+/// One pass in this many is a *sweep*, which also takes the work that other nodes have left undone.
 const PASSES_PER_SWEEP: u64 = 4;
 
 /// The longest wait after passes that achieved nothing.
@@ -34,7 +34,7 @@ pub(crate) trait RepairJob: Send + 'static {
         false
     }
 
-    /// Discards what a pass that panicked may have left half changed.
+    /// Discards the state that a panicking pass may have left inconsistent.
     fn reset(&mut self) {}
 }
 
