@@ -1,14 +1,14 @@
-//! One message a node for many operations at once: calls made under a cork are held until every
-//! operation has made its own, then leave together.
+//! Combines the calls of concurrent operations into one message for each node. As with `TCP_CORK`,
+//! a *cork* holds calls back until no further one joins them, and then sends them together.
 //!
 //! ```text
-//! write key 1 --+                        +--> one call to node 1 --answers--> back to each
+//! write key 1 --+                        +--> one call to node 1 --replies--> back to each
 //! write key 2 --+--> held by node --+----+
 //! write key n --+    all are waiting?    +--> one call to node 2
 //! ```
 //!
-//! Operations keep their own exchange with the drives, so a key that needs another round goes on
-//! alone or with whatever others need one then.
+//! Each operation keeps its own exchange with the drives. If it needs another round, that round
+//! shares messages with any others that are sent at the same time.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -28,13 +28,14 @@ use tokio::sync::Notify;
 
 use crate::task;
 
-/// Which message a call may travel in: its node, and whether its drives are kept apart.
+/// Identifies the calls that may share a message: the node's index, and the drive if that is slow
+/// and so gets a message of its own.
 pub(super) type CorkLane = (u16, Option<DriveId>);
 
 /// A call that waits for others.
 struct CorkedCall {
     batch: Vec<(DriveId, DriveRequest)>,
-    /// At most a part a request.
+    /// Unbounded, but it carries at most one part for each request in `batch`.
     answers: mpsc::UnboundedSender<AnswerPart>,
 }
 
@@ -56,14 +57,14 @@ tokio::task_local! {
     static CORK: Arc<Cork>;
 }
 
-/// Runs `work`, its calls to nodes gathered into one message a node wherever they are made at the same
-/// time. `work` must be one future polled by this task; what it spawns is not gathered.
+/// Runs `work` under a cork, so that its simultaneous calls share one message for each node. Only
+/// calls made in this task are combined, not those of tasks that `work` spawns.
 pub(crate) async fn gathered<T>(work: impl Future<Output = T>) -> T {
     let cork = Arc::new(Cork::default());
     let pump = cork.clone().pump();
     let work = CORK.scope(cork, work);
     futures::pin_mut!(work, pump);
-    // The work is polled first: when the pump's turn comes, everything that can be said was said.
+    // `work` is polled first, so it has queued all the calls that it can before the pump runs.
     match future::select(work, pump).await {
         Either::Left((done, _)) => done,
         Either::Right((never, _)) => match never {},
@@ -75,7 +76,7 @@ pub(crate) fn is_gathering() -> bool {
     CORK.try_with(|_| ()).is_ok()
 }
 
-/// Asks a node, together with others when there is a cork.
+/// Sends `batch` to a node. Under a cork, it shares a message with other calls.
 pub(crate) fn ask(
     node: Arc<dyn Node>,
     lane: CorkLane,
@@ -92,12 +93,12 @@ pub(crate) fn ask(
         queue.held.push(CorkedCall { batch, answers });
     }
     cork.filled.notify_one();
-    // A pump that is gone leaves the call unmade: no answers, which is silence.
+    // If the pump is dropped first, the stream ends without replies, which counts as silence.
     answered.boxed()
 }
 
 impl Cork {
-    /// Lets held calls leave whenever nothing more joins them.
+    /// Sends the held calls whenever no further call joins them.
     async fn pump(self: Arc<Self>) -> std::convert::Infallible {
         let mut leaving = LeavingMessages::default();
         loop {
@@ -121,7 +122,7 @@ impl Cork {
     }
 }
 
-/// Messages on their way. Dropped early, they run to their end in the background, as calls do.
+/// Messages in flight. If this is dropped, they complete in the background, as other calls do.
 #[derive(Default)]
 struct LeavingMessages(FuturesUnordered<BoxFuture<'static, ()>>);
 
@@ -131,7 +132,7 @@ impl Drop for LeavingMessages {
     }
 }
 
-/// One message: the calls in it.
+/// The calls that are sent in one message.
 struct CorkedMessage {
     node: Arc<dyn Node>,
     deadline: Duration,
@@ -139,7 +140,7 @@ struct CorkedMessage {
 }
 
 impl CorkQueue {
-    /// One message, or as few as the bound on requests allows.
+    /// Packs the calls into as few messages as the limit on requests allows.
     fn messages(self) -> Vec<CorkedMessage> {
         let mut messages: Vec<CorkedMessage> = Vec::new();
         let mut room = 0;
@@ -156,11 +157,11 @@ impl CorkQueue {
     }
 }
 
-/// Sends a message and gives each call its own answers.
+/// Sends a message and gives each call its own replies.
 async fn send(message: CorkedMessage) {
     let CorkedMessage { node, deadline, held } = message;
     let mut batch = Vec::with_capacity(held.iter().map(|call| call.batch.len()).sum());
-    // By call: the place of its first request.
+    // For each call, the index of its first request in the batch.
     let mut firsts = Vec::with_capacity(held.len());
     let mut waiting = Vec::with_capacity(held.len());
     for call in held {
@@ -179,7 +180,7 @@ async fn send(message: CorkedMessage) {
             waiting[call].0.push((place - firsts[call], result));
         }
         for (part, answers) in waiting.iter_mut().filter(|(part, _)| !part.is_empty()) {
-            // Who hung up does not want to know.
+            // The caller may have stopped waiting.
             let _ = answers.unbounded_send(std::mem::take(part));
         }
     }

@@ -4,10 +4,10 @@
 //! be back. It affects the width of new versions and the time to a response, and no guarantee.
 //! The set's actor decides it, and requests read the [`HealthView`] that it published last.
 //!
-//! Every deadline that says "this drive is slow" is a [`Wait`]:
+//! Every deadline after which a drive counts as slow is a [`Wait`]:
 //!
 //! ```text
-//! Spare < Sign < Stuck < Call < Carrier     Stream: without a byte
+//! Spare < Sign < Stuck < Call < Carrier     Stream: time without a byte
 //! ```
 
 use std::{
@@ -34,23 +34,23 @@ use crate::knobs::Knobs;
 
 use super::{health_view::HealthView, latency::SharedLatencies};
 
-/// An answer may take at most so many times as long as usual before it is late.
+/// A reply is late at the latest after this multiple of the usual threshold of the set's drives.
 const SPREAD: u32 = 4;
 
-/// How long somebody waits for a drive.
+/// The deadlines for waiting on a drive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Wait {
-    /// Until an answer of this kind is late: then a spare is asked as well.
+    /// Until a reply of this kind is late. A spare drive is then queried as well.
     Spare(AnswerKind),
-    /// Until its node is asked for a sign of life.
+    /// Until the drive's node gets a liveness probe.
     Sign,
     /// How long a drive may make no progress before later requests treat it as down.
     Stuck,
-    /// Until a call has failed: the carrier keeps this deadline.
+    /// Until a call fails. The transport enforces this deadline.
     Call,
-    /// Until a carrier that keeps no deadline is given up.
+    /// Twice [`Self::Call`], in case the transport does not enforce that deadline.
     Carrier,
-    /// Until a stream that moves no byte is dead.
+    /// Until a stream that transfers no byte counts as dead.
     Stream,
 }
 
@@ -66,10 +66,10 @@ pub(crate) struct SetHealth {
     changed: Notify,
 }
 
-/// Kinds of answers that readers wait for.
+/// The kinds of replies that readers wait for. Each has its own latency statistics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum AnswerKind {
-    /// What is held for a key.
+    /// A key's registers.
     Look = 0,
     /// A block of a shard.
     Block = 1,
@@ -78,7 +78,7 @@ pub(crate) enum AnswerKind {
 }
 
 impl AnswerKind {
-    /// What the answer to a request is, if readers wait for it.
+    /// The kind of the reply to `request`, if readers wait for it.
     pub(crate) const fn of(request: &DriveRequest) -> Option<Self> {
         match request {
             DriveRequest::Read(_) => Some(Self::Look),
@@ -90,7 +90,7 @@ impl AnswerKind {
 
 impl SetHealth {
     pub(super) fn new(slots: usize, knobs: Arc<Knobs>) -> Self {
-        // A node is asked for a sign before its drives are given up, and they are before the call is.
+        // A node is probed before its drives count as stuck, and that happens before a call fails.
         debug_assert!(knobs.silent_after <= knobs.stuck_after && knobs.stuck_after <= knobs.call);
         Self {
             view: AtomicU64::new(HealthView::default().to_bits()),
@@ -113,7 +113,7 @@ impl SetHealth {
         self.changed.notify_waiters();
     }
 
-    /// How long to wait. `local` returns the slots whose drives are of this node.
+    /// How long to wait. `local` returns the slots of this node's drives.
     pub(super) fn deadline(&self, wait: Wait, local: impl FnOnce() -> HolderMask) -> Duration {
         match wait {
             Wait::Spare(kind) => self.spare_after(kind, local),
@@ -125,9 +125,10 @@ impl SetHealth {
         }
     }
 
-    /// When an answer is late, by what was seen of the drives that are up: when one of another node would be, and one of
-    /// this node. Either may take longer: others are further away, and this node is asked for more at once. But a few slow
-    /// drives make nobody patient, though they be all that a node has.
+    /// The time after which a reply is late: the higher of the thresholds of the local and the
+    /// remote drives that are up. Either group may be slower, as remote drives are further away and
+    /// local ones get more requests at once. [`SPREAD`] caps the result, so that a few slow drives
+    /// cannot raise it much even if they are a whole group.
     fn spare_after(&self, kind: AnswerKind, local: impl FnOnce() -> HolderMask) -> Duration {
         let is_quick = |of_drive: &[SharedLatencies; 3]| {
             of_drive[kind as usize].late().is_some_and(|late| late <= self.knobs.hedge_min)
@@ -159,7 +160,7 @@ impl SetHealth {
         *self.away_confirmed_at.lock()
     }
 
-    /// Waits for the next view; counts from when it is enabled or first polled.
+    /// Waits for the next view. The future sees changes from when it is enabled or first polled.
     pub(crate) fn on_change(&self) -> Notified<'_> {
         self.changed.notified()
     }
@@ -182,8 +183,9 @@ impl SetHealth {
         self.view().down_count()
     }
 
-    /// When an answer of `kind` is late among drives `slots`: the median of what is late for each of
-    /// them, the lower one of two, which a slow one cannot raise. `None` while too little was seen.
+    /// The median of the thresholds after which a reply of `kind` is late, over the drives in
+    /// `slots`. Of two middle values it takes the lower, so one slow drive cannot raise it. `None`
+    /// while there are too few samples.
     fn late(&self, kind: AnswerKind, slots: HolderMask) -> Option<Duration> {
         let of = |slot: u8| self.latencies[usize::from(slot)][kind as usize].late();
         let mut seen = [Duration::ZERO; DRIVES_MAX as usize];
@@ -197,7 +199,7 @@ impl SetHealth {
         seen.get(seen.len().saturating_sub(1) / 2).copied()
     }
 
-    /// Learns how long an answer took.
+    /// Records how long a reply took.
     pub(crate) fn sample(&self, slot: usize, kind: AnswerKind, took: Duration) {
         self.latencies[slot][kind as usize].sample(took);
     }

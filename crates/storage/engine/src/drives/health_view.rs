@@ -13,17 +13,17 @@
 use holdfast_drive_api::{DriveError, DriveResult};
 use holdfast_types::{ErrorClass, quorum::DRIVES_MAX};
 
-/// Three bits of [`DriveStatus`] and [`SUSPECT`].
+/// The bits of one slot: three for its [`DriveStatus`], and [`SUSPECT`].
 const SLOT_BITS: usize = 4;
 
-/// The drive's node reports that it is slow compared with its siblings.
+/// The drive's node reports that it is slow compared with its *siblings*, the node's other drives.
 const SUSPECT: u64 = 0b1000;
 
 const STATUS: u64 = 0b0111;
 
 const _: () = assert!(DRIVES_MAX as usize * SLOT_BITS <= u64::BITS as usize);
 
-/// Something that was observed of a drive.
+/// An observation about a drive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum HealthEvent {
     /// It replied to a request, possibly with an error.
@@ -134,7 +134,7 @@ impl HealthView {
         (0..usize::from(DRIVES_MAX)).filter(|slot| self.is_down(*slot)).count() as u8
     }
 
-    /// The drives that are down and that no writer needs to wait for.
+    /// The number of drives that are known not to serve, so that no writer needs to wait for them.
     pub(super) fn away_count(self) -> u8 {
         (0..usize::from(DRIVES_MAX)).filter(|slot| self.is_away(*slot)).count() as u8
     }

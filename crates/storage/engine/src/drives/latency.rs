@@ -1,5 +1,5 @@
-//! How long a drive's answers take, as far back as a window of samples: real quantiles, by which a late
-//! answer is told.
+//! The recent latencies of one drive's replies. A quantile of them is the threshold after which a
+//! reply counts as late.
 
 use std::{
     sync::atomic::{AtomicU32, Ordering::Relaxed},
@@ -8,17 +8,18 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// Samples kept: some seconds of a busy drive.
+/// The number of samples that are kept, which is a few seconds of a busy drive.
 const WINDOW: usize = 256;
 
-/// Samples before they say anything: the longest of so few is exceeded by one answer in five. A coordinator asks each drive
-/// of another node for few pages; as long as it knows nothing of them, all that take long are asked for twice.
+/// The samples needed for a threshold. One reply in five exceeds the longest of so few. But a node
+/// requests few pages from each remote drive, and until it has a threshold it requests every slow
+/// page twice.
 const SAMPLES_MIN: usize = 4;
 
-/// The quantile is computed anew every so many samples, and as long as there are few at each.
+/// The quantile is recomputed after this many samples, or after each one while there are few.
 const REFRESH_EVERY: usize = 16;
 
-/// Answers later than this share of those before are late: 2 of 100 are asked of a spare as well.
+/// The percentile above which a reply is late, so that about 2 % of requests also go to a spare.
 const LATE_PERCENT: usize = 98;
 
 /// [`Latencies`] that many requests share without waiting for each other.
@@ -46,13 +47,13 @@ impl SharedLatencies {
     }
 }
 
-/// The last latencies of one kind of answer.
+/// The most recent latencies of one kind of reply.
 #[derive(Default)]
 struct Latencies {
     micros: Vec<u32>,
     next: usize,
     unseen: usize,
-    /// What [`LATE_PERCENT`] of the window's answers did not exceed, once there are enough.
+    /// The [`LATE_PERCENT`] percentile of the window, once it has enough samples.
     late: Option<u32>,
 }
 

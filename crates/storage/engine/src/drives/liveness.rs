@@ -1,17 +1,18 @@
-//! The liveness probe. A node that says nothing at all is paused, or its machine is gone: it is asked for a sign of life that
-//! costs its drives nothing.
+//! The liveness probe, which detects a node that is paused or whose machine is gone. It requests
+//! the facts of the node's drives, which takes no drive I/O.
 //!
 //! ```text
-//! message --nothing for Wait::Sign--> Facts of its drives --nothing at all for as long--> all its drives are stuck
-//!                                        |   `--no answer, but other bytes--> it is busy: wait again
-//!                                        `--any answer--> it is there: its drives are slow, or hang (Wait::Stuck)
+//! no reply for Wait::Sign --> request Facts --no bytes for as long--> all its drives are stuck
+//!                                |   `--no reply, but other bytes--> it is busy: wait again
+//!                                `--any reply--> it is alive: its drives are slow, or hang
 //! ```
-//! Time counts while this process runs itself: on a machine with more work than processors the answer may have come, and its
-//! reader waits for its turn. A node whose drives have all replied late just before is short of CPU
-//! time rather than paused, and may be silent until [`Wait::Stuck`].
 //!
-//! Without the probe a writer that needs one of the node's drives would wait as long as for a device that may yet come back,
-//! though the other drives could take the body in another shape.
+//! Time counts only while this process runs, because on an overloaded machine the reply may have
+//! arrived without being read yet. A node whose drives have all replied late just before is short
+//! of CPU time rather than paused, and may be silent until [`Wait::Stuck`].
+//!
+//! Without the probe, a writer would wait for such a node as long as for a slow device, although it
+//! could encode the body for the other drives.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,7 +21,7 @@ use holdfast_drive_api::DriveRequest;
 
 use super::{SetDrives, health::Wait, progress, report::SetReport};
 
-/// Asks the node of the drives in `slots` for a sign of life. If none comes, they are stuck.
+/// Probes the node of the drives in `slots`. If it stays silent, they are reported as stuck.
 pub(super) async fn probe(drives: Arc<SetDrives>, slots: Vec<usize>) {
     let first = slots[0];
     let asked = drives.slot(first).node;
@@ -53,7 +54,8 @@ pub(super) async fn probe(drives: Arc<SetDrives>, slots: Vec<usize>) {
     drives.report(SetReport::LivenessProbed { slot: first });
 }
 
-/// Returns once all drives in `slots` are stuck. It has their nodes probed, which streams do not.
+/// Returns once all drives in `slots` are stuck. It requests liveness probes of their nodes,
+/// because waiting on a stream does not.
 pub(crate) async fn all_stuck(drives: &SetDrives, slots: &[usize]) {
     loop {
         tokio::time::sleep(drives.deadline(Wait::Sign)).await;
@@ -62,8 +64,8 @@ pub(crate) async fn all_stuck(drives: &SetDrives, slots: &[usize]) {
     }
 }
 
-/// What comes of `future` within `wait`, of which only moments count in which this process runs: a process that was stopped, or
-/// had no processor, goes on where it was.
+/// The output of `future`, or `None` after `wait`. The wait is split into short timeouts, so that a
+/// period in which this process was stopped or had no CPU uses up only one of them.
 async fn awake<T>(wait: Duration, mut future: impl Future<Output = T> + Unpin) -> Option<T> {
     const MOMENTS: u32 = 10;
     for _ in 0..MOMENTS {

@@ -1,11 +1,11 @@
-//! Who is in a set, as this process knows it: the newest membership that the set's actor published.
+//! This process's copy of a set's membership, as the set's actor last published it.
 //!
-//! A membership is decided by a register of the set and issued to its drives (`membership`); this is the
-//! copy under which requests go out. It may be old: drives that have adopted a newer epoch refuse, and
-//! `SetDrives::refresh` asks them for theirs.
+//! A membership is decided in a register of the set and issued to its drives (`set::membership`).
+//! Requests use this copy, which may be outdated. Drives with a newer epoch then refuse them, and
+//! `SetDrives::refresh` fetches the newer membership.
 //!
-//! Where a drive *is* has no epoch: the node that hosts it tells, and requests go there. A request that went to the former
-//! place finds no such drive, so it does no harm.
+//! A drive's node and path have no epoch. The node that hosts the drive reports them, and requests
+//! go there. A request to the former node finds no such drive, so it does no harm.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -14,8 +14,8 @@ use holdfast_types::{DriveId, NodeIndex, SetEpoch};
 use parking_lot::RwLock;
 use tokio::sync::{Mutex, watch};
 
-/// Times a request starts again because its set's drives changed. Each means that a drive was replaced
-/// meanwhile, which takes seconds.
+/// How often a request is retried because its set's drives changed. A few retries are enough,
+/// because replacing a drive takes seconds.
 pub(crate) const SET_CHANGES_MAX: u32 = 4;
 
 /// Counts the changes of the layout and of all sets' memberships, so that copies can be updated.
@@ -38,33 +38,33 @@ impl MembershipChanges {
     }
 }
 
-/// One drive's place in a set.
+/// The drive in one slot of a set, and its location.
 #[derive(Clone, Debug)]
 pub(crate) struct Slot {
     pub(crate) drive: DriveId,
     pub(crate) node: NodeIndex,
     pub(crate) path: Arc<str>,
-    /// Its answers do not count yet.
+    /// Whether the drive is being rebuilt, so that its replies do not count yet.
     pub(crate) rebuilding: bool,
 }
 
-/// One membership.
+/// A membership, with the current location of each drive.
 #[derive(Clone)]
 pub(crate) struct Roll {
-    /// Under which epoch requests go out: that of the document, or a newer one that drives named while
-    /// its document is not to be had.
+    /// The epoch that requests carry. It is that of `set`, unless drives have named a newer epoch
+    /// whose membership is not available.
     pub(crate) epoch: SetEpoch,
-    /// The document.
+    /// The membership as it was decided.
     pub(crate) set: SetLayout,
-    /// Its slots.
+    /// The drives of `set`, at the locations that their nodes last reported.
     pub(crate) slots: Vec<Slot>,
 }
 
-/// Where drives are, by the word of the nodes that have them.
+/// The node and path of each drive, as reported by the node that hosts it.
 pub type Places = BTreeMap<DriveId, (NodeIndex, Arc<str>)>;
 
 impl Roll {
-    /// Drives that were there `before` are where they were; others where the document has their slot.
+    /// Drives that are in `before` keep their location. The others get the one that `set` names.
     fn of(set: SetLayout, before: &[Slot]) -> Self {
         let slot = |slot: &holdfast_placement::DriveSlot| {
             let known = before.iter().find(|known| known.drive == slot.drive);
@@ -78,7 +78,7 @@ impl Roll {
         Self { epoch: set.epoch, set, slots }
     }
 
-    /// The roll of `set`, if that is newer, has the same width and names only known nodes.
+    /// The membership of `set`, if that is newer, has as many drives and names only known nodes.
     pub(super) fn succeeded_by(&self, set: &SetLayout, nodes: usize) -> Option<Self> {
         let fits = set.index == self.set.index
             && set.drives.len() == self.set.drives.len()
@@ -87,12 +87,12 @@ impl Roll {
         (fits && is_newer).then(|| Self::of(set.clone(), &self.slots).at_least(self.epoch))
     }
 
-    /// The same roll under `epoch`, if that is newer than its own.
+    /// A copy whose epoch is at least `epoch`.
     pub(super) fn at_least(&self, epoch: SetEpoch) -> Self {
         Self { epoch: self.epoch.max(epoch), ..self.clone() }
     }
 
-    /// The roll with its drives at `places`, and the drives that were believed to be elsewhere.
+    /// A copy with its drives at `places`, and the drives whose location has changed.
     pub(super) fn relocated(&self, places: &Places) -> (Self, Vec<Slot>) {
         let mut roll = self.clone();
         let mut moved = Vec::new();
@@ -115,7 +115,7 @@ impl Roll {
 /// The newest membership of a set.
 pub(crate) struct Members {
     roll: RwLock<Arc<Roll>>,
-    /// Held while drives are asked: many requests learn at once that they are outdated.
+    /// Held during a refresh, because many requests find at once that their epoch is outdated.
     pub(super) asking: Mutex<()>,
 }
 
@@ -126,17 +126,18 @@ impl Members {
         Self { roll, asking: Mutex::default() }
     }
 
-    /// The membership now.
+    /// The current membership.
     pub(crate) fn now(&self) -> Arc<Roll> {
         Arc::clone(&self.roll.read())
     }
 
-    /// Reads the membership without keeping it. `read` must not use these members itself.
+    /// Reads the membership without cloning it. `read` runs under the lock, so it must not use
+    /// `self`.
     pub(super) fn with<T>(&self, read: impl FnOnce(&Roll) -> T) -> T {
         read(&self.roll.read())
     }
 
-    /// Its epoch.
+    /// The epoch that requests carry.
     pub(crate) fn epoch(&self) -> SetEpoch {
         self.roll.read().epoch
     }

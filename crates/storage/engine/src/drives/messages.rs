@@ -1,10 +1,14 @@
-//! One round of messages: requests to shards go out with one message a node; answers come back by
-//! shard as the nodes answer, those of drives that are late after those of their siblings.
+//! Sends a round of requests to a set's drives, in one message for each node, and collects the
+//! replies.
+//!
+//! A node replies in parts, so a late drive does not hold back the others. Each reply updates the
+//! drive's health and latency statistics. A request without a ballot that is refused for its set
+//! epoch is retried once.
 //!
 //! ```text
-//! requests --one message a node--> answers, in parts --> learnt from --> heard
-//!     ^                                                      | refused for an older set epoch
-//!     `---------------- under the newer one, once -----------'
+//! requests --one message for each node--> replies, in parts --> health updated --> caller
+//!     ^                                                           | refused for an older set epoch
+//!     `------------------- under the newer one, once -------------'
 //! ```
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -34,20 +38,20 @@ use super::{
     report::SetReport,
 };
 
-/// Requests to shards of one key, to be sent with one message a node.
+/// Requests for one key, by shard index.
 pub(crate) type ShardRequests = Vec<(u8, DriveRequest)>;
 
-/// Answers by shard index.
+/// Replies by shard index.
 pub(crate) type ShardResults = Vec<(u8, DriveResult)>;
 
-/// Who is asked: the drive in a slot, whose answer comes under a tag.
+/// The slot that a request goes to, and the tag of its reply: the shard index, or the slot again.
 #[derive(Clone, Copy)]
 struct Recipient {
     tag: u8,
     slot: usize,
 }
 
-/// The set epoch that an answer says is newer than the request's.
+/// The drive's newer set epoch, if it refused the request because of that.
 pub(crate) fn outdated(result: &DriveResult) -> Option<SetEpoch> {
     match result {
         Err(DriveError::Refused { refusal: Refusal::SetOutdated { current }, .. }) => {
@@ -57,7 +61,7 @@ pub(crate) fn outdated(result: &DriveResult) -> Option<SetEpoch> {
     }
 }
 
-/// Whether a request may be repeated under another set epoch: no ballot was drawn for it.
+/// Whether a request may be retried under another set epoch, because it depends on no ballot.
 const fn is_unbound(request: &DriveRequest) -> bool {
     matches!(
         request,
@@ -78,7 +82,7 @@ const fn scope_of(request: &mut DriveRequest) -> Option<&mut Scope> {
     }
 }
 
-/// What came of a message so far, and what will come.
+/// The replies to a message that have just arrived, and the futures of the remaining ones.
 struct MessageReplies {
     results: ShardResults,
     more: Vec<Hearing>,
@@ -86,7 +90,7 @@ struct MessageReplies {
 
 type Hearing = BoxFuture<'static, (u32, MessageReplies)>;
 
-/// Calls under way. Dropped early, they run to their end in the background.
+/// Calls in flight. If this is dropped, they complete in the background.
 #[derive(Default)]
 pub(crate) struct Calls {
     pending: FuturesUnordered<Hearing>,
@@ -94,7 +98,7 @@ pub(crate) struct Calls {
 }
 
 impl Calls {
-    /// Calls nobody waits for any more are cancelled: whether they were carried out is not known.
+    /// Cancels the remaining calls. Whether the drives execute them stays unknown.
     pub(crate) fn cut_off(&mut self) {
         self.pending.clear();
     }
@@ -103,7 +107,7 @@ impl Calls {
         self.pending.is_empty()
     }
 
-    /// The next answers and their round; `None` when all have answered.
+    /// The next replies and their round; `None` once all drives have replied.
     pub(crate) async fn next(&mut self) -> Option<(u32, ShardResults)> {
         next_of(&mut self.pending).await
     }
@@ -113,7 +117,7 @@ impl Calls {
         self.timer.timeout(wait, next_of(&mut self.pending)).await.flatten()
     }
 
-    /// All answers there will be.
+    /// Waits for all remaining replies.
     pub(crate) async fn all(&mut self) -> ShardResults {
         let mut results = Vec::new();
         while let Some((_, some)) = self.next().await {
@@ -143,8 +147,8 @@ async fn next_of(pending: &mut FuturesUnordered<Hearing>) -> Option<(u32, ShardR
 }
 
 impl SetDrives {
-    /// Sends `requests`, one message a node, and adds the calls to `calls`. A slow drive gets a
-    /// message of its own, so that it does not hold up its siblings' answers.
+    /// Sends `requests` in one message for each node, and adds the calls to `calls`. A slow drive
+    /// gets a message of its own, so that it does not delay the replies of its node's other drives.
     pub(crate) fn send(
         self: &Arc<Self>,
         route: &Route,
@@ -156,7 +160,7 @@ impl SetDrives {
         calls.pending.extend(self.messages(round, requests, recipient, true));
     }
 
-    /// As [`Self::send`], one request to each slot named; answers are by slot.
+    /// As [`Self::send`], but requests and replies are by slot.
     pub(crate) fn send_slots(
         self: &Arc<Self>,
         requests: Vec<(usize, DriveRequest)>,
@@ -166,7 +170,7 @@ impl SetDrives {
         calls.pending.extend(self.messages(0, requests, recipient, true));
     }
 
-    /// Sends one request to each slot named and gathers all answers, by slot.
+    /// Sends requests by slot, and waits for all replies.
     pub(crate) async fn ask_slots(
         self: &Arc<Self>,
         requests: Vec<(usize, DriveRequest)>,
@@ -176,8 +180,8 @@ impl SetDrives {
         calls.all().await.into_iter().map(|(slot, result)| (usize::from(slot), result)).collect()
     }
 
-    /// One message a node; each answers by the tags of its requests. What is refused for an older set
-    /// epoch is asked again under the newer one if it may be, and if this `is_first`.
+    /// Groups requests into messages, and sends them. If `is_first`, a request that is refused for
+    /// an older set epoch is retried under the newer one, provided that it [`is_unbound`].
     fn messages<T: Copy>(
         self: &Arc<Self>,
         round: u32,
@@ -200,7 +204,7 @@ impl SetDrives {
             let replies = MessageReplies { results, more: Vec::new() };
             return vec![future::ready((round, replies)).boxed()];
         }
-        // Requests are large, and a list that grows copies them: each lane's are counted first.
+        // Count each lane's requests first, because they are large and a growing `Vec` copies them.
         let mut lanes = [None; DRIVES_MAX as usize];
         let mut counts: BTreeMap<CorkLane, usize> = BTreeMap::new();
         for (to, _) in &requests {
@@ -223,7 +227,8 @@ impl SetDrives {
         messages.into_iter().map(send).collect()
     }
 
-    /// A drive has adopted `current`: asks all drives for the membership, unless it is known by now.
+    /// Fetches the membership from all drives after one has named the epoch `current`, unless that
+    /// epoch is known by now.
     pub(crate) async fn refresh(&self, current: SetEpoch) {
         if self.members.epoch() >= current {
             return;
@@ -236,7 +241,7 @@ impl SetDrives {
         self.learn_epoch(current).await;
     }
 
-    /// Takes in what the drives have adopted, by their own word; their answers.
+    /// Queries all drives for their membership and adopts the newest. Returns their replies.
     pub(crate) async fn hear_members(&self) -> Vec<(usize, DriveResult)> {
         let answers = self.ask_members(MemberRequest::Membership).await;
         for (_, result) in &answers {
@@ -255,7 +260,7 @@ impl SetDrives {
         answers
     }
 
-    /// Asks every drive of the set, each with a call of its own, bypassing what is believed of them.
+    /// Sends `request` to every drive of the set in a call of its own, whatever its health.
     pub(crate) async fn ask_members(&self, request: MemberRequest) -> Vec<(usize, DriveResult)> {
         let roll = self.members.now();
         let ask = |slot: usize| {
@@ -290,24 +295,25 @@ impl OutgoingMessage {
     }
 }
 
-/// One message to one node, while its answers come.
+/// One message to one node, while its replies arrive.
 struct SentMessage {
     drives: Arc<SetDrives>,
     round: u32,
     answers: Answers,
-    /// By place in the message; `None` when it was answered.
+    /// The recipient of each request in the message; `None` once it has replied.
     asked: Vec<Option<Recipient>>,
-    /// By place in the message: what is asked again if it is refused for an older set epoch. Empty when nothing is.
+    /// A copy of each request that is retried if it is refused for an older set epoch. Empty if the
+    /// message has no such request.
     copies: Vec<Option<DriveRequest>>,
-    /// Of answers whose latency is learnt: what it asks of all drives.
+    /// The kind under which latencies are recorded, if all requests have the same kind.
     kind: Option<AnswerKind>,
     begun: u64,
-    /// When it is late. The messages of a round share the timer, because starting and cancelling
-    /// one each take a lock of the whole runtime.
+    /// Expires when the message is late. The messages of a round share the timer, because starting
+    /// and cancelling one each take a lock of the whole runtime.
     sign_due: Shared<Sleep>,
-    /// Of the drives that have not answered; `None` until it is late.
+    /// The watches of the drives that have not replied; `None` until the message is late.
     watches: Option<Vec<Arc<StallWatch>>>,
-    /// Whether the last answers were news for the set's actor.
+    /// Whether the last replies caused a report to the set's actor.
     has_reported: bool,
 }
 
@@ -345,7 +351,7 @@ impl SentMessage {
         }
     }
 
-    /// Waits for the next answers.
+    /// Waits for the next replies.
     fn hear(mut self) -> Hearing {
         Box::pin(async move {
             let part = self.next().await;
@@ -355,7 +361,8 @@ impl SentMessage {
             }
             let (results, again) = self.take(part, Duration::from_micros(took));
             if std::mem::take(&mut self.has_reported) {
-                // The request chooses its next drives and the width of its body by the view.
+                // The request picks its next drives and its data shards by the view, so update it
+                // first.
                 self.drives.flush_reports().await;
             }
             let round = self.round;
@@ -367,7 +374,8 @@ impl SentMessage {
         })
     }
 
-    /// Learns from answers: results by tag, and what is to be asked again.
+    /// Records health and latency from replies. Returns the results by tag, and the requests to
+    /// retry.
     fn take(
         &mut self,
         part: AnswerPart,
@@ -394,8 +402,9 @@ impl SentMessage {
         (results, again)
     }
 
-    /// A request under the set epoch learnt meanwhile. What rests on a ballot is not repeated: a promise of an
-    /// older epoch must not back an Accept of a newer one, so its coordinator draws a new ballot.
+    /// Gives a request the newest set epoch. Requests with a ballot are never retried here, because
+    /// a promise under an older epoch must not back an Accept under a newer one. Their coordinator
+    /// picks a new ballot instead.
     fn renewed(&self, mut request: DriveRequest) -> DriveRequest {
         if let Some(scope) = scope_of(&mut request) {
             scope.set_epoch = self.drives.members.epoch();
@@ -403,9 +412,9 @@ impl SentMessage {
         request
     }
 
-    /// The next answers; silence for all that are left when none will come. Drives that are stuck
-    /// count as down from then on, for those who come later; this caller still waits for them. The
-    /// carrier keeps the deadline; twice that bounds one that does not.
+    /// The next replies, or a timeout error for all remaining drives if none will come. A drive
+    /// that turns out to be stuck counts as down for later requests, but this caller still waits
+    /// for it. The transport enforces the deadline, and [`Wait::Carrier`] is the fallback.
     async fn next(&mut self) -> AnswerPart {
         if self.watches.is_none() {
             let first = future::select(self.answers.next(), &mut self.sign_due).await;
@@ -418,7 +427,7 @@ impl SentMessage {
 
     async fn next_late(&mut self) -> AnswerPart {
         let drives = self.drives.clone();
-        // A drive whose siblings have answered is slow itself; its node is there.
+        // Probe the node only if none of its drives has replied. Otherwise it is alive.
         if let Some(first) =
             self.asked[0].filter(|_| self.watches.is_none() && self.is_unanswered())
         {

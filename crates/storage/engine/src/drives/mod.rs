@@ -1,19 +1,23 @@
-//! The drives of one set: who they are, how they fare, and the way to them.
+//! [`SetDrives`]: the membership and health of one set's drives, and the messages to them.
+//!
+//! A drive is identified by its *slot* in the set, or by the index of the *shard* that it stores
+//! for a given key. A key's [`Route`] maps one to the other. `health_view` defines the states up,
+//! late, down, away and stuck.
 //!
 //! | module | holds |
 //! |---|---|
-//! | `members` | who is in the set, and where each drive is |
+//! | `members` | the set's membership, and the node and path of each drive |
 //! | `placement` | which drive holds which shard of a key |
 //! | `report`, `state` | reports to the set's actor; the state that it owns and publishes |
 //! | `health`, `health_view`, `latency` | which drives are down or slow; all deadlines |
-//! | `watch`, `liveness` | asking drives that are down whether they are back, and silent nodes for a sign of life |
+//! | `watch`, `liveness` | periodic health checks of drives; probes of silent nodes |
 //! | `progress` | whether a late drive is busy or stuck |
-//! | `restarts` | whether a drive has just restarted, and what writers read first then |
-//! | `messages`, `cork` | one message a node; many operations in one message |
-//! | `question` | what is asked of a key, and what all drives say of it |
-//! | `preference`, `size_hint` | which drives are asked first, and how many |
+//! | `restarts` | whether a drive has just restarted, and the read that then precedes a write |
+//! | `messages`, `cork` | one message for each node; many operations in one message |
+//! | `question` | the parameters of a read, and sending it to all drives |
+//! | `preference`, `size_hint` | which drives are queried first, and how many |
 //! | `missed_entries` | the registers that wait for read repair |
-//! | `reasons`, `rot_reports` | why drives did not take part; telling a drive of a shard that could not be read |
+//! | `reasons`, `rot_reports` | why drives failed a request; reports of unreadable shards |
 
 pub(crate) mod cork;
 pub(crate) mod health;
@@ -95,7 +99,7 @@ pub(crate) struct SetDrives {
     pub(crate) restarts: Restarts,
     late: LateDrives,
     placement: Placement,
-    /// When this process last brought a drive what it lacked, on the monotonic clock; 0: never.
+    /// When this process last healed anything in the set, on the monotonic clock, or 0 if never.
     healed_micros: AtomicU64,
     /// Whether the set's pool is in service. The drives of other pools are not probed.
     is_active: AtomicBool,
@@ -103,7 +107,7 @@ pub(crate) struct SetDrives {
     is_lost: AtomicBool,
     /// Whether the last probe found a drive that is closed because it has lost writes.
     has_refused_drive: AtomicBool,
-    /// Object bytes that writes may still start, or `u64::MAX` while no move makes them wait.
+    /// The object bytes that new writes may still use during a move. `u64::MAX` means no limit.
     room_bytes: AtomicU64,
     reporter: Reporter,
 }
@@ -144,7 +148,7 @@ impl SetDrives {
         })
     }
 
-    /// Drives of the set, whatever their health.
+    /// The number of drives in the set, whatever their health.
     pub(crate) fn n(&self) -> u8 {
         self.quorum.n()
     }
@@ -154,7 +158,7 @@ impl SetDrives {
         self.scope_at(bucket, self.members.epoch())
     }
 
-    /// The scope of a request that rests on what was asked under `set_epoch`.
+    /// The scope of a request that depends on replies given under `set_epoch`.
     pub(crate) fn scope_at(&self, bucket: BucketStamp, set_epoch: SetEpoch) -> Scope {
         debug_assert!(set_epoch <= self.members.epoch(), "a set's epoch only rises");
         Scope { bucket, set: self.index, set_epoch, ahead_of_clock: false }
@@ -165,22 +169,22 @@ impl SetDrives {
         self.members.with(|roll| roll.slots[slot].clone())
     }
 
-    /// The way to the drive of a slot.
+    /// The node that hosts the drive of a slot.
     pub(crate) fn node_of(&self, slot: usize) -> &Arc<dyn Node> {
         &self.nodes[self.members.with(|roll| roll.slots[slot].node.get())]
     }
 
-    /// `http://node:9000/mnt/x`, for messages to people.
+    /// The drive's address for logs and error messages, such as `http://node:9000/mnt/x`.
     pub(crate) fn place(&self, slot: usize) -> String {
         format!("{}{}", self.node_of(slot).name(), self.slot(slot).path)
     }
 
-    /// Notes that a drive was brought what it lacked.
+    /// Records that something was just healed in this set.
     pub(crate) fn note_healed(&self) {
         self.healed_micros.store(self.clock.monotonic_micros().max(1), Relaxed);
     }
 
-    /// When that was last, on the monotonic clock.
+    /// The time of the last [`Self::note_healed`], on the monotonic clock.
     pub(crate) fn healed_micros(&self) -> Option<u64> {
         Some(self.healed_micros.load(Relaxed)).filter(|micros| *micros > 0)
     }
@@ -213,12 +217,12 @@ impl SetDrives {
         matches!(self.room_bytes.fetch_update(Relaxed, Relaxed, take), Ok(_) | Err(u64::MAX))
     }
 
-    /// Where the shards of `key` live.
+    /// The slots of the shards of `key`, and the guard of its writes.
     pub(crate) fn route(&self, key: &RegisterKey) -> Result<Route, StoreError> {
         self.placement.route(key)
     }
 
-    /// By shard index: the slots that hold the shards of `key`.
+    /// The slot of each shard of `key`, by shard index.
     pub(crate) fn order(&self, key: &RegisterKey) -> Result<Vec<usize>, StoreError> {
         self.placement.order(key)
     }
@@ -236,17 +240,17 @@ impl SetDrives {
         Salt { operation, drive, shard: ShardIndex(shard) }
     }
 
-    /// Shards whose drives are asked on a route.
+    /// The shards whose drives the route allows to be queried.
     pub(crate) fn asked<'a>(&self, route: &'a Route) -> impl Iterator<Item = u8> + use<'a> {
         (0..self.n()).filter(|shard| route.hears(route.slot_of(*shard)))
     }
 
-    /// Shards whose drives are asked on a route and believed to be up.
+    /// As [`Self::asked`], but only those whose drives are believed to be up.
     pub(crate) fn up(&self, route: &Route) -> Vec<u8> {
         self.seen(route).up.iter().collect()
     }
 
-    /// The drives as a machine of `holdfast-register` is to see them.
+    /// The quorums and the drives that are up, as input for a machine of `holdfast-register`.
     pub(crate) fn seen(&self, route: &Route) -> register::Drives {
         let health = self.health.view();
         let up = self.asked(route).filter(|shard| !health.is_down(route.slot_of(*shard)));
@@ -254,7 +258,7 @@ impl SetDrives {
         register::Drives { quorum: self.quorum, up }
     }
 
-    /// How long somebody waits for a drive of this set; see [`Wait`].
+    /// How long to wait for a drive of this set; see [`Wait`].
     pub(crate) fn deadline(&self, wait: Wait) -> Duration {
         let local_slots = |roll: &Roll| {
             let local = roll.slots.iter().zip(0..).filter(|(it, _)| Some(it.node) == self.local);
@@ -263,7 +267,7 @@ impl SetDrives {
         self.health.deadline(wait, || self.members.with(local_slots))
     }
 
-    /// Data shards of a new version of `size` bytes as the set stands now.
+    /// The number of data shards for a new body of `size` bytes, with the drives that are up now.
     pub(crate) fn width(&self, size: u64) -> u8 {
         let down = self.health.down_count().min(self.quorum.away());
         self.quorum.width(size, down)
@@ -274,14 +278,15 @@ impl SetDrives {
         self.n() - self.health.down_count() >= self.quorum.write()
     }
 
-    /// Fails when so many drives are down that no write can succeed: at once when they are known to be away. Those that only
-    /// have not answered for long are waited for, as long as for an answer: a machine that had too much to do for some seconds
-    /// has them back in a moment, and its clients feel a wait instead of an error.
+    /// Fails if so many drives are down that no write can succeed.
     ///
-    /// Just after a drive went away, the next probes are awaited, too. In a rolling restart the
-    /// previous node may be back before this process has noticed.
+    /// Drives that have only stopped replying get up to [`Wait::Call`] to return, so that a brief
+    /// overload delays clients instead of failing their requests. If too many drives are known to
+    /// be away, this fails at once, except just after one of them went away. Then it waits for the
+    /// next probes, because in a rolling restart the previous node may be back before this process
+    /// has noticed.
     pub(crate) async fn writable(&self) -> Result<(), StoreError> {
-        // A write that starts again has just reported the drives that it lost.
+        // A write that is retried has just reported the drives that it lost.
         self.flush_reports().await;
         if self.is_writable() {
             return Ok(());
@@ -303,12 +308,13 @@ impl SetDrives {
         }
     }
 
-    /// 503, naming the set and the drives that are missing with what they said.
+    /// The error for a 503, which names the set, the unavailable drives and their errors.
     pub(crate) fn below_quorum(&self, need: u8, have: u8, why: &[(usize, String)]) -> StoreError {
         StoreError::BelowQuorum { set: self.index, need, have, detail: self.missing(why) }
     }
 
-    /// The same when drives are full. While a move is freeing space, the client only has to wait.
+    /// As [`Self::below_quorum`], for full drives. While a move is freeing space, the error is
+    /// retryable.
     pub(crate) fn full(&self, need: u8, have: u8, why: &[(usize, String)]) -> StoreError {
         let (set, missing) = (self.index, self.missing(why));
         let message =
@@ -340,10 +346,10 @@ impl SetDrives {
     }
 }
 
-/// Why a drive does not show what lies in a gap.
+/// The reason given for a drive whose page has a gap.
 pub(crate) const HIDDEN: &str = "its metadata is corrupt";
 
-/// What a drive's failure says to a person: how it failed, and why.
+/// Describes a drive's error for logs and error messages, with its kind and its cause.
 pub(crate) fn describe(error: &DriveError) -> String {
     match error {
         DriveError::Refused { refusal, .. } => format!("refused: {refusal}"),

@@ -1,4 +1,4 @@
-//! Which drive holds which shard of a key, and under which condition drives accept anything for it.
+//! Maps the shards of a key to the slots of its set, and supplies the guard for writes of the key.
 
 use std::sync::Arc;
 
@@ -14,24 +14,24 @@ pub(super) struct Placement {
     set: SetIndex,
 }
 
-/// Where the shards of one key live, and under which condition drives accept anything for it.
+/// The slots of one key's shards, and the condition under which drives accept writes of the key.
 #[derive(Clone, Debug)]
 pub(crate) struct Route {
     pub(crate) key: RegisterKey,
-    /// By shard index: the slot.
+    /// The slot of each shard, by shard index.
     pub(crate) slots: Arc<[usize]>,
-    /// The condition of every Accept on this route, whoever sends it and whatever it carries: a part is
-    /// changed, adoptions included, only in the phase of its upload that allows it (INV-UPLOAD-1). `None`
-    /// for all other keys.
+    /// For a part, the guard of every Accept, including adoptions: the part's upload must be in a
+    /// phase that allows the change (INV-UPLOAD-1). `None` for all other keys.
     guard: Option<Guard>,
-    /// An operation known to be chosen: accepting it again changes nothing, so no guard binds it.
+    /// An operation that is known to be chosen. Accepting it again changes nothing, so it needs no
+    /// guard.
     chosen: Option<OperationId>,
-    /// The slots that are asked at all; every one when `None`.
+    /// The slots that may be queried; all of them if `None`.
     heard: Option<HolderMask>,
 }
 
-/// What a completion has frozen of its upload: the drives whose word on its parts is final, and the
-/// condition under which it may change them.
+/// An upload that a completion has frozen: the guard under which the completion may change parts,
+/// and the drives that hold the frozen upload, whose parts are therefore final.
 #[derive(Clone, Debug)]
 pub(crate) struct FrozenUpload {
     pub(crate) guard: Guard,
@@ -45,7 +45,7 @@ impl Placement {
         Self { layout, set }
     }
 
-    /// By shard index: the slots that hold the shards of `key`.
+    /// The slot of each shard of `key`, by shard index.
     pub(super) fn order(&self, key: &RegisterKey) -> Result<Vec<usize>, StoreError> {
         let mine = self.layout.sets().find(|set| set.index == self.set);
         let mine = mine.expect("the set was made from this layout");
@@ -60,7 +60,6 @@ impl Placement {
         Ok(order)
     }
 
-    /// Where the shards of `key` live.
     pub(super) fn route(&self, key: &RegisterKey) -> Result<Route, StoreError> {
         let order = self.order(key)?;
         let guard = part_guard(key)
@@ -70,7 +69,7 @@ impl Placement {
 }
 
 impl Route {
-    /// The condition for an Accept of an operation.
+    /// The guard for an Accept of `operation`.
     pub(crate) fn guard_of(&self, operation: OperationId) -> Option<Guard> {
         self.guard.clone().filter(|_| self.chosen != Some(operation))
     }
@@ -80,25 +79,25 @@ impl Route {
         self.guard.is_some()
     }
 
-    /// The same for the completion that has frozen the key's upload: it alone may change parts, and it
-    /// hears only drives that let nobody else do so. A drive that missed the freeze may take a part that
-    /// others took before it, and so make the part chosen after it was judged.
+    /// The route for the completion that has frozen the key's upload. Only that completion may
+    /// change parts, and it queries only frozen drives. A drive that missed the freeze could still
+    /// accept a part that others accepted earlier, and so make it chosen after it was evaluated.
     pub(crate) fn of_completion(self, frozen: &FrozenUpload) -> Self {
         assert!(self.is_guarded(), "a completion freezes parts, whose changes are conditional");
         Self { guard: Some(frozen.guard.clone()), heard: Some(frozen.slots), ..self }
     }
 
-    /// Whether the drive in a slot is asked.
+    /// Whether the drive in a slot may be queried.
     pub(crate) fn hears(&self, slot: usize) -> bool {
         self.heard.is_none_or(|slots| slots.has(slot as u8))
     }
 
-    /// The same without a condition, to free a part of a finished upload.
+    /// The route without its guard, for moves, re-encoding and freeing a finished upload's parts.
     pub(crate) fn unguarded(self) -> Self {
         Self { guard: None, ..self }
     }
 
-    /// The same with an operation excepted that was chosen, to heal or rebuild it.
+    /// Exempts a chosen operation from the guard, so that it can be healed or rebuilt.
     pub(crate) fn excepting(self, chosen: OperationId) -> Self {
         assert!(self.is_guarded(), "an exception is one from a condition");
         Self { chosen: Some(chosen), ..self }
@@ -115,13 +114,13 @@ impl Route {
     }
 }
 
-/// The shard index that a slot holds in an order.
+/// The shard index of `slot`, given the slot of each shard.
 pub(crate) fn shard_in(order: &[usize], slot: usize) -> u8 {
     let found = order.iter().position(|s| *s == slot);
     found.expect("an order is a permutation of the slots") as u8
 }
 
-/// The condition for changing a part as long as nobody completes its upload: the upload is open.
+/// The usual guard of a part, which requires its upload to be open.
 fn part_guard(key: &RegisterKey) -> Result<Option<Guard>, CodecError> {
     if key.space != Keyspace::Part {
         return Ok(None);

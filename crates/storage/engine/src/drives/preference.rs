@@ -1,12 +1,14 @@
-//! Which drives are asked first: drives that are well before slow ones, drives of this node before others.
+//! The order in which drives are queried: healthy drives before slow ones, and local before remote.
 
 use holdfast_register::Candidate;
 use holdfast_types::quorum::DRIVES_MAX;
 
 use super::{SetDrives, members::Slot, placement::Route};
 
-/// Shards of a key whose drives are up, in the order in which they are asked what they hold: slow ones last, local
-/// ones first, then node by node, so that few nodes are asked; which nodes come first varies with the key.
+/// The shards of a key in the order in which a read queries their drives. Drives that are down are
+/// left out, unless fewer than R would remain. Rebuilding and slow drives come last. Local drives
+/// come first, and the others node by node, so that few nodes are queried. The order of the nodes
+/// varies with the key.
 pub(crate) fn for_key(drives: &SetDrives, route: &Route) -> Vec<u8> {
     let health = drives.health.view();
     let mut shards = Vec::with_capacity(drives.n().into());
@@ -41,8 +43,9 @@ fn sort_shards<const N: usize>(shards: &mut [u8], mut rank: impl FnMut(u8) -> [u
     }
 }
 
-/// Shards of a body in the order in which they are read: those of drives that are up and known to hold theirs first,
-/// then data shards before parity, then local ones.
+/// The shards of a body in the order in which they are read. The criteria are, from the most
+/// important: the drive is up, it is not slow, the shard is a data shard, the drive is known to
+/// have it, and the drive is local.
 pub(crate) fn for_body(drives: &SetDrives, route: &Route, found: &Candidate, k: u8) -> Vec<u8> {
     let mut shards: Vec<u8> = (0..drives.n()).collect();
     let own = found.entry.geometry.has_data();
@@ -58,8 +61,8 @@ pub(crate) fn for_body(drives: &SetDrives, route: &Route, found: &Candidate, k: 
     shards
 }
 
-/// Slots in the order in which they are asked for a page: local ones first, then node by node, those that are slow or
-/// down last. Which nodes and drives come first varies, so that all have their share of the work.
+/// The slots in the order in which a scan queries them: local drives first, then node by node, and
+/// slow, rebuilding or down drives last. The order varies at random, to spread the work.
 pub(crate) fn for_page(drives: &SetDrives) -> Vec<usize> {
     let mut slots: Vec<usize> = (0..usize::from(drives.n())).collect();
     let members = drives.members.now();

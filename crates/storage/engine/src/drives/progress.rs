@@ -1,8 +1,9 @@
-//! Tells a busy drive from a stuck one.
+//! Distinguishes a busy drive from a stuck one.
 //!
 //! A late reply says nothing about the device: the drive may be working for other nodes, or either
-//! node may lack CPU time. While a request is late, the drive's own node is therefore asked for how
-//! long the device has completed nothing. The drive is stuck when that reaches [`Wait::Stuck`].
+//! node may lack CPU time. While a request is late, this module therefore queries the drive's node
+//! for how long the device has completed no I/O. The drive is stuck when that reaches
+//! [`Wait::Stuck`].
 
 use std::{
     sync::{
@@ -25,7 +26,7 @@ use super::{SetDrives, health::Wait, report::SetReport};
 /// A drive is watched for as long as one of these exists.
 pub(super) struct StallWatch;
 
-/// What is known of late drives, by slot.
+/// The state of late drives, by slot.
 #[derive(Default)]
 pub(super) struct LateDrives {
     watches: Mutex<[Weak<StallWatch>; DRIVES_MAX as usize]>,
@@ -55,7 +56,8 @@ pub(super) fn is_busy(drives: &SetDrives, slot: usize) -> bool {
     drives.clock.monotonic_micros() < drives.late.busy_until_micros[slot].load(Relaxed)
 }
 
-/// Starts [`Wait::Sign`] after the first late request was sent.
+/// Polls a late drive while it is watched, and reports it if it is stuck. This starts
+/// [`Wait::Sign`] after the first late request was sent.
 async fn check_progress(drives: Arc<SetDrives>, slot: usize, watch: Weak<StallWatch>) {
     let interval = drives.deadline(Wait::Sign);
     let limit = drives.deadline(Wait::Stuck);
@@ -75,8 +77,9 @@ async fn check_progress(drives: Arc<SetDrives>, slot: usize, watch: Weak<StallWa
     }
 }
 
-/// While the reply is late, this has the node's liveness probed and asks again. If the drive's lock
-/// hangs, the first request waits for it, and the node fails a later one.
+/// Requests the drive's facts. While the reply is late, this has the node's liveness probed and
+/// repeats the request. If the drive's lock hangs, the first request waits for it, and the node
+/// fails a later one.
 async fn ask_facts(drives: &SetDrives, slot: usize) -> DriveResult {
     let mut calls = FuturesUnordered::new();
     loop {
@@ -91,9 +94,9 @@ async fn ask_facts(drives: &SetDrives, slot: usize) -> DriveResult {
     }
 }
 
-/// For how long the device has completed nothing. `None` if it seems to hang without saying since
-/// when: the drive does not even report its facts, or an older release finds it suspect or its
-/// queue full. The time that requests have waited counts then.
+/// For how long the device has completed no I/O. `None` if it seems to hang but reports no
+/// duration: the request for its facts timed out, or an older release reports it as suspect or its
+/// queue as full. The caller then uses the time that requests have waited.
 fn stalled_for(drives: &SetDrives, slot: usize, reply: &DriveResult) -> Option<Duration> {
     let seems_hung = match reply {
         Ok(DriveReply::Facts(facts)) => match facts.device.stalled_micros {

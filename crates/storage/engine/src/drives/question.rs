@@ -1,4 +1,4 @@
-//! What is asked of a key, and what all drives of its set say of it.
+//! [`Question`]: the parameters of a read of one key, and a way to send that read to all drives.
 
 use std::sync::Arc;
 
@@ -11,19 +11,19 @@ use holdfast_types::{BucketStamp, VersionId};
 
 use super::{SetDrives, messages::Calls, placement::Route};
 
-/// What is asked of a key.
+/// The parameters of a read of one key.
 #[derive(Clone, Debug)]
 pub(crate) struct Question {
     pub(crate) scope: BucketStamp,
     pub(crate) route: Route,
-    /// The latest when `None`.
+    /// The version to read, or `None` for the latest.
     pub(crate) version: Option<VersionId>,
-    /// Whether shards that ride in the drives' logs are wanted along.
+    /// Whether the replies should include inline shards.
     pub(crate) inline: bool,
 }
 
 impl Question {
-    /// The question as one drive is asked it.
+    /// The Read request for one drive.
     pub(crate) fn request(&self, drives: &SetDrives) -> DriveRequest {
         DriveRequest::Read(Read {
             scope: drives.scope(self.scope),
@@ -34,12 +34,13 @@ impl Question {
         })
     }
 
-    /// The register that it is about.
+    /// The register to read.
     pub(crate) fn target(&self) -> Target {
         self.version.map_or(Target::Latest, Target::Version)
     }
 
-    /// What each drive that answers shows, by shard. All of them are waited for.
+    /// Queries all drives and waits for all of them. Returns the views of those that reply, by
+    /// shard.
     pub(crate) async fn views(
         &self,
         drives: &Arc<SetDrives>,
@@ -58,8 +59,8 @@ impl Question {
         Ok(views)
     }
 
-    /// What all drives together say of the key, or of one version of it; nothing is resolved. Of a version it
-    /// is told when it is gone, too; of a key that is the same as nothing.
+    /// Evaluates the replies of all drives, and resolves nothing. For a given version, the result
+    /// may be a tombstone. For the latest version, a deleted key counts as absent.
     pub(crate) async fn judged(&self, drives: &Arc<SetDrives>) -> Result<Judgement, StoreError> {
         let mut answers = vec![Answer::None; usize::from(drives.n())];
         for (shard, view) in self.views(drives).await? {
@@ -72,7 +73,8 @@ impl Question {
     }
 }
 
-/// Fails when the drive says that the caller's view of the bucket, or of the set, is old: the request starts again.
+/// Fails if the drive refused the caller's bucket stamp or set epoch. The caller then retries the
+/// whole request.
 pub(crate) fn check_scope(error: &DriveError) -> Result<(), StoreError> {
     match error {
         DriveError::Refused {

@@ -1,19 +1,20 @@
-//! Why drives did not do what they were asked, told apart: so that no text calls a drive missing that was outbid or busy.
+//! Classifies the failures of drives, so that no error message calls a drive missing when it was
+//! only busy or had promised a higher ballot.
 
 use holdfast_drive_api::DriveError;
 use holdfast_register::Refusal;
 use holdfast_types::ErrorClass;
 
-/// What came back instead, from any drive.
+/// The kinds of failure that at least one drive has returned.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Reasons {
-    /// There is no room.
+    /// A drive has no free space.
     pub(crate) full: bool,
-    /// Silence, or a failure.
+    /// A drive did not reply, or failed for a reason not listed here.
     pub(crate) absent: bool,
-    /// Too much to do.
+    /// A drive is overloaded.
     pub(crate) busy: bool,
-    /// Another write of the key was ahead.
+    /// Another write of the key had a higher ballot.
     pub(crate) outbid: bool,
     /// An uploaded shard is gone: its drive restarted, or another write replaced its entry.
     pub(crate) upload_lost: bool,
@@ -22,7 +23,7 @@ pub(crate) struct Reasons {
 }
 
 impl Reasons {
-    /// Takes an answer into account.
+    /// Records a drive's error.
     pub(crate) fn note(&mut self, error: &DriveError) {
         match error {
             DriveError::Refused { refusal: Refusal::UploadLost, .. } => self.upload_lost = true,
@@ -36,7 +37,8 @@ impl Reasons {
         }
     }
 
-    /// Why there were too few when every drive is there; `None` when one is not.
+    /// Describes the contention or overload that prevented a quorum. `None` if there was neither,
+    /// or if a drive was absent or full.
     pub(crate) const fn crowd(self) -> Option<&'static str> {
         match self {
             Self { full: true, .. } | Self { absent: true, .. } => None,

@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 
 use super::{SetDrives, health_view::HealthEvent, members::Places};
 
-/// News about the drives of a set.
+/// An observation about a set's drives, which a request sends to the set's actor.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) enum SetReport {
@@ -42,9 +42,9 @@ pub(crate) enum SetReport {
     },
     /// A membership, which may be newer than the known one.
     Membership(SetLayout),
-    /// An epoch whose membership no drive has, because its issuer is gone.
+    /// An epoch that a drive has named. No drive may have its membership, if its issuer is gone.
     Epoch(SetEpoch),
-    /// Where drives are.
+    /// The current node and path of drives.
     Places(Arc<Places>),
     /// Dropped when all earlier reports are in the published view.
     Flush(oneshot::Sender<()>),
@@ -85,12 +85,12 @@ impl SetDrives {
         }
     }
 
-    /// Reports what a reply shows of its drive's health. Returns whether that was news.
+    /// Reports what a reply shows of its drive's health. Returns whether that changes the view.
     pub(crate) fn learn(&self, slot: usize, result: &DriveResult) -> bool {
         self.observe(slot, HealthEvent::of(result))
     }
 
-    /// Reports an event if it is news, and returns whether it was.
+    /// Reports an event if it changes the view, and returns whether it does.
     pub(super) fn observe(&self, slot: usize, event: HealthEvent) -> bool {
         let view = self.health.view();
         let is_news = view.after(slot, event) != view;
@@ -105,13 +105,13 @@ impl SetDrives {
         self.report(SetReport::Stuck { slots: slots.collect(), why });
     }
 
-    /// Takes in where drives are. Requests go there when this returns.
+    /// Records the node and path of drives. Requests go there when this returns.
     pub(crate) async fn locate(&self, places: &Arc<Places>) {
         self.report(SetReport::Places(places.clone()));
         self.flush_reports().await;
     }
 
-    /// Takes in a membership if it is newer. Requests use it when this returns.
+    /// Adopts a membership if it is newer. Requests use it when this returns.
     pub(crate) async fn learn_membership(&self, set: &SetLayout) {
         if set.epoch > self.members.now().set.epoch {
             self.report(SetReport::Membership(set.clone()));
@@ -119,7 +119,7 @@ impl SetDrives {
         }
     }
 
-    /// Takes in an epoch without its membership.
+    /// Adopts an epoch without its membership.
     pub(super) async fn learn_epoch(&self, epoch: SetEpoch) {
         self.report(SetReport::Epoch(epoch));
         self.flush_reports().await;

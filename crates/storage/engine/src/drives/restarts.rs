@@ -1,4 +1,4 @@
-//! Writes shortly after a drive has restarted.
+//! Tracks restarts of a set's drives, because writes need an extra read shortly after one.
 //!
 //! Ballots are ahead of the clocks then, so a writer's first one can be below the key's previous
 //! write. If another drive stops at that moment, the replies look as if the new write had been
@@ -36,7 +36,8 @@ impl Restarts {
         Self { clock, open_counts: Mutex::default(), recent_until_micros: AtomicU64::new(0) }
     }
 
-    /// A new process does not know when earlier restarts happened, and treats them as recent.
+    /// Notes a restart if `count` has risen. A new process does not know when earlier restarts
+    /// happened, and treats them as recent.
     pub(crate) fn note_open_count(&self, drive: DriveId, count: u64) {
         let mut counts = self.open_counts.lock();
         let known = counts.entry(drive).or_insert(1);

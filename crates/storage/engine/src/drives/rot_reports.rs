@@ -1,5 +1,6 @@
-//! Telling drives about shards that could not be read, so that rot is recorded and healed. The drive
-//! looks for itself (`Verify`); a report that is lost costs nothing, for the next reader tells again.
+//! Notifies drives of shards that a reader could not read, so that corruption is recorded and
+//! healed. The drive checks the shard itself (`Verify`). A lost report does no harm, because the
+//! next reader sends another.
 
 use std::sync::Arc;
 
@@ -12,10 +13,10 @@ use crate::task;
 
 use super::{SetDrives, health::Wait, placement::Route};
 
-/// Reports under way of one set. A drive full of rot is told shard by shard as it answers.
+/// The most reports in flight for one set, so that a badly corrupt drive is not flooded with them.
 const REPORTS_MAX: usize = 64;
 
-/// Reports to the drives of one set, bounded.
+/// The permits for the reports to one set's drives.
 pub(crate) struct RotReports(Arc<Semaphore>);
 
 impl Default for RotReports {
@@ -32,14 +33,14 @@ pub(crate) struct Suspected {
     pub(crate) shard: u8,
 }
 
-/// Whether a failure to read a shard says something of the shard, rather than of its drive.
+/// Whether a failed read points to a corrupt or missing shard, rather than to a failed drive.
 pub(crate) fn tells_of_rot(error: &DriveError) -> bool {
     matches!(error.class(), ErrorClass::Damaged | ErrorClass::NotFound)
 }
 
 impl Suspected {
-    /// Tells the drive that its shard could not be read. Does not wait; beyond [`REPORTS_MAX`] under way
-    /// nothing is told.
+    /// Notifies the drive that its shard could not be read, without waiting. The report is dropped
+    /// if [`REPORTS_MAX`] are in flight.
     pub(crate) fn report(self, drives: &Arc<SetDrives>, scope: BucketStamp, route: &Route) {
         let Ok(permit) = drives.rot_reports.0.clone().try_acquire_owned() else { return };
         let Self { version, operation, shard } = self;
@@ -54,7 +55,8 @@ impl Suspected {
         let drives = drives.clone();
         let key = route.key.clone();
         task::detach(async move {
-            // Past the drive's own queue: a look at a shard takes its time, and is no sign of illness.
+            // This bypasses `SetDrives::send`: a check is slow, which must not affect the drive's
+            // health.
             let request = vec![(drives.slot(slot).drive, DriveRequest::Verify(verify))];
             let call = drives.node_of(slot).call(drives.deadline(Wait::Call), request);
             let answers = tokio::time::timeout(drives.deadline(Wait::Carrier), call).await;

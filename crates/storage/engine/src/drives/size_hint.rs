@@ -1,15 +1,16 @@
 //! [`SizeHint`]: predicts from a set's last GETs whether the next one is for a medium object.
 //!
-//! The shards of such an object come with the drives' replies, but a read quorum has too few of
-//! them. Asking k drives at once saves a round. For any other object it wastes their work, so the
-//! prediction is made only while about three of four GETs are for medium objects.
+//! A *medium* object has inline shards, which come with the drives' replies, but needs more of them
+//! than a read quorum returns. Querying k drives at once saves a round. For any other object it
+//! wastes their work, so the prediction is made only while about three of four GETs are for medium
+//! objects.
 
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 
 /// A medium object adds one to the score, up to this.
 const SCORE_MAX: u8 = 8;
 
-/// Any other result takes this much away.
+/// Any other result subtracts this from the score.
 const PENALTY: u8 = 3;
 
 /// The prediction for one set. It affects only the cost of a read.

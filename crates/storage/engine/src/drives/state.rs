@@ -18,13 +18,13 @@ use super::{
     report::SetReport,
 };
 
-/// What one process knows of a set's drives.
+/// The set actor's own copy of the membership and drive health.
 pub(crate) struct SetState {
     roll: Arc<Roll>,
     health: HealthView,
-    /// By slot: since when its drive is away.
+    /// By slot, the time since which the drive has been away.
     away_since: [Option<Instant>; DRIVES_MAX as usize],
-    /// The slots that name a liveness probe in progress.
+    /// The first slot of each liveness probe in progress.
     probed: HolderMask,
     changes: MembershipChanges,
 }
@@ -89,8 +89,8 @@ impl SetState {
         (last - first >= probe_every).then(|| last + 2 * probe_every)
     }
 
-    /// A node that finds more drives stuck than the set can miss was most likely paused itself.
-    /// Counting them all as down would refuse writes that they are about to take.
+    /// Marks drives as stuck, but only while fewer than f are down. A node that finds more was most
+    /// likely paused itself, and would otherwise refuse writes that the drives are about to accept.
     fn mark_stuck(&mut self, drives: &SetDrives, slots: &[usize], why: &str) {
         for &slot in slots {
             if self.health.down_count() >= drives.quorum.away() {

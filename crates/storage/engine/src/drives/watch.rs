@@ -13,7 +13,7 @@ use crate::task;
 
 use super::{SetDrives, health::Wait, health_view::HealthEvent};
 
-/// Asks the drives that are up whether they still serve and which are slow, without waiting.
+/// Starts queries of the drives that are up, to see whether they still serve and which are slow.
 pub(crate) fn survey(drives: &Arc<SetDrives>) {
     let mut nodes: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for slot in (0..usize::from(drives.n())).filter(|slot| !drives.health.is_down(*slot)) {
@@ -26,7 +26,7 @@ pub(crate) fn survey(drives: &Arc<SetDrives>) {
 
 async fn survey_node(drives: Arc<SetDrives>, slots: Vec<usize>) {
     let batch = slots.iter().map(|slot| (drives.slot(*slot).drive, DriveRequest::Facts));
-    // The reply does not show that a drive is well: facts come at once, however slow the device is.
+    // A prompt reply does not prove that a drive is healthy, because facts need no device I/O.
     let call = drives.node_of(slots[0]).call(drives.deadline(Wait::Call), batch.collect());
     let answers = tokio::time::timeout(drives.deadline(Wait::Carrier), call).await;
     for (slot, answer) in slots.into_iter().zip(answers.unwrap_or_default()) {
@@ -42,11 +42,11 @@ async fn survey_node(drives: Arc<SetDrives>, slots: Vec<usize>) {
     }
 }
 
-/// Asks the drives that are down whether they are back. The view shows the result on return.
+/// Checks whether the drives that are down are back. The view shows the result on return.
 pub(crate) async fn probe(drives: &SetDrives) {
     let timeout = drives.knobs.probe_every;
     let down = (0..usize::from(drives.n())).filter(|slot| drives.health.is_down(*slot));
-    // All at once: drives that hang must not keep one that is back from serving.
+    // Probe concurrently, so that hung drives do not delay one that is back.
     let ask = |slot: usize| {
         let request = vec![(drives.slot(slot).drive, DriveRequest::Facts)];
         let answer = tokio::time::timeout(timeout * 2, drives.node_of(slot).call(timeout, request));
