@@ -1,4 +1,4 @@
-//! [`Engine`]: builds the components and starts what goes on in the background.
+//! [`Engine`]: builds the components and starts the background work.
 
 use std::sync::Arc;
 
@@ -30,21 +30,21 @@ use crate::{
     set::{documents::LayoutChange, membership::Membership, sets::Sets},
 };
 
-/// What an engine is made of.
+/// The inputs of [`Engine::new`].
 pub struct EngineConfig {
     /// The sets and their drives.
     pub layout: Arc<Layout>,
-    /// The way to each node, by its index in the layout.
+    /// The connection to each node, by its index in the layout.
     pub nodes: Vec<Arc<dyn Node>>,
     /// Called once for each node that a later layout adds.
     pub connect: Arc<Connect>,
-    /// The node this process is, if it has drives: asked first.
+    /// This process's own node, if it has drives. Reads prefer its drives.
     pub local: Option<NodeIndex>,
-    /// Time.
+    /// The source of wall time and monotonic time.
     pub clock: Arc<dyn Clock>,
-    /// Chance.
+    /// The source of randomness.
     pub random: Arc<dyn Random>,
-    /// What can be tuned.
+    /// Timeouts and limits.
     pub knobs: Knobs,
     /// A level that the cluster is known to have reached.
     pub level: ClusterLevel,
@@ -52,21 +52,21 @@ pub struct EngineConfig {
     pub runner: Arc<WorkerRunner>,
 }
 
-/// Objects across drives, by component.
+/// The components that store objects across drives.
 pub struct Engine {
-    /// What clients ask for.
+    /// Serves the requests of clients.
     pub store: Arc<Store>,
     /// The keys of encrypted objects. It has no root key until it is configured.
     pub keys: Arc<KeyRing>,
-    /// Who is in the sets, and how that changes.
+    /// Reports and changes the memberships of the sets.
     pub membership: Arc<Membership>,
-    /// What the drives list as work: finishing writes, healing, purging.
+    /// The resolver, healer and purger, which work through the drives' pending items.
     pub workers: Arc<Workers>,
-    /// Drives that get all they should hold.
+    /// The rebuilds of new drives.
     pub rebuilds: Arc<Rebuilds>,
     /// The regular comparison of each set's drives.
     pub comparisons: Arc<Comparisons>,
-    /// Versions that nobody can restore.
+    /// The versions that have too few shards to be restored.
     pub quarantine: Arc<Quarantine>,
     /// The scrub of every drive.
     pub scrubs: Scrubs,
@@ -74,7 +74,7 @@ pub struct Engine {
     pub moves: Arc<Moves>,
     /// The events of bucket notifications. It delivers none until it is started.
     pub feed: Arc<Feed>,
-    /// What operators see.
+    /// Status reports for operators.
     pub overview: Overview,
 }
 
@@ -85,8 +85,8 @@ impl Engine {
         self.membership.sets.cache.stats()
     }
 
-    /// Builds the components and, when the knobs say so, starts the background. Must be called
-    /// within a tokio runtime.
+    /// Builds the components, and starts the background work if [`Knobs::background`] is set. Must
+    /// be called within a tokio runtime.
     #[must_use]
     pub fn new(config: EngineConfig) -> Arc<Self> {
         let EngineConfig { layout, nodes, connect, local, clock, random, knobs, level, runner } =
@@ -164,7 +164,7 @@ impl Engine {
         self.membership.sets.seams.runner.start(worker);
     }
 
-    /// Takes in a layout from a peer or a file. Its new nodes and sets can be used at once, and an
+    /// Adopts a layout from a peer or a file. Its new nodes and sets can be used at once, and an
     /// older layout changes nothing. Must be called within a tokio runtime.
     pub fn adopt_layout(&self, layout: &Layout) {
         self.membership.sets.adopt(layout);
@@ -206,7 +206,7 @@ impl Engine {
         }
     }
 
-    /// The handling of sets that are gone for good.
+    /// The handling of sets that are permanently lost.
     #[must_use]
     pub fn lost_sets(&self) -> LostSets {
         LostSets { sets: self.membership.sets.clone(), buckets: self.store.buckets.clone() }
@@ -218,7 +218,7 @@ impl Engine {
         self.membership.sets.registry_index()
     }
 
-    /// Stores and adopts what `change` makes of the newest layout, by a conditional write. A new
+    /// Applies `change` to the newest layout in a conditional write, and adopts the result. A new
     /// map starts a move. The caller checks the cluster level.
     ///
     /// # Errors

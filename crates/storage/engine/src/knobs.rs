@@ -1,56 +1,57 @@
-//! What can be tuned without changing what is promised.
+//! [`Knobs`]: the timeouts and limits that can be tuned without affecting any guarantee.
 
 use std::time::Duration;
 
 use holdfast_types::limits;
 
-/// Knobs of an engine; the defaults serve.
+/// The timeouts and limits of an engine. The defaults work without tuning.
 #[derive(Clone, Debug)]
 pub struct Knobs {
     /// Deadline of one call to a node.
     pub call: Duration,
-    /// A node that has not answered for this long is asked for a word; if nothing at all comes from it for as long again, its
-    /// drives count as down until they answer a probe. Far above a busy node's pauses, far below [`Self::stuck_after`].
+    /// A node that has not replied for this long gets a liveness probe. If it sends nothing for as
+    /// long again, its drives count as down until they reply to a probe. This is far above the
+    /// pauses of a busy node, and far below [`Self::stuck_after`].
     pub silent_after: Duration,
-    /// A late drive that makes no progress for this long counts as down until it answers a probe.
-    /// Below [`Self::call`]: writers that come later are not held up by a node that hangs.
+    /// A late drive that makes no progress for this long counts as down until it replies to a
+    /// probe. It is below [`Self::call`], so that a hung node does not delay later writers.
     pub stuck_after: Duration,
-    /// How long an answer waits beyond the write quorum for the other drives.
+    /// How long a write that has enough holders waits for the remaining drives.
     pub ack_grace: Duration,
-    /// Settle messages leave within this time of the choice. Below [`limits::SETTLE_MICROS`].
+    /// Settles are collected into a batch for this long. At most [`limits::SETTLE_MICROS`].
     pub settle_every: Duration,
-    /// What was chosen is settled without the drives that have not answered for this long since. Below
-    /// [`Self::resolve_after`]: nobody else needs to settle it.
+    /// A chosen entry is settled without the drives that have not replied for this long. It is
+    /// below [`Self::resolve_after`], so that the resolver is not needed.
     pub settle_without: Duration,
-    /// What the drives have held unsettled for this long is resolved.
+    /// Entries that stay unsettled for this long are resolved.
     pub resolve_after: Duration,
-    /// How long a reader gives a young writer before it resolves what it left open.
+    /// How long a reader waits for the writer of an open entry before it resolves the entry.
     pub young_writer: Duration,
-    /// How often a drive known to be down is asked whether it is back.
+    /// How often a drive that is down is probed.
     pub probe_every: Duration,
-    /// How often the drives are asked whether they are slow.
+    /// How often the drives that are up are checked for being slow or closed.
     pub survey_every: Duration,
     /// How often a background worker looks for work when it found none.
     pub pending_every: Duration,
-    /// How often a node looks for buckets that its drives hold something of and that are deleted.
+    /// How often a node checks its drives for data of deleted buckets.
     pub buckets_every: Duration,
     /// Tombstones older than this may be purged.
     pub tombstone_age: Duration,
-    /// A stream that moves no byte for this long is dead.
+    /// A stream that transfers no byte for this long counts as dead.
     pub stream_idle: Duration,
-    /// A drive's answer to a read is late when it takes longer than 98 of 100 took before, and at least
-    /// this long: then a spare is asked as well.
+    /// A reply to a read is late if it takes longer than 98 % of recent replies, and at least this
+    /// long. A spare drive is then queried as well.
     pub hedge_min: Duration,
-    /// The same while too few answers were seen to tell.
+    /// The time after which a reply is late, while there are too few samples for a percentile.
     pub hedge_unknown: Duration,
-    /// A read's pins last this long when nobody renews them: when its node is gone.
+    /// A read's pins expire after this time unless they are renewed, for example if its node dies.
     pub pin_lease: Duration,
-    /// A client that does not take a stripe within this time is slow or pauses: nothing is read ahead for it any more.
-    /// One that sends nothing for as long makes way for others.
+    /// A client that does not take a stripe within this time counts as paused, and gets no more
+    /// read-ahead. An upload that sends nothing for as long makes way for others.
     pub client_pause: Duration,
-    /// Bytes of bodies and shards in memory over all requests.
+    /// The limit on the bytes of bodies and shards in memory, over all requests.
     pub body_bytes_max: usize,
-    /// What the window of a shard stream holds beyond two chunks of the usual size.
+    /// The bytes that the window of a shard stream holds beyond two chunks of the usual size.
     pub extra_window_bytes: u64,
     /// Stripes from this size on go to the client block by block. A smaller first stripe is read
     /// whole before the response begins, so that its failure is an error status.
@@ -59,19 +60,20 @@ pub struct Knobs {
     pub read_cache_bytes: u64,
     /// How many streamed reads, and how many uploads, may wait to start; more are refused at once.
     pub streams_waiting_max: usize,
-    /// This node's share of the streamed uploads that a peer accepts. More wait here in turns.
+    /// This node's share of the streamed uploads that a peer accepts. Further uploads queue here.
     pub peer_uploads_max: usize,
-    /// Bytes in memory of bodies whose lost shards are made anew.
+    /// The limit on the memory of bodies whose lost shards are being reconstructed.
     pub restored_bytes_max: usize,
-    /// Registers that a rebuild works on at once while clients ask for nothing.
+    /// The number of registers that a rebuild works on at once while there are no client requests.
     pub rebuilt_at_once: usize,
     /// The parts of an object that were re-encoded in this time are committed together. It limits
     /// the work that a crash repeats, and the space that both encodings take.
     pub reencode_batch: Duration,
-    /// Writes whose client has its answer and that are still waiting for some drives. What is over this,
-    /// or over [`Self::straggler_bytes_max`], is cut off: those drives get repair records.
+    /// The most writes that were acknowledged and still wait for some drives. Beyond this or
+    /// [`Self::straggler_bytes_max`], a write cancels its calls, and those drives get repair
+    /// records.
     pub stragglers_max: usize,
-    /// Bytes of shards on their way to such drives.
+    /// The limit on the bytes of shards in flight to such drives.
     pub straggler_bytes_max: usize,
     /// Registers that one window of a move between pools scans, over all source sets.
     pub window_registers: usize,
@@ -82,15 +84,15 @@ pub struct Knobs {
     pub frozen_key_bytes: u64,
     /// The least work, in bytes, that a mover offers to other nodes as one task.
     pub move_task_bytes: u64,
-    /// Whether the healer, the resolver, the purger and the mover run.
+    /// Whether background work runs, such as the healer, the resolver, the purger and the mover.
     pub background: bool,
 }
 
 impl Knobs {
-    /// What the components rely on, whoever tuned them.
+    /// Checks the relations between the knobs that the components rely on.
     ///
     /// # Panics
-    /// When one of the inequalities above does not hold.
+    /// If one of them does not hold.
     pub(crate) fn check(&self) {
         assert!(
             self.silent_after <= self.stuck_after,

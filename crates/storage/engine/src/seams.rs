@@ -1,4 +1,5 @@
-//! The ways by which every part of an engine reaches the world, and what can be tuned.
+//! [`Seams`]: the engine's interfaces to nodes, time and randomness, which tests can replace, and
+//! the other values that all its components share.
 
 use std::{ops::Deref, sync::Arc};
 
@@ -12,10 +13,10 @@ use holdfast_types::{
 
 use crate::{knobs::Knobs, latest::Latest};
 
-/// Opens the way to a node that a newer layout has added.
+/// Creates the connection to a node that a newer layout has added.
 pub type Connect = dyn Fn(NodeIndex, &NodeSpec) -> Arc<dyn Node> + Send + Sync;
 
-/// The way to each node, by its index in the layout. Clones see the nodes that are added later.
+/// The connection to each node, by its index in the layout. Clones see nodes that are added later.
 #[derive(Clone)]
 pub(crate) struct NodeTable(Arc<Latest<Vec<Arc<dyn Node>>>>);
 
@@ -42,7 +43,7 @@ impl Deref for NodeTable {
     }
 }
 
-/// What all parts of an engine share.
+/// The interfaces and settings that all components of an engine share.
 #[derive(Clone)]
 pub(crate) struct Seams {
     pub(crate) nodes: NodeTable,

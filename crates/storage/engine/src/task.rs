@@ -1,4 +1,4 @@
-//! The one place where the engine starts tasks.
+//! The one place where the engine starts tasks, and helpers for the runtime's clock.
 
 use std::{
     future::{Future, poll_fn},
@@ -19,7 +19,7 @@ pub(crate) fn after(wait: Duration) -> Instant {
     tokio::time::sleep(wait).deadline()
 }
 
-/// How long until `at`; nothing when it has passed.
+/// How long until `at`, or zero if it has passed.
 pub(crate) fn until(at: Instant) -> Duration {
     at.saturating_duration_since(after(Duration::ZERO))
 }
@@ -51,7 +51,8 @@ impl<T: Send + 'static> TaskGroup<T> {
     pub(crate) async fn next(&mut self) -> Option<T> {
         match Self::output(self.0.join_next().await?) {
             Some(output) => Some(output),
-            // The runtime is shutting down. The caller must not take the task for finished.
+            // The runtime is shutting down. The caller must not conclude that the task has
+            // finished.
             None => std::future::pending().await,
         }
     }
@@ -100,12 +101,12 @@ impl ReusedTimer {
     }
 }
 
-/// Runs `future` on the runtime, its outcome unheeded.
+/// Runs `future` in a task that nothing waits for.
 pub(crate) fn detach(future: impl Future<Output = ()> + Send + 'static) {
     tokio::spawn(future.in_current_span());
 }
 
-/// Whether there is a runtime to run anything on: at the end of a process there may be none.
+/// Whether a runtime is available for new tasks. There may be none while the process exits.
 pub(crate) fn is_possible() -> bool {
     tokio::runtime::Handle::try_current().is_ok()
 }
@@ -118,8 +119,8 @@ pub(crate) async fn heavy<T: Send + 'static>(work: impl FnOnce() -> T + Send + '
     }
 }
 
-/// Lets calls that are under way run to their end, their answers unheeded: a call once sent is never
-/// cancelled half-way by a client that hangs up.
+/// Lets calls in flight complete in the background and discards their replies, so that a client
+/// that disconnects does not cancel a call halfway.
 pub(crate) fn drain<F>(mut calls: FuturesUnordered<F>)
 where
     F: Future + Send + 'static,
