@@ -12,12 +12,24 @@
 //!         --Grace---> as Wait, until a timer expires --> on_grace
 //!         --Done----> the caller responds; a task waits for stragglers, then sends Settle
 //! ```
+//!
+//! Every machine runs in this one loop, so that all of them treat bucket stamps, set epochs and
+//! late drives alike. Some callers add to it:
+//!
+//! | Caller | Addition | Fields |
+//! |---|---|---|
+//! | a read | gets inline shards, and gives up on late drives early | `read` |
+//! | a write | supplies its own entry and shards | `staged` |
+//! | a client's write | is authorized again when the bucket changes | `staged.draft.client` |
+//! | a mover | shares a promise with the other copies of its key | `batched` |
+//! | a write with a note | holds Settle back until its event is in the feed | `event_stored` |
+//!
+//! `coordinator_state` has the parts of the state, and `explain` turns a failure into an error.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use holdfast_drive_api::{
-    Accept, DriveError, DriveReply, DriveRequest, DriveResult, InlineShard, Prepare, Read, Scope,
-    ShardSource,
+    Accept, DriveReply, DriveRequest, DriveResult, Prepare, Read, ShardSource,
 };
 use holdfast_engine_api::{StoreError, waits};
 use holdfast_register::{
@@ -25,34 +37,26 @@ use holdfast_register::{
     bucket::FollowedBucket,
 };
 use holdfast_types::{
-    Ballot, BucketStamp, Drawn, Entry, ErrorClass, HybridTime, Keyspace, OperationId, SetEpoch,
-    ShardIndex, VersionId,
+    Ballot, BucketStamp, Entry, Keyspace, OperationId, ShardIndex, VersionId,
     sabotage::{Bug, planted},
 };
 use tokio::time::Instant;
 
 use crate::{
     body::{data::Data, restore::Restored, stored::RegisterAt},
-    drives::{
-        SetDrives, describe, health::Wait, liveness, messages::Calls, placement::Route,
-        reasons::Reasons,
-    },
+    drives::{SetDrives, health::Wait, liveness, placement::Route},
     task,
 };
 
 use super::{
-    Set, copy_batch::BatchedWrite, draft::Reconsider, settler::Chosen, spare_shards::SpareShards,
+    Set,
+    coordinator_state::{BallotState, DriveFailures, ReadState, RoundState},
+    copy_batch::BatchedWrite,
+    draft::Reconsider,
+    settler::Chosen,
+    spare_shards::SpareShards,
     staged::Staged,
 };
-
-/// The limit on the wait between ballots doubles up to this many times.
-const BACKOFF_DOUBLINGS_MAX: u32 = 6;
-
-/// The limit on the wait between ballots before it is doubled: about one round trip with its flush.
-const BACKOFF_MICROS: u64 = 2_000;
-
-/// The longest wait between ballots.
-const BACKOFF_MICROS_MAX: u64 = 500_000;
 
 /// The round number of Install requests, whose replies the machine does not get.
 const INSTALL_ROUND: u32 = u32::MAX;
@@ -68,55 +72,17 @@ pub(crate) enum Pause<O> {
 /// One machine and its exchange with the drives.
 pub(crate) struct QuorumCoordinator<M: Machine> {
     pub(super) set: Set,
+    pub(super) route: Route,
     pub(crate) machine: M,
+    pub(super) bucket: FollowedBucket<StoreError>,
+    pub(super) ballots: BallotState,
+    rounds: RoundState,
+    pub(super) failures: DriveFailures,
+    pub(super) read: ReadState,
     /// The writer's own entry and shards, for commands that refer to them.
     pub(crate) staged: Option<Arc<Staged>>,
-    /// The inline shards that came with the replies, if they were requested.
-    pub(crate) inline: Vec<InlineShard>,
-    pub(super) bucket: FollowedBucket<StoreError>,
-    /// The set epoch of all commands under the current ballot. A promise under an older epoch must
-    /// not back an Accept under a newer one.
-    pub(super) epoch: SetEpoch,
-    /// When the current ballot was picked, in microseconds on the monotonic clock.
-    drawn_at: u64,
-    /// How far ahead of the clock the next ballot is picked, so that it is still the newest after
-    /// its destination was recorded.
-    lead_micros: u64,
-    /// Every ballot is picked above this time.
-    pub(super) floor: HybridTime,
     /// Set for a mover's write to a version, which gets its ballots from the key's batches.
     pub(super) batched: Option<Box<BatchedWrite>>,
-    /// Whether any ballot so far had to be far ahead of the clock. Requests then carry this flag,
-    /// so that drives accept the ballot (INV-REG-7).
-    ahead_of_clock: bool,
-    pub(super) route: Route,
-    wants_inline: bool,
-    /// An entry that drives only confirm in their replies to a Read.
-    pub(super) known: Option<Box<Entry>>,
-    /// A later reply counts as silence, as long as the machine can still query other drives.
-    timeout: Option<Duration>,
-    /// Whether stuck drives count as silent if the other drives are enough for another attempt.
-    leaves_stuck: bool,
-    calls: Calls,
-    round: Round,
-    /// Replies that the machine has not seen yet. It gets them one by one, and each resulting step
-    /// is carried out before the next reply.
-    replies: VecDeque<(Round, u8, Reply)>,
-    unheard: HolderMask,
-    /// The drive that replied last.
-    heard_last: Option<u8>,
-    asked: HolderMask,
-    /// The drives that refused a ballot because it was below the ceiling of their restart.
-    restarted: HolderMask,
-    /// The drives that had no space.
-    pub(super) full: HolderMask,
-    /// The drives that stored the chosen entry through Install.
-    installed: HolderMask,
-    grace_at: Option<Instant>,
-    pub(super) failures: Vec<(usize, String)>,
-    /// The newest set epoch that drives named.
-    pub(super) outdated: Option<SetEpoch>,
-    pub(super) reasons: Reasons,
     /// The operation whose event this coordinator has stored.
     pub(super) event_stored: Option<OperationId>,
 }
@@ -125,34 +91,15 @@ impl<M: Machine> QuorumCoordinator<M> {
     pub(crate) fn new(set: &Set, scope: BucketStamp, route: &Route, machine: M) -> Self {
         Self {
             set: set.clone(),
-            machine,
-            staged: None,
-            inline: Vec::new(),
-            bucket: FollowedBucket::new(scope),
-            epoch: set.drives.members.epoch(),
-            outdated: None,
-            drawn_at: 0,
-            lead_micros: 0,
-            floor: HybridTime(0),
-            batched: None,
-            ahead_of_clock: false,
             route: route.clone(),
-            wants_inline: false,
-            known: None,
-            timeout: None,
-            leaves_stuck: false,
-            calls: Calls::default(),
-            round: Round(0),
-            replies: VecDeque::new(),
-            unheard: HolderMask::default(),
-            heard_last: None,
-            asked: HolderMask::default(),
-            restarted: HolderMask::default(),
-            full: HolderMask::default(),
-            installed: HolderMask::default(),
-            grace_at: None,
-            failures: Vec::new(),
-            reasons: Reasons::default(),
+            machine,
+            bucket: FollowedBucket::new(scope),
+            ballots: BallotState::new(set.drives.members.epoch()),
+            rounds: RoundState::new(),
+            failures: DriveFailures::default(),
+            read: ReadState::default(),
+            staged: None,
+            batched: None,
             event_stored: None,
         }
     }
@@ -178,20 +125,16 @@ impl<M: Machine> QuorumCoordinator<M> {
         Self { staged: Some(staged), ..self }
     }
 
-    /// Configures a read: whether it wants inline shards, and when a reply counts as late.
-    pub(crate) fn reading(self, inline: bool, timeout: Duration) -> Self {
-        Self { wants_inline: inline, timeout: Some(timeout), ..self }
-    }
-
     /// For writers that can retry: waits for stuck drives only if the set cannot write without
     /// them.
-    pub(crate) fn leaving_stuck(self) -> Self {
-        Self { leaves_stuck: true, ..self }
+    pub(crate) fn leaving_stuck(mut self) -> Self {
+        self.rounds.leaves_stuck = true;
+        self
     }
 
     /// Sets the entry to write. With `may_begin_again`, this implies [`Self::leaving_stuck`].
     pub(crate) fn stage(&mut self, staged: Arc<Staged>, may_begin_again: bool) {
-        self.leaves_stuck = may_begin_again;
+        self.rounds.leaves_stuck = may_begin_again;
         self.staged = Some(staged);
     }
 
@@ -199,9 +142,9 @@ impl<M: Machine> QuorumCoordinator<M> {
     pub(super) fn needs_reshaping(&self) -> bool {
         self.staged.as_ref().is_some_and(|staged| {
             let is_lost =
-                self.reasons.upload_lost && matches!(staged.draft.data, Data::Uploaded(_));
+                self.failures.reasons.upload_lost && matches!(staged.draft.data, Data::Uploaded(_));
             // A shard's checksums name its drive, which may have been replaced.
-            let is_outdated = self.outdated.is_some() && staged.inline_shard_bytes() > 0;
+            let is_outdated = self.failures.outdated.is_some() && staged.inline_shard_bytes() > 0;
             is_lost || is_outdated || !staged.fits(&self.set.bodies, &self.route)
         })
     }
@@ -219,17 +162,17 @@ impl<M: Machine> QuorumCoordinator<M> {
     /// arrived, or no reply comes within `timeout`.
     pub(super) async fn collect_inline(&mut self, entry: &Entry, timeout: Duration) {
         let began = self.drives().clock.monotonic_micros();
-        let is_wanted = |shard: &&InlineShard| shard.operation == entry.operation;
-        self.unheard = self.replies.iter().fold(self.unheard, |rest, it| rest.without(it.1));
-        while self.inline.iter().filter(is_wanted).count() < entry.data_shards().into()
-            && !self.unheard.is_empty()
-            && let Some((_, results)) = self.calls.next_within(timeout).await
+        self.rounds.unheard =
+            self.rounds.replies.iter().fold(self.rounds.unheard, |rest, it| rest.without(it.1));
+        while self.read.inline_count(entry.operation) < entry.data_shards().into()
+            && !self.rounds.unheard.is_empty()
+            && let Some((_, results)) = self.rounds.calls.next_within(timeout).await
         {
             for (shard, result) in results {
-                self.heard_last = Some(shard);
-                self.unheard = self.unheard.without(shard);
+                self.rounds.heard_last = Some(shard);
+                self.rounds.unheard = self.rounds.unheard.without(shard);
                 if let Ok(DriveReply::View { inline, .. }) = result {
-                    self.inline.extend(inline);
+                    self.read.inline.extend(inline);
                 }
             }
         }
@@ -239,7 +182,7 @@ impl<M: Machine> QuorumCoordinator<M> {
 
     /// The addresses of the drives that have not replied yet, and of the one that replied last.
     fn late_drives(&self) -> Vec<String> {
-        let late = self.unheard.iter().chain(self.heard_last);
+        let late = self.rounds.unheard.iter().chain(self.rounds.heard_last);
         late.map(|shard| self.drives().place(self.slot(shard))).collect()
     }
 
@@ -263,15 +206,15 @@ impl<M: Machine> QuorumCoordinator<M> {
                     self.send(round, commands).await;
                     Step::Wait
                 }
-                Step::Wait => match self.replies.pop_front() {
-                    Some((round, shard, reply)) => self.reply(round, shard, reply),
+                Step::Wait => match self.rounds.next_reply() {
+                    Some((round, shard, reply)) => self.machine.on_reply(round, shard, reply),
                     None => self.hear(None).await,
                 },
                 Step::Grace => {
                     let grace = self.drives().knobs.ack_grace;
-                    let at = *self.grace_at.get_or_insert_with(|| task::after(grace));
-                    match self.replies.pop_front() {
-                        Some((round, shard, reply)) => self.reply(round, shard, reply),
+                    let at = *self.rounds.grace_at.get_or_insert_with(|| task::after(grace));
+                    match self.rounds.next_reply() {
+                        Some((round, shard, reply)) => self.machine.on_reply(round, shard, reply),
                         None => self.hear(Some(at)).await,
                     }
                 }
@@ -281,40 +224,28 @@ impl<M: Machine> QuorumCoordinator<M> {
         }
     }
 
+    /// Picks the next ballot, under the newest set epoch.
     async fn draw(&mut self, above: Ballot, attempt: u32) -> Ballot {
         if attempt > 1 {
-            // If a writer retries before its competitor can finish, they keep outbidding each
-            // other. The limit on the wait therefore grows with the time that the last ballot took.
-            let took = self.drives().clock.monotonic_micros().saturating_sub(self.drawn_at);
-            let doublings = (attempt - 1).min(BACKOFF_DOUBLINGS_MAX);
-            let most = (BACKOFF_MICROS << doublings)
-                .max(took * u64::from(attempt))
-                .min(BACKOFF_MICROS_MAX);
-            let wait = self.drives().random.next_u64() % most;
-            tokio::time::sleep(Duration::from_micros(wait)).await;
+            tokio::time::sleep(self.ballots.backoff(self.drives(), attempt)).await;
         }
-        if let Some(current) = self.outdated {
+        if let Some(current) = self.failures.outdated {
             self.drives().refresh(current).await;
         }
-        self.epoch = self.drives().members.epoch();
-        let lead = match self.lead_micros {
-            0 => HybridTime(0),
-            lead => HybridTime::from_micros(self.drives().clock.wall_micros() + lead),
-        };
-        let floor = above.time.max(lead).max(self.floor);
-        let Drawn { ballot, ahead_of_clock } = match &mut self.batched {
+        self.ballots.epoch = self.drives().members.epoch();
+        let floor = self.ballots.next_floor(self.drives(), above);
+        let drawn = match &mut self.batched {
             Some(batched) => {
                 let (drawn, epoch) =
                     Box::pin(batched.draw(&self.set, &self.route.key, floor)).await;
-                self.epoch = epoch;
+                self.ballots.epoch = epoch;
                 drawn
             }
             None => self.set.draw_above(floor),
         };
-        self.drawn_at = self.drives().clock.monotonic_micros();
-        self.ahead_of_clock |= ahead_of_clock;
-        assert!(ballot > above, "a ballot drawn above another is above it");
-        ballot
+        self.ballots.note_drawn(&self.set.drives, drawn);
+        assert!(drawn.ballot > above, "a ballot drawn above another is above it");
+        drawn.ballot
     }
 
     /// Sends a round in step with its batch. A round that the batch does not admit counts as
@@ -326,7 +257,9 @@ impl<M: Machine> QuorumCoordinator<M> {
             Ok(()) => self.send(round, commands).await,
             Err(promise) => {
                 let refused = Reply::Refused(Refusal::Promised { promise });
-                self.replies.extend(commands.iter().map(|it| (round, it.0, refused.clone())));
+                self.rounds
+                    .replies
+                    .extend(commands.iter().map(|it| (round, it.0, refused.clone())));
             }
         }
         batched.note_sent();
@@ -335,47 +268,35 @@ impl<M: Machine> QuorumCoordinator<M> {
 
     /// Sends a round's commands. A command whose shard is not available counts as unanswered.
     async fn send(&mut self, round: Round, commands: Vec<(u8, Command)>) {
-        assert!(round >= self.round, "late replies are told by the round that they answer");
-        if round != self.round {
-            self.unheard = HolderMask::default();
-        }
-        self.round = round;
-        self.grace_at = None;
+        self.rounds.begin(round);
         if let Some(reply) = self.follow_bucket(&commands).await {
-            return self.reply_unsent(&commands, &reply);
+            return self.rounds.reply_unsent(&commands, &reply);
         }
         if let Some(client) = self.recording_client() {
             Box::pin(self.record_destination(client, &commands)).await;
         }
         if self.bucket.refused().is_some() {
-            return self.reply_unsent(&commands, &Reply::Silent);
+            return self.rounds.reply_unsent(&commands, &Reply::Silent);
         }
         let mut restored = self.restore(&commands).await;
         let mut requests = Vec::with_capacity(commands.len());
         for (shard, command) in commands {
-            self.unheard = self.unheard.with(shard);
-            self.asked = self.asked.with(shard);
+            self.rounds.expect_reply(shard);
             if let Some(error) = restored.errors.remove(&shard) {
                 let reply = self.reply_of(shard, Err(error));
-                self.replies.push_back((round, shard, reply));
+                self.rounds.replies.push_back((round, shard, reply));
                 continue;
             }
             match self.request(shard, command, &restored) {
                 Some(request) => requests.push((shard, request)),
                 None => {
-                    self.failures.push((self.slot(shard), "its shard is not available".to_owned()));
-                    self.replies.push_back((round, shard, Reply::Silent));
+                    let why = "its shard is not available".to_owned();
+                    self.failures.messages.push((self.slot(shard), why));
+                    self.rounds.replies.push_back((round, shard, Reply::Silent));
                 }
             }
         }
-        self.set.drives.send(&self.route, round.0, requests, &mut self.calls);
-    }
-
-    fn reply_unsent(&mut self, commands: &[(u8, Command)], reply: &Reply) {
-        for (shard, _) in commands {
-            self.asked = self.asked.with(*shard);
-            self.replies.push_back((self.round, *shard, reply.clone()));
-        }
+        self.set.drives.send(&self.route, round.0, requests, &mut self.rounds.calls);
     }
 
     /// Switches to the newest bucket stamp that drives have named. A client's write is first
@@ -420,7 +341,7 @@ impl<M: Machine> QuorumCoordinator<M> {
             self.bucket.decided(Err(error));
         }
         let took = self.drives().clock.monotonic_micros().saturating_sub(began);
-        self.lead_micros = (2 * took).min(BACKOFF_MICROS_MAX);
+        self.ballots.note_delay(took);
     }
 
     /// Restores the shards that commands of a round need, if any do.
@@ -453,10 +374,7 @@ impl<M: Machine> QuorumCoordinator<M> {
     }
 
     fn request(&self, shard: u8, command: Command, restored: &Restored) -> Option<DriveRequest> {
-        let scope = Scope {
-            ahead_of_clock: self.ahead_of_clock,
-            ..self.drives().scope_at(self.bucket.stamp(), self.epoch)
-        };
+        let scope = self.ballots.scope(self.drives(), self.bucket.stamp());
         let key = self.route.key.clone();
         Some(match command {
             Command::Accept { version, entry, source } => {
@@ -486,7 +404,7 @@ impl<M: Machine> QuorumCoordinator<M> {
                 }))
             }
             Command::Prepare { ballot, since } => {
-                let inline = self.wants_inline;
+                let inline = self.read.wants_inline;
                 DriveRequest::Prepare(Box::new(Prepare {
                     scope,
                     key,
@@ -498,29 +416,33 @@ impl<M: Machine> QuorumCoordinator<M> {
             }
             Command::Read => {
                 let extent = self.machine.extent();
-                let known = self.known.as_ref().map(|entry| Box::new(entry.id()));
-                DriveRequest::Read(Read { scope, key, extent, inline: self.wants_inline, known })
+                let known = self.read.known.as_ref().map(|entry| Box::new(entry.id()));
+                DriveRequest::Read(Read {
+                    scope,
+                    key,
+                    extent,
+                    inline: self.read.wants_inline,
+                    known,
+                })
             }
         })
     }
 
     /// Waits for the next node's replies, at most until `grace_at`.
     async fn hear(&mut self, grace_at: Option<Instant>) -> Step<M::Outcome> {
-        let timeout = self.timeout.filter(|_| self.has_unasked());
+        let timeout = self.read.timeout.filter(|_| self.has_unasked());
         let heard = match grace_at.map(task::until).or(timeout) {
-            Some(wait) => self.calls.next_within(wait).await,
-            None if self.leaves_stuck => self.next_unless_stuck().await,
-            None => self.calls.next().await,
+            Some(wait) => self.rounds.calls.next_within(wait).await,
+            None if self.rounds.leaves_stuck => self.next_unless_stuck().await,
+            None => self.rounds.calls.next().await,
         };
         match heard {
             Some((round, results)) => self.take(round, results),
             None if grace_at.is_some() => return self.machine.on_grace(),
             None => {
                 // No reply came in time, so the drives that the machine waits for count as silent.
-                assert!(!self.unheard.is_empty(), "a machine waits only for commands it sent");
-                self.reasons.absent = true;
-                let silent = self.unheard.iter().map(|shard| (self.round, shard, Reply::Silent));
-                self.replies.extend(silent);
+                self.rounds.time_out();
+                self.failures.reasons.absent = true;
             }
         }
         Step::Wait
@@ -540,10 +462,10 @@ impl<M: Machine> QuorumCoordinator<M> {
             }
             let wait = if is_late { drives.deadline(Wait::Carrier) } else { task::until(late_at) };
             let heard = tokio::select! {
-                heard = self.calls.next_within(wait) => heard,
+                heard = self.rounds.calls.next_within(wait) => heard,
                 () = health_changed => continue,
             };
-            if heard.is_some() || self.calls.is_empty() {
+            if heard.is_some() || self.rounds.calls.is_empty() {
                 return heard;
             }
             is_late = true;
@@ -553,7 +475,7 @@ impl<M: Machine> QuorumCoordinator<M> {
     /// Whether some drive that is up has not been sent a command yet.
     fn has_unasked(&self) -> bool {
         let health = self.drives().health.view();
-        let is_unasked = |shard| !self.asked.has(shard) && !health.is_down(self.slot(shard));
+        let is_unasked = |shard| !self.rounds.asked.has(shard) && !health.is_down(self.slot(shard));
         self.drives().asked(&self.route).any(is_unasked)
     }
 
@@ -565,63 +487,48 @@ impl<M: Machine> QuorumCoordinator<M> {
         let is_stuck = |shard| {
             health.is_stuck(self.slot(shard)) || (is_late && health.is_down(self.slot(shard)))
         };
-        !self.unheard.is_empty() && self.unheard.iter().all(is_stuck) && drives.is_writable()
+        !self.rounds.unheard.is_empty()
+            && self.rounds.unheard.iter().all(is_stuck)
+            && drives.is_writable()
     }
 
+    /// Queues one node's results as replies for the machine.
     fn take(&mut self, round: u32, results: Vec<(u8, DriveResult)>) {
-        self.replies.reserve_exact(results.len());
+        self.rounds.replies.reserve_exact(results.len());
         for (shard, result) in results {
-            self.heard_last = Some(shard);
+            self.rounds.heard_last = Some(shard);
             let reply = self.reply_of(shard, result);
-            self.replies.push_back((Round(round), shard, reply));
+            self.rounds.replies.push_back((Round(round), shard, reply));
         }
     }
 
-    fn reply(&mut self, round: Round, shard: u8, reply: Reply) -> Step<M::Outcome> {
-        debug_assert!(self.asked.has(shard), "only drives that were asked reply");
-        if round == self.round {
-            self.unheard = self.unheard.without(shard);
-        }
-        self.machine.on_reply(round, shard, reply)
-    }
-
+    /// Converts a drive's result to a reply for the machine, and records what else it shows.
     fn reply_of(&mut self, shard: u8, result: DriveResult) -> Reply {
-        let error = match result {
-            Ok(DriveReply::Accepted(status)) => return Reply::Accepted(status),
-            Ok(DriveReply::View { mut view, inline }) => {
-                if let Some(known) = &self.known {
-                    view.restore_known(known);
+        match result {
+            Ok(DriveReply::Accepted(status)) => Reply::Accepted(status),
+            Ok(DriveReply::View { view, inline }) => self.read.reply_of(view, inline),
+            Ok(_) => Reply::Silent,
+            Err(error) => {
+                let reply = self.failures.note(shard, self.slot(shard), error);
+                if let Reply::Refused(refusal) = &reply {
+                    self.bucket.hear(refusal);
+                    self.follow_ceiling(shard, refusal);
                 }
-                self.inline.extend(inline);
-                return Reply::View(view);
+                reply
             }
-            Ok(_) => return Reply::Silent,
-            Err(error) => error,
-        };
-        self.failures.push((self.slot(shard), describe(&error)));
-        self.reasons.note(&error);
-        match error {
-            DriveError::Refused { refusal, .. } => {
-                self.bucket.hear(&refusal);
-                let is_ceiling = |it: &Ballot| *it == Ballot::ceiling(it.generation, it.time);
-                if let Some(ceiling) = refusal.winner().filter(is_ceiling)
-                    && !planted(Bug::CeilingIgnored)
-                {
-                    // The write may succeed without this drive, which would then go on refusing
-                    // every key until the clock reaches its ceiling.
-                    self.set.draw_above(ceiling.time);
-                    self.restarted = self.restarted.with(shard);
-                }
-                if let Refusal::SetOutdated { current } = refusal {
-                    self.outdated = self.outdated.max(Some(current));
-                }
-                Reply::Refused(refusal)
-            }
-            DriveError::Failed { class: ErrorClass::Full, .. } => {
-                self.full = self.full.with(shard);
-                Reply::Full
-            }
-            DriveError::Failed { .. } => Reply::Silent,
+        }
+    }
+
+    /// If a restarted drive refused a ballot below its ceiling, raises this process's next ballots
+    /// above that ceiling. The write may succeed without the drive, which would otherwise keep
+    /// refusing every key until the clock reaches its ceiling.
+    fn follow_ceiling(&mut self, shard: u8, refusal: &Refusal) {
+        let is_ceiling = |it: &Ballot| *it == Ballot::ceiling(it.generation, it.time);
+        if let Some(ceiling) = refusal.winner().filter(is_ceiling)
+            && !planted(Bug::CeilingIgnored)
+        {
+            self.set.draw_above(ceiling.time);
+            self.rounds.restarted = self.rounds.restarted.with(shard);
         }
     }
 
@@ -648,14 +555,14 @@ where
         let chosen = self.machine.settlement();
         if let Some(staged) = &self.staged
             && chosen.is_some_and(|chosen| chosen.operation == staged.draft.operation)
-            && !self.reasons.outbid
+            && !self.failures.reasons.outbid
         {
             staged.mark_stored();
         }
-        let is_waiting = self.machine.is_waiting() && !self.calls.is_empty();
-        let lacking = self.unheard.union(self.restarted);
+        let is_waiting = self.machine.is_waiting() && !self.rounds.calls.is_empty();
+        let lacking = self.rounds.unheard.union(self.rounds.restarted);
         let is_installable = |entry: &&Entry| {
-            (is_waiting || !self.restarted.is_empty())
+            (is_waiting || !self.rounds.restarted.is_empty())
                 && chosen.is_some_and(|chosen| chosen.operation == entry.operation)
                 && !self.owes_event()
         };
@@ -670,7 +577,7 @@ where
         let shard = self.staged.take().map_or(0, |staged| staged.inline_shard_bytes());
         let held = shard * usize::from(lacking.count());
         let Some(room) = self.set.bodies.admission.straggler(held) else {
-            self.calls.cut_off();
+            self.rounds.calls.cut_off();
             self.note();
             return;
         };
@@ -680,7 +587,7 @@ where
             self.note();
             // Shards in flight to even later drives use memory, so keep the permit until they
             // reply.
-            while self.calls.next().await.is_some() {}
+            while self.rounds.calls.next().await.is_some() {}
         });
     }
 
@@ -690,13 +597,14 @@ where
             if let Some(spare) = &mut spare {
                 self.install(spare);
             }
-            match self.calls.next_within(task::until(over)).await {
+            match self.rounds.calls.next_within(task::until(over)).await {
                 Some((INSTALL_ROUND, results)) => {
                     let is_whole = |result: &DriveResult| {
                         matches!(result, Ok(DriveReply::Accepted(ShardStatus::Present)))
                     };
                     let whole = results.iter().filter(|(_, result)| is_whole(result));
-                    self.installed = whole.fold(self.installed, |all, (shard, _)| all.with(*shard));
+                    self.rounds.installed =
+                        whole.fold(self.rounds.installed, |all, (shard, _)| all.with(*shard));
                 }
                 Some((round, results)) => {
                     self.take(round, results);
@@ -710,19 +618,20 @@ where
     /// Sends its shard to each restarted drive that has replied and does not hold the entry.
     fn install(&mut self, spare: &mut SpareShards) {
         let Some(chosen) = self.machine.settlement() else { return };
-        let pending = chosen.holders.union(self.unheard);
-        let lacking = pending.iter().fold(self.restarted, HolderMask::without);
+        let pending = chosen.holders.union(self.rounds.unheard);
+        let lacking = pending.iter().fold(self.rounds.restarted, HolderMask::without);
         let scope = self.drives().scope(self.bucket.stamp());
         let installs = spare.take_installs(lacking, (scope, &self.route.key), chosen);
-        self.set.drives.send(&self.route, INSTALL_ROUND, installs, &mut self.calls);
+        self.set.drives.send(&self.route, INSTALL_ROUND, installs, &mut self.rounds.calls);
     }
 
     fn feed_replies(&mut self) {
-        while let Some((round, shard, reply)) = self.replies.pop_front() {
-            self.reply(round, shard, reply);
+        while let Some((round, shard, reply)) = self.rounds.next_reply() {
+            self.machine.on_reply(round, shard, reply);
         }
     }
 
+    /// Queues the Settle of the chosen entry, unless that still owes its event.
     fn note(&self) {
         if let Some(settlement) = self.machine.settlement().filter(|_| !self.owes_event()) {
             self.set.settle_soon(Chosen {
@@ -730,7 +639,7 @@ where
                 scope: self.bucket.stamp(),
                 version: settlement.version,
                 operation: settlement.operation,
-                holders: settlement.holders.union(self.installed),
+                holders: settlement.holders.union(self.rounds.installed),
             });
         }
     }

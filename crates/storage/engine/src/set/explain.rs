@@ -12,18 +12,18 @@ impl<M: Machine> QuorumCoordinator<M> {
     /// Whether the bucket or the set has changed under this coordinator.
     pub(super) const fn is_outdated(&self) -> bool {
         let is_stopped = self.bucket.changed().is_some() || self.bucket.refused().is_some();
-        is_stopped || self.outdated.is_some()
+        is_stopped || self.failures.outdated.is_some()
     }
 
     /// Whether so many drives are full that the others cannot acknowledge another attempt.
     fn lacks_space(&self) -> bool {
-        if self.full.is_empty() {
+        if self.failures.full.is_empty() {
             return false;
         }
         let seen = self.drives().seen(&self.route);
         let kept = self.staged.as_ref().filter(|_| !self.needs_reshaping());
         let data_shards = kept.map_or(0, |staged| staged.geometry.data_shards);
-        let with_space = self.full.iter().fold(seen.up, HolderMask::without);
+        let with_space = self.failures.full.iter().fold(seen.up, HolderMask::without);
         with_space.count() < seen.quorum.acknowledged(data_shards)
     }
 
@@ -36,7 +36,7 @@ impl<M: Machine> QuorumCoordinator<M> {
         if is_full || self.bucket.refused().is_some() {
             return None;
         }
-        if let Some(current) = self.outdated {
+        if let Some(current) = self.failures.outdated {
             self.drives().refresh(current).await;
         }
         let newer = self.bucket.clone().advance();
@@ -94,7 +94,7 @@ impl<M: Machine> QuorumCoordinator<M> {
     /// The error that the client gets for a machine's failure.
     pub(crate) fn explain(&self, failure: Failure) -> StoreError {
         let drives = self.drives();
-        let crowd = self.reasons.crowd().filter(|_| drives.health.down_count() == 0);
+        let crowd = self.failures.reasons.crowd().filter(|_| drives.health.down_count() == 0);
         match (failure, crowd.map(str::to_owned)) {
             (Failure::Unavailable { .. }, Some(message)) if !self.is_outdated() => {
                 return StoreError::Overloaded { message };
@@ -111,25 +111,27 @@ impl<M: Machine> QuorumCoordinator<M> {
         }
         match failure {
             Failure::Unavailable { .. } | Failure::Refused(_) | Failure::Contended { .. }
-                if self.outdated.is_some_and(|current| current > self.epoch) =>
+                if self.failures.outdated.is_some_and(|current| current > self.ballots.epoch) =>
             {
-                StoreError::SetChanged { current: self.outdated.expect("just seen") }
+                StoreError::SetChanged { current: self.failures.outdated.expect("just seen") }
             }
             Failure::Unavailable { need, have } | Failure::Unknown { need, have }
-                if self.reasons.full =>
+                if self.failures.reasons.full =>
             {
-                drives.full(need, have, &self.failures)
+                drives.full(need, have, &self.failures.messages)
             }
             Failure::Unavailable { need, have } | Failure::Short { need, have, .. } => {
-                drives.below_quorum(need, have, &self.failures)
+                drives.below_quorum(need, have, &self.failures.messages)
             }
             // Enough drives replied, but they forget accepted operations over time and on a
             // restart.
-            Failure::Unknown { need, have } if have >= need && self.failures.is_empty() => {
+            Failure::Unknown { need, have }
+                if have >= need && self.failures.messages.is_empty() =>
+            {
                 StoreError::Unknown { message: UNDETERMINED.to_owned() }
             }
             Failure::Unknown { need, have } => {
-                let why = drives.below_quorum(need, have, &self.failures);
+                let why = drives.below_quorum(need, have, &self.failures.messages);
                 StoreError::Unknown { message: why.to_string() }
             }
             Failure::Refused(Refusal::UploadNotOpen) => StoreError::UploadNotOpen,
@@ -140,7 +142,7 @@ impl<M: Machine> QuorumCoordinator<M> {
                 StoreError::Overloaded { message: "the key has too many open writes".to_owned() }
             }
             Failure::Refused(refusal) => {
-                let why = drives.below_quorum(drives.quorum.write(), 0, &self.failures);
+                let why = drives.below_quorum(drives.quorum.write(), 0, &self.failures.messages);
                 tracing::warn!(%refusal, "write refused by every drive");
                 why
             }

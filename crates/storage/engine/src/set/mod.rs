@@ -12,6 +12,7 @@
 //! | `scan`, `version_scan` | ordered pages of a keyspace; pages of all versions of objects |
 //! | `digests` | comparing the pages of several drives without fetching them all |
 //! | `coordinator`, `explain` | the coordinator; the errors and retries that follow its failures |
+//! | `coordinator_state` | a coordinator's ballots, rounds, read options and drive failures |
 //! | `draft`, `staged` | the content of a write; the same content encoded for its drives |
 //! | `settler` | sending Settle for chosen operations |
 //! | `spare_shards` | the shards of a chosen write for restarted drives that refused its ballot |
@@ -32,6 +33,7 @@
 pub(crate) mod actor;
 pub(crate) mod census;
 pub(crate) mod coordinator;
+mod coordinator_state;
 mod copy_batch;
 pub(crate) mod digests;
 pub(crate) mod documents;

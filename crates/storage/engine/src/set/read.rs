@@ -132,9 +132,10 @@ impl KeyLookup<'_> {
         let seen = Drives { quorum: drives.quorum, up };
         let machine = QuorumRead::new(seen, self.question.target(), &order);
         let machine = machine.among_versions(self.has_versions);
-        let coordinator = QuorumCoordinator::new(self.set, *scope, route, machine);
-        let mut coordinator = coordinator.reading(*inline, timeout);
-        coordinator.known = self.known.cloned().map(Box::new);
+        let mut coordinator = QuorumCoordinator::new(self.set, *scope, route, machine);
+        coordinator.read.wants_inline = *inline;
+        coordinator.read.timeout = Some(timeout);
+        coordinator.read.known = self.known.cloned().map(Box::new);
         let is_get = *inline && manner == Manner::Quick && route.key.space == Keyspace::Object;
         let is_wide = is_get && self.known.is_none() && drives.size_hint.expects_medium();
         let first = coordinator.machine.start_with(match manner {
@@ -161,7 +162,7 @@ impl KeyLookup<'_> {
             drives.missed_entries.check_replies(&route.key, found, coordinator.machine.answers());
         }
         match outcome {
-            Ok(seen) => Ok((seen, std::mem::take(&mut coordinator.inline))),
+            Ok(seen) => Ok((seen, std::mem::take(&mut coordinator.read.inline))),
             Err(failure) => Err(coordinator.explain(failure)),
         }
     }

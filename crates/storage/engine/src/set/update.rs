@@ -180,7 +180,8 @@ impl Updating<'_, IndexedDecider<'_>> {
             let may_pass = match outcome {
                 Err(Failure::Short { .. }) => true,
                 Err(Failure::Unavailable { .. }) => {
-                    coordinator.reasons.upload_lost || (has_changed && coordinator.staged.is_none())
+                    coordinator.failures.reasons.upload_lost
+                        || (has_changed && coordinator.staged.is_none())
                 }
                 _ => false,
             };
@@ -232,7 +233,7 @@ impl Updating<'_, IndexedDecider<'_>> {
         let is_batched = self.is_batched();
         let coordinate = |scope, machine, is_first| {
             let mut coordinator = QuorumCoordinator::new(set, scope, route, machine);
-            coordinator.floor = original.ballot_time;
+            coordinator.ballots.floor = original.ballot_time;
             coordinator.batched = is_batched.then(|| Box::new(BatchedWrite::new(is_first)));
             coordinator
         };

@@ -252,7 +252,7 @@ impl<'a> Writing<'a> {
                 let error =
                     self.cause.note(coordinator.explain(failure), coordinator.is_outdated());
                 tracing::debug!(set = %self.set.index(), %error, "retrying");
-                if coordinator.reasons.upload_not_open
+                if coordinator.failures.reasons.upload_not_open
                     && let Err(error) = self.heal_upload(staged.draft.operation).await
                 {
                     tracing::debug!(%error, "cannot heal the register of an upload");
