@@ -1,4 +1,4 @@
-//! Where to listen.
+//! Parses the address to listen on.
 
 use std::{
     fmt,
@@ -12,10 +12,10 @@ use crate::config::own_addresses::is_own;
 /// The address of the listener when none is given.
 pub(super) const DEFAULT: &str = ":9000";
 
-/// Where to listen.
+/// An address to listen on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Listen {
-    /// On this address alone; on all when `None`.
+    /// The IP address; `None` for all addresses.
     pub ip: Option<IpAddr>,
     /// The port.
     pub port: u16,
@@ -30,10 +30,10 @@ impl fmt::Display for Listen {
     }
 }
 
-/// Reads `HOST:PORT`, where the host is an address, a name of this machine, or nothing.
+/// Parses `HOST:PORT`, where the host is an IP address, a name of this machine, or empty.
 ///
 /// # Errors
-/// [`FatalError`] for another form, and for a name that leads nowhere or elsewhere.
+/// [`FatalError`] for any other form, and for a name that does not resolve to this machine.
 pub(super) fn parse(text: &str) -> Result<Listen, FatalError> {
     let wrong = |why: &str| {
         FatalError::new(
@@ -55,8 +55,8 @@ pub(super) fn parse(text: &str) -> Result<Listen, FatalError> {
     Ok(Listen { ip, port })
 }
 
-/// The address of this machine that a name leads to. Where there are several, an IPv4 one: `localhost` is `::1` as well,
-/// and clients on the machine ask 127.0.0.1.
+/// Resolves a name to an address of this machine. IPv4 is preferred, because `localhost` also
+/// resolves to `::1` while local clients connect to 127.0.0.1.
 fn address_of(host: &str) -> Result<IpAddr, String> {
     let found = (host, 0).to_socket_addrs();
     let found = found.map_err(|error| format!("{host} does not resolve: {error}"))?;

@@ -1,4 +1,4 @@
-//! The arguments of a process, as files made for MinIO have them, too.
+//! Parses the command line, including the forms that appear in units and Compose files for MinIO.
 
 use std::{ffi::OsString, path::Path};
 
@@ -11,11 +11,11 @@ use super::{
 };
 
 impl Cli {
-    /// Reads the arguments of a process. Containers of MinIO may be told the program's name before `server`, and our flags may
-    /// stand there, too.
+    /// Parses the arguments of a process. As in MinIO's containers, `server` may be preceded by the
+    /// word `minio` or by flags.
     ///
     /// # Errors
-    /// What clap prints: help, the version, or what is wrong.
+    /// The text that clap prints: the help, the version or a usage error.
     pub fn of(arguments: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
         let mut arguments: Vec<OsString> = arguments.into_iter().collect();
         let mut minio_flags = minio::take_out(&mut arguments);
@@ -55,7 +55,7 @@ fn command_with_help() -> Command {
         .mut_subcommand("gateway", with_settings)
 }
 
-/// Where the command stands behind flags that nodes and gateways have.
+/// The index of the subcommand, if only known flags precede it.
 fn command_at(arguments: &[OsString]) -> Option<usize> {
     let mut at = 1;
     loop {
@@ -72,7 +72,7 @@ fn command_at(arguments: &[OsString]) -> Option<usize> {
     }
 }
 
-/// Refuses a misspelt command, which would be a drive's folder otherwise.
+/// Refuses a misspelt command, which would otherwise be taken for a drive directory.
 fn check_word(word: &str) -> Result<(), clap::Error> {
     let is_meant = |command: &&&str| slips(word, command) <= SLIPS_MAX;
     match ["server", "gateway", "salvage", "--version"].iter().find(is_meant) {

@@ -1,4 +1,4 @@
-//! Where the audit log goes.
+//! The settings of the audit log.
 
 use std::{
     fmt,
@@ -11,21 +11,21 @@ use http::{HeaderValue, Uri};
 
 use super::{secrets::PASSWORD_CHARS_MIN, web_url::web_url};
 
-/// Where every request is told.
+/// The receivers of the audit log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AuditSettings {
-    /// A file that gets a line of JSON for each.
+    /// A file that gets one line of JSON for each request.
     pub file: Option<PathBuf>,
-    /// A web server that gets them in batches.
+    /// A web server that gets the requests in batches.
     pub webhook: Option<WebhookSettings>,
 }
 
-/// A web server that takes the audit log.
+/// A web server that receives the audit log.
 #[derive(Clone, PartialEq, Eq)]
 pub struct WebhookSettings {
-    /// Where to post. The path may be as good as a password, so that [`Self::place`] is shown.
+    /// The URL to post to. Its path may be a secret, so messages show [`Self::place`] instead.
     pub url: Uri,
-    /// What the `Authorization` header holds.
+    /// The token for the `Authorization` header.
     pub token: Option<NodeSecret>,
 }
 
@@ -48,7 +48,7 @@ impl AuditSettings {
     /// Reads the settings. `base` is the absolute working directory.
     ///
     /// # Errors
-    /// [`FatalError`] for a URL or token that cannot be one, and for a token that nobody gets.
+    /// [`FatalError`] for an invalid URL or token, and for a token without a URL.
     pub(super) fn read<'a>(
         env: impl Fn(&str) -> Option<&'a str>,
         base: &str,
@@ -72,7 +72,7 @@ impl AuditSettings {
     }
 }
 
-/// The URL is not shown when it is refused: it may hold a password.
+/// The error does not show the URL, because it may contain a password.
 fn parse_url(text: &str) -> Result<Uri, FatalError> {
     web_url(text).ok_or_else(|| {
         FatalError::new(

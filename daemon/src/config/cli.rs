@@ -1,4 +1,5 @@
-//! The command line. Manual pages and completions are made from this file alone: it uses nothing else of the daemon.
+//! The command line. The generator of man pages and shell completions compiles this file on its
+//! own, so it must use nothing else of the daemon.
 
 use std::path::PathBuf;
 
@@ -22,7 +23,7 @@ pub struct Cli {
 }
 
 impl Cli {
-    /// What nodes and gateways are told alike.
+    /// The flags that nodes and gateways share.
     #[must_use]
     pub fn common(&self) -> &CommonArgs {
         match &self.command {
@@ -32,7 +33,7 @@ impl Cli {
         }
     }
 
-    /// Leaves the certificates folder out, which it returns.
+    /// Removes and returns the value of `--certs-dir`.
     pub fn take_certs_dir(&mut self) -> Option<PathBuf> {
         let common = match &mut self.command {
             None | Some(DaemonCommand::Salvage(_)) => &mut self.server.common,
@@ -42,8 +43,8 @@ impl Cli {
         common.certs_dir.take()
     }
 
-    /// Whether the environment decides a setting (its name without `HOLDFAST_`) for this process: it reads it, and no flag or argument
-    /// does.
+    /// Whether a setting comes from the environment: this process uses the setting, and no flag or
+    /// argument overrides it. `setting` is the name without `HOLDFAST_`.
     #[must_use]
     pub fn leaves_open(&self, setting: &str) -> bool {
         let common = self.common();
@@ -60,7 +61,7 @@ impl Cli {
             "CONSOLE_ADDRESS" => common.console_address.is_none(),
             "CERTS_DIR" => common.certs_dir.is_none(),
             "DOMAIN" => common.domain.is_empty(),
-            // adminctl's, and tests'.
+            // These are for `adminctl` and for tests.
             "CA" | "ENDPOINT" | "SESSION_TOKEN" | "FAULTS" | "SABOTAGE" => false,
             _ => true,
         }

@@ -5,13 +5,13 @@ use holdfast_types::amount::parse_duration;
 
 use super::{Listen, address, web_url::web_url};
 
-/// The port of a node that is started without arguments, as in MinIO's examples.
+/// The console's port on a node that is started without arguments, as in MinIO's examples.
 const DEFAULT_PORT: u16 = 9001;
 
-/// The S3 port that goes with it.
+/// The S3 port of such a node.
 const DEFAULT_S3_PORT: u16 = 9000;
 
-/// STS issues no shorter credentials.
+/// The shortest lifetime of credentials that STS issues.
 const SESSION_SECONDS_MIN: u64 = 900;
 
 /// Values of `MINIO_BROWSER` and `MINIO_BROWSER_REDIRECT` that mean off.
@@ -22,7 +22,7 @@ const OFF: [&str; 5] = ["off", "false", "0", "f", "disabled"];
 pub enum ConsoleAddress {
     /// There is no console.
     Off,
-    /// The setting cannot be used. Earlier releases ignored it, so the node still starts.
+    /// The setting is invalid. The node still starts, because earlier releases ignored it.
     Invalid,
     /// The operator chose the address.
     Fixed(Listen),
@@ -42,7 +42,7 @@ pub struct ConsoleSettings {
     pub redirects: bool,
     /// The S3 URL for share links, without a slash at the end.
     pub public_url: Option<String>,
-    /// The longest that a session lasts, if the operator limits it.
+    /// The maximum length of a session, if the operator limits it.
     pub session_seconds: Option<u64>,
 }
 
@@ -79,7 +79,7 @@ impl ConsoleSettings {
         })
     }
 
-    /// The settings by their names.
+    /// The settings by their variable names.
     pub(super) fn redacted(&self) -> [(&'static str, Option<String>); 4] {
         let address = match self.address {
             ConsoleAddress::Off | ConsoleAddress::Invalid => Some("off".to_owned()),
@@ -105,7 +105,8 @@ fn parse_address(text: &str, s3: Listen) -> Option<ConsoleAddress> {
     (listen.port != s3.port || !shares_ip).then_some(ConsoleAddress::Fixed(listen))
 }
 
-/// The form that a setting, named without its prefix, needs and `text` does not have.
+/// Describes the form that `setting` requires, if `text` does not have that form. `setting` is the
+/// name without `HOLDFAST_`.
 pub(super) fn missing_form(setting: &str, text: &str) -> Option<&'static str> {
     match setting {
         "CONSOLE_URL" => parse_console_url(text).err().map(|_| "an http:// or https:// URL"),

@@ -1,19 +1,20 @@
-//! Names below which clients find buckets: `--domain store.example` serves the bucket `data` as `data.store.example`.
+//! The domains for virtual-hosted-style requests: `--domain store.example` serves the bucket `data`
+//! as `data.store.example`.
 
 use std::net::IpAddr;
 
 use holdfast_node::failure::FatalError;
 
-/// Checks domains. One text may hold several, with commas.
+/// Parses domains. Each text may list several, separated by commas.
 ///
 /// # Errors
-/// [`FatalError`] for the first that is no domain.
+/// [`FatalError`] for the first entry that is not a domain.
 pub fn parse<'t>(texts: impl IntoIterator<Item = &'t str>) -> Result<Vec<String>, FatalError> {
     let names = texts.into_iter().flat_map(|text| text.split(',')).map(str::trim);
     names.filter(|name| !name.is_empty()).map(domain).collect()
 }
 
-/// People write the port with the name, as clients do. It is removed.
+/// Normalizes one domain. A port is removed, because users copy it from their clients' endpoints.
 fn domain(text: &str) -> Result<String, FatalError> {
     let name = match text.rsplit_once(':') {
         Some((name, port)) if port.parse::<u16>().is_ok() => name,

@@ -1,8 +1,10 @@
-//! Corrects and checks the environment: misspelt settings, secrets in files, marks that a settings file left in values.
-//! The checks are pure: the caller reads the files.
+//! Checks and corrects the environment variables. This module finds misspelt names, reads secrets
+//! from files, and handles quotes, comments and carriage returns that a settings file left in
+//! values. It does no I/O itself: the caller passes a function that reads files.
 //!
-//! An ignored setting changes what a node is: a node without its volumes is an empty store. A name that is close to a
-//! known one is therefore refused, with the name that was probably meant. Other unknown names are reported.
+//! An ignored setting can be dangerous. For example, a node without its volumes serves an empty
+//! store. An unknown name is therefore refused if it is close to a setting that is not set, and the
+//! error suggests that setting. Other unknown names cause a warning.
 
 use std::{collections::HashMap, io, sync::LazyLock};
 
@@ -45,28 +47,28 @@ const ELSEWHERE: [(&str, &str); 15] = [
 /// The suffix of settings that name a file with the value.
 const IN_FILE: &str = "_FILE";
 
-/// The settings that may stand in a file.
+/// The settings whose value may be given in a file.
 static SECRETS: LazyLock<Vec<&str>> =
     LazyLock::new(|| holdfast_settings::secrets().filter_map(Setting::short_name).collect());
 
-/// The settings, and notes about them.
+/// The checked variables, and warnings about them.
 #[derive(Debug, Default)]
 pub struct Environment {
-    /// Every variable, by name; secrets in files are read.
+    /// Every variable by name, including the secrets that were read from files.
     pub settings: HashMap<String, String>,
-    /// Oddities that do not keep the node from starting, a line each, without secrets.
+    /// Warnings that do not prevent the start, one line each. They contain no secrets.
     pub notes: Vec<String>,
-    /// Names with our prefix that nobody reads.
+    /// The names that begin with `HOLDFAST_` but are not known settings.
     strangers: Vec<String>,
 }
 
 impl Environment {
-    /// Reads the variables. `is_open` says whether the environment decides a setting, `read` returns the text of a
-    /// file.
+    /// Checks the variables. `is_open` returns whether a setting comes from the environment, and
+    /// `read` returns the text of a file.
     ///
     /// # Errors
-    /// [`FatalError`] for a name that is probably misspelt, a file that cannot be read, and a mark in a value that cannot
-    /// be meant.
+    /// [`FatalError`] for a name that is probably misspelt, a secret's file that cannot be used, or
+    /// a value that ends with a carriage return.
     pub fn settle(
         variables: HashMap<String, String>,
         is_open: impl Fn(&str) -> bool,
@@ -90,13 +92,14 @@ impl Environment {
         Ok(settled)
     }
 
-    /// The text of a setting, when it has one.
+    /// The value of a setting, unless it is unset or empty.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
         self.settings.get(name).map(String::as_str).filter(|text| !text.is_empty())
     }
 
-    /// Refuses to create a store in the working directory when the settings are meant for another one.
+    /// Refuses to create a store in the working directory if the settings suggest that other
+    /// volumes were meant.
     ///
     /// # Errors
     /// [`FatalError`] that names the setting.
@@ -123,7 +126,7 @@ impl Environment {
                 format!("rename it to HOLDFAST_VOLUMES if that is what you meant, or unset {name}"),
             ));
         }
-        // What it names is told when the volumes are read.
+        // `Config::read` refuses this later, with a message that shows the value.
         if self.get("MINIO_ENDPOINTS").is_some() {
             return Ok(());
         }
@@ -131,7 +134,7 @@ impl Environment {
             let value = self.get(name).unwrap_or_default().trim();
             name.starts_with("MINIO_") && !value.is_empty() && !is_service_link(name, value)
         };
-        // Files for MinIO always name a folder.
+        // A configuration for MinIO always names its directories, so they must have been lost.
         self.settings.keys().filter(is_theirs).min().map_or(Ok(()), |name| {
             Err(FatalError::new(
                 format!("{no_volumes}; {name} is set, which requires explicit drive directories"),
@@ -194,8 +197,8 @@ impl Environment {
         Ok(())
     }
 
-    /// Refuses a name whose beginning is misspelt: `HOLFAST_VOLUMES`, `HOLDFASTVOLUMES`; and one of MinIO's that is:
-    /// `MINIO_VOLUME`.
+    /// Refuses a name with a misspelt prefix, such as `HOLFAST_VOLUMES` or `HOLDFASTVOLUMES`, and a
+    /// misspelt MinIO name, such as `MINIO_VOLUME`.
     fn check_prefix(
         &self,
         name: &str,
@@ -218,7 +221,7 @@ impl Environment {
         found.map_or(Ok(()), refuse)
     }
 
-    /// Whether a setting has no value, and no file with it.
+    /// Whether a setting is given neither directly nor in a file.
     fn lacks(&self, known: &str) -> bool {
         let is_set = |form: &str| self.get(&format!("{PREFIX}{known}{form}")).is_some();
         !(is_set("") || SECRETS.contains(&known) && is_set(IN_FILE))
@@ -244,7 +247,7 @@ impl Environment {
                 "use a file that this user can read and that contains only the value",
             )
         })?;
-        // Editors add a byte order mark and line ends. They are no part of a secret.
+        // Editors add a byte order mark and line endings, which are not part of the secret.
         let text = text.trim_start_matches('\u{feff}').trim_end_matches(['\n', '\r']).to_owned();
         if text.is_empty() || text.contains('\n') || text.starts_with(PREFIX) {
             return Err(FatalError::new(
@@ -256,7 +259,7 @@ impl Environment {
         Ok(())
     }
 
-    /// Looks for marks that a file of settings left in a value.
+    /// Handles carriage returns, quotes and comments that a settings file left in a value.
     fn check_value(&mut self, known: &str) -> Result<(), FatalError> {
         let name = format!("{PREFIX}{known}");
         let Some(value) = self.get(&name) else { return Ok(()) };
@@ -280,7 +283,7 @@ impl Environment {
         if let Some((filter, _)) =
             value.split_once(" #").filter(|_| known == "LOG" || known.ends_with(IN_FILE))
         {
-            // The rest would silence the log, and this note with it, or become a part of the path.
+            // The comment would become part of the path, or would silence the log and this warning.
             let filter = filter.trim().to_owned();
             self.settings.insert(name.clone(), filter);
             self.notes
@@ -305,7 +308,7 @@ impl Environment {
         Ok(())
     }
 
-    /// Everybody who looks for stores on the network tries MinIO's default first.
+    /// Warns of MinIO's default password, which network scanners try first.
     fn note_known_password(&mut self) {
         if self.get("HOLDFAST_ROOT_PASSWORD") == Some("minioadmin") {
             self.notes.push(
@@ -323,7 +326,8 @@ fn misspelt(name: &str, right: &str) -> FatalError {
     )
 }
 
-/// The known name that `rest` was probably meant for: a few letters off, or a part of it.
+/// The known setting that `rest`, a name without the prefix, probably means: a common synonym, a
+/// name that is a few letters off, or one that it partly matches.
 fn meant(rest: &str) -> Option<&'static str> {
     if let Some((_, known)) = ELSEWHERE.iter().find(|(theirs, _)| *theirs == rest) {
         return Some(known);

@@ -1,4 +1,5 @@
-//! Secrets that a single node makes for itself. Their files are readable for the owner alone.
+//! The secrets that a single node generates for itself, and warnings about key files that other
+//! users can read. Only the owner can read a generated file.
 
 use std::{
     collections::HashSet,
@@ -24,7 +25,7 @@ const PASSWORD_CHARS: usize = 32;
 /// Characters of a generated cluster secret: 256 bits.
 const SECRET_CHARS: usize = 43;
 
-/// Root's keys from `folder`, and whether they were made just now because there were none.
+/// Reads the root credentials from `folder`, or generates them. Also returns whether they are new.
 ///
 /// # Errors
 /// [`FatalError`] when the file cannot be read or written.
@@ -50,7 +51,7 @@ pub(crate) fn root_keys(folder: &Path) -> Result<(RootKeys, bool), FatalError> {
     }
 }
 
-/// The cluster secret from `folder`. It is made if there is none.
+/// Reads the cluster secret from `folder`, or generates and stores one.
 ///
 /// # Errors
 /// [`FatalError`] when the file cannot be read or written.
@@ -59,7 +60,7 @@ pub fn cluster_secret(folder: &Path) -> Result<NodeSecret, FatalError> {
     Ok(NodeSecret(text.trim().to_owned()))
 }
 
-/// A cluster secret for this process alone.
+/// Generates a cluster secret that lasts only as long as this process.
 ///
 /// # Errors
 /// [`FatalError`] when the kernel has no randomness.
@@ -80,7 +81,8 @@ fn draw_user() -> io::Result<String> {
     Ok(letters.collect::<String>().to_uppercase())
 }
 
-/// The text of a file. A missing file is made: readable for its owner alone, and durable before it is used.
+/// Reads a file, or creates it with the text from `draw`. A new file is readable only by its owner,
+/// and is durable before it is used.
 fn kept(
     folder: &Path,
     name: &str,
@@ -114,7 +116,7 @@ fn kept(
     })
 }
 
-/// Makes all files that this process creates private to its user, whatever umask it was started with.
+/// Makes all files that this process creates private to its user, whatever umask it inherited.
 pub fn create_private() {
     umask(Mode::RWXG | Mode::RWXO);
 }
@@ -136,9 +138,10 @@ pub(crate) fn tell_open_files(certs: Option<&Path>, data: &Path, named: &[PathBu
     }
 }
 
-/// Files with keys that every user can read: those of the certificates, what was generated in `data`, those that settings
-/// name, and `settings` themselves where they have secrets. What a container's engine puts below `/run` is open to all, but
-/// only within the container.
+/// Returns the files with secrets that every user can read. It checks the private keys in `certs`,
+/// the generated files in `data`, the `named` files, and those `settings` files that contain
+/// secrets. The last two kinds are skipped below `/run`, where container engines put secrets that
+/// are world-readable only inside the container.
 fn open_files(
     certs: Option<&Path>,
     data: &Path,
@@ -157,7 +160,7 @@ fn open_files(
     open
 }
 
-/// Where the keys of certificates are: in their folder, and in one for each further name.
+/// The possible paths of private keys: one in `certs`, and one in each subdirectory.
 fn private_keys(certs: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(certs).into_iter().flatten().flatten();
     let mut folders: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
@@ -166,7 +169,7 @@ fn private_keys(certs: &Path) -> Vec<PathBuf> {
     folders.iter().map(|folder| folder.join("private.key")).collect()
 }
 
-/// Whether a file of settings has a password, and not only the name of another file with one.
+/// Whether a settings file contains a secret itself, and not only the path of a file with one.
 fn has_secrets(text: &str) -> bool {
     let is_secret = |name: &str| {
         ["PASSWORD", "SECRET", "TOKEN", "KMS_KEY"].iter().any(|word| name.contains(word))
@@ -179,8 +182,9 @@ fn is_open(file: &Path) -> bool {
     fs::metadata(file).is_ok_and(|found| found.mode() & 0o007 != 0)
 }
 
-/// The greeting at a start: endpoint, keys, and three lines to try. It shows the secret key itself only when
-/// `shows_secret`, for journals keep what is written to them, and others can read them.
+/// The startup banner, with the endpoint, the credentials and three commands to try. It includes
+/// the secret key only if `shows_secret`, because journals store the output and others can read
+/// them.
 #[must_use]
 pub(crate) fn greeting(endpoint: &str, root: &RootKeys, file: &Path, shows_secret: bool) -> String {
     let (user, file) = (&root.user, file.display());
@@ -228,8 +232,8 @@ mod tests {
         assert!(root_keys(&folder).is_err());
     }
 
-    /// Goal: whoever can log in to the machine must not read keys unnoticed. Method: files of all kinds, private and open; one
-    /// of them is named twice.
+    /// Goal: keys that any user of the machine can read do not go unnoticed. Method: files of all
+    /// kinds, private and open; one of them is named twice.
     #[test]
     fn files_with_keys_that_others_can_read_are_found() {
         let dir = tempfile::tempdir().expect("a folder");

@@ -18,7 +18,7 @@ const KEY_SERVERS: [&str; 2] = ["MINIO_KMS_KES_ENDPOINT", "MINIO_KMS_SERVER"];
 pub struct KmsSettings {
     /// `HOLDFAST_KMS_KEY`.
     pub key: Option<NamedKey>,
-    /// The root key before that one, which only unwraps.
+    /// The previous root key, which is used only to unwrap.
     pub old_key: Option<NamedKey>,
     /// Vault or OpenBao.
     pub vault: Option<VaultSettings>,
@@ -26,16 +26,16 @@ pub struct KmsSettings {
     pub default_key: Option<String>,
     /// How long an unwrapped key stays in use while the KMS is unreachable.
     pub cache_ttl: Option<Duration>,
-    /// How objects are encrypted when neither the request nor the bucket says.
+    /// How objects are encrypted when neither the request nor the bucket specifies it.
     pub mode: DefaultEncryption,
-    /// Whether that comes from `MINIO_KMS_AUTO_ENCRYPTION`, which earlier releases ignored.
+    /// Whether `mode` comes from `MINIO_KMS_AUTO_ENCRYPTION`, which earlier releases ignored.
     pub is_minio_mode: bool,
 }
 
 /// A root key in MinIO's notation, `name:base64`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamedKey {
-    /// The name, which becomes that of the default key.
+    /// The name, which is also the default key's name unless a setting gives another.
     pub name: String,
     /// The 32 bytes in Base64.
     pub secret: NodeSecret,
@@ -71,7 +71,8 @@ impl KmsSettings {
         }
     }
 
-    /// The settings by their names. A key is shown by its ID, so that nodes can be compared.
+    /// The settings by their variable names. A key is shown by its ID, so that nodes can be
+    /// compared.
     pub(super) fn redacted(&self) -> Vec<(&'static str, Option<String>)> {
         let id = |key: &NamedKey| format!("key:{}", key.key().fingerprint());
         let mode = match self.mode {
@@ -154,7 +155,7 @@ impl NamedKey {
         Ok(Self { name: name.to_owned(), secret: NodeSecret(secret.to_owned()) })
     }
 
-    /// The key.
+    /// Decodes the key.
     #[must_use]
     pub fn key(&self) -> Key {
         decode(&self.secret.0).expect("checked when the setting was read")

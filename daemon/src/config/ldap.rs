@@ -60,7 +60,7 @@ pub(super) fn read<'a>(
     }))
 }
 
-/// The settings by their names, without the password.
+/// The settings by their variable names, without the password.
 pub(super) fn redacted(settings: &LdapSettings) -> [(&'static str, Option<String>); 10] {
     let switch = |is_on| if is_on { "on" } else { "off" }.to_owned();
     let servers = settings.servers.iter().map(|(host, port)| format!("{host}:{port}"));
@@ -79,7 +79,8 @@ pub(super) fn redacted(settings: &LdapSettings) -> [(&'static str, Option<String
     all.map(|(name, value)| (name, Some(value).filter(|value| !value.is_empty())))
 }
 
-/// What must be the same on all nodes, or their refreshes would undo each other's changes.
+/// The settings that must be the same on all nodes, because the nodes' refreshes would otherwise
+/// undo each other's changes.
 pub(super) fn shared(settings: &LdapSettings) -> String {
     let search = |it: &LdapSearch| format!("{} {}", it.bases.join(";"), it.filter);
     format!("{} {}", search(&settings.users), search(&settings.groups))

@@ -1,7 +1,9 @@
-//! Takes the settings that a user of MinIO has, where ours are not set, and says of the others what they mean here.
+//! Translates MinIO's settings into Holdfast's, and explains those that have no effect here. In
+//! this module, `ours` is a Holdfast setting and `theirs` is a MinIO setting. If both are set, ours
+//! takes precedence.
 //!
-//! Names are translated before anything reads them, so that every rule for our settings holds for these, too. MinIO's
-//! own keys (`minioadmin`) are never taken when nobody set them.
+//! The names are translated before anything reads them, so every check of our settings also applies
+//! to MinIO's. MinIO's default credentials (`minioadmin`) are used only if they are set explicitly.
 
 mod flags;
 mod keys;
@@ -28,16 +30,16 @@ use crate::config::{
     openid::suffixes_of,
 };
 
-/// What MinIO's variables begin with.
 const PREFIX: &str = "MINIO_";
 
-/// Where containers find their secrets. MinIO's `_FILE` settings may name a file there without its folder.
+/// The directory of a container's secrets. MinIO's `_FILE` settings may name a file in it without a
+/// path.
 const SECRETS: &str = "/run/secrets";
 
-/// MinIO's certificates folder, below the user's.
+/// MinIO's default certificates directory, relative to the home directory.
 const HOME_CERTS: &str = ".minio/certs";
 
-/// Settings that alone do not make a node look for MinIO's certificates and buckets.
+/// Settings that are not enough to make a node look for MinIO's certificates and buckets.
 const INCIDENTAL: [&str; 10] = [
     "CONSOLE_ADDRESS",
     "CONSOLE_URL",
@@ -51,32 +53,34 @@ const INCIDENTAL: [&str; 10] = [
     "KMS_KEY",
 ];
 
-/// Turns an identity provider off whose settings are there. Any other word than these leaves it off.
+/// These two variables turn an identity provider off if they are set to a word that is not in `ON`.
 const OPENID_ENABLE: &str = "MINIO_IDENTITY_OPENID_ENABLE";
 const LDAP_ENABLE: &str = "MINIO_IDENTITY_LDAP_ENABLE";
 const ON: [&str; 5] = ["on", "true", "1", "t", "enabled"];
 
-/// The environment with MinIO's settings taken over.
+/// The environment after MinIO's settings were translated.
 #[derive(Debug, Default)]
 pub struct Translated {
-    /// All variables, and ours for those of MinIO.
+    /// All original variables, plus the Holdfast variables that were derived from MinIO's.
     pub variables: HashMap<String, String>,
-    /// What was taken, a line each, without values.
+    /// One line for each translated setting, without its value.
     pub log_lines: Vec<String>,
-    /// What has no effect here, a line each.
+    /// Warnings, mostly about settings that have no effect here, one line each.
     pub notes: Vec<String>,
-    /// Our names without the prefix, and where their values are from.
+    /// Each translated setting without its prefix, and the MinIO variable or flag that it came
+    /// from.
     sources: Vec<(String, String)>,
     /// The words of the command line that MinIO's variables may repeat.
     arguments: Vec<String>,
 }
 
 impl Translated {
-    /// Reads the variables, and the `flags` that [`take_out`] found on the command line. `is_open` says whether the environment
-    /// decides a setting, `read` returns the text of a file.
+    /// Translates the variables, and the `flags` that [`take_out`] found on the command line.
+    /// `is_open` returns whether a setting comes from the environment, and `read` returns the text
+    /// of a file.
     ///
     /// # Errors
-    /// [`FatalError`] for a file of variables that cannot be read.
+    /// [`FatalError`] when the file that `MINIO_CONFIG_ENV_FILE` names cannot be read.
     pub fn of(
         variables: HashMap<String, String>,
         flags: &[String],
@@ -117,7 +121,7 @@ impl Translated {
         Ok(all)
     }
 
-    /// A failure that names the settings as the user wrote them.
+    /// Rewrites an error so that it names the settings as the user wrote them.
     #[must_use]
     pub fn in_their_words(&self, failure: FatalError) -> FatalError {
         let replaced = |text: String, (ours, theirs): &(String, String)| {
@@ -126,13 +130,13 @@ impl Translated {
         FatalError { cause: self.sources.iter().fold(failure.cause, replaced), ..failure }
     }
 
-    /// The variable that a setting of ours is from.
+    /// The variable that one of our settings came from.
     #[must_use]
     pub fn variable_of<'a>(&'a self, setting: &'a str) -> &'a str {
         let source = |(ours, _): &&(String, String)| {
             setting.strip_prefix("HOLDFAST_") == Some(ours.as_str())
         };
-        // The last word of `--address in MINIO_OPTS`.
+        // For a source such as `--address in MINIO_OPTS`, the variable is the last word.
         let theirs =
             self.sources.iter().find(source).and_then(|(_, theirs)| theirs.rsplit(' ').next());
         theirs.unwrap_or(setting)
@@ -142,12 +146,13 @@ impl Translated {
         self.variables.get(name).map(String::as_str).filter(|text| !text.trim().is_empty())
     }
 
-    /// Whether one of our settings has a value, or a file with it.
+    /// Whether one of our settings is given, directly or in a file.
     fn has(&self, ours: &str) -> bool {
         ["", "_FILE"].iter().any(|form| self.get(&format!("HOLDFAST_{ours}{form}")).is_some())
     }
 
-    /// Takes a value over, unless ours is set. `theirs` is told.
+    /// Uses `value` for our setting unless that is already decided. `theirs` names the value's
+    /// source in messages.
     fn take(&mut self, ours: &str, theirs: &str, value: String, is_open: impl Fn(&str) -> bool) {
         let setting = format!("HOLDFAST_{ours}");
         // MinIO's unit runs `minio server $MINIO_OPTS $MINIO_VOLUMES`, so these do take effect.
@@ -155,7 +160,8 @@ impl Translated {
         if !is_open(ours) && value.split_whitespace().all(is_argument) {
             return;
         }
-        // Earlier releases started with any value in MinIO's variables for these settings.
+        // An invalid value is not fatal, because earlier releases start with any value in these
+        // MinIO variables.
         if let Some(form) = missing_form(ours, &value) {
             self.notes.push(format!("{theirs}: no effect, because it is not {form}"));
         } else if is_open(ours) && !self.has(ours) {
@@ -168,7 +174,7 @@ impl Translated {
         }
     }
 
-    /// Takes the settings of OpenID providers with a suffix, and returns MinIO's names of them.
+    /// Translates the settings of OpenID providers with a suffix, and returns their MinIO names.
     fn take_named_providers(&mut self) -> Vec<String> {
         let required = ["MINIO_IDENTITY_OPENID_CONFIG_URL", "MINIO_IDENTITY_OPENID_CLIENT_ID"];
         let mut names = Vec::new();
@@ -187,8 +193,9 @@ impl Translated {
         names
     }
 
-    /// Volumes that are there and empty, as `${DISKS}` is when nobody set it, are refused like ours: an empty store would be served in
-    /// the place of a full one.
+    /// Translates an empty `MINIO_VOLUMES`, such as an unset `${DISKS}`, so that it is refused like
+    /// an empty `HOLDFAST_VOLUMES`. The node would otherwise serve an empty store instead of the
+    /// data.
     fn take_blank_volumes(&mut self, is_open: &impl Fn(&str) -> bool) {
         let theirs = "MINIO_VOLUMES";
         if self.variables.contains_key(theirs) && self.get(theirs).is_none() {
@@ -196,7 +203,7 @@ impl Translated {
         }
     }
 
-    /// The variables of the file that `MINIO_CONFIG_ENV_FILE` names. They beat the environment.
+    /// Reads the file that `MINIO_CONFIG_ENV_FILE` names. Its variables override the environment.
     fn read_settings_file(
         &mut self,
         read: impl Fn(&str) -> io::Result<String>,
@@ -220,7 +227,8 @@ impl Translated {
         Ok(())
     }
 
-    /// The file with MinIO's root key. MinIO's image names `kms_master_key`, which need not exist.
+    /// Translates the path of MinIO's root key. MinIO's image sets it to `kms_master_key`, which
+    /// need not exist.
     fn take_kms_key_file(&mut self, is_missing: impl Fn(&str) -> bool) {
         let theirs = "MINIO_KMS_SECRET_KEY_FILE";
         let Some(name) = self.get(theirs) else { return };
@@ -233,7 +241,8 @@ impl Translated {
         self.sources.push(("KMS_KEY".to_owned(), "MINIO_KMS_SECRET_KEY".to_owned()));
     }
 
-    /// MinIO's own certificates folder, for those who run on MinIO's settings. MinIO makes it without certificates, too.
+    /// Uses MinIO's default certificates directory if MinIO's settings are in use. MinIO creates
+    /// that directory even when there are no certificates.
     fn take_home_certs(
         &mut self,
         is_open: &impl Fn(&str) -> bool,
@@ -252,7 +261,8 @@ impl Translated {
         }
     }
 
-    /// MinIO serves without TLS when the named folder has no certificates, and files name it in any case.
+    /// Turns TLS off if a MinIO setting names a directory without certificates. MinIO does the
+    /// same, so its configurations often name the directory in any case.
     fn leave_empty_certs(&mut self, is_missing: impl Fn(&str) -> bool) {
         let theirs = self.sources.iter().find(|(ours, _)| *ours == "CERTS_DIR");
         let folder = self.get("HOLDFAST_CERTS_DIR").map(str::to_owned);
@@ -271,13 +281,13 @@ impl Translated {
         *dirs = format!("{}:{dirs}", certs.join("CAs").display());
     }
 
-    /// Whether anything of MinIO's was taken.
+    /// Whether a MinIO setting other than the incidental ones was translated.
     #[must_use]
     pub fn is_used(&self) -> bool {
         self.sources.iter().any(|(ours, _)| !INCIDENTAL.contains(&ours.as_str()))
     }
 
-    /// One line for all settings with the same meaning.
+    /// Warns of the MinIO variables that have no effect, with one line for each reason.
     fn tell_others(&mut self, of_providers: &[String]) {
         let known: Vec<&str> = equivalents().flat_map(|(_, theirs)| theirs).copied().collect();
         let of_targets = EnvironmentTargets::read(&self.variables).used;
@@ -315,8 +325,8 @@ fn is_on(word: &str) -> bool {
     ON.iter().any(|on| word.eq_ignore_ascii_case(on))
 }
 
-/// The setting of MinIO's that a misspelt name was meant for, and ours that it is taken for. A known name with more behind
-/// another `_` is a setting of its own.
+/// Returns the MinIO variable that a misspelt name probably means, and our equivalent. A known name
+/// followed by `_` and more text is a different setting, not a misspelling.
 pub(super) fn meant_by(name: &str) -> Option<(&'static str, &'static str)> {
     let upper = name.to_ascii_uppercase();
     let mut known = equivalents().flat_map(|(ours, all)| all.iter().map(move |it| (*it, ours)));
@@ -331,12 +341,13 @@ pub(super) fn meant_by(name: &str) -> Option<(&'static str, &'static str)> {
     known.find(|(known, _)| is_slip(known))
 }
 
-/// Whether a folder has neither a certificate nor a key. One of them alone is a slip.
+/// Whether a directory has neither a certificate nor a key. Having only one of them is a mistake
+/// that must not turn TLS off.
 pub fn is_empty(certs: &Path, is_missing: impl Fn(&str) -> bool) -> bool {
     ["public.crt", "private.key"].iter().all(|name| is_missing(&certs.join(name).to_string_lossy()))
 }
 
-/// What is told of a folder without certificates that `theirs` names.
+/// The warning for a directory without certificates, which the setting `theirs` names.
 #[must_use]
 pub fn without_tls(theirs: &str, certs: &Path) -> String {
     format!(
@@ -345,7 +356,7 @@ pub fn without_tls(theirs: &str, certs: &Path) -> String {
     )
 }
 
-/// The path of a file that is named as MinIO allows it.
+/// Resolves the value of a MinIO `_FILE` setting. A bare name refers to a file in [`SECRETS`].
 pub(super) fn secret_path(text: &str) -> String {
     if text.contains('/') { text.to_owned() } else { format!("{SECRETS}/{text}") }
 }
@@ -460,9 +471,9 @@ mod tests {
         assert!(translate(&[("MINIO_CONFIG_ENV_FILE", "/none")]).is_err());
     }
 
-    /// Goal: the flags of a unit are understood where the unit does not pass them on, and MinIO's own folder of
-    /// certificates is found. Method: flags in both spellings; a home with certificates, with ours set, and without
-    /// anything of MinIO.
+    /// Goal: a unit's flags are understood even if the unit does not pass them on, and MinIO's
+    /// default certificates directory is found. Method: flags in both spellings; a home with
+    /// certificates, with ours set, and without anything of MinIO.
     #[test]
     fn flags_and_certificates() {
         let options =
@@ -535,7 +546,8 @@ mod tests {
         assert_eq!(found.in_their_words(failure).cause, "MINIO_SECRET_KEY is shorter than 8");
     }
 
-    /// Goal: nobody wonders why his setting does nothing. Method: settings of both, alike and not, and one of two keys.
+    /// Goal: every setting that has no effect is explained. Method: settings of both, alike and
+    /// not, and one of two keys.
     #[test]
     fn what_is_overruled_is_told() {
         let found = translate(&[

@@ -1,5 +1,5 @@
-//! Command line and environment as one checked [`Config`]. The caller provides the inputs: but for the
-//! name of an address, which is looked up, reading them is pure.
+//! Combines the command line and the environment into one checked [`Config`]. The caller supplies
+//! all inputs, except that a host name to listen on is resolved here.
 
 mod address;
 mod arguments;
@@ -63,10 +63,10 @@ use self::{
     secrets::{cluster_secret, root_keys},
 };
 
-/// The folder where a node without arguments keeps everything.
+/// The directory in which a node without arguments stores everything.
 pub const DEFAULT_DATA: &str = "./holdfast-data";
 
-/// What this process is.
+/// The role of this process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Role {
     /// A node with drives.
@@ -85,48 +85,48 @@ pub enum Role {
     },
 }
 
-/// Everything that an operator decides.
+/// All settings of the process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
-    /// What this process is.
+    /// Whether this process is a node or a gateway.
     pub role: Role,
-    /// Where it listens.
+    /// The address for S3 and the fabric.
     pub listen: Listen,
     /// The web console.
     pub console: ConsoleSettings,
-    /// Root's keys; `None` on a node with default volumes, which generates them.
+    /// The root credentials; `None` if a node with the default volumes has to generate them.
     pub root: Option<RootKeys>,
-    /// The cluster secret; `None` on a single node, which makes its own.
+    /// The cluster secret; `None` if a single node has to generate one.
     pub secret: Option<NodeSecret>,
-    /// The cluster secret before this one. Users that were sealed with it can be read.
+    /// The previous cluster secret, which can still decrypt the users that were stored with it.
     pub old_secret: Option<NodeSecret>,
     /// The root keys for encryption at rest.
     pub kms: KmsSettings,
-    /// The certificates folder; `None`: no TLS.
+    /// The certificates directory; `None` without TLS.
     pub certs_dir: Option<PathBuf>,
-    /// Domains below which buckets stand in the host.
+    /// The domains for virtual-hosted-style requests.
     pub domains: Vec<String>,
-    /// The region of buckets that were made for none; `None` for the usual one.
+    /// The region of buckets that were created without one; `None` for the default.
     pub region: Option<String>,
     /// The drives of a stopped MinIO that are imported once, separated by spaces.
     pub import_from: Option<String>,
-    /// Actor threads; `None` to follow the numbers of drives and processors.
+    /// The number of actor threads; `None` to derive it from the drives and processors.
     pub arbiters: Option<usize>,
-    /// Tokio runtimes; `None` to follow the number of processors.
+    /// The number of tokio runtimes; `None` to derive it from the processors.
     pub runtimes: Option<usize>,
     /// Memory that the process may use; `None` for all that the machine or container has.
     pub memory_bytes: Option<u64>,
-    /// The size of the read cache; `None` to follow the memory.
+    /// The size of the read cache; `None` to derive it from the memory.
     pub read_cache_bytes: Option<u64>,
-    /// Requests worked on at a time; `None` to follow the memory.
+    /// The limit on concurrent requests; `None` to derive it from the memory.
     pub requests: Option<usize>,
     /// Uploads that receive no part for this long are aborted; `None` to keep them.
     pub uploads_expiry: Option<Duration>,
     /// The files that secrets were read from.
     pub secret_files: Vec<PathBuf>,
-    /// Whether everybody may read metrics; otherwise root may.
+    /// Whether metrics can be read without authentication.
     pub metrics_are_public: bool,
-    /// Whether those are among them that name buckets, as MinIO's own setting means it.
+    /// Whether public metrics include those with bucket names, as they do with MinIO's setting.
     pub bucket_metrics_are_public: bool,
     /// Whether buckets and objects can be public.
     pub allows_public: bool,
@@ -134,43 +134,43 @@ pub struct Config {
     pub ignores_acls: bool,
     /// Origins whose scripts may use buckets without CORS rules; `None` when it is not set.
     pub cors_origins: Option<Vec<String>>,
-    /// The buckets and users to create at startup. The caller loads them, because they need files.
+    /// The buckets and users to create at startup. The caller sets this, because it needs files.
     pub provision: provision::ProvisionSettings,
     /// The model hub's bucket; `None` when the hub is off.
     pub hub_bucket: Option<String>,
     /// `None` when pull-through is off.
     pub hub_upstream: Option<hub::HubUpstream>,
-    /// Proxies that say who their clients are.
+    /// The proxies that are trusted to report their clients' addresses.
     pub trusted_proxies: TrustedProxies,
-    /// The identity provider whose users may have temporary keys.
+    /// The OpenID providers whose users can get temporary credentials.
     pub openid: Vec<OpenIdSettings>,
     /// The LDAP server whose users may sign in.
     pub ldap: Option<LdapSettings>,
-    /// Where every request is told.
+    /// The receivers of the audit log.
     pub audit: AuditSettings,
     /// The notification targets that variables define.
     pub event_targets: EnvironmentTargets,
     /// The addresses that notification targets may have.
     pub outbound: OutboundGuard,
-    /// The proxies that lead to servers outside the cluster.
+    /// The proxies for requests to servers outside the cluster.
     pub outbound_proxies: ProxySettings,
     /// The CAs of such servers.
     pub outbound_cas: TrustedCas,
-    /// What the sizes of drives are divided by, in tests ([`holdfast_node::system::sizing`]).
+    /// The factor by which tests scale drive sizes down ([`holdfast_node::system::sizing`]).
     pub scale: u32,
-    /// Whether settings of MinIO are in use, whose buckets are folders
-    /// ([`holdfast_node::drives::bucket_folders`]).
+    /// Whether MinIO's settings are in use. Among other things, empty directories on a drive then
+    /// request buckets ([`holdfast_node::drives::bucket_folders`]).
     pub is_for_minio: bool,
     /// The program's commit, or empty. `main` sets it, so that simulated runs do not depend on it.
     pub commit: &'static str,
 }
 
 impl Config {
-    /// Checks command line and environment together. Flags take precedence. `base` is the absolute working directory,
-    /// `is_folder` says whether a path is a folder.
+    /// Checks the command line and the environment together. Flags take precedence. `base` is the
+    /// absolute working directory, and `is_folder` returns whether a path is a directory.
     ///
     /// # Errors
-    /// [`FatalError`] for the first thing that is wrong.
+    /// [`FatalError`] for the first invalid setting.
     pub fn read(
         cli: &Cli,
         env: &HashMap<String, String>,
@@ -242,20 +242,20 @@ impl Config {
         Ok(config)
     }
 
-    /// The way to servers outside the cluster. It has no guard, because addresses in a node's own
-    /// settings are trusted.
+    /// The connector for servers outside the cluster. It has no address guard, because the
+    /// addresses in a node's own settings are trusted.
     #[must_use]
     pub fn connector(&self) -> Connector {
         Connector::new(self.outbound_cas.clone(), self.outbound_proxies.clone())
     }
 
-    /// The scheme by which this process and its peers speak.
+    /// The URL scheme of this process and its peers.
     #[must_use]
     pub const fn scheme(&self) -> Scheme {
         if self.certs_dir.is_some() { Scheme::Https } else { Scheme::Http }
     }
 
-    /// Nodes of the cluster, as far as the arguments say.
+    /// The distinct node URLs in the volumes or, for a gateway, in its list of nodes.
     #[must_use]
     pub(crate) fn node_urls(&self) -> Vec<String> {
         let mut urls: Vec<String> = Vec::new();
@@ -273,13 +273,15 @@ impl Config {
         urls
     }
 
-    /// Where this node may create drives. `allows_system` permits the root file system.
+    /// The rules for where this node may create drives. `allows_system` permits the root file
+    /// system.
     pub(crate) fn folder_rules(&self, allows_system: bool) -> FolderRules {
         let is_single = self.node_urls().len() < 2;
         FolderRules { allows_system, is_single, takes_buckets: is_single && self.is_for_minio }
     }
 
-    /// The directories that root gives to a container's user; `None` on a gateway.
+    /// The directories that a container started as root hands over to its user; `None` on a
+    /// gateway.
     #[must_use]
     pub fn handover_volumes(&self) -> Option<HandoverVolumes<'_>> {
         let Role::Server { pools, defaults, allow_root_disk } = &self.role else { return None };
@@ -365,7 +367,7 @@ fn server<'a>(
     }
     let defaults = volumes.is_empty();
     if defaults {
-        // A node that has served the default volumes before means them.
+        // Existing default volumes show that the operator may want to keep using them.
         check_defaults(env, base, is_folder(DEFAULT_DATA))?;
         volumes = vec![format!("{DEFAULT_DATA}/drive{{1...4}}")];
     }
@@ -375,7 +377,8 @@ fn server<'a>(
     Ok(Role::Server { pools, defaults, allow_root_disk })
 }
 
-/// Checks that the default volumes may be meant. Where others are meant, the node would be an empty store.
+/// Refuses the default volumes if the settings suggest that others were meant, because the node
+/// would then serve an empty store.
 fn check_defaults<'a>(
     env: impl Fn(&str) -> Option<&'a str>,
     base: &str,

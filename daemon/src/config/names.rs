@@ -1,9 +1,9 @@
-//! Names of variables: which may be meant for others, and which nobody wrote.
+//! Recognizes misspelt variable names, and the variables that Kubernetes generates.
 
-/// Names that differ by at most this many letters may be meant for each other.
+/// The largest edit distance at which a name counts as a misspelling of another.
 pub(super) const SLIPS_MAX: usize = 2;
 
-/// By how many letters one name differs from another. Two that changed places are one. Any
+/// The edit distance between two names, in which swapping adjacent letters is one edit. Any
 /// distance above [`SLIPS_MAX`] is returned as `SLIPS_MAX + 1`.
 ///
 /// At startup every variable is compared with every setting, and the exact distance is slow to
@@ -37,8 +37,8 @@ fn has_too_many_other_letters(one: &str, other: &str) -> bool {
     lacking > SLIPS_MAX
 }
 
-/// Whether Kubernetes made the variable for a service whose name begins with a prefix of settings: `HOLDFAST_SERVICE_HOST`,
-/// `HOLDFAST_PORT=tcp://...`, `HOLDFAST_PORT_9000_TCP_ADDR`.
+/// Whether Kubernetes generated the variable for a service, whose name can look like a prefix of
+/// settings: `HOLDFAST_SERVICE_HOST`, `HOLDFAST_PORT=tcp://...`, `HOLDFAST_PORT_9000_TCP_ADDR`.
 pub(super) fn is_service_link(name: &str, value: &str) -> bool {
     let service = name.ends_with("_SERVICE_HOST") || name.contains("_SERVICE_PORT");
     let link = ["tcp://", "udp://", "sctp://"].iter().any(|scheme| value.starts_with(scheme));

@@ -1,4 +1,4 @@
-//! Settings that are numbers. A refusal names the setting and what may be written.
+//! Parses the numeric settings. Each error names the setting and its valid values.
 
 use std::time::Duration;
 
@@ -8,13 +8,13 @@ use holdfast_types::amount::parse_duration;
 
 use crate::system::runtimes::RUNTIMES_MAX;
 
-/// The most actor threads, more than any node has drives.
+/// The limit on actor threads, which exceeds any node's number of drives.
 const ARBITERS_MAX: usize = 256;
 
 /// A node needs at least this much memory.
 const MEMORY_BYTES_MIN: u64 = 256 << 20;
 
-/// The most requests at a time, more than any node has connections.
+/// The limit on concurrent requests, which exceeds any node's number of connections.
 const REQUESTS_MAX: usize = 1 << 20;
 
 /// Tests make drives smaller by at most this factor.

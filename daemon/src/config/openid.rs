@@ -25,7 +25,7 @@ const SCOPES: &str = "HOLDFAST_OPENID_SCOPES";
 const DISPLAY_NAME: &str = "HOLDFAST_OPENID_DISPLAY_NAME";
 const SIGN_OUT: &str = "HOLDFAST_OPENID_SIGN_OUT";
 
-/// The claim that names policies where nothing else is set, as for MinIO.
+/// The default claim that names a user's policies, as in MinIO.
 const CLAIM_NAME_DEFAULT: &str = "policy";
 
 const SCOPES_DEFAULT: &str = "openid profile email";
@@ -123,7 +123,7 @@ pub(super) fn suffixes_of(
         .collect()
 }
 
-/// The settings by their names, without secrets.
+/// The settings by their variable names, without secrets.
 pub(super) fn redacted(providers: &[OpenIdSettings]) -> BTreeMap<String, String> {
     let mut all = BTreeMap::new();
     for provider in providers {
@@ -149,8 +149,9 @@ pub(super) fn redacted(providers: &[OpenIdSettings]) -> BTreeMap<String, String>
     all
 }
 
-/// The settings that decide what a token is worth, each with its values for all providers. With
-/// only the unnamed provider they are the values that earlier releases compare.
+/// The settings that decide which tokens are accepted and what they grant, each with its values for
+/// all providers. With only the unnamed provider, the values equal those that earlier releases
+/// compare.
 pub(super) fn shared(providers: &[OpenIdSettings]) -> [(&'static str, String); 6] {
     let all = redacted(providers);
     let names = [CONFIG_URL, CLIENT_ID, CLAIM_NAME, CLAIM_USERINFO, ROLE_POLICY, SUBJECT_POLICIES];

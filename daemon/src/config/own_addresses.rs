@@ -2,8 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-/// Whether an address is this machine's. The source address of a socket that is connected to it tells; nothing is sent.
-/// (Binding a socket to the address tells nothing where `net.ipv4.ip_nonlocal_bind` is set.)
+/// Whether an address belongs to this machine, in which case a UDP socket that is connected to it
+/// also has it as its source. No packet is sent. Binding to the address would prove nothing if
+/// `net.ipv4.ip_nonlocal_bind` is set.
 #[must_use]
 pub fn is_own(address: IpAddr) -> bool {
     let any: IpAddr = match address {
@@ -16,16 +17,18 @@ pub fn is_own(address: IpAddr) -> bool {
         socket.local_addr()
     });
     let is_source = source.as_ref().map(SocketAddr::ip).is_ok_and(|source| source == address);
-    // Linux uses an interface's first address of a network as the source for the second one, too.
+    // If an interface has several addresses in one network, Linux uses the first as the source for
+    // all of them, so check the routes too.
     is_source || routes().is_ok_and(|routes| is_local(&routes, address))
 }
 
-/// The routes of this machine by IPv4, as Linux shows them.
+/// The kernel's IPv4 routing table.
 fn routes() -> std::io::Result<String> {
     std::fs::read_to_string("/proc/net/fib_trie")
 }
 
-/// Whether an address has a route that ends here. Linux writes a line with the address, then one for each route to it.
+/// Whether `routes` has a local route for `address`. The table has one line with the address,
+/// followed by one line for each route to it.
 fn is_local(routes: &str, address: IpAddr) -> bool {
     let address = address.to_string();
     let mut is_named = false;

@@ -1,7 +1,7 @@
 //! `HOLDFAST_PROVISION_FILE` and `HOLDFAST_DEFAULT_BUCKETS`.
 //!
-//! The files are read before the process drops root's privileges. Mistakes are kept for later,
-//! because they stop only a cluster that is not in use yet.
+//! The files are read before the process drops root's privileges. Errors are stored and reported
+//! later, because they are fatal only if the cluster is not in use yet.
 
 use std::{collections::HashMap, path::Path};
 

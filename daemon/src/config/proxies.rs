@@ -1,4 +1,4 @@
-//! The proxies that are believed about who their clients are.
+//! Parses the list of proxies that are trusted to report their clients' addresses.
 
 use holdfast_node::failure::FatalError;
 use holdfast_s3_gateway::TrustedProxies;
@@ -6,7 +6,7 @@ use holdfast_s3_gateway::TrustedProxies;
 /// Reads addresses and networks.
 ///
 /// # Errors
-/// [`FatalError`] for the first that is neither.
+/// [`FatalError`] for the first entry that is neither an address nor a network.
 pub(super) fn parse(text: &str) -> Result<TrustedProxies, FatalError> {
     TrustedProxies::read(text).map_err(|odd| {
         FatalError::new(

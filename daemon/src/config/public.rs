@@ -1,11 +1,11 @@
-//! What those may read who do not sign.
+//! Parses the settings for anonymous access.
 
 use holdfast_node::failure::FatalError;
 
 /// The value of `HOLDFAST_PUBLIC_ACCESS` with which only bucket policies give public access.
 pub(super) const IGNORE_ACLS: &str = "ignore-acls";
 
-/// Whether everybody may read metrics. `jwt` is MinIO's word for that they may not.
+/// Whether metrics are public. `jwt` is MinIO's word for private.
 pub(super) fn parse_metrics(text: &str) -> Result<bool, FatalError> {
     match text {
         "public" => Ok(true),

@@ -1,4 +1,4 @@
-//! The settings as operators may see them: without secrets, to be compared between nodes.
+//! The settings without their secrets, which operators can view and compare between nodes.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use holdfast_preflight::NamedNode;
 
 use super::{Config, Role, RootKeys, audit::WebhookSettings, openid};
 
-/// The settings by their names in the environment. Secrets are left out.
+/// The settings by their variable names. Secrets are left out.
 #[must_use]
 pub fn settings(config: &Config) -> BTreeMap<String, String> {
     let Config {
@@ -73,7 +73,7 @@ pub fn settings(config: &Config) -> BTreeMap<String, String> {
     all.chain(openid::redacted(openid)).collect()
 }
 
-/// What must never be told.
+/// The secret values, which must never appear in a report.
 #[must_use]
 pub fn secrets(config: &Config, root: &RootKeys) -> Vec<String> {
     let token = config.audit.webhook.as_ref().and_then(|webhook| webhook.token.as_ref());
@@ -92,7 +92,7 @@ pub fn secrets(config: &Config, root: &RootKeys) -> Vec<String> {
     secrets.chain([root.password.clone()]).collect()
 }
 
-/// The nodes that the volumes name, with the folders of their drives.
+/// The nodes that the volumes name, with their drive directories.
 #[must_use]
 pub fn nodes(config: &Config) -> Vec<NamedNode> {
     let Role::Server { pools, .. } = &config.role else { return Vec::new() };

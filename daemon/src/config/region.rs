@@ -1,14 +1,15 @@
-//! The region that clients are told. They may sign for any.
+//! Parses the region that is reported to clients. Clients can sign for any region.
 
 use holdfast_node::failure::FatalError;
 
 /// Longer than every region's name.
 const REGION_BYTES_MAX: usize = 64;
 
-/// Checks a region: it stands in headers, in XML and in what clients sign.
+/// Checks a region name, which appears in headers, XML and signatures.
 ///
 /// # Errors
-/// [`FatalError`] for what no client takes for one.
+/// [`FatalError`] for a name that is too long or has other characters than letters, digits, `-` and
+/// `_`.
 pub(super) fn parse(text: &str) -> Result<String, FatalError> {
     let is_part = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
     if text.len() <= REGION_BYTES_MAX && text.bytes().all(is_part) {

@@ -1,4 +1,4 @@
-//! Root's keys and the cluster secret, as operators set them.
+//! Parses the root credentials and the cluster secret.
 
 use std::path::PathBuf;
 
@@ -6,13 +6,13 @@ use holdfast_fabric::wire::auth::SECRET_BYTES_MIN;
 use holdfast_node::failure::FatalError;
 use holdfast_services::NodeSecret;
 
-/// The fewest characters of a password. Shorter ones can be guessed from one signature.
+/// The minimum length of a password. A shorter one can be brute-forced from one signature.
 pub(crate) const PASSWORD_CHARS_MIN: usize = 8;
 
 /// The one secret that can only be given in a file.
 pub(super) const VAULT_TOKEN_FILE: &str = "HOLDFAST_KMS_VAULT_TOKEN_FILE";
 
-/// The keys that sign everything.
+/// The root user's credentials.
 #[derive(Clone, PartialEq, Eq)]
 pub struct RootKeys {
     /// The access key.
@@ -33,10 +33,10 @@ pub(super) fn files<'a>(env: impl Fn(&str) -> Option<&'a str>) -> Vec<PathBuf> {
     paths.chain(env(VAULT_TOKEN_FILE)).map(PathBuf::from).collect()
 }
 
-/// Root's keys, if both are set.
+/// Returns the root credentials, or `None` if neither key is set.
 ///
 /// # Errors
-/// [`FatalError`] when one is missing, or they cannot sign.
+/// [`FatalError`] when only one key is set, or a key is invalid.
 pub(super) fn root_keys(
     user: Option<&str>,
     password: Option<&str>,
@@ -71,7 +71,7 @@ pub(super) fn root_keys(
     Ok(Some(RootKeys { user: user.to_owned(), password: password.to_owned() }))
 }
 
-/// The cluster secret, or the one before it, as the setting `name` has it.
+/// Reads the current or the old cluster secret from the setting `name`.
 ///
 /// # Errors
 /// [`FatalError`] when it is too short.

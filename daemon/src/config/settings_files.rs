@@ -1,7 +1,8 @@
-//! Says in which line of which file a refused setting stands.
+//! Adds the file and line of an invalid setting to a startup error.
 //!
-//! systemd gives a service the variables of its `EnvironmentFile`, and not where they stand. So a node that does not start
-//! reads the usual files, and names a line whose value is the one in force. Values are never told.
+//! systemd passes a service the variables of its `EnvironmentFile`, but not their origin. A node
+//! that fails to start therefore reads the usual files, and names a line if its value is the one in
+//! effect. The values themselves are never printed.
 
 use std::{
     collections::HashMap,
@@ -17,26 +18,26 @@ use crate::config::{
     minio,
 };
 
-/// Where Holdfast's unit and MinIO's have their settings.
+/// The settings files of Holdfast's unit and of MinIO's.
 pub(super) const USUAL: [&str; 2] = ["/etc/default/holdfast", minio::unit_file::PATH];
 
-/// No file of settings is longer.
+/// Standard input is not read as a settings file if it is larger than this.
 const BYTES_MAX: u64 = 1 << 20;
 
-/// Names of settings are at least this long. Shorter ones, as `PORT`, are words of messages, too.
+/// Shorter words in a message, such as `PORT`, are not taken for the names of settings.
 const NAME_BYTES_MIN: usize = 9;
 
-/// The files that may have the settings of this process.
+/// The files that may contain this process's settings, by path, in order of precedence.
 pub struct SettingsFiles(Vec<(String, Vec<Assignment>)>);
 
-/// How a setting stands in a file.
+/// The effect of a line in a settings file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum SettingState {
-    /// Its value is in force.
+    /// The line's value is in effect.
     InForce,
-    /// The same, and there is none.
+    /// The line's value is in effect, and is empty.
     Empty,
-    /// `export` keeps systemd from reading it, and it is set nowhere else.
+    /// systemd ignores the line because of `export`, and the variable is not set elsewhere.
     PassedOver,
 }
 
@@ -44,25 +45,26 @@ enum SettingState {
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct SettingLine {
     name: String,
-    /// As `/etc/default/holdfast line 12`.
+    /// The position, such as `/etc/default/holdfast line 12`.
     line: String,
     state: SettingState,
 }
 
 impl SettingsFiles {
-    /// Reads those that this user may read.
+    /// Reads the settings files that this user has permission to read.
     #[must_use]
     pub fn read(variables: &HashMap<String, String>) -> Self {
         let read = |path: String| Some((fs::read_to_string(&path).ok()?, path));
-        // MinIO's own setting of a file beats the environment.
+        // This file comes first, because its variables override the environment.
         let named = variables.get("MINIO_CONFIG_ENV_FILE").map(|path| minio::secret_path(path));
         let usual = USUAL.map(str::to_owned).into_iter().filter_map(read);
         let named = named.and_then(read).map(|(text, path)| (path, env_file::of_minio(&text)));
         Self(named.into_iter().chain(of_units(standard_input().into_iter().chain(usual))).collect())
     }
 
-    /// Adds the lines of the settings that a refusal is about. `variables` are in force; `variable_of` names the one that
-    /// decides a setting, if any does.
+    /// Adds the lines of the settings that `failure` is about to its message. `variables` are the
+    /// values in effect, and `variable_of` returns the variable that decides a setting, if any
+    /// does.
     #[must_use]
     pub fn locate(
         &self,
@@ -95,7 +97,8 @@ impl SettingsFiles {
         FatalError { cause: format!("{} ({origin})", failure.cause), ..failure }
     }
 
-    /// Refuses to go without volumes that a file names where systemd does not read them: an empty store would be served.
+    /// Refuses to start without volumes if a file sets them on a line that systemd ignores, because
+    /// the node would serve an empty store.
     ///
     /// # Errors
     /// [`FatalError`] that names the line.
@@ -147,31 +150,32 @@ impl SettingLine {
     }
 }
 
-/// The variables of files that systemd reads, from text and path of each. The first that has a setting counts.
+/// Parses files in systemd's syntax, given the text and path of each.
 fn of_units(
     files: impl Iterator<Item = (String, String)>,
 ) -> impl Iterator<Item = (String, Vec<Assignment>)> {
     files.map(|(text, path)| (path, env_file::of_systemd(&text)))
 }
 
-/// The settings of our own unit, when it started this process.
+/// The text of Holdfast's settings file, if Holdfast's unit started this process.
 #[must_use]
 pub fn of_our_unit() -> Option<String> {
     standard_input().filter(|(_, path)| path == USUAL[0]).map(|(text, _)| text)
 }
 
-/// What may be names of settings in a message.
+/// The words of a message that may be names of settings.
 fn names_in(text: &str) -> Vec<&str> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     words.filter(|word| word.len() >= NAME_BYTES_MIN).collect()
 }
 
-/// The file that this process has as its standard input. A unit gives its settings so, for they are root's alone to open.
+/// The text and path of the file on standard input. The unit passes its settings file this way,
+/// because only root can open it.
 fn standard_input() -> Option<(String, String)> {
     let file = File::from(io::stdin().as_fd().try_clone_to_owned().ok()?);
     let found = file.metadata().ok()?;
     let path = fs::read_link("/proc/self/fd/0").ok()?;
-    // One that was replaced since has another name here.
+    // If the file was replaced since it was opened, the link names a path that does not exist.
     if !found.is_file() || found.len() > BYTES_MAX || !path.exists() {
         return None;
     }
@@ -240,8 +244,9 @@ HOLDFAST_ADDRESS=:2
         }
     }
 
-    /// Goal: a refusal names the line to mend, and none whose value is not in force. Method: a table of causes and
-    /// variables over two files with comments, quotes, lines that go on, and names that come twice.
+    /// Goal: an error names the line to fix, and no line whose value is not in effect. Method: a
+    /// table of causes and variables over two files with comments, quotes, continued lines, and
+    /// repeated names.
     #[test]
     fn the_line_in_force_is_named() {
         let at = |line: u32| format!(" (/etc/default/holdfast line {line})");

@@ -65,7 +65,7 @@ pub(super) fn read<'a>(
     }))
 }
 
-/// The settings that are not secret, by their names.
+/// The settings that are not secret, by their variable names.
 pub(super) fn redacted(settings: &VaultSettings) -> [(&'static str, Option<String>); 3] {
     [
         (if settings.is_old { OLD_URL } else { URL }, Some(settings.url.clone())),
@@ -81,7 +81,7 @@ pub(super) const fn secret(settings: &VaultSettings) -> Option<&NodeSecret> {
     }
 }
 
-/// A path that is safe in a URL and in a header.
+/// Checks that a path is safe to use in a URL and in a header.
 fn parse_path(setting: &str, text: &str) -> Result<String, FatalError> {
     let path = text.trim_matches('/');
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte);

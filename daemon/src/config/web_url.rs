@@ -1,8 +1,8 @@
-//! URLs of other servers that settings name.
+//! Parses the URLs of other servers in settings.
 
 use http::Uri;
 
-/// A URL of a web server, without a name or password in it.
+/// Parses an HTTP or HTTPS URL. Returns `None` if it contains a user name or password.
 pub(super) fn web_url(text: &str) -> Option<Uri> {
     text.parse::<Uri>().ok().filter(|url| {
         let is_web = matches!(url.scheme_str(), Some("http" | "https"));

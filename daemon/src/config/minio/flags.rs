@@ -1,4 +1,5 @@
-//! MinIO's flags that are none of ours: on the command line, and in `MINIO_OPTS`, which a unit for systemd puts there.
+//! Handles MinIO's flags, both on the command line and in `MINIO_OPTS`, which MinIO's systemd unit
+//! adds to the command line.
 
 use std::ffi::OsString;
 
@@ -7,7 +8,7 @@ use super::{
     unused::{NO_LOG, NOTHING_ALIKE},
 };
 
-/// Flags of both, and the settings that they are.
+/// The flags that MinIO and Holdfast share, each with its setting.
 const SAME: [(&str, &str); 4] = [
     ("--address", "ADDRESS"),
     ("--console-address", "CONSOLE_ADDRESS"),
@@ -15,11 +16,11 @@ const SAME: [(&str, &str); 4] = [
     ("-S", "CERTS_DIR"),
 ];
 
-/// The folder of settings that MinIO had once. What it still reads there are certificates, in `certs`.
+/// The flags for MinIO's legacy configuration directory, of which MinIO reads only `certs`.
 const SETTINGS_DIR: [&str; 2] = ["--config-dir", "-C"];
 
-/// Flags without a meaning here, whether a value follows, and why they have none. A file of settings (`--config`) is not
-/// among them: it names the drives, so that a node must not start without it.
+/// The flags that have no effect here, with whether they take a value and the reason. `--config` is
+/// not listed, because its file names the drives and a node must not start without those.
 const OTHERS: [(&[&str], bool, &str); 6] = [
     (
         &["--quiet", "--json", "--anonymous"],
@@ -55,13 +56,13 @@ const OTHERS: [(&[&str], bool, &str); 6] = [
     ),
 ];
 
-/// Whether a value follows a flag, and why the flag has no effect here.
+/// Returns whether an ignored flag takes a value, and why it has no effect here.
 fn other(flag: &str) -> Option<(bool, &'static str)> {
     let found = OTHERS.iter().find(|(flags, ..)| flags.contains(&flag));
     found.map(|(_, has_value, why)| (*has_value, *why))
 }
 
-/// Takes the flags that only MinIO has out of a command line, and returns them with their values.
+/// Removes the flags that only MinIO has from a command line, and returns them with their values.
 pub fn take_out(arguments: &mut Vec<OsString>) -> Vec<String> {
     let (mut ours, mut theirs) = (Vec::with_capacity(arguments.len()), Vec::new());
     let mut words = std::mem::take(arguments).into_iter();
@@ -85,9 +86,11 @@ pub fn take_out(arguments: &mut Vec<OsString>) -> Vec<String> {
 }
 
 impl Translated {
-    /// Takes what has a meaning here, and tells the rest. `place` is said behind each flag; `arrived` is on the command line,
-    /// folders included. Returns the old folder of settings with the flag that names it, which other settings of certificates
-    /// beat.
+    /// Translates the flags that have a meaning here, and warns of the others. Messages append
+    /// `place` to each flag. `arrived` has the words of the real command line, including volumes.
+    ///
+    /// Returns the flag and path of the legacy configuration directory. The caller applies it last,
+    /// because all other settings for certificates take precedence.
     pub(super) fn take_flags<'a>(
         &mut self,
         words: impl Iterator<Item = &'a str>,
@@ -115,7 +118,7 @@ impl Translated {
                 if has_value {
                     value();
                 }
-                // A unit has the same flags in both places.
+                // A unit passes `MINIO_OPTS` on the command line too, so warn only once.
                 if !self.notes.iter().any(|note| note.starts_with(&format!("{flag}: "))) {
                     self.notes.push(format!("{flag}{place}: no effect, because {why}"));
                 }
@@ -129,7 +132,7 @@ impl Translated {
         settings_dir
     }
 
-    /// Takes the certificates in an old folder of settings, where no other folder is named.
+    /// Uses the certificates in the legacy configuration directory, unless another one is set.
     pub(super) fn take_settings_dir(
         &mut self,
         (theirs, folder): &(String, String),
@@ -168,8 +171,9 @@ mod tests {
         Translated::of(variables, &flags, |_| true, read).expect("flags")
     }
 
-    /// Goal: old units start, with the certificates that they had, and the log names each flag without a meaning once. Method:
-    /// flags with and without values, in either place and in both; other folders of certificates, and one without any.
+    /// Goal: old units start, with the certificates that they had, and the log names each ignored
+    /// flag once. Method: flags with and without values, in either place and in both; other
+    /// certificates directories, and one without certificates.
     #[test]
     fn flags_are_taken_or_named() {
         let line = "minio -C /etc/minio server --quiet --idle-timeout 10m --json --ftp=address=:8021 /data";

@@ -1,15 +1,17 @@
-//! Root's keys, which are taken together.
+//! Translates MinIO's root credentials. The access key and the secret key are handled as a pair.
 
 use holdfast_settings::{ROOT_PASSWORD, ROOT_USER};
 
 use super::{Translated, secret_path};
 
-/// Our settings, and those of MinIO that mean the same, the newest name first: each beside the one that goes with it.
+/// Our two settings, each with its MinIO names, newest first. MinIO names at the same index belong
+/// together.
 pub(super) const KEYS: [(&str, &[&str]); 2] =
     [("ROOT_USER", ROOT_USER.minio_names), ("ROOT_PASSWORD", ROOT_PASSWORD.minio_names)];
 
 impl Translated {
-    /// Root's keys, unless one of ours is set: half of each pair would be a third one.
+    /// Translates the root credentials unless either of ours is set, because a mix of two pairs
+    /// would be credentials that the operator never chose.
     pub(super) fn take_keys(
         &mut self,
         is_open: &impl Fn(&str) -> bool,
@@ -35,7 +37,7 @@ impl Translated {
             };
             let plain = theirs.iter().find_map(|name| Some((*name, self.get(name)?.to_owned())));
             let in_files: Vec<(&str, String)> = theirs.iter().filter_map(in_file).collect();
-            // MinIO's image names files that need not be there.
+            // MinIO's image sets these variables to files that need not exist.
             let there = in_files.iter().find(|(_, path)| is_file(path));
             let in_file = there.or(in_files.first().filter(|_| plain.is_none())).cloned();
             let Some((name, _)) = in_file.as_ref().or(plain.as_ref()) else { continue };
@@ -54,7 +56,7 @@ impl Translated {
         self.name_missing_key();
     }
 
-    /// Whoever set one of the keys is told of the other one by the name that goes with it.
+    /// If only one key is set, makes the error name the other by its matching MinIO variable.
     fn name_missing_key(&mut self) {
         let source = |ours: &str| self.sources.iter().find(|(known, _)| *known == ours);
         let [(user, users), (password, passwords)] = KEYS;

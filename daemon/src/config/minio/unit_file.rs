@@ -1,18 +1,19 @@
-//! `/etc/default/minio`, which our own unit reads before our settings.
+//! Decides whether to use `/etc/default/minio`, which Holdfast's unit reads before its own file.
 //!
-//! It counts as a whole or not at all. Where a node of ours has its drives it is left over from MinIO, which may still run
-//! beside this node, at the port and with the certificates that stand there.
+//! The file is used completely or not at all. If Holdfast's own settings name the drives, the file
+//! belongs to a MinIO that may still be running, with the port and certificates that it lists.
 
 use std::collections::HashMap;
 
 use super::PREFIX;
 use crate::config::env_file;
 
-/// Where MinIO's unit has its settings.
+/// The settings file of MinIO's unit.
 pub const PATH: &str = "/etc/default/minio";
 
-/// Takes MinIO's variables out that our settings do not have, when those or the command line name the drives. `ours` is the
-/// text of our unit's settings. Returns what is to be told, when there was something.
+/// Removes the variables that came from MinIO's file, if `HOLDFAST_VOLUMES` or the command line
+/// names the drives. `ours` is the text of Holdfast's settings file, whose MinIO variables are
+/// kept. Returns a warning if anything was removed.
 pub fn pass_over(
     variables: &mut HashMap<String, String>,
     ours: &str,

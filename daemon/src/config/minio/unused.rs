@@ -1,6 +1,6 @@
-//! Settings of MinIO that have no effect here, and what that means for whoever set them.
+//! The MinIO settings that have no effect here, and the explanation for each.
 
-/// What becomes of settings that begin so. The first that fits counts.
+/// Name prefixes, each with the reason why such settings have no effect. The first match is used.
 const OTHERS: [(&str, &str); 36] = [
     ("CONSOLE", NOT_IN_CONSOLE),
     ("BROWSER", NOT_IN_CONSOLE),
@@ -61,7 +61,7 @@ const DRIVES_DECIDE: &str = "drives bypass the page cache wherever possible";
 const NO_UPKEEP: &str =
     "scrubbing and healing are controlled with `adminctl scrub` and `adminctl heal`";
 
-/// What becomes of a setting, by its name without `MINIO_`.
+/// The reason why a setting has no effect. `name` is without `MINIO_`.
 pub(super) fn meaning_of(name: &str) -> &'static str {
     let found = OTHERS.iter().find(|(start, _)| name.starts_with(start));
     found.map_or(NOTHING_ALIKE, |(_, meaning)| meaning)
