@@ -1,41 +1,42 @@
-//! Who may read metrics: root, by a token or a signed request, or everybody when the settings say so. Those that name
-//! buckets are for root alone.
+//! Authorizes scrapes. A scrape needs a token or signature of a user with the `admin:Prometheus`
+//! permission, unless the settings make metrics public. Making the metrics with bucket names public
+//! takes a further setting.
 
 use holdfast_s3_gateway::GatewayService;
 use http::request::Parts;
 
 use super::MetricsPage;
 
-/// What is told of a request that is not root's.
+/// The advice in the response to a refused scrape.
 const CURE: &str = "Send the token from `adminctl metrics token` or `mc admin prometheus \
                     generate ALIAS` as `Authorization: Bearer TOKEN`, or sign the request with \
                     the root credentials";
 
-/// What is told besides, of a page that names buckets, and of others.
+/// Further advice, for a page with bucket names and for any other page.
 const NAMES_BUCKETS: &str =
     "These metrics contain bucket names, so HOLDFAST_METRICS does not make them public.";
 const CAN_BE_PUBLIC: &str = "Or set HOLDFAST_METRICS=public on every node.";
 
 /// Decides who may read metrics.
 pub struct MetricsAccess {
-    /// Root's access key; `None` when everybody may.
+    /// `None` if metrics are public. Otherwise it is root's access key, whose value is not used.
     reader: Option<String>,
-    /// Whether everybody may read the names of buckets, then.
+    /// Whether public metrics include those with bucket names.
     names_buckets: bool,
     gateway: GatewayService,
 }
 
 impl MetricsAccess {
-    /// For who has this access key, or for everybody.
+    /// Metrics are public if `reader` is `None`. `names_buckets` extends that to bucket metrics.
     #[must_use]
     pub const fn new(reader: Option<String>, names_buckets: bool, gateway: GatewayService) -> Self {
         Self { reader, names_buckets, gateway }
     }
 
-    /// Admits a request for a page.
+    /// Authorizes a request for a page.
     ///
     /// # Errors
-    /// Why it is not admitted, and what to do, in words.
+    /// The reason for the refusal and how to fix it, as the text of the response.
     pub async fn admit(&self, parts: &Parts, page: MetricsPage) -> Result<(), String> {
         let names_buckets = page == MetricsPage::MinioBuckets;
         if self.reader.is_none() && (self.names_buckets || !names_buckets) {

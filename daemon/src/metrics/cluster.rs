@@ -1,4 +1,5 @@
-//! The cluster as this node knows it: its peers, and what each set can still lose.
+//! Metrics of the cluster as this node sees it: its peers, the failures that each set can still
+//! tolerate, healing and rebuilds.
 
 use std::collections::BTreeMap;
 
@@ -15,10 +16,10 @@ use super::{
     exposition::{Labels, MetricFamily, Number, labels},
 };
 
-/// What stands for "it has stopped" where others tell how many drives may still fail.
+/// The value of a `failures_left` gauge once reads or writes have stopped.
 const STOPPED: f64 = -1.0;
 
-/// Peers, sets, and what brings the node's drives back to full width.
+/// The metrics of readiness, the cluster level, peers, sets, healing and the quarantine.
 pub fn families(
     sources: &MetricSources,
     load: &ListenerLoad,
@@ -75,8 +76,8 @@ fn of_peers(sources: &MetricSources) -> Vec<MetricFamily> {
     ]
 }
 
-/// How many versions lack a shard, as far as drives of the set know that this node has: all while a drive is away or has not
-/// everything yet, else those that are to be healed.
+/// The number of versions that lack a shard, according to this node's drives in the set. That is
+/// every version while a drive is offline or rebuilding, and otherwise those with repair records.
 fn at_risk(set: &SetView, own: &[(u32, &DriveFacts)]) -> Option<u64> {
     let is_whole = set.drives_serving == set.drives && set.drives_rebuilding == 0;
     let mine = own.iter().filter(|(of, facts)| *of == set.set && facts.state.serves());
@@ -162,7 +163,7 @@ fn is_done(view: &RebuildView) -> bool {
     view.phase == "done"
 }
 
-/// The last rebuild of each path: a place may have had several drives.
+/// Reports only the latest rebuild at each path, because a path may have had several drives.
 fn of_rebuilds(views: &[RebuildView]) -> Vec<MetricFamily> {
     let mut last: BTreeMap<&str, &RebuildView> = BTreeMap::new();
     for view in views {

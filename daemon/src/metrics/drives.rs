@@ -1,4 +1,4 @@
-//! The node's drives: state and room, their devices, logs and indexes, and how their scrubs stand.
+//! Metrics of the node's drives: their state and capacity, devices, logs, indexes and scrubs.
 
 use holdfast_drive::{drive::DriveFigures, host::supervisor::SeatFigures};
 use holdfast_types::DriveState;
@@ -8,8 +8,8 @@ use super::{
     exposition::{Histogram, Labels, MetricFamily, Number, labels},
 };
 
-/// The powers of two of microseconds that bound the times of calls to a device: from 64 µs, a fast flash drive, to 17 s, one that
-/// hangs.
+/// The histogram bounds for device calls, as exponents of two in microseconds. They range from 64
+/// µs for fast flash to 17 s for a device that hangs.
 const CALL_BOUNDS: std::ops::RangeInclusive<usize> = 6..=24;
 
 const MICROS: f64 = 1e6;

@@ -1,37 +1,37 @@
-//! Families of samples, and the text that Prometheus reads.
+//! Metric families, and their encoding in Prometheus' text format.
 //!
-//! Crates for this name every counter `..._total`. The names that dashboards for MinIO read are counters without it, so
-//! that the format, which is a few lines, is written here.
+//! The usual crates append `_total` to every counter's name, but MinIO's dashboards read counters
+//! without that suffix. The format takes only a few lines, so it is implemented here.
 
 use std::{borrow::Cow, collections::BTreeMap, fmt::Write as _};
 
 use serde::{Deserialize, Serialize};
 
-/// The type of [`text`].
+/// The content type of [`text`].
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Samples in one document between nodes, so that those of a thousand buckets do not make one long message.
+/// The most samples in one document between nodes, so that the samples of a thousand buckets are
+/// split over several messages.
 const SAMPLES_MAX: usize = 2_000;
 
-/// How the samples of a family change.
+/// The Prometheus type of a family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MetricKind {
-    /// They grow, and begin anew with the process.
+    /// A value that only grows, and is reset when the process restarts.
     Counter,
-    /// They come and go.
+    /// A value that can rise and fall.
     Gauge,
-    /// They count values up to each of some bounds.
+    /// Cumulative counts of observations, one for each upper bound.
     Histogram,
 }
 
-/// Names and values that tell the samples of a family from each other.
+/// The label names and values that distinguish the samples of a family.
 pub type Labels = Vec<(Cow<'static, str>, String)>;
 
-/// One number.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Sample {
-    /// What follows the family's name: histograms have several.
+    /// The text after the family's name, such as a histogram's `_bucket` or `_sum`.
     #[serde(default)]
     suffix: Cow<'static, str>,
     #[serde(default)]
@@ -39,7 +39,7 @@ struct Sample {
     value: f64,
 }
 
-/// Samples with one name.
+/// The samples that share a metric name.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MetricFamily {
     /// The name.
@@ -49,7 +49,7 @@ pub struct MetricFamily {
     samples: Vec<Sample>,
 }
 
-/// Numbers that can be samples. Those above 2^53 lose their last digits, as they do in Prometheus.
+/// A type that can be a sample's value. Integers above 2^53 lose precision, as in Prometheus.
 pub trait Number {
     /// The value.
     fn number(self) -> f64;
@@ -85,19 +85,19 @@ impl Number for bool {
     }
 }
 
-/// Labels from names and texts.
+/// Builds labels from pairs of name and value.
 #[must_use]
 pub fn labels<const N: usize>(pairs: [(&'static str, &str); N]) -> Labels {
     pairs.into_iter().map(|(name, value)| (name.into(), value.to_owned())).collect()
 }
 
-/// Times counted up to each bound.
+/// A histogram of durations.
 pub struct Histogram<'a> {
-    /// The bounds in seconds, rising.
+    /// The upper bounds in seconds, in ascending order.
     pub seconds_max: &'a [f64],
-    /// How many times are at most as long as each bound, and how many there are in all.
+    /// The number of durations up to each bound, followed by the total number.
     pub cumulative: &'a [u64],
-    /// All times together, in seconds.
+    /// The sum of all durations, in seconds.
     pub seconds: f64,
 }
 
@@ -124,13 +124,13 @@ impl MetricFamily {
         Self::new(name, MetricKind::Histogram, help)
     }
 
-    /// The family with one sample that needs no labels.
+    /// Adds a single sample without labels.
     #[must_use]
     pub fn alone(self, value: impl Number) -> Self {
         self.with([(Vec::new(), value)])
     }
 
-    /// The family with more samples.
+    /// Adds samples.
     #[must_use]
     pub fn with<N: Number>(mut self, samples: impl IntoIterator<Item = (Labels, N)>) -> Self {
         let sample = |(labels, value): (Labels, N)| Sample {
@@ -142,7 +142,7 @@ impl MetricFamily {
         self
     }
 
-    /// The family with one more histogram.
+    /// Adds the samples of one histogram.
     pub(crate) fn add_histogram(&mut self, labels: &Labels, times: &Histogram<'_>) {
         assert_eq!(times.cumulative.len(), times.seconds_max.len() + 1, "the last count is of all");
         let all = times.cumulative.last().copied().unwrap_or_default();
@@ -160,7 +160,7 @@ impl MetricFamily {
         self.samples.push(Sample { suffix: suffix.into(), labels, value });
     }
 
-    /// The family with one more label on every sample.
+    /// Adds a label to every sample.
     #[must_use]
     pub fn labelled(mut self, name: &'static str, value: &str) -> Self {
         for sample in &mut self.samples {
@@ -169,8 +169,8 @@ impl MetricFamily {
         self
     }
 
-    /// The same with `disk` for `drive` in its name and labels. Rules from before MinIO spoke of drives go on to be copied, and one
-    /// on a missing name never fires.
+    /// Returns a copy with `disk` instead of `drive` in its name and labels. Users still copy alert
+    /// rules with MinIO's older names, and a rule on a missing metric never fires.
     #[must_use]
     pub(crate) fn of_disks(&self) -> Self {
         let mut older = self.clone();
@@ -182,14 +182,14 @@ impl MetricFamily {
         older
     }
 
-    /// The same in parts that are short enough for a message.
+    /// Splits the family into parts that are small enough for one message.
     pub fn parts(&self) -> impl Iterator<Item = Self> {
         let parts = self.samples.chunks(SAMPLES_MAX);
         parts.map(|samples| Self { samples: samples.to_vec(), ..self.clone() })
     }
 }
 
-/// Families of several nodes, each name once.
+/// Merges the families of several nodes, so that each name appears once.
 #[must_use]
 pub fn merged(families: impl IntoIterator<Item = MetricFamily>) -> Vec<MetricFamily> {
     let mut all: Vec<MetricFamily> = Vec::new();
@@ -206,7 +206,8 @@ pub fn merged(families: impl IntoIterator<Item = MetricFamily>) -> Vec<MetricFam
     all
 }
 
-/// The families in Prometheus' text format. Those without samples are there, too: they say what there could be.
+/// Encodes families in Prometheus' text format. Families without samples are included, to show
+/// which metrics exist.
 #[must_use]
 pub fn text(families: &[MetricFamily]) -> String {
     let mut out = String::new();
@@ -231,7 +232,7 @@ pub fn text(families: &[MetricFamily]) -> String {
     out
 }
 
-/// A text that stays on its line and, as a label's value, between its quotes.
+/// Escapes backslashes and newlines, and in a label's value also quotes.
 fn escaped(text: &str, is_value: bool) -> Cow<'_, str> {
     if !text.contains(['\\', '\n', '"']) {
         return text.into();

@@ -1,4 +1,4 @@
-//! What this node's model hub fetches from upstream.
+//! Metrics of the model hub's fetches from upstream.
 
 use std::sync::atomic::Ordering::Relaxed;
 

@@ -1,15 +1,17 @@
-//! Figures for Prometheus: this node by names of ours, and the cluster by those that dashboards for MinIO read.
+//! Prometheus metrics: this node's under Holdfast's names, and the cluster's under the names that
+//! MinIO's dashboards read. The response for one path is called a *page*.
 //!
-//! | path | answers |
+//! | path | page |
 //! |---|---|
 //! | `/_metrics` | this node; docs/metrics.md lists the names |
-//! | `/minio/v2/metrics/cluster`, `/minio/prometheus/metrics` | all nodes, by MinIO's names |
-//! | `/minio/v2/metrics/node`, `/minio/v2/metrics/resource` | this node with its drives, by MinIO's names |
-//! | `/minio/v2/metrics/bucket` | requests at all nodes, and objects, by bucket and MinIO's names |
+//! | `/minio/v2/metrics/cluster`, `/minio/prometheus/metrics` | all nodes |
+//! | `/minio/v2/metrics/node`, `/minio/v2/metrics/resource` | this node and its drives |
+//! | `/minio/v2/metrics/bucket` | the requests of all nodes and the usage, by bucket |
 //!
-//! A scrape reads memory and `/proc`, and asks each drive of the cluster for what adminctl shows. It waits for none of them
-//! longer than [`TIMEOUT`], and no device is touched. Objects are counted apart from scrapes, every few minutes while somebody
-//! asks for MinIO's pages ([`holdfast_services::usage`]), and so are abandoned uploads.
+//! A scrape reads memory and `/proc`, and queries each drive of the cluster for the status that
+//! `adminctl` shows. It waits at most [`TIMEOUT`] for any of them, and causes no device I/O.
+//! Objects are counted in the background, every few minutes while MinIO's pages are being scraped
+//! ([`holdfast_services::usage`]). Abandoned uploads are also counted in the background.
 
 mod access;
 mod cluster;
@@ -51,27 +53,28 @@ use crate::{
 
 use self::{access::MetricsAccess, exposition::MetricFamily, process::ProcessFigures};
 
-/// A scrape waits this long for what does not answer. Prometheus gives it ten seconds.
+/// How long a scrape waits for a source. Prometheus allows ten seconds for the whole scrape.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Scrapes at a time: a few servers, each with several jobs. More are refused, for where everybody may read anybody could ask.
+/// The limit on concurrent scrapes, which allows for a few servers with several jobs each. More are
+/// refused, because anyone can request public metrics.
 const SCRAPES_MAX: usize = 32;
 
-/// What a node's figures are read from.
+/// The parts of a node that its metrics are read from.
 pub struct MetricSources {
-    /// Its host and port, as MinIO's label `server` names it.
+    /// Its host and port, for MinIO's `server` label.
     pub server: String,
-    /// When its process began, in microseconds since 1970.
+    /// When its process started, in microseconds since 1970.
     pub began_at: u64,
-    /// What its clients do.
+    /// The counters of its clients' requests.
     pub activity: Arc<Activity>,
-    /// The sets, and what brings drives back to full width.
+    /// The engine, with the sets and their repair jobs.
     pub engine: Arc<Engine>,
     /// Its drives; a gateway has none.
     pub drives: Option<NodeHandle>,
     /// The other nodes.
     pub peers: PeerList,
-    /// What it takes on at a time.
+    /// Its limits, such as the number of concurrent requests.
     pub sizes: Arc<NodeSizes>,
     /// Whether the statistics of the process are this node's.
     pub owns_process: bool,
@@ -83,31 +86,32 @@ pub struct MetricSources {
     pub(crate) events: Arc<EventMonitor>,
     /// Its replication.
     pub(crate) destinations: Arc<DestinationMonitor>,
-    /// What its model hub fetches.
+    /// The counters of its model hub.
     pub(crate) hub: Arc<holdfast_hub::PullCounters>,
     /// The shared state and the workers.
     pub(crate) services: Arc<Services>,
 }
 
-/// What was measured for one scrape.
+/// The measurements for one scrape.
 #[derive(Default)]
 struct Measured {
     seats: Vec<SeatFigures>,
     process: ProcessFigures,
 }
 
-/// What the listener knows of the node.
+/// The state of the node that only the listener knows.
 #[derive(Debug, Clone, Copy)]
 pub struct ListenerLoad {
-    /// Whether the node takes requests.
+    /// Whether the node is ready for requests.
     pub is_ready: bool,
     /// Connections and requests that were refused because all connections were busy.
     pub refused_connections: u64,
 }
 
 impl MetricSources {
-    /// When this process began, in microseconds since 1970. Its monotonic clock began with it; Linux tells when the first of
-    /// those began that restarted in the same place.
+    /// When this process started, in microseconds since 1970. The monotonic clock starts with the
+    /// process. The start time in `/proc` is not used, because a restart by `exec` does not reset
+    /// it.
     #[must_use]
     pub fn began_at(clock: &dyn Clock) -> u64 {
         clock.wall_micros().saturating_sub(clock.monotonic_micros())
@@ -119,7 +123,8 @@ impl MetricSources {
         self.services.workers.is_active(BACKLOG_WORKER).then_some(&self.abandoned)
     }
 
-    /// Measures drives and process. A drive may be deciding, so that this has a thread of its own.
+    /// Measures the drives and the process. This runs on a blocking thread, because a drive may be
+    /// locked while it evaluates requests.
     async fn measure(&self) -> Measured {
         let drives = self.drives.clone();
         let owns_process = self.owns_process;
@@ -132,7 +137,7 @@ impl MetricSources {
         measured.ok().and_then(Result::ok).unwrap_or_default()
     }
 
-    /// What this node tells the others by MinIO's names, as JSON documents: of itself, or of requests by bucket.
+    /// This node's part of MinIO's cluster page or bucket page, as JSON documents for another node.
     pub async fn report(&self, by_bucket: bool) -> Vec<Bytes> {
         let families = match by_bucket {
             true => minio::of_buckets(self),
@@ -146,20 +151,20 @@ impl MetricSources {
 /// A page of metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MetricsPage {
-    /// This node, by our names.
+    /// This node, under Holdfast's names.
     Own,
-    /// All nodes, by MinIO's.
+    /// All nodes, under MinIO's names.
     MinioCluster,
-    /// This node, by MinIO's.
+    /// This node, under MinIO's names.
     MinioNode,
-    /// Requests by bucket at all nodes, by MinIO's.
+    /// The requests of all nodes and the usage, by bucket, under MinIO's names.
     MinioBuckets,
-    /// One that MinIO has and this store has not.
+    /// A page that MinIO has and Holdfast does not.
     Unknown,
 }
 
 impl MetricsPage {
-    /// The page that a request asks for; `None` for all others.
+    /// The page that a request is for; `None` if it is not a scrape.
     #[must_use]
     pub fn of<B>(request: &Request<B>) -> Option<Self> {
         let is_asked = matches!(*request.method(), Method::GET | Method::HEAD);
@@ -178,7 +183,7 @@ impl MetricsPage {
     }
 }
 
-/// Answers scrapes.
+/// Serves scrapes.
 pub struct Metrics {
     sources: Arc<MetricSources>,
     admin: Arc<Admin>,
@@ -187,8 +192,8 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Metrics from these sources, for who has this access key, or for everybody; `names_buckets` when those that name
-    /// buckets are, too.
+    /// Serves metrics from `sources`. They are public if `reader` is `None`, and `names_buckets`
+    /// extends that to the metrics with bucket names.
     #[must_use]
     pub fn new(
         sources: Arc<MetricSources>,
@@ -202,7 +207,7 @@ impl Metrics {
         Self { sources, admin, access, scrapes }
     }
 
-    /// Answers a request for a page.
+    /// Responds to a request for a page.
     pub async fn answer(
         &self,
         page: MetricsPage,

@@ -1,4 +1,4 @@
-//! What the process takes of its machine, by Linux' own accounts in `/proc`.
+//! The process's resource usage, read from `/proc`.
 
 use std::fs;
 
@@ -11,37 +11,37 @@ use super::{
 };
 use crate::observe::output;
 
-/// What the process takes. What Linux does not tell is 0.
+/// The process's resource usage. A value that Linux does not report is 0.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub(crate) struct ProcessFigures {
-    /// Seconds of processors.
+    /// CPU time in seconds.
     pub cpu_seconds: f64,
-    /// Bytes in memory.
+    /// Resident memory in bytes.
     pub resident_bytes: u64,
-    /// Threads.
+    /// The number of threads.
     pub threads: u64,
-    /// Open descriptors, and how many there may be.
+    /// The number of open file descriptors, and its limit.
     pub open_files: u64,
     pub open_files_max: u64,
-    /// Bytes that reads and writes moved, whatever they were of, and how many there were.
+    /// The read and write system calls on all kinds of descriptors.
     pub calls: IoCalls,
 }
 
-/// What the process read and wrote by system calls.
+/// The totals of the process's read and write system calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct IoCalls {
     /// Bytes read.
     pub read_bytes: u64,
     /// Bytes written.
     pub written_bytes: u64,
-    /// Calls that read.
+    /// The number of read calls.
     pub reads: u64,
-    /// Calls that write.
+    /// The number of write calls.
     pub writes: u64,
 }
 
 impl ProcessFigures {
-    /// Reads them now: some small files that no device is asked for.
+    /// Reads the current values. This causes no device I/O.
     #[must_use]
     pub fn read() -> Self {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
@@ -55,9 +55,9 @@ impl ProcessFigures {
     }
 }
 
-/// Figures of `/proc/self/stat` (proc_pid_stat(5)).
+/// Parses `/proc/self/stat` (proc_pid_stat(5)).
 fn of_stat(text: &str) -> ProcessFigures {
-    // The second field is the program's name, which may hold anything.
+    // The second field is the program's name, which may contain any character.
     let behind_name = text.rsplit_once(')').map_or("", |(_, rest)| rest);
     let fields: Vec<&str> = behind_name.split_whitespace().collect();
     let field = |number: usize| fields.get(number - 3).and_then(|field| field.parse().ok());
@@ -71,7 +71,7 @@ fn of_stat(text: &str) -> ProcessFigures {
     }
 }
 
-/// Figures of `/proc/self/io`.
+/// Parses `/proc/self/io`.
 fn calls_of(text: &str) -> IoCalls {
     let of = |name: &str| {
         let value = text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
@@ -85,7 +85,8 @@ fn calls_of(text: &str) -> IoCalls {
     }
 }
 
-/// Linux 6.2 and newer tell the number as the folder's size; older ones let us count.
+/// Linux 6.2 and later report the number as the directory's size. On older kernels, the entries are
+/// counted.
 fn open_descriptors() -> u64 {
     let folder = "/proc/self/fd";
     let size = fs::metadata(folder).map_or(0, |folder| folder.len());

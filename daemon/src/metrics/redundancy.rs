@@ -1,4 +1,4 @@
-//! What the comparison of each set's drives has found.
+//! Metrics from the comparison of each set's drives.
 
 use holdfast_types::view::{ClusterView, RedundancyState, RedundancyView};
 

@@ -4,7 +4,8 @@ use holdfast_types::view::ReencodingView;
 
 use super::exposition::{MetricFamily, labels};
 
-/// One sample for each set in which this node has drives, as far as they have counted.
+/// One sample for each set in which this node has drives. Pending work is left out until the drives
+/// have counted it.
 pub(super) fn families(sets: &[ReencodingView]) -> [MetricFamily; 3] {
     let samples = |value: fn(&ReencodingView) -> Option<u64>| {
         sets.iter().filter_map(move |it| Some((labels([("set", &it.set.to_string())]), value(it)?)))

@@ -1,4 +1,4 @@
-//! What the node's clients ask for.
+//! Metrics of this node's client requests.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -9,7 +9,7 @@ use super::{
     exposition::{Histogram, Labels, MetricFamily, labels},
 };
 
-/// Requests by operation, and those that were refused for lack of room.
+/// Requests by operation, and those that were refused because of overload.
 pub fn families(sources: &MetricSources, load: &ListenerLoad) -> Vec<MetricFamily> {
     let operations = sources.activity.operations();
     let each = |figure: fn(&RequestCounters) -> &AtomicU64| {

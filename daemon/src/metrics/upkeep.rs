@@ -1,4 +1,4 @@
-//! What an operator must act on before it stops the cluster: capacity, abandoned uploads,
+//! Metrics that warn of problems before they cause an outage: capacity, abandoned uploads,
 //! certificates and encryption keys.
 
 use holdfast_admin::reports::keys;

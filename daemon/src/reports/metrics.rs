@@ -1,4 +1,4 @@
-//! The node's figures for Prometheus, for the one that answers for the cluster.
+//! Reports this node's metrics to the node that serves a scrape for the whole cluster.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use holdfast_admin::reports::ReportStream;
 
 use crate::metrics::MetricSources;
 
-/// One document for each name, or more when it has many samples.
+/// One document for each metric family, or several if the family has many samples.
 pub fn report(figures: Arc<MetricSources>, by_bucket: bool) -> ReportStream {
     let parts = async move { stream::iter(figures.report(by_bucket).await.into_iter().map(Ok)) };
     stream::once(parts).flatten().boxed()

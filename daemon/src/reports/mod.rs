@@ -1,7 +1,7 @@
 //! What this node reports about itself. [`holdfast_admin::reports`] gathers the reports of all
 //! nodes, and produces those that need nothing from the process or the machine.
 //!
-//! | question | answered by |
+//! | query | handled by |
 //! |---|---|
 //! | `Counters` | [`counters`] |
 //! | `Metrics`, `BucketMetrics` | `metrics` |
@@ -10,7 +10,7 @@
 //! | `Healing`, `HealNow` | [`health`] |
 //! | `Events`, `EventTargets` | [`holdfast_services::events`] |
 //! | `Keys`, `ProbeRootKey` | [`keys`] |
-//! | `Condition`, `Log`, `LogFeed`, `Machine` | [`parts`] |
+//! | `Condition`, `Destinations`, `Log`, `LogFeed`, `Machine`, `Settings` | [`parts`] |
 //! | `LayoutGeneration`, `ServingDrives`, `Workers`, `Accept` | [`parts`], for other nodes |
 //! | `SendRepairs` | [`parts`], for the node that runs a repair |
 //! | `DriveSpeed`, `LinkSpeed`, `ObjectSpeed` | [`speed`] |
@@ -34,15 +34,15 @@ use crate::reports::{
     speed::{drives, links, objects},
 };
 
-/// What a node answers questions from.
+/// Produces this node's report for each [`NodeQuestion`].
 pub(crate) struct LocalReports {
-    /// Its URL.
+    /// The node's URL.
     pub node: String,
-    /// Set when the process ends: reports that go on would keep their connections open.
+    /// Cancelled at shutdown, to end the live reports that would keep their connections open.
     pub ending: CancellationToken,
-    /// What it answers from.
+    /// The parts of the node that the reports read.
     pub parts: NodeParts,
-    /// Its process.
+    /// The reports about the process.
     pub process: ProcessReports,
 }
 
@@ -97,7 +97,7 @@ impl ReportSource for LocalReports {
 }
 
 impl LocalReports {
-    /// A report that goes on until the process ends.
+    /// Ends a live report at shutdown.
     fn until_end(&self, report: ReportStream) -> ReportStream {
         report.take_until(self.ending.clone().cancelled_owned()).boxed()
     }

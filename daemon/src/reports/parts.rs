@@ -1,4 +1,5 @@
-//! What a node tells of itself beyond its clients' requests: the parts that it asks.
+//! [`NodeParts`]: the parts of a node that reports read, and the reports about its condition, log,
+//! settings and machine.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -23,16 +24,17 @@ use crate::{metrics::MetricSources, observe::log_tail, reports::speed::SpeedTest
 /// The release of this process.
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
-/// A disk that hangs may hold whoever looks at it for ever. adminctl waits longer than this, so that it hears of the other
-/// nodes.
+/// The time limit for inspecting the machine, because a hanging disk can block that forever.
+/// `adminctl` waits longer, so that it still gets the other nodes' reports.
 const MACHINE_TIME: Duration = Duration::from_secs(120);
 
-/// Who follows the log gets new lines this often. To tell them may make others, which wait until then.
+/// The interval at which a live log gets new lines. Sending lines can log further ones, and these
+/// wait for the next interval.
 const LOG_LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The parts of a node, or of a gateway.
 pub struct NodeParts {
-    /// Its administration.
+    /// Its interface for administration.
     pub admin: Arc<dyn AdminView>,
     /// Its drives and clients, its sets, and the other nodes.
     pub sources: Arc<MetricSources>,
@@ -46,25 +48,25 @@ pub struct NodeParts {
     pub settings: BTreeMap<String, String>,
     /// The program's commit, or empty.
     pub commit: &'static str,
-    /// Its secrets.
+    /// Its secrets, which are removed from reports.
     pub secrets: Secrets,
-    /// The tests of speed that run.
+    /// The speed tests in progress.
     pub tests: SpeedTests,
 }
 
 impl NodeParts {
-    /// How many of the other nodes come before this one, in an order that all nodes share.
+    /// This node's rank among all nodes, sorted by host and port.
     pub(super) fn place(&self) -> usize {
         let MetricSources { peers, server, .. } = &*self.sources;
         peers.now().iter().filter(|peer| authority_of(peer.name()) < server.as_str()).count()
     }
 
-    /// How the node fares.
+    /// The node's condition: its healing, workers, recent failures and warnings.
     pub(super) fn condition(&self, node: &str) -> ReportStream {
         let MetricSources { activity, sizes, .. } = &*self.sources;
         let (node, admin, sizes) = (node.to_owned(), self.admin.clone(), sizes.view());
         let remembered = activity.memory.all();
-        // 501 says that the client asked for what there is not.
+        // 501 is not a failure of the node: the client requested an unsupported feature.
         let has_failed = |status: u16| status >= 500 && status != 501;
         let failed = remembered.iter().filter(|request| has_failed(request.status)).count();
         let sources = self.sources.clone();
@@ -164,7 +166,7 @@ impl NodeParts {
         one(async move { Ok(view) })
     }
 
-    /// The same, and then the lines that come.
+    /// The last lines of the log, followed by new lines as they are written.
     pub(super) fn log_feed(&self, node: &str) -> ReportStream {
         let mut looks = tokio::time::interval(LOG_LOOK_EVERY);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -182,13 +184,14 @@ impl NodeParts {
         news.filter_map(to_document).boxed()
     }
 
-    /// The settings.
+    /// The settings, without secrets.
     pub(super) fn settings_report(&self) -> ReportStream {
         let settings = self.settings.clone();
         one(async move { Ok(settings) })
     }
 
-    /// The machine. To look at it takes programs and other nodes, and with them seconds.
+    /// The facts about the machine. Gathering them takes seconds, because it runs programs and
+    /// contacts other nodes.
     pub(super) fn machine(&self, node: &str) -> ReportStream {
         let (node, volumes, settings) =
             (node.to_owned(), self.volumes.clone(), self.settings.clone());

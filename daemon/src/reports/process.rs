@@ -1,4 +1,5 @@
-//! The node's process: since when it runs, and what operators tell it to do.
+//! Reports the state of the node's process, and passes on operators' commands to stop or restart
+//! it.
 
 use std::sync::{
     Arc,
@@ -18,7 +19,7 @@ use holdfast_types::{
 
 use crate::reports::parts::NodeParts;
 
-/// The process.
+/// The source of the reports about the process.
 pub(crate) struct ProcessReports {
     clock: Arc<dyn Clock>,
     began_at: u64,
@@ -28,7 +29,7 @@ pub(crate) struct ProcessReports {
 }
 
 impl ProcessReports {
-    /// The process of this node. `is_ready` says whether it takes requests, and `orders` reach it.
+    /// `is_ready` is the node's readiness, and `orders` receives the commands to stop or restart.
     #[must_use]
     pub fn new(parts: &NodeParts, is_ready: Arc<AtomicBool>, orders: EndOrders) -> Self {
         let began_at = parts.sources.began_at;
@@ -46,13 +47,14 @@ impl ProcessReports {
         }
     }
 
-    /// How it is.
+    /// The process's version, uptime and readiness.
     pub(super) fn report(&self, node: &str) -> ReportStream {
         let view = self.view(node);
         one(async { Ok(view) })
     }
 
-    /// Gives it an order. What is asked for is answered before it ends. It stays when it could not begin anew.
+    /// Passes on a command to stop or restart. The response is sent before the process ends. A
+    /// restart is refused if the process could not start again.
     pub(super) fn order(&self, node: &str, order: ProcessOrder) -> ReportStream {
         let (view, orders) = (self.view(node), self.orders.clone());
         one(async move {

@@ -1,4 +1,4 @@
-//! What the node's clients do in each bucket, by MinIO's names.
+//! This node's request metrics for each bucket, under MinIO's names.
 
 use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed};
 

@@ -1,4 +1,4 @@
-//! The cluster as a whole, by MinIO's names.
+//! Metrics of the whole cluster, under MinIO's names.
 
 use holdfast_types::{
     Quorum,
@@ -7,7 +7,7 @@ use holdfast_types::{
 
 use crate::metrics::exposition::{Labels, MetricFamily, Number, labels};
 
-/// Capacity, nodes, drives and sets. `buckets` is how many there are, when that is known.
+/// Capacity, nodes, drives and sets. `buckets` is the number of buckets, if it is known.
 pub fn families(view: &ClusterView, buckets: Option<usize>) -> Vec<MetricFamily> {
     let mut all = of_capacity(view);
     all.extend(of_parts(view));

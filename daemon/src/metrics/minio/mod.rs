@@ -1,5 +1,5 @@
-//! The names that dashboards and alert rules for MinIO read, as far as they have a meaning here. Each is what MinIO's users
-//! take it for, so that their thresholds hold on.
+//! The metrics that MinIO's dashboards and alert rules read, as far as they apply to Holdfast. Each
+//! has the meaning that MinIO's users expect, so that their thresholds remain valid.
 
 mod buckets;
 mod cluster;
@@ -21,14 +21,14 @@ use super::{
     exposition::{Labels, MetricFamily, labels, merged},
 };
 
-/// Buckets that are counted; where there are more, their number is left out.
+/// The most buckets that are counted. With more, the metric for their number is left out.
 const BUCKETS_MAX: usize = 10_000;
 
-/// What [`within`] counts.
+/// The help text of the families that [`within`] fills.
 const WITHIN: &str = "Requests by time to first byte, in seconds.";
 
-/// Counts up to each bound, as MinIO has them: a family of its own, without a sum. Queries
-/// match `le` as text, so only MinIO's bounds are served, with its three decimals.
+/// The samples of a histogram in MinIO's form: cumulative counts in a plain family, without a sum.
+/// Queries match `le` as text, so only MinIO's bounds are served, with its three decimals.
 fn within<const N: usize>(
     of: &Labels,
     seconds_max: &[f64],
@@ -49,12 +49,12 @@ fn named(
     families.into_iter().map(|family| family.labelled("server", &sources.server))
 }
 
-/// What a node tells in the answer for the cluster.
+/// This node's part of the cluster page.
 pub fn of_node(sources: &MetricSources, measured: &Measured) -> Vec<MetricFamily> {
     named(sources, node::families(sources, measured)).collect()
 }
 
-/// What a node tells of itself alone.
+/// The node page, which also has this node's drives.
 pub(crate) fn of_node_and_drives(
     sources: &MetricSources,
     measured: &Measured,
@@ -64,7 +64,7 @@ pub(crate) fn of_node_and_drives(
     all
 }
 
-/// What all nodes tell, and the cluster as this one knows it.
+/// The cluster page: every node's part, and the cluster as this node sees it.
 pub async fn of_cluster(sources: &MetricSources, admin: &Admin) -> Vec<MetricFamily> {
     let own = async { of_node(sources, &sources.measure().await) };
     let others = of_peers(sources, &NodeQuestion::Metrics);
@@ -79,12 +79,12 @@ pub async fn of_cluster(sources: &MetricSources, admin: &Admin) -> Vec<MetricFam
     merged(cluster.chain(own).chain(others))
 }
 
-/// What this node's clients do, by bucket.
+/// This node's part of the bucket page.
 pub(crate) fn of_buckets(sources: &MetricSources) -> Vec<MetricFamily> {
     named(sources, buckets::families(&sources.activity.buckets())).collect()
 }
 
-/// What all nodes' clients do, by bucket, and what is in the buckets.
+/// The bucket page: every node's requests by bucket, and the usage of each bucket.
 pub(crate) async fn of_all_buckets(sources: &MetricSources, admin: &Admin) -> Vec<MetricFamily> {
     let others = of_peers(sources, &NodeQuestion::BucketMetrics);
     let (others, usage) = tokio::join!(others, usage_of(admin));
@@ -92,12 +92,12 @@ pub(crate) async fn of_all_buckets(sources: &MetricSources, admin: &Admin) -> Ve
     merged(named(sources, usage).chain(of_buckets(sources)).chain(others))
 }
 
-/// What is in the buckets, as operators are told it, and how many microseconds ago it was counted.
+/// The usage of the buckets, and its age in microseconds.
 async fn usage_of(admin: &Admin) -> Option<(Arc<Usage>, u64)> {
     tokio::time::timeout(TIMEOUT, admin.usage.follow()).await.ok()?
 }
 
-/// What all other nodes answer in time.
+/// The metrics of all other nodes that reply in time.
 async fn of_peers(
     sources: &MetricSources,
     question: &NodeQuestion,
@@ -108,7 +108,8 @@ async fn of_peers(
     answers.await.into_iter().flatten()
 }
 
-/// What a peer answers in time. One that is away is among the nodes that are offline.
+/// A peer's metrics, or none if it does not reply in time. An offline peer still shows in the count
+/// of offline nodes.
 async fn of_peer(peer: &RemoteNode, question: String) -> Vec<MetricFamily> {
     let ask = async {
         let Ok(parts) = peer.report(question).await else { return Vec::new() };

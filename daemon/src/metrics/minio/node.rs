@@ -1,4 +1,4 @@
-//! What one node tells by MinIO's names.
+//! Metrics of one node, under MinIO's names.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -15,10 +15,11 @@ use crate::metrics::{
     exposition::{MetricFamily, Number, labels},
 };
 
-/// A call to a device that took this power of two of microseconds, two seconds, hung.
+/// The first histogram bucket of device calls that count as timeouts. It has those that took more
+/// than 2^21 µs, or about two seconds.
 const HANG_POWER: usize = 22;
 
-/// Requests, traffic and the process: every node's in the answer for the cluster.
+/// The metrics of requests, traffic and the process, which every node adds to the cluster page.
 pub fn families(sources: &MetricSources, measured: &Measured) -> Vec<MetricFamily> {
     let mut all = of_requests(&sources.activity);
     let peers = sources.peers.now();
@@ -136,7 +137,7 @@ fn errors(of: &RequestCounters) -> u64 {
     of.client_errors.load(Relaxed) + of.server_errors.load(Relaxed)
 }
 
-/// The drives of the node that is asked, by both names that they had.
+/// The metrics of this node's drives, under both MinIO's `drive` names and its older `disk` names.
 pub(crate) fn of_drives(seats: &[SeatFigures]) -> Vec<MetricFamily> {
     let mut all = by_drive(seats);
     all.extend(all.iter().map(MetricFamily::of_disks).collect::<Vec<_>>());

@@ -1,4 +1,4 @@
-//! What is in the buckets, by MinIO's names.
+//! Metrics of the objects in buckets, under MinIO's names.
 
 use std::cmp::Reverse;
 
@@ -7,7 +7,7 @@ use holdfast_types::BucketUsage;
 
 use crate::metrics::exposition::{Labels, MetricFamily, Number, labels};
 
-/// Buckets that are told apart, the largest. Each has a dozen samples.
+/// Only this many of the largest buckets are reported, because each has about a dozen samples.
 const BUCKETS_MAX: usize = 1_000;
 
 /// MinIO's names of the ranges that [`BucketUsage::by_size`] counts.
@@ -21,7 +21,7 @@ const RANGES: [&str; 7] = [
     "GREATER_THAN_512_MB",
 ];
 
-/// The number of objects by their size, each with the labels `of` them all.
+/// The number of objects in each size range. Every sample also gets the labels in `of`.
 fn by_size(of: &Labels, usage: &BucketUsage) -> Vec<(Labels, u64)> {
     let ranges = RANGES.iter().zip(usage.by_size);
     ranges.map(|(range, objects)| (with_range(of, range), objects)).collect()
@@ -31,7 +31,7 @@ fn with_range(of: &Labels, range: &str) -> Labels {
     of.iter().cloned().chain(labels([("range", range)])).collect()
 }
 
-/// Objects of the whole store, which was counted `age_micros` ago.
+/// The usage of the whole cluster, which was counted `age_micros` ago.
 pub fn of_cluster(usage: &Usage, age_micros: u64) -> Vec<MetricFamily> {
     let total = usage.total();
     let gauge = |name, help, value: u64| MetricFamily::gauge(name, help).alone(value);
@@ -46,7 +46,7 @@ pub fn of_cluster(usage: &Usage, age_micros: u64) -> Vec<MetricFamily> {
     ]
 }
 
-/// Objects of each bucket.
+/// The usage of each bucket.
 pub(crate) fn of_buckets(usage: &Usage) -> Vec<MetricFamily> {
     let mut buckets: Vec<_> = usage.buckets.iter().collect();
     buckets.sort_by_key(|(_, bucket)| Reverse(bucket.usage.bytes));

@@ -1,7 +1,7 @@
-//! How fast each drive writes and reads in order, by a file beside its data.
+//! Measures each drive's sequential write and read speed, with a file beside its data.
 //!
-//! The file loses its name as soon as it is made, so that its space is free again when the process ends, however that
-//! ends. A crash between the two leaves an empty file, which the next start removes.
+//! The file is unlinked as soon as it is created, so its space is freed however the process ends. A
+//! crash between those two steps leaves an empty file, which the next start removes.
 
 use std::{
     sync::{Arc, Weak},
@@ -31,19 +31,20 @@ use crate::reports::{
     speed::{LEFT_PERCENT, RunningTest, rate},
 };
 
-/// Bytes of one write or read: as many as the drives' own for large objects.
+/// The size of one write or read, which matches the drive's own I/O for large objects.
 const PIECE_BYTES: u64 = 1 << 20;
 
-/// Bytes of a burst. A disk takes some 20 ms for them, and an NVMe drive 2 ms.
+/// The size of a burst, which takes about 20 ms on a hard disk and 2 ms on an NVMe drive.
 const BURST_BYTES: u64 = 4 * PIECE_BYTES;
 
-/// Bytes between two flushes, so that a client's flush never waits for more.
+/// The bytes between two flushes, which limits how much a client's flush can have to wait for.
 const FLUSH_BYTES: u64 = 16 * BURST_BYTES;
 
-/// A drive that takes this much longer than the test may last hangs.
+/// A drive counts as hanging if its test exceeds the time limit by this much.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Removes what a crash left on the drives of a node, on a thread that may hang with one of them.
+/// Removes test files that a crash left behind. This runs in the background, because a drive may
+/// hang.
 pub fn clean(sizes: &NodeSizes, storage: Arc<dyn Storage>) {
     let drives = sizes.view().drives;
     holdfast_blocking::spawn(move || {
@@ -87,7 +88,8 @@ struct Speed {
     read_rate: u64,
 }
 
-/// Tests a drive on a thread of its own, and gives up on one that hangs. Its thread stays until the drive answers.
+/// Tests a drive on a blocking thread, and gives up if the drive hangs. The thread then remains
+/// until the drive responds.
 async fn in_time(
     path: String,
     reserve: u64,
@@ -106,13 +108,14 @@ async fn in_time(
     tested.map_err(late)?.map_err(|error| error.to_string())?
 }
 
-/// Blocks for twice the time that a step may take, at most. Ends early when `wanted` is gone.
+/// Writes the file and reads it back, for up to `bounds.millis` each. Stops early once `wanted` is
+/// dropped.
 fn test(path: &str, reserve: u64, bounds: TestBounds, wanted: &Weak<()>) -> Result<Speed, String> {
     let failed = |error: DiskError| error.to_string();
     let bytes = bounds.bytes.next_multiple_of(PIECE_BYTES);
     let disk = RealDisk::new(path).map_err(failed)?;
     let Space { free_bytes: free, capacity_bytes, .. } = disk.space().map_err(failed)?;
-    // Clients may write as much meanwhile.
+    // The size counts twice, because clients may write as much during the test.
     let left = reserve.saturating_add(capacity_bytes / 100 * LEFT_PERCENT);
     let need = left.saturating_add(bytes.saturating_mul(2));
     if free < need {
@@ -125,7 +128,7 @@ fn test(path: &str, reserve: u64, bounds: TestBounds, wanted: &Weak<()>) -> Resu
     let file = unnamed(&disk).map_err(failed)?;
     file.set_aside(0, bytes).map_err(failed)?;
     let mut piece = AlignedBuf::zeroed(PIECE_BYTES as usize);
-    // Some devices write zeros without writing.
+    // Use random data, because some devices skip writes of zeros.
     rand::rng().fill_bytes(&mut piece);
     let limit = Duration::from_millis(bounds.millis);
     let write = |at: u64| {
@@ -144,7 +147,7 @@ fn test(path: &str, reserve: u64, bounds: TestBounds, wanted: &Weak<()>) -> Resu
     Ok(Speed { bytes: written, write_rate: rate(written, writing), read_rate: rate(came, reading) })
 }
 
-/// A file that nobody can find, and that goes with its last descriptor.
+/// Creates a file and unlinks it, so that it is deleted when its last descriptor is closed.
 fn unnamed(disk: &RealDisk) -> Result<Arc<dyn DiskFile>, DiskError> {
     match disk.remove(SPEED_TEST) {
         Err(error) if !error.is_not_found() => return Err(error),
@@ -155,7 +158,8 @@ fn unnamed(disk: &RealDisk) -> Result<Arc<dyn DiskFile>, DiskError> {
     Ok(file)
 }
 
-/// Works through `bytes` piece by piece until `limit` is over; how far it came, and how long it worked.
+/// Calls `work` for each piece of `bytes`, until `limit` has passed. Returns the bytes processed,
+/// and the time spent without the pauses.
 fn in_bursts(
     bytes: u64,
     limit: Duration,
@@ -191,8 +195,9 @@ mod tests {
         TestBounds { bytes, millis: 60_000 }
     }
 
-    /// Goal: a drive is measured and nothing is left of it, also of an earlier test that ended with its process. Method: a
-    /// folder with the file of one; the names while the test's file is open, and after it.
+    /// Goal: a drive is measured and no file is left, including that of an earlier test that
+    /// crashed. Method: a directory with such a file; its entries while the test's file is open,
+    /// and afterwards.
     #[test]
     fn nothing_is_left_behind() {
         let folder = tempfile::tempdir().expect("a folder");

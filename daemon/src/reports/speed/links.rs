@@ -1,6 +1,7 @@
-//! How fast the other nodes send to this one, over the connections that shards take.
+//! Measures how fast the other nodes send to this one, over the connections that carry shards.
 //!
-//! All nodes begin at once. In each round every node receives from one other and sends to one other:
+//! All nodes start at the same time. In each round, every node receives from one node and sends to
+//! one node:
 //!
 //! ```text
 //! round 1:  a <- b   b <- c   c <- a          round 2:  a <- c   b <- a   c <- b
@@ -27,31 +28,31 @@ use crate::reports::{
     speed::{RunningTest, rate},
 };
 
-/// Bytes of a message, as of a shard's.
+/// The payload of one message, which is as large as a message of shard data.
 const CHUNK: &[u8] = &[0x5a; 256 << 10];
 
-/// A burst grows until it takes this long: then the time is the bytes' and not the question's.
+/// Bursts grow until one takes this long, so that the transfer outweighs the request's latency.
 const BURST_MIN: Duration = Duration::from_millis(5);
 
-/// Bytes of the first burst.
+/// The size of the first burst.
 const BURST_BYTES_MIN: u64 = 1 << 20;
 
-/// A burst that takes longer is none: the other node hangs.
+/// If a burst takes longer than this, the other node counts as hanging.
 const BURST_MAX: Duration = Duration::from_secs(10);
 
-/// Questions for the latency of a link.
+/// The number of requests that measure a link's latency.
 const QUESTIONS: usize = 9;
 
-/// The time for them in each round.
+/// The time that each round allows for those requests.
 const QUESTIONS_TIME: Duration = Duration::from_millis(100);
 
-/// The time by this node's clock.
+/// Reports this node's wall-clock time.
 pub fn time(clock: &Arc<dyn Clock>) -> ReportStream {
     let clock = clock.clone();
     one(async move { Ok(clock.wall_micros()) })
 }
 
-/// `bytes` bytes.
+/// Streams `bytes` bytes of filler.
 pub fn payload(bytes: u64) -> ReportStream {
     let chunks = stream::unfold(bytes, |left| async move {
         let next = left.min(CHUNK.len() as u64);
@@ -60,7 +61,7 @@ pub fn payload(bytes: u64) -> ReportStream {
     chunks.boxed()
 }
 
-/// Has each other node send to this one, in its round.
+/// Measures the link from each other node to this one, one link in each round.
 pub fn measure(parts: &NodeParts, node: &str, bounds: TestBounds) -> ReportStream {
     if parts.sources.drives.is_none() {
         return stream::empty().boxed();
@@ -94,7 +95,8 @@ pub fn measure(parts: &NodeParts, node: &str, bounds: TestBounds) -> ReportStrea
     stream::iter((0..).zip(in_turn(peers, parts.place()))).then(link).boxed()
 }
 
-/// The other nodes from the one behind this one on, of which `before` come first.
+/// Rotates the sorted list of other nodes so that it starts with this node's successor. `before` is
+/// the number of nodes that sort before this one.
 fn in_turn<T>(mut others: Vec<T>, before: usize) -> Vec<T> {
     others.rotate_left(before);
     others
@@ -112,7 +114,7 @@ async fn look(
         asked.push(ask_time(peer, clock).await?);
     }
     link.latency_micros = median(asked.iter().map(|(latency, _)| *latency));
-    // The quickest answer says most about the clock.
+    // The fastest reply gives the most accurate clock offset.
     link.clock_ahead_micros = asked.iter().min().map_or(0, |(_, ahead)| *ahead);
     let (mut bytes, mut sum, mut busy) = (BURST_BYTES_MIN, 0, Duration::ZERO);
     loop {
@@ -133,7 +135,7 @@ async fn look(
     }
 }
 
-/// How long an answer takes, and how far the clock there is ahead, both in microseconds.
+/// Returns the round-trip time and how far the peer's clock is ahead, both in microseconds.
 async fn ask_time(peer: &RemoteNode, clock: &Arc<dyn Clock>) -> Result<(u64, i64), String> {
     let (began, here) = (clock.monotonic_micros(), clock.wall_micros());
     let mut answer =
@@ -146,7 +148,7 @@ async fn ask_time(peer: &RemoteNode, clock: &Arc<dyn Clock>) -> Result<(u64, i64
     Ok((took, there - middle))
 }
 
-/// Gets `bytes` bytes over all connections for shards at once.
+/// Fetches `bytes` bytes, spread over all bulk connections at once.
 async fn pull(peer: &RemoteNode, bytes: u64) -> Result<(), String> {
     let share = bytes.div_ceil(BULK_CONNECTIONS as u64);
     let one = || async {

@@ -1,7 +1,8 @@
-//! Tests of speed beside clients: of drives, of the ways between nodes, of objects.
+//! Speed tests of drives, links between nodes and objects, which can run while clients are served.
 //!
-//! Each test works in short bursts and rests after each for as long as it took. So at most half of a drive or a network
-//! card is taken, and a client's request waits for one burst at most.
+//! Each test works in short bursts, and pauses after each burst for as long as it took. A test
+//! therefore uses at most half of a drive or NIC, and a client's request waits for at most one
+//! burst.
 
 pub mod drives;
 pub mod links;
@@ -13,14 +14,14 @@ use std::{
     time::Duration,
 };
 
-/// Tests leave this part of every drive to clients, in percent.
+/// The percentage of each drive's capacity that tests leave free for clients.
 const LEFT_PERCENT: u64 = 5;
 
-/// The tests under way, by what they test: two at a time would measure each other.
+/// The subjects of the tests in progress. Two tests of one subject would distort each other.
 #[derive(Clone, Default)]
 pub struct SpeedTests(Arc<Mutex<BTreeSet<String>>>);
 
-/// A test under way, until it is dropped.
+/// Marks a test as in progress until it is dropped.
 pub struct RunningTest {
     tests: SpeedTests,
     tested: String,
@@ -30,7 +31,7 @@ impl SpeedTests {
     /// Begins a test of `tested`.
     ///
     /// # Errors
-    /// When one is under way.
+    /// When a test of `tested` is already in progress.
     pub fn begin(&self, tested: &str) -> Result<RunningTest, String> {
         let mut running = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if !running.insert(tested.to_owned()) {
@@ -47,7 +48,7 @@ impl Drop for RunningTest {
     }
 }
 
-/// Units a second.
+/// The rate in units per second.
 fn rate(units: u64, time: Duration) -> u64 {
     let rate = u128::from(units) * 1_000_000 / time.as_micros().max(1);
     u64::try_from(rate).unwrap_or(u64::MAX)

@@ -1,6 +1,6 @@
-//! How fast this node writes and reads objects, through the sets and drives of the whole cluster. The objects lie in a
-//! bucket of the node's own, and go with it at the end. What a test left that ended with its process goes at the next
-//! start.
+//! Measures how fast this node writes and reads objects, using the sets and drives of the whole
+//! cluster. Each node has its own test bucket, which is deleted with its objects after the test. If
+//! the process ends during a test, the next start deletes them.
 
 use std::{
     pin::Pin,
@@ -31,31 +31,32 @@ use crate::reports::{
     speed::{LEFT_PERCENT, RunningTest, rate},
 };
 
-/// What is tested, for the list of tests under way.
+/// This test's subject in the list of tests in progress.
 const TESTED: &str = "objects";
 
-/// Objects that are written or read at a time: enough to keep a set busy, and a fraction of what a node takes on.
+/// The number of concurrent requests: enough to keep a set busy, but far below a node's limit.
 const AT_ONCE: usize = 4;
 
-/// Bytes that a node writes in a test at most, but for its first burst.
+/// The most bytes that a node writes in one test. The first burst is written regardless.
 const WRITTEN_BYTES_MAX: u64 = 64 << 30;
 
-/// All nodes together take this part of the room for new objects at most: clients need the rest.
+/// All nodes together use at most the free space divided by this. Clients need the rest.
 const ROOM_PART: u64 = 4;
 
-/// Looks for a bucket that is empty and cannot be deleted: a request of the test that was cut off may still end.
+/// The number of attempts to empty and delete the bucket. A cancelled PUT of the test may still
+/// complete after the bucket was emptied.
 const LOOKS_MAX: usize = 5;
 
-/// After a start, what is left behind is looked for again after this time until the sets answer.
+/// The pause between attempts to clean up after a start, while the sets are unavailable.
 const AGAIN: Duration = Duration::from_secs(30);
 
-/// What the keys begin with. Nothing else is ever removed.
+/// The prefix of the test's keys. No other object is ever deleted.
 const PREFIX: &str = "holdfast-perf/";
 
-/// Bytes that a body comes in at a time.
+/// The size of the pieces in which a body is sent.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// Tests this node. The test cleans up also when nobody waits for it any more.
+/// Tests this node. The test cleans up even if the caller stops waiting for it.
 pub fn measure(parts: &NodeParts, node: &str, bounds: TestBounds) -> ReportStream {
     if parts.sources.drives.is_none() {
         return stream::empty().boxed();
@@ -82,7 +83,8 @@ pub fn measure(parts: &NodeParts, node: &str, bounds: TestBounds) -> ReportStrea
     one(async move { heard.await.map_err(|_| "the test ended early".to_owned()) })
 }
 
-/// Removes what a test left that ended with this node's last process, as soon as the sets let it.
+/// Deletes the remains of a test that the previous process did not finish, as soon as the sets are
+/// available.
 pub fn clean(parts: &NodeParts) {
     if parts.sources.drives.is_none() {
         return;
@@ -92,7 +94,7 @@ pub fn clean(parts: &NodeParts) {
     let test = Test { store, bucket: bucket_of(parts), bounds, room };
     let tests = parts.tests.clone();
     tokio::spawn(async move {
-        // A test that is under way cleans up itself.
+        // A test that is in progress cleans up by itself.
         while let Ok(running) = tests.begin(TESTED) {
             if test.clean().await.is_ok() {
                 return;
@@ -103,7 +105,8 @@ pub fn clean(parts: &NodeParts) {
     });
 }
 
-/// Bytes that each node may write in a test. The fullest drive of a set decides: all objects may fall to it.
+/// The bytes that each node may write in a test. The fullest drive decides, because all objects may
+/// be placed in its set.
 fn room(cluster: &ClusterView, object_bytes: u64) -> Result<u64, String> {
     let known = cluster.drives.iter().filter(|drive| drive.capacity_bytes > 0);
     let of_set = |drive: &holdfast_types::view::DriveView| {
@@ -127,7 +130,7 @@ fn room(cluster: &ClusterView, object_bytes: u64) -> Result<u64, String> {
     ))
 }
 
-/// A bucket for each node, by its place among all.
+/// The name of this node's test bucket, which contains the node's rank.
 fn bucket_of(parts: &NodeParts) -> String {
     format!("holdfast-perf-{}", parts.place() + 1)
 }
@@ -136,16 +139,16 @@ struct Test {
     store: Arc<dyn ObjectStore>,
     bucket: String,
     bounds: TestBounds,
-    /// Bytes that it may write.
+    /// The bytes that the test may write.
     room: u64,
 }
 
 impl Test {
     async fn run(&self, view: &mut ObjectSpeedView) -> Result<(), String> {
-        // An earlier test may have ended with its process.
+        // An earlier test may have been interrupted by the end of its process.
         self.clean().await?;
         match self.store.create_bucket_with(&self.bucket, "", local_bucket_settings()).await {
-            // Somebody keeps other objects there.
+            // The bucket still exists if it contains objects that are not the test's.
             Ok(_) | Err(StoreError::BucketExists { .. }) => {}
             Err(error) => return Err(format!("cannot create bucket {}: {error}", self.bucket)),
         }
@@ -159,7 +162,8 @@ impl Test {
         Ok(())
     }
 
-    /// Works on objects 0, 1, ... until the time is over or there are `most`; how fast that was, and how many there were.
+    /// Calls `work` for objects 0, 1, ... until the time is up or `most` are done. Returns the
+    /// speed and the number of objects.
     async fn in_bursts<F>(
         &self,
         most: u64,
@@ -236,7 +240,7 @@ impl Test {
         Ok(())
     }
 
-    /// Returns whether there is a bucket.
+    /// Deletes the test's objects, and returns whether the bucket exists.
     async fn remove_objects(&self) -> Result<bool, StoreError> {
         loop {
             let list = ListObjects {
@@ -267,7 +271,7 @@ fn key(number: u64) -> Bytes {
     format!("{PREFIX}{number}").into()
 }
 
-/// A body of one piece again and again.
+/// A body that repeats one piece.
 struct TestBody {
     left: u64,
     piece: Bytes,
@@ -284,7 +288,7 @@ impl Stream for TestBody {
 }
 
 impl Body for TestBody {
-    /// Nobody asks for these objects by their tags.
+    /// The ETag is a placeholder, because nothing checks it.
     fn digest(&mut self) -> BodyDigest {
         BodyDigest { etag: "0".repeat(32), checksum: None }
     }
