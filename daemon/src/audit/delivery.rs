@@ -9,18 +9,18 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::queue::AuditQueue;
 
-/// The first and the longest pause after a failure. Each is twice the one before.
+/// The first and the longest pause after a failure. The pause doubles with each failure.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Without requests, a round only shows that the worker runs.
 pub(super) const IDLE_PAUSE: Duration = Duration::from_secs(5);
 
-/// Why documents were not delivered.
+/// The reason why documents were not delivered.
 #[derive(Debug)]
 pub(super) struct Undelivered {
     pub(super) why: String,
-    /// They never will be: the receiver does not want them.
+    /// Whether the receiver rejected these documents, so that a retry cannot help.
     pub(super) is_final: bool,
 }
 
@@ -30,7 +30,7 @@ pub(super) trait Receiver: Send {
     /// The name of its worker.
     fn worker_name(&self) -> &'static str;
 
-    /// Its name in this process's log.
+    /// The receiver's name in this process's log.
     fn place(&self) -> String;
 
     /// Delivers all documents or, with an error, none.
@@ -38,17 +38,18 @@ pub(super) trait Receiver: Send {
 }
 
 /// Sends the queued records in order. A rejected batch is split, so that a size limit or one bad
-/// record costs no others. The log reports the rejected records once the receiver accepts any.
+/// record does not lose the others. Once the receiver accepts records again, the audit log reports
+/// how many it rejected.
 pub(super) struct AuditDelivery {
     queue: Arc<AuditQueue>,
     receiver: Box<dyn Receiver>,
-    /// Taken from the queue and not delivered yet, the next one last.
+    /// The batches that were taken from the queue and are not delivered yet. The last one is next.
     batches: Vec<Vec<Bytes>>,
     /// Whether the receiver has accepted a part of the last batch from the queue.
     has_accepted: bool,
     /// The number of rejected records that the log does not report yet, and the last reason.
     rejected: Option<(u64, String)>,
-    /// Set while the receiver fails.
+    /// The pause before the next attempt, while the receiver is failing.
     retry_after: Option<Duration>,
     is_closed: bool,
     _running: TaskTrackerToken,
@@ -72,7 +73,8 @@ impl AuditDelivery {
         }
     }
 
-    /// Returns the reason if the receiver fails, or has rejected all records since an earlier one.
+    /// Sends all batches. Fails if the receiver fails, or if it has rejected records and accepted
+    /// no part of the last batch from the queue.
     async fn send_batches(&mut self) -> Result<(), String> {
         while let Some(batch) = self.batches.last() {
             let rejection = send(&mut *self.receiver, batch, &mut self.retry_after).await?;
@@ -136,7 +138,7 @@ impl Worker for AuditDelivery {
     }
 }
 
-/// Returns the reason if the receiver rejects the batch for good, and fails if a retry may help.
+/// Returns the reason if the receiver rejects the batch permanently. Fails if a retry may help.
 async fn send(
     receiver: &mut dyn Receiver,
     batch: &[Bytes],

@@ -1,5 +1,5 @@
-//! The audit log in a file, a line a request. Programs such as logrotate may move it away at any time: the next line then
-//! goes into a new file of the same name.
+//! Writes the audit log to a file, one line for each request. Programs such as logrotate may rename
+//! the file at any time. The next line then goes into a new file with the original name.
 
 use std::{
     fs::{self, File, Metadata, OpenOptions},
@@ -14,13 +14,14 @@ use holdfast_node::failure::FatalError;
 
 use super::delivery::{Receiver, Undelivered};
 
-/// Names of keys and clients are for nobody else. Whoever makes the file before the node does may decide otherwise.
+/// The mode of a new file, which is private because it contains object keys and client names. An
+/// operator who wants another mode creates the file before the node does.
 const PRIVATE: u32 = 0o600;
 
-/// A file that gets lines.
+/// A receiver that appends to a file.
 pub(super) struct LogFile {
     path: PathBuf,
-    /// `None` after an error: the file is opened anew.
+    /// `None` after an error, so that the next delivery reopens the file.
     file: Option<File>,
 }
 
@@ -61,7 +62,8 @@ impl Receiver for LogFile {
     }
 }
 
-/// Appends lines to the file that has the path now, and returns it. After an error none of them is there.
+/// Appends `lines` to the file that is at `path` now, and returns that file. After an error, the
+/// file contains none of the lines.
 fn append(path: &Path, file: Option<File>, lines: &[u8]) -> io::Result<File> {
     let named = fs::metadata(path).ok().as_ref().map(identity);
     let is_named = |file: &File| file.metadata().is_ok_and(|own| Some(identity(&own)) == named);
@@ -71,7 +73,7 @@ fn append(path: &Path, file: Option<File>, lines: &[u8]) -> io::Result<File> {
     };
     let length = file.metadata()?.len();
     if let Err(error) = file.write_all(lines) {
-        // What there was room for would be there twice.
+        // Remove the part that was written, which the retry would duplicate.
         let _ = file.set_len(length);
         return Err(error);
     }
@@ -82,7 +84,7 @@ fn identity(file: &Metadata) -> (u64, u64) {
     (file.dev(), file.ino())
 }
 
-/// Opens the file, and ends a line that a crash cut off.
+/// Opens the file, and terminates its last line if a crash cut that line short.
 fn open(path: &Path) -> io::Result<File> {
     let options = OpenOptions::new().append(true).create(true).mode(PRIVATE).clone();
     // A pipe or terminal cannot always be read.
@@ -127,8 +129,8 @@ mod tests {
         assert_eq!(text(&path), "3\nmore\n4\nmore\n");
     }
 
-    /// Goal: a file that cannot be written is an error at the start, and later one that may pass. Method: no folder; one that goes
-    /// away and comes back.
+    /// Goal: a file that cannot be written is fatal at startup, and a temporary error later.
+    /// Method: a missing directory; a directory that disappears and returns.
     #[tokio::test]
     async fn a_file_that_cannot_be_written() {
         let folder = tempfile::tempdir().expect("a folder");

@@ -1,22 +1,24 @@
-//! The audit log: every request of this node's clients, told to a file and to a web server.
+//! The audit log, which records every client request of this node in a file, at a webhook or both.
 //!
-//! A request is a [`RequestView`] as JSON. No request waits for its receivers: what they have no time for waits in a bounded
-//! queue, and what that has no room for is left out. The log itself says where how many are missing, by a
-//! [`FeedNotice`](holdfast_types::view::FeedNotice) with `missed`. Of strangers who are refused again and again it says
-//! how often, by a [`RefusalSummary`](holdfast_types::view::RefusalSummary).
+//! The file and the webhook are called *receivers*. Each gets JSON documents, usually one
+//! [`RequestView`] for each request. Requests never wait for a receiver: documents wait in a
+//! bounded queue, and are dropped when the queue is full. The log marks such a gap with a
+//! [`FeedNotice`](holdfast_types::view::FeedNotice), whose `missed` field has the count. Repeatedly
+//! refused requests of an anonymous client are combined into one
+//! [`RefusalSummary`](holdfast_types::view::RefusalSummary).
 //!
 //! ```text
-//! requests -> strangers -> queue -> file
-//!                       -> queue -> webhook
+//! requests -> rate limit -> queue -> file
+//!                        -> queue -> webhook
 //! ```
 //!
 //! | module | holds |
 //! |---|---|
-//! | `strangers` | which refusals have a line of their own |
-//! | `queue` | documents that wait, and the count of those that were left out |
+//! | `strangers` | the rate limit for entries of refused anonymous requests |
+//! | `queue` | the documents that wait, and the count of dropped ones |
 //! | `delivery` | the worker that empties a queue |
-//! | `file` | a file that others may move away |
-//! | `webhook` | a web server |
+//! | `file` | the receiver that appends to a file |
+//! | `webhook` | the receiver that posts to a web server |
 
 mod delivery;
 mod file;
@@ -58,22 +60,23 @@ use self::{
 /// A round collects at most this many requests, so that it ends under any load.
 const ROUND_REQUESTS_MAX: usize = 1024;
 
-/// When the process ends, receivers have this long for what they have not yet.
+/// At shutdown, the receivers have this long to accept the remaining documents.
 const END_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The audit log of this process.
 pub(crate) struct Audit {
-    /// Those that wait for the first request.
+    /// The receivers, until [`Self::follow`] hands them to their workers.
     receivers: Mutex<Vec<Box<dyn Receiver>>>,
     ending: CancellationToken,
     tasks: TaskTracker,
 }
 
 impl Audit {
-    /// Opens what the settings name.
+    /// Opens the receivers that the settings name.
     ///
     /// # Errors
-    /// [`FatalError`] when that cannot be: whoever wants an audit log wants no node without.
+    /// [`FatalError`] when a receiver cannot be opened. An operator who configures an audit log
+    /// does not want the node to run without it.
     pub fn open(settings: &AuditSettings, connector: Connector) -> Result<Self, FatalError> {
         let mut receivers: Vec<Box<dyn Receiver>> = Vec::new();
         if let Some(path) = &settings.file {
@@ -86,7 +89,7 @@ impl Audit {
         Ok(Self { receivers: Mutex::new(receivers), ending, tasks })
     }
 
-    /// Tells every request that begins from now on. `node` is this one's URL.
+    /// Logs every request that begins from now on. `node` is this node's URL.
     pub fn follow(&self, activity: &Activity, node: &str, workers: &Arc<WorkerRunner>) {
         let receivers = std::mem::take(&mut *self.receivers.lock());
         if receivers.is_empty() {
@@ -118,7 +121,8 @@ impl Audit {
         }
     }
 
-    /// Delivers what there is still to tell. No request begins any more, and the workers still run.
+    /// Delivers the remaining documents. Call it after the last request, while the workers still
+    /// run.
     pub async fn finish(&self) {
         self.ending.cancel();
         self.tasks.close();
@@ -131,7 +135,7 @@ impl Audit {
     }
 }
 
-/// Queues every request for each receiver. Ends when the process does and all are queued.
+/// Queues every request for each receiver. Finishes at shutdown, once all requests are queued.
 struct AuditCollector {
     requests: broadcast::Receiver<Arc<RequestView>>,
     strangers: Strangers,
@@ -277,8 +281,8 @@ mod tests {
         }
     }
 
-    /// Goal: what strangers flood the log with is told as a number, when the minute is over and at the end. Method: refusals
-    /// in two minutes, and a request of a user among them.
+    /// Goal: a flood of refused anonymous requests is logged as a count, after each minute and at
+    /// shutdown. Method: refusals in two minutes, and a request of a user among them.
     #[tokio::test(start_paused = true)]
     async fn refused_strangers_are_told_as_a_number() {
         let queue = Arc::new(AuditQueue::new("n1", "a test"));

@@ -1,5 +1,5 @@
-//! Documents that wait for a receiver. There is a bound on their bytes: a receiver that is away for long must not take the
-//! memory of those who store objects.
+//! The documents that wait for a receiver. Their total size is limited, so that a receiver that is
+//! offline for a long time cannot use up the node's memory.
 
 use std::collections::VecDeque;
 
@@ -9,10 +9,10 @@ use holdfast_types::view::FeedNotice;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// The most bytes that wait: some twenty thousand requests with usual keys.
+/// The queue's limit: about 20,000 requests with typical keys.
 const BYTES_MAX: usize = 16 << 20;
 
-/// The most documents of a delivery, and their bytes: what web servers take without being told to.
+/// The limits of one delivery, in documents and in bytes. Web servers accept this much by default.
 const DELIVERY_MAX: usize = 1000;
 const DELIVERY_BYTES_MAX: usize = 512 << 10;
 
@@ -30,9 +30,9 @@ pub(super) struct AuditQueue {
 struct AuditBacklog {
     documents: VecDeque<Bytes>,
     bytes: usize,
-    /// Requests that were left out behind the last document.
+    /// The number of requests that were dropped since the last document was queued.
     gap: u64,
-    /// Requests that were left out since the receiver last had everything.
+    /// The number of requests that were dropped since the receiver last caught up.
     missing: u64,
     is_closed: bool,
 }
@@ -43,7 +43,7 @@ impl AuditQueue {
         Self { node: node.to_owned(), place: place.to_owned(), waiting, news }
     }
 
-    /// Appends a document, if there is room.
+    /// Appends a document, or drops and counts it if the queue is full.
     pub(super) fn offer(&self, document: Bytes) {
         let mut waiting = self.waiting.lock();
         if waiting.bytes + document.len() > BYTES_MAX {
@@ -56,7 +56,7 @@ impl AuditQueue {
         self.news.notify_one();
     }
 
-    /// Notes that so many requests are left out.
+    /// Records that `count` requests were dropped.
     pub(super) fn miss(&self, count: u64) {
         let mut waiting = self.waiting.lock();
         if waiting.missing == 0 {
@@ -78,13 +78,13 @@ impl AuditQueue {
         document(&notice).expect("notices are plain values")
     }
 
-    /// There will be no more documents.
+    /// Marks the end of the documents.
     pub(super) fn close(&self) {
         self.waiting.lock().is_closed = true;
         self.news.notify_one();
     }
 
-    /// The next documents, as soon as there are some; `None` when there will be no more.
+    /// Waits for the next batch of documents. Returns `None` once the queue is closed and empty.
     pub(super) async fn take(&self) -> Option<Vec<Bytes>> {
         loop {
             {
@@ -118,7 +118,7 @@ impl AuditBacklog {
         self.documents.push_back(document);
     }
 
-    /// Says in the log itself how many requests are missing here.
+    /// Appends a notice with the number of requests that were dropped at this point, if any were.
     fn tell_gap(&mut self, queue: &AuditQueue) {
         let missed = std::mem::take(&mut self.gap);
         if missed > 0 {
@@ -126,7 +126,7 @@ impl AuditBacklog {
         }
     }
 
-    /// The first documents, as many as fit a delivery, and one at least.
+    /// Removes as many of the oldest documents as fit into one delivery, but at least one.
     fn take(&mut self) -> Vec<Bytes> {
         let mut bytes = 0;
         let fitting = self.documents.iter().take(DELIVERY_MAX).take_while(|document| {

@@ -1,5 +1,6 @@
-//! Refused requests of strangers. Anybody can send as many as he likes, so only the first of each address have lines of
-//! their own. The others are counted, and told once a minute.
+//! Limits the audit entries for refused anonymous requests, because anyone can send any number of
+//! them. In each one-minute window, only the first few from each address get their own entries. The
+//! rest are counted, and reported in a summary when the window ends.
 
 use std::{
     collections::HashMap,
@@ -9,20 +10,20 @@ use std::{
 
 use holdfast_types::view::{RefusalSummary, RequestView};
 
-/// Refusals are counted over this time.
+/// The length of a window.
 pub(super) const WINDOW: Duration = Duration::from_secs(60);
 
-/// Lines that an address gets in it: enough to see what somebody tries.
+/// The entries that one address gets in a window: enough to see what the client is trying.
 const LINES_MAX: u64 = 10;
 
-/// Addresses that are told apart. All others share the bound of one.
+/// The number of addresses that are counted separately. All further addresses share one limit.
 const ADDRESSES_MAX: usize = 100;
 
-/// The strangers of one window.
+/// The refused anonymous requests of the current window.
 pub(super) struct Strangers {
     /// This node's URL.
     node: String,
-    /// Empty for those who share.
+    /// The counts by client address. Addresses beyond [`ADDRESSES_MAX`] share the empty key.
     addresses: HashMap<String, RefusalSummary>,
 }
 
@@ -31,12 +32,13 @@ impl Strangers {
         Self { node: node.to_owned(), addresses: HashMap::new() }
     }
 
-    /// Whether nobody was refused since the last window ended.
+    /// Whether no request was refused since the last window ended.
     pub(super) fn is_empty(&self) -> bool {
         self.addresses.is_empty()
     }
 
-    /// Whether a request has a line of its own.
+    /// Counts a request if it is anonymous and was refused, and returns whether it gets its own
+    /// entry.
     pub(super) fn admit(&mut self, request: &RequestView) -> bool {
         if !is_refused_stranger(request) {
             return true;
@@ -57,7 +59,7 @@ impl Strangers {
         false
     }
 
-    /// Ends the window: what has no lines in it.
+    /// Ends the window, and returns summaries of the requests that got no entries of their own.
     pub(super) fn end(&mut self) -> Vec<RefusalSummary> {
         let counted = std::mem::take(&mut self.addresses).into_iter();
         let counted = counted.filter(|(_, seen)| seen.refused > LINES_MAX);
@@ -71,13 +73,13 @@ impl Strangers {
     }
 }
 
-/// Whether nobody is known to have sent a request, and nothing came of it.
+/// Whether a request has no known sender and failed without having been authorized.
 fn is_refused_stranger(request: &RequestView) -> bool {
     let is_known = !request.access_key.is_empty() || !request.user.is_empty();
     !is_known && request.status >= 400 && request.decision != "allowed"
 }
 
-/// What one client has to himself: an address, and with IPv6 a network of them.
+/// The key for per-client limits: the IPv4 address, or the IPv6 /64 prefix.
 fn network_of(client: &str) -> String {
     match client.parse() {
         Ok(IpAddr::V6(address)) => {
@@ -97,8 +99,9 @@ mod tests {
         RequestView { client, began_at, status: 403, decision, ..RequestView::default() }
     }
 
-    /// Goal: whoever sends many bad requests gets few lines, and everybody else all of his. Method: more than the bound from
-    /// one address and from one IPv6 network; requests of users, and strangers who were let in.
+    /// Goal: a client that sends many bad requests gets few entries, and other clients get all of
+    /// theirs. Method: more than the limit from one address and from one IPv6 network; requests of
+    /// users, and anonymous requests that were allowed.
     #[test]
     fn strangers_are_counted_and_users_are_not() {
         let mut strangers = Strangers::new("n1");
@@ -125,7 +128,8 @@ mod tests {
         assert!(strangers.admit(&refused("10.0.0.9", 70)) && strangers.end().is_empty());
     }
 
-    /// Goal: the lines are bounded, however many addresses strangers have. Method: a thousand of them.
+    /// Goal: the entries are limited, however many addresses anonymous clients have. Method: a
+    /// thousand addresses.
     #[test]
     fn addresses_are_bounded() {
         let mut strangers = Strangers::new("n1");

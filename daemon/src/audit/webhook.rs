@@ -1,4 +1,4 @@
-//! The audit log at a web server: each POST has an array of requests.
+//! Sends the audit log to a web server. The body of each POST is a JSON array of documents.
 
 use std::time::Duration;
 
@@ -11,10 +11,11 @@ use http::{HeaderValue, Request, StatusCode, Uri, header};
 use super::delivery::{Receiver, Undelivered};
 use crate::config::audit::WebhookSettings;
 
-/// A server that has not answered after this time may have taken the requests or not. They are sent again.
+/// The time limit for one POST. After it the documents are sent again, although the server may have
+/// stored them.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A web server that takes requests.
+/// A receiver that posts to a web server.
 pub(super) struct Webhook {
     url: Uri,
     place: String,
@@ -73,7 +74,8 @@ impl Receiver for Webhook {
     }
 }
 
-/// Whether a server says that it does not want these requests. Everything else may change, a wrong path or token as well.
+/// Whether the status rejects the documents themselves. Any other failure is retried, because even
+/// a wrong path or token can be fixed.
 fn is_final(status: StatusCode) -> bool {
     [
         StatusCode::BAD_REQUEST,
@@ -84,7 +86,8 @@ fn is_final(status: StatusCode) -> bool {
     .contains(&status)
 }
 
-/// A token alone is a bearer's. One with a scheme before it, as `Splunk abc`, is sent as it is.
+/// The `Authorization` header. A bare token is sent as a bearer token, and one with a scheme, such
+/// as `Splunk abc`, is sent unchanged.
 fn authorization(token: &str) -> HeaderValue {
     let text = if token.contains(' ') { token.to_owned() } else { format!("Bearer {token}") };
     let mut value = HeaderValue::from_str(&text).expect("the settings were checked");
@@ -92,7 +95,7 @@ fn authorization(token: &str) -> HeaderValue {
     value
 }
 
-/// JSON documents as one.
+/// Joins JSON documents into an array.
 fn array(documents: &[Bytes]) -> Bytes {
     [b"[", &documents.join(&b","[..])[..], b"]"].concat().into()
 }

@@ -1,7 +1,8 @@
-//! Reads OpenTelemetry's variables: where spans go, and which requests are traced. The functions are pure.
+//! Parses OpenTelemetry's variables, which say where to send spans and which requests to trace. The
+//! functions do no I/O.
 //!
-//! The variables are set for every program of a machine or cluster at once. A value that is not understood is therefore
-//! reported, and never keeps a node from starting.
+//! These variables are often set for all programs of a machine or cluster at once. An invalid value
+//! therefore causes only a warning, and never prevents a node from starting.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// The collector's usual port for OTLP over HTTP.
 const HTTP_PORT: u16 = 4318;
 
-/// Where traces go below the base URL with OTLP over HTTP.
+/// The path that OTLP over HTTP appends to the base URL for traces.
 const TRACES_PATH: &str = "/v1/traces";
 
 /// How spans are sent.
@@ -38,7 +39,7 @@ pub struct Collector {
     pub headers: HeaderMap,
     /// The time limit for one export, retries included.
     pub timeout: Duration,
-    /// A file with the authorities that its certificate is checked against; `None` for the system's.
+    /// The file with the CAs that its certificate is verified against; `None` for the system's CAs.
     pub authorities: Option<String>,
     /// Which requests are traced.
     pub sampling: Sampling,
@@ -54,14 +55,14 @@ impl Collector {
     }
 }
 
-/// The collector that the variables name, if any, and notes about them.
+/// Returns the collector that the variables name, if any, and warnings about them.
 pub fn read<'a>(set: &impl Fn(&str) -> Option<&'a str>) -> (Option<Collector>, Vec<String>) {
     let mut notes = Vec::new();
     let collector = find(set, &mut notes);
     (collector, notes)
 }
 
-/// The variable for traces, or the one for all signals.
+/// Reads the trace-specific form of a variable, or else the form for all signals.
 fn either<'a>(set: &impl Fn(&str) -> Option<&'a str>, what: &str) -> Option<&'a str> {
     let traces = set(&format!("OTEL_EXPORTER_OTLP_TRACES_{what}"));
     traces.or_else(|| set(&format!("OTEL_EXPORTER_OTLP_{what}"))).map(str::trim)
@@ -110,7 +111,7 @@ fn find<'a>(set: &impl Fn(&str) -> Option<&'a str>, notes: &mut Vec<String>) -> 
     })
 }
 
-/// The protocol that is `named`. The default stays gRPC, unless the endpoint is clearly for HTTP.
+/// Parses the protocol's name. The default is gRPC, unless the endpoint is clearly for HTTP.
 fn protocol(named: Option<&str>, endpoint: Option<&str>) -> Result<OtlpProtocol, String> {
     let url = endpoint.and_then(|text| text.parse::<Uri>().ok());
     let is_for_http = url
@@ -125,7 +126,7 @@ fn protocol(named: Option<&str>, endpoint: Option<&str>) -> Result<OtlpProtocol,
     }
 }
 
-/// The URL for spans, by "Configuration Options" of the OTLP exporter specification.
+/// The URL for spans, according to "Configuration Options" in the OTLP exporter specification.
 fn endpoint<'a>(
     set: &impl Fn(&str) -> Option<&'a str>,
     protocol: OtlpProtocol,
@@ -165,7 +166,7 @@ fn headers(text: &str, notes: &mut Vec<String>) -> HeaderMap {
     headers
 }
 
-/// The sampler, or the specification's default when it is not known.
+/// The configured sampler, or the specification's default if the configuration is invalid.
 fn sampling<'a>(set: &impl Fn(&str) -> Option<&'a str>, notes: &mut Vec<String>) -> Sampling {
     let (name, argument) = (set("OTEL_TRACES_SAMPLER"), set("OTEL_TRACES_SAMPLER_ARG"));
     Sampling::read(name, argument).unwrap_or_else(|cause| {

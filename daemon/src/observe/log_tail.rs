@@ -1,10 +1,11 @@
-//! The last lines of the log, in memory, so that operators get them of all nodes at once.
+//! Keeps the last lines of the log in memory, so that operators can fetch them from all nodes at
+//! once.
 
 use std::{collections::VecDeque, io};
 
 use parking_lot::Mutex;
 
-/// Bytes that are kept: some thousand lines.
+/// The size of the tail, which is enough for a few thousand lines.
 const BYTES_MAX: usize = 1 << 20;
 
 static TAIL: Mutex<TailEvents> =
@@ -13,13 +14,13 @@ static TAIL: Mutex<TailEvents> =
 struct TailEvents {
     events: VecDeque<String>,
     bytes: usize,
-    /// How many there ever were.
+    /// The number of events that were ever added.
     added: usize,
 }
 
 impl TailEvents {
     fn add(&mut self, event: &[u8]) {
-        // One event may not take the room of all others.
+        // Truncate the event, so that it cannot evict all others.
         let text = String::from_utf8_lossy(&event[..event.len().min(BYTES_MAX / 16)]);
         let text = plain(text.trim_end());
         self.added += 1;
@@ -31,19 +32,19 @@ impl TailEvents {
         }
     }
 
-    /// The lines after the first `seen`, as far as they are kept.
+    /// The lines after the first `seen`, except those that were already evicted.
     fn after(&self, seen: usize) -> Vec<String> {
         let known = self.events.len().saturating_sub(self.added - seen);
         self.events.iter().skip(known).cloned().collect()
     }
 }
 
-/// Keeps what is written to the log.
+/// A log writer that appends to the tail.
 #[derive(Clone, Copy)]
 pub(crate) struct TailWriter;
 
 impl io::Write for TailWriter {
-    /// An event comes in one piece.
+    /// The log writes each event with one call.
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         TAIL.lock().add(event);
         Ok(event.len())
@@ -60,14 +61,14 @@ pub fn lines() -> Vec<String> {
     lines_after(0).0
 }
 
-/// The lines after the first `seen` that there ever were, oldest first, and how many there were by now.
+/// Returns the lines after the first `seen` ever logged, oldest first, and the next call's `seen`.
 #[must_use]
 pub(crate) fn lines_after(seen: usize) -> (Vec<String>, usize) {
     let tail = TAIL.lock();
     (tail.after(seen), tail.added)
 }
 
-/// A line without the colours that terminals get: `ESC [ ... m`.
+/// Removes the terminal colour codes (`ESC [ ... m`) from a line.
 fn plain(text: &str) -> String {
     let mut pieces = text.split("\u{1b}[");
     let first = pieces.next().unwrap_or_default().to_owned();

@@ -1,4 +1,4 @@
-//! What others see of this process: its log, its traces, its state as systemd knows it.
+//! The process's log, its traces, and the state that it reports to systemd or a container engine.
 //!
 //! | module | holds |
 //! |---|---|
@@ -8,7 +8,7 @@
 //! | [`log_tail`] | the last lines of the log |
 //! | [`output`] | writes the log without blocking the threads that serve |
 //! | [`container`] | the URL for the container image's health check |
-//! | [`span_filter`] | keeps spans of requests that are not traced from being made |
+//! | [`span_filter`] | avoids creating spans for requests that are not traced |
 //! | [`systemd`] | notifications to systemd |
 
 pub mod collector;

@@ -58,7 +58,7 @@ impl OutputStream {
         if *HAS_WRITER {
             QUEUE.push(self, line);
         } else {
-            // Without threads the node cannot start, and this line says so.
+            // No thread could be started. The node is about to fail, and this line reports why.
             let _ = write_line(self, &line);
         }
     }

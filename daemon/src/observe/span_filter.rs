@@ -1,4 +1,4 @@
-//! Avoids making spans of requests that are not traced.
+//! Avoids creating spans for requests that are not traced.
 
 use std::any::TypeId;
 
@@ -10,10 +10,10 @@ use tracing::{
 };
 use tracing_core::span::Current;
 
-/// A subscriber that makes spans of this program only within a traced request.
+/// A subscriber that creates this program's spans only within a traced request.
 ///
-/// Filters of single layers are not enough: they hide a span from their layers, but the registry below makes it
-/// nevertheless. These were 4 spans and 7 % of the instructions of a GET.
+/// Per-layer filters are not enough: they hide a span from their layer, but the registry still
+/// creates it. Without this filter, a GET spends 7 % of its instructions on 4 such spans.
 pub(crate) struct SpanFilter<S>(pub S);
 
 /// Whether a span belongs to a trace of this program.
@@ -34,7 +34,8 @@ impl<S: Subscriber> Subscriber for SpanFilter<S> {
 
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
         let interest = self.0.register_callsite(metadata);
-        // The answer for our spans depends on the span around them, so that it is asked for each time.
+        // Whether one of our spans is wanted depends on its parent, so `enabled` must run each
+        // time.
         if is_ours(metadata) { Interest::sometimes() } else { interest }
     }
 

@@ -1,4 +1,4 @@
-//! Notifies systemd of the service's state: a datagram to the socket that it names (sd_notify(3)).
+//! Notifies systemd of the service's state, with datagrams to its socket (sd_notify(3)).
 
 use std::{
     io,
@@ -12,11 +12,11 @@ use std::{
 /// A receiver that has stalled must not block the node.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Sends `state` (`READY=1`, `STOPPING=1`, `STATUS=...`) to the socket named by `NOTIFY_SOCKET`. Does nothing when
-/// there is none.
+/// Sends `state` (`READY=1`, `STOPPING=1`, `STATUS=...`) to the socket that `NOTIFY_SOCKET` names.
+/// Does nothing if there is none.
 ///
 /// # Errors
-/// When the socket does not take it. The service goes on without.
+/// When the datagram cannot be sent. The service can continue regardless.
 pub fn notify(socket: Option<&str>, state: &str) -> io::Result<()> {
     let Some(name) = socket.filter(|name| !name.is_empty()) else { return Ok(()) };
     let address = match name.strip_prefix('@') {
@@ -28,8 +28,8 @@ pub fn notify(socket: Option<&str>, state: &str) -> io::Result<()> {
     socket.send_to_addr(state.as_bytes(), &address).map(drop)
 }
 
-/// The time between two `WATCHDOG=1`: half of the time that systemd gives (sd_watchdog_enabled(3)). `None` when systemd
-/// does not watch this process.
+/// The interval for `WATCHDOG=1`, which is half of systemd's timeout (sd_watchdog_enabled(3)).
+/// Returns `None` if systemd does not watch this process.
 #[must_use]
 pub(crate) fn watchdog_every(
     usec: Option<&str>,

@@ -1,4 +1,5 @@
-//! The log, and traces to an OTLP collector when OpenTelemetry's variables name one ([`crate::observe::collector`]).
+//! Sets up the log, and the export of traces if OpenTelemetry's variables name an OTLP collector
+//! ([`crate::observe::collector`]).
 
 use std::{
     collections::HashMap,
@@ -45,21 +46,23 @@ const LOG_DEFAULT: &str = "info";
 const LOG_WITHOUT: [&str; 4] =
     ["holdfast_trace=off", "opentelemetry=warn", "rskafka=off", "async_nats=off"];
 
-/// The target whose events are never written, whatever the filter says. s3s logs the valid signature of a refused
-/// request, which anybody could use, and a line for each request of a stranger. The gateway logs what matters.
+/// The target whose events are never written, whatever the filter says. s3s logs the valid
+/// signature of a refused request, which any reader of the log could use, and a line for each
+/// anonymous request. The gateway logs the important events itself.
 const NEVER_LOGGED: &str = "s3s";
 
-/// The last spans have this long to be sent when the process ends.
+/// How long the process waits at shutdown for the last spans to be sent.
 pub const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The exporter of spans, which ends with the process.
+/// The span exporter, if there is one. Call [`Self::end`] before the process exits.
 pub struct Telemetry(Option<SdkTracerProvider>);
 
-/// Starts the log and, where a collector is named, the traces. Called once, within the runtime that the exporter is to
-/// use. `port`, where the process listens, tells it from others on its machine.
+/// Starts the log and, if a collector is configured, the traces. Call it once, within the runtime
+/// that the exporter should use. The listening `port` distinguishes this process from others on its
+/// machine.
 ///
 /// # Errors
-/// [`FatalError`] for a log filter that is not understood.
+/// [`FatalError`] for an invalid log filter or log format.
 pub fn start(
     env: &HashMap<String, String>,
     port: u16,
@@ -100,14 +103,14 @@ pub fn start(
 /// How events are written.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LogFormat {
-    /// A line for people; in colours at a terminal.
+    /// One line of text for each event, coloured on a terminal.
     Text,
-    /// A JSON object a line.
+    /// One JSON object on each line.
     Json,
 }
 
-/// The subscriber for events and spans: the log, and the exporter when there is one. A layer that is `None` would
-/// enable every span, and the registry would make them for nobody. It is therefore left out.
+/// Builds the subscriber from the log and, if there is one, the exporter. The exporter is not an
+/// `Option` layer, because `None` would enable every span and the registry would create them all.
 fn listeners(events: (EnvFilter, LogFormat), provider: Option<&SdkTracerProvider>) -> Dispatch {
     let registry = tracing_subscriber::registry();
     match provider {
@@ -148,12 +151,12 @@ fn traces<S>(provider: &SdkTracerProvider) -> impl Layer<S> + use<S>
 where
     S: Subscriber + for<'span> LookupSpan<'span>,
 {
-    // Spans of other crates are excluded, for one of them in between would hide the span around it. [`SpanFilter`]
-    // decides which spans of this program are made.
+    // Spans of other crates are excluded, because one between two of ours would hide the parent
+    // from its child. [`SpanFilter`] decides which of our spans are created.
     let ours = filter_fn(is_ours).with_max_level_hint(LevelFilter::INFO);
     tracing_opentelemetry::layer()
         .with_tracer(provider.tracer("holdfast"))
-        // The source line and thread of a span cost more than they tell.
+        // A span's source line and thread are not worth their cost.
         .with_location(false)
         .with_threads(false)
         .with_tracked_inactivity(false)
@@ -161,7 +164,8 @@ where
         .with_filter(ours)
 }
 
-/// The attributes of this process. Those in `attributes` (`OTEL_RESOURCE_ATTRIBUTES`) take precedence.
+/// The attributes of this process. Those in `attributes` (`OTEL_RESOURCE_ATTRIBUTES`) take
+/// precedence.
 fn resource(attributes: &str, name: Option<&str>, port: u16) -> Resource {
     let said = |key: &str| {
         attributes
@@ -210,7 +214,7 @@ fn provider(
         )),
     };
     let provider = builder
-        // Requests are sampled where they come in, so that every span that exists is exported.
+        // Requests are sampled when they arrive, so every span that exists is exported.
         .with_sampler(Sampler::AlwaysOn)
         .with_resource(resource)
         .build();
@@ -227,7 +231,7 @@ fn grpc_exporter(collector: &Collector, connector: Connector) -> Result<SpanExpo
     exporter.build().map_err(|error| format!("{}: {error}", collector.place()))
 }
 
-/// A TLS channel to a collector, which checks its certificate.
+/// A TLS channel that verifies the collector's certificate.
 fn channel(collector: &Collector, connector: Connector) -> Channel {
     let endpoint = Endpoint::from(collector.endpoint.clone())
         .timeout(collector.timeout)
