@@ -1,18 +1,26 @@
-//! Bounds the connections of clients: how many there are, how long one may be idle, and which one makes room for
-//! another.
+//! Limits client connections: how many there are, how long they may be idle, and which are closed
+//! to admit new ones.
+//!
+//! A connection is *busy* while it has a request in progress, and *idle* otherwise. A *dismissed*
+//! connection was told to close. It accepts requests only for a short grace period, and counts
+//! until its socket is closed. A *request head* is a request's first line and headers. A *refusal*
+//! is an error response, or any response that the router produces itself. It does not keep its
+//! connection busy, and has limits of its own until the client has read it.
 //!
 //! ```text
-//!           a request                    its answer is gone
-//!   idle ---------------> busy: stays --------------------> idle: stays for IDLE_MAX, or until others need its place
-//!     | a peer's call is answered
+//!         request            response sent
+//!   idle ---------> busy ------------------> idle, until IDLE_MAX or until it is dismissed
+//!     |
+//!     | an authenticated fabric call
 //!     v
-//!   peer: stays, and has no place among clients
+//!   peer: stays open, and does not count as a client
 //! ```
-//! When all places are taken, the address with the most connections loses the one that has been idle for longest.
-//! A connection that was told to end lets no request in after a moment, and counts until its socket is closed. Strangers
-//! who hold thousands therefore keep nobody out, and clients behind one address may have all places as long
-//! as nobody else wants any. Peers connect as strangers do, and authenticate at once: for them there are some more
-//! places than clients can be busy on.
+//!
+//! At the connection limit, the address with the most connections loses the one that has been idle
+//! longest. Anonymous clients with thousands of idle connections therefore cannot lock others out,
+//! and clients behind one address can use every connection while no other client needs one. Peers
+//! look like clients until they authenticate, which they do at once. To let them in, the connection
+//! limit is somewhat higher than the limit on busy connections.
 
 use std::{
     cmp::Reverse,
@@ -31,52 +39,58 @@ use tokio::{
     time::Instant,
 };
 
-/// A client has this long for its first request, and for the headers of each request, so that silent connections do not
-/// pile up.
+/// The time limit for a connection's first request and for each request head, so that silent
+/// connections do not pile up.
 pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// An idle connection is kept for this long. Clients and balancers keep theirs in a pool for a shorter time, so that
-/// they end it and never send on one that the server has just closed. The longest known is a balancer's, 10 minutes.
+/// How long an idle connection is kept. This exceeds the idle timeouts of clients and load
+/// balancers, so that they close first and never send on a connection that the server has just
+/// closed. The longest known timeout is a load balancer's 10 minutes.
 pub const IDLE_MAX: Duration = Duration::from_secs(660);
 
-/// A client that takes none of its refusals for this long is gone, or wants to cost memory. They are short.
+/// A client that reads none of its refusals for this long is gone, or is trying to waste memory.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A connection that was told to end has this long for requests and data that are on their way.
+/// The grace period of a dismissed connection, for requests and data that are already in flight.
 const FAREWELL: Duration = Duration::from_secs(4);
 
-/// When all places are taken, one in this many is freed at a time, because choosing them reads the whole list.
+/// When a limit is reached, the limit divided by this is freed at once, because choosing the
+/// connections scans the whole list.
 const FREED_SHARE: usize = 64;
 
-/// The most connections that are within the head of a request, or within a frame that belongs to none. These take up to
-/// 256 KiB, and honest ones are complete at once. Beyond the bound, the connection that has taken longest ends.
+/// The limit on connections with an incomplete request head, or an incomplete HTTP/2 frame outside
+/// any request. Each can buffer 256 KiB, and legitimate clients complete theirs at once. Above the
+/// limit, the connections that have taken longest are dismissed.
 const SPEAKING_MAX: usize = 512;
 
-/// An idle connection of HTTP/2 brings some kilobytes of pings in [`IDLE_MAX`]. More is the beginning of something.
+/// An idle HTTP/2 connection receives a few kilobytes of pings within [`IDLE_MAX`]. More than this
+/// counts as an incomplete request head.
 const CHATTER_BYTES_MAX: usize = 16 << 10;
 
-/// The most refusals that clients have not taken. Each takes up to 16 KiB, and some for its stream. Honest clients take
-/// theirs at once. Beyond the bound, the connections with the most of them end.
+/// The limit on unread refusals. An error response takes up to 16 KiB plus the state of its stream,
+/// and legitimate clients read theirs at once. Above the limit, the connections with the most
+/// unread refusals are closed.
 const REFUSALS_MAX: usize = 4096;
 
-/// One more place for this many is for connections that have not shown yet whether they are peers', and another one for
-/// those that were told to end.
+/// The busy limit divided by this is the reserve. One reserve is for connections that may turn out
+/// to be peers, and a second one is for dismissed connections.
 const RESERVE_SHARE: usize = 8;
 
-/// The fewest such places, for each peer has several connections.
+/// The smallest reserve, because each peer opens several connections.
 const RESERVE_MIN: usize = 16;
 
-/// One connection in this many may be busy with the rest of a body whose request was refused. Anybody can have that.
+/// One in this many busy connections may be draining the body of a refused request. The limit
+/// exists because any anonymous client can cause that.
 const LINGERING_SHARE: usize = 8;
 
-/// The connections of clients, and of strangers who may be peers.
+/// The connections of clients, including those of peers that have not authenticated yet.
 pub(crate) struct ClientConnections {
-    /// The most connections that clients may be busy on.
+    /// The limit on busy connections.
     busy_max: usize,
     busy: AtomicUsize,
-    /// The number of connections that are within a request's head.
+    /// The number of connections with an incomplete request head.
     speaking: AtomicUsize,
-    /// The number of refusals that were not taken.
+    /// The number of unread refusals.
     refusals: AtomicUsize,
     lingering: Arc<Semaphore>,
     began: Instant,
@@ -84,15 +98,15 @@ pub(crate) struct ClientConnections {
     next: AtomicU64,
 }
 
-/// The connections whose sockets are open, but for those of peers.
+/// The connections whose sockets are open, except those of peers.
 #[derive(Default)]
 struct Present {
     staying: HashMap<u64, Arc<ClientConnection>>,
-    /// They were told to end.
+    /// The dismissed connections.
     leaving: HashMap<u64, Arc<ClientConnection>>,
 }
 
-/// One connection.
+/// The state of one connection. Its times are in milliseconds since `ClientConnections::began`.
 pub struct ClientConnection {
     clients: Arc<ClientConnections>,
     number: u64,
@@ -101,41 +115,41 @@ pub struct ClientConnection {
     is_peer: AtomicBool,
     has_asked: AtomicBool,
     is_http2: AtomicBool,
-    /// Requests whose responses are not sent to the last byte, but for refusals.
+    /// The number of [`ActiveRequest`] guards. The connection is busy unless this is 0.
     requests: AtomicUsize,
-    /// Requests whose bodies are on their way.
+    /// The number of request bodies that are being received.
     bodies: AtomicUsize,
-    /// Refusals that the client has not taken.
+    /// The number of unread refusals.
     refusals: AtomicUsize,
-    /// Milliseconds from `began` to the time when the first of them was there, or when the client last took one.
+    /// When the first unread refusal was created, or when the client last read one.
     refusal_since: AtomicU64,
-    /// Milliseconds from `began` to the time when it connected, or when its last response was sent.
+    /// When the connection was accepted, or when its last response was sent.
     idle_since: AtomicU64,
-    /// One more than the milliseconds at which the head of a request began; 0 when none did.
+    /// When the incomplete request head began, plus 1; 0 if there is none.
     heard_at: AtomicU64,
-    /// Bytes that came on HTTP/2 while no request was under way.
+    /// The bytes received outside requests since the last request began. Only HTTP/2 uses this.
     chatter_bytes: AtomicUsize,
-    /// One more than the milliseconds at which the connection was told to end; 0 when it was not.
+    /// When the connection was dismissed, plus 1; 0 if it was not.
     dismissed_at: AtomicU64,
     leave: Notify,
-    /// It has to end at once.
+    /// Notified when the connection must close immediately.
     cut: Notify,
 }
 
-/// A request under way, or a part of it. Its connection is busy until all clones are dropped.
+/// A guard for a request in progress. Its connection is busy until all clones are dropped.
 pub struct ActiveRequest(Arc<ClientConnection>);
 
-/// The body of a request, which is on its way until this is dropped. Its connection is busy meanwhile.
+/// A guard for a request body that is being received. It also keeps its connection busy.
 pub struct ActiveBody(ActiveRequest);
 
-/// A refusal that its client has not taken yet.
+/// A guard for a refusal that the client has not read yet.
 pub struct UntakenRefusal(Arc<ClientConnection>);
 
-/// A connection's place, given back when dropped.
+/// A connection's share of the connection limit, which is released on drop.
 pub(crate) struct ConnectionPermit(pub Arc<ClientConnection>);
 
 impl ClientConnections {
-    /// Connections of clients that may be busy on `busy_max` of them.
+    /// Creates an empty set of connections, of which `busy_max` may be busy at a time.
     #[must_use]
     pub fn new(busy_max: usize) -> Arc<Self> {
         Arc::new(Self {
@@ -150,7 +164,8 @@ impl ClientConnections {
         })
     }
 
-    /// A place for a connection from `address`; `None` when all others are busy.
+    /// Admits a connection from `address`, and dismisses idle ones if necessary. Returns `None` if
+    /// all others are busy, or too many dismissed ones are still open.
     #[must_use]
     pub fn admit(self: &Arc<Self>, address: IpAddr) -> Option<ConnectionPermit> {
         let reserve = (self.busy_max / RESERVE_SHARE).max(RESERVE_MIN);
@@ -195,7 +210,7 @@ impl ClientConnections {
         present.staying.len() + present.leaving.len()
     }
 
-    /// Ends the connections that have been within a head for longest.
+    /// Dismisses the connections whose request heads have been incomplete for longest.
     fn hush(&self) {
         let mut present = self.present.lock();
         let speaking = present.staying.values().filter(|client| client.heard_at.load(Relaxed) > 0);
@@ -203,7 +218,7 @@ impl ClientConnections {
             speaking.map(|client| (client.heard_at.load(Relaxed), client.number)).collect();
         speaking.sort_unstable();
         for (_, number) in speaking.iter().take(SPEAKING_MAX / FREED_SHARE) {
-            // A response that is under way is completed, and then the connection ends: it counts no more.
+            // A busy connection first completes its response. Stop counting its head now.
             if let Some(client) = present.staying.get(number).filter(|client| !client.is_speaking())
             {
                 client.has_spoken();
@@ -212,7 +227,7 @@ impl ClientConnections {
         }
     }
 
-    /// Ends the connections with the most refusals that were not taken.
+    /// Closes the connections with the most unread refusals.
     fn forget_refusals(&self) {
         let mut present = self.present.lock();
         let clients = present.staying.values().chain(present.leaving.values());
@@ -240,7 +255,7 @@ impl ClientConnections {
 }
 
 impl Present {
-    /// Tells a connection to end.
+    /// Tells a connection to close.
     fn dismiss(&mut self, number: u64) {
         if let Some(client) = self.staying.remove(&number) {
             client.dismissed_at.store(client.clients.now() + 1, Relaxed);
@@ -249,7 +264,8 @@ impl Present {
         }
     }
 
-    /// Ends `count` of those at once that were told to, the first ones first. Busy ones may complete their requests.
+    /// Closes up to `count` dismissed connections immediately, earliest first. Busy ones are
+    /// spared, so that they can complete their requests.
     fn hurry(&self, count: usize) {
         if count == 0 {
             return;
@@ -266,7 +282,8 @@ impl Present {
     }
 }
 
-/// The part of an address that stands for one client. IPv6 gives a whole network to each (RFC 6177).
+/// The key for per-client limits: the IPv4 address, or the IPv6 /64 prefix, because one IPv6 client
+/// has a whole network (RFC 6177).
 fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => {
@@ -276,8 +293,8 @@ fn network(address: IpAddr) -> IpAddr {
     }
 }
 
-/// Up to `count` idle connections to end. Networks with the most connections come first, and of each the connection
-/// that has been idle for longest.
+/// Chooses up to `count` idle connections to dismiss. Networks with the most connections come
+/// first, and within a network the connection that has been idle longest.
 fn dispensable(present: &HashMap<u64, Arc<ClientConnection>>, count: usize) -> Vec<u64> {
     let mut crowds: HashMap<IpAddr, usize> = HashMap::new();
     present.values().for_each(|client| *crowds.entry(client.network).or_default() += 1);
@@ -300,14 +317,15 @@ fn dispensable(present: &HashMap<u64, Arc<ClientConnection>>, count: usize) -> V
 }
 
 impl ClientConnection {
-    /// Where it came from.
+    /// The client's address.
     #[must_use]
     pub const fn address(&self) -> IpAddr {
         self.address
     }
 
-    /// Notes that `bytes` came on the connection. While a body is on its way they are the body's. On HTTP/2 they need
-    /// not belong to a request at all, for there are pings.
+    /// Records that `bytes` arrived, which may begin a request head. They do not while an HTTP/1
+    /// body or any HTTP/2 request is in progress. On an idle HTTP/2 connection, the first bytes are
+    /// ignored because they may be pings.
     pub fn heard(&self, bytes: usize) {
         let is_http2 = self.is_http2.load(Relaxed);
         let under_way = if is_http2 { &self.requests } else { &self.bodies };
@@ -326,12 +344,13 @@ impl ClientConnection {
         }
     }
 
-    /// Whether the connection is idle, and a request has begun to come.
+    /// Whether the connection is idle and has an incomplete request head.
     fn is_speaking(&self) -> bool {
         self.heard_at.load(Relaxed) > 0 && self.requests.load(Relaxed) == 0
     }
 
-    /// Whether the connection can only be cut, because half a request lies there.
+    /// Whether the connection has an incomplete HTTP/1 request head, and so cannot close
+    /// gracefully.
     pub(crate) fn is_within_head(&self) -> bool {
         self.is_speaking() && !self.is_http2.load(Relaxed)
     }
@@ -343,8 +362,8 @@ impl ClientConnection {
         }
     }
 
-    /// Notes a client's request. `None` when clients are busy on as many connections as they may be, or when the
-    /// connection was told to end and the client must know.
+    /// Records the start of a request. Returns `None` if the limit on busy connections is reached,
+    /// or if the connection was dismissed and its grace period is over.
     #[must_use]
     pub fn ask(self: &Arc<Self>, is_http2: bool) -> Option<ActiveRequest> {
         self.has_asked.store(true, Relaxed);
@@ -360,7 +379,7 @@ impl ClientConnection {
         (others < self.clients.busy_max).then_some(busy)
     }
 
-    /// Notes a refusal. It ends when the client has taken it.
+    /// Records a refusal. Drop the guard once the response has been sent.
     #[must_use]
     pub fn refuse(self: &Arc<Self>) -> UntakenRefusal {
         if self.refusals.fetch_add(1, Relaxed) == 0 {
@@ -372,12 +391,13 @@ impl ClientConnection {
         UntakenRefusal(self.clone())
     }
 
-    /// The places of those who may be busy with the rest of a body.
+    /// The permits for draining the body of a refused request.
     pub fn lingering(&self) -> Arc<Semaphore> {
         self.clients.lingering.clone()
     }
 
-    /// Notes that the connection is a peer's, which knows the cluster's secret.
+    /// Marks the connection as a peer's, because it has proved that it knows the cluster secret. No
+    /// limit of this module applies to it afterwards.
     pub(crate) fn show_peer(&self) {
         self.has_spoken();
         if !self.is_peer.swap(true, Relaxed) {
@@ -385,12 +405,12 @@ impl ClientConnection {
         }
     }
 
-    /// Tells the connection to end when its requests are answered.
+    /// Tells the connection to close once its requests have their responses.
     pub(crate) fn dismiss(&self) {
         self.clients.present.lock().dismiss(self.number);
     }
 
-    /// Returns when the connection has been idle for too long, or has to make room.
+    /// Returns when the connection has timed out or was dismissed.
     pub(crate) async fn has_to_leave(&self) {
         loop {
             let left = self.timeout(self.clients.now());
@@ -406,8 +426,8 @@ impl ClientConnection {
         }
     }
 
-    /// Returns when a connection that was told to end has had its time and nothing is under way on it, or when it has
-    /// to end at once.
+    /// Returns when a dismissed connection has been idle for its grace period, or must close
+    /// immediately.
     pub async fn is_done(&self) {
         loop {
             tokio::select! {
@@ -422,7 +442,7 @@ impl ClientConnection {
         }
     }
 
-    /// How long the connection may go on as it is; `None` without a limit.
+    /// The time until the connection times out in its current state; `None` if it has no limit.
     fn timeout(&self, now: u64) -> Option<Duration> {
         if self.requests.load(Relaxed) > 0 || self.is_peer.load(Relaxed) {
             return None;

@@ -1,4 +1,4 @@
-//! The web console's listener, and its way to the S3 ports of other nodes.
+//! The web console's listener, and its client for the S3 ports of other nodes.
 
 use std::{
     io,
@@ -29,7 +29,7 @@ use crate::{
     server::{console_redirect::ConsoleRedirect, listener, router::RequestRouter},
 };
 
-/// The console may have one connection for this many of the S3 port.
+/// The console's connection limit is that of the S3 port divided by this.
 const CONNECTIONS_SHARE: usize = 8;
 
 /// The longest that an admin request to another node may take. Healing on demand is the slowest.
@@ -121,7 +121,7 @@ impl ConsoleListener {
     }
 }
 
-/// A listening socket, and its port.
+/// Binds a listening socket, and returns it with its port.
 fn bind(listen: Listen) -> io::Result<(TcpListener, u16)> {
     let at = |ip: IpAddr| std::net::TcpListener::bind(SocketAddr::new(ip, listen.port));
     let socket = match listen.ip {
@@ -134,7 +134,7 @@ fn bind(listen: Listen) -> io::Result<(TcpListener, u16)> {
     Ok((TcpListener::from_std(socket)?, port))
 }
 
-/// The other nodes, as an S3 client reaches them.
+/// Sends the console's requests to the S3 ports of other nodes.
 pub(crate) struct PeerS3Ports {
     pub(crate) peers: PeerList,
     pub(crate) certs: Option<Arc<Certs>>,

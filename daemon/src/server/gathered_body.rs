@@ -22,7 +22,7 @@ pub(super) struct GatheredBody<B: Body> {
     /// Whether the connection waited for the next piece. Such a piece is sent alone: asking for
     /// more would make the engine read ahead for a client that is too slow for that.
     has_waited: bool,
-    /// What followed the last gathered piece and was not data.
+    /// The trailers, error or end of stream that followed the last gathered piece.
     held: Option<Option<Result<Frame<Bytes>, B::Error>>>,
 }
 

@@ -1,9 +1,9 @@
-//! Health checks, which nobody signs: our own, and those that are made for MinIO.
+//! The unauthenticated health checks: Holdfast's own, and the MinIO-compatible ones.
 //!
-//! | path | answers |
+//! | path | response |
 //! |---|---|
 //! | `/_health/live`, `/minio/health/live` | 200 while the process runs, whatever other nodes do |
-//! | `/_health/ready`, `/minio/health/ready` | 200 while the node reaches the drives that writes need |
+//! | `/_health/ready`, `/minio/health/ready` | 200 while the node reaches a write quorum |
 //! | `/_health/serving` | 200 while the node should get clients, even if only reads work |
 //! | `/_health/primary` | as `/_health/serving`, but only at the primary of two sites |
 //! | `/_health/may-stop` | 412 while stopping the node would cause an avoidable outage |
@@ -19,8 +19,8 @@ use http_body_util::Full;
 
 use crate::server::rollout::{RolloutState, sets_needing};
 
-/// Where MinIO's checks are. A bucket of an earlier release may be called `minio`: its objects are served at all other
-/// paths, and at these to who signs.
+/// The path prefix of MinIO's checks. A bucket from an earlier release may be called `minio`, so a
+/// signed request to these paths is passed on to S3, as are all other paths in that bucket.
 const MINIO: &str = "/minio/health/";
 
 /// A health check.
@@ -28,7 +28,7 @@ const MINIO: &str = "/minio/health/";
 pub(crate) enum HealthCheck {
     /// Whether the process runs.
     Live,
-    /// Whether the node takes requests.
+    /// Whether the node is ready for requests.
     Ready,
     /// Whether the node should get clients.
     Serving,
@@ -36,23 +36,23 @@ pub(crate) enum HealthCheck {
     Primary,
     /// Whether the node may stop now.
     MayStop,
-    /// [`Self::Live`] for clients made for MinIO, who read no text.
+    /// [`Self::Live`] in MinIO's form, without a body.
     MinioLive,
-    /// See [`Self::MinioLive`].
+    /// [`Self::Ready`] in MinIO's form, without a body.
     MinioReady,
-    /// Whether the cluster serves.
+    /// Whether the cluster has quorum.
     MinioCluster(HealthQuestion),
 }
 
 impl HealthCheck {
-    /// The check that a request is; `None` for all others.
+    /// The check that a request is for; `None` if it is not a health check.
     #[must_use]
     pub fn of<B>(request: &Request<B>) -> Option<Self> {
         let path = request.uri().path();
         match path {
             "/_health/live" => return Some(Self::Live),
             "/_health/ready" => return Some(Self::Ready),
-            // Signed requests are for objects with these keys, in virtual-hosted style.
+            // A signed request to these paths is a virtual-hosted-style request for an object.
             "/_health/serving" if !is_signed(request) => return Some(Self::Serving),
             "/_health/primary" if !is_signed(request) => return Some(Self::Primary),
             "/_health/may-stop" if !is_signed(request) => return Some(Self::MayStop),
@@ -79,7 +79,8 @@ impl HealthCheck {
         matches!(self, Self::Live | Self::MinioLive | Self::Serving | Self::Primary | Self::MayStop)
     }
 
-    /// Whether the check decides if the node gets clients, and not if it is stopped or restarted.
+    /// Whether the check decides if the node gets clients, rather than if it is stopped or
+    /// restarted.
     pub(crate) const fn routes_clients(self) -> bool {
         match self {
             Self::Ready | Self::Serving | Self::Primary | Self::MinioReady => true,
@@ -88,7 +89,7 @@ impl HealthCheck {
         }
     }
 
-    /// The answer. `admin` is there when S3 is open.
+    /// Performs the check. `admin` is `None` until S3 is open.
     pub async fn answer(
         self,
         is_ready: bool,
@@ -181,7 +182,7 @@ fn bare(status: StatusCode) -> Response<Full<Bytes>> {
     answer
 }
 
-/// A short text.
+/// A plain-text response that must not be cached.
 pub fn plain(status: StatusCode, text: impl Into<Bytes>) -> Response<Full<Bytes>> {
     let mut answer = Response::new(Full::new(text.into()));
     *answer.status_mut() = status;

@@ -1,5 +1,5 @@
-//! Ends connections whose clients take nothing of their response, which hyper would keep for ever. Bytes that come are
-//! reported to [`ClientConnection`], which bounds the silence of clients.
+//! Closes connections whose clients stop reading their responses, because hyper would keep them
+//! forever. Incoming bytes are reported to [`ClientConnection`], which times out silent clients.
 
 use std::{
     io,
@@ -20,23 +20,24 @@ use crate::server::connections::ClientConnection;
 /// The first bytes of an HTTP/2 connection (RFC 9113, section 3.4).
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// A connection that reports incoming bytes, and that ends when its client takes nothing for [`READER_IDLE`].
+/// A stream that reports incoming bytes, and fails when its client reads nothing for
+/// [`READER_IDLE`].
 pub(crate) struct MonitoredStream<S> {
     stream: S,
     client: Arc<ClientConnection>,
-    /// Runs while bytes wait for the client.
+    /// The timer, which runs while a write is blocked.
     idle: Option<Pin<Box<Sleep>>>,
-    /// Bytes that were read to find the version of HTTP, and are read again.
+    /// The bytes that were read to detect the HTTP version. The next reads return them again.
     unread: Bytes,
 }
 
 impl<S> MonitoredStream<S> {
-    /// The connection of `client`.
+    /// Wraps the stream of `client`.
     pub const fn new(stream: S, client: Arc<ClientConnection>) -> Self {
         Self { stream, client, idle: None, unread: Bytes::new() }
     }
 
-    /// The result of a write, or a timeout.
+    /// Passes on the result of a write, or fails if the write has been blocked for too long.
     fn unless_idle<T>(
         &mut self,
         cx: &mut Context<'_>,

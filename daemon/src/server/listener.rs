@@ -1,4 +1,4 @@
-//! The listener for S3 and the fabric: accepts connections, and ends them.
+//! The listener for S3 and the fabric, which accepts, serves and closes connections.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -39,31 +39,33 @@ use crate::{
     },
 };
 
-/// The most headers of a request. S3 takes 8 KiB of them, and this is how many fit, each with one byte of metadata.
+/// The limit on a request's headers. S3 allows 8 KiB of headers, which fits this many metadata
+/// headers with one-byte values.
 const HEADERS_MAX: usize = 512;
 
-/// Connections have this long to complete their requests when the process is told to end.
+/// How long connections have to complete their requests at shutdown.
 pub const DRAIN: Duration = Duration::from_secs(8);
 
-/// The pause after `accept` failed, for lack of descriptors, say, so that the loop does not spin.
+/// The pause after `accept` fails, such as for lack of descriptors, so that the loop does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// The system needs some time to release the port of a killed process. The node waits this long for it.
+/// How long the node waits for its port, which the kernel releases some time after a process is
+/// killed.
 const PORT_WITHIN: Duration = Duration::from_secs(10);
 
-/// The port is tried this often meanwhile.
+/// The interval between attempts to bind the port.
 const PORT_AGAIN: Duration = Duration::from_millis(100);
 
-/// The log says at most this often that connections are refused.
+/// The minimum interval between warnings about refused connections.
 const TELL_AGAIN: Duration = Duration::from_secs(60);
 
-/// The most bytes of a request's head. HTTP/2 has 16 KiB for heads.
+/// The limit on the size of an HTTP/1 request head. HTTP/2 has a limit of 16 KiB.
 const HTTP1_HEAD_BYTES: usize = 64 << 10;
 
-/// Takes the port. A former process may still be releasing it.
+/// Binds the port, and waits if a previous process is still releasing it.
 ///
 /// # Errors
-/// [`FatalError`] when it stays in use, or the address is not this machine's.
+/// [`FatalError`] when the port stays in use, or the address is not this machine's.
 pub async fn bind(listen: Listen) -> Result<TcpListener, FatalError> {
     let begun = Instant::now();
     let mut is_reported = false;
@@ -88,7 +90,7 @@ async fn try_bind(listen: Listen) -> std::io::Result<TcpListener> {
     let wanted = |ip: IpAddr| TcpListener::bind(SocketAddr::new(ip, listen.port));
     match listen.ip {
         Some(ip) => wanted(ip).await,
-        // An IPv6 socket listens on all addresses of both families. Machines without IPv6 get an IPv4 socket.
+        // An IPv6 socket listens on both families. Machines without IPv6 get an IPv4 socket.
         None => match wanted(Ipv6Addr::UNSPECIFIED.into()).await {
             Err(error) if error.kind() != std::io::ErrorKind::AddrInUse => {
                 wanted(Ipv4Addr::UNSPECIFIED.into()).await
@@ -110,9 +112,9 @@ fn not_bound(listen: Listen, error: &std::io::Error) -> FatalError {
         .in_setting("HOLDFAST_ADDRESS")
 }
 
-/// Serves connections until `stop`. Then it accepts no more of them, and open ones have [`DRAIN`] to complete their
-/// requests. With an acceptor all connections use TLS. Clients may be busy on `connections` of them at a time, and idle
-/// ones make room for others, as [`ClientConnections`] says.
+/// Serves connections until `stop`, after which open connections have [`DRAIN`] to complete their
+/// requests. With an acceptor, all connections use TLS. At most `connections` can be busy at a
+/// time, and [`ClientConnections`] closes idle ones to admit new ones.
 ///
 /// Connections are spread over this runtime and `other_runtimes`, and stay where they began.
 pub async fn serve(
@@ -183,7 +185,7 @@ pub async fn serve(
     }
 }
 
-/// Says when the log may repeat something.
+/// Limits how often a warning is logged.
 #[derive(Default)]
 struct Reminder(Option<Instant>);
 
@@ -219,7 +221,7 @@ impl ConnectionHandler {
         place: ConnectionPermit,
         mut stop: watch::Receiver<bool>,
     ) {
-        // Small responses are sent at once. A socket without this option works, too.
+        // Send small responses at once. A failure is ignored, because the socket still works.
         let _ = stream.set_nodelay(true);
         let client = place.0.clone();
         let Some(acceptor) = &self.acceptor else {
@@ -227,7 +229,7 @@ impl ConnectionHandler {
         };
         let shaken = tokio::select! {
             shaken = tls::accept(acceptor, stream, self.sizes) => shaken,
-            // No request has come yet that would have to be answered.
+            // There is no request to complete yet, so the connection can just be dropped.
             _ = stop.wait_for(|stop| *stop) => return,
             () = client.has_to_leave() => return,
         };
@@ -289,7 +291,7 @@ impl ConnectionHandler {
     }
 }
 
-/// Returns when the process stops or the client has to leave.
+/// Returns when the process stops, or the connection times out or is dismissed.
 async fn must_end(client: &ClientConnection, stop: &mut watch::Receiver<bool>) {
     tokio::select! {
         _ = stop.wait_for(|stop| *stop) => {}
@@ -297,7 +299,7 @@ async fn must_end(client: &ClientConnection, stop: &mut watch::Receiver<bool>) {
     }
 }
 
-/// Serves requests until the connection ends, or must end and has completed them.
+/// Serves requests until the connection ends. If it must end, it is shut down gracefully.
 async fn run<C: Future<Output = hyper::Result<()>>>(
     mut connection: Pin<&mut C>,
     shut_down: fn(Pin<&mut C>),
@@ -313,7 +315,7 @@ async fn run<C: Future<Output = hyper::Result<()>>>(
             client.dismiss();
             shut_down(connection.as_mut());
             tokio::select! {
-                // What can be sent is sent first.
+                // Send whatever can be sent before giving up on the connection.
                 biased;
                 ended = connection => ended,
                 () = client.is_done() => return,
@@ -325,11 +327,12 @@ async fn run<C: Future<Output = hyper::Result<()>>>(
     }
 }
 
-/// hyper-util's server for both versions cannot limit heads to less than the read buffer.
+/// hyper-util's combined HTTP/1 and HTTP/2 server is not used, because it cannot limit request
+/// heads to less than the read buffer.
 fn http1_server(sizes: TransferSizes) -> http1::Builder {
     let mut server = http1::Builder::new();
-    // hyper's own timer for headers also runs while a connection is idle, which may take longer. [`ClientConnection`]
-    // has the timers instead.
+    // hyper's header timeout is off, because it also runs while a connection is idle, and idle
+    // connections may stay longer. [`ClientConnection`] has the timers instead.
     server
         .timer(TokioTimer::new())
         .header_read_timeout(None)

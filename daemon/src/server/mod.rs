@@ -2,10 +2,10 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | [`listener`] | connections in, and their end |
-//! | [`router`] | requests to S3 or to the fabric |
-//! | [`connections`] | who is connected, how long a connection may be idle, and which one makes room for others |
-//! | [`idle_timeout`] | the end of connections whose clients take nothing |
+//! | [`listener`] | accepts and closes connections |
+//! | [`router`] | routes requests to S3 or to the fabric |
+//! | [`connections`] | the limits on the number and idle time of client connections |
+//! | [`idle_timeout`] | the timeout for clients that stop reading |
 //! | `console`, `console_redirect` | the web console's listener, and the redirect to it |
 //! | [`health`] | health checks |
 //! | [`rollout`] | whether a node should get clients, and whether it may stop |

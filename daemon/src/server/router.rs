@@ -37,24 +37,24 @@ use crate::{
     },
 };
 
-/// What answers a request.
+/// The body of a response from the gateway, the console or hub, the fabric, or the router itself.
 type ResponseBody =
     Either<Either<GatewayBody, ConsoleBody>, Either<tonic::body::Body, Full<Bytes>>>;
 
-/// A response up to this size fits the buffers of its connection, so that a client which does not take it keeps nothing
-/// busy.
+/// A response up to this size fits into its connection's buffers, so it does not keep the
+/// connection busy even if the client never reads it.
 const AT_ONCE_BYTES: u64 = 16 << 10;
 
-/// A response's body, and what holds until it is gone.
+/// A response body, with the guards that are held until it has been sent.
 pub struct HeldBody {
     answer: ResponseBody,
-    /// Its connection is busy.
+    /// Keeps the connection busy.
     _busy: Option<ActiveRequest>,
-    /// The client has not taken it.
+    /// Counts the response as an unread refusal.
     refusal: Option<Arc<UntakenRefusal>>,
 }
 
-/// Bytes of a refusal on their way through the connection's buffers.
+/// The bytes of a refusal, which keep it counted while they are in the connection's buffers.
 struct UntakenBytes {
     bytes: Bytes,
     _refusal: Arc<UntakenRefusal>,
@@ -93,7 +93,7 @@ impl http_body::Body for HeldBody {
     }
 }
 
-/// Routes requests to S3 or the fabric. S3 joins when the drives are open.
+/// Routes requests to S3 or the fabric. S3 is installed once the drives are open.
 pub struct RequestRouter {
     fabric: Option<FabricService>,
     gateway: OnceLock<GatewayService>,
@@ -115,7 +115,7 @@ pub struct RequestRouter {
 }
 
 impl RequestRouter {
-    /// A router that answers health checks and, when there are drives, peers.
+    /// A router that serves only health checks and, if there is a `fabric`, peers.
     #[must_use]
     pub fn new(fabric: Option<FabricService>) -> Arc<Self> {
         Arc::new(Self {
@@ -169,13 +169,13 @@ impl RequestRouter {
         self.refused.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Whether the node takes requests, now and later.
+    /// The shared flag that says whether the node is ready.
     #[must_use]
     pub fn readiness(&self) -> Arc<AtomicBool> {
         self.ready.clone()
     }
 
-    /// Sets the answer of `/_health/ready`.
+    /// Sets the result of `/_health/ready`.
     pub(crate) fn set_ready(&self, ready: bool) {
         self.ready.store(ready, Ordering::SeqCst);
     }
@@ -195,14 +195,15 @@ impl RequestRouter {
         self.is_importing.store(is_importing, Ordering::SeqCst);
     }
 
-    /// Ends the long streams of peers, for which their connections would otherwise wait.
+    /// Ends the long-lived streams of peers, which would otherwise keep their connections open.
     pub fn drain(&self) {
         if let Some(fabric) = &self.fabric {
             fabric.drain();
         }
     }
 
-    /// Answers a request of `client`. It is noted at once, before more is read of the connection.
+    /// Handles a request of `client`. The request is recorded before the future is returned, so
+    /// before anything more is read from the connection.
     pub fn answer(
         self: Arc<Self>,
         mut request: Request<Incoming>,
@@ -236,14 +237,15 @@ impl RequestRouter {
         }))
     }
 
-    /// Without `busy` there is no room for the request.
+    /// `busy` is `None` if the connection limits did not admit the request.
     async fn answer_client(
         &self,
         request: Request<Incoming>,
         client: &Arc<ClientConnection>,
         busy: Option<ActiveRequest>,
     ) -> Response<HeldBody> {
-        // Whoever asks whether the process lives would restart one that is only busy. Whoever measures it wants to see this.
+        // Some health checks and all scrapes are served under overload. An orchestrator would
+        // otherwise restart a node that is only busy, and monitoring would miss the overload.
         let is_live = HealthCheck::of(&request).is_some_and(HealthCheck::ignores_load)
             || MetricsPage::of(&request).is_some();
         if busy.is_none() {
@@ -262,7 +264,7 @@ impl RequestRouter {
         }
         let is_of_store = matches!(answer.body(), Either::Left(_));
         if !is_of_store {
-            // The gateway says so itself.
+            // The gateway sets this header itself.
             let no_sniffing = HeaderValue::from_static("nosniff");
             answer.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, no_sniffing);
         }
@@ -315,21 +317,21 @@ impl RequestRouter {
     }
 }
 
-/// Whether a request is gRPC on the fabric's paths. A bucket may have the name of the path, but no S3 client sends this
-/// content type to such a key.
+/// Whether a request is gRPC on the fabric's paths. A bucket can have the same name as the path
+/// prefix, but no S3 client sends this content type to such a key.
 fn is_fabric(request: &Request<Incoming>) -> bool {
     let grpc = |value: &HeaderValue| value.as_bytes().starts_with(b"application/grpc");
     request.uri().path().starts_with(PATH_PREFIX)
         && request.headers().get(header::CONTENT_TYPE).is_some_and(grpc)
 }
 
-/// Any client can claim this, and gains no permission by it.
+/// Any client can claim to be `adminctl`, but gains no permission by it.
 fn is_adminctl(request: &Request<Incoming>) -> bool {
     let agent = request.headers().get(header::USER_AGENT);
     agent.is_some_and(|agent| agent.as_bytes().starts_with(b"holdfast/"))
 }
 
-/// The response for S3 clients that have to try again.
+/// A 503 response that tells an S3 client to retry.
 fn unavailable(code: &str, message: &str) -> Response<Full<Bytes>> {
     let xml = format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<Error><Code>{code}</Code><Message>{message}\

@@ -22,10 +22,10 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 /// A client has this long for its handshake, so that silent connections do not pile up.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A client that speaks without TLS has this long to read why that is wrong.
+/// A client that does not use TLS has this long to read the explanation.
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How often the files of the certificates are checked.
+/// How often the certificate files are checked for changes.
 const LOOK_AGAIN: Duration = Duration::from_secs(10);
 
 /// How often the log warns of a certificate that expires soon.
@@ -38,10 +38,10 @@ const PEER_BUFFER_BYTES: usize = 256 << 10;
 /// The first byte of a TLS connection: a handshake record (RFC 8446, section 5.1).
 const HANDSHAKE_RECORD: u8 = 0x16;
 
-/// Accepts a client's TLS handshake. A client that speaks without TLS gets an explanation.
+/// Accepts a client's TLS handshake. A client that does not use TLS gets an explanation.
 ///
 /// # Errors
-/// When there is no TLS connection. That is the client's fault, and concerns nobody else.
+/// When the handshake fails or times out. That affects only this client.
 pub async fn accept(
     acceptor: &TlsAcceptor,
     mut stream: TcpStream,
@@ -60,8 +60,8 @@ pub async fn accept(
     tokio::time::timeout(HANDSHAKE_TIMEOUT, shaken).await.unwrap_or_else(late)
 }
 
-/// Answers a request without TLS in its own protocol, and reads the rest of it, because a reset would overtake the
-/// response.
+/// Rejects a plaintext request in its own HTTP version. The rest of the request is read, because
+/// closing with unread data sends a reset that would overtake the response.
 async fn turn_away(stream: &mut TcpStream) -> io::Result<()> {
     let mut request = [0; 1024];
     let length = stream.read(&mut request).await?;
@@ -90,7 +90,8 @@ fn bad_request() -> Vec<u8> {
     .into_bytes()
 }
 
-/// Settings and a GOAWAY with the reason, for a client of HTTP/2 (RFC 9113, sections 6.5 and 6.8).
+/// A SETTINGS frame and a GOAWAY frame with the reason, for an HTTP/2 client (RFC 9113, sections
+/// 6.5 and 6.8).
 fn go_away() -> Vec<u8> {
     const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
     const INADEQUATE_SECURITY: u32 = 0xc;
@@ -104,7 +105,7 @@ fn go_away() -> Vec<u8> {
     frames
 }
 
-/// Connections to peers over TLS. Their certificates are checked against the folder's authorities.
+/// Connects to peers over TLS, and verifies them against the CAs in the certificates directory.
 pub(crate) struct TlsDialer(pub Arc<Certs>);
 
 impl Dialer for TlsDialer {
@@ -120,7 +121,7 @@ impl Dialer for TlsDialer {
 /// A connection to a peer over TLS.
 ///
 /// # Errors
-/// The message has a cure where TLS knows one.
+/// When the connection or handshake fails. The message includes a fix if one is known.
 async fn connect(
     certs: &Certs,
     uri: &http::Uri,
@@ -141,11 +142,11 @@ async fn connect(
     })
 }
 
-/// Loads renewed certificates when their files change or SIGHUP asks for it, and warns of those that expire soon. Runs
-/// without certificates, too, because SIGHUP must not end the process.
+/// Reloads the certificates when their files change or on SIGHUP, and warns of those that expire
+/// soon. The worker also runs without certificates, because SIGHUP must not end the process.
 pub(crate) fn keep_renewing(certs: Option<Arc<Certs>>, workers: &Arc<WorkerRunner>) {
     let Ok(hangup) = signal(SignalKind::hangup()) else { return };
-    // The first warnings come from the start itself, once it has accepted the certificates.
+    // Startup logs the first warnings itself, once it has accepted the certificates.
     let reminded = Instant::now();
     workers.start_after_pause(CertificateReloader { certs, hangup, is_requested: false, reminded });
 }
