@@ -1,4 +1,4 @@
-//! Follows the destinations of replication, for metrics and `adminctl status`.
+//! Monitors the replication destinations, for metrics and `adminctl status`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -35,7 +35,7 @@ impl DestinationMonitor {
         Arc::new(Self { registry, replicator, clock, measured: Mutex::default() })
     }
 
-    /// Lets this node measure the destinations for the cluster.
+    /// Starts the worker that measures the destinations. One node runs it for the whole cluster.
     pub(crate) fn start(self: &Arc<Self>, workers: &Arc<WorkerRunner>, admin: Arc<Admin>) {
         let monitor = self.clone();
         let took = Duration::ZERO;
@@ -97,7 +97,7 @@ impl Worker for DestinationWatcher {
     async fn round(&mut self) -> Result<(), WorkerError> {
         let clock = &self.monitor.clock;
         let began = clock.monotonic_micros();
-        // Tells an outage of the store from other failures.
+        // Refresh first, to distinguish an outage of the store from other failures.
         let views = match self.monitor.registry.refresh().await {
             Ok(()) => watch_destinations(&self.admin)
                 .await

@@ -1,4 +1,4 @@
-//! Connects the engine's feed with the notification targets, and watches both.
+//! Connects the engine's feed to the notification targets, and monitors both.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,7 +20,7 @@ const COUNT_EVERY: Duration = Duration::from_secs(15);
 /// The first count often fails, because the other nodes are still starting.
 const RETRY_AFTER: Duration = Duration::from_secs(3);
 
-/// A younger backlog is usual after a restart, and no problem for `adminctl status`.
+/// `adminctl status` warns only of an older backlog, because a short one is normal after a restart.
 const BACKLOG_SECONDS_MAX: u64 = 30;
 
 /// The state of notifications at this node.
@@ -50,7 +50,7 @@ impl EventMonitor {
         self.services.notifier.targets.all().iter().map(|target| target.view()).collect()
     }
 
-    /// The backlog of each target, also an empty one, if this node is the one that counts.
+    /// The backlog of each target, including empty ones. Returns nothing unless this node counts.
     pub(crate) fn backlogs(&self) -> Vec<EventTargetView> {
         let Some(counted) = self.backlog.lock().clone() else { return Vec::new() };
         let mut idle = self.targets();
@@ -66,7 +66,7 @@ impl EventMonitor {
         waiting.chain(idle).collect()
     }
 
-    /// The problems, each with its fix.
+    /// The problems of notifications and of the site worker, each with its fix.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let failing = self.targets().into_iter().filter(|view| !view.error.is_empty());
         let failing = failing.map(|EventTargetView { name, error, .. }| {

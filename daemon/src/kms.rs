@@ -22,8 +22,9 @@ const REWRAP_RETRY: Duration = Duration::from_secs(2);
 /// The root keys that the settings name, the preferred one first.
 ///
 /// A generated cluster secret is stored beside the data and would protect nothing, so a node
-/// without a configured one uses the unprotected key. Every node has that key, so setting a secret
-/// later never strands the ring. Old keys follow it, because they must never wrap a new ring.
+/// without a configured one uses the unprotected key. Every node has that key, so the ring can
+/// still be opened if a secret is set later. Old keys come after it, because they must never wrap a
+/// new ring.
 ///
 /// # Errors
 /// [`FatalError`] when Vault's CA certificates cannot be read.
@@ -74,7 +75,7 @@ pub(crate) fn leave_old_secret(
 struct KeyRingRewrapper {
     ring: Arc<KeyRing>,
     admin: Arc<Admin>,
-    /// The ID of the root key that the old secret gives.
+    /// The ID of the root key that is derived from the old secret.
     old: String,
     is_done: bool,
 }

@@ -94,7 +94,8 @@ impl Platform for LinuxPlatform {
     fn disk_factory(&self, path: &str) -> DiskFactory {
         let faults = self.faults.clone();
         let path = path.to_owned();
-        // Not through `LocalStorage`, whose crate would compile `Disk`'s default methods for size.
+        // This bypasses `LocalStorage`, because its crate is optimized for size and would compile
+        // `Disk`'s default methods that way.
         Arc::new(move || Ok(faults.disk(&path, Arc::new(RealDisk::new(&path)?))))
     }
 }

@@ -63,7 +63,7 @@ pub trait Platform: Send + Sync {
     /// The directories of the node's drives.
     fn storage(&self) -> Arc<dyn Storage>;
 
-    /// Opens the disk at `path` for the drive that serves from it.
+    /// Returns a function that opens the disk at `path`.
     fn disk_factory(&self, path: &str) -> DiskFactory;
 
     /// A function that runs before each round of a background worker, to inject faults.

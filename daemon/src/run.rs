@@ -1,7 +1,7 @@
-//! Runs the process: starts everything in order, serves, and ends in order.
+//! Starts the parts of the process in order, serves until it is told to stop, and shuts down.
 //!
-//! INV-START-ORDER: peers and clients reach the drives only when the layout is known, this node's drives are open, and
-//! the port is taken. The port is taken before anything is formatted.
+//! INV-START-ORDER: the port is bound before anything is formatted. Peers and clients reach the
+//! drives only after the layout is known and this node's drives are open.
 
 mod asked_buckets;
 mod gateway;
@@ -86,13 +86,14 @@ use crate::{
     server::{console::ConsoleListener, listener, router::RequestRouter, tls},
 };
 
-/// Drives have this long to close. Busy connections have [`listener::DRAIN`] before that, and idle ones no time.
+/// How long the drives have to close. Before that, busy connections have [`listener::DRAIN`] to
+/// finish, and idle ones are closed at once.
 pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A clock that shows an earlier day than this one (2025-01-01) is wrong, for the software is younger.
+/// 2025-01-01. A clock that shows an earlier time is wrong, because the software is newer.
 const EARLIEST_MICROS: u64 = 1_735_689_600_000_000;
 
-/// Resolves when the process is to end: SIGTERM or ctrl-c.
+/// Resolves when the process must stop, on SIGTERM or Ctrl-C.
 pub type StopSignal = BoxFuture<'static, ()>;
 
 /// The parts that the process starts with.
@@ -108,15 +109,15 @@ struct Process {
     /// The root keys for encryption at rest.
     root_keys: KeySettings,
     certs: Option<Arc<Certs>>,
-    /// The file with generated credentials, if there is one, and whether the secret is to be shown.
+    /// The file with the generated credentials, if any, and whether the banner shows the secret
+    /// key.
     generated: Option<(PathBuf, bool)>,
     notify_socket: Option<String>,
     orders: Arc<KnownOrders>,
-    /// Learns of every request.
     audit: Audit,
-    /// Ends reports that go on for as long as the process does.
+    /// Cancelled at shutdown, to end the live reports.
     ending: CancellationToken,
-    /// What operators order.
+    /// Receives operators' commands to stop or restart.
     end_orders: EndOrders,
     console: ConsoleListener,
     workers: Arc<WorkerRunner>,
@@ -126,7 +127,7 @@ struct Process {
     other_runtimes: Vec<Handle>,
 }
 
-/// The parts that run until the end.
+/// The parts that run from the end of startup until shutdown.
 struct Running {
     router: Arc<RequestRouter>,
     listener: JoinHandle<()>,
@@ -136,12 +137,12 @@ struct Running {
     members: Arc<ClusterNodes>,
     engine: Arc<Engine>,
     level: Arc<LevelKeeper>,
-    /// Folders of drives that may ask for buckets.
+    /// The drive directories in which empty subdirectories may request buckets.
     asking: Vec<String>,
 }
 
 impl Running {
-    /// The nodes that writes need and that do not answer.
+    /// Describes the unreachable nodes that writes need; `None` if enough nodes are connected.
     fn missing(&self) -> Option<String> {
         self.members.missing(&self.engine.membership.nodes_of_sets())
     }
@@ -153,7 +154,8 @@ impl Running {
     }
 }
 
-/// Runs until `stop`, or until an operator orders the end. `check` is asked before a restart.
+/// Runs until `stop` resolves or an operator commands a stop or restart. `check` runs before a
+/// restart, and can refuse it.
 ///
 /// # Errors
 /// [`FatalError`] for problems that an operator has to solve.
@@ -172,14 +174,14 @@ pub async fn run(
         container::publish_health_url(&process.config)
             .inspect_err(|error| tracing::debug!("cannot publish the health check's URL: {error}"))
     });
-    // A process that is told to end while it starts has nothing to undo. systemd watches one that was restarted in its place from
-    // its first moment.
+    // A process that is stopped during startup has nothing to undo. The watchdog is fed already,
+    // because systemd keeps watching a process that restarted itself with `exec`.
     let running = tokio::select! {
         running = process.start() => running?,
         () = &mut stop => return Ok(Ending::Signal),
         () = process.feed_watchdog(env) => return Ok(Ending::Signal),
     };
-    // A node that waits for its peers can be told to end, too.
+    // A node must also be able to stop while it waits for its peers.
     let serve = async {
         match process.become_ready(&running).await {
             Ok(()) => tokio::select! {
@@ -196,7 +198,8 @@ pub async fn run(
         never = running.watch_secret() => never,
         () = process.feed_watchdog(env) => Ok(Ending::Signal),
     };
-    // systemd would kill a service that stops, and is not gone in time.
+    // A restart is reported as a reload, because systemd kills a service that reports STOPPING and
+    // does not exit in time.
     process.tell(if ended == Ok(Ending::Restart) { "RELOADING=1" } else { "STOPPING=1" });
     process.end(running).await;
     ended
@@ -325,8 +328,9 @@ impl Process {
         })
     }
 
-    /// The layout of a new cluster with these volumes, or the reason why they cannot form one. The
-    /// reason is fatal at once, unless the volumes may be a list of drives that has grown since.
+    /// Plans the layout of a new cluster with these volumes. If they cannot form one, the error is
+    /// normally fatal. It is returned as the inner error instead if the volumes may be an existing
+    /// cluster's list of drives, which has grown since the cluster was formed.
     fn plan_cluster(
         &self,
         pools: &[PoolSpec],
@@ -389,7 +393,7 @@ impl Process {
         })
     }
 
-    /// This node's drives as its peers see them before there is a layout.
+    /// Builds the state through which peers query this node's drives before the layout is known.
     async fn startup(
         &self,
         url: &str,
@@ -424,7 +428,7 @@ impl Process {
         Arc::new(LevelKeeper { engine: engine.clone(), nodes, mark: self.level_mark.clone() })
     }
 
-    /// Claims the folders of this node's drives.
+    /// Claims the directories of this node's drives.
     async fn prepare_folders(
         &self,
         paths: Vec<String>,
@@ -436,14 +440,14 @@ impl Process {
         Folders::prepare(storage, paths, rules, self.clock.clone())
     }
 
-    /// What peers learn of this process before it knows its cluster.
+    /// The information that this process gives its peers before it knows its cluster.
     fn here(&self, name: &str) -> LocalNodeInfo {
         let settings = self.config.shared_settings(&self.root);
         let level = self.level_mark.clone();
         LocalNodeInfo { name: name.to_owned(), level, settings, ..LocalNodeInfo::default() }
     }
 
-    /// The URL of a node that has no others.
+    /// The URL of a single node, whose volumes name no host.
     fn single_url(&self) -> String {
         format!("{}://127.0.0.1:{}", self.config.scheme().name(), self.config.listen.port)
     }
@@ -529,7 +533,7 @@ impl Process {
         }))
     }
 
-    /// Checks that the certificates hold for this node at `url`, and for its peers.
+    /// Checks that the certificates are valid for this node at `url`, and usable with its peers.
     fn check_certs(&self, url: Option<&String>) -> Result<(), FatalError> {
         if let (Some(certs), Some(url)) = (&self.certs, url) {
             certs.client_config()?;
@@ -544,7 +548,7 @@ impl Process {
         listener: Listener,
         router: &Arc<RequestRouter>,
     ) -> (JoinHandle<()>, watch::Sender<bool>) {
-        // Not earlier, so that a refused start prints only its cause and fix.
+        // This is logged so late in order that a refused start prints only its cause and fix.
         let commit = Some(self.config.commit).filter(|commit| !commit.is_empty());
         tracing::info!(commit, "starting holdfastd {}", env!("CARGO_PKG_VERSION"));
         let stop = watch::Sender::new(false);
@@ -605,7 +609,8 @@ impl Process {
         })
     }
 
-    /// Ends in the order that cuts nothing which can end by itself: health, connections, audit log, drives.
+    /// Shuts down in an order that lets work in progress finish: readiness, connections, audit log,
+    /// workers, drives.
     async fn end(&self, running: Running) {
         tracing::info!("draining");
         running.router.set_ready(false);
@@ -635,13 +640,14 @@ impl Process {
     }
 }
 
-/// A check of whether the nodes that writes need are connected.
+/// Returns a function that checks whether the nodes that writes need are connected.
 fn takes_writes(members: Arc<ClusterNodes>, engine: Arc<Engine>) -> impl Fn() -> bool {
     move || members.missing(&engine.membership.nodes_of_sets()).is_none()
 }
 
-/// The nodes that exchange incarnations with this one before its drives open: the layout's, and
-/// those that the volumes name and that respond, because they may be the layout's at new addresses.
+/// The nodes with which this one exchanges incarnations before its drives open. These are the
+/// layout's nodes, plus the reachable nodes in the volumes, which may be the layout's nodes at new
+/// addresses.
 fn asked_before_opening(
     mut named: Vec<Arc<RemoteNode>>,
     others: &PeerList,
@@ -657,7 +663,8 @@ fn belong(here: &mut LocalNodeInfo, document: &LayoutDocument) {
     here.layout_generation = document.layout.generation;
 }
 
-/// Those whom a starting node asks for the layout: all that the volumes name, or itself alone when they name none.
+/// The nodes that a starting node queries for the layout: all that the volumes name, or only itself
+/// if they name none.
 fn startup_nodes(
     urls: &[String],
     me: usize,

@@ -21,7 +21,7 @@ use crate::{
     observe::output::OutputStream,
 };
 
-/// The exit code if something is lost or unknown. 1 is for errors, and 2 for wrong usage.
+/// The exit code if something is lost or uncertain. 1 is for errors, and 2 for wrong usage.
 const INCOMPLETE: u8 = 3;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 

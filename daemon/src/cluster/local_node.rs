@@ -1,5 +1,5 @@
-//! Finds out which of the cluster's nodes this process is. The decision is pure: addresses and names are looked up
-//! before.
+//! Determines which of the cluster's nodes this process is. The functions do no I/O: the caller
+//! resolves the host names first.
 
 use std::{
     collections::HashMap,
@@ -14,19 +14,20 @@ use holdfast_placement::{
 
 use crate::config::Listen;
 
-/// Addresses that the machine knows.
+/// The results of the address lookups.
 #[derive(Debug, Clone, Default)]
 pub struct Addresses {
-    /// The machine's own.
+    /// The addresses that belong to this machine.
     pub own: Vec<IpAddr>,
-    /// The addresses of each host name in the arguments; empty when a name is not known.
+    /// The addresses of each host name in the volumes; empty if the name does not resolve.
     pub of_host: HashMap<String, Vec<IpAddr>>,
 }
 
-/// Host and port of a node's URL.
+/// Splits a node's URL into its host and port.
 ///
 /// # Errors
-/// [`FatalError`] when it is no such URL. The URLs of the arguments were checked before.
+/// [`FatalError`] when the URL lacks a scheme, host or port. The URLs in the volumes were already
+/// checked.
 pub(crate) fn host_and_port(url: &str) -> Result<(String, u16), FatalError> {
     let split = Scheme::of_url(url).and_then(|_| authority_of(url).rsplit_once(':'));
     let parsed = split.and_then(|(host, port)| Some((host, port.parse().ok()?)));
@@ -39,7 +40,7 @@ pub(crate) fn host_and_port(url: &str) -> Result<(String, u16), FatalError> {
     Ok((host.trim_start_matches('[').trim_end_matches(']').to_owned(), port))
 }
 
-/// The folders of the node at `url`.
+/// The drive directories of the node at `url`.
 #[must_use]
 pub(crate) fn my_paths(pools: &[PoolSpec], url: &str) -> Vec<String> {
     let all = pools.iter().flat_map(|pool| &pool.endpoints);
@@ -47,11 +48,12 @@ pub(crate) fn my_paths(pools: &[PoolSpec], url: &str) -> Vec<String> {
     mine.map(|endpoint| endpoint.path.clone()).collect()
 }
 
-/// The index of this process in `urls`: the node with the listener's port and a host that is an address of this
-/// machine, or the listener's own address when it has one.
+/// Returns this process's index in `urls`. A URL matches if it has the listener's port, and its
+/// host resolves to the listener's address. If the listener is bound to all addresses, any address
+/// of this machine matches.
 ///
 /// # Errors
-/// [`FatalError`] when no node fits, or more than one.
+/// [`FatalError`] unless exactly one URL matches.
 pub(crate) fn find_me(
     urls: &[String],
     listen: Listen,
@@ -93,13 +95,14 @@ fn is_mine(host: &str, listen: Listen, known: &Addresses) -> bool {
     let named = || known.of_host.get(host).cloned().unwrap_or_default();
     let addresses = literal.map_or_else(named, |ip| vec![ip]);
     addresses.iter().any(|address| match listen.ip {
-        // Debian's /etc/hosts maps a machine's own name to 127.0.1.1. Other machines map it to its address.
+        // Debian's /etc/hosts maps a machine's own name to 127.0.1.1, while other machines resolve
+        // that name to its real address.
         Some(ip) => ip == *address || (*address == DEBIAN_SELF && !is_loopback(ip)),
         None => known.own.contains(address) || is_loopback(*address),
     })
 }
 
-/// All of 127.0.0.0/8 is this machine, though interfaces show only one address of it.
+/// All of 127.0.0.0/8 belongs to this machine, although its interfaces list only one such address.
 fn is_loopback(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(v4) => v4.octets()[0] == Ipv4Addr::LOCALHOST.octets()[0],
@@ -107,7 +110,7 @@ fn is_loopback(address: IpAddr) -> bool {
     }
 }
 
-/// The first few URLs.
+/// Lists the URLs for a message. A long list is shortened to its first and last URL.
 fn some(urls: &[String]) -> String {
     match urls {
         [first, _, _, _, .., last] => format!("{first} ... {last}"),

@@ -1,4 +1,4 @@
-//! [`MovableNode`]: the way to a node whose address can change while this process runs.
+//! [`MovableNode`]: the link to a node whose address can change while this process runs.
 
 use std::{
     sync::{Arc, OnceLock},

@@ -7,16 +7,17 @@ use holdfast_admin::OrderWitness;
 use holdfast_fabric::{PeerList, RemoteNode};
 use holdfast_macros::dyn_async;
 
-/// An order waits this long for other nodes.
+/// An admin request waits this long for the other nodes' replies.
 const WITNESS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The other nodes as witnesses of operators' orders.
+/// The other nodes, which remember admin requests so that none can be replayed.
 pub(crate) struct PeerWitnesses(pub PeerList);
 
 #[dyn_async]
 impl OrderWitness for PeerWitnesses {
     async fn knows(&self, order: &str) -> bool {
-        // One that is away hears nothing; it refuses what was signed before it began.
+        // An offline node misses this request, but after a restart it refuses every request that
+        // was signed before it started.
         let ask = |peer: Arc<RemoteNode>| async move {
             let asked = tokio::time::timeout(WITNESS_TIMEOUT, peer.witness(order.to_owned())).await;
             asked.is_ok_and(|answer| answer.unwrap_or(false))

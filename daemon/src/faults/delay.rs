@@ -1,4 +1,5 @@
-//! A long link: received bytes are passed on late, and any number of them may be in flight.
+//! Simulates a link with high latency. Received bytes are passed on late, and any number of them
+//! can be in flight.
 
 use std::{
     collections::VecDeque,
@@ -19,10 +20,10 @@ use super::{DELAY, Switch};
 /// The size of one read from the connection.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Holds back what a connection receives. The windows of HTTP/2 limit how much that is.
+/// Delays the bytes that a connection receives. HTTP/2's flow control limits how many are held.
 pub(super) struct DelayLine {
     switch: Arc<Switch>,
-    /// Results of reads, with the times at which they are due. An empty piece is the end.
+    /// The results of reads, each with the time at which it is due. An empty piece marks the end.
     pieces: VecDeque<(Instant, io::Result<Bytes>)>,
     scratch: Vec<u8>,
     timer: Option<Pin<Box<Sleep>>>,
@@ -58,7 +59,7 @@ impl DelayLine {
         Poll::Ready(Ok(()))
     }
 
-    /// Takes all that has arrived, up to the end of the connection.
+    /// Queues everything that has arrived, up to the end of the stream or an error.
     fn receive(&mut self, stream: &mut (impl AsyncRead + Unpin), context: &mut Context<'_>) {
         self.scratch.resize(PIECE_BYTES, 0);
         let has_bytes = |piece: &io::Result<Bytes>| piece.as_ref().is_ok_and(|it| !it.is_empty());

@@ -1,4 +1,5 @@
-//! A disk whose calls wait while it hangs, and take longer while it is delayed.
+//! A disk wrapper that blocks calls while the `hang` fault is on, and slows file calls while the
+//! `delay` fault is on.
 
 use std::{path::Path, sync::Arc};
 
@@ -119,7 +120,7 @@ impl DiskFile for HangingFile {
     }
 
     fn try_read_at(&self, offset: u64, buf: &mut [u8]) -> Result<bool, DiskError> {
-        // This call never waits, by its contract. A disk that hangs cannot be read without waiting.
+        // This method must not block, so a hanging or delayed disk reports that it would.
         let would_wait = self.hang.is_on() || self.delay.is_on();
         if would_wait { Ok(false) } else { self.inner.try_read_at(offset, buf) }
     }

@@ -1,4 +1,4 @@
-//! Links that are cut: packets vanish, and nothing is refused or closed.
+//! Simulates a cut link: no data moves, but no connection is refused or closed.
 
 use std::{
     io,
@@ -24,7 +24,7 @@ pub(super) struct CutDialer {
 }
 
 impl Dialer for CutDialer {
-    /// A connection that is neither made nor used while its link is cut.
+    /// Waits until the link is not cut, and then connects.
     fn connect(&self, uri: http::Uri) -> BoxFuture<'static, io::Result<Box<dyn Connection>>> {
         let peer = uri.authority().map(ToString::to_string).unwrap_or_default();
         let cut = self.faults.switch(|| format!("cut-{}-{peer}", self.from)).unwrap_or_default();
@@ -40,7 +40,7 @@ impl Dialer for CutDialer {
     }
 }
 
-/// A connection that moves nothing while its link is cut.
+/// A connection whose reads and writes wait while its link is cut.
 struct CutStream<S> {
     stream: S,
     cut: Arc<Switch>,

@@ -1,13 +1,14 @@
-//! Causes faults on purpose (docs/internals/testbed.md): drives that hang, links that are cut.
+//! Injects faults such as hanging drives and cut links (docs/internals/testbed.md).
 //!
-//! Faults are possible only when `HOLDFAST_FAULTS` names a folder, which only `testbed up` sets. A fault is in effect
-//! while its control file exists. The process confirms this by a file of the same name with `.on` added. One thread
-//! watches the folder, so that wrapped disks and links cost only a flag in memory.
+//! Faults are possible only when `HOLDFAST_FAULTS` names a directory, and only `testbed up` sets
+//! that variable. A fault is in effect while its control file exists in the directory. The process
+//! confirms the fault by creating a file of the same name with `.on` appended. One thread polls the
+//! directory, so the wrapped disks and links only need to check a flag in memory.
 //!
 //! | control file | effect |
 //! |---|---|
 //! | `hang-%path%of%drive` | every call to the drive's files waits |
-//! | `cut-HOST:PORT-HOST:PORT` | what the first node dials to the second neither connects nor moves |
+//! | `cut-HOST:PORT-HOST:PORT` | connections from the first node to the second hang |
 //! | `delay-drives-PID` | every call to a file of the process's drives takes 5 ms longer |
 //! | `delay-links-PID` | round trips on the connections that the process dials take 5 ms longer |
 //! | `panic-workers-PID` | every round of a background worker panics |
@@ -37,10 +38,9 @@ use rustix::time::{ClockId, clock_gettime};
 use disk::HangingDisk;
 use link::CutDialer;
 
-/// The name of the setting.
 const SETTING: &str = "HOLDFAST_FAULTS";
 
-/// The folder is read this often, and calls that a fault holds up look again after this time.
+/// The interval at which the directory is read, and at which blocked calls check their fault again.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// What a delayed drive or link adds. It is long enough to outweigh a busy machine's own delays.
@@ -56,7 +56,7 @@ const SLOWED_SECTIONS: [(&str, Counter); 3] = [
     ("slow-calling-exchange-", Counter::CallingExchange),
 ];
 
-/// One fault that may be in effect.
+/// The state of one fault.
 #[derive(Debug, Default)]
 pub(crate) struct Switch(AtomicBool);
 
@@ -67,7 +67,7 @@ impl Switch {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Waits until it is not.
+    /// Blocks the thread until the fault is off.
     fn wait(&self) {
         while self.is_on() {
             std::thread::sleep(LOOK_AGAIN);
@@ -85,14 +85,14 @@ pub struct Faults {
 }
 
 impl Faults {
-    /// The faults that the environment asks for; none by default.
+    /// The faults that the environment enables; none by default.
     #[must_use]
     pub fn from_env(env: &HashMap<String, String>) -> Arc<Self> {
         let folder = env.get(SETTING).filter(|folder| !folder.is_empty());
         folder.map_or_else(Arc::default, |folder| Self::watching(folder.into()))
     }
 
-    /// Those whose control files lie in `folder`.
+    /// Starts the thread that polls the control files in `folder`.
     fn watching(folder: PathBuf) -> Arc<Self> {
         tracing::warn!(folder = %folder.display(), "fault injection is enabled in this process");
         let faults = Arc::new(Self { folder: Some(folder), ..Self::default() });
@@ -131,7 +131,7 @@ impl Faults {
         Arc::new(CutDialer { faults: self.clone(), from: authority(name), dialer })
     }
 
-    /// A function that panics while the workers are to do so.
+    /// Returns a function that panics while the `panic-workers` fault is on.
     pub(crate) fn worker_panics(&self) -> Box<dyn Fn() + Send + Sync> {
         let name = || format!("panic-workers-{}", std::process::id());
         let switch = self.switch(name).unwrap_or_default();
@@ -145,7 +145,7 @@ impl Faults {
         Some(switch)
     }
 
-    /// Reads the control files.
+    /// Sets each switch from its control file, and confirms the changes.
     fn look(&self) {
         let Some(folder) = &self.folder else { return };
         for (name, switch) in &*self.switches() {
@@ -169,7 +169,7 @@ impl Faults {
         }
     }
 
-    /// No panic leaves the map half changed.
+    /// Ignores poisoning, because no panic can leave the map half changed.
     fn switches(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Switch>>> {
         self.switches.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,4 +1,5 @@
-//! Makes the buckets that folders ask for, before the node calls itself ready.
+//! Creates a bucket for each empty directory that was found on a drive, as MinIO's users expect.
+//! This happens before the node reports ready.
 
 use holdfast_engine_api::{ObjectStore, StoreError};
 use holdfast_node::drives::bucket_folders;
@@ -6,7 +7,7 @@ use holdfast_node::drives::bucket_folders;
 use super::Running;
 
 impl Running {
-    /// Makes the buckets that folders of this node ask for. For one that cannot be made the wish is kept until the next
+    /// Creates the requested buckets. If one cannot be created, its request is kept for the next
     /// start.
     pub(super) async fn make_asked_buckets(&self) {
         for path in &self.asking {

@@ -1,4 +1,5 @@
-//! Opens S3, with all that operators learn of this node.
+//! Starts the S3 gateway and everything that builds on it: the shared services, replication,
+//! administration, metrics, reports and the web console.
 
 use std::sync::Arc;
 
@@ -54,7 +55,7 @@ use crate::{
 };
 
 impl Process {
-    /// What settings say of S3.
+    /// Builds the gateway's configuration from the settings.
     fn gateway_config(
         &self,
         engine: &Engine,
@@ -78,7 +79,7 @@ impl Process {
         config.connections_max = open_files::connections(open_files::raise_open_files());
         config.requests_max = bounds.requests;
         config.held_bytes_max = usize::try_from(bounds.held_bytes).unwrap_or(usize::MAX);
-        // Where sizes are scaled down, the days of lifecycle rules are, too.
+        // Tests that scale the drives down shorten the days of lifecycle rules by the same factor.
         config.lifecycle_day /= bounds.machine.scale.max(1);
         config.tls = self.certs.is_some();
         config.domains.clone_from(&self.config.domains);
@@ -246,7 +247,7 @@ impl Process {
         Metrics::new(sources, gateway, admin, reader, self.config.bucket_metrics_are_public)
     }
 
-    /// Opens S3, and returns what this node tells operators.
+    /// Starts S3, and returns the source of this node's reports.
     pub(super) fn open_s3(
         &self,
         router: &RequestRouter,
@@ -342,7 +343,7 @@ impl Process {
     ) {
         let settings = &self.config.console;
         let peers = reports.peers.clone();
-        // A single node without a cluster secret signs everybody out when it restarts.
+        // A single node without a lasting cluster secret signs all users out when it restarts.
         let random_secret = || (0..2).flat_map(|_| self.random.next_u128().to_le_bytes()).collect();
         let config = ConsoleConfig {
             gateway,

@@ -1,7 +1,8 @@
 //! `HOLDFAST_IMPORT_FROM`: imports a stopped MinIO's drives before the node reports ready.
 //!
-//! The work is done by `adminctl import`, which can be killed and repeated. Its end is recorded in
-//! a document of the cluster, because the marks of buckets disappear when clients delete them.
+//! `adminctl import` does the work, and can be killed and repeated. The end of the import is
+//! recorded in a cluster document, because the import marks on buckets disappear when clients
+//! delete the buckets.
 
 use std::{env, fmt::Display, io, process::Stdio, time::Duration};
 
@@ -20,8 +21,8 @@ use super::{
     minio_source::{MinioSourceState, find_deployment},
 };
 
-/// It exists once the import is finished, and contains a [`MinioSourceState`] as JSON. Earlier
-/// releases stored the setting's value, and check only that it exists.
+/// The document that exists once the import is finished. It contains a [`MinioSourceState`] as
+/// JSON. Earlier releases stored the setting's value in it, and check only that it exists.
 const FINISHED_DOCUMENT: &str = "minio-import";
 
 /// The time between two checks for an operator's `finish`.
@@ -152,7 +153,8 @@ async fn import(
     Ok(())
 }
 
-/// An earlier start may have applied the file, whose settings the import has just replaced.
+/// Makes provisioning apply its file again. An earlier start may have applied the file, and the
+/// import has just replaced those settings.
 async fn forget_provisioning(process: &Process, running: &Running) -> Result<(), FatalError> {
     let Some((_, Ok(manifest))) = &process.config.provision.file else { return Ok(()) };
     let admin = running.router.admin().expect("S3 is opened before the import");
@@ -160,7 +162,8 @@ async fn forget_provisioning(process: &Process, running: &Running) -> Result<(),
     forgotten.map_err(|error| store_failure(error.message()))
 }
 
-/// Imported access keys have the groups that MinIO last saw, and their owners may have left since.
+/// Refreshes the LDAP users, because imported access keys have the groups that MinIO last saw, and
+/// their owners may have left since.
 async fn check_ldap_users(process: &Process, running: &Running) {
     let users = running.router.gateway().expect("S3 is opened before the import").users();
     if let Some(client) = process.ldap_client() {
@@ -175,7 +178,8 @@ async fn check_ldap_users(process: &Process, running: &Running) {
     }
 }
 
-/// If the drives do not show their `deployment`, the marks of any drives count.
+/// Derives the stage from the import marks of `deployment`. If the deployment is unknown, the marks
+/// of every import from drives count.
 async fn stage(running: &Running, deployment: Option<&str>) -> Result<ImportStage, FatalError> {
     let mut marks = import_marks(&*running.engine.store).await.map_err(store_failure)?;
     marks.retain(|mark| match deployment {

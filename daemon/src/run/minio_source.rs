@@ -7,7 +7,7 @@ use holdfast_minio_drives::{MinioDrives, MinioFingerprint};
 use holdfast_placement::notation::expand;
 use serde::{Deserialize, Serialize};
 
-/// The changed buckets that an error names.
+/// The most buckets that a message lists by name.
 const NAMED_MAX: usize = 10;
 
 /// The fingerprints of a whole deployment.
@@ -42,7 +42,8 @@ impl MinioSourceState {
         (!names.is_empty()).then(|| names.join(", "))
     }
 
-    /// What is new or different. A bucket that is gone has nothing left to import.
+    /// Describes what is new or different. Removed buckets are ignored, because they have nothing
+    /// left to import.
     pub(super) fn describe_change(&self, imported: &Self) -> Option<String> {
         if self.deployment_id != imported.deployment_id {
             let now = &self.deployment_id;

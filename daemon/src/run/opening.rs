@@ -1,4 +1,4 @@
-//! Opens this node's drives by the cluster's layout.
+//! Opens this node's drives according to the cluster's layout.
 
 use std::{sync::Arc, time::Duration};
 
@@ -25,7 +25,8 @@ use crate::platform::Platform;
 /// Opens this node's drives in the background.
 ///
 /// # Errors
-/// [`FatalError`] when the machine gives no threads. A drive that does not open is faulty, and the others serve.
+/// [`FatalError`] when no threads can be started. A drive that fails to open becomes faulty, and
+/// the others serve.
 fn open(
     layout: &Layout,
     me: NodeIndex,
@@ -71,9 +72,11 @@ fn open(
     })
 }
 
-/// The drive that has to be in a folder: the one that is there, if it was at this node when it was opened last, and
-/// else the layout's. A member of the cluster that was at another node last is not opened before the other nodes were
-/// asked ([`holdfast_node::reconciler::action`], INV-MEMBER-4).
+/// The ID of the drive that may be opened in a directory. That is the drive found there if it was
+/// last opened on this node, and otherwise the layout's drive for the path. A drive of the cluster
+/// that was last on another node is not opened until the other nodes have been queried
+/// ([`holdfast_node::reconciler::action`], INV-MEMBER-4). If the layout has that same drive at the
+/// path, the result is therefore `DriveId::NIL`.
 fn expected(
     layout: &Layout,
     me: NodeIndex,
@@ -94,28 +97,29 @@ fn expected(
     }
 }
 
-/// Drives have this long to open. Then the node serves without those that are not open.
+/// How long the node waits for its drives to open before it serves without the slow ones.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The parts that this node's drives are opened with.
 pub(crate) struct DriveOpener<'a> {
-    /// The node.
+    /// This node's index in the layout.
     pub me: NodeIndex,
-    /// Threads for the drives; `None` for one for every four.
+    /// The number of actor threads; `None` for the number in `sizes`.
     pub arbiters: Option<usize>,
     /// The machine.
     pub platform: &'a Arc<dyn Platform>,
     /// The other nodes.
     pub peers: &'a [Arc<RemoteNode>],
-    /// What the node takes on, and the sizes of its drives.
+    /// The node's limits, and the sizes of its drives.
     pub sizes: &'a Arc<NodeSizes>,
 }
 
 impl DriveOpener<'_> {
-    /// Completes an interrupted formatting, and opens the drives that are not older than the peers remember.
+    /// Completes an interrupted formatting, and opens the drives that have not been rolled back to
+    /// an older state than the peers remember.
     ///
     /// # Errors
-    /// [`FatalError`] as of [`open`].
+    /// [`FatalError`] as for [`open`].
     pub async fn open(
         self,
         startup: &LocalStartup,
@@ -161,7 +165,8 @@ impl DriveOpener<'_> {
     }
 }
 
-/// INV-MEMBER-3: before a drive serves, this node's drives and the peers that answer keep its new incarnation.
+/// Stores each drive's new incarnation on this node's drives and on all reachable peers, which must
+/// happen before the drive serves (INV-MEMBER-3).
 async fn tell_opens(
     startup: &LocalStartup,
     layout: &Layout,

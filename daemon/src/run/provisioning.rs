@@ -69,13 +69,13 @@ struct ProvisionProgress {
 
 struct Provisioner {
     admin: Arc<Admin>,
-    /// Gateways have no lasting identity.
+    /// This node's identity; `None` on a gateway, which has no lasting one.
     node: Option<String>,
     level: Arc<LevelKeeper>,
     /// The parts that were neither applied nor found to be invalid.
     remaining: ProvisionSettings,
     progress: watch::Sender<ProvisionProgress>,
-    /// The invalid parts, if the cluster is in use.
+    /// The errors of the invalid parts, if the cluster is in use.
     mistakes: Vec<String>,
     /// The applied file, until it is known that none of its edits was skipped.
     unconfirmed: Option<Manifest>,

@@ -1,4 +1,5 @@
-//! Readiness: whether the cluster takes writes, as the log, systemd and health checks learn it.
+//! Determines whether the node is ready, which means that the cluster accepts writes. Reports that
+//! to the log, systemd and the health checks.
 
 use std::{collections::HashMap, path::Path, sync::atomic::Ordering, time::Duration};
 
@@ -14,24 +15,25 @@ use crate::{
     observe::{output::OutputStream, systemd::watchdog_every},
 };
 
-/// The time between two checks of readiness once the node was ready.
+/// The interval between readiness checks after startup.
 const READY_AGAIN: Duration = Duration::from_secs(1);
 
-/// The node calls itself unready when drives are missing in this many checks in a row.
+/// A ready node becomes unready after this many failed checks in a row.
 const UNREADY_AFTER: u32 = 3;
 
-/// The time between two checks while the node is not ready yet.
+/// The interval between readiness checks during startup.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
 impl Process {
-    /// Waits until the cluster takes writes, then reports it to the log, to systemd and to health checks.
+    /// Waits until the cluster accepts writes, runs the import and provisioning, and reports ready.
     ///
     /// # Errors
     /// [`FatalError`] when waiting does not help, because this node's clock is wrong, or a new
     /// cluster's provisioning is invalid.
     pub(super) async fn become_ready(&self, running: &Running) -> Result<(), FatalError> {
         let mut reports = Reports::new(self.clock.as_ref());
-        // An open link is not enough, for the first request must not be refused.
+        // Connected nodes are not enough: every set also needs enough serving drives, or the first
+        // request would be refused.
         let missing = async || match running.missing() {
             Some(why) => Some(why),
             None => running.engine.membership.short_set().await,
@@ -42,7 +44,8 @@ impl Process {
             tokio::time::sleep(LOOK_AGAIN).await;
         }
         if running.drives.is_some() && !running.members.others.now().is_empty() {
-            // An operator who stops the next node now relies on the others knowing that these drives are back.
+            // Let the other nodes notice that these drives are back, because an operator may stop
+            // the next node as soon as this one is ready.
             tokio::time::sleep(2 * Knobs::default().probe_every).await;
         }
         running.level.catch_up_at_startup().await;
@@ -81,8 +84,8 @@ impl Process {
         Ok(())
     }
 
-    /// Updates what health checks say: a node that cannot reach the drives that writes need is to get no more clients.
-    /// Never returns.
+    /// Keeps the readiness current, so that a node that cannot reach the drives that writes need
+    /// gets no more clients. Never returns.
     pub(super) async fn watch_readiness(&self, running: &Running) -> FatalError {
         let mut ready = running.router.readiness().load(Ordering::SeqCst);
         let mut strikes = 0;
@@ -90,7 +93,7 @@ impl Process {
             tokio::time::sleep(READY_AGAIN).await;
             let missing = running.missing().or_else(|| running.engine.membership.known_short_set());
             let missing = missing.or_else(|| running.router.secret_problem().map(str::to_owned));
-            // Balancers need not know of a link that is made anew.
+            // A brief reconnection should not take the node out of the load balancer.
             strikes = if missing.is_some() { strikes + 1 } else { 0 };
             let now = if ready { strikes < UNREADY_AFTER } else { missing.is_none() };
             if now != ready {
@@ -106,7 +109,7 @@ impl Process {
         }
     }
 
-    /// Tells systemd that the runtime is alive for as long as it is. Never returns.
+    /// Notifies systemd's watchdog for as long as the runtime makes progress. Never returns.
     pub(super) async fn feed_watchdog(&self, env: &HashMap<String, String>) {
         let set = |name: &str| env.get(name).map(String::as_str);
         let (usec, pid) = (set("WATCHDOG_USEC"), set("WATCHDOG_PID"));

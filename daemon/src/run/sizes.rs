@@ -39,7 +39,7 @@ pub(super) async fn node_sizes(
     NodeSizes::new(machine, platform.storage(), node, paths, allow_root_disk).await
 }
 
-/// The memory for the process: what an operator sets, or what there is.
+/// The process's memory limit: the smaller of the operator's setting and the available memory.
 fn memory(found: MemoryLimit, set: Option<u64>) -> MemoryLimit {
     match set {
         Some(bytes) if bytes > found.bytes => {

@@ -1,7 +1,8 @@
-//! The process's allocator: mimalloc, called on its short paths, which returns memory to the system only after a while.
+//! The process's allocator: mimalloc, called through its fast paths and configured to delay
+//! returning memory to the system.
 //!
-//! glibc's allocator returns memory between stripes and takes it again: encoding 1 MiB bodies at 12+4 cost 0.56
-//! CPU-seconds a GB with it, and 0.20 without the trimming.
+//! glibc's allocator returns memory between stripes and then requests it again. With it, encoding 1
+//! MiB bodies at 12+4 costs 0.56 CPU-seconds per GB, against 0.20 without that trimming.
 #![allow(unsafe_code)]
 
 use std::{
@@ -24,11 +25,11 @@ const NATURAL_ALIGN: usize = 16;
 /// All blocks are aligned to a word.
 const WORD: usize = 8;
 
-/// `mi_option_purge_delay` of mimalloc 3: the milliseconds after which free memory returns to the system.
+/// mimalloc 3's `mi_option_purge_delay`: the milliseconds until free memory returns to the system.
 const OPTION_PURGE_DELAY: c_int = 15;
 
-/// Load that comes and goes within seconds finds its memory still there. With mimalloc's own second, DELETE of many
-/// keys took four page faults a key, a tenth of its CPU.
+/// Keeps memory across pauses of a few seconds in the load. With mimalloc's default of one second,
+/// a DELETE of many keys takes four page faults for each key, a tenth of its CPU time.
 const PURGE_DELAY_MILLIS: c_long = 10_000;
 
 /// How often each worker thread looks for memory that is due to be returned.
@@ -44,24 +45,24 @@ unsafe extern "C" {
     fn mi_option_set_default(option: c_int, value: c_long);
 }
 
-/// mimalloc. Its calls with an alignment take a detour over a larger block for most sizes (48 bytes: 20 ns instead of
-/// 10), so that they are used only for unusual alignments.
+/// mimalloc. Its aligned calls are used only for unusual alignments, because for most sizes they go
+/// through a larger block (20 ns instead of 10 for 48 bytes).
 pub struct Allocator;
 
-/// Whether a block of this shape is aligned without asking for it.
+/// Whether mimalloc's plain calls already give a block of this size the required alignment.
 const fn is_natural(size: usize, align: usize) -> bool {
     align <= WORD || (align <= NATURAL_ALIGN && size >= NATURAL_ALIGN)
 }
 
-// SAFETY: mimalloc hands out blocks that are valid for `size` bytes until they are freed, aligned to the
-// alignment asked for or, where `is_natural`, to that of all its blocks; null when it has none. Any of its
-// blocks may be freed or grown by any of its calls.
+// SAFETY: mimalloc returns either null or a block that is valid for `size` bytes until it is freed.
+// The block has the requested alignment: by the aligned calls or, if `is_natural`, by mimalloc's
+// default. Any of its calls can free or resize any of its blocks.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         Counter::Allocations.count(1);
         let (size, align) = (layout.size(), layout.align());
-        // SAFETY: these take any size, and any power of two.
+        // SAFETY: these calls accept any size, and any alignment that is a power of two.
         let block = unsafe {
             if is_natural(size, align) { mi_malloc(size) } else { mi_malloc_aligned(size, align) }
         };
@@ -81,7 +82,7 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, _: Layout) {
-        // SAFETY: the caller got it from one of the others.
+        // SAFETY: the caller guarantees that this allocator returned `block`.
         unsafe { mi_free(block.cast::<c_void>()) }
     }
 
@@ -89,8 +90,8 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         Counter::Allocations.count(1);
         let (block, align) = (block.cast::<c_void>(), layout.align());
-        // SAFETY: the caller got it from one of the others. It stays where it is, aligned as it was, or moves
-        // to one that is aligned as one newly made.
+        // SAFETY: the caller guarantees that this allocator returned `block`. The block either
+        // stays in place with its alignment, or moves to one that is aligned like a new one.
         let block = unsafe {
             if is_natural(size, align) {
                 mi_realloc(block, size)
@@ -102,7 +103,7 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
-/// Sets mimalloc's option, unless the environment (`MIMALLOC_PURGE_DELAY`) does. Called at the start of the process.
+/// Sets mimalloc's purge delay, unless `MIMALLOC_PURGE_DELAY` does. Call it first in `main`.
 pub fn start() {
     // SAFETY: the option exists, and options may be set at any time.
     unsafe { mi_option_set_default(OPTION_PURGE_DELAY, PURGE_DELAY_MILLIS) };
@@ -112,7 +113,7 @@ pub fn start() {
 pub fn adapt_to_memory(configured_bytes: Option<u64>) {
     let bytes = resources::memory().bytes.min(configured_bytes.unwrap_or(u64::MAX));
     if bytes < HUGE_PAGES_MEMORY_MIN && std::env::var_os("MIMALLOC_ALLOW_THP").is_none() {
-        // A kernel that refuses has no huge pages.
+        // The call fails only if the kernel has no huge pages.
         let _ = rustix::thread::disable_transparent_huge_pages(true);
     }
 }

@@ -1,4 +1,4 @@
-//! The real clock and the real source of randomness. No other part of the product has them.
+//! The real clock and the real source of randomness, which other code gets only through traits.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -20,7 +20,7 @@ impl Default for SystemClock {
 
 impl Clock for SystemClock {
     fn wall_micros(&self) -> u64 {
-        // A clock before 1970 is refused at the start, for it is far off.
+        // The fallback is harmless, because a node refuses to start with a clock before 1970.
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
     }
@@ -46,10 +46,10 @@ impl Random for SystemRandom {
     }
 }
 
-/// `length` letters and digits for a secret, straight from the kernel.
+/// Generates a secret of `length` letters, digits, `-` and `_`, with randomness from the kernel.
 ///
 /// # Errors
-/// When the kernel has no randomness to give.
+/// When the kernel provides no randomness.
 pub(crate) fn draw_secret(length: usize) -> std::io::Result<String> {
     /// 64 characters, so that six bits choose one without a bias.
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";

@@ -3,9 +3,9 @@
 //! | module | holds |
 //! |---|---|
 //! | [`runtimes`] | the tokio runtimes |
-//! | [`allocator`] | where memory comes from |
+//! | [`allocator`] | the memory allocator |
 //! | [`clock_and_random`] | the real clock and randomness |
-//! | [`program`] | what begins anew in its place |
+//! | [`program`] | restarting the process with `exec` |
 
 pub mod allocator;
 pub mod clock_and_random;

@@ -1,7 +1,7 @@
-//! The program that this process runs, to begin anew in its place.
+//! Restarts the process with `exec`.
 //!
-//! The new process has the number, the arguments and the variables of the old one. So systemd, a container's engine and a
-//! shell see one process that goes on, whatever each of them does when one ends.
+//! The new program keeps the process ID, arguments and environment. systemd, a container engine and
+//! a shell therefore all see one continuing process, so their restart policies do not matter.
 
 use std::{
     env,
@@ -12,7 +12,7 @@ use std::{
     process::Command,
 };
 
-/// A program as it was started.
+/// The path and arguments that a program was started with.
 #[derive(Debug, Clone)]
 pub struct Program {
     path: PathBuf,
@@ -21,8 +21,8 @@ pub struct Program {
 }
 
 impl Program {
-    /// This process's. It is to be asked for at the start: an upgrade puts another file at the path, and Linux then tells
-    /// another path.
+    /// This process's program. Call it at startup, because Linux reports a different path once an
+    /// upgrade has replaced the file.
     #[must_use]
     pub fn of_this_process() -> Self {
         let mut arguments = env::args_os();
@@ -31,14 +31,14 @@ impl Program {
         Self { path, name, arguments: arguments.collect() }
     }
 
-    /// Where it is.
+    /// The path of the executable.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Puts what is installed there now in the place of this process, with all of its threads. Returns only when that is
-    /// not possible.
+    /// Replaces this process, including all of its threads, with the program that is now at the
+    /// path. Returns only if that fails.
     #[must_use]
     pub fn start_again(&self) -> io::Error {
         Command::new(&self.path).arg0(&self.name).args(&self.arguments).exec()
