@@ -1,12 +1,16 @@
-//! Empty folders in the root of a drive that ask for buckets. With MinIO a bucket is a folder, and files that start it
-//! make some before: `mkdir -p /data/uploads && minio server /data`. Without this such a folder is refused as not empty.
+//! Treats an empty directory in the root of a drive as a request to create a bucket.
+//!
+//! In MinIO a bucket is a directory, so startup scripts often create some first: `mkdir -p
+//! /data/uploads && minio server /data`. Without this module, `/data` would be refused because it
+//! is not empty.
 //!
 //! ```text
-//! DRIVE/uploads -- take --> DRIVE/aside/buckets/uploads -- the bucket is there, settle --> gone
+//! DRIVE/uploads --take--> DRIVE/aside/buckets/uploads --bucket exists, settle--> removed
 //! ```
 //!
-//! Folders are only ever removed by rmdir(2), which spares those that hold anything. The wish outlives a crash in
-//! `aside`, which blank drives may have. The next `mkdir` of a bucket that is there changes nothing.
+//! Directories are removed only with rmdir(2), which fails for one that is not empty. A request
+//! survives a crash in `aside`, which a blank drive directory may contain. Requesting a bucket that
+//! already exists has no effect.
 
 use std::{
     fs, io,
@@ -21,13 +25,14 @@ use crate::drives::{
     mounts::Mounts,
 };
 
-/// The folder in `aside` that keeps the wishes until the buckets are there.
+/// The directory in `aside` that keeps the requests until their buckets exist.
 const REQUESTED: &str = "buckets";
 
-/// Folders beyond these many are left for the next start. Nobody asks for more buckets by hand.
+/// The most requests that one start takes. The others are left for the next start.
 const REQUESTED_MAX: usize = 1000;
 
-/// Whether a folder has nothing but folders that ask for buckets, so that a drive can be made there.
+/// Whether a directory contains bucket requests and otherwise counts as empty, so that a drive can
+/// be created there.
 #[must_use]
 pub fn is_all(path: &str) -> bool {
     let Ok(names) = names_in(Path::new(path)) else { return false };
@@ -35,7 +40,7 @@ pub fn is_all(path: &str) -> bool {
     others.peek().is_some() && others.all(|name| asks(&Path::new(path).join(name), name))
 }
 
-/// Moves the wishes of a drive's root to `aside`.
+/// Moves the bucket requests from a drive's root to `aside`.
 ///
 /// # Errors
 /// When the file system fails.
@@ -47,17 +52,17 @@ pub fn take(path: &str) -> io::Result<()> {
     };
     let asking = names.iter().filter(|name| asks(&root.join(name), name));
     for name in asking.take(REQUESTED_MAX) {
-        // A crash in between leaves both, and the next start goes on.
+        // A crash between these two steps leaves both directories, and the next start repeats them.
         fs::create_dir_all(requests(path).join(name))?;
         if fs::remove_dir(root.join(name)).is_err() {
-            // Something was put into it just now.
+            // The directory is not empty any more, so it is not a request.
             settle(path, name);
         }
     }
     Ok(())
 }
 
-/// The buckets that are asked for.
+/// The names of the requested buckets.
 #[must_use]
 pub fn requested(path: &str) -> Vec<String> {
     let mut names = names_in(&requests(path)).unwrap_or_default();
@@ -65,10 +70,10 @@ pub fn requested(path: &str) -> Vec<String> {
     names
 }
 
-/// Forgets a wish.
+/// Removes the request for a bucket.
 pub fn settle(path: &str, name: &str) {
     let (requests, aside) = (requests(path), Path::new(path).join(ASIDE));
-    // Of these folders the ones that hold anything stay.
+    // The parent directories are removed too, unless they contain something else.
     for folder in [requests.join(name), requests, aside] {
         if fs::remove_dir(&folder).is_err() {
             return;
@@ -86,8 +91,8 @@ fn names_in(folder: &Path) -> io::Result<Vec<String>> {
     fs::read_dir(folder)?.map(name).collect()
 }
 
-/// Whether a folder asks for a bucket: it is empty and has a bucket's name. A mount point is no wish, also while its disk
-/// is missing: whoever mounts something there has other plans for it.
+/// Whether a directory requests a bucket: it is empty and has a valid bucket name. A mount point is
+/// never a request, even while its disk is not mounted.
 fn asks(folder: &Path, name: &str) -> bool {
     let is_folder = || fs::symlink_metadata(folder).is_ok_and(|found| found.is_dir());
     let is_empty = || fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_none());
@@ -102,8 +107,8 @@ fn asks(folder: &Path, name: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// Goal: only empty folders with a bucket's name become buckets, and nothing else is touched. Method: a root with
-    /// those alone, then beside each kind of file that is something else.
+    /// Goal: only empty directories with a bucket's name become buckets, and nothing else is
+    /// touched. Method: a root with only those, then with each other kind of file beside them.
     #[test]
     fn empty_folders_ask_for_buckets() {
         let dir = tempfile::tempdir().expect("a folder");

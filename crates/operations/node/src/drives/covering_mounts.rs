@@ -23,7 +23,7 @@ use crate::{
 /// What is known about the drives that belong in this node's directories.
 #[derive(Clone, Debug, Default)]
 pub struct KnownLocations {
-    /// Where each directory's drive was when it was opened last.
+    /// Where each directory's drive was when it was last opened.
     pub(crate) last: BTreeMap<String, DiskLocation>,
     /// The directories whose drives this process has served.
     pub served: BTreeSet<String>,
@@ -31,8 +31,8 @@ pub struct KnownLocations {
     pub has_drive_in_memory: bool,
 }
 
-/// Why no new drive may be created at `path` without an operator's command. `known` is `None` until
-/// the node has a cluster. Reads file systems, and may block.
+/// Why the mount at `path` must not get a new drive without an operator's command. `known` is
+/// `None` until the node has a cluster. Reads file systems, and may block.
 #[must_use]
 pub(crate) fn check(path: &str, known: Option<&KnownLocations>) -> Option<FatalError> {
     let mounts = Mounts::read();
@@ -44,7 +44,7 @@ pub(crate) fn check(path: &str, known: Option<&KnownLocations>) -> Option<FatalE
     }
 }
 
-/// Memory over a disk may hide a whole cluster.
+/// Refuses a file system in memory that is mounted over a disk, which may hold an existing cluster.
 fn check_new_cluster(now: &FolderLocation, hidden: &[DiskLocation]) -> Option<FatalError> {
     let is_disk = |under: &&DiskLocation| !under.disk.contains(':') && !is_memory(&under.disk);
     let under = hidden.iter().find(is_disk).filter(|_| is_memory(&now.disk))?;

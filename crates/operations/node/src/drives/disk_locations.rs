@@ -1,6 +1,9 @@
-//! Where each drive of the cluster was when it was opened last: on which disk, and at which path of its file system.
-//! The path tells a drive whose disk is not mounted from one that was emptied. The disk tells which drives are lost
-//! together. Nodes keep and exchange this with the drives' incarnations ([`crate::drives::incarnations`]).
+//! The disk that each drive of the cluster was on when it was last opened, and the drive's path in
+//! that disk's file system.
+//!
+//! The path distinguishes a drive whose disk is not mounted from one that was wiped. The disk shows
+//! which drives would fail together. Nodes store and exchange both with the open counts
+//! ([`crate::drives::incarnations`]).
 
 use std::{collections::BTreeMap, fmt::Write as _, path::Path};
 
@@ -8,15 +11,17 @@ use holdfast_types::DriveId;
 
 use crate::drives::mounts::FolderLocation;
 
-/// The first word of such a line in the file. Lines of incarnations begin with a drive's id.
+/// The first word of a location's line in the `opens` file. Lines with open counts begin with a
+/// drive ID.
 const MARK: &str = "site";
 
-/// Where a drive was.
+/// The disk of a drive, and its path on that disk.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct DiskLocation {
-    /// The path of its folder within its file system: `/` when the file system was mounted for the drive alone.
+    /// The path of the directory within its file system; `/` if the drive has the whole file
+    /// system.
     pub within: String,
-    /// The disk, as its node names it. A name with a colon is a file system without a disk.
+    /// The disk's name on its node. A name with a colon is a file system without a disk.
     pub disk: String,
 }
 
@@ -27,8 +32,9 @@ impl From<FolderLocation> for DiskLocation {
 }
 
 impl DiskLocation {
-    /// Whether something was mounted over the drive's folder since, or over one above: its file system was mounted further
-    /// up when the drive was here.
+    /// Whether a file system has since been mounted over the drive's directory or one of its
+    /// parents. That is the case if the mount point is `now` deeper than the one that `within`
+    /// implies.
     #[must_use]
     pub(crate) fn is_covered(&self, now: &FolderLocation) -> bool {
         let within = Path::new(self.within.trim_start_matches('/'));
@@ -38,12 +44,13 @@ impl DiskLocation {
     }
 }
 
-/// The known locations, each with the incarnation that it was seen in.
+/// The known locations, each with the open count under which it was recorded.
 #[derive(Default)]
 pub(crate) struct DiskLocations(BTreeMap<DriveId, (u64, DiskLocation)>);
 
 impl DiskLocations {
-    /// Takes in what somebody says, and returns whether it is new. The latest incarnation counts.
+    /// Records a reported location if its open count is higher than the known one. Returns whether
+    /// it did.
     pub fn learn(&mut self, drive: DriveId, count: u64, site: DiskLocation) -> bool {
         let is_news = self.0.get(&drive).is_none_or(|(known, _)| *known < count);
         if is_news && !site.within.is_empty() {
@@ -53,13 +60,13 @@ impl DiskLocations {
         false
     }
 
-    /// Where a drive was; `None` when nobody said.
+    /// The last location of a drive; `None` if no node has reported one.
     #[must_use]
     pub fn of(&self, drive: DriveId) -> Option<&DiskLocation> {
         self.0.get(&drive).map(|(_, site)| site)
     }
 
-    /// Forgets all drives but members.
+    /// Forgets the drives that are not members of the cluster.
     pub fn retain(&mut self, is_member: impl Fn(DriveId) -> bool) {
         self.0.retain(|drive, _| is_member(*drive));
     }
@@ -75,7 +82,7 @@ impl DiskLocations {
         text
     }
 
-    /// Reads such a line, and ignores others.
+    /// Reads a line of [`Self::text`], and ignores any other line.
     pub fn read(&mut self, line: &str) {
         let read = || {
             let mut words = line.strip_prefix(MARK)?.strip_prefix(' ')?.splitn(4, ' ');
@@ -94,8 +101,9 @@ impl DiskLocations {
 mod tests {
     use super::*;
 
-    /// Goal: a disk that was mounted over a drive's folder is told from one that took another's place. Method: drives of
-    /// the root, of a partition and of disks, and what is mounted at the same folders later.
+    /// Goal: a disk that was mounted over a drive's directory is distinguished from one that
+    /// replaced another disk. Method: drives on the root file system, on a partition and on whole
+    /// disks, and the later mounts at the same directories.
     #[test]
     fn a_late_mount_covers_what_lay_below() {
         let table = [

@@ -1,12 +1,14 @@
-//! Finds mount points that a drive is expected at, though nothing is mounted there. When every disk of a machine is
-//! missing, the disks cannot say so. `/etc/fstab` does, and notes that drives leave beside their mount points.
+//! Finds mount points at which a disk is expected, although nothing is mounted there.
 //!
-//! A note is the file `.holdfast-<name>` beside the mount point `<name>`. The node writes it when a drive serves there.
-//! Where this user may not write, the note is at the same path below `mounts` in the node's own state folder. People
-//! remove it when no drive belongs there any more.
+//! If all disks of a machine are missing, no drive can report that. The evidence is then
+//! `/etc/fstab`, or a *mount marker* (`note` in the code): the file `.holdfast-<name>` beside the
+//! mount point `<name>`. The node writes it when a drive serves there. If this user cannot write
+//! there, the marker gets the same path below `mounts` in the node's state directory. An operator
+//! removes it when the mount point is not meant for a drive any more.
 //!
-//! In a container the mount point is always there. The note says which folder of the host was mounted: after a start of
-//! the host without the disk, that is another one.
+//! In a container, a volume is mounted even if its disk is missing on the host. The marker
+//! therefore records which directory of the file system was mounted. After the host starts without
+//! the disk, that is a different directory.
 
 use std::{
     fs, io,
@@ -23,7 +25,7 @@ use crate::drives::mounts::FolderLocation;
 /// The file systems that the machine mounts when it starts.
 const FSTAB: &str = "/etc/fstab";
 
-/// Begins the line of a note that says which folder of its file system is mounted.
+/// The prefix of the marker's line that names the mounted directory of the file system.
 const MOUNTED: &str = "Mounted: ";
 
 /// A mount point where a disk is missing.
@@ -31,35 +33,36 @@ const MOUNTED: &str = "Mounted: ";
 pub struct ExpectedMount {
     /// The mount point, where nothing is mounted.
     pub point: PathBuf,
-    /// The line of fstab that names it.
+    /// The number of the line in fstab that names it.
     pub line: Option<usize>,
-    /// The note that names it.
+    /// The path of its mount marker.
     pub note: Option<PathBuf>,
 }
 
-/// What fstab names; nothing when there is no such file.
+/// The entries of fstab; none if the file cannot be read.
 #[must_use]
 pub fn planned() -> Vec<Planned> {
     parse_fstab(&String::from_utf8_lossy(&fs::read(FSTAB).unwrap_or_default()))
 }
 
-/// The nearest mount point at a folder or above it where a disk is missing.
+/// The nearest mount point at or above a directory whose disk is expected but not mounted.
 #[must_use]
 pub fn awaited(ground: &FolderLocation, planned: &[Planned]) -> Option<ExpectedMount> {
     let mut unmounted = ground.place.ancestors().take_while(|above| *above != ground.point);
     unmounted.find_map(|above| {
         let note = notes_of(above).into_iter().find(|note| note.exists());
-        // The last line counts, as for `mount`.
+        // If several lines name the mount point, the last one applies.
         let entry = planned.iter().rfind(|entry| Path::new(&entry.point) == above);
         let (line, point) = (entry.map(|entry| entry.line), above.to_owned());
         (line.is_some() || note.is_some()).then_some(ExpectedMount { point, line, note })
     })
 }
 
-/// Leaves a note of a drive's mount point, for a later start without the disk.
+/// Writes the marker for a drive's mount point, so that a later start notices a missing disk.
 ///
 /// # Errors
-/// Why there is no place for it. Then fstab has to be enough.
+/// When the marker cannot be written in any of its locations. Only fstab can then reveal a missing
+/// disk.
 pub(crate) fn leave_note(ground: &FolderLocation) -> io::Result<()> {
     let text = format!(
         "A drive of Holdfast is mounted at {}. When nothing is mounted there, the node waits for it and makes no new drive in its \
@@ -88,7 +91,8 @@ fn keep(note: &Path, text: &str) -> io::Result<()> {
     fs::File::open(note)?.sync_all()
 }
 
-/// The folder of its file system that was mounted when a drive served there last, if it was another one.
+/// The directory of the file system that was mounted here when a drive last served, if a different
+/// one is mounted now.
 #[must_use]
 pub(crate) fn was_lent(ground: &FolderLocation) -> Option<String> {
     let notes = notes_of(&ground.point);
@@ -104,8 +108,8 @@ pub(crate) fn was_lent(ground: &FolderLocation) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// Goal: a missing disk is noticed without the disk. Method: an fstab and a note, seen from the mount point, folders
-    /// near and far below it and one beside it, with nothing mounted and with something.
+    /// Goal: a missing disk is noticed without the disk. Method: an fstab and a marker, seen from
+    /// the mount point, from directories below it and from one beside it, with and without a mount.
     #[test]
     fn a_missing_disk_is_known_by_fstab_and_by_its_note() {
         let dir = tempfile::tempdir().expect("a folder");
@@ -140,8 +144,9 @@ mod tests {
         leave_note(&ground("", PathBuf::from("/"))).expect("the root is always there");
     }
 
-    /// Goal: a container that starts again without its disk knows. Method: a note, seen from the same folder of the host,
-    /// from another one, and from a folder below each; then a drive that serves in the other one.
+    /// Goal: a container that restarts without its disk notices that. Method: a marker, seen from
+    /// the same host directory, from another one, and from a directory below each; then a drive
+    /// that serves in the other one.
     #[test]
     fn a_container_knows_what_it_was_lent() {
         let dir = tempfile::tempdir().expect("a folder");

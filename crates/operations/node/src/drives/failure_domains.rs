@@ -1,5 +1,8 @@
-//! Finds drives that are lost together though they look independent: drives on one disk, and pools that have one host
-//! each. The log reports them at the start, and `adminctl cluster info` shows them. The functions are pure.
+//! Warns about drives that look independent but would fail together: drives on one disk, drives in
+//! memory, and pools that have one host each.
+//!
+//! The reconciler logs the warnings, and `adminctl cluster info` shows them. The functions are
+//! pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,10 +11,10 @@ use holdfast_types::{NodeIndex, node_url::host_of};
 
 use crate::drives::incarnations::Incarnations;
 
-/// Disks that hold more than one drive: host and disk, and the paths of the drives.
+/// The disks that hold more than one drive, by host and disk name, with each drive's node and path.
 type SharedDisks = BTreeMap<(String, String), Vec<(NodeIndex, String)>>;
 
-/// The warnings about drives of node `me`.
+/// The warnings that node `me` logs. They leave out the shared disks of other nodes.
 #[must_use]
 pub fn of_node(layout: &Layout, incarnations: &Incarnations, me: NodeIndex) -> Vec<String> {
     let mine = disks(layout, incarnations, |node| node == me);
@@ -19,7 +22,7 @@ pub fn of_node(layout: &Layout, incarnations: &Incarnations, me: NodeIndex) -> V
     shared.chain(lone_hosts(layout)).chain(in_memory(layout, incarnations)).collect()
 }
 
-/// The warnings about the whole cluster, as far as its nodes said where their drives are.
+/// The warnings about the whole cluster. They cover only drives whose disks have been reported.
 #[must_use]
 pub fn of_cluster(layout: &Layout, incarnations: &Incarnations) -> Vec<String> {
     let all = disks(layout, incarnations, |_| true);
@@ -71,7 +74,7 @@ fn in_memory(layout: &Layout, incarnations: &Incarnations) -> Option<String> {
     ))
 }
 
-/// Warns of several hosts that are each a pool of their own, for no object is on two of them.
+/// Warns if several hosts each form a pool of their own, because no object then spans two hosts.
 fn lone_hosts(layout: &Layout) -> Option<String> {
     let hosts = layout.unretired_pools().map(|pool| {
         let drives = pool.sets.iter().flat_map(|set| &set.drives);

@@ -1,30 +1,31 @@
-//! Names of the files in a drive's folder (docs/internals/format/identity.md).
+//! Names of the files in a drive's directory (docs/internals/format/identity.md).
 
-/// The incarnations of all drives of the cluster.
+/// The open counts and last locations of all drives of the cluster.
 pub(crate) const INCARNATIONS: &str = "opens";
 
-/// Objects that cannot be restored.
+/// The list of object versions that cannot be restored.
 pub(crate) const QUARANTINE: &str = "quarantine";
 
-/// The layout in force.
+/// The current layout.
 pub(crate) const LAYOUT: &str = "layout";
 /// A second copy, for a node whose only drive has a corrupt layout.
 pub(crate) const LAYOUT_COPY: &str = "manifest/layout";
 /// The proposed layout. A drive keeps it until it is formatted.
 pub(crate) const PROPOSED: &str = "layout.proposed";
 
-/// The file of a test of speed. It has its name for a moment.
+/// The file that a speed test writes. It is unlinked right after it is created.
 pub const SPEED_TEST: &str = "speed-test";
 
-/// The folder for the files of a drive that lost its memory. Only people read them.
+/// The directory for the files of amnesic or replaced drives, which are kept for the operator, and
+/// for bucket requests.
 pub(crate) const ASIDE: &str = "aside";
 
-/// Names that a blank folder may have: those that file systems and interrupted first steps leave, files that were set
-/// aside, and what keeps an empty folder in a project's repository, or a desktop puts into each that it shows.
+/// Names that a blank directory may contain: leftovers of file systems and of an interrupted
+/// proposal, files that were set aside, Git placeholders, and desktop metadata.
 const HARMLESS: [&str; 7] =
     ["lost+found", "layout.proposed.tmp", ASIDE, ".gitkeep", ".gitignore", ".keep", ".DS_Store"];
 
-/// Names that a drive's files have.
+/// The names of a drive's own files and directories.
 const OURS: [&str; 11] = [
     "identity",
     LAYOUT,
@@ -46,7 +47,7 @@ pub(crate) fn is_harmless(name: &str) -> bool {
     is_lock || name == "LOCK" || HARMLESS.contains(&name)
 }
 
-/// Whether a name is one that a drive's files have.
+/// Whether a name is that of a drive's own file or directory, or of its temporary file.
 #[must_use]
 pub fn is_ours(name: &str) -> bool {
     OURS.contains(&name.strip_suffix(".tmp").unwrap_or(name))

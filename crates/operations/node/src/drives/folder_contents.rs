@@ -1,4 +1,5 @@
-//! Finds out what is in a drive's folder before the drive is opened.
+//! Finds out what a drive's directory contains, without opening the drive. This is called a
+//! *survey*.
 
 use bytes::Bytes;
 use holdfast_drive::{
@@ -17,40 +18,40 @@ use crate::drives::{
 /// The message for [`FolderContents::Remains`].
 pub(crate) const REMAINS: &str = "it contains drive files but no identity file";
 
-/// What MinIO has in each of its folders.
+/// The directory that every MinIO drive contains.
 const MINIO: &str = ".minio.sys";
 
-/// The contents of a drive's folder.
+/// The contents of a drive's directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FolderContents {
-    /// Nothing: never used, or wiped.
+    /// No drive: the directory was never used, was wiped, or does not exist.
     Blank,
     /// Only a proposed layout.
     Proposed(LayoutDocument),
     /// A drive.
     Formatted {
-        /// Its identity.
+        /// The drive's ID.
         drive: DriveId,
-        /// Its cluster.
+        /// The cluster that it belongs to.
         cluster: ClusterId,
-        /// The layout it carries.
+        /// Its copy of the layout; `None` if it has no intact one.
         document: Option<LayoutDocument>,
     },
-    /// Files of a drive without its identity: it was wiped in part, or never finished.
+    /// A drive's files without an identity file, after a partial wipe or an interrupted formatting.
     Remains,
-    /// There is no drive, and none may be made without an order: the disk is not mounted, or this user may not write.
-    /// The text says cause and cure.
+    /// No drive may be created or opened here without an operator's command, for example because
+    /// the disk is not mounted or this user cannot write. The text has the cause and the fix.
     Missing(String),
-    /// The folder cannot be used. The text says cause and cure.
+    /// The directory cannot be used. The text has the cause and the fix.
     Unusable(String),
 }
 
-/// A drive's folder and its contents.
+/// A drive's directory and its contents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SurveyedFolder {
-    /// The folder.
+    /// The directory's path.
     pub path: String,
-    /// What is on it.
+    /// Its contents.
     pub found: FolderContents,
 }
 
@@ -71,18 +72,18 @@ impl SurveyedFolder {
     }
 }
 
-/// Whether a folder of this node may be made drive by `document` now (step 2).
+/// Whether step 2 of formatting may format a directory: it must hold `document` as its proposal.
 #[must_use]
 pub(crate) fn may_format(found: &FolderContents, document: &LayoutDocument) -> bool {
     matches!(found, FolderContents::Proposed(proposed) if proposed.bytes == document.bytes)
 }
 
-/// Surveys a folder that may be formatted meanwhile.
+/// Surveys a directory, which another thread may be formatting at the same time.
 #[must_use]
 pub(crate) fn survey_folder(storage: &dyn Storage, path: &str) -> FolderContents {
     match look(storage, path) {
-        // Between two reads a drive may get its identity, and then its layout another name. A drive that seemed to have
-        // neither has both when it is surveyed again.
+        // Formatting writes the identity and then renames the layout. A survey that overlaps with
+        // either step can miss that file, and a second survey finds it.
         FolderContents::Remains | FolderContents::Formatted { document: None, .. } => {
             look(storage, path)
         }
@@ -91,14 +92,14 @@ pub(crate) fn survey_folder(storage: &dyn Storage, path: &str) -> FolderContents
 }
 
 fn look(storage: &dyn Storage, path: &str) -> FolderContents {
-    // A folder that this user may not read may be full of data. It is never reported as blank.
+    // A directory that this user cannot read may be full of data. It is never reported as blank.
     let unusable = |error: &dyn std::fmt::Display| {
         let obstacle = storage.permission_obstacle(path).map(|failure| failure.line());
         FolderContents::Unusable(obstacle.unwrap_or_else(|| error.to_string()))
     };
     let disk = match storage.open(path) {
         Ok(disk) => disk,
-        // The folder is made together with its drive.
+        // The directory is created together with its drive.
         Err(error) if error.is_not_found() => return FolderContents::Blank,
         Err(error) => return unusable(&error),
     };
@@ -111,7 +112,7 @@ fn look(storage: &dyn Storage, path: &str) -> FolderContents {
         }
         Ok(None) => match read_layout(&*disk, PROPOSED) {
             Ok(Some(document)) => FolderContents::Proposed(document),
-            // A damaged proposal was never acknowledged, so that it counts as none.
+            // A corrupt proposal was never acknowledged, so it is ignored.
             Err(_) if storage.permission_obstacle(path).is_none() => FolderContents::Blank,
             Err(error) => unusable(&error),
             Ok(None) => match disk.list("") {
@@ -164,9 +165,9 @@ mod tests {
     use super::*;
     use crate::drives::local_storage::LocalStorage;
 
-    /// The story: on a slow disk a node surveyed its folders just when the first node had them formatted, took its own
-    /// drive for the remains of one, and ended. Method: the last two steps of a formatting, over and over, beside a
-    /// thread that surveys; it surveys twice before each step is undone.
+    /// A node that mistakes a drive that is being formatted for remains refuses to start. Method:
+    /// one thread repeats and undoes the last two steps of formatting, and waits for two surveys of
+    /// another thread after each change.
     #[test]
     fn a_drive_that_is_being_formatted_is_never_taken_for_remains() {
         let dir = tempfile::tempdir().expect("a folder");

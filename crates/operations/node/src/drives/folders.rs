@@ -1,7 +1,8 @@
-//! The folders of this node's drives before the drives are opened: their contents, and the two steps of formatting (see
-//! [`crate::cluster::bootstrap`]). The functions block, and belong on a thread for that.
+//! The directories of this node's drives: surveying them, formatting them, and writing the files
+//! that the node stores on every drive. The methods block, so call them on a blocking thread.
 //!
-//! A formatted drive has the files `identity` and `layout`. Between the steps it has `layout.proposed`.
+//! [`crate::cluster::bootstrap`] explains the two steps of formatting. Between the steps, a
+//! directory contains `layout.proposed`. A formatted drive has the files `identity` and `layout`.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -30,23 +31,25 @@ use crate::{
     system::sizing::Sizes,
 };
 
-/// The system needs some time to release the folders of a killed process. The node waits this long for them.
+/// How long a starting node waits for the kernel to release the directory locks of a killed
+/// process.
 const FREE_WITHIN: Duration = Duration::from_secs(5);
 
-/// The folders of this node.
+/// The drive directories of this node.
 pub struct Folders {
     storage: Arc<dyn Storage>,
     paths: Vec<String>,
-    /// Those that this process has made where none were: no disk is mounted there later.
+    /// The directories that this process created at startup. They cannot be mount points whose
+    /// disks are missing.
     made: BTreeSet<String>,
     clock: Arc<dyn Clock>,
     rules: FolderRules,
     options: DriveOptions,
-    /// Held while folders are changed. The first node's call and this node's own start may both complete a formatting,
-    /// and a drive must not be formatted under an open one.
+    /// Held while directories are changed. A call from the first node and this node's own startup
+    /// may both complete a formatting, and a drive must not be formatted while it is open.
     changing: Mutex<()>,
-    /// Claims on the folders until the drives are open. Drives claim their folders themselves, and release them when
-    /// they fail, so that the disks can be unmounted.
+    /// Locks on the directories, held until the drives are open. An open drive holds its own lock
+    /// and releases it if it fails, so that its disk can be unmounted.
     claims: Mutex<Vec<Arc<dyn Disk>>>,
     /// Where this node's drives were last ([`crate::drives::incarnations`]); `None` until a cluster
     /// is known.
@@ -55,7 +58,7 @@ pub struct Folders {
     cluster: OnceLock<ClusterId>,
 }
 
-/// Waits while another process uses all folders of this node, for a limited time, and returns them.
+/// Waits up to `FREE_WITHIN` while all of `paths` are locked by another process. Returns `paths`.
 #[dyn_async]
 pub async fn wait_free(storage: &dyn Storage, paths: Vec<String>) -> Vec<String> {
     let begun = Instant::now();
@@ -67,11 +70,14 @@ pub async fn wait_free(storage: &dyn Storage, paths: Vec<String>) -> Vec<String>
 }
 
 impl Folders {
-    /// Claims the folders at `paths`. A node that has no drive yet also creates missing ones.
+    /// Locks the directories at `paths`. A node that has no drive yet also creates the missing
+    /// ones.
     ///
     /// # Errors
-    /// [`FatalError`] for a folder where no drive may be made and no disk will be mounted later, and when another process
-    /// uses all folders. Another process may keep a single folder, for it may be unable to end; the other drives serve.
+    /// [`FatalError`] when a node without drives has a directory that can get neither a drive now
+    /// nor a disk later, when two paths are the same directory, or when another process has locked
+    /// all of them. A lock on only some is tolerated, because that process may be unable to exit,
+    /// and the other drives can serve.
     pub fn prepare(
         storage: Arc<dyn Storage>,
         paths: Vec<String>,
@@ -79,7 +85,7 @@ impl Folders {
         clock: Arc<dyn Clock>,
     ) -> Result<Self, FatalError> {
         let made = storage.prepare(&paths, rules)?;
-        // A folder that cannot be claimed is surveyed as unusable.
+        // A directory that cannot be locked is surveyed as unusable.
         let claims = paths.iter().filter_map(|path| storage.open(path).ok()).collect();
         let claims = Mutex::new(claims);
         // A new drive gets the cluster's level when it is opened.
@@ -95,7 +101,8 @@ impl Folders {
         self.options.segment_bytes = later.fold(self.options.segment_bytes, u64::min);
     }
 
-    /// From now on this node serves a cluster, and writes nothing to drives of others.
+    /// Records the cluster that this node serves. From now on, drives of other clusters are not
+    /// written to.
     pub fn belong(&self, cluster: ClusterId) {
         assert_eq!(*self.cluster.get_or_init(|| cluster), cluster, "a node serves one cluster");
     }
@@ -105,13 +112,13 @@ impl Folders {
         self.cluster.get().copied()
     }
 
-    /// Whether it is known which drives are this node's.
+    /// Whether this node knows its cluster, and therefore which drives are its own.
     #[must_use]
     pub(crate) fn has_cluster(&self) -> bool {
         self.cluster.get().is_some()
     }
 
-    /// Stores where the drives of this node were last, by folder, once the cluster is known.
+    /// Records where the drive of each directory was last. Call it only once the cluster is known.
     pub(crate) fn remember(&self, past: KnownLocations) {
         *self.past.lock().unwrap_or_else(PoisonError::into_inner) = Some(past);
     }
@@ -120,7 +127,7 @@ impl Folders {
         self.past.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Releases the folders for the drives that are open in them.
+    /// Drops the startup locks. Open drives hold their own.
     pub fn release(&self) {
         self.claims.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
@@ -140,19 +147,19 @@ impl Folders {
         self.storage().open(path).is_ok_and(|disk| holdfast_drive::acceptance::is_marked(&*disk))
     }
 
-    /// The folders' paths.
+    /// The paths of the directories.
     #[must_use]
     pub fn paths(&self) -> &[String] {
         &self.paths
     }
 
-    /// The folders that may ask for buckets.
+    /// The directories that may contain bucket requests ([`crate::drives::bucket_folders`]).
     #[must_use]
     pub fn asking(&self) -> Vec<String> {
         if self.rules.takes_buckets { self.paths.clone() } else { Vec::new() }
     }
 
-    /// Surveys every folder.
+    /// Surveys every directory, and reports those that fail the mount checks as missing.
     #[must_use]
     pub fn survey(&self) -> Vec<SurveyedFolder> {
         let one = |path: &String| SurveyedFolder { path: path.clone(), found: self.contents(path) };
@@ -174,7 +181,8 @@ impl Folders {
         surveyed
     }
 
-    /// As [`Self::survey`], with the reason why this user cannot use the files, by folder.
+    /// As [`Self::survey`], and also returns the permission error of each directory whose files
+    /// this user cannot use.
     #[must_use]
     pub(crate) fn survey_rights(&self) -> (Vec<SurveyedFolder>, BTreeMap<String, String>) {
         let closed =
@@ -188,11 +196,11 @@ impl Folders {
         (surveyed, closed)
     }
 
-    /// Step 1 of formatting: every folder keeps `document` as proposed. After a crash some folders have it, and the
-    /// first node proposes again.
+    /// Step 1 of formatting: stores `document` as the proposal in every directory. If a crash
+    /// leaves it in only some of them, the first node proposes again.
     ///
     /// # Errors
-    /// The obstacle. Nothing is formatted then.
+    /// Why a directory cannot be formatted or written. Nothing is formatted then.
     pub fn propose(&self, document: &LayoutDocument) -> Result<(), String> {
         let _alone = self.alone();
         keep_proposal(self.storage(), &self.survey(), document)
@@ -202,7 +210,7 @@ impl Folders {
     /// yet, and only directories that this node's own volumes name.
     ///
     /// # Errors
-    /// The obstacle. Nothing is formatted then.
+    /// As [`Self::propose`].
     pub(crate) fn propose_pool(
         &self,
         document: &LayoutDocument,
@@ -238,11 +246,12 @@ impl Folders {
         keep_proposal(self.storage(), &unformatted, document)
     }
 
-    /// Step 2 of formatting: every folder that keeps `document` as proposed becomes the drive that it names. Repeating
-    /// this is harmless, and other folders stay as they are.
+    /// Step 2 of formatting: every directory that holds `document` as its proposal becomes the
+    /// drive that the layout names for it. Other directories are not formatted, so the call can be
+    /// repeated.
     ///
     /// # Errors
-    /// When a folder cannot be formatted. The others are formatted nevertheless.
+    /// When a directory cannot be formatted. The others are still formatted.
     pub fn commit(&self, document: &LayoutDocument, me: NodeIndex) -> Result<(), String> {
         let _alone = self.alone();
         let mut failed = Vec::new();
@@ -261,11 +270,12 @@ impl Folders {
         if failed.is_empty() { Ok(()) } else { Err(failed.join("; ")) }
     }
 
-    /// Makes a blank folder the joining drive `fresh` of an existing set. The layout is written first and the identity
-    /// last. A crash in between leaves remains, which are set aside.
+    /// Formats a blank directory as the drive `fresh`, which joins an existing set. The layout is
+    /// written first and the identity last, so a crash in between leaves
+    /// [`FolderContents::Remains`], which the reconciler sets aside.
     ///
     /// # Errors
-    /// When the folder is not blank, or its file system fails.
+    /// When the directory is not blank, or its file system fails.
     pub(crate) fn format_joining(
         &self,
         path: &str,
@@ -289,12 +299,12 @@ impl Folders {
             .map_err(|error| error.to_string())
     }
 
-    /// Checks that a new drive can be made at a path before a slot is given to it: its disk is mounted, and this
-    /// process can write there. When a person `ordered` the drive, the folder may be on another file system than the
-    /// last drive's.
+    /// Checks that a new drive can be created at `path` before it gets a slot: the disk is mounted,
+    /// and this process can write there. If an operator asked for the drive (`is_ordered`), the
+    /// directory may be on a different file system than the previous drive was.
     ///
     /// # Errors
-    /// Cause and cure in one line.
+    /// The cause and the fix, in one line.
     pub(crate) fn try_place(&self, path: &str, is_ordered: bool) -> Result<(), String> {
         let _alone = self.alone();
         let has_drive = |path: &str| {
@@ -311,8 +321,8 @@ impl Folders {
             .map_err(|error| format!("cannot write to {path}: {error}"))
     }
 
-    /// The folders where no new drive may be made. When a person ordered one, the location of the last drive does not
-    /// matter.
+    /// The directories in which no drive may be created or opened. If an operator asked for a new
+    /// drive (`is_ordered`), the location of the previous one is ignored.
     fn missing(
         &self,
         has_drive: impl Fn(&str) -> bool,
@@ -331,7 +341,8 @@ impl Folders {
         self.storage.missing_disks(&self.paths, self.rules, &past, &has_drive)
     }
 
-    /// Moves a drive's files to a folder within its folder, unchanged, so that the folder is blank.
+    /// Moves a drive's files, unchanged, to a subdirectory of `aside`, so that its directory is
+    /// blank.
     ///
     /// # Errors
     /// When there is a file that is not a drive's, or the file system fails.
@@ -340,8 +351,8 @@ impl Folders {
         self.storage.set_aside(path)
     }
 
-    /// Writes the layout in force to every drive of the cluster where a copy is corrupt,
-    /// missing or outdated.
+    /// Writes the current layout to each of this node's drives of the cluster on which a copy is
+    /// corrupt, missing or outdated.
     pub(crate) fn rewrite_layout(&self, document: &LayoutDocument) {
         let _alone = self.alone();
         for surveyed in self.survey() {
@@ -363,8 +374,8 @@ impl Folders {
         }
     }
 
-    /// Writes a file into the folder of every drive of this node's cluster. Returns how many drives have it now, and why
-    /// others do not.
+    /// Writes a file to each of this node's drives of the cluster. Returns the number of drives
+    /// that have it now, and the last error if any write failed.
     pub fn keep(&self, name: &str, bytes: &[u8]) -> (usize, Option<String>) {
         let _alone = self.alone();
         let (mut kept, mut why) = (0, None);
@@ -391,9 +402,12 @@ impl Folders {
         self.changing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// 1. The drive's files and, last, its identity: a crash before leaves a proposal, which is taken
-    ///    up again; a crash after leaves a drive whose layout is still named proposed.
-    /// 2. The layout gets its name.
+    /// Formats one directory in two steps:
+    ///
+    /// 1. Write the drive's files, with the identity last. A crash before that leaves the proposal,
+    ///    and formatting is repeated.
+    /// 2. Rename the proposal to `layout`. A crash before that leaves a drive whose layout is still
+    ///    read from `layout.proposed`.
     fn format(&self, path: &str, document: &LayoutDocument, me: NodeIndex) -> Result<(), String> {
         let layout = &document.layout;
         let slot = layout.slot_at(me, path).map(|(set, at)| (set.drives[at].drive, set.index));
@@ -429,7 +443,7 @@ fn keep_proposal(
     Ok(())
 }
 
-/// Renames the layout of a formatted drive that still has the name of a proposal.
+/// Renames `layout.proposed` to `layout` on a formatted drive, unless that is done already.
 fn settle_layout(storage: &dyn Storage, path: &str) -> Result<(), String> {
     let disk = storage.open(path).map_err(|error| error.to_string())?;
     match disk.rename(PROPOSED, LAYOUT) {

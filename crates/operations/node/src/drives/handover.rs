@@ -1,13 +1,16 @@
-//! The start of a container as root. Engines make volumes, and folders of the host, for root alone, so the container
-//! image leaves the start to root. Unless it lacks the capabilities for that, as with
-//! `cap_drop: ALL`, the node leaves root before it has threads, and before it opens a drive:
+//! Gives the drives to an unprivileged user and switches to it, in a container that starts as root.
 //!
-//! 1. it gives the drives' folders to the image's user: all that is in a folder first, the folder itself last. So a
-//!    folder that is this user's already is not looked through, whatever it holds, and one whose turn was broken off
-//!    has another;
-//! 2. it becomes this user for good ([`SystemUser::become_for_good`]).
+//! Container engines create volumes and host directories that only root can write to, so the image
+//! starts as root. Unless the container lacks the capabilities, as with `cap_drop: ALL`, the node
+//! takes two steps before it starts a thread or opens a drive:
 //!
-//! Modes stay as they are. What cannot be given is left to the checks of drives, which tell this user what it lacks.
+//! 1. It makes the image's user the owner of each drive's directory, the contents first and the
+//!    directory itself last. A directory that the user owns already can therefore be skipped, and
+//!    an interrupted change is repeated at the next start.
+//! 2. It permanently switches to that user (`SystemUser::become_for_good`).
+//!
+//! File modes do not change. If an owner cannot be changed, the later checks of the drive report
+//! the missing permission.
 
 use std::{
     fs::{self, File},
@@ -48,11 +51,11 @@ pub struct HandoverVolumes<'a> {
     pub rules: FolderRules,
 }
 
-/// Gives the drives to the image's user and becomes it, if root started this container. Returns what was done, a line
-/// each.
+/// Gives the drives to the image's user and switches to that user, if this container started as
+/// root. Returns the lines to log.
 ///
 /// # Errors
-/// [`FatalError`] when no drive may be made in a folder, or root may not become another user.
+/// [`FatalError`] when the directories cannot be used for drives, or root cannot switch users.
 pub fn leave_root(
     volumes: Option<HandoverVolumes<'_>>,
     clock: Arc<dyn Clock>,
@@ -79,7 +82,7 @@ fn paths(pools: &[PoolSpec]) -> Vec<String> {
     pools.iter().flat_map(|pool| &pool.endpoints).map(|drive| drive.path.clone()).collect()
 }
 
-/// Gives every drive, or the `store` that holds all of them.
+/// Changes the owner of every drive's directory, or of the `store` that contains all of them.
 fn hand_over(
     drives: Vec<String>,
     store: Option<&Path>,
@@ -94,7 +97,8 @@ fn hand_over(
         SystemUser::owner(folder).is_none_or(|one| one.uid != user.uid)
             || SystemUser::owner(&folder.join("identity")).is_some_and(|one| one.uid.is_root())
     };
-    // Root can make the folders that are missing. In a cluster drives are mounted, and some may be those of peers.
+    // Root creates the missing directories, but only on a single node. In a cluster, drives are
+    // mounted, and some of the paths may belong to other nodes.
     if rules.is_single && folders.iter().any(is_others) {
         drop(Folders::prepare(Arc::new(LocalStorage), drives, rules, clock)?);
     }
@@ -118,26 +122,27 @@ fn hand_over(
             });
         }
     }
-    // Without a drive the node ends. Root tells why, for the user may not see what is there.
+    // The node cannot start without a drive. The reason is reported now, because the user may be
+    // unable to read the directories.
     match strange.first().filter(|_| strange.len() == folders.len()) {
         Some(line) => Err(FatalError::of_line(line, "give the drive a dedicated directory")),
         None => Ok(log_lines),
     }
 }
 
-/// Gives the folders above that this user could not pass, without what else is in them.
+/// Gives the user each parent directory that it could not traverse, without that parent's contents.
 fn open_way(folder: &Path, user: SystemUser) {
     for above in folder.ancestors().skip(1) {
         let found = fs::metadata(above);
         if found.is_ok_and(|found| found.uid() != user.uid.as_raw() && found.mode() & 0o001 == 0) {
-            // Who is refused this finds out when the drive is opened.
+            // A failure is reported when the drive is opened.
             let _ = chown(above, Some(user.uid.as_raw()), Some(user.gid.as_raw()));
         }
     }
 }
 
-/// Makes the note beside a mount point that a drive writes when it serves there ([`crate::drives::expected_mounts`]):
-/// most lie in the container's `/`, where only root makes files.
+/// Creates an empty mount marker ([`crate::drives::expected_mounts`]) that the user can write
+/// later. Most markers are in the container's `/`, where only root can create files.
 fn reserve_note(folder: &Path, user: SystemUser) {
     let ground = Mounts::read().locate(folder);
     let Some(note) = ground.and_then(|ground| note_of(&ground.point)) else { return };
@@ -151,7 +156,7 @@ fn note_of(point: &Path) -> Option<PathBuf> {
     Some(point.with_file_name(format!(".holdfast-{name}")))
 }
 
-/// Gives a folder with all that is in it, but for other file systems.
+/// Changes the owner of a directory and its contents, except for other file systems mounted in it.
 fn give(folder: &Path, user: SystemUser) -> io::Result<()> {
     let top = open(folder, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
     if fstat(&top)?.st_uid == user.uid.as_raw() {
@@ -162,7 +167,7 @@ fn give(folder: &Path, user: SystemUser) -> io::Result<()> {
     Ok(fchown(&top, Some(user.uid), Some(user.gid))?)
 }
 
-/// Follows no links: whoever wrote into the volume may have laid them.
+/// Does not follow symlinks, because anyone who can write to the volume may have created them.
 fn give_inside(folder: &OwnedFd, device: u64, user: SystemUser) -> io::Result<()> {
     for entry in Dir::read_from(folder)? {
         let entry = entry?;
@@ -200,16 +205,16 @@ mod tests {
         hand_over(drives, None, rules, user, Arc::new(ManualClock::at(0)))
     }
 
-    /// Goal: a drive's folder becomes the user's with its modes, once, and nothing else does. Method: a folder of root's
-    /// below one that is closed, with a link out of it; then a second start, before which a file inside is root's again;
-    /// then a folder with files of others.
+    /// Goal: the user gets a drive's directory once, with unchanged modes, and gets nothing else.
+    /// Method: a directory of root's below a private one, with a link out of it; then a second
+    /// start, before which a file inside is root's again; then a directory with foreign files.
     #[test]
     fn a_folder_is_given_once_and_whole() {
         if !geteuid().is_root() {
             eprintln!("not root: nobody can give files away");
             return;
         }
-        // Folders above that are closed would be given, too.
+        // In another location, private parent directories would change their owner too.
         let dir = tempfile::tempdir_in("/tmp").expect("a folder");
         let at = |name: &str| dir.path().join(name);
         fs::set_permissions(at(""), fs::Permissions::from_mode(0o755)).expect("open");

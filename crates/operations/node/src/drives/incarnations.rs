@@ -1,15 +1,18 @@
-//! The incarnations of the cluster's drives: how often each was opened, and where it was opened last, as far as this
-//! node knows. They tell a drive that comes back older than it was (INV-MEMBER-3), and where to find one that was
-//! moved.
+//! The last incarnation of each drive of the cluster, as far as this node knows: the drive's open
+//! count, and the node and directory where it was opened.
 //!
-//! ```text
-//! start: own folders' files, and the peers' word  -->  each drive opens only behind what is remembered of it
-//!     -->  its new count is kept on this node's drives and told to the peers, who keep it on theirs  -->  it serves
-//! ```
+//! The count reveals a drive that was rolled back to an older copy (INV-MEMBER-3), and the location
+//! finds a drive that was moved. A starting node takes three steps:
 //!
-//! The file `incarnations` in each drive's folder has a line `<drive> <count> <node> <path>` for each drive, by rising id. It
-//! is written as a whole and durably. A damaged file is ignored, for other drives have it, too. A line may end after
-//! the count. Lines of their own say on which disk a drive was ([`crate::drives::disk_locations`]).
+//! 1. It reads the counts from its own drives, and queries its peers for theirs.
+//! 2. It opens each drive, unless the drive's own count is below the known one.
+//! 3. It stores the new counts on its drives and sends them to its peers, which store them too.
+//!    Only then do the drives serve.
+//!
+//! The file `opens` on each drive has a line `<drive> <count> <node> <path>` for every drive,
+//! sorted by ID. The last two fields are optional. Further lines record each drive's disk
+//! ([`crate::drives::disk_locations`]). The file is replaced atomically and durably. A corrupt one
+//! is ignored, because other drives have copies.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -43,42 +46,44 @@ use crate::drives::{
     storage::Storage,
 };
 
-/// The most bytes of the file. It names as many paths as the layout document.
+/// The size limit of the file, which names as many paths as the layout document does.
 const FILE_BYTES_MAX: u64 = DOCUMENT_BYTES_MAX as u64;
 
-/// Nobody opens a drive this often. A higher count is a harmed file's, and would keep the drive out for ever.
+/// A higher open count can only come from corruption. It is ignored, because it would keep the
+/// drive closed forever.
 const COUNT_MAX: u64 = 1 << 48;
 
-/// Peers have this long to answer before a drive is opened, and again before it serves. The node starts without the
-/// answers of those that are away.
+/// The time that peers have to reply before drives are opened, and again before they serve. The
+/// node starts without the replies of unreachable peers.
 pub const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A peer that is not connected yet is asked again after this time.
+/// The pause before a failed query to a peer is retried, for example while it is connecting.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// A process without drives asks this often where the drives are, for nobody tells it.
+/// How often a process without drives queries the drives' locations, because no node sends them to
+/// it.
 const FOLLOW_EVERY: Duration = Duration::from_secs(10);
 
-/// A folder of a node.
+/// A directory on a node.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct DriveLocation {
     /// The node's URL in the layout.
     pub node: String,
-    /// The folder.
+    /// The directory's path.
     pub path: String,
 }
 
-/// The last incarnation of a drive that somebody knows of.
+/// The last known opening of a drive.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Incarnation {
-    /// How often it was opened.
+    /// The drive's open count.
     pub count: u64,
-    /// The place; `None` when nobody said.
+    /// Where it was opened; `None` if no node has reported that.
     pub place: Option<DriveLocation>,
 }
 
 impl Incarnation {
-    /// Takes in what another node says, and returns whether it is new. The higher count wins.
+    /// Merges a reported incarnation, and returns whether this one changed. The higher count wins.
     fn absorb(&mut self, reported: Self) -> bool {
         if reported.count != self.count {
             let is_newer = reported.count > self.count;
@@ -89,9 +94,9 @@ impl Incarnation {
         }
         match (&self.place, reported.place) {
             (None, Some(place)) => self.place = Some(place),
-            // A drive and its copy were opened while neither node heard of the other, so that neither has everything
-            // that was accepted since. This counts as one more incarnation, which neither of them has, at a place that
-            // all nodes choose alike.
+            // A drive and its copy were opened on two nodes that could not reach each other, so
+            // each may lack writes that the other accepted. Raising the count above both makes both
+            // stale. Every node picks the same location.
             (Some(here), Some(there)) if here.node != there.node => {
                 *self = Self { count: self.count + 1, place: Some(here.clone().min(there)) };
             }
@@ -113,7 +118,7 @@ pub struct Incarnations {
 struct KnownDrives {
     last: BTreeMap<DriveId, Incarnation>,
     sites: DiskLocations,
-    /// Mount points that no note could be left of.
+    /// The mount points whose marker could not be written, so that each gets only one warning.
     unnoted: BTreeSet<PathBuf>,
     /// Whether something changed since the files were written.
     is_dirty: bool,
@@ -122,7 +127,8 @@ struct KnownDrives {
 }
 
 impl Incarnations {
-    /// Reads the files in the folders. For each drive the highest count is right, for an older file has lower ones.
+    /// Reads the `opens` files in `paths`. Each drive gets its highest count, because a lower one
+    /// comes from an older file.
     #[must_use]
     pub fn load(storage: &dyn Storage, paths: &[String]) -> Arc<Self> {
         let incarnations = Self::default();
@@ -130,7 +136,8 @@ impl Incarnations {
         Arc::new(incarnations)
     }
 
-    /// Reads the files in the folders, also of disks that were mounted since the start. Blocks.
+    /// Merges the `opens` files in `paths`, whose disks may have been mounted since the start.
+    /// Blocks.
     pub fn read(&self, storage: &dyn Storage, paths: &[String]) {
         for disk in paths.iter().filter_map(|path| storage.open(path).ok()) {
             self.read_disk(&*disk);
@@ -155,13 +162,14 @@ impl Incarnations {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The last incarnation of a drive; count 0 when nobody said.
+    /// The last incarnation of a drive, with count 0 if none is known.
     #[must_use]
     pub fn of(&self, drive: DriveId) -> Incarnation {
         self.known().last.get(&drive).cloned().unwrap_or_default()
     }
 
-    /// Where a member of the cluster was last: where it was opened, or else where the layout has its slot.
+    /// The node and path where a drive was last opened, or else those of its slot in the layout.
+    /// `None` if the drive is not in the layout.
     #[must_use]
     pub fn place_of(&self, layout: &Layout, drive: DriveId) -> Option<(NodeIndex, String)> {
         let (set, at) = layout.slot_of(drive)?;
@@ -170,7 +178,7 @@ impl Incarnations {
         Some(reported.unwrap_or_else(|| (set.drives[at].node, set.drives[at].path.clone())))
     }
 
-    /// Where members of the cluster were opened last, for those that are known.
+    /// The node and path where each drive was last opened, for the drives where that is known.
     #[must_use]
     pub fn places(&self, layout: &Layout) -> Places {
         let known = self.known();
@@ -190,7 +198,7 @@ impl Incarnations {
         }
     }
 
-    /// Takes in what somebody says. Counts never fall.
+    /// Merges reported incarnations. Counts never fall.
     pub fn learn(&self, reported: impl IntoIterator<Item = (DriveId, Incarnation)>) {
         let mut known = self.known();
         for (drive, open) in reported.into_iter().filter(|(_, open)| open.count <= COUNT_MAX) {
@@ -202,7 +210,7 @@ impl Incarnations {
         }
     }
 
-    /// Finds out on which disks the drives of this node are, and leaves notes of their mount points. Blocks.
+    /// Records the disks that this node's drives are on, and writes their mount markers. Blocks.
     pub fn see(&self, storage: &dyn Storage, own: &[(DriveId, Incarnation)]) {
         let Some(mounts) = storage.mounts() else { return };
         let find = |(drive, open): &(DriveId, Incarnation)| {
@@ -217,7 +225,8 @@ impl Incarnations {
         };
         let found: Vec<_> = own.iter().filter_map(find).collect();
         for (drive, count, ground) in &found {
-            // Several drives on one file system were allowed, and are missed together.
+            // A file system with several drives gets no warning: that setup was allowed, and all of
+            // its drives go missing together.
             let is_alone = found.iter().filter(|(.., it)| it.point == ground.point).count() == 1;
             if let Err(error) = leave_note(ground)
                 && is_alone
@@ -228,7 +237,7 @@ impl Incarnations {
         }
     }
 
-    /// Warns once of a disk of which there is no note.
+    /// Warns once about a mount point whose marker could not be written, unless it needs none.
     fn tell_unnoted(&self, point: &Path, error: &io::Error) {
         let is_new = self.known().unnoted.insert(point.to_owned());
         if is_new && needs_note(point) {
@@ -241,21 +250,21 @@ impl Incarnations {
         }
     }
 
-    /// Takes in on which disk a drive was in an incarnation.
+    /// Records the disk that a drive was on under the open count `count`.
     pub(crate) fn learn_site(&self, drive: DriveId, count: u64, site: DiskLocation) {
         let mut known = self.known();
         let is_news = known.sites.learn(drive, count, site);
         known.is_dirty |= is_news;
     }
 
-    /// Where a drive was when it was opened last; `None` when nobody said.
+    /// The disk that a drive was on when it was last opened; `None` if no node has reported it.
     #[must_use]
     pub(crate) fn site_of(&self, drive: DriveId) -> Option<DiskLocation> {
         self.known().sites.of(drive).cloned()
     }
 
-    /// Where a node's drives were last, by directory. Of several drives in one directory, one with
-    /// a file system of its own counts.
+    /// The last disk location of each of a node's drives, by directory. If several drives were last
+    /// in one directory, the shortest path wins, which prefers a drive with its own file system.
     #[must_use]
     pub(crate) fn last_locations(
         &self,
@@ -281,7 +290,7 @@ impl Incarnations {
         drives.filter(|drive| self.site_of(*drive).is_some_and(|site| is_memory(&site.disk)))
     }
 
-    /// Takes in a message, and ignores malformed parts.
+    /// Merges the incarnations in a peer's message, and ignores malformed ones.
     pub(crate) fn learn_wire(&self, reported: Vec<v1::DriveIncarnation>) {
         let read = |one: v1::DriveIncarnation| {
             let id = value::read_id(&one.drive, "drive").ok()?;
@@ -291,19 +300,19 @@ impl Incarnations {
             let place = Some(place).filter(|place| !place.node.is_empty());
             Some((DriveId::from_bytes(id), Incarnation { count: one.open_count, place }))
         };
-        // Reading takes the lock, too, so that it ends before the lock is taken here.
+        // `read` takes the lock too, so it must finish before `learn` takes it.
         let reported: Vec<_> = reported.into_iter().filter_map(read).collect();
         self.learn(reported);
     }
 
-    /// Everything, as a message.
+    /// All known incarnations, for a message to a peer.
     #[must_use]
     pub(crate) fn to_wire(&self) -> Vec<v1::DriveIncarnation> {
         let known = self.known();
         known.last.iter().map(|(drive, open)| wire(*drive, open, known.sites.of(*drive))).collect()
     }
 
-    /// Forgets drives that are not in a layout, for they never serve again under their identity.
+    /// Forgets the drives that are not in `layout`, because their IDs never serve again.
     pub fn retain(&self, layout: &Layout) {
         let mut known = self.known();
         let before = known.last.len();
@@ -312,15 +321,16 @@ impl Incarnations {
         known.sites.retain(|drive| layout.slot_of(drive).is_some());
     }
 
-    /// Writes new incarnations to every drive of this node. Blocks.
+    /// Writes the incarnations to every drive of this node, if they have changed. Blocks.
     ///
     /// # Errors
-    /// When no drive could keep them, which the node that told them must know.
+    /// When the write failed on every drive. The node that reported the counts must learn of that.
     pub fn keep(&self, folders: &Folders) -> Result<(), String> {
-        // A caller that finds nothing to write must know that the writing has ended.
+        // A caller that finds nothing to write must not return while another is still writing.
         let _alone = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         if !folders.has_cluster() {
-            // A disk that was mounted since the start may know more than what takes the place of its file.
+            // A disk that was mounted since the start may have higher counts, which the write below
+            // would overwrite.
             self.read(folders.storage(), folders.paths());
         }
         let text = {
@@ -335,7 +345,8 @@ impl Incarnations {
         if kept > 0 {
             return Ok(());
         }
-        // No drive is formatted yet. The file is written with the next change, or the next look of the reconciler.
+        // No drive is formatted yet, or every write failed. The next report from a peer, or the
+        // reconciler, retries.
         self.known().is_dirty = true;
         why.map_or(Ok(()), |why| Err(format!("cannot save the drives' open counts: {why}")))
     }
@@ -348,8 +359,8 @@ pub(super) fn open_counts(disk: &dyn Disk) -> Vec<(DriveId, u64)> {
     incarnations.known().last.iter().map(|(drive, last)| (*drive, last.count)).collect()
 }
 
-/// The incarnations of the drives that are open at `node`, by their facts. A drive that hangs does not say how often it
-/// was opened.
+/// The incarnations of the drives that are open at `node`. A hung drive reports no open count, and
+/// is left out.
 #[must_use]
 pub fn of_facts(node: &str, facts: &[DriveFacts]) -> Vec<(DriveId, Incarnation)> {
     let is_open = |facts: &&DriveFacts| facts.open_count > 0;
@@ -360,8 +371,8 @@ pub fn of_facts(node: &str, facts: &[DriveFacts]) -> Vec<(DriveId, Incarnation)>
     facts.iter().filter(is_open).map(open).collect()
 }
 
-/// Tells every peer that answers within `timeout` the incarnations of this node's drives, which it keeps, and takes in
-/// what it knows.
+/// Sends the incarnations of this node's drives (`own`) to every peer, which stores them, and
+/// merges those that the peer knows. Gives up on a peer after `timeout`.
 #[dyn_async]
 pub async fn exchange(
     incarnations: &Incarnations,
@@ -389,7 +400,7 @@ pub async fn exchange(
     join_all(each).await;
 }
 
-/// Keeps a process without drives informed of where they are.
+/// The worker that keeps the drives' locations current in a process without drives.
 pub struct DriveLocator {
     engine: Arc<Engine>,
     peers: PeerList,
@@ -477,8 +488,8 @@ mod tests {
         Incarnation { count, place: (!node.is_empty()).then_some(place) }
     }
 
-    /// Goal: the highest count that anybody reported wins, in any order, and survives file and wire. Method: learn out
-    /// of order; files of two folders, one older, one torn.
+    /// Goal: the highest reported count wins in any order, and survives the file and the wire.
+    /// Method: learn out of order; the files of two directories, one older, both torn.
     #[test]
     fn the_most_that_anyone_said_counts() {
         let incarnations = Incarnations::default();

@@ -1,30 +1,30 @@
-//! The cluster's layout with the bytes that drives keep and nodes send.
+//! The cluster's layout together with its encoding, which drives store and nodes send.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_placement::{Layout, PlacementError};
 
-/// A layout and the bytes it came in.
+/// A layout and its encoded bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LayoutDocument {
-    /// As kept and sent.
+    /// The encoded layout.
     pub bytes: Bytes,
-    /// As read.
+    /// The decoded layout.
     pub layout: Arc<Layout>,
 }
 
 impl LayoutDocument {
-    /// Reads a document.
+    /// Decodes a layout.
     ///
     /// # Errors
-    /// When it is none, or contradicts itself.
+    /// When the bytes are not a layout, or the layout is inconsistent.
     pub fn read(bytes: Bytes) -> Result<Self, PlacementError> {
         let layout = Arc::new(Layout::from_bytes(&bytes)?);
         Ok(Self { bytes, layout })
     }
 
-    /// Combines what both documents know: the newer membership of each set.
+    /// Merges two layouts with [`Layout::merged`], which keeps the newer membership of each set.
     #[must_use]
     pub fn merged(self, other: &Self) -> Self {
         if self.layout == other.layout {
@@ -33,7 +33,7 @@ impl LayoutDocument {
         Self::of(Layout::clone(&self.layout).merged(&other.layout))
     }
 
-    /// The document of a layout.
+    /// Encodes a layout.
     #[must_use]
     pub fn of(layout: Layout) -> Self {
         Self { bytes: layout.to_bytes().into(), layout: Arc::new(layout) }

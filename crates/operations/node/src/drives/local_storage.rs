@@ -25,10 +25,11 @@ use crate::{
     failure::FatalError,
 };
 
-/// Files can be set aside this many times on one drive before a person has to clean up.
+/// How often files can be set aside on one drive before an operator has to clean up.
 const ASIDE_MAX: u32 = 1000;
 
-/// The name and contents of a test file. A blank folder may have a file of this name.
+/// The name and contents of the file that tests write access. A directory that contains it still
+/// counts as blank.
 const TRIAL: (&str, [u8; 4096]) = ("layout.proposed.tmp", [0; 4096]);
 
 /// This machine's file systems.
@@ -116,7 +117,7 @@ impl Storage for LocalStorage {
                 return Err(failure.in_setting("HOLDFAST_VOLUMES"));
             }
             for path in paths.iter().filter(|path| !missing.contains_key(*path)) {
-                // A folder that cannot be made is surveyed as missing.
+                // A directory that cannot be created is surveyed as missing.
                 let _ = self.create(path);
             }
         }
@@ -145,7 +146,7 @@ impl Storage for LocalStorage {
 
     fn remove_speed_test(&self, path: &str) {
         let file = Path::new(path).join(SPEED_TEST);
-        // A folder that is no drive may have somebody's file of this name.
+        // A directory that is not a drive may contain a user's file of this name.
         if fs::symlink_metadata(&file).is_ok_and(|found| found.is_file() && found.len() == 0) {
             let _ = fs::remove_file(file);
         }

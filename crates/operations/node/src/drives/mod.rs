@@ -1,22 +1,24 @@
-//! The drives of this node: their folders before they are opened, and what is remembered of them.
+//! The directories of this node's drives: the checks before a drive is created or opened in one,
+//! and the files that the node keeps in them.
 //!
 //! | module | holds |
 //! |---|---|
-//! | [`storage`], [`local_storage`] | the interface to directories, and the real ones |
-//! | [`folders`] | the folders of this node: the steps of formatting, files that every drive keeps |
-//! | [`folder_contents`], [`file_names`] | what is in one folder |
-//! | [`bucket_folders`] | empty folders that ask for buckets, as with MinIO |
-//! | [`path_checks`] | whether a new drive may be made in an empty folder |
+//! | [`storage`], [`local_storage`] | the interface to directories, and its real implementation |
+//! | [`folders`] | this node's directories: formatting, and files that every drive stores |
+//! | [`folder_contents`], [`file_names`] | finding out what one directory contains |
+//! | [`bucket_folders`] | empty directories that request buckets, as with MinIO |
+//! | [`path_checks`] | whether a new drive may be created in an empty directory |
 //! | [`covering_mounts`] | file systems that hide a drive or are in memory |
-//! | [`permissions`] | what keeps this user from a drive's files |
-//! | [`handover`] | the folders of a container's drives, given to the user that it serves as |
-//! | [`mounts`], [`expected_mounts`] | on which file system a folder is; mount points that wait for their disks |
-//! | [`layout_document`] | the layout as drives keep it |
-//! | [`incarnations`] | how often each drive of the cluster was opened, and where it was opened last |
-//! | [`progress`] | how far each drive has written, which reveals one that went back in time |
-//! | [`disk_locations`] | on which disk each drive was, and where in its file system |
-//! | [`failure_domains`] | drives that are lost together |
-//! | [`quarantine_file`] | objects that cannot be restored, on record |
+//! | [`permissions`] | why this user cannot access a drive's files |
+//! | [`handover`] | giving a container's drives to the user that the node runs as |
+//! | [`mounts`] | finding the file system of a directory |
+//! | [`expected_mounts`] | mount points whose disks are not mounted |
+//! | [`layout_document`] | the layout together with its encoded bytes |
+//! | [`incarnations`] | how often each drive of the cluster was opened, and where last |
+//! | [`progress`] | how far each drive has written, which reveals a rollback |
+//! | [`disk_locations`] | the disk that each drive was on, and its path in that file system |
+//! | [`failure_domains`] | warnings about drives that would fail together |
+//! | [`quarantine_file`] | the stored list of object versions that cannot be restored |
 
 pub mod bucket_folders;
 pub mod covering_mounts;

@@ -1,5 +1,7 @@
-//! Finds the file system of a folder, and its path within it, by the mount table of this process. A bind mount, a
-//! container's overlay and a folder whose disk is not mounted all look like folders. The table tells them apart.
+//! Finds the file system of a directory, and the directory's path within it.
+//!
+//! A bind mount, a container's overlay and a mount point without its disk all look like plain
+//! directories. Only the mount table of the process distinguishes them.
 
 use std::{
     fs,
@@ -12,7 +14,7 @@ use rustix::fs::{major, makedev, minor};
 /// The kernel's mount table of this process.
 const TABLE: &str = "/proc/self/mountinfo";
 
-/// The most layers of devices that are followed. An encrypted volume on a logical one on a partition has three.
+/// The most layers of block devices that are followed. LUKS on LVM on a partition has three.
 const LAYERS_MAX: usize = 8;
 
 /// The inode of the root of each btrfs subvolume.
@@ -24,16 +26,16 @@ const MEMORY_KINDS: [&str; 3] = ["tmpfs", "ramfs", "devtmpfs"];
 /// Block devices that keep their data in memory are named like this, followed by a number.
 const MEMORY_DEVICES: [&str; 2] = ["ram", "zram"];
 
-/// One mounted file system, or folder of one.
+/// One mount, of a whole file system or of a directory in it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Mount {
-    /// Its number, `major:minor`.
+    /// The device number, as `major:minor`.
     device: String,
-    /// Which folder of the file system is mounted: `/` is all of it.
+    /// The mounted directory of the file system; `/` for the whole file system.
     root: String,
-    /// Where.
+    /// The mount point.
     point: PathBuf,
-    /// Its kind, as in `mount -t`.
+    /// The type of the file system, as in `mount -t`.
     kind: String,
     /// The block device, when it has one.
     source: String,
@@ -58,20 +60,20 @@ pub(crate) fn is_memory(disk: &str) -> bool {
     }
 }
 
-/// What is mounted where.
+/// A snapshot of the mount table.
 #[derive(Clone, Debug, Default)]
 pub struct Mounts(Vec<Mount>);
 
-/// The location of a folder, or of a folder that would be made.
+/// The mount and disk that a directory is on, or would be on once it is created.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FolderLocation {
-    /// The folder without links.
+    /// The directory's path with symlinks resolved.
     pub place: PathBuf,
     /// Where its file system is mounted.
     pub point: PathBuf,
-    /// Its path within the file system: `/` when a whole one is mounted right there.
+    /// The directory's path within the file system; `/` if it is the file system's root.
     pub within: String,
-    /// Whether only a folder of a file system is mounted at `point`.
+    /// Whether the mount at `point` is a bind mount of a subdirectory of the file system.
     pub is_bound: bool,
     /// The device number of the file system.
     pub device: u64,
@@ -81,13 +83,13 @@ pub struct FolderLocation {
 }
 
 impl FolderLocation {
-    /// Whether a file system was mounted for this folder alone.
+    /// Whether the directory has a whole file system to itself.
     #[must_use]
     pub fn is_own(&self) -> bool {
         self.within == "/"
     }
 
-    /// Which folder of the file system is mounted at `point`.
+    /// The directory of the file system that is mounted at `point`.
     #[must_use]
     pub fn mounted(&self) -> &Path {
         let below =
@@ -97,13 +99,14 @@ impl FolderLocation {
 }
 
 impl Mounts {
-    /// The table as it is now; empty where there is no `/proc`.
+    /// Reads the current mount table, which is empty if there is no `/proc`.
     #[must_use]
     pub fn read() -> Self {
         Self::parse(&fs::read_to_string(TABLE).unwrap_or_default())
     }
 
-    /// Lines as of proc(5): `id parent device root point options [tags] - kind source options`.
+    /// Parses the lines of proc(5): `id parent device root point options [tags] - kind source
+    /// options`.
     fn parse(text: &str) -> Self {
         let line = |line: &str| {
             let (place, system) = line.split_once(" - ")?;
@@ -120,8 +123,8 @@ impl Mounts {
         Self(text.lines().filter_map(line).collect())
     }
 
-    /// The location of a folder. A missing folder is located where it would be made. `None` when no part of the path
-    /// can be read.
+    /// The location of a directory. A missing one is located where it would be created. `None` if
+    /// no part of the path can be read.
     #[must_use]
     pub fn locate(&self, path: &Path) -> Option<FolderLocation> {
         let is_there = |above: &&Path| above.canonicalize().is_ok();
@@ -172,22 +175,23 @@ impl Mounts {
         all.filter(|other| other.disk != top.disk || other.within != top.within).collect()
     }
 
-    /// The mount that a folder is on: the deepest one above it that no other mount covers.
+    /// The mount that a directory is on: the deepest one above it that no other mount hides.
     fn of(&self, real: &Path, device: u64) -> Option<&Mount> {
         let number = format!("{}:{}", major(device), minor(device));
         let above = self.0.iter().filter(|mount| real.starts_with(&mount.point));
-        // The last of several mounts at one place is on top. btrfs gives each subvolume a device number of its own.
+        // The device number identifies the visible mount, except on btrfs, where each subvolume has
+        // its own. Of several mounts at one point, the last is on top.
         above.max_by_key(|mount| (mount.device == number, mount.point.components().count()))
     }
 }
 
-/// The topmost folder above `real` on the same file system. This is used where there is no mount table.
+/// The topmost directory above `real` on the same file system. It replaces a missing mount table.
 fn mount_point(real: &Path, device: u64) -> PathBuf {
     let is_same = |above: &&Path| fs::metadata(above).is_ok_and(|found| found.dev() == device);
     real.ancestors().take_while(is_same).last().unwrap_or(real).to_owned()
 }
 
-/// The path of `place` in a file system of which the folder `root` is mounted at `point`.
+/// The path of `place` within a file system whose directory `root` is mounted at `point`.
 fn within(root: &str, point: &Path, place: &Path) -> String {
     let below = place.strip_prefix(point).unwrap_or(place);
     let path = Path::new(root).join(below);
@@ -239,8 +243,8 @@ mod tests {
 a line that is none
 ";
 
-    /// Goal: folders and file systems at the same place are told apart. Method: a table with partitions, a bind mount,
-    /// two file systems at one place, and one that another was mounted over.
+    /// Goal: directories and file systems at the same path are distinguished. Method: a table with
+    /// partitions, a bind mount, two file systems at one mount point, and one that another hides.
     #[test]
     fn a_folder_is_on_the_mount_above_it() {
         let mounts = Mounts::parse(HOST);
@@ -291,8 +295,8 @@ a line that is none
         assert_eq!(["zram0", "ram12", "sda", "0:45"].map(is_memory), [true, true, false, false]);
     }
 
-    /// Goal: a path that does not exist, or lies behind a link, is located where it would be made. Method: real
-    /// folders, with the table and without.
+    /// Goal: a path that does not exist, or is behind a link, is located where it would be created.
+    /// Method: real directories, with and without the table.
     #[test]
     fn a_place_that_is_not_there_lies_where_it_would_be_made() {
         let dir = tempfile::tempdir().expect("a folder");

@@ -1,25 +1,36 @@
-//! Decides whether a new drive may be made in an empty folder, and whether the files in a folder are those of the drive
-//! that belongs there. A folder whose disk is not mounted looks like a new drive, or like an older one. A drive that is
-//! made or opened there lies on the system's disk, and the cluster gives up the drive that belongs there
-//! (INV-MEMBER-5).
+//! Decides whether a drive may be created or opened in a directory, or its disk is missing.
 //!
-//! ```text
-//! a file system mounted there ------------------------> a new drive
-//! a mount point that awaits its disk (fstab, a note) -> missing
-//! a folder of another file system:
-//!   no cluster is known
-//!     the system's ---------> missing
-//!     other drives around --> missing if the folder is there: mount points without their disks look so. An engine mounts its
-//!                             volumes before it starts a container, so that a single node there may have several folders in one
-//!     lent by a host -------> missing, for it may await its disk. A volume awaits none, nor does the only drive in a place
-//!                             for data, nor do the folders of a single node outside the places where disks are mounted
-//!     any other ------------> made
-//!   a drive belongs there --> made when that lay just so (somebody emptied it); else missing
+//! A mount point without its disk looks like a new drive, or like an older one if files were left
+//! there. A drive in it would be on the system disk, and the cluster would give up the drive that
+//! belongs there (INV-MEMBER-5).
 //!
-//! files, and no file system mounted there: of a drive, unless the place awaits its disk, or is on the file system of `/`
-//! ```
-//! `--allow-root-disk` allows all but a mount point that awaits its disk, and a folder where the last drive did not lie.
-//! A store with one directory needs no flag, and gets a warning, unless a disk is expected there.
+//! An *engine* is a container engine, such as Docker or Kubernetes. A host directory that it
+//! bind-mounts into the container is *lent*. For an empty directory, the first matching row
+//! applies:
+//!
+//! | The directory | New drive |
+//! |---|---|
+//! | has a whole file system to itself | yes |
+//! | is at or below a mount point whose disk is expected ([`expected_mounts`]) | no |
+//! | is lent to a single node that had a drive in another host directory | no |
+//! | is on the file system of `/` | no, except in the cases below |
+//! | had a drive, at a known path of its file system | only at the same path, as after a wipe |
+//! | had a drive, at an unknown path | only if that file system has another drive of the node |
+//! | is lent, and there is no cluster yet | only in the cases below |
+//! | existed already among other empty drive paths, and there is no cluster yet | no |
+//! | any other | yes |
+//!
+//! A lent directory may be a mount point whose disk is missing on the host. That is ruled out for
+//! an engine's named volume, for a node's only drive in one of `HOMES`, and for a single node's
+//! directories on one file system outside `MOUNTS`. A single node may also have several
+//! directories in one volume, because an engine mounts volumes before it starts the container.
+//!
+//! A directory with files is accepted, unless a disk is expected there or it is on the file system
+//! of `/`.
+//!
+//! `--allow-root-disk` lifts every refusal but two: an empty directory where a disk is expected,
+//! and one that is not where the previous drive was. A store with only one directory needs no flag
+//! and gets a warning, unless a disk is expected there.
 
 use std::{collections::HashMap, fs, os::unix::fs::MetadataExt, path::Path};
 
@@ -33,45 +44,49 @@ use crate::{
     system::container,
 };
 
-/// Files that a container's runtime mounts from its own folder, mostly on the host's system disk.
+/// Files that an engine mounts into a container from its own directory, which is usually on the
+/// host's system disk.
 const LENT: [&str; 3] = ["/etc/hosts", "/etc/hostname", "/etc/resolv.conf"];
 
-/// Folders of a host where people keep data. Compose files lie there, with `./data`. Somebody who gives a node several
-/// drives means disks, also here.
+/// Host directories in which people keep data, for example a Compose file's `./data`. A cluster
+/// node with several drives is expected to have disks even there.
 const HOMES: [&str; 4] = ["/home", "/root", "/opt", "/var/lib"];
 
-/// Folders of a host where disks are mounted. A folder of this name on the host's own file system awaits its disk.
+/// Host directories in which disks are mounted. A lent directory whose path within its file system
+/// starts like this is a mount point without its disk.
 const MOUNTS: [&str; 3] = ["/mnt", "/media", "/run/media"];
 
-/// Volumes that Kubernetes deletes with their pod have this in their paths.
+/// Part of the path of every `emptyDir` volume, which Kubernetes deletes with its pod.
 const PASSING: &str = "kubernetes.io~empty-dir";
 
-/// A folder that is there when systemd is the first process, as sd_booted(3) looks for it.
+/// A directory that exists if systemd is the init process, as sd_booted(3) checks.
 const SYSTEMD: &str = "/run/systemd/system";
 
-/// What the settings say of the folders of drives.
+/// The settings that apply to the directories of drives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct FolderRules {
-    /// Whether an operator allows drives on the system's file system.
+    /// Whether drives may be on the system's file system (`--allow-root-disk`).
     pub allows_system: bool,
     /// Whether the node is the whole cluster.
     pub is_single: bool,
-    /// Whether empty folders in a drive's root ask for buckets ([`crate::drives::bucket_folders`]).
+    /// Whether empty directories in a drive's root request buckets
+    /// ([`crate::drives::bucket_folders`]).
     pub takes_buckets: bool,
 }
 
-/// What is known of the drive that belongs in an empty folder.
+/// What is known about the drive that belongs in an empty directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PreviousDrive {
-    /// No cluster is known. One would be formed.
+    /// The node has no cluster yet, and would form a new one.
     NoCluster,
-    /// No cluster is known, and neither was the folder: this node makes it. A mount point is there without its disk.
+    /// As `NoCluster`, and the directory did not exist, so this node creates it. It cannot be a
+    /// mount point, which exists even without its disk.
     NoFolder,
-    /// The cluster has a drive for the folder, and nobody remembers where it was.
+    /// The cluster has a drive for the directory, but its last location is unknown.
     Unknown,
     /// The drive was at this path of its file system ([`FolderLocation::within`]).
     LayAt(String),
-    /// A person ordered a new drive, so that the location of the last one does not matter.
+    /// An operator asked for a new drive, so the location of the previous one does not matter.
     Ordered,
 }
 
@@ -80,7 +95,8 @@ impl PreviousDrive {
         !matches!(self, Self::NoCluster | Self::NoFolder)
     }
 
-    /// That of a folder among `paths` while no cluster is known.
+    /// The value for one of `paths` while no cluster is known. It is `NoFolder` only if the nearest
+    /// existing ancestor of `path` also contains another of `paths`.
     #[must_use]
     pub fn of_new(path: &str, paths: &[String]) -> Self {
         let own = Path::new(path).ancestors().find(|above| above.exists());
@@ -91,31 +107,34 @@ impl PreviousDrive {
     }
 }
 
-/// The file systems of the machine or container that hold its system.
+/// The kind of machine or container that this process runs in, and the file systems of its system.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct SystemDisks {
-    /// The file system of `/`.
+    /// The device number of the file system of `/`.
     pub root: Option<u64>,
-    /// File systems that the system itself is on.
+    /// The device numbers of the system's file systems: those of `/` and of the [`LENT`] files.
     pub system: Vec<u64>,
-    /// Whether it is a container, or looks like one: the system of a machine may have been made from an image of one.
+    /// Whether the system looks like a container. So does a machine that was built from a container
+    /// image.
     pub is_container: bool,
     /// Whether it is a Kubernetes pod.
     pub is_pod: bool,
-    /// Whether systemd runs it. Then its root stays and disks are mounted within, as on a machine, whatever else it is.
+    /// Whether systemd is the init process. The system then counts as a machine even if it looks
+    /// like a container, because its root persists and disks are mounted inside it.
     pub has_systemd: bool,
-    /// What the settings say.
+    /// The settings for drive directories.
     pub rules: FolderRules,
 }
 
 impl SystemDisks {
-    /// Whether an engine made the container, with all that is mounted there. It lends files of its host.
+    /// Whether an engine created this container and all its mounts. Outside a pod, the [`LENT`]
+    /// files show that.
     fn has_engine(&self) -> bool {
         let is_lent = self.system.iter().any(|device| Some(*device) != self.root);
         !self.has_systemd && (self.is_pod || (self.is_container && is_lent))
     }
 
-    /// Looks at this machine.
+    /// Inspects this machine.
     #[must_use]
     pub fn look(rules: FolderRules) -> Self {
         let device = |path: &&str| fs::metadata(path).map(|found| found.dev()).ok();
@@ -131,56 +150,58 @@ impl SystemDisks {
     }
 }
 
-/// A folder that is to hold a drive.
+/// The facts about one directory that is meant to hold a drive.
 #[derive(Clone, Debug)]
 pub(crate) struct DrivePath<'a> {
-    /// As the volumes name it.
+    /// The path in the volumes.
     pub path: &'a str,
-    /// Where the folder is.
+    /// The mount and disk that it is on.
     pub ground: &'a FolderLocation,
     /// Whether it holds files of a drive.
     pub has_files: bool,
-    /// The mount point above it that waits for a disk.
+    /// The mount point at or above it whose disk is expected but not mounted.
     pub awaited: Option<ExpectedMount>,
-    /// What is known of the drive that belongs here.
+    /// What is known about the drive that belongs here.
     pub past: PreviousDrive,
-    /// Whether drives of this node are in other folders of the same file system.
+    /// Whether another of this node's directories on the same file system holds files of a drive.
     pub has_neighbour: bool,
-    /// Whether other drives of this node belong in the same file system, or on disks that are mounted within.
+    /// Whether another of this node's directories is on the same file system, or on a disk that is
+    /// mounted inside it.
     pub has_others_around: bool,
     /// Whether the node has no other drive.
     pub is_alone: bool,
-    /// Whether all drives of the node are on the same file system, so that they are no disks.
+    /// Whether all directories of the node are on one file system, and so are not separate disks.
     pub is_together: bool,
-    /// What the host lent this container for the folder when a drive served there last, if that was another folder.
+    /// The host directory that was mounted here when a drive last served, if a different one is
+    /// mounted now.
     pub was_lent: Option<String>,
-    /// Why this user cannot make a drive there.
+    /// Why this user cannot create a drive there.
     pub obstacle: Option<FatalError>,
 }
 
-/// Why no new drive is made in an empty folder.
+/// Why no drive may be created or opened in a directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Objection {
-    /// Its disk is not mounted, as fstab or a note says.
+    /// Its disk is not mounted, according to fstab or a mount marker.
     ExpectedMount(ExpectedMount),
-    /// The drive that belongs there was at another path of its file system.
+    /// The drive that belongs there was at a different or unknown path of its file system.
     Elsewhere,
     /// It is on the system's file system.
     System,
-    /// Other drives belong around it, as if none had its disk.
+    /// Other drives' directories are around it on its file system, as when no disk is mounted.
     Shared,
-    /// It is a folder of the host.
+    /// It is a host directory that is bind-mounted into the container.
     Lent,
-    /// The host lent this container another folder before, with a drive.
+    /// The container had a drive here, in a different host directory.
     Exchanged,
-    /// It is in the container's own layer.
+    /// It is in the container's writable layer.
     Passing,
-    /// This user may not write there.
+    /// This user cannot write there.
     Closed(FatalError),
 }
 
 impl DrivePath<'_> {
-    /// Why no drive may be made or opened here without an order.
+    /// Why no drive may be created or opened here without an operator's command.
     #[must_use]
     pub fn missing(&self, machine: &SystemDisks) -> Option<MissingDisk> {
         let why = self.objection(machine).filter(|why| !self.is_tolerated(why, machine))?;
@@ -189,7 +210,7 @@ impl DrivePath<'_> {
             && machine.is_container;
         let is_closed = matches!(why, Objection::Closed(_)) && machine.has_engine();
         let is_final = self.ground.is_own() || is_given || is_closed || machine.is_pod;
-        // The folder itself may be on the disk that is missing.
+        // The directory itself may be on the missing disk, so the mount point is checked instead.
         let empty = match &why {
             Objection::ExpectedMount(expected) => expected.point.as_path(),
             _ => Path::new(self.path),
@@ -199,7 +220,8 @@ impl DrivePath<'_> {
     }
 
     /// Whether an objection is only a warning, because the directory is the whole store and nothing
-    /// suggests that it had a disk. A new container has no notes, so there the host's path counts.
+    /// suggests that it had a disk. A new container has no mount markers, so the path on the host
+    /// is checked there.
     fn is_tolerated(&self, why: &Objection, machine: &SystemDisks) -> bool {
         let within = &self.ground.within;
         let is_for_disk = self.ground.is_bound && awaits_disk(within) && !within.contains(PASSING);
@@ -224,9 +246,9 @@ impl DrivePath<'_> {
         Some(format!("{}; except for tests, use {fix}", self.tell(why, machine).cause))
     }
 
-    /// Whether a folder where no drive was may be the mount point of a disk that is missing.
+    /// Whether a directory that never had a drive may be the mount point of a missing disk.
     fn may_await(&self, machine: &SystemDisks) -> bool {
-        // The disk of the host's system cannot be told from others by what a container sees.
+        // From inside a container, the host's system disk looks like any other disk.
         let is_lent = machine.is_container && self.ground.is_bound;
         let is_in_volume = machine.has_engine() && machine.rules.is_single;
         let is_point = self.has_others_around && self.past != PreviousDrive::NoFolder;
@@ -263,7 +285,8 @@ impl DrivePath<'_> {
         if self.was_lent.is_some() && !allows_system {
             return Some(Objection::Exchanged);
         }
-        // A container may keep drives beside its system's files. If the last drive was there, the next one may be.
+        // A container's drive may be on the host's system disk. If the previous drive was there,
+        // the next one may be too.
         let is_right = match &self.past {
             // Each new pod has its emptyDir at another path, and the previous one is deleted.
             PreviousDrive::LayAt(within) if within.contains(PASSING) => {
@@ -328,7 +351,7 @@ impl DrivePath<'_> {
         let has_engine = machine.has_engine();
         let fix_in_pod = machine.is_pod.then(|| self.fix_in_pod(&why));
         let is_mounted = self.ground.is_own() || self.ground.is_bound;
-        // What an engine mounts stands in no fstab.
+        // An engine's mounts are not in fstab.
         let unplanned = if has_engine { "" } else { " (/etc/fstab has no entry for it)" };
         let (what, mut cure) = match why {
             Objection::Closed(failure) if is_mounted => return failure,
@@ -391,7 +414,8 @@ impl DrivePath<'_> {
     }
 }
 
-/// Cause and cure for a mount point without its disk; `unplanned` is said where fstab has no line for it.
+/// The cause and the fix for a mount point without its disk. `unplanned` is added to the cause if
+/// fstab has no entry for it.
 fn tell_expected(expected: &ExpectedMount, unplanned: &str) -> (String, String) {
     let ExpectedMount { point, line, note } = expected;
     let point = point.display();
@@ -407,13 +431,13 @@ fn tell_expected(expected: &ExpectedMount, unplanned: &str) -> (String, String) 
     (format!("nothing is mounted at {point}{place}{was}"), cure)
 }
 
-/// Whether a folder of the host is where disks are mounted, or is deleted with its pod.
+/// Whether a host directory is in one of [`MOUNTS`], or is deleted with its pod.
 fn awaits_disk(within: &str) -> bool {
     let is_mount = MOUNTS.iter().any(|mounts| Path::new(within).starts_with(mounts));
     is_mount || within.contains(PASSING)
 }
 
-/// Whether a folder of the host is, or is in, a volume that the container's engine made: `volumes/NAME/_data`.
+/// Whether a host directory is, or is in, a named volume of the engine: `volumes/NAME/_data`.
 fn is_volume(within: &str) -> bool {
     let is_top = |path: &Path| {
         let above = path.parent().and_then(Path::parent);
@@ -422,7 +446,7 @@ fn is_volume(within: &str) -> bool {
     Path::new(within).ancestors().any(is_top)
 }
 
-/// Whether a folder of the host is in one of [`HOMES`].
+/// Whether a host directory is in one of [`HOMES`].
 fn is_home(within: &str) -> bool {
     !within.contains(PASSING) && HOMES.iter().any(|home| Path::new(within).starts_with(home))
 }
@@ -431,17 +455,19 @@ fn allowed(cure: &str) -> String {
     format!("{cure}, or allow it for development and tests with --allow-root-disk")
 }
 
-/// Why no drive may be in a folder.
+/// Why no drive may be created or opened in a directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MissingDisk {
-    /// Cause and cure, without the path.
+    /// The cause and the fix, without the directory's path.
     pub why: FatalError,
-    /// Whether the disk may still be mounted while the machine starts. Otherwise a person has to act.
+    /// Whether the disk may still be mounted while the machine boots. Otherwise an operator has to
+    /// act.
     pub may_come: bool,
 }
 
-/// The folders among `paths` whose disks are missing, and why. `past` says what is known of the drive of an empty
-/// folder, `has_files` which folders are not empty. Reads file systems, and may block.
+/// The directories among `paths` whose disks are missing, with the reasons. `past` returns what is
+/// known about a directory's previous drive, and `has_files` whether it is not empty. Reads file
+/// systems, and may block.
 #[must_use]
 #[expect(clippy::redundant_closure_for_method_calls, reason = "the method has a fixed lifetime")]
 pub fn missing(
@@ -484,7 +510,8 @@ fn check_each<T>(
         let is_beside = |at: &FolderLocation| at.device == ground.device && !at.is_own();
         let has_neighbour = others().any(|(other, at)| is_beside(at) && has_files(other));
         let has_files = has_files(path);
-        // The layer of a container stays when it starts again, and has the notes of its drives.
+        // A container's writable layer survives a restart, and holds the mount markers of its
+        // drives.
         let has_notes = machine.is_container && rules.is_single && !past.is_there();
         let place = DrivePath {
             path,
@@ -505,15 +532,15 @@ fn check_each<T>(
     grounds.iter().filter_map(one).collect()
 }
 
-/// Whether only a note tells that a disk is missing at a mount point: fstab has no line for it, and no engine mounts it
-/// before this container starts.
+/// Whether only a mount marker can reveal a missing disk at `point`: fstab has no entry for it, and
+/// no engine mounts it before this container starts.
 #[must_use]
 pub(crate) fn needs_note(point: &Path) -> bool {
     let is_planned = expected_mounts::planned().iter().any(|it| Path::new(&it.point) == point);
     !is_planned && !SystemDisks::look(FolderRules::default()).has_engine()
 }
 
-/// Whether a folder is, or would be, on the file system of `/`.
+/// Whether a directory is, or would be, on the file system of `/`.
 #[must_use]
 pub(crate) fn is_on_root(path: &Path) -> bool {
     let device = |path: &Path| fs::metadata(path).map(|found| found.dev()).ok();
@@ -521,7 +548,8 @@ pub(crate) fn is_on_root(path: &Path) -> bool {
     nearest.is_some() && nearest == device(Path::new("/"))
 }
 
-/// Refuses two names of one folder. They would be formatted as two drives, and one device would hold a shard of each.
+/// Refuses two paths to the same directory. They would be formatted as two drives, and one device
+/// would hold the shards of both.
 ///
 /// # Errors
 /// [`FatalError`] that names both.

@@ -1,5 +1,7 @@
-//! Finds out why this process cannot read or write a drive's folder, and how to allow it. An unreadable folder may be
-//! full of data, so that every cure changes only owners, modes and mounts.
+//! Finds out why this process cannot read or write a drive's directory, and how to fix that.
+//!
+//! An unreadable directory may be full of data, so the suggested fixes change only owners, modes
+//! and mounts.
 
 use std::{
     fs,
@@ -17,7 +19,7 @@ use rustix::{
 
 use crate::{drives::file_names::is_ours, failure::FatalError, system::container};
 
-/// Folders that systemd hides from services, and the setting that hides them.
+/// The directories that systemd can restrict for a service, each with the setting that does it.
 const HIDDEN: [(&str, &str); 9] = [
     ("/home", "ProtectHome"),
     ("/root", "ProtectHome"),
@@ -33,7 +35,7 @@ const HIDDEN: [(&str, &str); 9] = [
 /// The obstacle to reading or writing a path.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Obstacle {
-    /// This user may not pass a folder above.
+    /// This user cannot traverse this parent directory.
     Hidden(PathBuf),
     /// It belongs to another user.
     Owner(u32),
@@ -41,22 +43,22 @@ enum Obstacle {
     Mode,
     /// Its file system is read-only.
     ReadOnly,
-    /// The folder is missing, and this user may not make it.
+    /// The directory does not exist, and this user cannot create it.
     Absent,
 }
 
-/// Why this process cannot read and write the folder or the files in it.
+/// Why this process cannot read and write the directory or the drive's files in it.
 #[must_use]
 pub(crate) fn to_using(path: &str) -> Option<FatalError> {
     let folder = Path::new(path);
-    // `lost+found` and its like belong to root for good.
+    // Only a drive's own files are checked, because `lost+found` and the like stay root's.
     let inside = fs::read_dir(folder).into_iter().flatten().flatten();
     let mut ours = inside.filter(|entry| is_ours(&entry.file_name().to_string_lossy()));
     let obstacle = to(folder).or_else(|| ours.find_map(|entry| to(&entry.path())));
     obstacle.map(|obstacle| tell_here(folder, &obstacle))
 }
 
-/// Why this process cannot make files in the folder, or the folder itself.
+/// Why this process cannot create the directory, or files in it.
 #[must_use]
 pub(crate) fn to_writing(path: &str) -> Option<FatalError> {
     let folder = Path::new(path);
@@ -82,7 +84,7 @@ fn to(path: &Path) -> Option<Obstacle> {
             };
             return path.ancestors().find(is_closed).map(|above| Obstacle::Hidden(above.into()));
         }
-        // A missing file or a failing device is no question of permissions.
+        // A missing file or a failing device is not a permission problem.
         Err(_) => return None,
     };
     let all = Access::READ_OK | Access::WRITE_OK;
@@ -115,7 +117,7 @@ fn tell_here(folder: &Path, obstacle: &Obstacle) -> FatalError {
     FatalError::new(cause, cure)
 }
 
-/// Cause and cure, without the path.
+/// The cause and the fix. The caller adds the drive's path to the cause.
 fn tell(folder: &Path, obstacle: &Obstacle, (user, group): (u32, u32)) -> FatalError {
     let path = folder.display();
     let users = SystemUsers::gather(&Computer::here());
@@ -155,8 +157,8 @@ fn tell(folder: &Path, obstacle: &Obstacle, (user, group): (u32, u32)) -> FatalE
     FatalError::new(cause, cure)
 }
 
-/// The setting that hides a path from services of systemd; `None` when this process is no service, or the path is not
-/// hidden.
+/// A hint about the systemd setting that restricts access to `path`; `None` if no setting does, or
+/// this process is not a systemd service.
 #[must_use]
 pub(crate) fn hidden_from_services(path: &Path) -> Option<String> {
     std::env::var_os("INVOCATION_ID").and_then(|_| setting_that_hides(path))
@@ -174,8 +176,8 @@ fn setting_that_hides(path: &Path) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// Goal: no message proposes to empty an unreadable folder, and each cure is enough. Method: the message of every
-    /// obstacle.
+    /// Goal: no message proposes to empty an unreadable directory, and each fix is sufficient.
+    /// Method: the message of every obstacle.
     #[test]
     fn cures_leave_data_alone() {
         let message = |obstacle| tell(Path::new("/mnt/d1"), &obstacle, (8, 9)).to_string();
@@ -200,7 +202,8 @@ mod tests {
         assert_eq!(setting_that_hides(Path::new("/homes/d1")), None);
     }
 
-    /// Goal: folders of this user have no obstacles. Method: one with a file, and one that is missing.
+    /// Goal: this user's own directories have no obstacles. Method: one with a file, and one that
+    /// is missing.
     #[test]
     fn own_folders_have_no_obstacles() {
         let dir = tempfile::tempdir().expect("a folder");

@@ -1,22 +1,22 @@
-//! Keeps the engine's record of versions that cannot be restored on every drive of the node, in the file `quarantine`
-//! of each drive's folder. So a restart does not lose since when they are short of shards.
+//! Stores the engine's quarantine list in the file `quarantine` on every drive of this node, so
+//! that a restart does not lose the time since which each version has had too few shards.
 
 use holdfast_drive::device::read_file;
 use holdfast_types::view::QuarantineRow;
 
 use crate::drives::{file_names::QUARANTINE, folders::Folders};
 
-/// The most bytes of the file: a thousand rows with the longest keys and reasons.
+/// The size limit of the file: a thousand rows with the longest keys and reasons.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// The rows of all folders' files. The engine tries these versions again, and drops those that are whole or gone by
-/// now. Blocks.
+/// The rows in the files of all drives. The engine retries these versions, and drops those that
+/// have been restored or deleted. Blocks.
 #[must_use]
 pub fn load(folders: &Folders) -> Vec<QuarantineRow> {
     let read = |path: &String| {
         let disk = folders.storage().open(path).ok()?;
         let bytes = read_file(&*disk, QUARANTINE, FILE_BYTES_MAX).ok()?;
-        // A damaged file is ignored, for other drives have it, too.
+        // A corrupt file is ignored, because other drives have copies.
         serde_json::from_slice::<Vec<QuarantineRow>>(&bytes).ok()
     };
     folders.paths().iter().filter_map(read).flatten().collect()
@@ -25,7 +25,7 @@ pub fn load(folders: &Folders) -> Vec<QuarantineRow> {
 /// Writes the rows to every drive of this node. Blocks.
 ///
 /// # Errors
-/// When no drive could keep it.
+/// When the write failed on every drive.
 pub fn keep(folders: &Folders, rows: &[QuarantineRow]) -> Result<(), String> {
     let bytes = serde_json::to_vec(rows).map_err(|error| error.to_string())?;
     match folders.keep(QUARANTINE, &bytes) {

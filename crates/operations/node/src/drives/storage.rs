@@ -47,7 +47,7 @@ pub trait Storage: Send + Sync {
     fn set_aside(&self, path: &str) -> Result<(), String>;
 
     /// Checks the directories when a node starts. A node without a drive also creates the missing
-    /// ones. Returns those that did not exist.
+    /// ones. Returns those that count as [`PreviousDrive::NoFolder`].
     ///
     /// # Errors
     /// [`FatalError`] when the node cannot start on these directories.

@@ -1,7 +1,8 @@
 //! The file `manifest/progress` (docs/internals/format/identity.md).
 //!
-//! It is overwritten in place, which takes one flush. Each line has a checksum and stays true, so
-//! a torn write or the rest of a longer version cannot cause a false alarm.
+//! The file is overwritten in place, which takes one flush. Each line has a checksum and states a
+//! fact that stays true. A torn write, or lines left over from a longer version of the file,
+//! therefore cannot make a drive look stale.
 
 use holdfast_drive::{
     DriveProgress, Identity,
@@ -20,7 +21,7 @@ const PATH: &str = "manifest/progress";
 /// Enough for 100,000 drives.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// The file of a drive, during one opening of that drive.
+/// The state of one drive's file during one opening of that drive.
 #[derive(Default)]
 pub(super) struct ProgressFile {
     /// The ledger's version that was saved last.

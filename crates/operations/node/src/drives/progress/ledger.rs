@@ -1,7 +1,7 @@
-//! A node's records of the progress of drives, and the rules that find a stale drive. No I/O.
+//! A node's records of the progress of drives, and the rules that detect a stale drive. No I/O.
 //!
-//! A stale drive that writes on overtakes any number. The test is therefore whether a mark is part
-//! of the drive's own past, and not whether the drive is ahead of it.
+//! A stale drive that keeps writing eventually passes any batch number. The test is therefore
+//! whether a mark is part of the drive's own history, and not whether the drive is ahead of it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,14 +18,15 @@ const ENDS_MAX: usize = 16;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Mark {
     pub progress: DriveProgress,
-    /// Distinguishes the mark from one with the same numbers after a rollback. It does not fall
+    /// Distinguishes the mark from one with the same numbers after a rollback. It never decreases
     /// within an opening.
     pub wall_micros: u64,
 }
 
-/// A fact that outlasts the process.
+/// One line of the progress file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum ProgressRecord {
+    /// The newest mark that the drive's own node has sent.
     Mark(DriveId, Mark),
     /// The last batch of an opening, as the next opening found it.
     End(DriveId, DriveProgress),
@@ -33,6 +34,7 @@ pub(super) enum ProgressRecord {
     First(DriveId, Mark),
 }
 
+/// The progress records of all drives that this node has heard of.
 #[derive(Default)]
 pub(super) struct MarkLedger {
     drives: BTreeMap<DriveId, DriveRecords>,
@@ -149,7 +151,7 @@ impl MarkLedger {
         heard.is_some_and(|mark| mark.progress.open_count > open_count)
     }
 
-    /// The drives that serve although they are stale, with their open counts.
+    /// The drives that are stale but still serve, with their open counts.
     pub fn stale(&self) -> impl Iterator<Item = (DriveId, u64)> {
         let stale = self.drives.iter().filter(|(_, records)| records.is_stale());
         stale.filter_map(|(drive, records)| Some((*drive, records.stale_at?)))
@@ -215,12 +217,15 @@ impl DriveRecords {
         }
     }
 
-    /// Whether an opening that led to `open_count` began after `mark`, or ended before it.
+    /// Whether the earlier openings show that the drive lacks `mark`: the opening with the mark's
+    /// count ended before the mark's batch, or published its first mark after the mark's time.
+    /// `open_count` is that of the current opening.
     fn lacked(&self, mark: Mark, open_count: u64) -> bool {
         let progress = mark.progress;
         let first = self.firsts.get(&progress.open_count);
         let began_after = first.is_some_and(|first| mark.wall_micros < first.wall_micros);
-        // An operator may have accepted the loss at a count that is skipped or unknown.
+        // A skipped or unknown count since the mark proves nothing, because an operator may have
+        // accepted the loss there.
         let end_of =
             |count| self.ends.get(&count).filter(|batch| **batch != DriveProgress::SKIPPED);
         (progress.open_count..open_count).all(|count| end_of(count).is_some())
@@ -229,6 +234,7 @@ impl DriveRecords {
 }
 
 impl OpenDrive {
+    /// A mark from before the oldest remembered one counts as published if the list is full.
     fn has_published(&self, mark: Mark) -> bool {
         match self.published.binary_search(&mark) {
             Ok(_) => true,

@@ -1,8 +1,10 @@
-//! Notices drives that went back in time (INV-MEMBER-3; "Stale drives" in
-//! docs/internals/protocol.md).
+//! Detects *stale* drives, which were rolled back to a copy or snapshot (INV-MEMBER-3; "Stale
+//! drives" in docs/internals/protocol.md).
 //!
-//! Every few seconds a node publishes a mark for each of its drives that has written something.
-//! All nodes store the marks, and return them to that node whenever they connect to it.
+//! Every few seconds a node publishes a progress mark for each of its drives that has written
+//! something. All nodes store the marks, and send them back whenever they connect to that node. The
+//! node closes a drive whose own history lacks one of them. An *opening* is one incarnation of a
+//! drive, identified by its open count.
 
 mod file;
 mod ledger;
@@ -46,7 +48,7 @@ const ROUND_WAIT: Duration = Duration::from_millis(500);
 /// drive that its layout does not have yet.
 const RESEND_ROUNDS: u32 = 30;
 
-/// The status of a drive that is closed because it went back in time.
+/// The status of a drive that is closed because it is stale.
 pub(crate) const WENT_BACK: &str =
     "its data is older than the other drives expect; was it restored from a copy or snapshot?";
 
@@ -110,7 +112,8 @@ impl ProgressWatch {
         workers.start_after_pause(ProgressPublisher { watch: self.clone(), peers, rounds: 0 });
     }
 
-    /// Checks each drive that is opened, because a mark may have arrived meanwhile. Never returns.
+    /// Checks each drive as soon as it is open, because a mark may have arrived while it was being
+    /// opened. Never returns.
     async fn check_openings(&self) {
         while let Some(drives) = self.drives.get() {
             let changed = drives.changed();
@@ -166,15 +169,15 @@ impl ProgressWatch {
     }
 
     /// Changes the ledger, and closes the drives that turn out to be stale. The lock is held until
-    /// then, so that a concurrent caller does not return earlier.
+    /// they are closed, so that a concurrent caller cannot return while one still serves.
     fn update<T>(&self, change: impl FnOnce(&mut MarkLedger) -> T) -> T {
         let mut ledger = self.ledger.lock();
         let Some(drives) = self.drives.get() else { return change(&mut ledger) };
         ledger.observe(&drives.progress());
         let result = change(&mut ledger);
         for (drive, open_count) in ledger.stale() {
-            // It may have overtaken the mark, so only an open count that it lacks keeps it closed
-            // after a restart. If a later opening is known, the drive lacks that one already.
+            // The drive may have written past the mark, so only a higher stored open count keeps it
+            // closed after a restart. If a later opening is known, there is such a count already.
             if !ledger.has_opening_after(drive, open_count) {
                 let last = self.incarnations.of(drive);
                 self.incarnations.learn([(drive, Incarnation { count: open_count + 1, ..last })]);
@@ -201,7 +204,7 @@ impl Worker for ProgressPublisher {
         ROUND_PAUSE
     }
 
-    /// Never ends the pause.
+    /// Checks newly opened drives during the pause, and never ends the pause early.
     async fn wait_for_trigger(&mut self) {
         self.watch.check_openings().await;
     }
