@@ -1,8 +1,8 @@
 //! Lets a node change its address. Its drives show which of the layout's nodes it is.
 //!
-//! A node with drives enters its own address. The others learn it from the layout on its drives,
-//! which they read through the addresses in their volumes, or from the layout register. A node with
-//! empty disks has no layout, so the others enter its address.
+//! A node with drives writes its new address into the layout itself. The other nodes read it from
+//! the layout register, or from the layout on that node's drives, which they reach at the address
+//! in their volumes. A node with empty disks has no layout, so the other nodes write its address.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -24,11 +24,12 @@ use crate::{
     failure::FatalError,
 };
 
-/// The layout with this node at the address that its volumes give it. `named` are all nodes of the
-/// volumes, and `own` is the survey of this one.
+/// Returns the layout with this node at the address that its volumes give it. `named` has the URLs
+/// of all nodes in the volumes, and `own` is the survey of this node.
 ///
 /// # Errors
-/// [`FatalError`] when the node has moved and must not.
+/// [`FatalError`] when the node has moved, and the cluster level is too low for that or a node with
+/// the same drives still runs at the old address.
 #[dyn_async]
 pub async fn enter_own(
     document: LayoutDocument,
@@ -45,7 +46,7 @@ pub async fn enter_own(
         FatalError::new(format!("cannot move this node from {old} to {new}: {cause}"), cure)
             .in_setting("HOLDFAST_VOLUMES")
     };
-    // A single node has no peers that could be older, or have a copy of its drives.
+    // A single node has no peers that could run an older release or have a copy of its drives.
     if layout.nodes.len() > 1 {
         startup.level.read_drives(startup.folders.paths().to_vec(), layout.cluster).await;
         if startup.level.level.get() < ClusterLevel::POOLS {
@@ -54,7 +55,7 @@ pub async fn enter_own(
                 "start all nodes at their old addresses, and run `adminctl level raise` first",
             ));
         }
-        // A machine with several addresses responds at the old one, too, with its new name.
+        // If this machine also has the old address, this node itself responds, under its new URL.
         let there = StartupNode::Peer(peers.probe(old)).inventory().await;
         let has_copy = |folder: &SurveyedFolder| {
             drive_of(folder, layout).is_some_and(|drive| own_drives(layout, own).contains(&drive))
@@ -70,8 +71,8 @@ pub async fn enter_own(
     Ok(LayoutDocument::of(layout.with_address(node, new)?))
 }
 
-/// The layout in which the volumes' unknown nodes replace those that the volumes no longer name.
-/// `None` unless all the new nodes have only empty disks, and none of the old ones responds.
+/// Returns the layout in which new nodes in the volumes replace those that the volumes omit. `None`
+/// unless all the new nodes have only empty disks, and none of the old ones responds.
 pub(crate) async fn enter_empty_nodes(
     layout: &Layout,
     volumes: &[PoolSpec],
@@ -98,8 +99,8 @@ pub(crate) async fn enter_empty_nodes(
     })
 }
 
-/// Pairs the nodes that the volumes no longer name with the volumes' unknown hosts, in order.
-/// `None` unless the volumes differ from the layout only in these addresses.
+/// Pairs, in order, the layout's nodes that the volumes omit with the volumes' hosts that the
+/// layout lacks. `None` unless the volumes differ from the layout only in these addresses.
 fn find_replacements<'a>(
     layout: &Layout,
     volumes: &'a [PoolSpec],
@@ -123,7 +124,7 @@ fn find_replacements<'a>(
     has_same_shape.then(|| vacated.into_keys().zip(unknown).collect())
 }
 
-/// The node that this one was: the volumes no longer name it, and most of its drives are here.
+/// This node's entry under its old address: the volumes omit it, and most of its drives are here.
 fn moved_node(layout: &Layout, named: &[String], own: &NodeSurvey) -> Option<NodeIndex> {
     // Volumes without hosts say nothing about the address.
     if named.is_empty() || layout.node(&own.url).is_some() {

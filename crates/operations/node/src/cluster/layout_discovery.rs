@@ -1,4 +1,8 @@
-//! Finds the cluster's layout: surveys the nodes, forms a new cluster once, and waits for nodes that are missing.
+//! Finds the cluster's layout at startup: surveys the nodes, waits for missing ones, and formats a
+//! new cluster if there is none. [`crate::cluster::bootstrap`] makes the decisions.
+//!
+//! [`LocalStartup`] handles the surveys and other startup calls that reach this node, and
+//! [`StartupNode`] sends them to any node.
 
 use std::{
     collections::HashMap,
@@ -40,16 +44,16 @@ use crate::{
     system::sizing::DriveSizes,
 };
 
-/// The nodes are surveyed again after this time while something is missing.
+/// The pause between two surveys while the node waits.
 const LOOK_AGAIN: Duration = Duration::from_millis(300);
 
-/// The pause is longer while only an operator can help, which may take days.
+/// An additional pause while only an operator can help, which may take days.
 const CALL_AGAIN: Duration = Duration::from_millis(700);
 
-/// The log says this often what the node waits for.
+/// How often the node logs what it is waiting for.
 pub(crate) const REPORT_MICROS: u64 = 10_000_000;
 
-/// A survey of one node takes this long at most.
+/// The time limit for the survey of one node.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the JSON documents of one of this node's reports, or why there are none.
@@ -57,13 +61,13 @@ pub type Reporter = Box<dyn Fn(&NodeQuestion) -> Result<ReportParts, String> + S
 
 type ReportParts = BoxStream<'static, Result<Bytes, String>>;
 
-/// This node's drives as its peers see them before there is a layout.
+/// Handles the calls to this node that need no open drive, and so work before there is a layout.
 pub struct LocalStartup {
     /// The node's URL.
     pub url: String,
     /// The volume arguments that it was started with.
     pub arguments: Vec<String>,
-    /// Its drives' folders.
+    /// The directories of its drives.
     pub folders: Arc<Folders>,
     /// The incarnations of all drives.
     pub incarnations: Arc<Incarnations>,
@@ -75,12 +79,12 @@ pub struct LocalStartup {
     pub level: NodeLevel,
     /// Records an admin request that another node has received. Returns whether to refuse it.
     pub witness: Box<dyn Fn(&str) -> bool + Send + Sync>,
-    /// What operators want to know of this node, once it serves.
+    /// Produces this node's reports. It is set once the node serves.
     pub reports: OnceLock<Reporter>,
 }
 
 impl LocalStartup {
-    /// Answers operators' questions from now on. This happens once.
+    /// Starts to serve reports. Panics if it is called twice.
     pub fn report_by(&self, reports: Reporter) {
         assert!(self.reports.set(reports).is_ok(), "a node has one source of reports");
     }
@@ -99,7 +103,7 @@ impl LocalStartup {
     }
 }
 
-/// The index of this node in a layout. The only node of a layout has index 0 by any name.
+/// The index of this node in a layout. The only node of a layout has index 0, whatever its URL.
 ///
 /// # Errors
 /// [`FatalError`] when the layout has no such node.
@@ -201,8 +205,8 @@ impl Startup for LocalStartup {
     }
 }
 
-/// The folders as messages. A document that several drives carry is sent once; an empty one stands for the one before
-/// it.
+/// Encodes a survey. A layout that equals the previous one is sent as empty bytes, so that the
+/// usual survey contains it only once.
 fn to_wire(drives: &[SurveyedFolder]) -> Vec<v1::SurveyedDrive> {
     let mut last = Bytes::new();
     let mut carried = |document: &LayoutDocument| {
@@ -245,7 +249,8 @@ fn to_wire(drives: &[SurveyedFolder]) -> Vec<v1::SurveyedDrive> {
     drives.iter().map(one).collect()
 }
 
-/// The inverse of [`to_wire`]. A malformed message reads as an unusable folder.
+/// The inverse of [`to_wire`]. A malformed entry becomes an unusable directory, as do missing
+/// directories and remains.
 fn from_wire(drives: Vec<v1::SurveyedDrive>) -> Vec<SurveyedFolder> {
     let mut last: Option<LayoutDocument> = None;
     let mut found = |message: &v1::SurveyedDrive| -> Result<FolderContents, String> {
@@ -282,7 +287,7 @@ fn from_wire(drives: Vec<v1::SurveyedDrive>) -> Vec<SurveyedFolder> {
 
 /// Everything that a node reports about its directories.
 pub(crate) struct NodeInventory {
-    /// The URL that it has for itself.
+    /// The URL by which the node knows itself.
     pub url: String,
     /// The contents of its directories.
     pub folders: Vec<SurveyedFolder>,
@@ -292,17 +297,17 @@ pub(crate) struct NodeInventory {
     pub arguments: Vec<String>,
 }
 
-/// One node of the cluster as this process reaches it.
+/// The target of a startup call: this process or a peer.
 #[derive(Clone)]
 pub enum StartupNode {
     /// This process.
     Me(Arc<LocalStartup>),
-    /// Another one.
+    /// Another node.
     Peer(Arc<RemoteNode>),
 }
 
 impl StartupNode {
-    /// The contents of the node's folders, or why it does not say.
+    /// The contents of the node's directories, or why it does not respond.
     #[dyn_async]
     pub async fn survey(&self) -> NodeSurvey {
         match self {
@@ -386,9 +391,9 @@ impl StartupNode {
     }
 }
 
-/// Finds the cluster's layout, and forms a new cluster if there is none. `me` is the index of this process in
-/// `members`. `fresh` is the layout of a new cluster, or the reason why the volumes cannot form
-/// one.
+/// Finds the cluster's layout, and formats a new cluster if there is none. `me` is the index of
+/// this process in `members`. `fresh` is the layout for a new cluster, or the reason why the
+/// volumes cannot form one.
 ///
 /// # Errors
 /// [`FatalError`] when waiting does not help.
@@ -473,24 +478,26 @@ async fn form(
     }
     let cluster = document.layout.cluster;
     tracing::info!(%cluster, "{}", tell_new(&document.layout));
-    // Before any node can open a drive, so that each stores the level before it reports ready.
+    // The level is marked before any drive can open, so each node stores it before it is ready.
     if let Err(why) = levels.mark_new_cluster(cluster).await {
         tracing::warn!("the new cluster does not start at the newest level: {why}");
     }
     let done = join_all(members.iter().map(|member| member.commit(&document))).await;
     for why in done.into_iter().filter_map(Result::err) {
-        // Each node completes its own drives when it starts. This node must complete its own.
+        // A failure is not fatal, because each node completes its own drives before it opens them.
         tracing::warn!("cannot format the drives: {why}");
     }
     Ok(document)
 }
 
-/// Fails when this node's clock is wrong: most of the other nodes find it so, and the nodes that do outnumber those
-/// that agree with it, this node included. One node with a wrong clock must not keep the others from starting. Of two
-/// nodes nobody can tell which clock is wrong.
+/// Fails if this node's clock is wrong. That is the case if most peers report a clock skew, and
+/// they outnumber the nodes that agree with this clock, including this node.
+///
+/// One node with a wrong clock thus cannot keep the others from starting. In a cluster of two, the
+/// wrong clock cannot be identified, so any skew fails the check.
 ///
 /// # Errors
-/// [`FatalError`] that names one of them.
+/// [`FatalError`] that names one of the peers that report a skew.
 pub fn check_clocks<'a>(
     peers: impl IntoIterator<Item = &'a Arc<RemoteNode>>,
 ) -> Result<(), FatalError> {
@@ -517,10 +524,10 @@ const fn is_own_clock_wrong(peers: usize, agree: usize, skewed: usize) -> bool {
     2 * skewed > peers && (peers == 1 || skewed > agree + 1)
 }
 
-/// The layout for a process without drives, from any node that has it.
+/// Waits until a node has the layout, and returns it. A process without drives starts with this.
 ///
 /// # Errors
-/// [`FatalError`] when the clocks differ.
+/// [`FatalError`] when this process's clock is wrong ([`check_clocks`]).
 #[dyn_async]
 pub async fn fetch_layout(
     peers: &[Arc<RemoteNode>],
@@ -552,23 +559,25 @@ pub async fn fetch_layout(
     }
 }
 
-/// Reports what the node waits for: a new reason at once, after a moment's patience, then every 10 s.
+/// Logs what a starting node is waiting for, every 10 s. A new problem that needs an operator is
+/// logged at once.
 pub struct Reports<'a> {
     clock: &'a dyn Clock,
     next_micros: u64,
-    /// What people were last asked to do.
+    /// The last message of [`Self::calling`].
     called: String,
 }
 
 impl<'a> Reports<'a> {
-    /// The first report comes after a second, for peers that start together are not worth a line.
+    /// Delays the first message by a second, because peers that start together are not worth a log
+    /// line.
     #[must_use]
     pub fn new(clock: &'a dyn Clock) -> Self {
         let next_micros = clock.monotonic_micros() + 1_000_000;
         Self { clock, next_micros, called: String::new() }
     }
 
-    /// Reports at once something that people have to do.
+    /// Warns of a problem that needs an operator, at once if the message is new.
     pub fn calling(&mut self, why: &str) {
         let now = self.clock.monotonic_micros();
         if self.called != why || now >= self.next_micros {
@@ -578,7 +587,7 @@ impl<'a> Reports<'a> {
         }
     }
 
-    /// Reports something that is missing.
+    /// Logs what the node is waiting for, if the next message is due.
     pub fn waiting(&mut self, why: &str) {
         let now = self.clock.monotonic_micros();
         if now >= self.next_micros {
@@ -602,8 +611,8 @@ mod tests {
         LayoutDocument::of(layout)
     }
 
-    /// Goal: peers see what the node sees. Method: every kind of folder to messages and back, with
-    /// documents that repeat and that differ.
+    /// Goal: peers see what the node sees. Method: every kind of directory to messages and back,
+    /// with documents that repeat and that differ.
     #[test]
     fn surveys_survive_the_wire() {
         let (one, other) = (document(1), document(2));

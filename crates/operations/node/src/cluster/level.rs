@@ -1,5 +1,8 @@
 //! Raises the cluster level, and keeps this process up to date with it.
 //!
+//! A node's *mark* is the level that it writes to its drives, and below which it refuses peers
+//! ([`super::node_level`]). A raise has three steps:
+//!
 //! 1. Every node reports its build and its connected peers. Nothing has changed yet.
 //! 2. Every node marks its open drives and refuses older peers. There is no way back from here.
 //! 3. The level is stored in the first set, which enables its features.
@@ -93,7 +96,7 @@ impl LevelNodes {
         me.into_iter().chain(self.others.now().into_iter().map(LevelNode::Peer)).collect()
     }
 
-    /// Sets the mark of a starting node to the highest that its drives at `paths` or a peer have.
+    /// Raises the mark of a starting node to the highest one on its drives at `paths` or on a peer.
     #[dyn_async]
     pub async fn learn_mark(&self, mark: &NodeLevel, paths: &[String], cluster: ClusterId) {
         // A single node has no peers to stay compatible with.
@@ -110,7 +113,7 @@ impl LevelNodes {
         }
     }
 
-    /// Step 1.
+    /// Step 1 of a raise.
     async fn check(&self, cluster: ClusterId, level: ClusterLevel) -> Result<(), String> {
         let obstacles = self.obstacles(cluster, level).await;
         if obstacles.is_empty() {
@@ -119,7 +122,7 @@ impl LevelNodes {
         Err(format!("cannot raise the cluster level: {}", obstacles.join(". ")))
     }
 
-    /// Steps 1 and 2.
+    /// Steps 1 and 2 of a raise.
     ///
     /// # Errors
     /// A message that names every node and gateway in the way.
@@ -196,8 +199,8 @@ impl LevelKeeper {
         self.engine.membership.current_layout().cluster
     }
 
-    /// A keeper whose raise leaves out the nodes at these URLs. If one of them returns, its first
-    /// handshake marks it or refuses it (INV-LEVEL-2).
+    /// A keeper whose raise leaves out the nodes at these URLs. If one of them returns, it either
+    /// adopts the mark in its first handshake or is refused (INV-LEVEL-2).
     pub fn without(&self, urls: &[String]) -> Self {
         let mut peers = self.nodes.others.now();
         peers.retain(|peer| urls.iter().all(|url| authority_of(url) != authority_of(peer.name())));

@@ -1,7 +1,8 @@
-//! The level that this process marks its drives with, and below which it refuses peers.
+//! This node's *mark*: the cluster level that it writes to its drives' identity files, and below
+//! which it refuses peers.
 //!
-//! The mark rises before the stored cluster level does, so that no drive holds a format that the
-//! build named by its identity file would misread (INV-LEVEL-1).
+//! The mark rises before the stored cluster level does, so a drive never holds a format that is
+//! newer than the level in its identity file (INV-LEVEL-1).
 
 use std::{
     sync::{Arc, OnceLock},
@@ -21,9 +22,9 @@ const CHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// The level of this node.
 pub struct NodeLevel {
-    /// Has the drives, whose marks are read before they are open.
+    /// The directories, from which the marks are read before the drives are open.
     pub storage: Arc<dyn Storage>,
-    /// Shared with the drives and the fabric.
+    /// The mark, which is shared with the drives and the fabric.
     pub level: SharedLevel,
     /// The drives, once they are open. A drive that opens later writes the mark as it opens.
     pub drives: OnceLock<NodeHandle>,
@@ -42,7 +43,7 @@ impl NodeLevel {
     /// Raises the level, and waits until every open drive is durably marked with it.
     ///
     /// # Errors
-    /// A message that names the drives that are not.
+    /// When this build does not support `level`, or some drives are not marked in time.
     pub async fn mark(&self, level: ClusterLevel) -> Result<(), String> {
         if level > ClusterLevel::NEWEST {
             return Err(format!("its release does not support level {level}; upgrade it"));

@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 
 use crate::cluster::peers::Peers;
 
-/// The link to a node whose address can change. Every request to that node's drives passes through
-/// it, so the daemon implements it: this crate is optimised for size.
+/// The link to a node whose address can change. The daemon implements it, because every request to
+/// that node's drives passes through it and this crate is optimised for size.
 pub trait NodeLink: Node {
     /// The link to the newest address.
     fn current(&self) -> &Arc<RemoteNode>;
@@ -56,7 +56,7 @@ impl ClusterNodes {
         self.local.as_ref().map(|(index, _)| *index)
     }
 
-    /// The drives of a node, wherever it moves later.
+    /// The link to a node's drives, which stays valid if the node's address changes.
     pub fn connect(&self, index: NodeIndex, spec: &NodeSpec) -> Arc<dyn Node> {
         if let Some((_, local)) = self.local.as_ref().filter(|(me, _)| *me == index) {
             return local.clone();
@@ -83,8 +83,8 @@ impl ClusterNodes {
         self.me() == Some(node) || is_connected()
     }
 
-    /// What the process still waits for; `None` when every set has the drives that a write needs.
-    /// `sets` has the node of each drive, by set.
+    /// A message about the first set that lacks a write quorum on the connected nodes; `None` if
+    /// there is no such set. `sets` has the node of each drive, by set.
     #[must_use]
     pub fn missing(&self, sets: &[Vec<NodeIndex>]) -> Option<String> {
         let last = sets.iter().flatten().max()?;

@@ -10,7 +10,7 @@ use holdfast_types::seam::{Clock, Random};
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::watch};
 
-/// The parts that all links are made with.
+/// The settings and services that every link is created with.
 pub struct Links {
     /// The cluster secret's key.
     pub key: CallKey,
@@ -20,7 +20,7 @@ pub struct Links {
     pub clock: Arc<dyn Clock>,
     /// The source of randomness.
     pub random: Arc<dyn Random>,
-    /// The scheme by which nodes are reached now. The layout's URLs may be of another day.
+    /// The scheme that nodes use now. The URLs in the layout may have an earlier one.
     pub scheme: Scheme,
     /// The network.
     pub dialer: Arc<dyn Dialer>,
@@ -28,30 +28,30 @@ pub struct Links {
     pub read_chunk_bytes: usize,
     /// The other runtimes of this process, each of which gets its own connections.
     pub other_runtimes: Vec<Handle>,
-    /// The marks of this process, if it has drives.
+    /// This node's progress marks; `None` if it has no drives.
     pub progress: Option<Arc<dyn ProgressWitness>>,
 }
 
-/// Makes and keeps one link to each of the other nodes.
+/// Creates and keeps one link to each of the other nodes.
 pub struct Peers {
     links: Links,
     known: Mutex<BTreeMap<String, Arc<RemoteNode>>>,
 }
 
 impl Peers {
-    /// No peers yet.
+    /// Starts without any link.
     #[must_use]
     pub fn new(links: Links) -> Self {
         Self { links, known: Mutex::default() }
     }
 
-    /// The links to all nodes but the one at place `me`.
+    /// The links to all `urls` except the one at index `me`.
     pub fn others(&self, urls: &[String], me: usize) -> Vec<Arc<RemoteNode>> {
         let others = urls.iter().enumerate().filter(|(place, _)| *place != me);
         others.map(|(_, url)| self.reach(url)).collect()
     }
 
-    /// The link to the node at `url`, started when it is new.
+    /// The link to the node at `url`, which is started on first use.
     pub fn reach(&self, url: &str) -> Arc<RemoteNode> {
         let mut known = self.known.lock();
         known.entry(authority_of(url).to_owned()).or_insert_with(|| self.probe(url)).clone()

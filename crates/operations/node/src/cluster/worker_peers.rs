@@ -22,7 +22,8 @@ impl WorkerPeers for FabricWorkerPeers {
         connected.map(|peer| peer.name().to_owned()).collect()
     }
 
-    /// Older releases use the same order.
+    /// Nodes are ordered by host and port. Older releases use the same order, so it must not
+    /// change.
     fn predecessors(&self) -> Option<Vec<String>> {
         let own = authority_of(self.node.as_deref()?);
         let mut urls: Vec<_> = self.others.now().iter().map(|it| it.name().to_owned()).collect();

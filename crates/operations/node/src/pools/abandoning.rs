@@ -1,5 +1,6 @@
-//! `pool abandon`: checks that a pool or an erasure set is dead, and says what is lost with it.
-//! The engine then gives its keys to other sets.
+//! `pool abandon`: checks that a pool or an erasure set is dead, and reports what is lost with it.
+//! The engine then gives its keys to other sets. A set is *dead* if the drives that any node can
+//! reach are fewer than a read quorum.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -19,14 +20,14 @@ use crate::{
     drives::folder_contents::{FolderContents, SurveyedFolder},
 };
 
-/// A node has this long to report the drives that it reaches. It waits less for each of them.
+/// A node has this long to report the drives that it reaches. Its timeout for a drive is shorter.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The drives that at least one node reaches.
 struct LiveDrives(BTreeSet<DriveId>);
 
 impl LiveDrives {
-    /// The live drives of a set that store its data.
+    /// The number of a set's counting drives that are reachable.
     fn count(&self, set: &SetLayout) -> usize {
         let counts = |slot: &&DriveSlot| !slot.rebuilding && self.0.contains(&slot.drive);
         set.drives.iter().filter(counts).count()
@@ -38,7 +39,7 @@ impl LiveDrives {
     }
 }
 
-/// The command, as one process carries it out.
+/// One run of `pool abandon`.
 pub(super) struct AbandonCommand<'a> {
     pub manager: &'a PoolManager,
 }
@@ -110,7 +111,7 @@ impl AbandonCommand<'_> {
         let finished = self.manager.engine.lost_sets().finish_losses().await;
         announce(self.manager, &self.manager.layout()).await;
         finished.or_else(|error| match self.manager.layout().has_pending_loss() {
-            // Another node was quicker.
+            // Another node has finished it first.
             false => Ok(()),
             true => Err(refused(format!(
                 "{subject} is abandoned, but its keys cannot be used yet: {error}; the cluster \
@@ -185,8 +186,8 @@ impl AbandonCommand<'_> {
     }
 }
 
-/// The drives that a peer reaches. A peer that cannot tell, because it is starting or runs an older
-/// release, may be about to serve every drive that it has.
+/// The drives that a peer reaches. If it cannot report them, because it is starting or runs an
+/// older release, all drives in its directories count, since they may be about to serve.
 async fn drives_seen_by(peer: StartupNode) -> Vec<DriveId> {
     let (reached, survey) =
         tokio::join!(peer.report(&NodeQuestion::ServingDrives, REPORT_TIMEOUT), peer.survey());

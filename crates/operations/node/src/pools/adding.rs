@@ -1,12 +1,12 @@
 //! Adds a pool in steps that any node can repeat.
 //!
-//! ```text
-//! 1 every new directory keeps the proposal     crash: nothing is formatted; run the command again
-//! 2 the layout takes the pool as joining       crash: the upkeep goes on from here
-//! 3 its drives are formatted and opened        crash: repeated for the drives that are not
-//! 4 the pool becomes active                    crash: the upkeep goes on from here
-//! 5 a new map gives it a weight by its size
-//! ```
+//! | Step | After a crash |
+//! |---|---|
+//! | 1. Every new directory stores the proposed layout | Nothing is formatted; rerun the command |
+//! | 2. The stored layout gets the pool as joining | [`super::upkeep`] continues from here |
+//! | 3. The pool's drives are formatted and opened | Repeated for the drives that are not open |
+//! | 4. The pool becomes active | [`super::upkeep`] continues from here |
+//! | 5. A new map gives the pool a weight by its size | |
 
 use std::{collections::BTreeMap, time::Duration};
 

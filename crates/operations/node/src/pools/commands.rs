@@ -1,4 +1,4 @@
-//! Operators' commands. Each is planned on the current layout, and stores a new map.
+//! Operators' pool commands. Each is planned on the current layout, and most store a new map.
 
 use holdfast_engine_api::{ObjectStore as _, StoreError};
 use holdfast_macros::dyn_async;

@@ -63,7 +63,7 @@ pub struct PoolManager {
     pub random: Arc<dyn Random>,
     /// Runs the upkeep, and knows why its last round failed.
     pub workers: Arc<WorkerRunner>,
-    /// The newest generation of the layout that this process has had the other nodes read.
+    /// The newest layout generation that this process has told the other nodes to read.
     pub announced: AtomicU32,
 }
 
@@ -107,7 +107,7 @@ impl PoolManager {
     async fn store(&self, planned_on: &Layout, next: &Layout) -> Result<(), StoreError> {
         let change = |now: &Layout| {
             let merged = next.clone().merged(now);
-            // A write whose reply was lost is found again here.
+            // The stored layout already equals `next` if the reply to an earlier attempt was lost.
             if now.generation == planned_on.generation || is_same(now, next) {
                 return Ok(merged);
             }

@@ -1,5 +1,5 @@
-//! Checks that the cluster can do without a pool's nodes before it reports the pool as retired.
-//! Operators stop those nodes at once (INV-RETIRE-1).
+//! Checks that the cluster can do without a pool's nodes before it reports the pool as retired,
+//! because operators may stop those nodes at once (INV-RETIRE-1).
 
 use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -22,8 +22,8 @@ const KEYS_TIMEOUT: Duration = Duration::from_secs(20);
 /// A node has this long to read a new layout. One that misses it reads it in its next round.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Fails unless every node that stays and responds stores `layout` and can unwrap the key
-/// ring, and those nodes have a write quorum of every set that stays.
+/// Fails unless every remaining node that responds stores `layout` and can unwrap the key ring, and
+/// those nodes have a write quorum of every remaining set.
 pub(super) async fn check_remaining_nodes(
     manager: &PoolManager,
     layout: &Layout,
@@ -63,8 +63,8 @@ pub(super) async fn check_remaining_nodes(
     }
 }
 
-/// Has the other nodes read a layout that takes sets out of service, once for each generation.
-/// Until they have, they need those sets to create buckets and to be ready.
+/// Tells the other nodes to read a layout that takes sets out of service, once for each generation.
+/// Until they have read it, they need those sets to create buckets and to be ready.
 pub(super) async fn announce(manager: &PoolManager, layout: &Layout) {
     let removes_sets = !layout.goal_map().retiring.is_empty()
         || layout.sets().any(|set| layout.state_of(set.index) == Some(PoolState::Retired));

@@ -28,17 +28,19 @@ const ROUND: Duration = Duration::from_secs(2);
 /// Work that is costly or not urgent is done in one of this many rounds.
 const SLOW_ROUNDS: u64 = 15;
 
-/// The peers whose drives are surveyed for a newer layout in one round. Each survey reads the
-/// layout of every drive of a node, and news spreads from peer to peer.
+/// The number of peers that one round surveys for a newer layout. A few are enough, because a
+/// layout spreads from peer to peer, and each survey reads the layout on every drive of a node.
 const PEERS_SURVEYED: usize = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum PoolDuty {
     /// Keeps the links and the list of other nodes in line with the layout.
     FollowNodes,
+    /// Reads the newest layout.
     FollowLayout,
-    /// Adds a pool that only this node's volumes may have.
+    /// Adds a pool that is in this node's volumes but not in the layout.
     AddAppended,
+    /// Takes the remaining steps of pool commands, and starts a rebalance if one is needed.
     FinishCommands,
 }
 
@@ -179,7 +181,7 @@ impl PoolUpkeep {
         Ok(())
     }
 
-    /// The nodes of active pools that come before this one; `None` if it is not one.
+    /// The nodes of active pools that come before this node; `None` if it is in no active pool.
     fn predecessors(&self, layout: &Layout) -> Option<Vec<String>> {
         let me = self.manager.nodes.me()?;
         let slots = layout.active_sets().flat_map(|set| &set.drives);
@@ -230,7 +232,7 @@ impl PoolUpkeep {
         {
             return Ok(());
         }
-        // Even pools are better than one full pool, also when all end up above the usual limit.
+        // Balanced pools are better than one full pool, even if all end up above the usual limit.
         let options = CommandOptions { dry_run: false, force: true };
         let started = self.manager.reweigh(layout, &PoolChange::Rebalance, options).await;
         started.map(drop).map_err(|error| refused(format!("cannot rebalance: {error}")))

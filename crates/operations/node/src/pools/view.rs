@@ -1,4 +1,4 @@
-//! The pools and the move as operators see them.
+//! Builds the status of the pools, and of the move of objects between them, for operators.
 
 use std::time::Duration;
 
@@ -61,7 +61,7 @@ pub(super) async fn describe(manager: &PoolManager) -> PoolsView {
     }
 }
 
-/// Reads the layout first, so that the view includes a command that another node just took.
+/// Reads the layout first, so that the view includes a command that another node just stored.
 async fn move_status(manager: &PoolManager) -> Result<MoveStatus, String> {
     if manager.level.mark.get() < ClusterLevel::POOLS {
         return Ok(MoveStatus::default());
@@ -74,7 +74,8 @@ async fn move_status(manager: &PoolManager) -> Result<MoveStatus, String> {
     status.map_err(|_| "no response".to_owned())?.map_err(|error| error.to_string())
 }
 
-/// Only one node retires pools, and the others have to find out for themselves why it waits.
+/// Why an emptied pool is not retired yet. Only one node retires pools, so the node that builds the
+/// view repeats its check.
 async fn retirement_obstacle(manager: &PoolManager, layout: &Layout) -> Option<String> {
     if pools_to_retire(layout).is_empty() {
         return None;
@@ -105,7 +106,7 @@ pub fn is_in_progress(layout: &Layout, status: &MoveStatus) -> bool {
         || !pools_to_retire(layout).is_empty()
 }
 
-/// What a pool is doing.
+/// The phase of a pool. `in_progress` is the result of [`is_in_progress`].
 pub fn phase_of(layout: &Layout, pool: usize, in_progress: bool) -> PoolPhase {
     let goal = layout.goal_map();
     let before = layout.map(MapId(layout.goal().0 - 1)).unwrap_or_else(|| goal.clone());
@@ -184,7 +185,8 @@ fn pool_status(
     }
 }
 
-/// Movers report such sets only after several attempts, and not at all if their own node is down.
+/// A message for each active set that lacks a write quorum. Movers report such sets only after
+/// several attempts, and not at all if their own node is down.
 fn sets_without_quorum(layout: &Layout, cluster: &ClusterView) -> Vec<String> {
     let is_active = |set: &&SetView| {
         layout.pools.get(set.pool as usize).is_some_and(|pool| pool.state == PoolState::Active)

@@ -1,7 +1,9 @@
-//! Decides whether a node without drives joins a cluster that other nodes have drives of. It joins when enough of that
-//! cluster's drives are there to take new ones in. The case to avoid: one machine is not emptied before a cluster is
-//! formed anew. Its old cluster must not draw the others in. They wait, and say why, until that machine is empty, too,
-//! or the missing drives are mounted.
+//! Decides whether a node without drives joins a cluster whose drives are on other nodes.
+//!
+//! The node joins if at least one set has enough drives available to admit a new one. This guards
+//! against a reinstall in which one machine was not wiped: the wiped nodes must not join that
+//! machine's old cluster, which can never serve. They log the reason and wait until the machine is
+//! wiped too, or the missing drives are mounted.
 
 use holdfast_placement::{DriveSlot, Layout, SetLayout};
 use holdfast_types::Quorum;
@@ -59,8 +61,8 @@ pub fn join(me: usize, nodes: &[NodeSurvey], document: LayoutDocument) -> Bootst
     }
 }
 
-/// How many counting drives of a set are in a folder of a node that answers, and how many are needed to take in a new
-/// one.
+/// The number of a set's counting drives that are on nodes that respond, and the number needed to
+/// admit a new drive.
 fn there(nodes: &[NodeSurvey], layout: &Layout, set: &SetLayout) -> (usize, usize) {
     let is_there = |slot: &&DriveSlot| {
         let holds = |surveyed: &SurveyedFolder| match &surveyed.found {

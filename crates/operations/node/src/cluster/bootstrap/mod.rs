@@ -1,15 +1,20 @@
-//! Decides whether a cluster has to be formatted, and by which node. The decisions are pure functions of what was
-//! surveyed.
+//! Decides whether a starting node opens an existing cluster, formats a new one, or waits. The
+//! decisions are pure functions of the nodes' *surveys*, which list what their directories contain.
 //!
-//! ```text
-//! every drive blank --> the first node draws a layout --> every drive keeps it as proposed (step 1)
-//!                   --> every node formats its drives by it (step 2)
-//! ```
-//! INV-FORM-ONCE: step 2 begins only when *every* drive of the cluster keeps the same proposal. A crash in step 1
-//! therefore leaves no formatted drive, and the first node proposes again, with the same layout when it finds it. A
-//! crash in step 2 leaves drives that each know the layout, and every node completes its own. A blank drive beside a
-//! formatted one was wiped or replaced. It is never formatted by the layout, but taken into its set as a new drive
-//! ([`crate::reconciler`]). [`mod@join`] decides whether a node without drives joins a cluster that others have drives of.
+//! If every directory of every node is blank, the first node creates a layout, and formats the
+//! cluster in two steps:
+//!
+//! 1. Every directory stores the layout as a *proposal*.
+//! 2. Every node formats its directories according to that proposal.
+//!
+//! INV-FORM-ONCE: step 2 begins only when *every* directory holds the same proposal. A crash in
+//! step 1 therefore leaves no formatted drive, and the first node proposes again, with the same
+//! layout if it finds a copy. After a crash in step 2, every directory has the layout, and each
+//! node completes its own drives.
+//!
+//! A blank directory beside a formatted drive was therefore wiped or replaced. It never gets the
+//! drive ID in the layout, but joins its set as a new drive ([`crate::reconciler`]). [`mod@join`]
+//! decides whether a node without drives joins an existing cluster.
 
 pub mod join;
 
@@ -27,37 +32,37 @@ use crate::{
     failure::FatalError,
 };
 
-/// The last of the choices where a cluster is in the way. No message names the command that removes one, for nobody looked
-/// what is in it.
+/// The last advice in messages about an existing cluster that is in the way. It does not name the
+/// command that wipes a cluster, because the operator may not have checked what the cluster stores.
 pub(crate) const BEGIN_ANEW: &str = "if that cluster's data is no longer needed, see \"Start \
                                      over\" in deploy.md (/usr/share/doc/holdfast)";
 
-/// What is known of a node of the cluster.
+/// The result of surveying one node.
 #[derive(Debug, Clone)]
 pub struct NodeSurvey {
     /// Its URL, for messages.
     pub url: String,
-    /// The contents of its folders, or why it does not answer.
+    /// The contents of its directories, or why it does not respond.
     pub drives: Result<Vec<SurveyedFolder>, String>,
 }
 
-/// The next step of a node that starts.
+/// The next step of a starting node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BootstrapStep {
-    /// The cluster has a layout: open the drives by it.
+    /// The cluster has this layout. Open the drives.
     Open(LayoutDocument),
-    /// Propose this layout everywhere, then have it carried out.
+    /// Format a new cluster with this layout.
     Form(LayoutDocument),
-    /// Ask again later. The text says for whom or what the cluster waits.
+    /// Survey again later. The text says what the node is waiting for.
     Wait(String),
-    /// Ask again later, and tell people what they have to do: cause and cure.
+    /// As `Wait`, but an operator has to act. The text has the cause and the fix.
     Call(String),
-    /// Give up.
+    /// Exit with this error.
     Refuse(FatalError),
 }
 
-/// Decides the next step of node `me`. `fresh` is the layout for a new cluster. An earlier proposal for the same drives
-/// takes its place.
+/// Decides the next step of node `me`. `fresh` is the layout for a new cluster, which is used
+/// unless there is an earlier proposal for the same directories.
 #[must_use]
 pub(crate) fn next_step(me: usize, nodes: &[NodeSurvey], fresh: &Layout) -> BootstrapStep {
     if let Some(step) = existing_cluster(me, nodes) {
@@ -95,16 +100,16 @@ pub(crate) fn existing_cluster(me: usize, nodes: &[NodeSurvey]) -> Option<Bootst
     Some(match (in_force(mine), in_force(nodes)) {
         (Ok(None), Ok(None)) => return None,
         (Ok(None), Ok(Some(document))) => join(me, nodes, document),
-        // The clusters of others disagree. This node has nothing to change.
+        // The problem is on the other nodes' drives, so this node waits instead of exiting.
         (Ok(None), Err(failure)) => BootstrapStep::Call(failure.line()),
         (own, _) if is_open(mine) => ask_others(me, nodes, own.ok().flatten()),
-        // A node's own drives are enough to know the cluster, so that it starts without its peers.
+        // A node's own drives identify the cluster, so it can start without its peers.
         (Ok(Some(document)), _) => BootstrapStep::Open(document),
         (Err(failure), _) => BootstrapStep::Refuse(failure),
     })
 }
 
-/// `document` with the pools, maps and addresses that the drives of other nodes know.
+/// Merges into `document` the pools, maps and addresses in the layouts on the surveyed drives.
 pub(crate) fn with_news(document: LayoutDocument, nodes: &[NodeSurvey]) -> LayoutDocument {
     drives(nodes).fold(document, |known, folder| match &folder.found {
         FolderContents::Formatted { document: Some(other), .. }
@@ -116,8 +121,8 @@ pub(crate) fn with_news(document: LayoutDocument, nodes: &[NodeSurvey]) -> Layou
     })
 }
 
-/// Decides for a node of whose drives too few are there to tell its cluster. One of them may be a used disk of another
-/// cluster, `own`, and the others are mounted later.
+/// Decides for a node with too few available drives to identify its cluster. `own` is the layout on
+/// those drives. They may be reused disks of another cluster, with the right ones mounted later.
 fn ask_others(me: usize, nodes: &[NodeSurvey], own: Option<LayoutDocument>) -> BootstrapStep {
     let current = in_force(nodes).ok().flatten().filter(|_| !is_open(nodes));
     match current {
@@ -132,7 +137,8 @@ fn ask_others(me: usize, nodes: &[NodeSurvey], own: Option<LayoutDocument>) -> B
     }
 }
 
-/// Whether the folders whose disks are missing or not readable could make another cluster the one of most drives.
+/// Whether the cluster is undecided: the missing and unusable directories could give another
+/// cluster the most drives.
 fn is_open(nodes: &[NodeSurvey]) -> bool {
     let (mut clusters, mut unknown) = (BTreeMap::<ClusterId, usize>::new(), 0);
     for surveyed in drives(nodes) {
@@ -150,7 +156,7 @@ fn is_open(nodes: &[NodeSurvey]) -> bool {
     unknown > 0 && of(1) + unknown > of(0)
 }
 
-/// The nodes that do not answer, and why.
+/// The nodes that do not respond, with the reasons, for a message.
 pub(crate) fn away(nodes: &[NodeSurvey]) -> Option<String> {
     let why = |node: &NodeSurvey| Some(format!("{} ({})", node.url, node.drives.as_ref().err()?));
     let away: Vec<_> = nodes.iter().filter_map(why).collect();
@@ -181,7 +187,7 @@ fn unusable(node: &NodeSurvey) -> Option<FatalError> {
     })
 }
 
-/// The first folder of a node that waits for its disk.
+/// The path and reason of a node's first directory whose disk is missing.
 fn missing(node: &NodeSurvey) -> Option<String> {
     let why = |surveyed: &SurveyedFolder| match &surveyed.found {
         FolderContents::Missing(why) => Some(format!("{}: {why}", surveyed.path)),
@@ -190,8 +196,9 @@ fn missing(node: &NodeSurvey) -> Option<String> {
     node.drives.iter().flatten().find_map(why)
 }
 
-/// The layout that formatted drives carry. Of several clusters the one with the most drives counts, in its newest
-/// layout, with the newest membership of each set.
+/// The current layout according to the formatted drives. If they belong to several clusters, the
+/// one with the most drives wins. Its layouts are merged, which yields the newest generation and
+/// the newest membership of each set.
 pub fn in_force(nodes: &[NodeSurvey]) -> Result<Option<LayoutDocument>, FatalError> {
     let mut clusters: BTreeMap<ClusterId, (usize, Option<LayoutDocument>)> = BTreeMap::new();
     for surveyed in drives(nodes) {
@@ -250,7 +257,7 @@ fn first_unusable(nodes: &[NodeSurvey]) -> Option<String> {
     })
 }
 
-/// The nodes that were started with other volumes than this one.
+/// The error for the first node that was started with different volumes than this one.
 fn other_volumes(nodes: &[NodeSurvey], fresh: &Layout) -> Option<FatalError> {
     let places = places(fresh);
     let differs = |node: &&NodeSurvey| {
@@ -270,10 +277,10 @@ fn other_volumes(nodes: &[NodeSurvey], fresh: &Layout) -> Option<FatalError> {
     ))
 }
 
-/// Compares the volumes to the layout in force, and logs the differences.
+/// Compares the volumes to the current layout, and logs the differences.
 ///
 /// # Errors
-/// [`FatalError`] when an argument widens a pool, because nobody would take the extra drives in.
+/// [`FatalError`] when an argument widens a pool, because the extra drives would never be used.
 pub fn check_volumes(volumes: &[PoolSpec], in_force: &Layout) -> Result<(), FatalError> {
     let named = NamedVolumes::compare(volumes, in_force)?;
     for warning in host_warnings(volumes, in_force) {
@@ -312,7 +319,8 @@ fn places(layout: &Layout) -> Vec<(&str, &str)> {
     places
 }
 
-/// What is said of a cluster that is made: it may be in the place of one whose disks are missing.
+/// The log line for a new cluster. It has a warning, because the directories may be the mount
+/// points of an existing cluster whose disks are missing.
 #[must_use]
 pub(crate) fn tell_new(layout: &Layout) -> String {
     let mut paths = layout.sets().flat_map(|set| &set.drives).map(|slot| slot.path.as_str());
