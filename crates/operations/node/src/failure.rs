@@ -1,4 +1,4 @@
-//! [`FatalError`]: why the daemon does not start, in one line of cause and one of cure.
+//! [`FatalError`]: why the daemon cannot start, as one line for the cause and one for the fix.
 
 use std::fmt;
 
@@ -7,36 +7,36 @@ use holdfast_tls::TlsError;
 /// What stopped the daemon, and what to do about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FatalError {
-    /// What happened, to what.
+    /// The problem.
     pub cause: String,
-    /// What to do next.
+    /// The fix.
     pub cure: String,
     /// Settings that may be the cause and that neither text names.
     pub settings: Vec<&'static str>,
 }
 
 impl FatalError {
-    /// A failure. Line breaks within either text become spaces.
+    /// Creates an error. Line breaks within either text become spaces.
     pub fn new(cause: impl Into<String>, cure: impl Into<String>) -> Self {
         let line = |text: String| text.lines().map(str::trim).collect::<Vec<_>>().join(" ");
         Self { cause: line(cause.into()), cure: line(cure.into()), settings: Vec::new() }
     }
 
-    /// The same, with a setting that may be the cause. Where it stands in a file, the line is told
-    /// (the daemon's `config::settings_files`).
+    /// Adds a setting that may be the cause. If a file sets it, the daemon reports the file and
+    /// line (`config::settings_files`).
     #[must_use]
     pub fn in_setting(mut self, name: &'static str) -> Self {
         self.settings.push(name);
         self
     }
 
-    /// Both in one line, for logs and tables.
+    /// The cause and the fix in one line, for logs and tables.
     #[must_use]
     pub fn line(&self) -> String {
         format!("{}; {}", self.cause, self.cure)
     }
 
-    /// The inverse of [`Self::line`]. A line without a cure gets `cure`.
+    /// The inverse of [`Self::line`]. If the line has no fix, `cure` is used.
     #[must_use]
     pub(crate) fn of_line(line: &str, cure: &str) -> Self {
         let (cause, cure) = line.split_once("; ").unwrap_or((line, cure));
@@ -56,7 +56,7 @@ impl From<TlsError> for FatalError {
     fn from(error: TlsError) -> Self {
         let failure = Self::new(error.to_string(), error.cure());
         match error {
-            // The folder may be another one.
+            // The setting may name the wrong directory.
             TlsError::Unreadable { .. } => failure.in_setting("HOLDFAST_CERTS_DIR"),
             _ => failure,
         }
@@ -65,7 +65,7 @@ impl From<TlsError> for FatalError {
 
 impl From<holdfast_placement::PlacementError> for FatalError {
     fn from(error: holdfast_placement::PlacementError) -> Self {
-        // Nodes read one of them, and gateways the other.
+        // Nodes read the first setting, and gateways the second.
         Self::new(error.to_string(), error.cure())
             .in_setting("HOLDFAST_VOLUMES")
             .in_setting("HOLDFAST_NODES")

@@ -15,12 +15,12 @@ use crate::{
     },
 };
 
-/// A device has this long to say its size.
+/// The time limit for reading the size of a device.
 const CAPACITY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The sizes of this node and of its drives. A drive's sizes follow from its capacity, which is
-/// measured whenever a drive is about to be opened: disks are mounted late, and exchanged while the
-/// node runs.
+/// The limits of this node and of its drives. A drive's limits follow from its capacity. That is
+/// measured again before each opening, because disks can be mounted late or swapped while the node
+/// runs.
 pub struct NodeSizes {
     /// The machine. Its drives have the capacities that were measured last.
     machine: Mutex<MachineResources>,
@@ -76,14 +76,14 @@ impl NodeSizes {
         self.machine.lock().drives = drives;
     }
 
-    /// The sizes by what was measured last.
+    /// The sizes according to the last measurement.
     #[must_use]
     pub fn current(&self) -> Sizes {
         Sizes::of(self.machine.lock().clone())
     }
 
-    /// The options for the drive at index `at` of the paths, which is about to be opened. The log
-    /// reports them.
+    /// Logs and returns the options for the drive at index `at` of the paths, which is about to be
+    /// opened.
     #[must_use]
     pub fn opening(&self, at: usize) -> DriveOptions {
         let drive = self.current().drives[at];
@@ -109,8 +109,8 @@ impl NodeSizes {
     }
 }
 
-/// The capacity of each of `paths`, or its part when several share a device. A device that does not
-/// say, because it hangs or is not mounted, counts as its siblings do.
+/// The capacity of each of `paths`, or its share if several are on one device. A device that hangs
+/// or is not mounted gets the largest capacity of the others.
 async fn capacities(
     storage: &Arc<dyn Storage>,
     paths: &[String],
@@ -124,7 +124,7 @@ async fn capacities(
     shared(&futures::future::join_all(asked).await)
 }
 
-/// Folders on one device share its bytes.
+/// Divides each device's bytes equally among its directories. `found` has device IDs and sizes.
 fn shared(found: &[Option<(u64, u64)>]) -> Vec<u64> {
     let part = |(device, bytes): (u64, u64)| {
         let sharing = found.iter().flatten().filter(|(other, _)| *other == device).count();
@@ -143,8 +143,8 @@ mod tests {
 
     const GIB: u64 = 1 << 30;
 
-    /// Goal: four folders on one disk are not four disks, and a drive that does not say its size
-    /// counts as its siblings do.
+    /// Goal: four directories on one disk are not four disks, and a drive of unknown size counts
+    /// like the others.
     #[test]
     fn folders_on_one_device_share_it() {
         assert_eq!(shared(&[Some((1, 1000)); 4]), [250; 4]);
@@ -152,8 +152,8 @@ mod tests {
         assert_eq!(shared(&[None, None]), [0, 0]);
     }
 
-    /// The story: drives that were mounted after the start had the sizes of drives of 0 bytes until
-    /// the next restart. Method: a drive whose folder comes after the sizes were asked for.
+    /// A drive that is mounted after the start must not keep the sizes of a drive of 0 bytes.
+    /// Method: a drive whose directory appears after the first measurement.
     #[tokio::test]
     async fn a_drive_has_the_sizes_of_what_is_there_when_it_is_opened() {
         let dir = tempfile::tempdir().expect("a folder");

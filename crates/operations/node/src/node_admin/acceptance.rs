@@ -1,4 +1,8 @@
 //! The part of `adminctl drive accept` that a node carries out on its own drives.
+//!
+//! The command opens *refused* drives, which stay closed because they may have lost writes. An
+//! *order* is one of its steps. A *mark* on a drive records that the command has begun and not
+//! finished. While any of its drives has one, the node suspends its comparisons.
 
 use std::{
     collections::BTreeSet,
@@ -35,7 +39,7 @@ const BUSY_POLL: Duration = Duration::from_millis(50);
 /// How long a node searches for the names of the keys that its drives give up.
 const SEARCH_TIME: Duration = Duration::from_secs(60);
 
-/// Changes in one report, which must fit into one message between nodes.
+/// The most changes in one report, which must fit into one message between nodes.
 const CHANGES_PER_REPORT: usize = 32;
 
 /// Inspects, marks and opens the drives of this node.
@@ -52,7 +56,7 @@ pub(crate) struct DriveAcceptance {
     turn: tokio::sync::Mutex<()>,
 }
 
-/// A member of the cluster in one of this node's directories.
+/// A drive of the layout in one of this node's directories.
 struct OwnDrive {
     at: usize,
     /// Whether its set has no other drive.
@@ -63,7 +67,7 @@ struct OwnDrive {
 }
 
 impl DriveAcceptance {
-    /// Reads the marks of the reconciler's drives. Blocks.
+    /// Reads which of the node's drives have a mark. Blocks.
     pub(crate) fn new(reconciler: &Reconciler) -> Self {
         let Reconciler { engine, me, drives, folders, incarnations, peers, .. } = reconciler;
         // The disk of a drive that is still being opened may hang.
@@ -234,7 +238,7 @@ impl OwnDrive {
         let place = format!("{node}{path}");
         let mut report = InspectedDrive { drive: self.drive, place, ..InspectedDrive::default() };
         if !self.seat.serves {
-            // Only a survey tells an empty disk from one that is not mounted.
+            // Only a survey distinguishes an empty disk from one that is not mounted.
             let mut surveyed = folders.survey().into_iter();
             report.is_empty =
                 surveyed.any(|it| it.path == *path && it.found == FolderContents::Blank);

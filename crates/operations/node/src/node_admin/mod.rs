@@ -31,15 +31,15 @@ const OFFLINE_POLL: Duration = Duration::from_millis(50);
 
 /// The administration of a node with drives.
 pub struct NodeAdmin {
-    /// The sets.
+    /// The engine, which owns the sets' memberships.
     pub engine: Arc<Engine>,
-    /// The node.
+    /// This node's index in the layout.
     pub me: NodeIndex,
     /// The node's drives.
     pub drives: NodeHandle,
     /// The desired states of the drives, which the reconciler carries out.
     pub desired_states: Arc<DesiredStates>,
-    /// Where drives were opened last.
+    /// Where each drive was last opened.
     pub incarnations: Arc<Incarnations>,
     /// The other nodes.
     pub peers: PeerList,
@@ -92,7 +92,7 @@ impl NodeAdmin {
         what: &str,
     ) -> Result<String, StoreError> {
         let seats = self.drives.seats();
-        // The drive may have no seat, because another drive is in its folder.
+        // The drive may have no seat, because another drive is in its directory.
         let place = self.incarnations.place_of(&self.engine.membership.current_layout(), drive);
         let is_its = |seat: &&SeatReport| {
             !seat.serves
@@ -107,7 +107,7 @@ impl NodeAdmin {
             ),
         };
         let seat = seat.ok_or_else(unknown)?;
-        // A serving drive is online already. An earlier order to take it out is withdrawn.
+        // A serving drive is online already, so the command only cancels a pending one.
         let done = desired == DesiredState::Online && seat.serves;
         self.desired_states.set(seat.drive.unwrap_or(drive), (!done).then_some(desired));
         Ok(format!("{}: {what} within seconds", seat.path))

@@ -1,23 +1,22 @@
-//! Decides what is to be done about a seat, which is a folder for a drive. The decisions are pure functions of the
-//! folder's contents and, where these do not tell enough, of the folders of all nodes.
+//! Decides what to do about a seat. The decisions are pure functions of the contents of its
+//! directory and, if those are not enough, of the directories of all nodes.
 //!
-//! ```text
-//! serves, its identity is gone or another's ----> closed
-//! does not serve, amnesic ----------------------> set aside and replaced, if the set can spare it
-//! a replaced drive, in its successor's place ---> the same
-//! bad sectors keep it closed for long ----------> the same, once all others of its set are whole
-//! does not serve, blank or remains -------------> the same for the drive that is missing, if one is
-//! its disk is not mounted, or closed to us -----> told, and looked at again: served as soon as it is there
-//! another file system hides it -----------------> the same
-//! it is there, and did not open ----------------> opened again, after pauses that grow
-//! a drive of another cluster -------------------> told, and left as it is ([`late_disks`])
-//! serves, joining ------------------------------> taken in by the others: rebuilding (the engine's work)
-//! a member that was last at another node -------> served here, unless it is in a folder there, too
-//! ```
+//! | The seat | Action |
+//! |---|---|
+//! | serves, but its identity file is gone or names another drive | close the drive |
+//! | serves a joining drive | have the set admit it; the engine then rebuilds it |
+//! | has an amnesic drive | set its files aside and replace it, if the set can spare it |
+//! | has a replaced drive, where its successor was | as for an amnesic drive |
+//! | has had bad sectors for long | as for an amnesic drive, once the rest of its set is healthy |
+//! | is blank or has remains | replace a drive that is in no directory, if there is one |
+//! | has no disk, is hidden by a mount, or is inaccessible | report it; open it once that ends |
+//! | has a drive that failed to open | retry with growing pauses |
+//! | has a drive of another cluster | report it, and leave it alone (`late_disks`) |
+//! | has a drive that was last on another node | open it, unless another directory has it too |
 //!
-//! INV-MEMBER-4: a drive is at one node at a time. A node opens a drive without asking where it was opened last.
-//! Elsewhere it opens the drive only when no node that answers has it in a folder, and the node where it was last
-//! answers or has been silent for long.
+//! INV-MEMBER-4: a drive serves on one node at a time. The node that last opened a drive reopens it
+//! without querying its peers. Any other node opens it only if no node that responds has it in
+//! another directory, and the previous node either responds or has been unreachable for long.
 
 use holdfast_drive::{
     DriveFault,
@@ -36,66 +35,67 @@ use crate::{
     },
 };
 
-/// What is said of a drive that the cluster gave up.
+/// The status of a drive that the cluster has replaced.
 const REPLACED: &str = "it was replaced while it was offline; run `adminctl drive replace` to \
                         move its files aside and add it as a new drive";
 
-/// What is to be done about a seat.
+/// The reconciler's decision about a seat.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SeatAction {
-    /// Nothing.
+    /// Leave the seat as it is.
     Nothing,
-    /// The action depends on other folders, which have to be surveyed.
+    /// Survey the directories of all nodes, and decide again.
     LookAround,
-    /// This node can do nothing. The text says what is wrong, and what somebody else can do.
+    /// Only report a problem, because this node cannot fix it. The text has the cause and the fix.
     Explain(String),
     /// As `Explain`, for a drive that has lost writes and has the only copy of its data.
     AwaitAccept(String),
-    /// The drive's files are gone or were replaced while it served.
+    /// Close the drive: its files are gone or were exchanged, the cluster has replaced it, or an
+    /// operator took it offline.
     Fail {
-        /// The drive that served there.
+        /// The drive that serves in the seat.
         drive: DriveId,
         /// Its state from now on.
         state: DriveState,
-        /// Cause and cure in one line.
+        /// The cause and the fix, in one line.
         reason: String,
     },
-    /// A new drive takes a slot over.
+    /// Create a new drive in the seat, which takes over the slot of `gone`.
     Replace {
-        /// The set.
+        /// The set that has the slot.
         set: SetIndex,
         /// The drive that has the slot.
         gone: DriveId,
         /// Whether files have to be moved aside first.
         set_aside: bool,
     },
-    /// The drive in the folder belongs there. It is opened.
+    /// Open the drive that is in the directory.
     Reseat(DriveId),
-    /// The drive belongs there, and did not open for a reason that may pass. It is opened again after a pause.
+    /// Retry a drive that failed to open for a reason that may be temporary, after a pause.
     OpenAgain(DriveId),
-    /// The drive is joining. The others take it in.
+    /// Have the other drives of the set admit this joining drive.
     TakeIn(SetIndex, DriveId),
-    /// The drive was at another node before. It is opened here.
+    /// Open a drive here that was last opened on the given node.
     TakeOver(DriveId, NodeIndex),
 }
 
-/// What a node observes, and decides on.
+/// The facts that a decision is based on.
 pub(crate) struct ObservedState<'a> {
     /// The layout, which says which drive has which slot.
     pub layout: &'a Layout,
     /// This node.
     pub me: NodeIndex,
-    /// Where drives were opened last.
+    /// Where each drive was last opened.
     pub incarnations: &'a Incarnations,
-    /// The folders of all nodes, once they were surveyed.
+    /// The directories of all nodes; `None` until [`SeatAction::LookAround`] has requested them.
     pub inventory: Option<&'a DriveInventory>,
-    /// Whether something was mounted over the seat's folder since its drive was opened there.
+    /// Whether something was mounted over the seat's directory since its drive was opened there.
     pub is_covered: bool,
 }
 
 impl ObservedState<'_> {
-    /// Decides what is to be done about a seat of this node. `standing` is what a serving drive says of itself,
-    /// `desired` what an operator wants.
+    /// Decides what to do about a seat of this node. `standing` is the membership state that a
+    /// serving drive reports, and `desired` is an operator's pending command.
     #[must_use]
     pub(crate) fn next_action(
         &self,
@@ -131,7 +131,7 @@ impl ObservedState<'_> {
         }
     }
 
-    /// A seat whose drive serves.
+    /// Decides about a seat whose drive serves.
     fn serving(
         &self,
         drive: DriveId,
@@ -161,17 +161,17 @@ impl ObservedState<'_> {
                 fail(reason.to_owned())
             }
             FolderContents::Missing(why) => fail(format!("it has disappeared: {why}")),
-            // The device fails, which reads and writes will report.
+            // If the device is failing, the drive's own reads and writes report that.
             FolderContents::Unusable(_) => SeatAction::Nothing,
         }
     }
 
-    /// Whether a drive of cluster `found` was mounted over the folder of one of this node.
+    /// Whether a disk of another cluster, `found`, was mounted over this seat's drive.
     fn is_late(&self, found: ClusterId) -> bool {
         self.is_covered && found != self.layout.cluster
     }
 
-    /// A seat where nobody serves.
+    /// Decides about a seat in which no drive serves.
     fn silent(&self, seat: &SeatReport, found: &FolderContents) -> SeatAction {
         match found {
             FolderContents::Blank => self.vacant(&seat.path, false),
@@ -197,15 +197,15 @@ impl ObservedState<'_> {
         }
     }
 
-    /// Decides about a member of the cluster that was opened last at node `last`, and that nobody serves from this
-    /// folder.
+    /// Decides about a drive of the layout that is in this seat but does not serve. It was last
+    /// opened on the node `last`.
     fn member(&self, seat: &SeatReport, drive: DriveId, last: NodeIndex) -> SeatAction {
         let is_amnesic = seat.trouble == Trouble::Amnesic && seat.drive == Some(drive);
         match last == self.me {
             true if is_amnesic => {}
             true if seat.drive == Some(drive) => {
                 return match seat.trouble {
-                    // The folder was blank before. Its file system has been mounted since.
+                    // The directory was blank before, and its file system has been mounted since.
                     Trouble::Blank => SeatAction::Reseat(drive),
                     Trouble::Lasting => SeatAction::Nothing,
                     Trouble::Other | Trouble::Amnesic | Trouble::Unread => {
@@ -271,7 +271,7 @@ impl ObservedState<'_> {
         }
     }
 
-    /// Decides about a folder without a drive.
+    /// Decides about a directory without a drive.
     fn vacant(&self, path: &str, set_aside: bool) -> SeatAction {
         let Some(inventory) = self.inventory else { return SeatAction::LookAround };
         let missing = inventory.missing_for((self.me, path), self.layout, self.incarnations);

@@ -1,4 +1,4 @@
-//! Carries out what was decided about a seat.
+//! Carries out a [`SeatAction`].
 
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ use crate::{
 /// A drive is closed within this time, unless its device hangs.
 const CLOSE_WAIT: Duration = Duration::from_secs(10);
 
-/// How often the reconciler checks whether a drive is closed.
+/// How often the reconciler checks whether a drive has closed.
 const CLOSE_POLL: Duration = Duration::from_millis(50);
 
 /// The time limit for reading a directory that the volumes no longer name. Its disk may hang.
@@ -45,7 +45,8 @@ impl From<String> for SeatFailure {
 }
 
 impl Reconciler {
-    /// Carries out what was decided about a seat.
+    /// Carries out `action` on the seat at index `at`. `is_ordered` says whether an operator's
+    /// command is pending for its drive.
     pub(super) async fn carry_out(
         &mut self,
         at: usize,
@@ -203,8 +204,9 @@ impl Reconciler {
         ))
     }
 
-    /// What a drive that is to be replaced holds. Where bad sectors are the reason, others of its set may have failed since
-    /// that was decided, for nodes were asked for their folders meanwhile.
+    /// Classifies the data on a drive that is about to be replaced. A drive with bad sectors counts
+    /// as `Unread`, so that the engine checks the rest of its set again: another drive may have
+    /// failed while the nodes were surveyed.
     fn holdings(
         &self,
         at: usize,
@@ -219,7 +221,8 @@ impl Reconciler {
         if is_unread && !is_ordered { Holdings::Unread } else { Holdings::Lost }
     }
 
-    /// Opens a drive in a seat, by what is mounted there now.
+    /// Opens a drive in a seat. Its disk may have just been mounted, so the open counts, progress
+    /// marks and capacity are read again first.
     async fn open(&self, at: usize, seat: &SeatReport, drive: DriveId) {
         let (known, path) = (self.incarnations.clone(), seat.path.clone());
         let progress = self.progress.clone();
@@ -233,8 +236,9 @@ impl Reconciler {
         self.drives.reseat(at, drive);
     }
 
-    /// Gives the slot of `gone` to a new drive in the seat's folder. A serving drive is closed only when that is
-    /// decided: when two nodes give up drives of one set at a time, one is refused, and its drive goes on serving.
+    /// Gives the slot of `gone` to a new drive in the seat's directory. A serving drive is closed
+    /// only after the membership has changed: if two nodes replace drives of one set at the same
+    /// time, one of them is refused, and its drive must keep serving.
     async fn replace(
         &mut self,
         at: usize,
@@ -274,14 +278,15 @@ impl Reconciler {
             self.history.unborn.insert(fresh);
         }
         seat.drive.iter().chain([&gone]).for_each(|drive| self.desired_states.set(*drive, None));
-        // The seat changes also when the drive could not be made: the new drive has the slot, and clients that ask for
-        // it get the reason.
+        // The seat gets the new drive even if formatting failed. That drive has the slot, so
+        // requests for it must get the reason.
         self.sizes.measure().await;
         self.drives.reseat(at, fresh);
         formatted
     }
 
-    /// Makes a folder blank for a new drive.
+    /// Sets the files in a directory aside, if `set_aside` is true, to make it blank for a new
+    /// drive.
     async fn clear(&self, path: &str, set_aside: bool) -> Result<(), String> {
         if !set_aside {
             return Ok(());

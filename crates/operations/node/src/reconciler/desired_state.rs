@@ -1,4 +1,4 @@
-//! What operators want of a node's drives.
+//! Operators' pending commands for this node's drives, which the reconciler carries out.
 
 use std::{
     collections::BTreeMap,
@@ -12,14 +12,16 @@ use holdfast_types::DriveId;
 pub(crate) const TAKEN_OFFLINE: &str =
     "an operator took it out; put it back with `adminctl drive online`";
 
-/// What an operator wants of a drive, until it is done or the node restarts.
+/// The state that an operator has requested for a drive. It lasts until another command replaces
+/// it, the drive is reopened or replaced, or the node restarts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DesiredState {
-    /// Out of service.
+    /// Take the drive out of service, and keep it closed.
     Offline,
-    /// Back in service.
+    /// Put the drive back in service.
     Online,
-    /// Replaced: its files are set aside and a new drive takes its place, as soon as its set can do without it.
+    /// Set the drive's files aside and create a new drive there, as soon as its set can do without
+    /// it.
     Replace,
 }
 
@@ -39,7 +41,7 @@ impl DesiredStates {
         self.all().get(&drive).copied()
     }
 
-    /// Sets the desired state of a drive, or (`None`) removes it.
+    /// Sets the desired state of a drive. `None` removes it.
     pub fn set(&self, drive: DriveId, desired: Option<DesiredState>) {
         match desired {
             Some(desired) => drop(self.all().insert(drive, desired)),

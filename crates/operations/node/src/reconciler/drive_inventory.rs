@@ -1,5 +1,6 @@
-//! The inventory of all drive folders in the cluster. It tells which drive is missing for a free folder. The functions
-//! are pure.
+//! The contents of all drive directories in the cluster, and the choice of the slot that a new
+//! drive in an empty directory gets. Here, a drive is *missing* if no surveyed directory contains
+//! it. The functions are pure.
 
 use holdfast_placement::{Layout, SetLayout};
 use holdfast_types::{DriveId, NodeIndex};
@@ -12,22 +13,23 @@ use crate::{
     },
 };
 
-/// A folder of a node.
+/// A directory on a node.
 type FolderPath<'a> = (NodeIndex, &'a str);
 
-/// A drive's slot: its set, and its index in it.
+/// A drive's slot: its set, and its index in that set.
 type SetSlot<'a> = (&'a SetLayout, usize);
 
-/// The contents of all folders of the cluster, as far as their nodes answer.
+/// The contents of the directories of all nodes that respond.
 pub(crate) struct DriveInventory {
-    /// By node; `None` for one that is silent.
+    /// The directories by node; `None` for a node that does not respond.
     folders: Vec<Option<Vec<SurveyedFolder>>>,
-    /// Whether silent nodes had enough time to answer. They may be gone for good.
+    /// Whether the nodes that do not respond have been waited for long enough. They may be gone for
+    /// good.
     pub is_timed_out: bool,
 }
 
 impl DriveInventory {
-    /// What the nodes of `layout` said.
+    /// Collects the surveys of the nodes of `layout`.
     #[must_use]
     pub fn new(layout: &Layout, surveys: Vec<NodeSurvey>, is_timed_out: bool) -> Self {
         // Nodes of retired pools are not waited for.
@@ -43,24 +45,28 @@ impl DriveInventory {
         Self { folders, is_timed_out }
     }
 
-    /// The first folder that holds a drive, except for `except`.
+    /// The first directory other than `except` that contains `drive`.
     #[must_use]
     pub fn folder_of(&self, drive: DriveId, except: FolderPath<'_>) -> Option<FolderPath<'_>> {
         let holds = |found: &FolderContents| matches!(found, FolderContents::Formatted { drive: d, .. } if *d == drive);
         self.folders_where(holds).find(|place| *place != except)
     }
 
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     pub fn silent(&self) -> impl Iterator<Item = NodeIndex> {
         let nodes = self.folders.iter().enumerate();
         nodes.filter(|(_, folders)| folders.is_none()).map(|(node, _)| NodeIndex(node as u16))
     }
 
-    /// The slot for a new drive in the folder `free`. It is the slot that the layout has there, if its drive is
-    /// missing. If that drive is in another folder, the search goes on with the slot that the layout has *there*, and
-    /// so on. The layout may not know the folder, when the node's folders were renamed: then the folder gets one of the
-    /// drives that are missing at that node. Every free folder leads to another missing drive, however drives and
-    /// folders were moved.
+    /// The slot for a new drive in the empty directory `free`.
+    ///
+    /// The search starts with the slot that the layout has at `free`, and ends if that slot's drive
+    /// is missing. If the drive is in another directory, the search continues with the slot that
+    /// the layout has for that directory, and so on. If the layout does not know `free`, because
+    /// the node's directories were renamed, it gets one of the drives that are missing on that
+    /// node.
+    ///
+    /// No two empty directories get the same slot, however drives and directories were moved.
     #[must_use]
     pub(crate) fn missing_for<'a>(
         &self,
@@ -76,7 +82,7 @@ impl DriveInventory {
 
     fn missing_at<'a>(&self, free: FolderPath<'_>, layout: &'a Layout) -> Option<SetSlot<'a>> {
         let mut place = free;
-        // Copies of drives could lead in circles.
+        // The loop is bounded, because copies of drives could form a cycle.
         for _ in layout.sets().flat_map(|set| &set.drives) {
             let (set, at) = layout.slot_at(place.0, place.1)?;
             match self.folder_of(set.drives[at].drive, free) {
@@ -87,8 +93,9 @@ impl DriveInventory {
         None
     }
 
-    /// The slot for a folder that the layout does not know. The candidates were last at its node, are in no folder, and
-    /// have no known folder that leads to them. The first free unknown folder gets the first of them, and so on.
+    /// The slot for a directory that the layout does not know. The candidates are the missing
+    /// drives that were last on its node, except those that a known directory leads to. The node's
+    /// empty unknown directories get them in the order of their paths.
     fn missing_beside<'a>(
         &self,
         free: FolderPath<'_>,

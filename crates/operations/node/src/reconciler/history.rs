@@ -1,4 +1,4 @@
-//! What the reconciler remembers ([`crate::reconciler`]).
+//! The state that the reconciler keeps between rounds.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,18 +12,19 @@ use holdfast_types::DriveId;
 /// The pause after the first failure at a seat. It doubles with each failure.
 const PAUSE_FIRST: Duration = Duration::from_secs(2);
 
-/// The longest pause between two tries to make a drive, for people may have repaired the cause meanwhile.
+/// The longest pause between two attempts to create a drive. It is short, because an operator may
+/// have fixed the cause.
 pub(crate) const MAKING_PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// The longest pause between two tries to open a drive. Each reads its log.
+/// The longest pause between two attempts to open a drive. Each attempt reads the drive's log.
 pub(crate) const OPENING_PAUSE_MAX: Duration = Duration::from_secs(120);
 
-/// Pauses after failures, by seat: the number of failures, and the time of the next try.
+/// Exponential backoff for each seat: the number of attempts, and the time of the next one.
 #[derive(Default)]
 pub(crate) struct Pauses(BTreeMap<usize, (u32, Instant)>);
 
 impl Pauses {
-    /// Notes a try. The pause after it grows each time, up to `longest`.
+    /// Starts the pause after an attempt. It doubles each time, up to `longest`.
     pub(crate) fn begin(&mut self, at: usize, longest: Duration) {
         let times = self.0.get(&at).map_or(0, |(times, _)| *times);
         let pause = (PAUSE_FIRST * 2_u32.saturating_pow(times)).min(longest);
@@ -40,7 +41,7 @@ impl Pauses {
     }
 }
 
-/// What a reconciler remembers from one round to the next.
+/// The reconciler's state between rounds. Seats are identified by their index.
 #[derive(Default)]
 pub struct History {
     /// The number of rounds.
@@ -51,36 +52,38 @@ pub struct History {
     pub(crate) saved_quarantine: Option<u64>,
     /// Why the open counts could not be saved the last time.
     pub(crate) unsaved_counts: Option<String>,
-    /// Whether the sets were asked for their members since the cluster became ready.
+    /// Whether the sets' membership registers have been read since the cluster became ready.
     pub(crate) has_learnt: bool,
-    /// The drives that served, and their folders, when the peers were told last.
+    /// The serving drives and their directories at the last exchange of open counts with the peers.
     pub(crate) announced: Vec<(DriveId, String)>,
     /// The directories whose drives have served since the process started.
     pub(crate) served: BTreeSet<String>,
-    /// Since when a seat's action depends on the folders of other nodes.
+    /// Since when each seat's action has depended on the directories of other nodes.
     pub(crate) since: BTreeMap<usize, Instant>,
-    /// Openings of drives that were at other nodes before, by seat and open count. Each is tried once.
+    /// The attempts to open a drive that was last on another node, by seat, drive and open count.
+    /// Each is made only once.
     pub(crate) tried: BTreeSet<(usize, DriveId, u64)>,
-    /// Seats whose drive was missing, or closed to this user. Such a drive is opened when it comes back.
+    /// The seats whose drive was missing or inaccessible. Such a drive is opened when it comes
+    /// back.
     pub(crate) absent: BTreeSet<usize>,
-    /// Seats where no drive could be made.
+    /// The backoff of seats in which creating a drive failed.
     pub(crate) makings: Pauses,
-    /// Seats whose drive did not open.
+    /// The backoff of seats whose drive failed to open.
     pub(crate) openings: Pauses,
-    /// Since when bad sectors keep the drive of a seat closed.
+    /// Since when bad sectors have kept each seat's drive from opening.
     pub(crate) unread: BTreeMap<usize, Instant>,
-    /// The last report about a seat that could not be reconciled.
+    /// The last logged failure of each seat.
     pub(crate) troubles: BTreeMap<usize, String>,
-    /// The last warnings of drives that are lost together.
+    /// The last logged warnings about drives that would fail together.
     pub(crate) advice: Vec<String>,
-    /// Drives that have a slot and could not be made. They never existed anywhere, so that another try needs no new
-    /// epoch.
+    /// New drives that have a slot but could not be formatted. They never existed, so a retry can
+    /// reuse the ID and needs no new set epoch.
     pub(crate) unborn: BTreeSet<DriveId>,
 }
 
 impl History {
-    /// Notes what is the matter with a seat at `now`. Returns how long bad sectors have kept its drive closed, however
-    /// often it was tried.
+    /// Records a seat's current `trouble`. Returns how long bad sectors have kept its drive closed,
+    /// over all attempts to open it.
     pub(crate) fn unread_for(&mut self, at: usize, trouble: Trouble, now: Instant) -> Duration {
         if trouble != Trouble::Unread {
             self.unread.remove(&at);

@@ -1,5 +1,7 @@
-//! Disks that were mounted late: over folders in which this node had opened drives. A node that started without its disks
-//! may have made a cluster in their places. What the disks hold is the older one, and is never given up for it.
+//! Detects disks that were mounted late, over directories in which this node had opened drives.
+//!
+//! A node that started without its disks may have created a new cluster in their mount points. The
+//! cluster on the disks is the older one, and is never given up in favour of the new one.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +17,8 @@ use crate::drives::{
     storage::Storage,
 };
 
-/// The folders over which something was mounted since the drives `were` there. Reads file systems, and may block.
+/// The directories over which something was mounted since their drives were opened. `were` has the
+/// location of each drive at that time. Reads file systems, and may block.
 #[must_use]
 pub fn covered(storage: &dyn Storage, were: BTreeMap<String, DiskLocation>) -> BTreeSet<String> {
     let Some(mounts) = storage.mounts() else { return BTreeSet::new() };
@@ -25,7 +28,8 @@ pub fn covered(storage: &dyn Storage, were: BTreeMap<String, DiskLocation>) -> B
     were.into_iter().filter(is_covered).map(|(path, _)| path).collect()
 }
 
-/// The cluster whose disks were mounted over all drives of a node that is the whole cluster of `layout`.
+/// The cluster that this node must serve instead of that of `layout`: it is a single node, and
+/// disks of that other cluster were mounted over all of its drives.
 #[must_use]
 pub fn successor(
     layout: &Layout,
@@ -43,7 +47,7 @@ pub fn successor(
     only.copied().filter(|cluster| *cluster != layout.cluster)
 }
 
-/// What is said of a drive of another cluster that was mounted late.
+/// The status of a drive of another cluster whose disk was mounted late.
 #[must_use]
 pub fn tell(found: ClusterId) -> String {
     format!(
@@ -54,7 +58,7 @@ pub fn tell(found: ClusterId) -> String {
     )
 }
 
-/// What is said before the node begins anew, for its drives have lost their places to those of `next`.
+/// The message that the node logs before it restarts to serve the cluster `next`.
 #[must_use]
 pub(crate) fn farewell(served: ClusterId, next: ClusterId) -> String {
     format!(
@@ -71,9 +75,9 @@ mod tests {
 
     use super::*;
 
-    /// The story: a node had formed an empty cluster in the places of its disks, and refused the disks when they came.
-    /// Method: its folders with the older drives, with one of them missing, not mounted over, or of a third cluster; a
-    /// cluster of two nodes.
+    /// A node that formed an empty cluster in the mount points of its disks must accept the disks
+    /// when they appear. Method: its directories with the older drives, with one of them missing,
+    /// not mounted over, or of a third cluster; a cluster of two nodes.
     #[test]
     fn disks_of_all_drives_take_their_places_back() {
         let planned = |volumes: &str| {

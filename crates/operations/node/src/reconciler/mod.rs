@@ -1,6 +1,10 @@
-//! Reconciles this node's drives with what should be, while the node runs: every few seconds it surveys each folder and
-//! decides what is to be done. The decisions are pure ([`action`]). Carrying them out ([`mod@carry_out`]) is work of the
-//! engine for changes of sets and rebuilding, of the folders for formatting, and of the supervisor for opening and closing.
+//! The worker that opens, closes and replaces this node's drives while the node runs.
+//!
+//! Every few seconds it surveys the directory of each seat, and [`action`] decides what to do.
+//! `carry_out` then has the engine change the membership, [`Folders`] format the directory,
+//! or the supervisor open or close the drive.
+//!
+//! The same rounds store the layout, the open counts and the quarantine list on the drives.
 
 pub mod action;
 mod carry_out;
@@ -54,46 +58,46 @@ use crate::{
 /// The time between two rounds.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// In every round of this number the drives are asked for the members of their sets. A node without traffic hears of
-/// changes in no other way.
+/// The drives are queried for their sets' memberships once in this many rounds. A node without
+/// traffic has no other way to learn of a change.
 const HEAR_EVERY: u32 = 5;
 
-/// In every round of this number the layout is written to the drives that have missed it.
+/// Drives that missed a write of the layout get it again once in this many rounds.
 const REWRITE_EVERY: u32 = 15;
 
-/// A drive says within this time whether it is joining.
+/// The time limit for a query to one of this node's drives.
 const ASK_WAIT: Duration = Duration::from_secs(2);
 
-/// Peers have this long to tell their incarnations. The folders are not surveyed meanwhile.
+/// The time that peers have to report their open counts. It is short, because the round waits.
 const COMPARE_WAIT: Duration = Duration::from_secs(1);
 
-/// A node that is silent for this long may be gone for good, and is not waited for any longer. The time is longer than
-/// nodes that are switched on together need to start.
+/// How long a seat waits for a node that does not respond, which may be gone for good. It is longer
+/// than nodes that are switched on together need to start.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
-/// A drive that bad sectors have kept closed for this long is given up when all others of its set are whole. A loose cable
-/// may have been mended by then. Where sizes are scaled down, this time is, too.
+/// A drive that bad sectors have kept closed for this long is replaced, if all other drives of its
+/// set are healthy. The wait leaves time to fix a loose cable. `HOLDFAST_SCALE` shortens it.
 const UNREAD_MAX: Duration = Duration::from_secs(600);
 
-/// What is added to the reason of a drive that did not open, and may the next time.
+/// The text that is appended to the status of a drive while it waits for another attempt to open.
 const TRIED_AGAIN: &str =
     "its node retries opening it within two minutes, or run `adminctl drive online` to retry now";
 
 /// Reconciles the drives of a node.
 pub struct Reconciler {
-    /// The node's folders.
+    /// The node's drive directories.
     pub folders: Arc<Folders>,
-    /// Its drives.
+    /// The supervisor of the node's drives.
     pub drives: NodeHandle,
-    /// The sets.
+    /// The engine, which owns the sets' memberships.
     pub engine: Arc<Engine>,
-    /// The node.
+    /// This node's index in the layout.
     pub me: NodeIndex,
-    /// The source of new identities.
+    /// The source of new drive IDs.
     pub random: Arc<dyn Random>,
     /// The sizes that drives are opened with.
     pub sizes: Arc<NodeSizes>,
-    /// What operators want.
+    /// Operators' pending commands.
     pub desired_states: Arc<DesiredStates>,
     /// The incarnations of all drives.
     pub incarnations: Arc<Incarnations>,
@@ -103,13 +107,14 @@ pub struct Reconciler {
     pub peers: PeerList,
     /// The volumes that this node was started with.
     pub volumes: Vec<PoolSpec>,
-    /// Whether enough nodes answer for every set to work.
+    /// Whether enough nodes are connected for every set to work.
     pub is_ready: Box<dyn Fn() -> bool + Send + Sync>,
-    /// Takes the order to begin anew.
+    /// Restarts the process when the disks of another cluster are mounted late.
     pub end_orders: EndOrders,
-    /// Ends a pause, because the next start reads the layout from the file.
+    /// Starts a round as soon as the layout changes, because the next start of the node reads the
+    /// layout from the drives' files.
     pub layout_changes: watch::Receiver<u64>,
-    /// What it remembers from earlier rounds.
+    /// The state from earlier rounds.
     pub history: History,
 }
 
@@ -147,13 +152,13 @@ impl Worker for Reconciler {
         if is_due || self.history.announced != self.serving() {
             self.compare_opens(&layout).await;
         }
-        // These include the incarnations that peers told meanwhile.
+        // This includes the locations that peers have reported since the last round.
         self.engine.membership.locate_drives(self.incarnations.places(&layout)).await;
         self.remember_locations(&layout);
         self.advise(&layout);
         self.look(&layout).await;
         if !self.history.has_learnt && (self.is_ready)() {
-            // Sets whose nodes are still starting would be counted as down, so they are asked now.
+            // This waits for readiness, because sets whose nodes are starting would count as down.
             self.engine.membership.learn().await;
             self.history.has_learnt = true;
         }
@@ -163,7 +168,8 @@ impl Worker for Reconciler {
 }
 
 impl Reconciler {
-    /// Gives the engine what this node and its drives knew before the start.
+    /// Gives the engine the open counts, locations, memberships and quarantine list that were
+    /// stored before the start.
     async fn load(&mut self) {
         self.incarnations.report_to(&self.engine);
         let places = self.incarnations.places(&self.engine.membership.current_layout());
@@ -174,7 +180,7 @@ impl Reconciler {
         self.layout_changes.mark_unchanged();
     }
 
-    /// The drives that serve, and their folders.
+    /// The drives that serve, and their directories.
     fn serving(&self) -> Vec<(DriveId, String)> {
         let seats = self.drives.seats().into_iter().filter(|seat| seat.serves);
         seats.filter_map(|seat| Some((seat.drive?, seat.path))).collect()
@@ -191,7 +197,7 @@ impl Reconciler {
         });
     }
 
-    /// Warns of this node's drives that are lost together, when the warnings are new.
+    /// Logs the warnings about drives that would fail together, if they have changed.
     fn advise(&mut self, layout: &Layout) {
         let advice = failure_domains::of_node(layout, &self.incarnations, self.me);
         if advice != self.history.advice {
@@ -200,8 +206,9 @@ impl Reconciler {
         }
     }
 
-    /// Remembers whether the drive of a seat was missing or closed to this user. Such a drive is opened when it comes
-    /// back.
+    /// Tracks whether a seat's drive is missing or inaccessible. When the drive comes back, the
+    /// seat gets `Trouble::Blank`, so that it is opened at once. `closed` is the permission error,
+    /// if any.
     fn note(
         &mut self,
         at: usize,
@@ -224,7 +231,7 @@ impl Reconciler {
         }
     }
 
-    /// The folders over which a disk was mounted since their drives were opened.
+    /// The directories over which a disk was mounted since their drives were opened.
     async fn covered(&self) -> BTreeSet<String> {
         let was = |seat: SeatReport| Some((seat.path, self.incarnations.site_of(seat.drive?)?));
         let were = self.drives.seats().into_iter().filter_map(was).collect();
@@ -255,13 +262,14 @@ impl Reconciler {
         }
     }
 
+    /// Surveys the directories, and decides and carries out an action for each seat.
     async fn look(&mut self, layout: &Layout) {
         let (surveyed, closed) = self.blocking(Folders::survey_rights).await;
         let covered = self.covered().await;
         if let Some(next) = late_disks::successor(layout, &surveyed, &covered) {
             tracing::error!("{}", late_disks::farewell(layout.cluster, next));
             self.end_orders.give(Ending::Restart);
-            // Nothing is to be done to its drives any more.
+            // The process is restarting, and must not touch the drives any more.
             return std::future::pending().await;
         }
         let mut asked = None;
@@ -304,7 +312,7 @@ impl Reconciler {
                 let waited = self.history.since.entry(at).or_insert_with(Instant::now).elapsed();
                 let is_over = waited >= SILENCE_MAX;
                 if is_over && !self.history.looks.is_multiple_of(HEAR_EVERY) {
-                    // Only people can help now, so that it is checked less often.
+                    // Only an operator can help now, so the peers are surveyed less often.
                     continue;
                 }
                 if asked.is_none() {
@@ -326,7 +334,8 @@ impl Reconciler {
         }
     }
 
-    /// Takes a drive for one that has forgotten, if bad sectors have kept it closed for long and nobody can need it.
+    /// Treats a drive as amnesic if bad sectors have kept it closed for long and its set can spare
+    /// it.
     async fn judge_unread(&mut self, at: usize, seat: &mut SeatReport, layout: &Layout) {
         let timeout = UNREAD_MAX / self.sizes.current().machine.scale.clamp(1, 60);
         if self.history.unread_for(at, seat.trouble, Instant::now()) < timeout {
@@ -342,7 +351,7 @@ impl Reconciler {
         }
     }
 
-    /// Whether an action failed at a seat before, and has to wait.
+    /// Whether an action has to wait because an earlier attempt at this seat failed.
     fn is_paused(&self, at: usize, seat: &SeatReport, action: &SeatAction) -> bool {
         match action {
             SeatAction::Replace { .. } => self.history.makings.is_paused(at),
@@ -360,7 +369,7 @@ impl Reconciler {
         }
     }
 
-    /// Reports that a seat could not be reconciled: in the log when it is new, and to clients that ask for the drive.
+    /// Reports a failed action in the seat's status, and in the log if the failure is new.
     fn trouble(&mut self, at: usize, seat: &SeatReport, why: String, cause: DriveCause) {
         let why = limit_message(why);
         if seat.reason != why {
@@ -381,7 +390,7 @@ impl Reconciler {
         }
     }
 
-    /// Whether a drive can be replaced now. One that does not serve can.
+    /// Whether a seat's drive can be replaced now. That is always true of one that does not serve.
     async fn is_dispensable(&self, layout: &Layout, seat: &SeatReport) -> bool {
         let Some(drive) = seat.drive.filter(|_| seat.serves && !seat.is_busy) else { return true };
         let Some((set, _)) = layout.slot_of(drive) else { return true };
@@ -393,7 +402,7 @@ impl Reconciler {
         can.is_ok()
     }
 
-    /// Surveys the folders of all nodes.
+    /// Surveys the directories of all nodes.
     async fn survey_all(&self, layout: &Layout, own: &[SurveyedFolder]) -> Vec<NodeSurvey> {
         let peers = self.peers.now().into_iter().map(StartupNode::Peer);
         let ask = peers.map(|peer| async move { peer.survey().await });
@@ -414,8 +423,8 @@ impl Reconciler {
         Ok(())
     }
 
-    /// Exchanges incarnations with the peers, also with those that were away when drives were opened. A drive of this
-    /// node that is older than others remember is closed.
+    /// Exchanges open counts with the peers, including those that were unreachable when the drives
+    /// were opened. Closes any drive of this node for which a higher count is known.
     async fn compare_opens(&mut self, layout: &Layout) {
         let announced = self.serving();
         let url = &layout.nodes[self.me.get()].url;

@@ -10,8 +10,8 @@ const MARKERS: [&str; 4] = [
     "/var/run/secrets/kubernetes.io",
 ];
 
-/// Whether an engine has marked this system as a container. In a read-only one, Podman only sets
-/// the variable.
+/// Whether a container engine has marked this system as a container. In a read-only container,
+/// Podman sets only the `container` variable.
 pub(crate) fn is_container() -> bool {
     env::var_os("container").is_some() || MARKERS.iter().any(|path| Path::new(path).exists())
 }

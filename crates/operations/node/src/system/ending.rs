@@ -1,4 +1,4 @@
-//! What ends the process: a signal, or an operator's order that came over the network.
+//! The reasons for which the process exits: a signal, or a request to stop or restart.
 
 use std::sync::Arc;
 
@@ -6,25 +6,25 @@ use tokio::sync::watch;
 
 use crate::failure::FatalError;
 
-/// The status of a process that was told to stop, for systemd, whose unit starts it again after any other. Statuses from
-/// 150 on are left to services.
+/// The exit status under systemd after a request to stop. The unit does not restart the process
+/// after this status. Statuses from 150 on are reserved for applications.
 pub const STOPPED: u8 = 150;
 
-/// What ends the process.
+/// Why the process exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ending {
     /// A signal.
     Signal,
-    /// An order to stay away until somebody starts it.
+    /// A request to stop, and to stay stopped until an operator starts it.
     Stop,
-    /// An order to begin anew.
+    /// A request to restart.
     Restart,
 }
 
-/// Says whether another start would find all that it needs.
+/// Checks that a restarted process would find everything that it needs.
 pub type StartCheck = Arc<dyn Fn() -> Result<(), FatalError> + Send + Sync>;
 
-/// Orders to end, from whoever takes them to whoever carries them out.
+/// Passes a request to stop or restart to the task that shuts the process down.
 #[derive(Clone)]
 pub struct EndOrders {
     given: watch::Sender<Option<Ending>>,
@@ -32,21 +32,21 @@ pub struct EndOrders {
 }
 
 impl EndOrders {
-    /// None yet.
+    /// Starts without a request.
     #[must_use]
     pub fn new(check: StartCheck) -> Self {
         Self { given: watch::Sender::new(None), check }
     }
 
-    /// Checks that the process could begin anew. This reads files.
+    /// Checks that the process could start again. Reads files.
     ///
     /// # Errors
-    /// Why it could not.
+    /// The error with which the start would fail.
     pub fn check_restart(&self) -> Result<(), FatalError> {
         (self.check)()
     }
 
-    /// Gives an order. The first one counts.
+    /// Requests the exit. Only the first request has an effect.
     pub fn give(&self, ending: Ending) {
         self.given.send_if_modified(|given| {
             let is_first = given.is_none();
@@ -55,7 +55,7 @@ impl EndOrders {
         });
     }
 
-    /// Waits for an order.
+    /// Waits for a request.
     pub async fn given(&self) -> Ending {
         let mut given = self.given.subscribe();
         let ending = given.wait_for(Option::is_some).await.ok().and_then(|ending| *ending);

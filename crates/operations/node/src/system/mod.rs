@@ -1,13 +1,13 @@
-//! The machine's resources, the limits that follow from them, and the process's user and end.
+//! The machine's resources, the limits that follow from them, and the process's user and exit.
 //!
 //! | module | holds |
 //! |---|---|
-//! | [`resources`] | the memory and processors that there are |
-//! | [`sizing`] | what is taken on at a time, and how large things are made |
-//! | [`open_files`] | how many connections the open files allow |
-//! | [`ending`] | what ends the process |
+//! | [`resources`] | the available memory and processors |
+//! | [`sizing`] | concurrency limits, memory budgets and the sizes of a drive's files |
+//! | [`open_files`] | the open file limit, and the connection limit that follows from it |
+//! | [`ending`] | requests to stop or restart the process |
 //! | [`container`] | whether this is a container or a pod |
-//! | [`user`] | the user that a container's node serves as |
+//! | [`user`] | the user that a container's node runs as |
 
 pub mod container;
 pub mod ending;

@@ -1,28 +1,29 @@
-//! Bounds connections by the open files that the process may have. Drives and peers keep the greater part of them.
+//! Derives the limit for client connections from the process's open file limit. Most file
+//! descriptors are reserved for drives and peers.
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-/// The most connections at a time. Others are closed at once. Each costs a task and its buffers.
+/// The most concurrent connections; further ones are closed at once. Each costs a task and buffers.
 pub const CONNECTIONS_MAX: usize = 16_384;
 
-/// Clients may hold one in this many descriptors. Drives and peers need the others: a drive that cannot create a file
-/// takes no more writes.
+/// Clients may hold one in this many descriptors. Drives and peers need the rest, because a drive
+/// that cannot create a file accepts no more writes.
 pub const CLIENTS_SHARE: usize = 4;
 
-/// Files and connections that the process may have open now.
+/// The current soft limit for open files and connections.
 #[must_use]
 pub fn allowed() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
-/// Raises the limit of open files to what the system allows this process, and returns it. A shell's usual 1,024 exists
-/// for programs that use `select`.
+/// Raises the soft limit for open files to the hard limit, and returns it. The usual soft limit of
+/// 1,024 matters only to programs that use `select`.
 #[must_use]
 pub fn raise_open_files() -> usize {
     let mut limit = getrlimit(Resource::Nofile);
     if limit.current != limit.maximum {
         let wanted = rustix::process::Rlimit { current: limit.maximum, ..limit };
-        // The process also serves with the lower limit, and lets fewer connections in.
+        // If this fails, the process runs with the lower limit and accepts fewer connections.
         if setrlimit(Resource::Nofile, wanted).is_ok() {
             limit = wanted;
         }
@@ -30,13 +31,13 @@ pub fn raise_open_files() -> usize {
     limit.current.and_then(|files| usize::try_from(files).ok()).unwrap_or(usize::MAX)
 }
 
-/// The connections that are let in with this many descriptors.
+/// The connection limit for a process with this many descriptors.
 #[must_use]
 pub fn connections(open_files: usize) -> usize {
     (open_files / CLIENTS_SHARE).min(CONNECTIONS_MAX)
 }
 
-/// Raises the limit of open files, warns when it is low, and returns how many connections it allows.
+/// Raises the open file limit, warns if it is low, and returns the connection limit.
 #[must_use]
 pub fn take_all() -> usize {
     let files = raise_open_files();

@@ -9,16 +9,16 @@ const OWN_GROUPS: &str = "/proc/self/cgroup";
 /// Where control groups are mounted.
 const GROUPS: &str = "/sys/fs/cgroup";
 
-/// The memory that is assumed when the system does not say.
+/// The memory that is assumed if the system does not report it.
 const MEMORY_UNKNOWN: u64 = 2 << 30;
 
-/// A lower limit than this is none, for no such process runs in less.
+/// A lower limit is ignored as malformed, because no node can run in less memory.
 const LIMIT_BYTES_MIN: u64 = 64 << 20;
 
 /// Memory that the process may use, and where the limit comes from.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MemoryLimit {
-    /// Bytes.
+    /// The limit in bytes.
     pub bytes: u64,
     /// `machine`, `container` or `setting`.
     pub of: &'static str,
@@ -29,7 +29,7 @@ pub fn memory() -> MemoryLimit {
     memory_by(&|path| fs::read_to_string(path).ok())
 }
 
-/// The smallest of what the machine has and what any control group around the process allows.
+/// The minimum of the machine's memory and the limits of all control groups around the process.
 fn memory_by(read: &dyn Fn(&str) -> Option<String>) -> MemoryLimit {
     let machine = read("/proc/meminfo").as_deref().and_then(total_of);
     let bytes = machine.unwrap_or(MEMORY_UNKNOWN);
@@ -41,16 +41,17 @@ fn memory_by(read: &dyn Fn(&str) -> Option<String>) -> MemoryLimit {
     }
 }
 
-/// `MemTotal:       24545916 kB`
+/// Parses the line `MemTotal:       24545916 kB` into bytes.
 fn total_of(meminfo: &str) -> Option<u64> {
     let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
     let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     (kib > 0).then(|| kib.saturating_mul(1024))
 }
 
-/// The smallest limit of the named control groups and those around them, of both versions. `groups` has a line for each
-/// hierarchy, `4:memory:/docker/abc` or `0::/system.slice/holdfast.service`. Within a container the path may be the
-/// host's, which does not exist there. The container's own group is then mounted at the root.
+/// The smallest memory limit of the control groups in `groups` and their ancestors, in cgroup v1
+/// and v2. `groups` has a line for each hierarchy, such as `4:memory:/docker/abc` or
+/// `0::/system.slice/holdfast.service`. In a container, the path may be the host's and not exist.
+/// The container's own group is then mounted at the root.
 fn limit(groups: &str, read: &dyn Fn(&str) -> Option<String>) -> Option<u64> {
     let mut limits = Vec::new();
     for line in groups.lines() {
@@ -70,7 +71,7 @@ fn limit(groups: &str, read: &dyn Fn(&str) -> Option<String>) -> Option<u64> {
             limits.extend(found.filter_map(|text| text.trim().parse::<u64>().ok()));
         }
     }
-    // Version 1 writes 2^63 less a page when there is no limit. The machine has less.
+    // For no limit, cgroup v1 reports 2^63 minus a page, which exceeds the machine's memory.
     limits.into_iter().filter(|limit| *limit >= LIMIT_BYTES_MIN).min()
 }
 

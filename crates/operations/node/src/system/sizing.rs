@@ -1,24 +1,28 @@
-//! Decides everything that depends on the size of the machine and of its drives. Pure: [`Sizes::of`] a
-//! [`MachineResources`].
+//! Derives every limit that depends on the size of the machine or of its drives. [`Sizes::of`] is a
+//! pure function of the [`MachineResources`].
 //!
-//! Memory is divided into 64 parts. All bounds together stay below [`BOUNDED_PARTS`] of them. The rest is for memory
-//! that grows with the number of objects, for connections, and for the kernel's cache:
+//! Memory is divided into 64 parts. By default, all limits together take at most `BOUNDED_PARTS` of
+//! them. The rest is for state that grows with the number of objects, for connections, and for the
+//! page cache.
 //!
 //! | parts | for |
 //! |---|---|
-//! | 16 + 4 + 2 | bodies on their way in or out, those of clients that pause, and those that may have to be sent once more |
-//! | 12 | the drives, each an equal part: records not yet in a run (three times their weight), blocks of runs, accepts that are remembered, the log's queue |
-//! | 2 | shards that are restored |
+//! | 16 | bodies that are being received or sent |
+//! | 4 | bodies of clients that pause |
+//! | 2 | bodies that may have to be sent again |
+//! | 12 | the drives, in equal shares: memtable, run cache, remembered Accepts and log queue |
+//! | 2 | shards that are being restored |
 //! | 2 | shards on their way into the logs |
 //! | 1 | shards on their way into the volumes |
-//! | 1 | shards on their way to drives that are late |
+//! | 1 | shards on their way to slow drives |
 //! | 4 | the read cache, from 2 GiB of memory on; an operator may give it up to 16 |
-//! | 4 | what other nodes bring with their calls |
-//! | 2 | what is held of requests before anything can be done with it |
+//! | 4 | the payloads of calls from other nodes |
+//! | 2 | request data that is buffered before it can be processed |
 //!
-//! The files of a drive follow from its capacity: some ten thousands of log segments and some hundred volumes, however
-//! large it is. `scale` N gives a drive the sizes of one with N times its capacity, divided by N. Jobs that take days
-//! are shortened alike: 16 GB then have as many segments, volumes, runs and merges as 16 TB.
+//! The sizes of a drive's files follow from its capacity, so that a large drive has tens of
+//! thousands of log segments and a few hundred volumes. For tests, a `scale` of N gives a drive the
+//! sizes of one with N times its capacity, divided by N, and shortens jobs that take days by the
+//! same factor. A drive of 16 GB can then have as many volumes, runs and merges as one of 16 TB.
 
 use holdfast_drive::{
     DriveOptions, host::supervisor::NodeLimits, lsm::runs::RunSizes, volume::VolumeSizes,
@@ -38,18 +42,18 @@ const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
 
-/// The parts of 64 that all bounds take together, on machines of 1 GiB and more.
+/// The most parts out of 64 that all limits take together, on machines of 1 GiB and more.
 #[cfg(test)]
 pub(crate) const BOUNDED_PARTS: u64 = 51;
 
-/// The factor from the weight of records in the memtable to its memory. It includes the second memtable while the first
-/// is written.
+/// The ratio of a memtable's memory to the size of its records. It includes the second memtable
+/// that fills while the first is written.
 const MEMTABLE_FACTOR: u64 = 3;
 
-/// The memory of an accept that is remembered.
+/// The memory for one Accept that a drive remembers.
 const ACCEPT_BYTES: u64 = 176;
 
-/// The time from the begin of a scrub to that of the next: the week that is usual for disk arrays.
+/// The time from the start of one scrub to the start of the next: a week, as usual for disk arrays.
 const SCRUB_EVERY_MICROS: u64 = 7 * 24 * 3600 * 1_000_000;
 
 /// The resources of a node.
@@ -63,26 +67,26 @@ pub struct MachineResources {
     pub processors: usize,
     /// The capacity of each of its drives.
     pub drives: Vec<u64>,
-    /// Requests at a time, when an operator sets them.
+    /// The limit for concurrent requests, if an operator has set it.
     pub requests: Option<usize>,
     /// The size of the read cache, when an operator sets it.
     pub read_cache_bytes: Option<u64>,
-    /// What the sizes of drives are divided by; 1 but for tests.
+    /// The divisor for the sizes of drives; 1 except in tests.
     pub scale: u32,
 }
 
-/// The bounds and sizes of a node.
+/// The limits and sizes of a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Sizes {
     /// The resources that they follow from.
     pub machine: MachineResources,
-    /// S3 requests worked on at a time: one for each MiB of memory.
+    /// Concurrent S3 requests. The default is one for each MiB of memory, from 1,024 to 16,384.
     pub requests: usize,
     /// Bytes of bodies in memory.
     pub body_bytes: u64,
     /// Bytes of verified stripes that are kept for further GETs.
     pub read_cache_bytes: u64,
-    /// Bytes of bodies whose shards are restored.
+    /// Bytes of bodies whose shards are being restored.
     pub restored_bytes: u64,
     /// Bytes on their way into the logs of all drives.
     pub log_bytes: u64,
@@ -92,17 +96,18 @@ pub struct Sizes {
     pub straggler_bytes: u64,
     /// Bytes of other nodes' calls.
     pub peer_bytes: u64,
-    /// Shard streams of other nodes.
+    /// Concurrent shard streams of other nodes.
     pub peer_streams: usize,
-    /// Bytes held of requests before their turn: XML, and HTTP/2 uploads that wait.
+    /// Bytes of requests that are buffered before they are processed: XML bodies, and HTTP/2
+    /// uploads that wait.
     pub held_bytes: u64,
-    /// Registers that a rebuild works on at a time when clients ask for nothing.
+    /// Registers that a rebuild works on concurrently while there are no client requests.
     pub rebuilt_at_once: usize,
-    /// Threads for the bytes of each drive.
+    /// I/O threads for each drive.
     pub io_threads: usize,
     /// Threads for the actors of all drives.
     pub arbiters: usize,
-    /// The drives, in the machine's order.
+    /// The sizes of each drive, in the order of [`MachineResources::drives`].
     pub drives: Vec<DriveSizes>,
 }
 
@@ -112,9 +117,9 @@ pub struct Sizes {
 pub struct TransferSizes {
     /// One read of a shard, one frame between nodes, and one write to a client.
     pub chunk_bytes: usize,
-    /// The buffer below an accepted TLS connection, from which rustls reads a few KiB at a time.
+    /// The socket read buffer of an accepted TLS connection. rustls reads only a few KiB at a time.
     pub tls_read_bytes: usize,
-    /// What an accepted TLS connection encrypts before it writes to its socket.
+    /// The bytes that an accepted TLS connection encrypts before it writes to its socket.
     pub tls_write_bytes: usize,
     /// One read of a request body on HTTP/1, which an idle connection may keep as its buffer.
     pub body_read_bytes: usize,
@@ -125,8 +130,8 @@ pub struct TransferSizes {
 }
 
 impl TransferSizes {
-    /// No buffers beyond those that rustls has by default: reads bypass a buffer of one byte, which
-    /// is the smallest that tokio allows.
+    /// Sizes that add no buffers to the defaults of rustls. Reads bypass a buffer of one byte,
+    /// which is the smallest that tokio allows.
     pub const SMALL: Self = Self {
         chunk_bytes: CHUNK_BYTES,
         tls_read_bytes: 1,
@@ -150,7 +155,7 @@ impl TransferSizes {
         Self { large_connections: (memory_bytes / (32 * MIB)) as usize, ..sizes }
     }
 
-    /// The sizes for a new connection, with which there are `connections` of clients.
+    /// The sizes for a new connection, given the number of client `connections` including this one.
     pub const fn for_connection(self, connections: usize) -> Self {
         if connections > self.large_connections {
             return self;
@@ -178,13 +183,13 @@ pub struct DriveSizes {
     pub pending_bytes: u64,
     /// Bytes of the cache for blocks of runs.
     pub cache_bytes: u64,
-    /// The number of accepts that are remembered.
+    /// The number of recent Accepts that the drive remembers.
     pub accepts: u64,
     /// The speed at which data is moved out of fragmented volumes.
     pub move_bytes_per_second: u64,
-    /// From the begin of a scrub to that of the next.
+    /// The time from the start of one scrub to the start of the next.
     pub scrub_every_micros: u64,
-    /// What sizes are divided by, so that a small drive behaves as a large one.
+    /// The divisor for sizes, with which a small drive behaves like a large one.
     pub scale: u32,
 }
 
@@ -207,30 +212,32 @@ impl Sizes {
             restored_bytes: parts(2).clamp(16 * MIB, 16 * GIB),
             // The longest message has to fit.
             log_bytes: parts(2).clamp(CONTROL_MESSAGE_BYTES_MAX as u64, 8 * GIB),
-            // 200 Gbit/s bring this much in 40 ms. More would only hold memory for data that clients can keep.
+            // A link of 200 Gbit/s delivers the maximum in 40 ms. A larger buffer would only hold
+            // data that can wait at the clients.
             stream_bytes: parts(1).clamp(8 * MIB, GIB),
             straggler_bytes: parts(1).clamp(8 * MIB, 4 * GIB),
             peer_bytes: parts(4).clamp(2 * CONTROL_MESSAGE_BYTES_MAX as u64, 8 * GIB),
             // A transfer of another node has one stream each way, and there may be many nodes.
             peer_streams: (machine.memory_bytes / (16 * MIB)).clamp(1_024, 65_536) as usize,
-            // Ten of the longest documents.
+            // The minimum holds ten of the longest XML documents.
             held_bytes: parts(2).clamp(80 * MIB, GIB),
-            // Each register waits for several syncs in a row. Many at a time share the syncs.
+            // Each register waits for several syncs in a row, and concurrent registers share them.
             rebuilt_at_once: (8 * machine.processors).clamp(16, 512),
-            // A few requests of half a megabyte keep a device busy; a fast one needs some more.
+            // A few requests of half a megabyte keep a device busy, and a fast one needs a few
+            // more.
             io_threads: (machine.processors / count).clamp(4, 16),
-            // More threads than half of the processors cost more in wake-ups than they bring.
+            // Beyond half of the processors, threads cost more in wake-ups than they gain.
             arbiters: (machine.processors / 2).clamp(count.div_ceil(4), count),
             drives: machine.drives.iter().map(drive).collect(),
             machine,
         }
     }
 
-    /// The memory that all bounds take together.
+    /// The memory that all limits take together.
     #[must_use]
     pub fn bounded_bytes(&self) -> u64 {
         let drives = self.drives.iter().map(DriveSizes::memory_bytes).sum::<u64>();
-        // A quarter more for the bodies of clients that pause, and an eighth for bodies that may have to be sent again.
+        // Bodies take a quarter more for clients that pause, and an eighth more for resending.
         let bodies = self.body_bytes / 8 * 11 + self.read_cache_bytes;
         let shards = self.log_bytes + self.stream_bytes + self.straggler_bytes;
         bodies + self.restored_bytes + shards + drives + self.peer_bytes + self.held_bytes / 8 * 9
@@ -254,7 +261,7 @@ impl Sizes {
             read_cache_bytes: self.read_cache_bytes,
             // A stream's window is two chunks.
             extra_window_bytes: 2 * (self.chunk_bytes() - CHUNK_BYTES) as u64,
-            // The other places are for requests that need little memory.
+            // The other half of the request permits is for requests that need little memory.
             streams_waiting_max: self.requests / 2,
             restored_bytes_max: count(self.restored_bytes),
             rebuilt_at_once: self.rebuilt_at_once,
@@ -264,7 +271,7 @@ impl Sizes {
         }
     }
 
-    /// The bounds for requests of other nodes.
+    /// The limits for requests from other nodes.
     #[must_use]
     pub fn peers(&self) -> PeerLimits {
         PeerLimits {
@@ -274,7 +281,7 @@ impl Sizes {
         }
     }
 
-    /// The bounds of the node's drives.
+    /// The limits of the node's drives.
     #[must_use]
     pub fn limits(&self) -> NodeLimits {
         let all_drives = 2 * self.requests * self.drives.len().max(1);
@@ -288,8 +295,8 @@ impl Sizes {
         }
     }
 
-    /// The sizes as operators see them, but for open files, which do not follow from the machine's size. `paths` are those of
-    /// the drives.
+    /// The sizes as operators see them, without the open file limits, which do not follow from the
+    /// machine's size. `paths` are the drives' directories.
     #[must_use]
     pub fn view(&self, node: &str, paths: &[String]) -> SizesView {
         let drive = |(path, drive): (&String, &DriveSizes)| DriveSizesView {
@@ -355,7 +362,7 @@ impl DriveSizes {
             pending_bytes: pending,
             cache_bytes: left.min((whole >> 11) / scale).max(MIB),
             accepts,
-            // At least a quarter of the speed of a hard disk, and a tenth of that of a fast device.
+            // From a quarter of the speed of a hard disk to a tenth of that of a fast device.
             move_bytes_per_second: grain.clamp(32 * MIB, 256 * MIB),
             scrub_every_micros: SCRUB_EVERY_MICROS / scale,
             scale: u32::try_from(scale).unwrap_or(u32::MAX),

@@ -1,4 +1,4 @@
-//! The user that a container's node serves as, though engines start it as root.
+//! The unprivileged user that a container's node switches to after it has started as root.
 
 use std::{fs, os::unix::fs::MetadataExt, path::Path};
 
@@ -12,17 +12,17 @@ use rustix::{
 
 use crate::failure::FatalError;
 
-/// A file of the container image (`packaging/image.py`). It belongs to the user that the node serves as.
+/// A file in the container image (`packaging/image.py`) whose owner is the user to switch to.
 const SIGN: &str = "/usr/lib/holdfast/user";
 
-/// No rights of root at all.
+/// Empty capability sets.
 const NO_CAPABILITIES: CapabilitySets = CapabilitySets {
     effective: CapabilitySet::empty(),
     permitted: CapabilitySet::empty(),
     inheritable: CapabilitySet::empty(),
 };
 
-/// A user with the group of its own.
+/// A Unix user and its primary group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SystemUser {
     /// The user.
@@ -32,7 +32,7 @@ pub struct SystemUser {
 }
 
 impl SystemUser {
-    /// Whom this process has to become: the image's user, when root started the process.
+    /// The user that this process must switch to: the image's user, if the process runs as root.
     #[must_use]
     pub(crate) fn to_become() -> Option<Self> {
         Self::owner(Path::new(SIGN)).filter(|user| geteuid().is_root() && !user.uid.is_root())
@@ -45,28 +45,30 @@ impl SystemUser {
         rustix::thread::capabilities(None).map_or(true, |sets| sets.effective.contains(needed))
     }
 
-    /// Whose a file is; `None` when it is not there.
+    /// The owner and group of a file; `None` if its metadata cannot be read.
     #[must_use]
     pub fn owner(path: &Path) -> Option<Self> {
         let found = fs::metadata(path).ok()?;
         Some(Self { uid: Uid::from_raw(found.uid()), gid: Gid::from_raw(found.gid()) })
     }
 
-    /// Makes the calling thread, and all that it starts, this user's for good: nothing gives it another user or a right
-    /// of root again. So it has to be the only thread.
+    /// Permanently switches the calling thread, and every thread that it starts, to this user. They
+    /// can never change users or gain capabilities again. Other threads are not affected, so this
+    /// must be the only one.
     ///
     /// # Errors
-    /// [`FatalError`] when root may not do that here.
+    /// [`FatalError`] when the process is not permitted to switch.
     pub(crate) fn become_for_good(self) -> Result<(), FatalError> {
         let Self { uid, gid } = self;
         let change = || {
             set_thread_groups(&[])?;
             set_thread_res_gid(gid, gid, gid)?;
-            // Root's capabilities go with its last id, but for those that an engine left to be inherited.
+            // Giving up the last root ID clears all capabilities except the inheritable ones that a
+            // container engine has set.
             set_thread_res_uid(uid, uid, uid)?;
             set_capabilities(None, NO_CAPABILITIES)?;
             set_no_new_privs(true)?;
-            // Without this the figures in its own folder of `/proc` stay root's.
+            // Otherwise the statistics in `/proc/self` would be readable only by root.
             set_dumpable_behavior(DumpableBehavior::Dumpable)
         };
         change().map_err(|error| {
