@@ -1,4 +1,4 @@
-//! What LDAP servers say about an account: its ID, and whether it is locked or has expired.
+//! Reads an account's ID, and whether it is locked or has expired, from its LDAP attributes.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD};
 use ldap3::SearchEntry;

@@ -1,7 +1,7 @@
 //! The client for LDAP and Active Directory.
 //!
-//! Each sign-in and each admin request opens its own connection. They are rare, and a bind changes
-//! whose connection it is.
+//! Each sign-in and each admin request opens its own connection, because they are rare and a bind
+//! changes the identity of a connection.
 //!
 //! | module | holds |
 //! |---|---|

@@ -67,8 +67,9 @@ impl<'a> LdapQueries<'a> {
         Ok(None)
     }
 
-    /// The next record of a user. The groups below a missing base DN may have Deny policies, so
-    /// the record then stays as it is, or is suspended if anything else about the user changed.
+    /// The refreshed record of a user. If a group base DN is missing, the groups below it may have
+    /// Deny policies. The record then stays as it is, or is suspended if anything else about the
+    /// user changed.
     pub(super) async fn refreshed(
         &mut self,
         dn: &DistinguishedName,
@@ -132,7 +133,7 @@ impl<'a> LdapQueries<'a> {
     async fn only_entry(&mut self, typed: &str) -> Result<Option<SearchEntry>, String> {
         let mut entries = self.entries_named(typed).await?;
         if entries.is_empty() {
-            // Without any base DN, the settings are wrong and not the name.
+            // If no base DN can be searched, the settings are at fault and not the name.
             let users = &self.settings.users;
             let failures = self.failing_bases(users).await;
             if failures.len() == users.bases.len() {

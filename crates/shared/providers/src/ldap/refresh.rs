@@ -1,4 +1,4 @@
-//! Keeps the records of LDAP users current. Only a definite answer of the server changes one.
+//! Keeps the records of LDAP users current. Only a definite reply from the server changes a record.
 //!
 //! Every node does this, so that revocation does not depend on any one of them.
 
@@ -74,7 +74,8 @@ async fn refresh(client: &LdapClient, users: Arc<Users>, now_micros: u64) -> Res
         let known = before.external().user(&name);
         let current = match queries.refreshed(&dn, known).await {
             Ok(current) => current,
-            // One user's failure, such as a size limit, must not shield the following users.
+            // One user's failure, such as a size limit, must not keep the others from being
+            // refreshed.
             Err(cause) => {
                 failures.push(format!("`{name}`: {cause}"));
                 let Ok(reconnected) = client.connect().await else { break };
@@ -101,7 +102,9 @@ async fn refresh(client: &LdapClient, users: Arc<Users>, now_micros: u64) -> Res
     }
 }
 
-/// Users with an attached policy need a record before they sign in, to tell them from namesakes.
+/// The LDAP users whose records are in use, and those that have an attached policy but no record.
+/// The latter need one before they sign in, so that a later entry with the same DN is recognized as
+/// a different person.
 fn users_to_refresh(directory: &Directory, now_micros: u64) -> Vec<DistinguishedName> {
     let external = directory.external();
     let in_use = directory.external_in_use(now_micros).into_iter();
@@ -121,7 +124,7 @@ async fn store(
         return Ok(());
     }
     let stored = users.change_at_any_site(|directory, now| {
-        // A sign-in or another node may have stored a newer answer in the meantime.
+        // A sign-in or another node may have stored a newer record in the meantime.
         let mut changed = changed.clone();
         changed.retain(|(name, _)| directory.external().user(name) == before.external().user(name));
         let (known, new): (Vec<_>, Vec<_>) =

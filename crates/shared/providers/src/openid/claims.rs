@@ -1,21 +1,22 @@
-//! What a token says, judged: whether it was made by this provider, for this store and for now (OpenID Connect Core 1.0,
-//! section 3.1.3.7), and what whoever has it may do here.
+//! Validates the issuer, client and times in a token's claims (OpenID Connect Core 1.0, section
+//! 3.1.3.7), and extracts the user and their policies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_services::openid::{WebClaims, WebIdentityError};
 use serde_json::{Map, Value};
 
-/// How far the clocks of provider and node may be apart.
+/// The tolerated clock skew between the provider and this node.
 const LEEWAY_SECONDS: u64 = 60;
 
-/// The end of the year 9999. What is later is no time but a slip.
+/// The end of the year 9999. A later time is rejected as malformed.
 const TIME_MAX: f64 = 253_402_300_799.0;
 
 /// The longest name of a user (OpenID Connect Core 1.0, section 2, `sub`).
 const SUBJECT_CHARS_MAX: usize = 255;
 
-/// Claims that policies can ask for, as `jwt:email`. Others would only make each request of a session longer.
+/// The claims that policies can use as condition keys, such as `jwt:email`. Others are dropped,
+/// because they would only make each request of a session longer.
 const CONDITIONS: [&str; 22] = [
     "address",
     "aud",
@@ -41,24 +42,24 @@ const CONDITIONS: [&str; 22] = [
     "website",
 ];
 
-/// What a token has to say.
+/// The requirements for a token's claims.
 pub(super) struct ExpectedClaims<'e> {
-    /// Who made it.
+    /// The required issuer.
     pub issuer: &'e str,
-    /// For whom.
+    /// The client that the token must be issued for.
     pub client_id: &'e str,
-    /// Which claim names policies.
+    /// The claim that names policies.
     pub claim_name: &'e str,
     /// Comma-separated policies that the settings give this token, in place of the claim.
     pub role_policy: Option<&'e str>,
-    /// Seconds since 1970.
+    /// The current time in Unix seconds.
     pub now: u64,
 }
 
-/// Judges what a token says whose signature is right.
+/// Validates the claims of a token whose signature has been verified.
 ///
 /// # Errors
-/// What is wrong with it.
+/// When the token is invalid or has expired, or yields no policies.
 pub(super) fn judge(
     claims: &Map<String, Value>,
     expected: &ExpectedClaims<'_>,
@@ -144,7 +145,7 @@ impl ClientMatch {
     }
 }
 
-/// Whether the token counts now; when it ends.
+/// Checks that the token is valid at `now`, and returns when it expires.
 fn check_times(claims: &Map<String, Value>, now: u64) -> Result<u64, WebIdentityError> {
     let time = |name: &str| {
         let Some(value) = claims.get(name) else { return Ok(None) };
@@ -172,7 +173,7 @@ fn is_name(text: &str) -> bool {
         && !text.chars().any(char::is_control)
 }
 
-/// One text, or the texts of a list.
+/// A string, or the strings in an array.
 fn texts(value: &Value) -> Vec<&str> {
     match value {
         Value::Array(all) => all.iter().filter_map(Value::as_str).collect(),
@@ -180,14 +181,15 @@ fn texts(value: &Value) -> Vec<&str> {
     }
 }
 
-/// Names of policies: a text with commas, or a list.
+/// The policy names in a comma-separated string, or in an array of such strings.
 fn policies(value: &Value) -> Vec<String> {
     let names = texts(value).into_iter().flat_map(|text| text.split(',')).map(str::trim);
     let names: BTreeSet<&str> = names.filter(|name| !name.is_empty()).collect();
     names.into_iter().map(str::to_owned).collect()
 }
 
-/// What policies can ask for. The values of a list get a line each, so none may bring lines of its own.
+/// The values of the condition keys. An array's values are joined with newlines, so control
+/// characters in a value become spaces.
 fn conditions(claims: &Map<String, Value>) -> BTreeMap<String, String> {
     let known = CONDITIONS.into_iter().filter_map(|name| {
         let values = texts(claims.get(name)?).into_iter();
@@ -266,8 +268,8 @@ mod tests {
         assert!(matches!(expired, WebIdentityError::Expired(_)));
     }
 
-    /// Goal: the provider says what somebody may do, and who lacks that learns what to ask of his administrator. Method:
-    /// both forms, and none.
+    /// Goal: the provider names a user's policies, and a user without any learns what to ask their
+    /// administrator for. Method: both forms, and none.
     #[test]
     fn policies_come_from_the_claim() {
         let named = |value| judged(json!({"policy": value})).map(|claims| claims.policies);

@@ -1,4 +1,5 @@
-//! The public keys of a provider (RFC 7517, RFC 7518 section 6, RFC 8037), and signatures by them.
+//! Parses a provider's public keys (RFC 7517, RFC 7518 section 6, RFC 8037), and verifies
+//! signatures with them.
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use ring::signature::{
@@ -11,17 +12,18 @@ use serde::Deserialize;
 
 use super::p521;
 
-/// The algorithms by which tokens may be signed. `none` and those with a shared secret can never be among them:
-/// everybody has a provider's public keys.
+/// The accepted signature algorithms. Never add `none` or an HMAC algorithm: the provider's keys
+/// are public, so anyone could forge a token.
 pub(super) const ALGORITHMS: [&str; 10] =
     ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"];
 
-/// The most keys that count. Providers have two to ten; a token that names none is compared with each.
+/// The most keys that are read from a key set. Providers have two to ten, and a token without a key
+/// ID is checked against each.
 const KEYS_MAX: usize = 100;
 
-/// A public key that signs tokens.
+/// A public key that verifies tokens.
 pub(super) struct VerifyingKey {
-    /// What tokens call it.
+    /// The key ID (`kid`).
     pub id: Option<String>,
     /// The only algorithm that it is for, if the provider names one.
     algorithm: Option<String>,
@@ -36,7 +38,7 @@ enum Material {
     Ed25519(Vec<u8>),
 }
 
-/// A key as it is published.
+/// A JSON Web Key as the provider publishes it.
 #[derive(Deserialize)]
 struct Jwk {
     kty: String,
@@ -56,10 +58,10 @@ struct KeySet {
     keys: Vec<serde_json::Value>,
 }
 
-/// The keys of a set. Those of other kinds are left out, as the standard asks.
+/// Parses a key set. Unsupported keys are skipped, as RFC 7517 requires.
 ///
 /// # Errors
-/// When there is none, in words.
+/// When the JSON is malformed or has no supported key.
 pub(super) fn read_set(json: &[u8]) -> Result<Vec<VerifyingKey>, String> {
     let set: KeySet = serde_json::from_slice(json).map_err(|error| error.to_string())?;
     let keys =
@@ -77,7 +79,7 @@ impl VerifyingKey {
             return None;
         }
         let bytes = |text: Option<String>| BASE64_URL_SAFE_NO_PAD.decode(text?).ok();
-        // 4 begins a point that is not compressed (SEC 1, section 2.3.3).
+        // An uncompressed point begins with the byte 4 (SEC 1, section 2.3.3).
         let point = |x, y| Some([vec![4], bytes(x)?, bytes(y)?].concat());
         let material = match (jwk.kty.as_str(), jwk.crv.as_deref()) {
             ("RSA", _) => {
@@ -94,8 +96,8 @@ impl VerifyingKey {
         Some(Self { id: jwk.kid, algorithm: jwk.alg, material })
     }
 
-    /// Whether it signed a message by an algorithm. The token names the algorithm; whether that is one for this key is
-    /// decided here.
+    /// Whether `signature` is this key's signature of `message`. The token chooses `algorithm`, so
+    /// this also checks that the algorithm fits the key.
     pub(crate) fn has_signed(&self, algorithm: &str, message: &[u8], signature: &[u8]) -> bool {
         if self.algorithm.as_ref().is_some_and(|only| only != algorithm) {
             return false;

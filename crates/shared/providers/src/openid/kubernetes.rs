@@ -24,8 +24,9 @@ pub(super) async fn authorization(account_dir: &Path) -> Result<HeaderValue, Str
     Ok(header)
 }
 
-/// The keys on the server of the discovery document. Its `jwks_uri` is ignored: that names an
-/// address that pods may not reach, or another host, which must not get the token.
+/// The URL of the keys, on the same server as the discovery document. The document's `jwks_uri` is
+/// ignored, because it may name an address that pods cannot reach, or another host, which must not
+/// get the token.
 pub(super) fn keys_url(discovery: &Uri) -> Result<Uri, String> {
     let mut parts = discovery.clone().into_parts();
     // A proxy in front of the API server may add a prefix.

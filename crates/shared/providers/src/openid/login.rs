@@ -60,7 +60,8 @@ impl OpenId {
         serde_json::from_slice(&body).map_err(|_| format!("the response is {status}, not JSON"))
     }
 
-    /// STS accepts the tokens of every provider and client, but a sign-in must yield this one's.
+    /// Checks that a sign-in yielded a token of this provider and client. STS does not check that,
+    /// because it accepts the tokens of every configured provider.
     fn check_origin(&self, id_token: &str) -> Result<(), String> {
         let claims = Value::Object(IdToken::read(id_token)?.claims()?);
         let published = self.provider.last_published().ok_or(UNREACHABLE)?;

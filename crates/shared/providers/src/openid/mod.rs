@@ -1,10 +1,10 @@
-//! The identity providers whose users may have temporary credentials (OpenID Connect Core 1.0,
-//! Discovery 1.0).
+//! Verifies the ID tokens of identity providers, whose users can get temporary credentials (OpenID
+//! Connect Core 1.0, Discovery 1.0). A token passes through these modules:
 //!
-//! ```text
-//! token -> its parts (token) -> its provider (selection) -> that one's keys (provider, key)
-//!       -> signature -> further claims (userinfo) -> user and policies (claims)
-//! ```
+//! 1. `token` parses it, and `selection` finds its provider.
+//! 2. `provider` supplies that provider's keys, and `key` verifies the signature.
+//! 3. `userinfo` adds further claims, if that is configured.
+//! 4. `claims` validates the claims, and extracts the user and the policies.
 //!
 //! Until its signature is verified, a token's content only selects the provider and the key.
 
@@ -33,8 +33,9 @@ use self::{
 };
 pub use self::{selection::OpenIdProviders, settings::OpenIdSettings};
 
-/// How long a provider may take for all that is fetched at a time. Clients wait for it. It is shorter than the pause
-/// between two questions, so whoever waited for an answer does not ask again.
+/// The time limit for fetching a provider's discovery document and keys, which clients wait for. It
+/// is shorter than the pause between two fetches, so a caller that has waited for one does not
+/// start another.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Verifies the tokens of one provider.
@@ -45,7 +46,8 @@ struct OpenId {
 }
 
 impl OpenId {
-    /// Takes the provider up, and asks it at once: the log tells at the start whether it answers.
+    /// Creates the client and starts the first fetch, so that an unreachable provider is logged at
+    /// startup.
     fn open(settings: OpenIdSettings, clock: Arc<dyn Clock>, http: HttpClient) -> Arc<Self> {
         if settings.url.scheme_str() == Some("http") && !is_loopback(&settings.url) {
             tracing::warn!(
@@ -118,7 +120,7 @@ fn invalid(why: &str) -> WebIdentityError {
     WebIdentityError::Invalid(format!("the token is invalid: {why}"))
 }
 
-/// Strangers are not told where the provider is, or what it said.
+/// The error omits the provider's address and response, because the client is not authenticated.
 fn unreachable_now(_: Away) -> WebIdentityError {
     let why = "cannot fetch the identity provider's keys; see the node's log for the cause";
     WebIdentityError::Unreachable(why.to_owned())

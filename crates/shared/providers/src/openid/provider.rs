@@ -1,12 +1,13 @@
-//! What the provider publishes, fetched when it is needed and remembered.
+//! Fetches a provider's discovery document and keys on demand, and caches them.
 //!
-//! | what is remembered | |
+//! | If the cached copy | it is |
 //! |---|---|
-//! | is younger than [`FRESH_MICROS`] | counts |
-//! | is older | is fetched anew first; while the provider is away it counts for [`KEPT_MICROS`] |
-//! | lacks the key of a token | is fetched anew first |
+//! | is younger than [`FRESH_MICROS`] | used |
+//! | is older | fetched again first; if that fails, used up to an age of [`KEPT_MICROS`] |
+//! | lacks the key of a token | fetched again first |
 //!
-//! Strangers can name any key in a token. So the provider is asked at most once in [`PAUSE_MICROS`], whatever they send.
+//! An unauthenticated client can name any key in a token, so there is at most one fetch in every
+//! [`PAUSE_MICROS`].
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -22,15 +23,17 @@ use super::{
     kubernetes,
 };
 
-/// A key that the provider withdraws ends here after this time.
+/// A key that the provider withdraws is accepted for at most this long, if the provider is
+/// reachable.
 const FRESH_MICROS: u64 = 600_000_000;
 
-/// A provider that is away for longer may have withdrawn its keys.
+/// Older keys are not used even during an outage, because the provider may have withdrawn them.
 const KEPT_MICROS: u64 = 86_400_000_000;
 
 const PAUSE_MICROS: u64 = 10_000_000;
 
-/// Documents and key sets have 2 to 30 KB; those with chains of certificates are the largest.
+/// The size limit of a response. Documents and key sets have 2 to 30 KB, the largest ones because
+/// of certificate chains.
 const ANSWER_BYTES_MAX: usize = 256 << 10;
 
 const JSON: &str = "application/json";
@@ -38,7 +41,7 @@ const JSON: &str = "application/json";
 /// Kubernetes serves its keys only with the media type of RFC 7517.
 const KEY_SET: &str = "application/json, application/jwk-set+json";
 
-/// What the provider publishes.
+/// The contents of a provider's discovery document and key set.
 pub(super) struct Published {
     /// The issuer of its tokens.
     pub issuer: String,
@@ -54,11 +57,11 @@ pub(super) struct Published {
     pub end_session_endpoint: Option<Uri>,
 }
 
-/// The provider did not say what is needed. The log tells why.
+/// The provider's document or keys could not be fetched. The log has the cause.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Away;
 
-/// The provider, and what is remembered of it.
+/// The HTTP client for one provider, and the cache of its document and keys.
 pub(super) struct Provider {
     url: Uri,
     /// Set if the provider is a Kubernetes API server.
@@ -67,7 +70,7 @@ pub(super) struct Provider {
     clock: Arc<dyn Clock>,
     timeout: Duration,
     memory: Mutex<ProviderCache>,
-    /// Held while the provider is asked. Others wait for what it says.
+    /// Held during a fetch, so that other callers wait for its result.
     asking: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -76,11 +79,11 @@ struct ProviderCache {
     published: Option<Arc<Published>>,
     published_micros: u64,
     asked_micros: Option<u64>,
-    /// Why the last answer was none.
+    /// Why the last fetch failed; `None` if it succeeded.
     failure: Option<String>,
 }
 
-/// The discovery document (OpenID Connect Discovery 1.0, section 3), as far as it is needed.
+/// The fields of the discovery document that are used (OpenID Connect Discovery 1.0, section 3).
 #[derive(Deserialize)]
 struct DiscoveryDocument {
     issuer: String,
@@ -93,7 +96,8 @@ struct DiscoveryDocument {
 }
 
 impl Provider {
-    /// The provider with this discovery document. All that is fetched at a time may take as long as `timeout`.
+    /// A provider whose discovery document is at `url`. `timeout` limits each request, and also the
+    /// fetch of the document and the keys together.
     pub fn new(url: Uri, clock: Arc<dyn Clock>, timeout: Duration, http: HttpClient) -> Self {
         Self {
             url,
@@ -106,15 +110,15 @@ impl Provider {
         }
     }
 
-    /// This provider as a Kubernetes API server, if there is a directory.
+    /// Treats the provider as a Kubernetes API server if `service_account_dir` is set.
     pub(super) fn with_service_account(self, service_account_dir: Option<PathBuf>) -> Self {
         Self { service_account_dir, ..self }
     }
 
-    /// What counts now.
+    /// The cached document and keys, which are fetched first if they are not fresh.
     ///
     /// # Errors
-    /// When nothing does.
+    /// When there is no copy younger than [`KEPT_MICROS`].
     pub async fn published(self: &Arc<Self>) -> Result<Arc<Published>, Away> {
         if self.younger_than(FRESH_MICROS).is_none() {
             self.ask().await;
@@ -122,10 +126,11 @@ impl Provider {
         self.younger_than(KEPT_MICROS).ok_or(Away)
     }
 
-    /// The same after another look, because a key was missing.
+    /// As [`Self::published`], but fetches even if the cache is fresh, because it lacks a token's
+    /// key.
     ///
     /// # Errors
-    /// When the provider could not say whether there is another key.
+    /// When the last fetch failed, so that the provider may have further keys.
     pub(crate) async fn published_now(self: &Arc<Self>) -> Result<Arc<Published>, Away> {
         self.ask().await;
         let memory = self.memory.lock();
@@ -152,7 +157,8 @@ impl Provider {
         memory.published.clone().filter(|_| now < memory.published_micros + age_micros)
     }
 
-    /// Asks the provider, unless that was done a moment ago. Whoever comes meanwhile waits for the same answer.
+    /// Fetches the document and keys, unless a fetch began within [`PAUSE_MICROS`]. Concurrent
+    /// callers wait for the same fetch.
     async fn ask(self: &Arc<Self>) {
         let turn = self.asking.clone().lock_owned().await;
         {
@@ -163,14 +169,15 @@ impl Provider {
             memory.asked_micros = Some(now);
         }
         let provider = self.clone();
-        // A task of its own: a stranger who asks and hangs up would else keep new keys from everybody.
+        // The fetch has its own task. Otherwise a client that disconnects would cancel it, and
+        // could keep new keys from ever being fetched.
         let asked = tokio::spawn(async move {
             let answer = tokio::time::timeout(provider.timeout, provider.fetch()).await;
             let late = |_| Err(format!("{} did not respond in time", provider.url));
             provider.remember(answer.unwrap_or_else(late));
             drop(turn);
         });
-        // It fails when the process ends.
+        // Joining fails when the process is exiting.
         let _ = asked.await;
     }
 
@@ -220,7 +227,8 @@ impl Provider {
         }
     }
 
-    /// Keys come over TLS, unless the operator has the document itself come without.
+    /// Parses a URL from the discovery document. It must use TLS, unless the document's own URL
+    /// does not.
     fn url_of_keys(&self, text: &str) -> Result<Uri, String> {
         let url = text.parse::<Uri>().ok().filter(|url| match url.scheme_str() {
             Some("https") => true,
@@ -230,7 +238,7 @@ impl Provider {
         url.ok_or_else(|| format!("{}: its jwks_uri, {text:?}, is not an https:// URL", self.url))
     }
 
-    /// Keeps an answer. Each outage is logged once.
+    /// Caches the result of a fetch. A failure is logged only if it differs from the previous one.
     fn remember(&self, answer: Result<Published, String>) {
         let (mut memory, now) = (self.memory.lock(), self.clock.monotonic_micros());
         match answer {

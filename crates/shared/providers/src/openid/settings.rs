@@ -8,9 +8,9 @@ use http::Uri;
 /// A provider, and the requirements for its tokens.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OpenIdSettings {
-    /// The ending of its variables: empty, or `_` and its name.
+    /// The suffix of its environment variables: empty, or `_` and its name.
     pub suffix: String,
-    /// Its discovery document.
+    /// The URL of its discovery document.
     pub url: Uri,
     /// The client that tokens must be issued for.
     pub client_id: String,
@@ -35,7 +35,8 @@ pub struct OpenIdSettings {
 }
 
 impl OpenIdSettings {
-    /// The comma-separated policies of a subject, which may be none. `None` if a claim names them.
+    /// The comma-separated policies that the settings give a subject, which may be empty. `None` if
+    /// policies come from a claim instead.
     pub(crate) fn policies_of(&self, subject: &str) -> Option<String> {
         let is_match = |pattern: &str| {
             pattern.strip_suffix('*').map_or(pattern == subject, |it| subject.starts_with(it))

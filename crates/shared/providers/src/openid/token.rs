@@ -1,4 +1,5 @@
-//! A token as it comes: `HEADER.CLAIMS.SIGNATURE`, each in Base64 (RFC 7515, section 7.1; RFC 7519).
+//! Parses a JSON Web Token, `HEADER.CLAIMS.SIGNATURE` with each part in Base64, and checks its
+//! signature (RFC 7515, section 7.1; RFC 7519).
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use serde::{Deserialize, de::DeserializeOwned};
@@ -12,7 +13,7 @@ const TOKEN_BYTES_MAX: usize = 56_000;
 /// A token whose signature was not checked yet.
 pub(super) struct IdToken<'t> {
     header: JoseHeader,
-    /// What is signed: header and claims, as they came.
+    /// The signed text: the header and the claims, as they were received.
     signed: &'t str,
     claims: &'t str,
     signature: Vec<u8>,
@@ -22,26 +23,26 @@ pub(super) struct IdToken<'t> {
 struct JoseHeader {
     alg: String,
     kid: Option<String>,
-    /// Extensions without which a token must not be understood. There are none here.
+    /// Extensions that a verifier must understand. None is supported, so such a token is rejected.
     crit: Option<Value>,
 }
 
-/// What came of comparing a signature with keys.
+/// The result of checking a token's signature against a provider's keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SignatureCheck {
-    /// One of them made it.
+    /// One of the keys verifies the signature.
     Right,
-    /// The key that the token names did not make it.
+    /// The token names one of the keys, which does not verify the signature.
     Wrong,
-    /// The token names another key, or none, and none of these made it.
+    /// No key verifies the signature, and the token names none of them.
     OfUnknownKey,
 }
 
 impl<'t> IdToken<'t> {
-    /// Takes a token apart.
+    /// Splits a token into its parts, and decodes the header and the signature.
     ///
     /// # Errors
-    /// Why it is none that can be verified, in words.
+    /// When the token is too long, is malformed, or uses an unsupported algorithm or extension.
     pub fn read(text: &'t str) -> Result<Self, String> {
         if text.len() > TOKEN_BYTES_MAX {
             return Err(format!("the token has more than {TOKEN_BYTES_MAX} bytes"));
@@ -65,7 +66,8 @@ impl<'t> IdToken<'t> {
         Ok(Self { header, signed, claims, signature })
     }
 
-    /// Compares the signature with the keys that it may be of.
+    /// Checks the signature against the key that the token names, and any key without an ID. A
+    /// token that names no key is checked against all of them.
     pub fn check(&self, keys: &[VerifyingKey]) -> SignatureCheck {
         let named = |key: &VerifyingKey| key.id.is_some() && key.id == self.header.kid;
         let fits =
@@ -82,10 +84,10 @@ impl<'t> IdToken<'t> {
         }
     }
 
-    /// What it says. It counts when [`Self::check`] found the signature right.
+    /// Decodes the claims. They can be trusted only if [`Self::check`] has verified the signature.
     ///
     /// # Errors
-    /// When these are no claims, in words.
+    /// When the payload is not a JSON object in Base64.
     pub fn claims(&self) -> Result<Map<String, Value>, String> {
         decode(self.claims, "payload")
     }

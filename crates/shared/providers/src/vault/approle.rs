@@ -46,7 +46,7 @@ pub(super) struct AppRole {
     state: Arc<Mutex<LoginState>>,
 }
 
-/// What a login sends.
+/// The credentials that a login sends.
 pub(super) struct AppRoleCredentials {
     role_id: String,
     secret_id: String,
@@ -116,7 +116,7 @@ impl AppRole {
         login.await.map_err(|_| failed("the node is stopping"))?
     }
 
-    /// Finds an outage without a login, because a login without a response uses up an attempt.
+    /// Detects an outage without logging in, because a login without a response uses up an attempt.
     async fn check_available(&self) -> Result<(), RootKeyError> {
         let response = self.send("sys/seal-status", None).await?;
         if response.status.is_server_error() {
@@ -135,7 +135,8 @@ impl AppRole {
     ) -> Result<String, RootKeyError> {
         let AppRoleCredentials { role_id, secret_id } = credentials;
         let document = format!("vault-logins-{}", fingerprint(role_id));
-        // A node that names the wrong server must not discredit the secret ID for the others.
+        // The fingerprint includes the server, so that a node with a wrong URL cannot get the
+        // secret ID recorded as rejected for the other nodes.
         let settings = &self.client.settings;
         let namespace = settings.namespace.as_deref().unwrap_or_default();
         let secret = fingerprint(&format!("{} {namespace} {role_id} {secret_id}", settings.url));

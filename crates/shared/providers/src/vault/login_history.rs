@@ -12,17 +12,18 @@ use serde::{Deserialize, Serialize};
 /// One less than Vault's default `lockout_threshold`.
 const FAILURES_MAX: usize = 4;
 
-/// The share of secret IDs that worked before, and that of the others. Wrong secret IDs thus leave
-/// an attempt for healthy nodes, and expired ones leave an attempt for their replacement.
+/// The limit for failures of each kind: with secret IDs that worked before, and with all others.
+/// Wrong secret IDs thus leave an attempt for healthy nodes, and expired ones leave an attempt for
+/// their replacement.
 const FAILURES_OF_KIND_MAX: usize = FAILURES_MAX - 1;
 
 /// Vault's default `lockout_counter_reset`, and a minute for slow requests and clock skew.
 const RESET_SECONDS: u64 = 16 * 60;
 
-/// Other logins wait this long for the outcome of one. Its node may have crashed.
+/// Other logins wait at most this long for the outcome of one, because its node may have crashed.
 const IN_FLIGHT_SECONDS: u64 = 8;
 
-/// Secret IDs whose last outcome is kept. Each node may have its own.
+/// The most secret IDs whose last outcome is kept. Each node may have its own.
 const SECRETS_MAX: usize = 256;
 
 /// The logins to one role. Secret IDs appear as fingerprints, and times are Unix seconds.
@@ -64,21 +65,21 @@ pub(super) enum LoginDecision {
     },
 }
 
-/// What became of a login.
+/// The result of a login.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LoginOutcome {
     Accepted,
     Rejected,
     /// It failed for a reason that Vault does not count, such as a role that is locked already.
     NotCounted,
-    /// No response of Vault arrived.
+    /// No response from Vault arrived.
     Unknown,
 }
 
 impl LoginHistory {
     /// Counts the login `id` if it may be sent. Calling it again with the same `id` counts it once.
     pub(super) fn begin(&mut self, id: u64, secret: &str, now: u64) -> LoginDecision {
-        // The distance in either direction, so that a time from a wrong clock cannot block forever.
+        // Time is measured in either direction, so that a wrong clock cannot block logins forever.
         let remaining = |at: u64| RESET_SECONDS.saturating_sub(now.abs_diff(at));
         self.counted.retain(|attempt| attempt.id != id);
         let wait_seconds = self.counted.iter().map(|it| remaining(it.at)).max().unwrap_or(0);

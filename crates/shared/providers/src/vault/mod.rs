@@ -86,7 +86,7 @@ impl Vault {
             let token = self.token(Some(&token)).await?;
             return Ok(self.client.send(path, Some(&token), Some(body)).await?);
         }
-        // Vault answers 403 to an expired token, too, which is an outage and not a revoked key.
+        // Vault also returns 403 for an expired token, which is an outage and not a revoked key.
         let lookup = self.client.send("auth/token/lookup-self", Some(&token), None).await?;
         match lookup.status {
             StatusCode::OK => Ok(response),
@@ -133,7 +133,8 @@ impl RootKey for Vault {
     }
 
     async fn wrap(&self, name: &str, key: &Key) -> Result<Vec<u8>, RootKeyError> {
-        // `encrypt` silently creates a missing Transit key if the token may, and `datakey` fails.
+        // `datakey` goes first because it fails for a missing Transit key. `encrypt` would silently
+        // create the key, if the token permits that.
         self.generate(name).await?;
         let body = json!({ "plaintext": STANDARD.encode(key.expose()) });
         Ok(self.transit("encrypt", name, body, "ciphertext").await?.into_bytes())
@@ -152,12 +153,13 @@ impl RootKey for Vault {
     }
 }
 
-/// Whether Vault lacks or refuses the key, or cannot serve it for now.
+/// Classifies an error response: the key is wrong, deleted, refused or temporarily unavailable.
 fn failure(response: &VaultResponse, path: &str) -> RootKeyError {
     let error = response.error();
     let is_missing = error.contains("key not found");
     let mut message = format!("Vault answered {path} with {error}");
-    // Only for a new key: a recreated Transit key would not decrypt what the lost one wrapped.
+    // This advice is only for a new key, because a recreated Transit key cannot decrypt what the
+    // lost one wrapped.
     if let Some((mount, name)) = path.split_once("/datakey/wrapped/").filter(|_| is_missing) {
         message = format!("{message}; create it with `vault write -f {mount}/keys/{name}`");
     }

@@ -16,7 +16,8 @@ use tokio::time::{Instant, sleep_until};
 use self::VaultFailure::{NotExecuted, Unknown};
 use crate::vault::settings::VaultSettings;
 
-/// A standby needs one. More happen when it redirects to a load balancer, or during an election.
+/// A standby server needs one redirect. There are more if it redirects to a load balancer, or
+/// during an election.
 const REDIRECTS_MAX: usize = 5;
 
 /// Retries start within this time, which is shorter than the time limit of every caller.
@@ -40,7 +41,7 @@ const ERROR_CHARS_MAX: usize = 200;
 pub(super) struct VaultClient {
     pub(super) settings: VaultSettings,
     http: HttpClient,
-    /// For other hosts, which redirects name.
+    /// The client for redirects to other hosts, whose addresses the outbound guard checks.
     guarded_http: HttpClient,
     /// Until when each path must not be requested, and the error that said so. Quotas are by path.
     paused: Mutex<HashMap<String, (Instant, String)>>,
