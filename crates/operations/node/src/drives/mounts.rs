@@ -206,7 +206,8 @@ fn unescape(text: &str) -> String {
         .fold(text.to_owned(), |text, (octal, sign)| text.replace(octal, sign))
 }
 
-/// The disk under a file system: the whole disk of a partition, or the one disk under an encrypted or logical volume.
+/// The disk under a file system: the whole disk of a partition, or the one disk under an encrypted
+/// or logical volume.
 fn disk_of(device: u64, source: &str) -> String {
     let number = format!("{}:{}", major(device), minor(device));
     let name = source.rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or("-");

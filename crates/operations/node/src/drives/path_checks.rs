@@ -205,7 +205,8 @@ impl DrivePath<'_> {
     #[must_use]
     pub fn missing(&self, machine: &SystemDisks) -> Option<MissingDisk> {
         let why = self.objection(machine).filter(|why| !self.is_tolerated(why, machine))?;
-        // A container gets its volumes before it starts, and sees no disk that its host mounts later.
+        // A container gets its volumes before it starts, and sees no disk that its host mounts
+        // later.
         let is_given = matches!(why, Objection::Passing | Objection::Lent | Objection::Exchanged)
             && machine.is_container;
         let is_closed = matches!(why, Objection::Closed(_)) && machine.has_engine();
