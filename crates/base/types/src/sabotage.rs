@@ -1,4 +1,4 @@
-//! Planted bugs: what the evidence of docs/reliability.md has to catch before anyone believes it.
+//! Planted bugs, which check the tests: the tests of docs/reliability.md must catch each of them.
 //!
 //! Only development builds, and builds with the feature `sabotage`, can plant them. In all others
 //! [`planted`] is the constant `false`, and the compiler removes the code that depends on it.
@@ -9,39 +9,39 @@ use std::sync::atomic::{AtomicU8, Ordering};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Bug {
-    /// A write is acknowledged when one drive fewer than the protocol demands has it.
+    /// A write is acknowledged with one holder fewer than the protocol requires.
     AckEarly = 1,
-    /// Reads conclude from one answer fewer than R.
+    /// A read decides from one reply fewer than R.
     ReadBelowQuorum,
     /// The healer restores a shard from bytes that are not the version's.
     HealStaleShard,
-    /// What drives lack is recorded and never worked off.
+    /// Repair records are written, but never processed.
     RepairsDropped,
-    /// Drives take requests of an older set epoch.
+    /// Drives accept requests with an older set epoch.
     SetEpochIgnored,
-    /// Drives take requests of an older bucket epoch.
+    /// Drives accept requests with an older bucket epoch.
     BucketEpochIgnored,
-    /// Blocks of a volume are used again before the record that dropped them is durable.
+    /// Blocks of a volume are reused before the record that freed them is durable.
     ExtentReusedEarly,
-    /// A write replaces a version whatever its retention.
+    /// A write replaces a version regardless of its retention.
     RetentionIgnored,
     /// The search for a key's latest version ends at a deleted one.
     TombstoneHidesOlder,
     /// The version `null` ranks below all others, whenever it was written.
     NullRanksOldest,
-    /// A move hands keys over without comparing them while their requests wait.
+    /// A move hands keys over without the last comparison, which runs while the keys are frozen.
     MoveSkipsLastPass,
     /// A move does not copy delete markers.
     MoveDropsMarkers,
     /// Events are delivered from their writer's memory, and never stored.
     EventsNotStored,
-    /// A version that lost a node is encoded again only while it is the latest (fixed in 354da186).
+    /// A write that lost a node is re-encoded only while its version is the latest.
     ReencodeOnlyLatest,
-    /// A deletion that lost needs the drives' memory of what they accepted (fixed in a23423f8).
+    /// The deletion of a version counts as lost only if the drives remember what they accepted.
     DeleteNeedsMemory,
-    /// Writers ignore the promise ceilings of restarted drives (fixed in 4da9d0eb).
+    /// Writers ignore the promise ceilings of restarted drives.
     CeilingIgnored,
-    /// A writer forgets which of its own adoptions failed (fixed in 6eb7d479).
+    /// A writer forgets which of its own rounds failed.
     FailedRoundsForgotten,
     /// A replica is stored however long ago its sender read it.
     ReplicaAgeIgnored,
@@ -61,13 +61,13 @@ pub enum Bug {
     UnsentVersionExpires,
     /// A site does not notice that it went back in time.
     RestoreUnnoticed,
-    /// A site does not tell the other one that it has abandoned a set.
+    /// A site does not report to the other one that it has abandoned a set.
     LostSetUnreported,
     /// A repair removes the versions that its source has lost.
     RepairRemovesLost,
 }
 
-/// Every bug with its name on command lines and what it does.
+/// Every bug, with its name on the command line and a description.
 pub const BUGS: [(Bug, &str, &str); 28] = [
     (Bug::AckEarly, "ack-early", "acknowledge a write at one drive fewer than A_v"),
     (Bug::ReadBelowQuorum, "read-below-quorum", "conclude from R - 1 answers"),
@@ -110,7 +110,7 @@ pub const IS_AVAILABLE: bool = cfg!(any(debug_assertions, feature = "sabotage"))
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);
 
-/// Plants `bug` in this process for good. Does nothing unless [`IS_AVAILABLE`].
+/// Plants `bug` in this process, in place of any other. Has no effect unless [`IS_AVAILABLE`].
 pub fn plant(bug: Bug) {
     PLANTED.store(bug as u8, Ordering::Relaxed);
 }

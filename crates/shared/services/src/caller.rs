@@ -1,24 +1,24 @@
-//! Who signed a request.
+//! [`Caller`]: the identity that signed a request.
 
 use std::sync::Arc;
 
 use holdfast_iam::directory::{self, Directory, sessions::Session};
 
-/// Who sends a request. What he may do is looked up anew for each decision.
+/// The sender of a request. It holds no permissions: each decision looks them up again.
 #[derive(Clone, Debug, Default)]
 pub enum Caller {
-    /// Nobody signed it.
+    /// The request is not signed.
     #[default]
     Anonymous,
-    /// The keys that the nodes were started with.
+    /// Root, with the credentials that the nodes were started with.
     Root,
-    /// A user, or a further key of one.
+    /// A user or one of their access keys (service accounts), named by the access key.
     Key(Arc<str>),
-    /// A temporary key.
+    /// Temporary credentials (STS).
     Session(Arc<Session>),
-    /// The other site, with the link key.
+    /// The other site of a pair, which signs with the link key (see [`crate::site`]).
     Site {
-        /// The term that it believes to be the current one.
+        /// The term that the other site believes to be the current one.
         term: u64,
     },
 }
@@ -30,19 +30,19 @@ impl Caller {
         matches!(self, Self::Anonymous)
     }
 
-    /// Whether root's own keys signed it.
+    /// Whether the request is signed with root's own credentials.
     #[must_use]
     pub const fn is_root(&self) -> bool {
         matches!(self, Self::Root)
     }
 
-    /// Whether the other site signed it.
+    /// Whether the other site signed the request.
     #[must_use]
     pub const fn is_site(&self) -> bool {
         matches!(self, Self::Site { .. })
     }
 
-    /// The temporary key that he signs with.
+    /// The session, if the request is signed with temporary credentials.
     pub fn session(&self) -> Option<&Session> {
         match self {
             Self::Session(session) => Some(session),
@@ -51,6 +51,7 @@ impl Caller {
     }
 
     /// The kind of identity and the user's name, which is empty if the user was just removed.
+    /// Returns `None` for root and anonymous callers.
     pub fn introduction(&self, directory: &Directory) -> Option<(&'static str, String)> {
         self.kind_and_user(directory).map(|(identity, user)| (identity, user.to_owned()))
     }
@@ -74,7 +75,9 @@ impl Caller {
         Some((identity, user))
     }
 
-    /// What a directory knows of a key or session that holds; `None` also for root and strangers, whom it does not know.
+    /// Looks up the caller's access key or session. Returns `None` if it is not valid at
+    /// `now_micros`, and for root, the other site and anonymous callers, which are not in the
+    /// directory.
     pub fn known_in<'a>(
         &'a self,
         directory: &'a Directory,
@@ -87,7 +90,7 @@ impl Caller {
         }
     }
 
-    /// Why a directory that has his name does not know him.
+    /// Explains why [`Self::known_in`] returned `None` for an access key or a session.
     pub fn why_unknown(&self, directory: &Directory) -> &'static str {
         let (key, user) = match self {
             Self::Session(session) => (None, directory.name_of(&session.parent)),

@@ -1,4 +1,4 @@
-//! What the daemon gives the services.
+//! The configuration that the daemon passes to the services.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -12,11 +12,11 @@ use holdfast_types::seam::{Clock, Random};
 
 use crate::credentials::{ClusterSecrets, RootCredentials};
 
-/// Everything that the services need beside the store.
+/// Everything that the services need apart from the store.
 pub struct ServicesConfig {
-    /// Root's keys.
+    /// Root's credentials.
     pub root: RootCredentials,
-    /// The secrets that encrypt those of users, targets and destinations.
+    /// The cluster secrets, which encrypt the stored secrets of users, targets and destinations.
     pub secrets: ClusterSecrets,
     /// The clock.
     pub clock: Arc<dyn Clock>,
@@ -24,9 +24,9 @@ pub struct ServicesConfig {
     pub random: Arc<dyn Random>,
     /// This node's name as the owner of a job.
     pub node: String,
-    /// The runner of this process.
+    /// Runs the background workers of this process.
     pub workers: Arc<WorkerRunner>,
-    /// What events say about the cluster.
+    /// The details of the cluster that each event includes.
     pub event_site: EventSite,
     /// The notification targets that the environment defines.
     pub event_targets: BTreeMap<TargetName, TargetSettings>,

@@ -2,14 +2,14 @@
 
 use holdfast_macros::dyn_async;
 
-/// Who may sign requests.
+/// Looks up the secret keys that requests are signed with.
 #[dyn_async]
 pub trait CredentialSource: Send + Sync + 'static {
-    /// The secret that belongs to `access_key`; `None` when nobody has that key.
+    /// The secret key of `access_key`; `None` if the key is not valid or the lookup fails.
     async fn secret_key(&self, access_key: &str) -> Option<String>;
 }
 
-/// The cluster secret, or a token; never printed.
+/// A secret from the node's settings, such as the cluster secret or a token. `Debug` hides it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct NodeSecret(pub String);
 
@@ -19,7 +19,7 @@ impl std::fmt::Debug for NodeSecret {
     }
 }
 
-/// The keys that the nodes were started with. Who has them may do everything.
+/// The credentials that the nodes were started with. They grant every permission.
 #[derive(Clone)]
 pub struct RootCredentials {
     access_key: String,
@@ -27,7 +27,7 @@ pub struct RootCredentials {
 }
 
 impl RootCredentials {
-    /// The pair.
+    /// Creates the credentials from root's access key and secret key.
     #[must_use]
     pub fn new(access_key: impl Into<String>, secret_key: impl Into<String>) -> Self {
         Self { access_key: access_key.into(), secret_key: secret_key.into() }
@@ -39,17 +39,17 @@ impl RootCredentials {
         &self.access_key
     }
 
-    /// The secret key that belongs to root's access key.
+    /// Root's secret key, if `access_key` is root's.
     pub(crate) fn secret_of(&self, access_key: &str) -> Option<&str> {
         (access_key == self.access_key).then_some(&self.secret_key)
     }
 }
 
-/// The secrets of the cluster, which seal those of its users.
+/// The cluster secrets, from which the keys that encrypt stored secrets are derived.
 #[derive(Clone, Default)]
 pub struct ClusterSecrets {
-    /// The one in force; `None` when it is another one after each start.
+    /// The current secret; `None` if the node generates a new one at each start.
     pub current: Option<Vec<u8>>,
-    /// The one before. What it sealed still opens.
+    /// The secret before the last rotation. Values that it encrypted can still be decrypted.
     pub old: Option<Vec<u8>>,
 }

@@ -21,7 +21,7 @@ pub(crate) struct EncryptedEntries<T> {
     name: &'static str,
     store: Arc<dyn ObjectStore>,
     document: CachedDocument<SealedEntries<T>>,
-    /// The version that was last applied.
+    /// The version of the document that `refresh` applied last.
     applied: Mutex<OperationId>,
 }
 
@@ -35,8 +35,8 @@ impl<T: Clone + PartialEq + Serialize + DeserializeOwned + Send + Sync> Encrypte
         Self { name, store, document, applied: OperationId::NIL.into() }
     }
 
-    /// Calls `apply` if the document has changed. It encrypts the entries of an old cluster secret
-    /// again, and they are then stored.
+    /// Calls `apply` if the document has changed. `apply` may re-encrypt entries that an old
+    /// cluster secret encrypted, and the document is then written back.
     pub(crate) async fn refresh(
         &self,
         users: &Users,

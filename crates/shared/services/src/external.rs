@@ -1,4 +1,6 @@
-//! Users of LDAP and OpenID Connect: the interface to LDAP, and the records that sign-ins update.
+//! Users who sign in through LDAP or OpenID Connect: the interface to LDAP, and their *records*. A
+//! record is the entry in the user directory that holds such a user's groups, policies and claims.
+//! Sign-ins update it.
 
 use std::sync::Arc;
 
@@ -11,10 +13,11 @@ use crate::{
     users::{REVOCATION_DELAY, Users, UsersError},
 };
 
-/// A record outlasts a session by a week, so that most sign-ins write nothing.
+/// A record is kept a week longer than its session needs, so that most sign-ins write nothing.
 const RECORD_RESERVE_MICROS: u64 = 7 * 86_400 * 1_000_000;
 
-/// An LDAP server. `Ok(None)` is its definite answer, and an error says why there is no answer.
+/// An LDAP server. `Ok(None)` means that the server found no match, and an error says why the query
+/// failed.
 #[dyn_async]
 pub trait LdapDirectory: Send + Sync + 'static {
     /// The user with this login name and password.
@@ -23,14 +26,17 @@ pub trait LdapDirectory: Send + Sync + 'static {
     /// The user with this login name or DN.
     async fn find_user(&self, name: &str) -> Result<Option<LdapUser>, String>;
 
-    /// The server's name for this group.
+    /// The DN of this group as the server spells it.
     async fn find_group(&self, dn: &DistinguishedName)
     -> Result<Option<DistinguishedName>, String>;
 }
 
 impl Users {
-    /// As [`Self::record_sign_in`] for an OpenID token. The tokens of a workload need no order,
-    /// because all have the same policies. The directory is written only if the permissions change.
+    /// Like [`Self::record_sign_in`], for an OpenID token. An older token does not replace the
+    /// record of a newer one, and the directory is not rewritten for a token that changes nothing.
+    ///
+    /// The tokens of a workload (a pod or CI job) are not ordered, because all have the same
+    /// policies.
     #[dyn_async]
     pub async fn record_token(
         &self,
@@ -46,9 +52,10 @@ impl Users {
         let directory = self.newest().await?;
         let known = directory.external().of_client(name, user.client());
         let is_same = known.is_some_and(|known| known.grants_same(&user));
-        // Ending a user's sessions must also revoke a token from a clock that is ahead.
+        // A token from a clock that is ahead is always recorded, so that ending the user's sessions
+        // revokes it too.
         let is_ahead = !is_workload && user.token_micros > self.clock.wall_micros();
-        // A record that is written to keep it longer gets the new time too.
+        // A record that expires too early is rewritten, and then also gets the token's time.
         let is_kept = directory.external().sessions_end_micros(name) >= keep_micros;
         match (&rank, known) {
             (Ok(TokenRank::Older), Some(known)) => user = known.clone(),
@@ -67,7 +74,7 @@ impl Users {
             Err(error) => Err(error),
         };
         match recorded {
-            // Reads go on without a write quorum, and so do sign-ins that change nothing.
+            // Reads work without a write quorum, so sign-ins that change nothing must work too.
             Err(StoreError::BelowQuorum { .. }) if is_same => Ok(directory),
             recorded => recorded,
         }
@@ -82,11 +89,12 @@ impl Users {
         user: ExternalUser,
         keep_micros: u64,
     ) -> Result<Arc<Directory>, StoreError> {
-        // Another node may just have stored a promotion that this sign-in takes back.
+        // Start from the newest directory, because another node may just have stored wider
+        // permissions that this sign-in takes back.
         self.record_sign_in_after(self.newest().await?, name, user, keep_micros).await
     }
 
-    /// `directory` was read after the sign-in began.
+    /// `directory` must have been read after the sign-in began.
     async fn record_sign_in_after(
         &self,
         directory: Arc<Directory>,
@@ -97,7 +105,8 @@ impl Users {
         let is_recorded = |directory: &Directory| {
             let external = directory.external();
             let is_extended = self.has_extended_records() || external.is_extended();
-            // The older format has only the OpenID client to which a user's keys belong.
+            // The format below cluster level 5 records only the one OpenID client that the user's
+            // access keys belong to.
             if !is_extended && user.client().is_some() {
                 return external.of_client(name, user.client()).is_none()
                     || external.is_current(name, &user);
@@ -123,7 +132,8 @@ impl Users {
         }
         drop(turn);
         if directory.external().user(name).is_some_and(|known| known.is_namesake_of(&user)) {
-            // Until then, other nodes would give a new session the earlier person's groups.
+            // The name belonged to another LDAP entry before. Until the delay ends, other nodes
+            // could give the new session that entry's groups.
             tokio::time::sleep(REVOCATION_DELAY).await;
         }
         self.directory().await

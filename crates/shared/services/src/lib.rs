@@ -4,7 +4,7 @@
 //! | module | holds |
 //! |---|---|
 //! | [`users`] | [`Users`], the directory of users |
-//! | `caller`, `credentials` | the owner of an access key; root's keys and the cluster's secrets |
+//! | `caller`, `credentials` | the sender of a request; root's keys and the cluster secrets |
 //! | `external` | [`LdapDirectory`], and the records of users who sign in elsewhere |
 //! | [`openid`] | the interfaces to OpenID Connect providers |
 //! | `token_order` | the newest token of each OpenID user |

@@ -1,4 +1,4 @@
-//! What settings of buckets mean, read once for all requests.
+//! A cache of parsed bucket settings, so that they are not parsed for every request.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -6,15 +6,16 @@ use holdfast_engine_api::settings::BucketSettings;
 use holdfast_types::OperationId;
 use parking_lot::RwLock;
 
-/// Buckets whose settings are kept as they were read; beyond it all are read anew.
+/// The cache is cleared when it is full with this many entries.
 const BUCKETS_MAX: usize = 4096;
 
-/// What was read already, by the change that the settings are of.
+/// Parsed settings, keyed by the ID of the change that produced them.
 #[derive(Debug, Default)]
 pub struct SettingsCache<T>(RwLock<HashMap<OperationId, Arc<T>>>);
 
 impl<T> SettingsCache<T> {
-    /// What `read` makes of the settings, or made of them before.
+    /// Returns the cached value for `settings`, or else calls `read` and caches its result.
+    /// Settings with a nil ID are never cached.
     pub fn of(&self, settings: &BucketSettings, read: impl FnOnce() -> T) -> Arc<T> {
         if let Some(known) = self.0.read().get(&settings.id) {
             return known.clone();

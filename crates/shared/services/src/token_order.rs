@@ -1,7 +1,8 @@
-//! The newest token of each OpenID user (docs/internals/format/directory.md).
+//! Tracks the newest token of each OpenID user (docs/internals/format/directory.md).
 //!
 //! Every sign-in brings a newer token, but few change the user's permissions. The times are
-//! therefore kept in many small documents, so that a sign-in does not rewrite the user directory.
+//! therefore kept in many small documents, so that a sign-in does not rewrite the user directory. A
+//! token's *grant* is a hash of the permissions that it gives.
 
 use std::{
     collections::BTreeMap,
@@ -15,24 +16,25 @@ use holdfast_types::seam::Clock;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-/// The first byte of a user's hash selects the document. With 20,000 users, each has about 10 kB.
+/// The names of the documents. The first byte of a user's hash selects one. With 20,000 users, each
+/// document has about 10 kB.
 static NAMES: LazyLock<Vec<String>> =
     LazyLock::new(|| (0..=u8::MAX).map(|byte| format!("sign-ins-{byte:02x}")).collect());
 
-/// Further grants of one second count as older ones.
+/// The most grants that are recorded for one issue time. Tokens with further ones rank as older.
 const GRANTS_MAX: usize = 16;
 
-/// By the hash of a user's name and client.
+/// The newest tokens, keyed by the hash of a user's name and client.
 type NewestTokens = BTreeMap<String, NewestToken>;
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct NewestToken {
     issued_micros: u64,
-    /// The hashes of what the tokens with that time have granted, in the order of their first use.
+    /// The grants of the tokens with that issue time, in the order of their first use.
     grants: Vec<String>,
-    /// The time of the last token that granted something else than the one before. Each further
-    /// grant of a second is a microsecond later.
+    /// The issue time of the last token whose grant differed from the previous one. Issue times are
+    /// whole seconds, so each further grant within a second counts as a microsecond later.
     changed_micros: u64,
 }
 
@@ -57,7 +59,7 @@ impl TokenOrder {
         Self { documents: NAMES.iter().map(open).collect(), clock }
     }
 
-    /// Records the token from which `user` was made.
+    /// Records the token that `user` was built from, and returns its rank.
     pub(crate) async fn add(
         &self,
         name: &str,
@@ -66,7 +68,7 @@ impl TokenOrder {
         let hash = Sha256::digest(format!("{name}\n{}", user.client().unwrap_or_default()));
         let key = hex::encode(&hash[..16]);
         let grant = hex::encode(&Sha256::digest(user.grant_text())[..8]);
-        // The user's record is kept for as long.
+        // Entries expire after the longest possible session. The user's record is kept as long.
         let oldest =
             self.clock.wall_micros().saturating_sub(limits::SESSION_SECONDS.end() * 1_000_000);
         let add = |all: &mut NewestTokens| {
@@ -93,7 +95,7 @@ impl NewestToken {
         }
     }
 
-    /// An older token that grants the same as the newest one is as good.
+    /// A token with the newest grant ranks as the newest, even if it was issued earlier.
     fn rank(&self, grant: &str) -> TokenRank {
         match self.grants.last().is_some_and(|last| last == grant) {
             true => TokenRank::Newest { changed_micros: self.changed_micros },

@@ -10,17 +10,17 @@ use parking_lot::Mutex;
 /// A report waits this long for the store.
 const WAIT: Duration = Duration::from_secs(2);
 
-/// What was in all buckets.
+/// The usage of all buckets at one time.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// When the drives were asked, in microseconds since 1970.
+    /// When the drives were queried, in microseconds since 1970.
     pub counted_at: u64,
-    /// Each bucket by its name.
+    /// The report of each bucket, by name.
     pub buckets: BTreeMap<String, BucketReport>,
 }
 
 impl Usage {
-    /// All buckets together.
+    /// The sum over all buckets.
     #[must_use]
     pub fn total(&self) -> BucketUsage {
         let mut total = BucketUsage::default();
@@ -29,7 +29,7 @@ impl Usage {
     }
 }
 
-/// Asks the store for the usage, and keeps the last result.
+/// Queries the store for the usage, and keeps the last result.
 pub struct UsageCounter {
     store: Arc<dyn ObjectStore>,
     clock: Arc<dyn Clock>,
@@ -41,7 +41,7 @@ impl UsageCounter {
         Self { store, clock, last: Mutex::default() }
     }
 
-    /// The current usage. While that is unknown, the last known one, if there is any.
+    /// Returns the current usage. If the query fails or times out, returns the last result, if any.
     #[dyn_async]
     pub async fn look(&self) -> Option<Arc<Usage>> {
         let counted_at = self.clock.wall_micros();

@@ -1,9 +1,12 @@
-//! The cluster's directory of users as this gateway knows it.
+//! This node's cached copy of the user directory, and the authentication of access keys.
 //!
-//! The directory is a document of the store. Every gateway looks each second whether it changed, and decides only by what was
-//! confirmed within the last three. Whoever takes rights away is therefore answered three seconds after the change was
-//! written: from then on no gateway goes by the old directory, a paused or cut-off one neither. What is not known, or not
-//! allowed, is looked up once more first, so that new users and rights hold at once.
+//! The directory is the cluster document with all users, groups, policies and access keys. Every
+//! node checks it for changes once a second, and uses only a copy that was confirmed within the
+//! last three seconds. A change that removes permissions therefore returns three seconds after it
+//! was written. By then no node uses the old directory, not even one that was paused or cut off.
+//!
+//! Before a key is rejected as unknown or a request is denied, the directory is read once more, so
+//! that new users and permissions take effect at once.
 
 use std::{sync::Arc, time::Duration};
 
@@ -34,22 +37,25 @@ use crate::{
 /// The name of the document.
 pub const DOCUMENT: &str = "directory";
 
-/// A directory is gone by for this long after it was read, by boot time: also when the machine is suspended meanwhile.
+/// A copy of the directory is valid for this long after it was read. The age is measured in boot
+/// time, which also advances while the machine is suspended.
 const FRESH_MICROS: u64 = 3_000_000;
 
-/// The document with what secrets are sealed with where no cluster secret lasts: on a single node, beside the data.
+/// The document with a random key that encrypts secrets if there is no permanent cluster secret.
+/// That is the case on a single node, where the key is then stored next to the data.
 const SEALING_KEY: &str = "sealing-key";
 
-/// How often it is looked at.
+/// How often the directory is checked for changes.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Clocks that measure the same time may differ by this much of it.
+/// An allowance for the clocks of different nodes, which run at slightly different rates.
 const SLACK: Duration = Duration::from_millis(100);
 
 /// After this time, no gateway uses a directory that was replaced.
 pub const REVOCATION_DELAY: Duration = Duration::from_micros(FRESH_MICROS).saturating_add(SLACK);
 
-/// Strangers who try keys have the directory read at most this often.
+/// The minimum time between two reads for [`Users::newest`], so that clients who try unknown keys
+/// cannot overload the store.
 const RETRY_MICROS: u64 = 50_000;
 
 /// Why the directory was not changed.
@@ -58,12 +64,12 @@ pub enum UsersError {
     /// The change is not allowed.
     #[error(transparent)]
     Refused(#[from] ChangeError),
-    /// The store does not answer, or has something else.
+    /// The store did not respond, or the stored directory cannot be read.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
-/// Root, and all others who may sign.
+/// All identities that may sign requests: root, the users of the directory and the other site.
 pub struct Users {
     /// The cluster's role in a pair of sites, and the other site's key.
     pub site: SiteDocument,
@@ -75,13 +81,13 @@ pub struct Users {
     random: Arc<dyn Random>,
     pub(crate) token_order: TokenOrder,
     document: CachedDocument<Arc<Directory>>,
-    /// Sign-ins write in turn, so that a burst does not use up their attempts.
+    /// Sign-ins write one at a time, so that a burst does not use up their retries on conflicts.
     pub(crate) sign_in_turn: Mutex<()>,
 }
 
 impl Users {
-    /// The users of `store`. Their secrets are sealed with what is derived from the cluster secret, or from a key in the store if
-    /// there is none that lasts.
+    /// Creates the users of `store`. Their secrets are encrypted with a key that is derived from
+    /// the cluster secret or, if there is no permanent one, from a key in the store.
     #[must_use]
     pub fn new(
         root: RootCredentials,
@@ -115,17 +121,17 @@ impl Users {
     /// The directory, confirmed within the last three seconds.
     ///
     /// # Errors
-    /// When it is older, and the store does not answer.
+    /// When the cached copy is older, and the store does not respond.
     pub async fn directory(&self) -> Result<Arc<Directory>, StoreError> {
         let now = self.clock.boottime_micros();
         self.confirmed_since(now.saturating_sub(FRESH_MICROS)).await
     }
 
-    /// The directory as it is now. Requests for what is not known come here, so the store is spared those that come
-    /// quickly after each other.
+    /// The current directory. Requests with unknown keys end up here, so calls in quick succession
+    /// wait briefly and share one read.
     ///
     /// # Errors
-    /// When the store does not answer.
+    /// When the store does not respond.
     #[dyn_async]
     pub async fn newest(&self) -> Result<Arc<Directory>, StoreError> {
         let began = self.clock.boottime_micros();
@@ -136,15 +142,16 @@ impl Users {
         self.confirmed_since(began).await
     }
 
-    /// The directory by a look that began at `since` or later.
+    /// The directory from a read that began at `since` (boot time) or later.
     async fn confirmed_since(&self, since: u64) -> Result<Arc<Directory>, StoreError> {
         Ok(self.document.read_since(self, since).await?.content)
     }
 
-    /// Changes the directory. When somebody may do less afterwards, this answers once no gateway goes by the old one.
+    /// Changes the directory. `change` gets the current time, and returns its result and whether it
+    /// removes permissions. If it does, this returns only when no node uses the old directory.
     ///
     /// # Errors
-    /// Why it was not changed.
+    /// When the change is refused, the site is read-only, or the store fails.
     pub async fn change<T>(
         &self,
         change: impl Fn(&mut Directory, u64) -> Result<(T, bool), ChangeError> + Send,
@@ -157,7 +164,7 @@ impl Users {
     /// is for the records of LDAP and OpenID users, who must be able to sign in there.
     ///
     /// # Errors
-    /// Why it was not changed.
+    /// When the change is refused, or the store fails.
     pub async fn change_at_any_site<T>(
         &self,
         change: impl Fn(&mut Directory, u64) -> Result<(T, bool), ChangeError> + Send,
@@ -165,7 +172,7 @@ impl Users {
         self.store_change(change, None).await
     }
 
-    /// `site` is the state in which a change began that a standby must get.
+    /// For a change that a standby must get, `site` is the site's state when the change began.
     async fn store_change<T>(
         &self,
         change: impl Fn(&mut Directory, u64) -> Result<(T, bool), ChangeError> + Send,
@@ -179,7 +186,7 @@ impl Users {
             change(directory, self.clock.wall_micros()).map_err(UsersError::from)
         };
         let (outcome, takes_rights) = self.document.change(self, edit).await?;
-        // Before the delay, in which a whole switch could take place.
+        // This precedes the delay, because a whole switch of sites could take place during it.
         if let Some(site) = site {
             self.site.end_change(site).await?;
         }
@@ -190,10 +197,11 @@ impl Users {
         Ok(outcome)
     }
 
-    /// Who signs with an access key, and his secret key. `token` is of a temporary key.
+    /// Returns the caller that an access key identifies, with its secret key, or `None` if the key
+    /// is not valid. `token` is the session token of temporary credentials.
     ///
     /// # Errors
-    /// When nobody can tell.
+    /// When the token has expired, the key is that of a former site, or the store does not respond.
     pub async fn signer(
         &self,
         access_key: &str,
@@ -206,7 +214,7 @@ impl Users {
         if let Some(token) = token {
             return match sessions::open(self.keys().await?, token, access_key, now) {
                 Ok(session) => self.of_session(session, now).await,
-                // SDKs ask for a new one then.
+                // This error code makes SDKs request new credentials.
                 Err(SessionError::Expired) => {
                     Err(StoreError::BodyRejected { code: "ExpiredToken", message: String::new() })
                 }
@@ -224,7 +232,7 @@ impl Users {
         self.find(find).await
     }
 
-    /// What is found in the directory, or else in the newest one.
+    /// Runs `find` on the cached directory and, if it finds nothing, on the newest one.
     pub async fn find<T>(
         &self,
         find: impl Fn(&Directory) -> Option<T>,
@@ -259,10 +267,10 @@ impl Users {
         self.root.access_key()
     }
 
-    /// What seals secrets and sessions.
+    /// The keys that encrypt stored secrets and session tokens.
     ///
     /// # Errors
-    /// When the store does not answer.
+    /// When the store does not respond.
     pub async fn keys(&self) -> Result<&SealingKeys, StoreError> {
         self.keys.get_or_try_init(|| self.find_keys()).await
     }
@@ -273,8 +281,9 @@ impl Users {
         Ok(keys.seal_value(context, plain, &mut |buffer| fill(&*self.random, buffer)))
     }
 
-    /// The first key there is seals. What the others sealed still opens: that of a cluster which began as a single node, and
-    /// that of the secret before this one.
+    /// Derives the keys from the current cluster secret, the stored key and the old cluster secret.
+    /// The first one that exists encrypts. The others still decrypt, which is needed after a single
+    /// node has become a cluster, and after a rotation.
     async fn find_keys(&self) -> Result<SealingKeys, StoreError> {
         let ClusterSecrets { current, old } = &self.secrets;
         loop {

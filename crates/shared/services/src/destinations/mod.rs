@@ -41,7 +41,7 @@ impl DestinationKind {
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RemoteDestination {
-    /// Never reused.
+    /// Identifies the destination, and is never reused.
     pub id: String,
     /// The protocol.
     pub kind: DestinationKind,
@@ -53,7 +53,7 @@ pub struct RemoteDestination {
     pub endpoints: Vec<String>,
     /// The bucket that is written; empty for a site.
     pub remote_bucket: String,
-    /// What a mirror puts before each key: nothing, or a path that ends with a slash.
+    /// The prefix that a mirror adds to each key: empty, or a path that ends with a slash.
     pub remote_prefix: String,
     /// The access key at the destination.
     pub access_key: String,
@@ -67,7 +67,7 @@ pub struct RemoteDestination {
     pub bandwidth: u64,
     /// Whether a mirror deletes objects.
     pub deletes: bool,
-    /// Whether SSE-C writes are accepted and left out, instead of refused.
+    /// Whether the source accepts SSE-C writes without replicating them, instead of refusing them.
     pub excludes_sse_c: bool,
     /// The ID of the remote cluster, if that is Holdfast.
     pub remote_cluster: String,
@@ -75,9 +75,11 @@ pub struct RemoteDestination {
     pub remote_bucket_id: String,
     /// When it was added, in microseconds since the Unix epoch.
     pub created_micros: u64,
-    /// A mirror's copies from other sources count as its own if their originals are older.
+    /// When an operator took the mirror over, or 0. Copies that another source wrote there count as
+    /// this source's own if their originals are older than this time.
     pub taken_over_micros: u64,
-    /// By `BUCKET/PREFIX`, the time before which failing versions hold back no deletes.
+    /// The paths (`BUCKET/PREFIX`) that an operator has unblocked, each with the time of the
+    /// command. Deletes do not wait for an older write under that path that fails (INV-FEED-5).
     pub unblocked: BTreeMap<String, u64>,
 }
 

@@ -22,10 +22,10 @@ use crate::{
 
 const DOCUMENT: &str = "replication-destinations";
 
-/// Each destination has connections and metrics on every node.
+/// Limits the number of destinations, because each has connections and metrics on every node.
 const DESTINATIONS_MAX: usize = 250;
 
-/// The size of one stored destination, which keeps the document small.
+/// The size limit of one stored destination, which keeps the document small.
 const DESTINATION_BYTES_MAX: usize = 4 << 10;
 
 type SealedDestinations = SealedEntries<RemoteDestination>;
@@ -84,7 +84,8 @@ impl DestinationRegistry {
         self.opened.read().values().cloned().collect()
     }
 
-    /// A destination, even if it was added a moment ago. `None` means that it was removed.
+    /// Returns a destination, and reads the document if this node does not know the ID yet. `None`
+    /// means that the destination was removed.
     ///
     /// # Errors
     /// When the store does not respond.

@@ -30,10 +30,10 @@ use tokio::sync::broadcast::{self, error::RecvError};
 pub use self::targets::TargetRegistry;
 use crate::settings_cache::SettingsCache;
 
-/// A listener that is more events behind than this is disconnected.
+/// A listener that falls behind by more events than this is disconnected.
 const BACKLOG_MAX: usize = 8192;
 
-/// The name of the last event that such a listener gets from a node.
+/// The name of the event that marks an overrun. The gateway then ends the listener's response.
 pub const OVERRUN: &str = "overrun";
 
 /// What S3 reports for an object that was stored without a content type.
@@ -45,7 +45,7 @@ pub struct Notifier {
     pub targets: TargetRegistry,
     rules: SettingsCache<Vec<NotificationRule>>,
     listeners: broadcast::Sender<Arc<ObjectEvent>>,
-    /// Each listener has a clone. Requests read its count, which takes no lock.
+    /// Each listener holds a clone, so requests can count the listeners without taking a lock.
     listening: Arc<()>,
 }
 
@@ -56,7 +56,8 @@ impl Notifier {
         Arc::new(Self { targets, rules, listeners, listening: Arc::default() })
     }
 
-    /// The targets whose rules select an event, each once with its first such rule.
+    /// The targets whose rules select the event `name` for `key`. Each target appears once, with
+    /// the first of its rules that matches.
     pub fn recipients(
         &self,
         settings: &BucketSettings,
@@ -67,7 +68,7 @@ impl Notifier {
         let rules = self.rules.of(settings, || serde_json::from_str(text).unwrap_or_default());
         let mut recipients: Vec<EventRecipient> = Vec::new();
         for NotificationRule { id, target, filter, .. } in &*rules {
-            // The events of a target that this node does not know are stored too.
+            // Events are also stored for a target that this node does not know.
             let format = self.targets.get(target).map(|known| known.format).unwrap_or_default();
             let is_new = || recipients.iter().all(|other| other.target != *target);
             if filter.selects(format, name, key) && is_new() {
@@ -90,7 +91,7 @@ impl Notifier {
         is_wanted.then(|| EventNote { name: name.into(), recipients, context: origin().encode() })
     }
 
-    /// What events say about the cluster.
+    /// The details of the cluster that each event includes.
     pub const fn site(&self) -> &EventSite {
         &self.targets.context.site
     }
@@ -139,7 +140,7 @@ impl Notifier {
         }
     }
 
-    /// This node's events in one bucket from now on, or in all if the name is empty, as JSON.
+    /// Streams this node's future events in `bucket` as JSON. An empty name selects all buckets.
     #[must_use]
     pub fn listen(&self, bucket: &str) -> BoxStream<'static, Bytes> {
         let state = (self.listeners.subscribe(), self.listening.clone());

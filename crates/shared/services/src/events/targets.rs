@@ -1,4 +1,5 @@
-//! The cluster's targets: those of the environment, and those in a document of the store.
+//! The cluster's notification targets, which come from environment variables or from a cluster
+//! document.
 //!
 //! The document is a JSON object from names to settings, each encrypted as users' secrets are.
 
@@ -29,10 +30,10 @@ use crate::{
 /// The name of the document.
 pub const DOCUMENT: &str = "event-targets";
 
-/// Each target has connections and metrics on every node.
+/// Limits the number of targets, because each has connections and metrics on every node.
 const TARGETS_MAX: usize = 100;
 
-/// The size of one target's settings, which keeps the document small.
+/// The size limit of one target's settings, which keeps the document small.
 const SETTINGS_BYTES_MAX: usize = 8 << 10;
 
 type SealedTargets = SealedEntries<String>;
@@ -167,7 +168,7 @@ impl TargetRegistry {
     }
 }
 
-/// The settings in a stored document, by target.
+/// Decrypts a stored document, and returns the settings of each target.
 ///
 /// # Errors
 /// When the document is corrupt, or other keys encrypted a target.
@@ -182,7 +183,7 @@ pub fn decrypt_all(
     parse::<String>(DOCUMENT, stored)?.iter().map(decrypt).collect()
 }
 
-/// The document that stores these targets.
+/// Encrypts the settings of these targets, and returns the document to store.
 #[must_use]
 pub fn encrypt_all(
     targets: &BTreeMap<String, TargetSettings>,

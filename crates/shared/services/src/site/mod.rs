@@ -1,5 +1,9 @@
 //! This cluster's role in a pair of sites (`docs/standby.md`), as far as requests depend on it.
 //! `holdfast-replication` changes the role.
+//!
+//! A *term* numbers the period in which one site is the primary. A *switch* is a planned exchange
+//! of the roles. The sites sign their requests to each other with a shared *link key*. The *sender*
+//! is the part of a node that sends changes to the other site.
 
 mod state;
 
@@ -34,10 +38,11 @@ pub use self::state::{FormerSite, SiteLink, SiteState, link_access_key};
 
 const DOCUMENT: &str = "site";
 
-/// The age of the state that is enough for health checks and signatures.
+/// The maximum age of the cached state for health checks and for verifying the link key.
 const RECENT_MICROS: u64 = 1_000_000;
 
-/// The IDs of the last deleted buckets that a standby may have, with their times, oldest first.
+/// The document with the IDs and deletion times of the last deleted buckets that a standby may
+/// have, oldest first.
 const DELETIONS_DOCUMENT: &str = "site-deleted-buckets";
 const DELETIONS_MAX: usize = 4096;
 
@@ -69,7 +74,8 @@ impl SiteDocument {
         Self { store, clock, random, document, deletions, holds_clients, holds_sender }
     }
 
-    /// Holds clients and the sender back until this node has asked the other site (INV-SITE-7).
+    /// Makes client requests and the sender wait, until this node has checked its role with the
+    /// other site (INV-SITE-7).
     pub fn hold(&self) {
         self.holds_clients.store(true, Ordering::Release);
         self.holds_sender.store(true, Ordering::Release);
@@ -139,7 +145,7 @@ impl SiteDocument {
         Ok(Box::pin(self.document.read(self)).await?.content)
     }
 
-    /// The state of at most a second ago.
+    /// The state, from a cached copy that is at most a second old.
     ///
     /// # Errors
     /// When the store does not respond.
@@ -148,8 +154,8 @@ impl SiteDocument {
         Ok(self.document.read_since(self, since).await?.content)
     }
 
-    /// Whether a load balancer in front of both sites should send clients here. A cluster that was
-    /// never paired may be an empty reinstallation, so it does not count.
+    /// Whether a load balancer in front of both sites should send clients here. This is false for a
+    /// cluster that was never paired, because it may be an empty reinstallation of the primary.
     #[dyn_async]
     pub async fn serves_as_primary(&self) -> bool {
         !self.holds_clients()
@@ -216,13 +222,15 @@ impl SiteDocument {
         Err(StoreError::InvalidRequest { message })
     }
 
-    /// Makes a switch that began during a change send that change too (INV-SITE-3). Fails if the
-    /// other site has become the primary, because it may lack the change.
+    /// Call this after storing a change. If a switch began since [`Self::begin_change`], this makes
+    /// the switch send the change too (INV-SITE-3). Fails if the other site has become the primary,
+    /// because that site may lack the change.
     pub(crate) async fn end_change(&self, begun: &SiteState) -> Result<(), StoreError> {
         if begun.role != ClusterRole::Primary {
             return Ok(());
         }
-        // A switch hands over only from the revision with which its last round began.
+        // A switch hands the role over only if the revision has not changed since its last round
+        // began, so raising the revision forces another round.
         let repeat_round = |state: &mut SiteState| {
             state.revision += u64::from(state.role == ClusterRole::Draining);
             Ok(())
@@ -236,7 +244,8 @@ impl SiteDocument {
         Err(StoreError::Unknown { message })
     }
 
-    /// Creates a bucket, which a standby gets too.
+    /// Creates a bucket. At a primary, the bucket gets the site's role and the ID by which both
+    /// sites know it.
     ///
     /// # Errors
     /// When the cluster is read-only, or as [`ObjectStore::create_bucket_with`].
@@ -257,7 +266,7 @@ impl SiteDocument {
     }
 
     /// Deletes a bucket through `store`, which has the caller's permissions. The deletion is
-    /// recorded first, because a standby deletes no other bucket (INV-SITE-6).
+    /// recorded first, because a standby deletes only buckets with such a record (INV-SITE-6).
     ///
     /// # Errors
     /// As [`ObjectStore::delete_bucket`].

@@ -1,4 +1,4 @@
-//! The state of a site, and how it follows that of the other site. Pure.
+//! The state of a site, and how it changes in response to the other site's state. Does no I/O.
 //!
 //! ```text
 //!          switch              drained, term + 1            the other took over
@@ -10,8 +10,10 @@
 //!
 //! A cluster raises the term by one to give the primary role away or to take it, and by two to keep
 //! it after a loss of data. The two clusters therefore own alternate terms, and no term has two
-//! primaries (INV-SITE-1). A standby that has missed a term rejoins, because it may have versions
-//! that the primary lacks.
+//! primaries (INV-SITE-1).
+//!
+//! A site that *rejoins* first saves the versions that only it has, and then becomes the standby. A
+//! standby that has missed a term rejoins too, because it may have versions that the primary lacks.
 
 use std::collections::BTreeMap;
 
@@ -20,36 +22,38 @@ use holdfast_iam::directory::{SealingKeys, sealing::FillRandom};
 use holdfast_types::view::ClusterRole;
 use serde::{Deserialize, Serialize};
 
-/// No user's access key contains `=`.
+/// A link key cannot collide with a user's access key, because those never contain `=`.
 const LINK_KEY_PREFIX: &str = "site=";
 
 const SECRET_CONTEXT: &str = "site link";
 
-/// What a cluster stores about its pair of sites.
+/// The document that a cluster stores about its pair of sites.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SiteState {
     /// This cluster's role.
     pub role: ClusterRole,
-    /// Never falls, even if the cluster is paired again.
+    /// The current term. It never falls, even if the cluster is paired again.
     pub term: u64,
-    /// Counts the changes of the role. A bucket with a lower one has an outdated role.
+    /// Increases with every change of the role. A bucket with a lower revision has an outdated
+    /// role.
     pub revision: u64,
     /// The ID of the other cluster.
     pub peer_cluster: String,
     /// The secret of the link key, encrypted.
     sealed_secret: String,
-    /// The operator's settings.
+    /// The operator's settings for sending to the other site.
     pub link: SiteLink,
-    /// Whether the standby may lack objects that no event will bring.
+    /// Whether the standby may lack objects that are not in the feed, so that a repair must run.
     pub needs_resync: bool,
     /// The recovery point at the promotion that began this term.
     pub promoted_from_micros: Option<u64>,
     /// At the primary, the ID of the job that compares the sites for a switch.
     pub switch_job: Option<String>,
-    /// Whether this standby accepts no changes, because the primary may have lost data.
+    /// Whether this standby accepts no changes, because the primary may have lost data or because
+    /// of [`Self::needs_rejoin`].
     pub refuses_primary: bool,
-    /// Whether this standby was paired again, and has yet to save what only it has.
+    /// Whether this standby was paired again, and has yet to save the versions that only it has.
     pub needs_rejoin: bool,
     /// Whether this standby still has its users from before a rejoin.
     pub awaits_users: bool,
@@ -59,22 +63,24 @@ pub struct SiteState {
     pub is_unconfirmed: bool,
     /// The other site of the pair that this cluster has left, until it is paired again.
     pub former: FormerSite,
-    /// For each cluster that this one left as its primary, the last role and term as a link message
-    /// in hexadecimal. A former primary that returns learns from it that it was replaced.
+    /// By cluster ID, this cluster's last role and term in each pair that it left as the primary,
+    /// as a link message in hexadecimal. A former primary that returns learns from the message that
+    /// it was replaced.
     pub last_messages: BTreeMap<String, String>,
 }
 
-/// What a cluster keeps of the other site after `site remove`.
+/// The details of the other site that a cluster keeps after `adminctl site remove`.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FormerSite {
     /// Its URLs.
     pub endpoints: Vec<String>,
-    /// Its cluster ID and entry of [`SiteState::last_messages`], held back until a promotion.
+    /// Its cluster ID and the message for it, which move to [`SiteState::last_messages`] when this
+    /// cluster is promoted.
     promotion: Option<(String, String)>,
 }
 
-/// How one site sends to the other.
+/// The settings for sending to the other site.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SiteLink {
@@ -82,7 +88,7 @@ pub struct SiteLink {
     pub endpoints: Vec<String>,
     /// The limit in bytes per second; 0 for none.
     pub bandwidth: u64,
-    /// Whether SSE-C writes are accepted and left out, instead of refused.
+    /// Whether the primary accepts SSE-C writes without replicating them, instead of refusing them.
     pub excludes_sse_c: bool,
 }
 
@@ -111,7 +117,8 @@ impl SiteState {
         self.awaits_users || matches!(self.role, ClusterRole::Demoted | ClusterRole::Rejoining)
     }
 
-    /// Takes a role in a term.
+    /// Changes the role and term, raises the revision, and clears the flags that do not apply to
+    /// the new role.
     pub fn enter(&mut self, role: ClusterRole, term: u64) {
         self.awaits_users = role == ClusterRole::Standby && self.has_outdated_users();
         self.refuses_primary &= role == ClusterRole::Standby;
@@ -131,8 +138,8 @@ impl SiteState {
         }
     }
 
-    /// Forgets the link key. `last_message` is for the other site, if this one is or becomes a
-    /// primary.
+    /// Leaves the pair and forgets the link key. The other site gets `last_message` if this cluster
+    /// is the primary, or once it is promoted.
     pub fn leave(&mut self, last_message: Option<String>) {
         let Self { role, term, revision, peer_cluster, link, last_messages, .. } =
             std::mem::take(self);
@@ -146,13 +153,15 @@ impl SiteState {
         }
     }
 
-    /// Lets the health check pass, and a former primary that returns learn that it was replaced.
+    /// Makes a cluster that left its pair count as a primary: it passes the health check, and a
+    /// former primary that returns learns that it was replaced.
     pub fn promote_after_leaving(&mut self) {
         self.left_unpromoted = false;
         self.last_messages.extend(self.former.promotion.take());
     }
 
-    /// Follows a role and term that the other site has, or once had.
+    /// Updates this site's role from a role and term that the other site reported. The report may
+    /// be outdated.
     pub fn observe(&mut self, peer: ClusterRole, term: u64) {
         use ClusterRole::{Demoted, Draining, HandingOver, Primary, Rejoining, Standby};
         self.is_unconfirmed &= peer.sends() || term < self.term;
