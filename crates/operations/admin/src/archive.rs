@@ -4,7 +4,7 @@ pub(crate) use holdfast_archive::{FILES_MAX, is_own, read, write};
 use holdfast_engine_api::StoreError;
 use holdfast_s3_gateway::admin::error::{AdminError, AdminResult};
 
-/// Does work that takes a processor for a while.
+/// Runs CPU-heavy work on a blocking thread.
 pub(crate) async fn in_background<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> AdminResult<T> {

@@ -13,38 +13,39 @@ use holdfast_types::{
     },
 };
 
-/// A change that an operator asks for.
+/// An operator's command for drives, sets or repairs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum AdminAction {
-    /// Work off the repair records now, and have the drives of every set compared.
+    /// Processes this node's repair records now, and starts a comparison in every set.
     HealStart,
-    /// Hold rebuilding, or let it go on.
+    /// Pauses (true) or resumes this node's repairs and rebuilds.
     HealPause(bool),
-    /// Bound rebuilding: bytes a second, 0 for no bound.
+    /// Limits this node's rebuilds to this many bytes per second; 0 removes the limit.
     HealRate(u64),
-    /// Tell the scrub of every drive of the cluster.
+    /// Sends a command to the scrub of every drive in the cluster.
     Scrub(ScrubOrder),
-    /// Take a drive of this node out of service until it is put back, or the node restarts.
+    /// Takes a drive of this node out of service until it is brought online, or the node restarts.
     DriveOffline(DriveId),
-    /// Put it back.
+    /// Puts a drive back into service.
     DriveOnline(DriveId),
-    /// Set a drive's files aside and make a new drive of its folder.
+    /// Moves a drive's files aside, and creates a new drive in its directory.
     DriveReplace(DriveId),
-    /// Try at once to restore a version that this node has on record, named as its row names it.
+    /// Tries at once to restore a version in this node's quarantine, named as in its row there.
     QuarantineRestore(String),
-    /// Give up drives that are gone for good, more than the set can do without.
+    /// Gives up permanently lost drives of a set that has lost more than it can tolerate.
     SetRecover {
         /// The set.
         set: SetIndex,
-        /// The drives.
+        /// The lost drives.
         dead: Vec<DriveId>,
     },
 }
 
-/// The source of what operators see: the engine, or a double in tests.
+/// The state of the drives and sets, and the commands for them. Tests replace the engine with a
+/// double.
 #[dyn_async]
 pub trait AdminView: Send + Sync + 'static {
-    /// The whole cluster. This answers however ill the cluster is.
+    /// The state of the whole cluster. This responds however degraded the cluster is.
     async fn cluster(&self) -> ClusterView;
 
     /// Where a version of an object is stored, by default the latest.
@@ -55,7 +56,7 @@ pub trait AdminView: Send + Sync + 'static {
         version: Option<VersionId>,
     ) -> Result<ObjectView, StoreError>;
 
-    /// What this node does to bring its drives back to full width.
+    /// The state of this node's repairs and rebuilds.
     async fn heal(&self) -> HealView {
         HealView::default()
     }
@@ -76,12 +77,12 @@ pub trait AdminView: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// How the scrub of every drive of the cluster stands.
+    /// The state of the scrub on every drive of the cluster.
     async fn scrub(&self) -> ScrubView {
         ScrubView::default()
     }
 
-    /// Versions that this node knows to be short of good shards everywhere.
+    /// The versions for which this node has found too few intact shards on all drives together.
     async fn quarantine(&self) -> QuarantineView {
         QuarantineView::default()
     }
@@ -101,7 +102,7 @@ pub trait AdminView: Send + Sync + 'static {
         None
     }
 
-    /// Changes something; one line on what was done.
+    /// Carries out a command, and returns a short message on what was done.
     async fn act(&self, action: AdminAction) -> Result<String, StoreError> {
         let _ = action;
         Err(StoreError::Unsupported { what: "the admin API on this node" })
@@ -231,7 +232,8 @@ impl AdminView for EngineAdmin {
     }
 }
 
-/// One line on how many drives took an order, and which did not; an error when none did.
+/// Says how many drives received a scrub command, with a line for each that did not. Fails if none
+/// received it.
 fn summary(view: &ScrubView) -> Result<String, StoreError> {
     let silent: Vec<_> = view.drives.iter().filter(|row| !row.error.is_empty()).collect();
     let mut lines = vec![format!(

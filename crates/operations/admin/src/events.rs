@@ -14,10 +14,11 @@ use http::StatusCode;
 
 use crate::operations::Admin;
 
-/// A test waits longer than a connection may take, but not as long as a delivery.
+/// The time limit of a test: longer than that of a connection, and shorter than that of a delivery.
 const TEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Every target with the counters of all nodes, and every target that only has waiting events.
+/// Returns every target with the counters of all nodes added up. Targets that are not configured
+/// appear too if events wait for them.
 pub(crate) async fn status(admin: &Admin) -> AdminResult<Vec<EventTargetView>> {
     let mut targets = BTreeMap::<String, EventTargetView>::new();
     for document in admin.said_by_all(&NodeQuestion::EventTargets).await {

@@ -1,6 +1,8 @@
-//! The health of the cluster for load balancers and clients that were made for MinIO, which sign nothing. The answers
-//! follow from the view that `adminctl cluster info` shows. Whether the node itself lives and is ready is its listener's to
-//! say, also before S3 is open.
+//! The cluster's health checks, for load balancers and MinIO's clients. These requests are not
+//! signed.
+//!
+//! The responses are derived from the view that `adminctl cluster info` shows. The liveness and
+//! readiness of the node itself are reported by its listener, which also works before S3 is served.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,25 +13,27 @@ use tokio::{sync::Mutex, task::JoinHandle};
 
 use crate::cluster::AdminView;
 
-/// An answer serves all who ask within this time: each view asks every drive, and anybody may ask.
+/// All checks within this time share one view, because a view queries every drive and anonymous
+/// clients can request a check.
 const VIEW_MICROS_MAX: u64 = 1_000_000;
 
-/// A view that takes longer than this, for a node that fell silent, is for those who ask later. Balancers wait for some seconds.
+/// A check waits this long for a new view, because load balancers wait only a few seconds. A view
+/// that takes longer, as when a node stops responding, is used by later checks.
 const VIEW_WAIT: Duration = Duration::from_secs(1);
 
-/// An older view says nothing any more.
+/// A view of this age is too old to be used.
 const VIEW_AGE_MICROS_MAX: u64 = 15_000_000;
 
-/// What a client asks.
+/// The kind of health check that a client requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HealthQuestion {
-    /// Whether every set can be read; otherwise whether every set takes writes.
+    /// If true, checks that every set can be read; otherwise, that every set accepts writes.
     pub is_read: bool,
-    /// Whether that would still hold if this node stopped now.
+    /// Whether to check that this would still be so if this node stopped now.
     pub stops: bool,
 }
 
-/// Knows how the cluster is.
+/// Serves health checks from a cached view of the cluster.
 pub struct ClusterHealth {
     view: Option<Arc<dyn AdminView>>,
     /// This node's URL.
@@ -38,14 +42,13 @@ pub struct ClusterHealth {
     seen: Mutex<ClusterViewCache>,
 }
 
-/// What is known of the cluster.
 #[derive(Default)]
 struct ClusterViewCache {
-    /// The last view, and when it was there.
+    /// The last view, and when it arrived.
     last: Option<(u64, Arc<ClusterView>)>,
-    /// When somebody asked for a view last.
+    /// When the last wait for a view ended.
     asked_at: Option<u64>,
-    /// The view that is on its way.
+    /// The task that is computing the next view.
     coming: Option<JoinHandle<ClusterView>>,
 }
 
@@ -54,7 +57,7 @@ impl ClusterHealth {
         Self { view, node: node.to_owned(), clock, seen: Mutex::default() }
     }
 
-    /// The answer, without a body.
+    /// Returns the response to a health check, which has no body.
     #[dyn_async]
     pub async fn answer(&self, question: HealthQuestion) -> Response<()> {
         let Some(view) = self.view().await else {
@@ -81,7 +84,7 @@ impl ClusterHealth {
         pending.iter().filter(|drive| !drive.stalled).map(|drive| drive.repairs).sum()
     }
 
-    /// The cluster as it was a moment ago; `None` when nothing new is known of it.
+    /// Returns a recent view of the cluster, or `None` if there is none that is recent enough.
     #[dyn_async]
     pub async fn view(&self) -> Option<Arc<ClusterView>> {
         let mut seen = self.seen.lock().await;
@@ -102,7 +105,8 @@ impl ClusterHealth {
     }
 }
 
-/// Whether every set takes reads or writes, also without the drives of `node` when it stops.
+/// Responds with 200 if every set can serve the reads or writes. With `stops`, the drives of `node`
+/// do not count.
 fn judge(view: &ClusterView, node: &str, question: HealthQuestion) -> Response<()> {
     let HealthQuestion { is_read, stops } = question;
     let goes_on = view.stopped_sets(is_read, stops.then_some(node)).is_empty()
@@ -233,7 +237,8 @@ mod tests {
         }
     }
 
-    /// Goal: strangers who ask often make no work at the drives. Method: many questions within a second, and one after it.
+    /// Goal: frequent anonymous checks cause no work for the drives. Method: many checks within a
+    /// second, and one after it.
     #[tokio::test]
     async fn one_view_serves_many() {
         let (counting, clock) = (Arc::new(Counting::default()), Arc::new(ManualClock::default()));

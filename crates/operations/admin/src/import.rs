@@ -1,12 +1,12 @@
-//! The marks and versions of buckets that are imported.
+//! The state of buckets that `adminctl import` fills, and the listing of their versions.
 //!
 //! ```text
 //! empty --start--> importing --finish--> imported
 //! ```
 //!
-//! Both marks are bucket settings with the same text: the start time in microseconds, a space, and
-//! the URL of the source. Further facts are settings of their own, which nodes of earlier releases
-//! keep without reading them.
+//! A *mark* is the bucket setting that records one of the last two states. Both marks have the same
+//! text: the start time in microseconds, a space, and the URL of the source. Further facts are
+//! separate settings, which nodes of earlier releases keep without reading them.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +33,7 @@ const IMPORTED: &str = "imported";
 /// The setting with an [`ImportSourceIdentity`] as JSON.
 const IDENTITY: &str = "import-identity";
 
-/// The setting of a bucket that was finished before the users were.
+/// The setting that marks a bucket whose import finished before that of the users.
 const PENDING_USERS: &str = "import-pending-users";
 
 /// The setting with a hash of the source's bucket as it was when the import was finished.
@@ -50,7 +50,7 @@ pub(crate) struct FingerprintedMark {
 
 type SettingTexts = BTreeMap<String, String>;
 
-/// The buckets that are being imported, or were.
+/// Returns the marks of all buckets that are being imported, or were imported.
 ///
 /// # Errors
 /// When the buckets cannot be read.
@@ -138,7 +138,8 @@ pub(crate) async fn start(
     Ok(checked?)
 }
 
-/// A bucket is tied to its source only once something has been copied.
+/// Changes the source of an unfinished import if the bucket is still empty. A bucket is tied to its
+/// source only once something has been copied.
 async fn change_source_if_empty(
     admin: &Admin,
     bucket: &str,
@@ -177,7 +178,8 @@ fn has_mark(bucket: &str, source: &str, texts: &SettingTexts) -> Result<bool, St
     Err(StoreError::InvalidBucketState { message })
 }
 
-/// Replicas do not count, because another importer may have started a moment earlier.
+/// Fails if the first page of the bucket has a version that a client wrote. Replicas are allowed,
+/// because another importer may have started a moment earlier.
 async fn check_no_client_wrote(admin: &Admin, bucket: &str) -> Result<(), StoreError> {
     let list = ListObjects { bucket: bucket.to_owned(), limit: 100, ..ListObjects::default() };
     let page = admin.store.list_versions(ListVersions { list, after_version: None }).await?;

@@ -1,4 +1,4 @@
-//! Bodies of calls, read whole within the memory that the caller may hold.
+//! Reads the bodies of admin requests into memory, within the caller's memory allowance.
 
 use bytes::Bytes;
 use holdfast_iam::directory::limits::DOCUMENT_BYTES_MAX;
@@ -9,10 +9,10 @@ use holdfast_s3_gateway::admin::{
 
 use crate::users::import::ARCHIVE_BYTES_MAX;
 
-/// The longest body of a call. MinIO takes as much.
+/// The default size limit of a body, which is the same as MinIO's.
 const BODY_BYTES_MAX: usize = 256 << 10;
 
-/// A body is held this many times: as it came, as it was sealed in, and as what it says.
+/// A body is in memory this many times: as received, decrypted, and parsed.
 const COPIES: usize = 3;
 
 /// The size of the body that a route accepts, and the memory that it needs.
@@ -26,16 +26,17 @@ pub(crate) struct BodyLimit {
 impl BodyLimit {
     pub(crate) const DEFAULT: Self =
         Self { bytes_max: BODY_BYTES_MAX, copies: COPIES, is_archive: false };
-    /// The largest key ring, indented, or a provisioning file with thousands of buckets.
+    /// Fits the largest key ring as indented JSON, or a provisioning file with thousands of
+    /// buckets.
     pub(crate) const LARGE: Self = Self { bytes_max: 8 << 20, ..Self::DEFAULT };
-    /// The largest user directory in hexadecimal, and the message around it.
+    /// Fits the largest user directory in hexadecimal, and the message around it.
     pub(crate) const SITE_MESSAGE: Self =
         Self { bytes_max: 2 * DOCUMENT_BYTES_MAX + BODY_BYTES_MAX, copies: 1, is_archive: false };
     pub(crate) const ARCHIVE: Self =
         Self { bytes_max: ARCHIVE_BYTES_MAX, copies: 1, is_archive: true };
 }
 
-/// Reads the body of a call, whose signature, length and hash are compared on the way.
+/// Reads the body of a request, and verifies its signature, length and hash.
 pub(crate) async fn read(incoming: &mut AdminRequestBody, limit: BodyLimit) -> AdminResult<Bytes> {
     let BodyLimit { bytes_max, copies, is_archive } = limit;
     let body = incoming.collect(bytes_max, copies).await?;

@@ -1,9 +1,9 @@
-//! The result of a bucket job in one sentence, for adminctl and the console. Pure.
+//! Summarizes the result of a bucket job in one sentence, for adminctl and the console.
 
 use holdfast_types::view::{JobState, JobView};
 use serde::Serialize;
 
-/// The counters of a verification's versions that it did not compare.
+/// The counters of a verification job for versions that it did not compare.
 const UNCOMPARED: [&str; 4] = ["skipped", "outside_prefix", "kept", "changing"];
 
 /// A job as the admin API returns it.
@@ -11,7 +11,7 @@ const UNCOMPARED: [&str; 4] = ["skipped", "outside_prefix", "kept", "changing"];
 pub(crate) struct JobWithVerdict {
     #[serde(flatten)]
     job: JobView,
-    /// Empty for a kind of job that has none.
+    /// The summary; empty for a kind of job that has none.
     verdict: String,
 }
 

@@ -14,7 +14,7 @@ use http::StatusCode;
 
 use crate::{operations::Admin, reports::NodeReport};
 
-/// What the IDs of root keys that are derived from a cluster secret start with.
+/// The prefix of the IDs of root keys that are derived from a cluster secret.
 const OF_CLUSTER_SECRET: &str = "secret:";
 
 impl Admin {
@@ -27,7 +27,7 @@ impl Admin {
         Ok(self.key_ring()?.status().await?.keys.into_iter().map(key_view).collect())
     }
 
-    /// The ring, after every node has tried to unwrap all of its keys.
+    /// The state of the key ring, after every node has tried to unwrap all of its keys.
     pub(crate) async fn kms_status(&self) -> AdminResult<KmsView> {
         let reports = self.nodes()?.ask_all(&NodeQuestion::Keys).await;
         let replies = join_all(reports.into_iter().map(NodeReport::first)).await;
@@ -64,8 +64,8 @@ impl Admin {
     /// Wraps the ring with the preferred root key, once every node has shown that it can use it.
     ///
     /// # Errors
-    /// When a node could not open the ring afterwards. The ring is unchanged then. Also when a key
-    /// that the KMS may still have was skipped, although the others were rewrapped.
+    /// When a node would be unable to open the rewrapped ring; the ring is then unchanged. Also
+    /// when a key was skipped that the KMS may still have; the other keys are then rewrapped.
     #[dyn_async]
     pub async fn rewrap_key_ring(&self) -> AdminResult<String> {
         let keys = self.key_ring()?;
@@ -85,8 +85,9 @@ impl Admin {
         )
     }
 
-    /// The ID of the preferred root key, after every node has unwrapped a probe with it. Comparing
-    /// IDs would not do, because a node may name Vault and yet be unable to use it.
+    /// Returns the ID of the preferred root key, after every node has unwrapped a probe with it.
+    /// Comparing IDs is not enough, because a node may be configured for Vault but unable to use
+    /// it.
     pub(crate) async fn shared_root_key(
         &self,
         status: &RingStatus,
@@ -99,7 +100,8 @@ impl Admin {
         let id = root.id();
         let question = NodeQuestion::ProbeRootKey(create_probe(&*root, status).await?);
         let mut reports = self.nodes()?.ask_all(&question).await;
-        // A node that is offline cannot rejoin without the cluster secret.
+        // An offline node can be ignored for a key that is derived from the cluster secret, because
+        // it cannot connect again without that secret.
         if ignores_offline || id.starts_with(OF_CLUSTER_SECRET) {
             reports.retain(|node| node.report.is_ok());
         }
@@ -131,7 +133,7 @@ impl Admin {
     }
 }
 
-/// A throwaway key under the first name that the root key serves.
+/// Wraps a throwaway key, under the first key name for which the root key works.
 async fn create_probe(root: &dyn RootKey, status: &RingStatus) -> AdminResult<RootKeyProbe> {
     let mut first_failure = None;
     for name in status.keys.iter().map(|key| &key.name).chain([&status.default_key]) {
@@ -152,8 +154,8 @@ async fn create_probe(root: &dyn RootKey, status: &RingStatus) -> AdminResult<Ro
     Err(conflict(first_failure.unwrap_or_default()))
 }
 
-/// Adds the skipped keys to a result. It is a success only if the KMS says that they are deleted,
-/// because the work on any other key is still to be done.
+/// Appends the skipped keys to the message `done`. The result is an error unless the KMS reports
+/// all of them as deleted, because any other skipped key has yet to be processed.
 fn with_skipped(mut done: String, outcome: &Rewrapped) -> AdminResult<String> {
     if !outcome.skipped_removed.is_empty() {
         let names: Vec<&str> = outcome.skipped_removed.iter().map(String::as_str).collect();
@@ -201,7 +203,8 @@ fn unused_root_keys(status: &RingStatus, nodes: &[NodeKmsView]) -> Vec<String> {
     all.filter(is_unused).cloned().collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// A refusal by the KMS is not one of the sender, whom clients would tell to use other credentials.
+/// Turns `AccessDenied` from the KMS into a conflict. Clients would otherwise tell the user to use
+/// other credentials, although the KMS rejected the node's.
 pub(crate) fn ring_error(error: StoreError) -> AdminError {
     match error {
         StoreError::AccessDenied { message } => conflict(message),

@@ -18,7 +18,7 @@ use holdfast_types::{
 
 use crate::operations::Admin;
 
-/// The kind of job.
+/// The name of this kind of job.
 pub(crate) const REWRAP: &str = "rewrap";
 
 /// Object versions in one page. A page must finish within a client's timeout.
@@ -90,7 +90,8 @@ fn listing(bucket: &str) -> ListObjects {
     ListObjects { bucket: bucket.to_owned(), limit: PAGE_VERSIONS, ..ListObjects::default() }
 }
 
-/// Returns for each version but delete markers whether its envelope changed, or why it failed.
+/// Rewraps each version that is not a delete marker. Each result says whether the envelope changed,
+/// or why the rewrap failed.
 async fn rewrap_all(
     store: &dyn ObjectStore,
     bucket: &str,

@@ -1,4 +1,5 @@
-//! Finds what depends on a key, one page of a bucket at a time. It needs no key itself.
+//! Finds the objects, uploads and bucket defaults that use a key, one page of a bucket at a time.
+//! This works without unwrapping any key.
 
 use bytes::Bytes;
 use holdfast_engine_api::{
@@ -13,7 +14,8 @@ use holdfast_types::{VersionId, view::KeyUsageView};
 /// The most entries that a listing returns.
 const PAGE: usize = 1000;
 
-/// The first page of the bucket that follows `after_bucket`, with its uploads and its default.
+/// The usage in the first page of the bucket after `after_bucket`. The result also covers that
+/// bucket's uploads and its default key.
 pub(crate) async fn key_usage_of_next_bucket(
     store: &dyn ObjectStore,
     name: &str,
@@ -23,7 +25,7 @@ pub(crate) async fn key_usage_of_next_bucket(
         return Ok(KeyUsageView::default());
     };
     let settings = store.settings(&bucket.name).await?;
-    // Uploads come first, so that one which completes meanwhile is not missed.
+    // Count the uploads before the objects, so that one which completes meanwhile is not missed.
     let uploads = count_uploads_with_key(store, name, &bucket.name).await?;
     Ok(KeyUsageView {
         uploads,

@@ -28,7 +28,7 @@
 //! | `quota` | the usage and quotas of buckets |
 //! | `import` | the marks and versions of buckets that are imported |
 //! | `restart` | restarting and stopping all nodes |
-//! | [`reports`] | what each node reports about itself |
+//! | [`reports`] | the reports of each node about itself |
 //! | [`health`] | the cached health of the cluster, for load balancers |
 //! | `replay_guard` | carrying out each request once |
 //! | `incoming`, `response`, `archive`, `sealed` | bodies of requests and responses |

@@ -1,4 +1,4 @@
-//! [`Admin`]: the operations on a cluster that all admin APIs share, and what they work with.
+//! [`Admin`]: the operations on a cluster that all admin APIs share, and their dependencies.
 
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ use crate::{
 /// Returns the sizes of this node. Those of its drives change when disks are mounted or replaced.
 type SizesSource = Arc<dyn Fn() -> SizesView + Send + Sync>;
 
-/// What the daemon gives the administration.
+/// The configuration that the daemon passes to [`Admin`].
 pub struct AdminConfig {
     /// The store, without any request's permissions.
     pub store: Arc<dyn ObjectStore>,
@@ -68,7 +68,7 @@ pub struct AdminConfig {
     pub sizes: SizesSource,
     /// Hosts and ports of the other nodes. This node rejects requests that are signed for them.
     pub other_nodes: NodeHosts,
-    /// Requests that were carried out without a ticket. The node's peers add theirs.
+    /// The admin requests without a ticket that were already received, here or by a peer.
     pub known_orders: Arc<KnownOrders>,
     /// The other nodes, which are notified of such requests first.
     pub order_witnesses: Vec<Arc<dyn OrderWitness>>,
@@ -225,7 +225,7 @@ impl Admin {
         Ok(())
     }
 
-    /// The reply of each node that is online.
+    /// Sends a query to all nodes, and returns the first document from each node that replies.
     pub(crate) async fn said_by_all(&self, question: &NodeQuestion) -> Vec<Bytes> {
         let Some(nodes) = &self.reports else { return Vec::new() };
         reports::first_documents(nodes.as_ref(), question).await

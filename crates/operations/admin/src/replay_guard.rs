@@ -1,12 +1,15 @@
-//! An order of an operator is carried out once, however often it is sent. Without this, anybody who captured an order
-//! could send it again for a quarter of an hour, to this node or to another one.
+//! Ensures that an admin request is carried out only once, however often it is sent. Otherwise, a
+//! captured request could be replayed to any node for the 15 minutes in which its signature is
+//! valid. There are two mechanisms:
 //!
-//! - The node gives out a **ticket** for one order. The order is worth nothing at another node, a second time, or after
-//!   a restart. adminctl asks for a ticket each time.
-//! - An order without a ticket is remembered by its signature for as long as that holds, and the other nodes are told of
-//!   it before it is carried out. A node refuses orders that it knows or that another node knew, and those that were
-//!   signed before its process began, for another node, or by a clock that is ahead: after a restart a node that is
-//!   alone could not know them.
+//! - A *ticket* is a random token that a node issues for one request. The request is rejected at
+//!   any other node, a second time, and after a restart. adminctl gets a ticket for every change.
+//! - A request without a ticket is remembered by its signature for as long as that is valid. The
+//!   other nodes are notified before it is carried out, and it is rejected if any node has seen it.
+//!
+//! A node forgets the signatures when it restarts, and may reach no node that knows them. It
+//! therefore also rejects a request without a ticket that was signed before its process started,
+//! for another node, or by a clock that is ahead.
 
 use std::{
     collections::HashMap,
@@ -27,30 +30,32 @@ use holdfast_types::seam::{Clock, Random};
 use http::StatusCode;
 use parking_lot::Mutex;
 
-/// A ticket is used at once or never.
+/// The lifetime of a ticket. It is short, because clients use a ticket at once.
 const TICKET_MICROS: u64 = 60_000_000;
 
-/// How long a signature holds: a quarter of an hour, by a clock that may be ahead by another quarter.
+/// How long a signature is remembered. It is valid for 15 minutes, and the client's clock may be
+/// ahead by another 15.
 const SIGNATURE_MICROS: u64 = 1_800_000_000;
 
-/// How far the clock may be ahead that an order without a ticket was signed by. Who restarts a node within this time
-/// after such an order can have it carried out again.
+/// How far the date of a request without a ticket may be ahead of this node's clock. If the node
+/// restarts within this time after such a request, the request can be replayed.
 const AHEAD_MICROS_MAX: u64 = 5_000_000;
 
-/// The most orders and tickets that are remembered.
+/// The most signatures that are remembered, and likewise the most tickets.
 const KNOWN_MAX: usize = 65_536;
 
-/// What of that users can fill, who may all change their own access keys: root can always act.
+/// The part of [`KNOWN_MAX`] that callers other than root can fill. Every user can send requests
+/// about their own access keys, and must not be able to lock root out that way.
 const OF_USERS_MAX: usize = KNOWN_MAX / 2;
 
-/// Texts that are remembered, each for some time.
+/// A set of tickets or signatures, each of which expires.
 struct ReplayMemory {
     clock: Arc<dyn Clock>,
-    /// The time until which each is remembered.
+    /// The monotonic time at which each entry expires.
     known: Mutex<HashMap<String, u64>>,
 }
 
-/// What became of a text that was to be remembered.
+/// The result of [`ReplayMemory::add`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum ReplayVerdict {
     New,
@@ -63,7 +68,7 @@ impl ReplayMemory {
         Self { clock, known: Mutex::default() }
     }
 
-    /// Remembers `text` for `micros`, if it is not known already, and there are fewer than `room`.
+    /// Remembers `text` for `micros`, unless it is already known or the set has `room` entries.
     fn add(&self, text: &str, micros: u64, room: usize) -> ReplayVerdict {
         let (now, mut known) = (self.clock.monotonic_micros(), self.known.lock());
         if known.len() >= room {
@@ -79,46 +84,48 @@ impl ReplayMemory {
         ReplayVerdict::New
     }
 
-    /// Forgets `text`; whether it was known.
+    /// Removes `text`, and returns whether it was present and had not expired.
     fn take(&self, text: &str) -> bool {
         let until = self.known.lock().remove(text);
         until.is_some_and(|until| self.clock.monotonic_micros() < until)
     }
 }
 
-/// The orders that this node has carried out or was told of.
+/// The signatures of the requests without a ticket that this node has admitted or was notified of.
 pub struct KnownOrders(ReplayMemory);
 
 impl KnownOrders {
-    /// No orders yet.
+    /// Creates an empty set.
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
         Arc::new(Self(ReplayMemory::new(clock)))
     }
 
-    /// Remembers an order that another node is about to carry out. Returns whether it may not do so: the order is known
-    /// here, or there is no room to remember it.
+    /// Remembers the signature of a request that another node is about to carry out. Returns true
+    /// if that node must reject it, because the signature is known here or there is no space for
+    /// it.
     #[must_use]
     pub fn witness(&self, order: &str) -> bool {
         self.0.add(order, SIGNATURE_MICROS, KNOWN_MAX) != ReplayVerdict::New
     }
 }
 
-/// Another node of the cluster, which is told of orders before they are carried out here.
+/// Another node of the cluster, which is notified of a request before it is carried out here.
 #[dyn_async]
 pub trait OrderWitness: Send + Sync + 'static {
-    /// Whether the node knows the order already. A node that cannot be asked knows nothing.
+    /// Sends a signature to the node, and returns whether it already knew it. Returns false if the
+    /// node is unreachable.
     async fn knows(&self, order: &str) -> bool;
 }
 
 /// Returns the hosts and ports of the cluster's other nodes, which change when pools do.
 pub(crate) type NodeHosts = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
 
-/// Admits each order once.
+/// Admits each admin request once.
 pub(crate) struct ReplayGuard {
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
-    /// When the process began, in the form of a request's date.
+    /// When the process started, in the format of `x-amz-date`.
     began: String,
     others: NodeHosts,
     tickets: ReplayMemory,
@@ -138,13 +145,13 @@ impl ReplayGuard {
         Self { clock, random, began, others, tickets, orders, witnesses }
     }
 
-    /// A ticket for one order of whoever sent a request.
+    /// Issues a ticket for one request.
     pub(crate) fn ticket(&self, caller: &Caller) -> AdminResult<String> {
         let ticket = format!("{:032x}", self.random.next_u128());
         new_only(self.tickets.add(&ticket, TICKET_MICROS, room_of(caller))).map(|()| ticket)
     }
 
-    /// Admits the order that a verified request is, once.
+    /// Admits a request whose signature was verified, unless it may be a replay.
     pub(crate) async fn admit_request(&self, request: &AdminRequest<'_>) -> AdminResult<()> {
         let ticket = request.parameter("ticket");
         let signed_at = request.headers.get("x-amz-date").and_then(|date| date.to_str().ok());
@@ -154,7 +161,7 @@ impl ReplayGuard {
         Ok(())
     }
 
-    /// Admits an order for `host` once. `signed_at` is its `x-amz-date`.
+    /// Admits the request with the signature `order` once. `signed_at` is its `x-amz-date`.
     async fn admit(
         &self,
         order: &str,
@@ -174,7 +181,7 @@ impl ReplayGuard {
                 "admin requests must be signed in the headers, with x-amz-date",
             ));
         };
-        // Presigned URLs may live longer than orders are remembered.
+        // A presigned URL may be valid for longer than signatures are remembered.
         let oldest = self.clock.wall_micros().saturating_sub(SIGNATURE_MICROS / 2);
         if signed_at < self.began.as_str() || signed_at < dated(oldest).as_str() {
             return Err(refused(
@@ -198,18 +205,19 @@ impl ReplayGuard {
                 format!("this admin request was signed for {host}; send it there"),
             ));
         }
-        // The signature covers the host: the same order to each node by its name is one for each. What it does not cover,
-        // such as the number of spaces in a header, does not make another order.
+        // The signature covers the host, so the same command sent to each node by name counts as
+        // separate requests. Changing something that it does not cover, such as the number of
+        // spaces in a header, does not create a new request.
         new_only(self.orders.0.add(order, SIGNATURE_MICROS, room))?;
-        // Each node remembers the order before it asks the others. Of two that have it at the same time neither carries it out,
-        // or one.
+        // Each node remembers the signature before it notifies the others. If two nodes get the
+        // same request at once, at most one of them carries it out.
         let asked = self.witnesses.iter().map(|witness| witness.knows(order));
         let is_known = join_all(asked).await.contains(&true);
         new_only(if is_known { ReplayVerdict::Known } else { ReplayVerdict::New })
     }
 }
 
-/// How much may be remembered before an order of whoever sent a request has no room.
+/// The number of remembered entries at which this caller's requests are rejected.
 fn room_of(caller: &Caller) -> usize {
     if caller.is_root() { KNOWN_MAX } else { OF_USERS_MAX }
 }
@@ -232,7 +240,7 @@ fn refused(code: &str, message: impl Into<String>) -> AdminError {
     coded(code, StatusCode::FORBIDDEN, message)
 }
 
-/// A time in the form of `x-amz-date`. Such texts sort as their times do.
+/// Formats a time like `x-amz-date`. These strings sort in the order of their times.
 fn dated(micros: u64) -> String {
     date::text(i64::try_from(micros / 1_000_000).unwrap_or_default())
 }
@@ -282,8 +290,9 @@ mod tests {
         admitted.map_err(|error| error.message().to_owned())
     }
 
-    /// Goal: whoever captured an order that went through a balancer cannot have another node carry it out, too. Method: two nodes, one of
-    /// which is told by the other; the order is sent to both, in both directions.
+    /// Goal: a captured request that went through a load balancer cannot be replayed at another
+    /// node. Method: two nodes, one of which notifies the other; the request is sent to both, in
+    /// both directions.
     #[test]
     fn an_order_is_carried_out_by_one_node() {
         let clock = ManualClock::at(NOW_MICROS);

@@ -9,7 +9,7 @@ use http::{HeaderValue, Response, header};
 use serde::Serialize;
 use serde_json::Value;
 
-/// What a handler returns.
+/// The result of a handler.
 pub(crate) enum ResponseForm {
     Ready(Response<AdminBody>),
     /// Status 200 without a body.
@@ -20,7 +20,7 @@ pub(crate) enum ResponseForm {
     Plain(Value),
     /// JSON that is encrypted with the caller's secret key.
     Sealed(Value),
-    /// An archive.
+    /// A zip archive.
     Zip(Vec<u8>),
 }
 

@@ -1,15 +1,15 @@
 //! Restarts or stops the processes of all nodes.
 //!
-//! Where writes go on without each of the nodes, they restart one after the other: the next one when the one before takes requests
-//! again. Where they do not, all restart at once, which is one short break. The node that is asked is the last, so that it can
-//! tell of all others.
+//! If writes can continue without any one node, the nodes restart one at a time, each when the
+//! previous one serves requests again. Otherwise all restart at once, which causes one short
+//! outage. The node that got the request restarts last, so that it can report on all the others.
 //!
 //! ```text
-//! POST service?action=restart ---> node 2 ends, begins, is ready ---> node 3 ... ---> this one ends
-//!                                                                                     `---> {"results":[...]}
+//! POST service?action=restart --> node 2 restarts, is ready --> node 3 ... --> this node
+//!                                                                              `--> results
 //! ```
 //!
-//! The client may leave before that: what was ordered is carried out.
+//! The restart continues even if the client disconnects.
 
 use std::{sync::Arc, time::Duration};
 
@@ -25,26 +25,27 @@ use crate::{
     reports::{NodeReport, NodeReports},
 };
 
-/// A node takes requests again within this time, or the others stay as they are.
+/// The longest wait for a node to serve requests again, after which the remaining nodes are not
+/// restarted. It also limits the wait until a node can be spared.
 const BACK_WAIT: Duration = Duration::from_secs(120);
 
-/// How often it is looked for.
+/// The polling interval during those waits.
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
 
-/// One restart at a time is under way from here.
+/// The lock that allows one restart at a time from this node.
 pub(crate) type RestartTurn = Arc<Mutex<()>>;
 
-/// What became of a node: nothing, or why its order is not carried out.
+/// The result for one node. An error says why the node did not carry out the command.
 pub(crate) type NodeOutcome = Result<(), String>;
 
-/// The nodes that take orders.
+/// The nodes to restart or stop.
 pub(crate) struct Nodes {
     pub(crate) reports: Arc<dyn NodeReports>,
     pub(crate) view: Arc<dyn AdminView>,
 }
 
 impl Nodes {
-    /// Whether each node could carry out an order.
+    /// Checks whether each node could restart or stop, for a dry run.
     pub(crate) async fn look(&self, is_restart: bool) -> Vec<(String, NodeOutcome)> {
         let question = match is_restart {
             true => NodeQuestion::Order(ProcessOrder::CheckRestart),
@@ -54,7 +55,7 @@ impl Nodes {
         join_all(said).await.into_iter().map(|(node, said)| (node, said.map(drop))).collect()
     }
 
-    /// Gives all nodes an order at once, and then this one.
+    /// Sends a command to all other nodes at once, and then to this one.
     pub(crate) async fn order_all(&self, order: ProcessOrder) -> Vec<(String, NodeOutcome)> {
         let (here, others) = self.names().await;
         let others = join_all(others.into_iter().map(|node| self.give(node, order))).await;
@@ -89,7 +90,8 @@ impl Nodes {
         outcomes
     }
 
-    /// Restarts a node once it is not needed. Returns whether it is back, or true for this node.
+    /// Restarts a node once the cluster can do without it. Returns whether it came back in time, or
+    /// true for this node.
     async fn restart_one(&self, node: &str, is_here: bool) -> Result<bool, String> {
         let mut why = "the state of the cluster is unknown";
         let spared = async {
@@ -113,7 +115,7 @@ impl Nodes {
         Ok(is_here || tokio::time::timeout(BACK_WAIT, is_back).await.is_ok())
     }
 
-    /// This node, and the others.
+    /// The URL of this node, and those of the others.
     async fn names(&self) -> (String, Vec<String>) {
         let asked = self.reports.ask_all(&NodeQuestion::Process).await;
         let mut names = asked.into_iter().map(|node| node.node);
@@ -121,7 +123,7 @@ impl Nodes {
         (here, names.collect())
     }
 
-    /// Gives a node an order; its process as it was.
+    /// Sends a command to a node, and returns the state of its process from before the command.
     async fn give(
         &self,
         node: String,
@@ -140,7 +142,7 @@ fn why_needed(cluster: &ClusterView, node: &str) -> Option<&'static str> {
     (!cluster.sets_that_need(node).is_empty()).then_some(why)
 }
 
-/// The process that a node tells of.
+/// Reads the state of a node's process from its report.
 async fn process(said: NodeReport) -> (String, Result<ProcessView, String>) {
     said.first().await
 }

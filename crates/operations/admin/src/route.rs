@@ -20,17 +20,18 @@ pub(crate) struct AdminRoute {
     pub(crate) handler: fn(HandlerInput<'_>) -> BoxFuture<'_, AdminResult<ResponseForm>>,
 }
 
-/// What precedes the path of a route.
+/// The API that a route belongs to, which determines the prefix of its path.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AdminApi {
     /// `/_admin/v1/`, for adminctl and the console. These requests have no body.
     Query,
-    /// `/minio/admin/holdfast/v1/`, for their requests that may have one.
+    /// `/minio/admin/holdfast/v1/`, for the requests of adminctl and the console that may have a
+    /// body.
     Body,
     /// `/minio/admin/VERSION/`, or `/minio/` before `kms/`, for MinIO's clients. A path of one
     /// segment may end with a slash.
     Minio,
-    /// Rows of that API whose paths never end with a slash.
+    /// Like [`Self::Minio`], for routes whose paths must not end with a slash.
     MinioExact,
     /// `/BUCKET?`, for `mc replicate`.
     Bucket,
@@ -39,11 +40,12 @@ pub(crate) enum AdminApi {
 /// The callers that may use a route. This is checked before the body is read.
 #[derive(Clone, Copy)]
 pub(crate) enum RouteAccess {
-    /// Those whose policies allow this action. The handler may require more.
+    /// Callers whose policies allow this action. The handler may require more.
     Action(&'static str),
-    /// Those that may perform this action on the bucket.
+    /// Callers that may perform this action on the bucket.
     OnBucket(&'static str),
-    /// All that sign. The action depends on the user or key concerned, so the handler checks it.
+    /// Any signed request. The action depends on the user or key concerned, so the handler checks
+    /// it.
     Signed,
     /// Only the other site, with its link key.
     SiteLink,
@@ -53,18 +55,19 @@ pub(crate) enum RouteAccess {
 #[derive(Clone, Copy)]
 pub(crate) enum ReplayRule {
     Repeatable,
-    /// Before its handler runs.
+    /// The guard runs before the handler.
     Once,
-    /// Only if the request, with this body, would change something.
+    /// Like [`Self::Once`], but only if the request, with this body, would change something.
     OnceIf(fn(&AdminRequest<'_>, &[u8]) -> bool),
     /// The handler calls the guard between its own checks and its first change, so a request that
-    /// fails them takes no slot and can be retried. Success without that call is an internal error.
+    /// fails those checks is not remembered and can be retried. If the handler succeeds without
+    /// calling the guard, the response is an internal error.
     Checked,
-    /// The same, only if the request would change something.
+    /// Like [`Self::Checked`], but only if the request would change something.
     CheckedIf(fn(&AdminRequest<'_>) -> bool),
 }
 
-/// What a handler can use.
+/// The arguments of a handler.
 pub(crate) struct HandlerInput<'a> {
     pub(crate) admin: &'a Admin,
     pub(crate) heals: &'a HealRuns,
@@ -94,7 +97,8 @@ impl AdminApi {
 }
 
 impl AdminRoute {
-    /// The route of a request or, if its path has none for its method, another one of that path.
+    /// Finds the route of a request. If the path has no route for the request's method, returns
+    /// another route of that path, so the caller must check [`Self::has_method_of`].
     pub(crate) fn find<'t>(table: &'t [Self], request: &AdminRequest<'_>) -> Option<&'t Self> {
         let (api, path) = AdminApi::of(request);
         let trimmed = path.strip_suffix('/').filter(|it| !it.contains('/')).unwrap_or(path);

@@ -163,7 +163,7 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
         pools::command(admin, request, Decommission(request.required("pool")?.to_owned())).await?;
     POST "pool/cancel", Action("admin:Decommission"), Checked =>
         pools::command(admin, request, Cancel(request.parameter("pool").map(Into::into))).await?;
-    // An older node refuses this path. At the one above, it would ignore the pool.
+    // An older node refuses this path. With `pool/cancel`, it would ignore the parameter `pool`.
     POST "pool/cancel-pool", Action("admin:Decommission"), Checked =>
         pools::command(admin, request, Cancel(Some(request.required("pool")?.to_owned()))).await?;
     POST "pool/accept-loss", Action("admin:Decommission"), Checked =>

@@ -1,17 +1,20 @@
-//! Bodies that only the caller can read and write: MinIO's clients seal them with their secret key as password.
+//! The encrypted bodies of MinIO's admin API. The password is the caller's secret key, so only the
+//! caller can read and write them. In this module, to *seal* is to encrypt and to *open* is to
+//! decrypt.
 //!
 //! ```text
 //! 32 bytes of salt | 1 byte: the kind | 8 bytes of nonce | pieces of up to 16 KiB, each with its tag of 16 bytes
 //! ```
 //!
-//! | kind | key of password and salt | cipher |
+//! | kind | key derivation from password and salt | cipher |
 //! |---|---|---|
 //! | 0 | Argon2id | AES-256-GCM |
 //! | 1 | Argon2id | ChaCha20-Poly1305 |
 //! | 2 | PBKDF2 | AES-256-GCM |
 //!
-//! Every piece covers the tag of an empty first one, which is not sent, and whether it is the last: a piece that is
-//! added, dropped or moved is noticed.
+//! The associated data of each piece says whether it is the last one, and includes the tag of an
+//! empty piece 0, which is not sent. The nonce includes the piece's number. A piece that is added,
+//! dropped or moved is therefore detected.
 
 use std::sync::Arc;
 
@@ -38,10 +41,10 @@ const ARGON_LANES: u32 = 4;
 
 const PBKDF2_ROUNDS: u32 = 8192;
 
-/// Keys that are derived at a time: each takes 64 MiB and a processor for some hundredths of a second.
+/// The most keys that are derived at once. Each takes 64 MiB, and a CPU for tens of milliseconds.
 const DERIVED_AT_ONCE: usize = 2;
 
-/// How a body is sealed.
+/// The key derivation and cipher of a body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum SealKind {
     ArgonAes,
@@ -52,7 +55,7 @@ enum SealKind {
 impl SealKind {
     const ALL: [Self; 3] = [Self::ArgonAes, Self::ArgonChaCha, Self::Pbkdf2Aes];
 
-    /// The key for one body.
+    /// Derives the key for one body.
     fn key(self, password: &[u8], salt: &[u8]) -> [u8; 32] {
         let mut key = [0; 32];
         if self == Self::Pbkdf2Aes {
@@ -68,7 +71,7 @@ impl SealKind {
     }
 }
 
-/// What seals the pieces of one body.
+/// Encrypts and decrypts the pieces of one body.
 struct PieceCipher {
     cipher: Cipher,
     nonce: [u8; NONCE_BYTES],
@@ -108,7 +111,7 @@ impl PieceCipher {
         whole
     }
 
-    /// What a piece covers besides its bytes.
+    /// The associated data of a piece.
     fn context(&self, is_last: bool) -> Vec<u8> {
         let mut context = vec![if is_last { 0x80 } else { 0 }];
         context.extend_from_slice(&self.first_tag);
@@ -125,7 +128,7 @@ impl PieceCipher {
         sealed.expect("a piece is not too long")
     }
 
-    /// The bytes of a piece; `None` when it was not sealed so.
+    /// Decrypts a piece. Returns `None` if its authentication fails.
     fn open(&self, number: u32, is_last: bool, sealed: &[u8]) -> Option<Vec<u8>> {
         let (nonce, context) = (self.nonce_of(number), self.context(is_last));
         let payload = Payload { msg: sealed, aad: &context };
@@ -157,13 +160,13 @@ fn seal(
     sealed
 }
 
-/// The bytes of a sealed body; `None` when it is none, or was sealed with another password.
+/// Decrypts a body. Returns `None` if it is malformed, or was encrypted with another password.
 fn open(password: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
     let (head, body) = sealed.split_at_checked(HEAD_BYTES)?;
     let (salt, head) = head.split_at(SALT_BYTES);
     let kind = SealKind::ALL.into_iter().find(|kind| *kind as u8 == head[0])?;
     let nonce = head[1..].try_into().expect("the head has this length");
-    // Without a tag there is nothing to open. No key is derived for it.
+    // A body that is shorter than a tag is rejected before the costly key derivation.
     let count = Some(body.len()).filter(|length| *length >= TAG_BYTES)?;
     let count = count.div_ceil(PIECE_BYTES + TAG_BYTES);
     let pieces = PieceCipher::new(kind, password, salt, nonce);
@@ -174,7 +177,7 @@ fn open(password: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
     Some(plain)
 }
 
-/// Seals and opens bodies, a few at a time.
+/// Encrypts and decrypts bodies, at most [`DERIVED_AT_ONCE`] at a time.
 pub(crate) struct SealedBodies(Arc<Semaphore>);
 
 impl SealedBodies {
@@ -182,7 +185,7 @@ impl SealedBodies {
         Self(Arc::new(Semaphore::new(DERIVED_AT_ONCE)))
     }
 
-    /// Seals a body for whoever has `secret`.
+    /// Encrypts a body with the secret key `secret`.
     pub(crate) async fn seal(
         &self,
         secret: String,
@@ -198,7 +201,7 @@ impl SealedBodies {
         self.derive(work).await
     }
 
-    /// Opens a body that whoever has `secret` has sealed.
+    /// Decrypts a body that was encrypted with the secret key `secret`.
     pub(crate) async fn open(&self, secret: String, sealed: bytes::Bytes) -> AdminResult<Vec<u8>> {
         let opened = self.derive(move || open(secret.as_bytes(), &sealed)).await?;
         let message = "the body is not encrypted with the secret key that signed the request";
@@ -210,7 +213,7 @@ impl SealedBodies {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> AdminResult<T> {
         let place = self.0.clone().acquire_owned().await.expect("it is never closed");
-        // The place is held until the work ends, though its client may be gone.
+        // The permit is held until the work ends, even if the client disconnects before that.
         let work = holdfast_blocking::spawn(move || {
             let _place = place;
             work()

@@ -28,7 +28,8 @@ use crate::{
     route_table::ROUTES,
 };
 
-/// What a former primary still does for its administrators.
+/// The routes that administrators other than root can still use at a site that serves only root
+/// (INV-SITE-8), so that they can start the rejoin.
 const REJOIN_ROUTES: [&str; 3] = ["/_admin/v1/ticket", "/_admin/v1/site", "/_admin/v1/site/rejoin"];
 
 /// Makes `gateway` serve the admin APIs.

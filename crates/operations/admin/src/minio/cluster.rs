@@ -1,4 +1,5 @@
-//! Nodes, drives, sets and pools, in MinIO's words. What nobody knows is left out: `mc` shows no line for it.
+//! Nodes, drives, sets and pools in MinIO's format. Unknown values are left out, and `mc` then
+//! shows no line for them.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use serde_json::{Map, Value, json};
 
 use crate::operations::Admin;
 
-/// A drive's state in MinIO's words. What it is doing beside its service is told elsewhere.
+/// MinIO's name for a drive's state. A rebuild is reported separately, in the field `healing`.
 const fn state(state: DriveState) -> &'static str {
     match state {
         DriveState::Healthy
@@ -25,22 +26,22 @@ const fn state(state: DriveState) -> &'static str {
     }
 }
 
-/// Where a set is: its pool, and its place among the pool's sets.
+/// The pool of a set, and the set's index within that pool.
 pub(super) fn place_of_set(view: &ClusterView, set: u32) -> (u32, usize) {
     let pool = view.sets.iter().find(|one| one.set == set).map_or(0, |one| one.pool);
     let mut of_pool = view.sets.iter().filter(|one| one.pool == pool);
     (pool, of_pool.position(|one| one.set == set).unwrap_or_default())
 }
 
-/// The drives that a filter chooses, as MinIO shows them.
+/// The drives that `wanted` selects, in MinIO's format.
 pub(super) fn drives(view: &ClusterView, wanted: impl Fn(&DriveView) -> bool) -> Vec<Value> {
     drives_with_space(view, wanted, DriveView::space)
 }
 
 /// The space that `info` reports for each drive, by pool.
 ///
-/// `mc admin info` adds up the first drives of each set, as many as the first pool's parity leaves.
-/// That sum is a pool's usable space only if each drive reports an equal part of it.
+/// `mc admin info` adds up the first drives of each set: all but as many as the first pool has
+/// parity shards. That sum is a pool's usable space only if each drive reports an equal part of it.
 fn usable_per_drive(view: &ClusterView) -> BTreeMap<u32, DriveSpace> {
     let parity = u32::from(parities(view).first().copied().unwrap_or_default());
     let of_pool = |pool: u32| {
@@ -93,7 +94,7 @@ fn parity(set: &SetView) -> u8 {
     u8::try_from(set.drives).map_or(0, |drives| Quorum::of(drives.clamp(1, 16)).parity())
 }
 
-/// The first set of each pool. All sets of a pool are alike.
+/// The first set of each pool. All sets of a pool have the same size.
 fn first_sets(view: &ClusterView) -> impl Iterator<Item = &SetView> {
     view.pools.iter().filter_map(|pool| view.sets.iter().find(|set| set.pool == pool.index))
 }
@@ -103,13 +104,14 @@ pub(super) fn parities(view: &ClusterView) -> Vec<u8> {
     first_sets(view).map(parity).collect()
 }
 
-/// How many sets each pool has, and how many drives each of them.
+/// The number of sets in each pool, and the number of drives per set in each pool.
 fn sizes(view: &ClusterView) -> (Vec<u32>, Vec<u32>) {
     let sets = view.pools.iter().map(|pool| pool.sets).collect();
     (sets, first_sets(view).map(|set| set.drives).collect())
 }
 
-/// A node with its drives. Only the node asked knows whom it reaches.
+/// A node with its drives. Only the node that got the request (`asked`) has the field `network`,
+/// because only its connections are known here.
 fn server(
     view: &ClusterView,
     node: &holdfast_types::view::NodeView,
@@ -148,7 +150,7 @@ fn server(
     Value::Object(server)
 }
 
-/// Raw space of every set, by pool and place.
+/// The raw space of every set, by pool and by index within the pool.
 fn pools_with_sets(view: &ClusterView) -> Value {
     let mut pools = BTreeMap::<String, Map<String, Value>>::new();
     for set in &view.sets {
@@ -165,7 +167,7 @@ fn pools_with_sets(view: &ClusterView) -> Value {
     json!(pools)
 }
 
-/// An id in the form of a UUID, which MinIO's clients expect.
+/// Formats an ID of 32 hexadecimal digits as a UUID, which MinIO's clients expect.
 #[must_use]
 pub fn uuid(id: &str) -> String {
     let piece = |from: usize, to: usize| id.get(from..to).unwrap_or_default();
@@ -214,7 +216,7 @@ pub(crate) async fn info(admin: &Admin) -> AdminResult<Value> {
     Ok(info)
 }
 
-/// `storageinfo`: drives alone.
+/// `storageinfo`: only the drives and the shape of the sets.
 pub(crate) fn storage(view: &ClusterView) -> Value {
     let (parities, (sets, set_drives)) = (parities(view), sizes(view));
     let data: Vec<u32> = set_drives

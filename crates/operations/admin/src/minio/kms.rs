@@ -1,6 +1,7 @@
 //! `mc admin kms key`: `/minio/kms/v1/...`, and `/minio/admin/v3/kms/...` for older clients.
 //!
-//! Policies can name single keys only for the former, whose routes pass `by_key`.
+//! Only the first of these APIs supports policies for single keys. Its routes pass the caller's
+//! permissions as `by_key`.
 
 use holdfast_engine_api::StoreError;
 use holdfast_s3_gateway::admin::{AdminRequest, Permissions, error::AdminResult};

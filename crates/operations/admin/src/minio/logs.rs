@@ -1,5 +1,6 @@
-//! `log`: the last lines of all nodes' logs, and then those that come, one JSON object each. The answer goes on as a trace
-//! does: when it ends, `mc` asks for everything again at once.
+//! `log`: the last lines of the nodes' logs, followed by new ones, as one JSON object each. The
+//! response stays open like that of a trace, because `mc` requests everything again as soon as it
+//! ends.
 
 use std::{future::ready, sync::Arc};
 
@@ -16,10 +17,10 @@ use serde_json::{Value, json};
 use super::{cluster, rfc_3339, trace};
 use crate::{operations::Admin, reports::ReportStream};
 
-/// What a line may be marked with.
+/// The log levels that a line can have.
 const LEVELS: [&str; 5] = ["ERROR", "WARN", "INFO", "DEBUG", "TRACE"];
 
-/// Answers with the logs of all nodes, or of the one that is named.
+/// Streams the logs of all nodes, or of the one that the parameter `node` names.
 pub(crate) async fn follow(
     admin: &Admin,
     request: &AdminRequest<'_>,
@@ -40,22 +41,23 @@ pub(crate) async fn follow(
     Ok(trace::as_they_come(logs.map(|log| words.clone().follow(log, last))))
 }
 
-/// What MinIO's clients want to know beside a line.
+/// The values that are needed to turn a log line into MinIO's format.
 #[derive(Clone)]
 struct LineContext {
-    /// Without it `mc` prints nothing.
+    /// The deployment ID, without which `mc` prints nothing.
     cluster: String,
     clock: Arc<dyn Clock>,
 }
 
 impl LineContext {
-    /// The `last` lines of a node's log, and then all that come.
+    /// Streams the `last` lines of a node's log, and then all new ones.
     fn follow(self, log: ReportStream, last: usize) -> BoxStream<'static, Bytes> {
         let chunks = log.scan(true, move |is_first, document| {
             let view = document.ok().and_then(|text| serde_json::from_slice(&text).ok());
             let view: LogView = view.unwrap_or_default();
             let skipped = if *is_first { view.lines.len().saturating_sub(last) } else { 0 };
-            // When a node is back, its last lines come anew. Before them stands a notice, which has none.
+            // A node that reconnects sends its last lines again. A notice without lines precedes
+            // them, so the limit applies again after such a notice.
             *is_first = view.lines.is_empty();
             let away = (!view.error.is_empty()).then(|| format!("no log: {}", view.error));
             let lines = view.lines[skipped..].iter().chain(&away);
@@ -65,9 +67,10 @@ impl LineContext {
         chunks.filter(|entries| ready(!entries.is_empty())).boxed()
     }
 
-    /// A line as MinIO tells it. `mc` shows its time and message alone, so that the level stays in the message.
+    /// Converts a line to MinIO's format. The level stays in the message, because `mc` shows only
+    /// the time and the message.
     fn entry(&self, node: &str, line: &str) -> Value {
-        // Nodes write an object a line when their settings say so.
+        // A node that is configured for JSON logs writes one object per line.
         let event: Value = serde_json::from_str(line).unwrap_or_default();
         let said = |name: &str| event[name].as_str().unwrap_or_default();
         let (time, message) = if event.is_object() {

@@ -1,28 +1,30 @@
-//! `/minio/admin/v3/...` and `/v4/...`: what MinIO's own client `mc`, and programs made for MinIO, ask of a cluster.
+//! MinIO's admin API (`/minio/admin/v3/...` and `/v4/...`), for `mc` and other programs that were
+//! written for MinIO.
 //!
-//! Requests are signed as S3's are, for no region. Answers are JSON; those that may hold secrets are sealed with the
-//! caller's secret key ([`crate::sealed`]). A call that cannot be carried out answers 501 and one
-//! sentence on what there is instead, which `mc` prints ([`refusals`]).
+//! Requests are signed like S3 requests, but without a region. Responses are JSON, and those that
+//! may contain secrets are encrypted with the caller's secret key ([`crate::sealed`]). An
+//! unsupported call gets status 501 with a sentence that names the alternative, which `mc` prints
+//! ([`refusals`]).
 //!
-//! | module | answers |
+//! | module | serves |
 //! |---|---|
 //! | `cluster` | nodes, drives, sets and pools |
 //! | `pools` | decommissioning and rebalancing |
-//! | `usage` | how much is in each bucket |
+//! | `usage` | the usage of each bucket |
 //! | `quota` | the quota of a bucket |
-//! | `heal` | what is being healed; heals now |
-//! | `trace` | requests of all nodes as they end |
+//! | `heal` | the state of healing, and healing on request |
+//! | `trace` | the requests of all nodes as they finish |
 //! | `logs` | the logs of all nodes |
-//! | `service` | restarts and stops all nodes |
+//! | `service` | restarting and stopping all nodes |
 //! | `buckets` | the settings of buckets as an archive |
 //! | `kms` | encryption keys |
-//! | `settings` | the settings that there are |
+//! | `settings` | `mc admin config` and `mc idp` |
 //! | `targets` | the settings of notification targets |
 //! | `remote_targets`, `replication` | the destinations of `mc replicate`, and their state |
 //! | `identity` | users, groups, policies and access keys |
 //!
-//! A call that changes something brings no ticket, so the replay guard remembers its signature,
-//! here and at all other nodes.
+//! MinIO's clients send no tickets, so the replay guard remembers the signature of each request
+//! that changes something, on this node and on all others.
 
 pub(crate) mod buckets;
 pub(crate) mod cluster;
@@ -54,12 +56,12 @@ use http::{Response, StatusCode};
 
 use crate::{operations::Admin, response};
 
-/// What the versions have in common with each other, and all that is answered here.
+/// The API versions that are served. They do not differ in the calls that Holdfast supports.
 const VERSIONS: [&str; 2] = ["v3", "v4"];
 
 /// The forms in which MinIO's clients exchange secrets and times.
 impl Admin {
-    /// An answer that the caller alone can read.
+    /// Builds a response that is encrypted with the caller's secret key.
     pub(crate) async fn seal(
         &self,
         request: &AdminRequest<'_>,
@@ -70,7 +72,7 @@ impl Admin {
         Ok(response::typed("application/octet-stream", AdminBody::whole(sealed)))
     }
 
-    /// A body that the caller has sealed.
+    /// Decrypts a body that the caller has encrypted with their secret key.
     async fn open(&self, request: &AdminRequest<'_>, body: Bytes) -> AdminResult<Vec<u8>> {
         self.sealed.open(self.secret(request).await?, body).await
     }
@@ -88,7 +90,7 @@ impl Admin {
         secret.ok_or_else(|| coded("InvalidAccessKeyId", StatusCode::FORBIDDEN, ""))
     }
 
-    /// The time as clients are told it.
+    /// The current time in RFC 3339 format.
     fn now(&self) -> String {
         rfc_3339(self.clock.wall_micros())
     }
@@ -104,7 +106,7 @@ pub(crate) fn check_version(path: &str) -> AdminResult<()> {
     Err(coded("XMinioAdminVersionMismatch", StatusCode::UPGRADE_REQUIRED, message))
 }
 
-/// A time as MinIO's clients read it.
+/// Formats a time as MinIO's clients expect it.
 fn rfc_3339(micros: u64) -> String {
     let time = std::time::UNIX_EPOCH + std::time::Duration::from_micros(micros);
     humantime::format_rfc3339_micros(time).to_string()

@@ -58,7 +58,7 @@ pub(crate) async fn change(
             }
             Some(PoolCommand::Cancel(Some(found.pool.index.to_string())))
         }
-        // A rebalance that was stopped goes on.
+        // A stopped rebalance needs no new command. It is resumed below.
         PoolCall::StartRebalance if is_rebalance(&view) && view.in_progress => None,
         PoolCall::StartRebalance => Some(PoolCommand::Rebalance(Vec::new())),
         _ if is_rebalance(&view) && view.in_progress => None,
@@ -71,8 +71,8 @@ pub(crate) async fn change(
             return Err(invalid("InvalidRequest", plan.summary));
         }
     }
-    // `mc` has no command that resumes, so everything but `stop` does. Cancelling the decommission
-    // of one pool must not resume that of another, though.
+    // `mc` has no command to resume a move, so every command but `stop` resumes it. However,
+    // cancelling the decommission of one pool must not resume that of another.
     let draining = view.pools.iter().filter(|pool| pool.state == PoolPhase::Draining).count();
     if call != PoolCall::Cancel || draining == 1 {
         pools.control(MoveControl::Pause(call == PoolCall::StopRebalance)).await?;
@@ -120,7 +120,7 @@ fn find<'a>(view: &'a PoolsView, name: &str) -> AdminResult<&'a PoolStatus> {
     })
 }
 
-/// MinIO's `startSize` and `currentSize` are free space.
+/// A pool in MinIO's format, in which `startSize` and `currentSize` are free space.
 fn pool_document(admin: &Admin, view: &PoolsView, status: &PoolStatus) -> Value {
     let PoolStatus { pool, state, .. } = status;
     let progress = &view.progress;
@@ -147,7 +147,8 @@ fn pool_document(admin: &Admin, view: &PoolsView, status: &PoolStatus) -> Value 
     })
 }
 
-/// Adding a pool moves data, too, which MinIO leaves to a rebalance.
+/// Adding a pool counts as a rebalance, because it moves data too. MinIO needs a separate rebalance
+/// for that.
 fn is_rebalance(view: &PoolsView) -> bool {
     matches!(view.command.as_str(), "rebalance" | "add")
 }

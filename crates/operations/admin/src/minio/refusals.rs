@@ -1,4 +1,5 @@
-//! Calls that are not carried out, each with one sentence on what there is instead. `mc` prints it.
+//! The errors for MinIO's calls that Holdfast does not support. Each has one sentence that names
+//! the alternative, which `mc` prints.
 
 use holdfast_s3_gateway::admin::error::{AdminError, AdminResult, coded};
 use http::StatusCode;
@@ -18,7 +19,7 @@ pub(crate) const FACTS: &str =
     "use adminctl support bundle to collect the state of all nodes in an archive";
 pub(crate) const FIGURES: &str = "use adminctl top for request, drive and network activity, and \
                                   adminctl scrub status for scrub progress";
-/// MinIO's clients look for their vendor's subscription before they do anything about a fault.
+/// MinIO's clients query the SUBNET subscription before they run any diagnostic command.
 pub(crate) const SUBSCRIPTION: &str =
     "MinIO SUBNET is not supported; use adminctl top, perf, trace and support bundle";
 pub(crate) const SETTINGS: &str = "settings are flags and environment variables that each node \
@@ -34,7 +35,7 @@ pub(crate) const LOCKS: &str = "Holdfast does not use locks, so there is nothing
 pub(crate) const KMS: &str =
     "keys can be created, listed and checked; adminctl kms --help lists the other commands";
 
-/// One sentence on what there is instead of a file of MinIO whose setting is not kept here.
+/// The message for a file in a MinIO archive whose bucket setting is not imported.
 pub(super) fn setting(file: &str) -> &'static str {
     match file {
         "replication.xml" | "bucket-targets.json" => REPLICATION,
@@ -42,7 +43,7 @@ pub(super) fn setting(file: &str) -> &'static str {
     }
 }
 
-/// The error for what is not there, in one sentence.
+/// The error for an unsupported feature, with `sentence` as its message.
 pub(super) fn refused(sentence: &str) -> AdminError {
     coded("NotImplemented", StatusCode::NOT_IMPLEMENTED, sentence)
 }
@@ -57,7 +58,7 @@ pub(crate) fn unsupported(call: &str) -> AdminError {
     refused(&format!("{call} is not supported; adminctl --help lists the available commands"))
 }
 
-/// `mc` takes this code for "nothing to show".
+/// `mc` treats this error code as "nothing to show".
 pub(super) fn no_rebalance() -> AdminError {
     coded("XMinioAdminRebalanceNotStarted", StatusCode::NOT_FOUND, "no rebalance is running")
 }

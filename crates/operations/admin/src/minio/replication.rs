@@ -13,7 +13,7 @@ use crate::{
     response,
 };
 
-/// The changes of one destination that `mc replicate backlog` looks at.
+/// The most changes of one destination that `mc replicate backlog` examines.
 const BACKLOG_CHANGES_MAX: usize = 10_000;
 
 /// The metrics in the format that the client requests.
@@ -47,7 +47,7 @@ async fn metrics(admin: &Admin, bucket: &str) -> AdminResult<Value> {
     let mut waiting_bytes = 0;
     for view in &views {
         let mut counters = counters(std::slice::from_ref(view), now_micros);
-        // MinIO's clients read bytes from this field.
+        // Despite its name, MinIO's clients read this field as bytes.
         counters["limitInBits"] = json!(view.bandwidth);
         by_arn.insert(view.arn.clone(), counters);
         waiting_bytes += changes(admin)?.backlog(&view.id).await?.bytes;
@@ -91,7 +91,7 @@ pub(crate) async fn resync_status(
         let state = match job.state {
             JobState::Done if has_arrived => "Completed",
             JobState::Cancelled => "Canceled",
-            // A job that failed is continued.
+            // A failed job is retried, so it counts as ongoing too.
             _ => "Ongoing",
         };
         let mut count = job.count("queued");
@@ -131,7 +131,8 @@ pub(crate) async fn backlog(
     Ok(response::typed("application/x-ndjson", AdminBody::whole(lines)))
 }
 
-/// Has the fields of both calls, because each client ignores those of the other.
+/// One line of [`backlog`]. It has the fields of both calls, because clients ignore those of the
+/// other call.
 fn backlog_entry(change: &VersionChange, arn: &str, node: &str) -> Value {
     let (field, target_field) = match change.kind {
         ChangeKind::Removed => ("dStatus", "drStatus"),

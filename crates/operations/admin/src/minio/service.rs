@@ -15,14 +15,16 @@ use tokio::sync::oneshot;
 
 use crate::{operations::Admin, response, restart::Nodes};
 
-/// A client that hears nothing may give up. The answer may begin with empty lines.
+/// An empty line is sent at this interval until the result is ready, so that the client does not
+/// time out.
 const QUIET_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) fn reject_action(request: &AdminRequest<'_>) -> AdminResult<String> {
     Err(invalid("InvalidArgument", format!("unknown action {:?}", request.value("action"))))
 }
 
-/// Answers the call when all nodes have their orders. `action` is `restart` or `stop`.
+/// Restarts or stops all nodes, and responds with the result for each. `action` is `restart` or
+/// `stop`.
 pub(crate) async fn order(
     admin: &Admin,
     request: &AdminRequest<'_>,
@@ -50,7 +52,7 @@ pub(crate) async fn order(
             json!({ "host": authority_of(node), "err": error })
         });
         let results: Value = results.collect();
-        // Nobody may wait for it any more.
+        // The client may have disconnected.
         let _ = send.send(json!({ "action": action, "dryRun": is_dry, "results": results }));
         drop(turn);
     });

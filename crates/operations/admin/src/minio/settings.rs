@@ -1,5 +1,5 @@
-//! Settings that `mc admin config` and `mc idp` read. Nodes are set up by flags and variables when
-//! they start, so only notification targets can be changed while they run.
+//! The settings that `mc admin config` and `mc idp` read. Nodes are configured by flags and
+//! environment variables at startup, so only notification targets can be changed while they run.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ use crate::operations::Admin;
 
 const REGION: &str = "region";
 
-/// The settings of an identity provider, by their names here and at MinIO.
+/// The settings of an OpenID provider, each as Holdfast's variable and MinIO's key.
 const OPENID: [(&str, &str); 7] = [
     ("HOLDFAST_OPENID_CONFIG_URL", "config_url"),
     ("HOLDFAST_OPENID_CLIENT_ID", "client_id"),
@@ -36,7 +36,7 @@ const OPENID: [(&str, &str); 7] = [
 /// MinIO's name for a provider that was given none.
 const UNNAMED: &str = "_";
 
-/// `help-config-kv`: which settings there are.
+/// `help-config-kv`: lists the available settings.
 pub(crate) fn help(request: &AdminRequest<'_>) -> AdminResult<Value> {
     let (system, key) = (request.value("subSys"), request.value("key"));
     let (name, description) = match system {
@@ -74,7 +74,7 @@ pub(crate) async fn export(admin: &Admin) -> AdminResult<String> {
 
 /// The settings that the parameter `key` names.
 pub(crate) async fn get(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {
-    // `region:target` names one of several of a kind.
+    // A key has the form `SUBSYSTEM` or `SUBSYSTEM:TARGET`.
     let system = request.value("key").split([':', ' ']).next().unwrap_or_default();
     match system {
         REGION => Ok(region_line(admin)),
@@ -157,7 +157,8 @@ async fn node_settings(admin: &Admin) -> AdminResult<BTreeMap<String, String>> {
     })
 }
 
-/// `set-config-kv` and `del-config-kv`. Other settings than targets can only be confirmed.
+/// `set-config-kv` and `del-config-kv`, which change notification targets. The only other line that
+/// is accepted sets the region to its current value.
 pub(crate) async fn change(
     admin: &Admin,
     request: &AdminRequest<'_>,

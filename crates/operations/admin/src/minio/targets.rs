@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::{events, operations::Admin};
 
-/// What the names of these subsystems start with.
+/// The prefix of the names of MinIO's notification subsystems.
 pub(super) const PREFIX: &str = "notify_";
 
 /// The subsystems, for the help that lists all of them.
@@ -36,7 +36,8 @@ pub(super) fn help(subsystem: &str, wanted: &str) -> AdminResult<Value> {
     }))
 }
 
-/// The lines of `notify_KIND:ID`, of all targets of `notify_KIND`, or without a key of all targets.
+/// The configuration lines of one target (`notify_KIND:ID`), of one kind (`notify_KIND`) or,
+/// without a key, of all targets.
 pub(super) async fn get(admin: &Admin, key: Option<&str>) -> AdminResult<String> {
     let mut targets = admin.notifier.targets.all();
     if let Some(key) = key.and_then(|key| key.split(' ').next()) {
@@ -57,7 +58,7 @@ pub(super) async fn get(admin: &Admin, key: Option<&str>) -> AdminResult<String>
 /// Carries out one line of `set`.
 pub(super) async fn set(admin: &Admin, line: &str) -> AdminResult<()> {
     let (name, changes) = parse_config_line(line).map_err(wrong)?;
-    // MinIO's exported settings have such a line for each kind.
+    // MinIO's exported settings have a placeholder line for each kind, which must create no target.
     if changes.is_placeholder(name.kind) {
         admin.notifier.targets.refresh().await?;
         if admin.notifier.targets.get(&name.to_string()).is_none() {

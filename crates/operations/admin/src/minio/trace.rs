@@ -1,5 +1,5 @@
-//! `trace`: the requests of all nodes' clients as they end, one JSON object a line, until the client leaves or
-//! the node ends.
+//! `trace`: streams the client requests of all nodes as they finish, as one JSON object per line,
+//! until the client disconnects or the node stops.
 
 use std::time::Duration;
 
@@ -25,10 +25,10 @@ use serde_json::{Value, json};
 use super::rfc_3339;
 use crate::{operations::Admin, response};
 
-/// A space keeps the connection open while nothing happens.
+/// A space is sent at this interval while there are no lines, to keep the connection open.
 const SPACE_EVERY: Duration = Duration::from_secs(1);
 
-/// MinIO's numbers for calls of drives and of S3.
+/// MinIO's trace types for drive calls and S3 calls.
 const DRIVE_CALLS: u32 = 2;
 const S3_CALLS: u32 = 4;
 
@@ -60,15 +60,16 @@ pub(crate) async fn follow(
     Ok(as_they_come(lines))
 }
 
-/// An answer that goes on. It ends with what the nodes tell, or a node that is to stop would wait for whoever looks on.
+/// A streaming response that merges the lines of all nodes. It ends when their streams end, because
+/// a stopping node would otherwise wait for the client.
 pub(super) fn as_they_come(
     lines: impl IntoIterator<Item = BoxStream<'static, Bytes>>,
 ) -> Response<AdminBody> {
     Response::new(response::streamed(stream::select_all(lines), SPACE_EVERY, b" "))
 }
 
-/// MinIO's clients do not read why a trace is refused. The reason is therefore the only line of a trace that ends: `mc`
-/// prints it, and then fails.
+/// The response to an unsupported kind of trace. MinIO's clients ignore the message of an HTTP
+/// error here, so the reason is sent as the trace's only line. `mc` prints it, and then fails.
 fn refusal(admin: &Admin) -> Response<AdminBody> {
     response::json(&json!({
         "type": DRIVE_CALLS,
@@ -79,17 +80,18 @@ fn refusal(admin: &Admin) -> Response<AdminBody> {
     }))
 }
 
-/// A line about a request. A node says in the same place what it had no time to tell.
+/// Converts a document about a request into a line. Returns `None` for the notices in the same
+/// stream, such as those about missed requests.
 fn line(document: &[u8]) -> Option<Bytes> {
     let request: RequestView = serde_json::from_slice(document).ok()?;
     let is_request = !request.operation.is_empty();
     is_request.then(|| format!("{}\n", trace(&request)).into())
 }
 
-/// The status by which proxies tell of requests that their client gave up.
+/// The status with which proxies log a request that the client abandoned.
 const GIVEN_UP: u16 = 499;
 
-/// A request in MinIO's words.
+/// A request in MinIO's format.
 fn trace(request: &RequestView) -> Value {
     let name = match request.operation.as_str() {
         activity::ADMIN => {
@@ -99,7 +101,7 @@ fn trace(request: &RequestView) -> Value {
         operation => format!("s3.{operation}"),
     };
     let nanos = |micros: u64| micros.saturating_mul(1000);
-    // What the client gave up was no success, whatever its answer began with.
+    // An abandoned request is not a success, whatever status its response began with.
     let status = if request.is_complete { request.status } else { GIVEN_UP };
     json!({
         "type": S3_CALLS,

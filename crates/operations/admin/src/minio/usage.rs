@@ -1,4 +1,4 @@
-//! What is in the buckets, in MinIO's words.
+//! The usage of the buckets in MinIO's format.
 
 use holdfast_engine_api::api::BucketReport;
 use holdfast_s3_gateway::admin::error::AdminResult;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::rfc_3339;
 use crate::operations::Admin;
 
-/// Adds to `info` how much there is in all; a reason when nobody knows yet.
+/// Adds the cluster's totals to `info` or, if the usage is unknown, the reason for that.
 pub(super) fn add_totals(info: &mut Value, usage: Option<&Usage>) {
     let Some(usage) = usage else {
         for name in ["buckets", "objects", "usage"] {
@@ -27,7 +27,7 @@ pub(super) fn add_totals(info: &mut Value, usage: Option<&Usage>) {
     info["usage"] = json!({ "size": total.bytes });
 }
 
-/// `datausageinfo`: what is in each bucket, and the room on the drives.
+/// `datausageinfo`: the usage of each bucket, and the capacity of the drives.
 pub(crate) async fn answer(admin: &Admin) -> AdminResult<Value> {
     let (view, usage) = tokio::join!(admin.cluster(), admin.usage.look());
     let sum = view?.capacity();

@@ -103,7 +103,8 @@ impl BucketPlan {
 
     async fn set_anonymous(&mut self, admin: &Admin, access: AnonymousAccess) -> AdminResult<()> {
         match policy_in(&self.old) {
-            // Values of MinIO's chart usually say `none`, which is only about anonymous clients.
+            // The values files of MinIO's Helm chart usually say `none`. That concerns only
+            // anonymous clients, so a private policy stays.
             Some(old) if access == AnonymousAccess::None && !old.is_public() => Ok(()),
             Some(old) if old.has_deny() => Err(invalid(
                 "InvalidArgument",

@@ -1,4 +1,5 @@
-//! Reduces a startup file to its edits, so that it does not undo an administrator's changes.
+//! Reduces the provisioning file that a node starts with to its *edits*: the fields that differ
+//! from the file that was applied before. Applying only those keeps an administrator's changes.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,7 @@ use holdfast_provision::{
 
 use super::buckets::{StoredSettings, policy_in};
 
-/// A node's file, and the state that it is compared with.
+/// A node's file, and the history of applied files that it is compared with.
 pub(super) struct FileEdits<'a> {
     pub(super) history: &'a ProvisionHistory,
     pub(super) file: &'a StartupFile,
@@ -28,7 +29,8 @@ impl FileEdits<'_> {
     ) -> bool {
         let edits = self.compare(FileSection::Buckets, &spec.name.value);
         let Some(stored) = stored else {
-            // Without a record, this may be a deleted bucket. It is harmless unless it is public.
+            // If the history is incomplete, a missing bucket may be one that an administrator
+            // deleted. Creating it again is harmless unless it is public.
             let is_private = !spec.settings.iter().any(|setting| is_public(&setting.value));
             return edits.is_new() || (!edits.is_known && is_private);
         };
@@ -109,7 +111,8 @@ impl FileEdits<'_> {
         let edits = self.compare(FileSection::AccessKeys, &spec.name.value);
         let Some(stored) = directory.key(&spec.name.value) else { return edits.is_new() };
         if stored.parent != directory.parent(&spec.user) {
-            // An edit that claims another user's key is refused later, with its line.
+            // The key belongs to another user. If this is an edit, keep the entry, so that it is
+            // refused later with its line number.
             return edits.applies(field::OWNER, false);
         }
         let has_deny = stored.policy.as_deref().is_some_and(Policy::has_deny);

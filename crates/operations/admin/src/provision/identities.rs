@@ -27,8 +27,8 @@ impl From<RefusedEntry> for ProvisionError {
     }
 }
 
-/// Returns the differences, and whether they take permissions away from somebody. After an error,
-/// the directory is partly edited and must be dropped.
+/// Edits `directory` to match `manifest`. Returns the differences, and whether they remove any
+/// permissions. After an error, the directory is partly edited and must be dropped.
 pub(super) fn edit(
     directory: &mut Directory,
     manifest: &Manifest,
@@ -215,7 +215,8 @@ impl IdentityEditor<'_> {
         &name.value
     }
 
-    /// The secret to store. Storing the same one again would end the user's sessions.
+    /// The secret key to store; `None` if it is unchanged, because storing it again would end the
+    /// user's sessions.
     fn new_secret(&self, name: &str, wanted: Option<&SecretText>, exists: bool) -> Option<Secret> {
         let secret = wanted?.0.as_str();
         let is_stored = exists && self.directory.has_secret(name, secret);

@@ -42,8 +42,8 @@ pub fn shared_ledger() -> SealedDocument {
 pub(super) struct ProvisionLedger<'a>(pub(super) &'a Admin);
 
 impl ProvisionLedger<'_> {
-    /// Waits for the lease, and returns it with the history. There is no lease if the file is not
-    /// a change, and then the node's start is already recorded.
+    /// Waits for the lease, and returns it with the history. If the file has no changes to apply,
+    /// this only records the node's start, and returns no lease.
     pub(super) async fn acquire(
         &self,
         file: &StartupFile,

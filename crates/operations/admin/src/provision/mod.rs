@@ -1,8 +1,9 @@
 //! Makes the cluster match a provisioning file, for `adminctl apply` and at startup.
 //!
-//! Everything is first tried on copies of the bucket settings and of the user directory, so an
-//! invalid file changes nothing. Then each bucket that differs takes one write, and all users take
-//! one together. After an interruption, the next run finds the remaining differences.
+//! A *manifest* is the parsed file. Everything is first tried on copies of the bucket settings and
+//! of the user directory, so an invalid file changes nothing. Then each bucket that differs takes
+//! one write, and all users take one together. After an interruption, the next run finds the
+//! remaining differences.
 //!
 //! | module | holds |
 //! |---|---|
@@ -31,7 +32,7 @@ use self::{buckets::BucketPlan, edits::FileEdits, ledger::ProvisionLedger};
 pub use self::{error::ProvisionError, ledger::shared_ledger};
 use crate::{operations::Admin, users::refusal};
 
-/// What a starting node did with its file.
+/// The result of applying the provisioning file when a node starts.
 pub enum ProvisionOutcome {
     /// It applied the changes in the file.
     Applied,
@@ -69,7 +70,7 @@ async fn apply_part(
             buckets.push(BucketPlan::from_stored(admin, &bucket, stored).await?);
         }
     }
-    // Each attempt reduces the manifest again, so that it keeps a concurrent revocation.
+    // Each attempt reduces the manifest again, so that it does not undo a concurrent revocation.
     let edit_users = |directory: &mut Directory, now: u64| {
         let reduced = edits.map(|edits| edits.identities(manifest, directory));
         identities::edit(directory, reduced.as_ref().unwrap_or(manifest), now)
@@ -113,7 +114,7 @@ pub async fn apply_at_startup(
     let lease = match lease {
         Some(lease) => lease,
         None if history.is_current(&file) => {
-            // An earlier start may have skipped an edit, which must not be forgotten.
+            // An earlier start may have skipped an edit, so keep warning about it.
             log_kept(admin, manifest).await;
             return Ok(ProvisionOutcome::Unchanged);
         }
@@ -134,7 +135,7 @@ async fn apply_edits(
     edits: &FileEdits<'_>,
 ) -> Result<(), ProvisionError> {
     apply_part(admin, manifest, Some(edits), false).await?;
-    // This precedes the report, whose failure must not cause a second application.
+    // Record this before `log_kept`, so that a failure there cannot cause a second application.
     ProvisionLedger(admin).record(|history| history.record_applied(edits.file)).await?;
     if !edits.history.is_complete() {
         tracing::warn!(
@@ -160,8 +161,9 @@ async fn log_kept(admin: &Admin, manifest: &Manifest) {
     }
 }
 
-/// The differences from the current file, if a start could not tell its edits from an
-/// administrator's changes. They count until none is left, or `adminctl apply` has run.
+/// Returns the differences between the cluster and the current file, if a start could not
+/// distinguish the file's edits from an administrator's changes. They are reported until none is
+/// left, or `adminctl apply` has run.
 ///
 /// # Errors
 /// When the cluster is unavailable.
@@ -180,7 +182,7 @@ pub async fn skipped_edits(admin: &Admin, manifest: &Manifest) -> Result<Vec<Str
     Ok(differences)
 }
 
-/// What `adminctl apply` would change or refuse.
+/// Describes each change that `adminctl apply` would make or refuse.
 async fn differences(admin: &Admin, manifest: &Manifest) -> Result<Vec<String>, String> {
     let mut buckets = Vec::new();
     let mut kept = Vec::new();
@@ -263,7 +265,8 @@ pub async fn reencrypt_ledger(admin: &Admin) -> AdminResult<()> {
     ProvisionLedger(admin).reencrypt().await
 }
 
-/// The directory's write checks this too, but only after the buckets are written.
+/// Fails if the manifest names an LDAP DN and the cluster level is too low. Writing the directory
+/// checks this too, but only after the buckets were written.
 async fn check_level_for_ldap(admin: &Admin, manifest: &Manifest) -> Result<(), ProvisionError> {
     let users = manifest.users.iter().map(|user| &user.name);
     let names = users.chain(manifest.groups.iter().map(|group| &group.name));

@@ -19,7 +19,7 @@ const ENDPOINTS_MAX: usize = 32;
 /// Bytes per second. A lower limit is almost certainly a number that lacks its unit.
 const BANDWIDTH_MIN: u64 = 10_000;
 
-/// What an operator asks for. An option that is absent keeps its stored value.
+/// The body of a request to add or change a destination. An absent option keeps its stored value.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct DestinationRequest {
@@ -36,11 +36,11 @@ pub(crate) struct DestinationRequest {
     pub(crate) bandwidth: Option<u64>,
     pub(crate) exclude_sse_c: Option<bool>,
     pub(crate) prefix: Option<String>,
-    /// For a mirror.
+    /// For a mirror, whether it deletes objects.
     pub(crate) deletes: Option<bool>,
-    /// Whether a mirror treats the present copies from other sources as its own.
+    /// Whether a mirror treats the existing copies from other sources as its own.
     pub(crate) take_over: bool,
-    /// For a rule.
+    /// For a rule, whether the deletion of versions is left out of replication.
     pub(crate) no_deletes: Option<bool>,
     /// The ID of the destination to change, if its address may be new.
     pub(crate) id: Option<String>,
@@ -78,7 +78,8 @@ pub(crate) async fn add(
     if request.take_over {
         new.taken_over_micros = admin.clock.wall_micros();
     }
-    // The recovery point says nothing about another bucket, even if this command is interrupted.
+    // The old recovery point is not valid for another remote bucket. The resync starts both before
+    // and after the change, so that this also holds if the command is interrupted.
     let has_moved = old.as_ref().is_some_and(|old| {
         old.remote_bucket_id != new.remote_bucket_id || !old.has_same_buckets(&new)
     });
@@ -143,7 +144,8 @@ async fn describe(
     let config = ReplicationConfig::of(&settings.texts);
     let prefixes = config.prefixes(&unprobed.id);
     let prefix = request.prefix.as_deref().or(prefixes.first().copied()).unwrap_or_default();
-    // A stored overlap must not prevent a change of the access key.
+    // Skip the check for an unchanged prefix, so that an existing overlap does not prevent a change
+    // of the access key.
     if !(prefixes.contains(&prefix) && old.is_some_and(|old| old.has_same_buckets(&unprobed))) {
         overlap::check(admin, &unprobed, prefix).await?;
     }
@@ -171,7 +173,7 @@ impl DestinationRequest {
         if !(1..=ENDPOINTS_MAX).contains(&self.endpoints.len()) {
             return Err(format!("a destination has 1 to {ENDPOINTS_MAX} endpoints"));
         }
-        // The URL is not repeated, because it may contain a secret.
+        // The error does not include the URL, because it may contain a secret.
         if self.endpoints.iter().any(|url| url.contains(['@', '?', '#'])) {
             return Err("a URL must not contain credentials or a query".to_owned());
         }
@@ -199,7 +201,7 @@ impl DestinationRequest {
 
     fn applied_to(&self, old: &RemoteDestination) -> RemoteDestination {
         let mut endpoints: Vec<String> = self.endpoints.iter().map(|url| normalized(url)).collect();
-        // `mc` can name only one endpoint.
+        // `mc` can name only one endpoint, so naming a known one keeps the others.
         if self.leaves_rules && endpoints.iter().all(|url| old.endpoints.contains(url)) {
             endpoints.clone_from(&old.endpoints);
         }
@@ -239,7 +241,8 @@ impl DestinationRequest {
         }
     }
 
-    /// Adds a rule unless there is one. A change of keys must not widen what is replicated.
+    /// Adds a rule for the destination unless a matching one exists, because changing the access
+    /// key must not widen what is replicated.
     fn configure_rules(&self, rules: &mut Vec<ReplicationRule>, id: &str) {
         let is_meant = |rule: &ReplicationRule| {
             rule.destination == id && self.prefix.as_ref().is_none_or(|it| *it == rule.prefix)

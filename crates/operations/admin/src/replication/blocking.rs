@@ -1,4 +1,5 @@
-//! The write that holds back a destination's deletes (INV-FEED-5), and the operator's way past it.
+//! Reports the write that holds back a destination's deletes (INV-FEED-5), and lets an operator
+//! unblock them.
 
 use holdfast_s3_gateway::admin::error::{AdminResult, invalid};
 use holdfast_services::destinations::RemoteDestination;
@@ -10,11 +11,11 @@ use holdfast_types::{
 use super::changes;
 use crate::operations::Admin;
 
-/// While nothing fails, only a write that has waited this long is named.
+/// If nothing fails, a write is reported only after it has waited this long.
 const SLOW_SECONDS: u64 = 300;
 
-/// Names the oldest unsent write and the ways out, if the destination fails or is slow. A feed that
-/// cannot be read is reported with the recovery point.
+/// Names the oldest unsent write and the operator's options, if the destination is failing or slow.
+/// Errors from the feed are ignored here, because the recovery point's status reports them.
 pub(super) async fn describe(admin: &Admin, view: &DestinationView) -> Option<String> {
     if view.waiting > 0 && waits_for_repair(admin, view).await {
         let bucket = if view.bucket.is_empty() { "BUCKET" } else { &view.bucket };
@@ -44,7 +45,7 @@ async fn waits_for_repair(admin: &Admin, view: &DestinationView) -> bool {
     view.recovery_point_micros.is_none() && feed.repair_horizon(&view.id).await == Ok(u64::MAX)
 }
 
-/// Lets deletes pass those of the present versions under `path` that fail.
+/// Stops deletes from waiting for the existing versions under `path` that fail to be sent.
 pub(crate) async fn unblock(admin: &Admin, id: &str, path: &str) -> AdminResult<String> {
     admin.store.require_level(ClusterLevel::INTEGRITY, "unblocking deletes").await?;
     admin.destinations.refresh().await?;

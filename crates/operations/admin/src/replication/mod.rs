@@ -1,8 +1,9 @@
 //! Operations on the destinations of replication (`docs/replication.md`).
 //!
 //! A destination is stored twice: with its address and keys in a cluster document, and by ID in its
-//! bucket's settings, where writes find it. The document gets it first and loses it last, so an
-//! interrupted command leaves a destination that is listed, and can be repeated.
+//! bucket's settings, where writes find it. It is added to the document first and removed from it
+//! last. After an interrupted command the destination is therefore still listed, and the command
+//! can be repeated.
 //!
 //! | module | holds |
 //! |---|---|
@@ -94,7 +95,8 @@ pub(crate) fn unusable(why: impl Into<String>) -> AdminError {
     invalid("InvalidDestination", why)
 }
 
-/// Unlike a count of the backlog, this misses no record that is being moved.
+/// Whether every change has been sent. Unlike a count of the backlog, this misses no record that is
+/// being moved.
 async fn is_drained(admin: &Admin, id: &str) -> AdminResult<bool> {
     let now = admin.clock.wall_micros();
     Ok(changes(admin)?.delivered_before(id).await? >= now)

@@ -1,4 +1,5 @@
-//! Refuses a destination that would write the same remote keys as a mirror, or the reverse.
+//! Refuses a destination that would write the same remote keys as another one, if either is a
+//! mirror.
 
 use holdfast_engine_api::{StoreError, replication::ReplicationConfig};
 use holdfast_s3_gateway::admin::error::AdminResult;

@@ -14,7 +14,8 @@ use http::{HeaderMap, Method, StatusCode};
 
 use crate::{minio::cluster::uuid, operations::Admin};
 
-/// Longer than a connection may take, and shorter than `adminctl` waits.
+/// The time limit for one endpoint: longer than that of a connection, and shorter than
+/// `adminctl`'s.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 const IS_SOURCE: &str = "this is the source bucket itself; choose another bucket";
@@ -82,7 +83,7 @@ struct EndpointProbe {
     client: PooledClient,
     destination: RemoteDestination,
     prefix: String,
-    /// Makes a key and a version that do not exist.
+    /// A random value from which the names of a nonexistent key and version are built.
     nonce: String,
 }
 
@@ -107,7 +108,9 @@ impl EndpointProbe {
         Ok(identity)
     }
 
-    /// The delete comes first, because it does no harm on a server that ignores the trial's header.
+    /// Sends a replica delete and a replica write as *trials*, with a header that asks the server
+    /// only to check them. The delete comes first, because it does no harm if the server ignores
+    /// that header.
     async fn try_replica_writes(&self) -> Result<RemoteIdentity, String> {
         let mut identity = RemoteIdentity { kind: DestinationKind::Minio, ..Default::default() };
         let trials = [(Method::DELETE, "s3:ReplicateDelete"), (Method::PUT, "s3:ReplicateObject")];
@@ -174,8 +177,8 @@ impl EndpointProbe {
 
     async fn send(&self, call: S3Call) -> Result<ProbeReply, String> {
         let empty = || CallBody::Whole(Bytes::new());
-        // Only `send` learns a region from the body of an error, and only `exchange` returns the
-        // headers of one.
+        // Reads use `send`, which learns the region from the body of an error. Writes use
+        // `exchange`, which returns the headers of an error.
         let response = match call.is_read() {
             true => self.client.send(&call, empty()).await,
             false => self.client.exchange(&call, empty()).await,

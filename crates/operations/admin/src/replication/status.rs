@@ -15,7 +15,7 @@ use holdfast_types::view::{DestinationView, JobState, JobView, NodeQuestion};
 use super::{blocking, changes, is_bucket_deleted};
 use crate::operations::Admin;
 
-/// Each destination takes a few scans of every set.
+/// The number of destinations that are measured at once. Each takes a few scans of every set.
 const MEASURED_AT_ONCE: usize = 8;
 
 const FAILING_KEYS_MAX: usize = 20;
@@ -133,7 +133,7 @@ async fn measure(
     Ok(())
 }
 
-/// Why no new write is sent to a destination.
+/// The reason why no new writes are sent to a destination; `None` if it is in use.
 async fn unused_reason(
     admin: &Admin,
     destination: &RemoteDestination,

@@ -1,5 +1,5 @@
-//! The access keys that may replicate into a bucket. They can set version IDs and times, so `s3:*`
-//! alone does not permit it.
+//! The access keys that may replicate into a bucket. Such a key can set version IDs and times, so
+//! it must be listed in the bucket's settings, even if its policies allow `s3:*`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -11,15 +11,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::{NodeReport, NodeReports, ReportStream, requests};
 
-/// What a node reports about itself. The daemon implements it.
+/// Produces a node's reports about itself. The daemon implements it.
 pub trait ReportSource: Send + Sync + 'static {
     /// The node's URL.
     fn node(&self) -> &str;
 
-    /// The node's reply.
+    /// Returns the node's report for a query.
     ///
     /// # Errors
-    /// Why it has none.
+    /// The reason why there is no report.
     fn answer(&self, question: &NodeQuestion) -> Result<ReportStream, String>;
 }
 
@@ -27,14 +27,14 @@ pub trait ReportSource: Send + Sync + 'static {
 pub struct ClusterReports {
     /// This node.
     pub here: Arc<dyn ReportSource>,
-    /// Cancelled when the process ends: reports that go on would keep their connections open.
+    /// Cancelled when the process stops, to end the streams that would keep their connections open.
     pub ending: CancellationToken,
     /// The other nodes.
     pub peers: PeerList,
 }
 
 impl ClusterReports {
-    /// What all nodes tell from now on, those as well that come back later.
+    /// Streams the reports of all nodes from now on, including nodes that come online later.
     fn follow_all(&self, question: &NodeQuestion, text: &str) -> Vec<NodeReport> {
         let here = [&self.here]
             .into_iter()
@@ -47,7 +47,7 @@ impl ClusterReports {
         here.chain(peers).collect()
     }
 
-    /// What a peer answers.
+    /// Sends a query, already serialized as `text`, to one peer.
     async fn ask_peer(peer: &RemoteNode, text: String) -> NodeReport {
         let report = peer.report(text).await;
         let report = report.map(|parts| parts.map(|part| part.map_err(DriveError::into_message)));

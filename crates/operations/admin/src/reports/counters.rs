@@ -15,7 +15,8 @@ use holdfast_types::{
 
 use crate::reports::{ReportStream, documents::one};
 
-/// All of them now. The monotonic clock begins with the process.
+/// Reports the current counters. Their time is that of the monotonic clock, which starts with the
+/// process.
 pub fn report(
     node: &str,
     clock: &dyn Clock,

@@ -1,4 +1,4 @@
-//! Documents of reports, and what must not stand in them.
+//! Builds the JSON documents of reports, and redacts secrets in them.
 
 use bytes::Bytes;
 use futures::{StreamExt as _, future::ready, stream};
@@ -7,10 +7,10 @@ use serde_json::Value;
 
 use super::ReportStream;
 
-/// What stands in the place of a secret.
+/// The text that replaces a secret.
 const HIDDEN: &str = "[secret]";
 
-/// A document.
+/// Serializes a value as a JSON document.
 ///
 /// # Errors
 /// When it cannot be written as JSON.
@@ -25,12 +25,12 @@ pub fn one<T: Serialize + 'static>(
     stream::once(async move { document(&value.await?) }).boxed()
 }
 
-/// The secrets of a node. They are taken out of what it tells, wherever they came from.
+/// The secrets of a node. They are redacted in its reports, wherever they appear.
 #[derive(Clone, Default)]
 pub struct Secrets(Vec<String>);
 
 impl Secrets {
-    /// These, the longest first, for one may be a part of another.
+    /// Sorts the secrets by descending length, because one may contain another.
     #[must_use]
     pub fn new(mut secrets: Vec<String>) -> Self {
         secrets.retain(|secret| !secret.is_empty());
@@ -38,7 +38,7 @@ impl Secrets {
         Self(secrets)
     }
 
-    /// The report without them.
+    /// Returns the report with these secrets redacted.
     #[must_use]
     pub fn hidden_in(&self, report: ReportStream) -> ReportStream {
         let secrets = self.clone();
@@ -52,7 +52,8 @@ impl Secrets {
     }
 
     fn without(&self, bytes: &[u8]) -> Result<Bytes, String> {
-        // In JSON a secret may be written in other characters than its own, so that values are looked through.
+        // JSON may escape the characters of a secret, so search the parsed values instead of the
+        // bytes.
         let mut value: Value = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
         self.hide(&mut value);
         document(&value)

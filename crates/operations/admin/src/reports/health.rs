@@ -1,4 +1,4 @@
-//! What this node does to heal its drives.
+//! Reports on the healing of this node's drives.
 
 use std::sync::Arc;
 
@@ -6,13 +6,13 @@ use holdfast_engine::Engine;
 
 use crate::reports::{ReportStream, documents::one};
 
-/// What is being healed.
+/// Reports the state of this node's repairs and rebuilds.
 pub fn healing(engine: &Engine) -> ReportStream {
     let view = engine.overview.heal();
     one(async { Ok(view) })
 }
 
-/// The same after one pass over all that this node's drives know to lack something.
+/// Like [`healing`], but first runs one pass over the pending items of this node's drives.
 pub fn heal(engine: Arc<Engine>) -> ReportStream {
     one(async move {
         engine.workers.heal_now().await;

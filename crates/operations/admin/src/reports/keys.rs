@@ -58,7 +58,7 @@ pub fn probe(keys: &KeyRing, probe: RootKeyProbe) -> ReportStream {
     })
 }
 
-/// The ring as this node last found it; `None` if the ring cannot be read now.
+/// The state of the ring as this node last found it; `None` if the ring cannot be read now.
 #[dyn_async]
 pub async fn status(keys: &KeyRing) -> Option<RingStatus> {
     tokio::time::timeout(STATUS_WAIT, keys.status()).await.ok()?.ok()
@@ -70,7 +70,7 @@ pub fn needs_rewrap(status: &RingStatus) -> bool {
     old_root(status).is_some()
 }
 
-/// A root key that a rewrap would release.
+/// A root key that the ring still depends on, and would not after a rewrap.
 fn old_root(status: &RingStatus) -> Option<&String> {
     let (preferred, others) = status.node_roots.split_first()?;
     let old = others.iter().find(|id| *id != preferred && status.depends_on(id));

@@ -1,11 +1,12 @@
-//! Reports of nodes: what every node answers for itself when an operator asks one of them.
+//! Reports of nodes. A *report* is one node's reply to a query about itself, as a stream of JSON
+//! documents. The node that gets an operator's request collects the reports of all nodes.
 //!
 //! | module | holds |
 //! |---|---|
 //! | [`cluster`] | the reports of all nodes, gathered over the fabric |
 //! | [`counters`] | a node's counters of requests and traffic |
 //! | [`documents`] | the JSON documents of a report, without secrets |
-//! | [`health`] | what a node is healing |
+//! | [`health`] | the state of a node's healing |
 //! | [`keys`] | whether a node can open the key ring |
 //! | [`requests`] | the requests of a node's clients |
 //!
@@ -33,17 +34,18 @@ use serde::de::DeserializeOwned;
 
 use crate::response::streamed;
 
-/// An empty line comes after this time without any other. The shortest known patience of proxies is 30 s.
+/// An empty line is sent after this time without data. The shortest known idle timeout of proxies
+/// is 30 s.
 const QUIET_MAX: Duration = Duration::from_secs(5);
 
-/// JSON documents, or why there are no more.
+/// A stream of JSON documents. An error says why the stream ends early.
 pub type ReportStream = BoxStream<'static, Result<Bytes, String>>;
 
-/// What one node answers.
+/// The report of one node.
 pub struct NodeReport {
-    /// Its URL.
+    /// The node's URL.
     pub node: String,
-    /// Its documents, or why it has none.
+    /// The node's documents, or why it has none.
     pub report: Result<ReportStream, String>,
 }
 
@@ -57,7 +59,7 @@ impl NodeReport {
         (self.node, view.await)
     }
 
-    /// A JSON document a line. When there are no more for a reason, the last line names it.
+    /// One line for each document. An error becomes a last line with the node and the message.
     fn lines(self) -> BoxStream<'static, Bytes> {
         let node = self.node;
         let failed = move |error: String| {
@@ -71,7 +73,7 @@ impl NodeReport {
     }
 }
 
-/// The documents of several nodes as one body, each as soon as it is there.
+/// Merges the documents of several nodes into one body, in the order of their arrival.
 pub(crate) fn body(reports: Vec<NodeReport>) -> AdminBody {
     streamed(stream::select_all(reports.into_iter().map(NodeReport::lines)), QUIET_MAX, b"\n")
 }
@@ -83,15 +85,16 @@ pub async fn first_documents(nodes: &dyn NodeReports, question: &NodeQuestion) -
     said.into_iter().flatten().collect()
 }
 
-/// Asks the nodes of the cluster.
+/// Sends queries to the nodes of the cluster.
 #[dyn_async]
 pub trait NodeReports: Send + Sync + 'static {
-    /// What this node answers.
+    /// Returns this node's report.
     async fn ask_here(&self, question: &NodeQuestion) -> NodeReport;
 
-    /// What one node answers, by its URL.
+    /// Returns the report of the peer with this URL or, if there is no such peer, of this node.
     async fn ask(&self, node: &str, question: &NodeQuestion) -> NodeReport;
 
-    /// What all nodes answer, this one first. Nodes that are away answer with the reason.
+    /// Returns the reports of all nodes that the query concerns, this node's first. The report of
+    /// an unreachable node contains the error.
     async fn ask_all(&self, question: &NodeQuestion) -> Vec<NodeReport>;
 }

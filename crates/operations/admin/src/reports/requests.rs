@@ -1,4 +1,5 @@
-//! The requests of this node's clients: those that end, and those that stood out.
+//! Reports on the requests of this node's clients: a live stream of them, and the recent slow or
+//! failed ones. Also follows the live streams of other nodes.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,15 +17,15 @@ use tokio::sync::{
 
 use crate::reports::{ReportStream, documents};
 
-/// The most requests that wait for one reader: some megabytes. A reader over a slow line is that far behind, and then misses
-/// some.
+/// The most requests that are queued for one reader, which takes a few megabytes. A reader that
+/// falls further behind misses requests.
 const WAITING_MAX: usize = 4096;
 
-/// A node that is away is asked again after this time.
+/// The pause before reconnecting to an unreachable node.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// Every request of this node that begins from now on and passes the filter. A reader that is too slow misses some, and is
-/// told how many.
+/// Streams every request of this node that begins from now on and passes the filter. A reader that
+/// is too slow misses some, and gets a notice with their number.
 pub fn follow(activity: &Activity, node: &str, filter: RequestFilter) -> ReportStream {
     let (reader, documents) = mpsc::channel(WAITING_MAX);
     tokio::spawn(tell(activity.listen(), node.to_owned(), filter, reader));
@@ -34,8 +35,8 @@ pub fn follow(activity: &Activity, node: &str, filter: RequestFilter) -> ReportS
     stream::unfold(documents, next).boxed()
 }
 
-/// Looks at every request, however slow the reader is, so that it misses none that it did not ask for. Ends when the reader
-/// is gone.
+/// Filters the requests without ever waiting for the reader, so that requests that the filter
+/// rejects neither fill the queue nor count as missed. Ends when the reader is dropped.
 async fn tell(
     mut requests: broadcast::Receiver<Arc<RequestView>>,
     node: String,
@@ -72,24 +73,25 @@ fn document(view: &impl Serialize) -> Bytes {
     documents::document(view).expect("views are plain values")
 }
 
-/// The slow and failed requests of the last minutes, or the one with an id.
+/// The slow and failed requests of the last minutes, or only the one with this ID.
 pub fn remembered(activity: &Activity, id: Option<&str>) -> ReportStream {
     let mut requests = activity.memory.all();
     requests.retain(|request| id.is_none_or(|id| request.request_id.eq_ignore_ascii_case(id)));
     stream::iter(requests).map(|request| documents::document(&*request)).boxed()
 }
 
-/// The same of another node. When it goes away, the reader is told so once, and once more when it is back.
+/// Streams a live report of another node: its requests, log lines or events. The reader gets one
+/// notice when the node becomes unreachable, and another when it is back.
 pub(crate) fn follow_peer(peer: Arc<RemoteNode>, question: String) -> ReportStream {
     let feed = PeerFeed { peer, question, documents: None, is_away: false };
     stream::unfold(feed, |mut feed| async move { Some((Ok(feed.next().await), feed)) }).boxed()
 }
 
-/// The requests of another node, whether it is there or not.
+/// A live report of another node, which reconnects after the node was unreachable.
 struct PeerFeed {
     peer: Arc<RemoteNode>,
     question: String,
-    /// While it answers.
+    /// The open stream; `None` while there is no connection.
     documents: Option<ReportStream>,
     is_away: bool,
 }
@@ -107,7 +109,8 @@ impl PeerFeed {
                 self.is_away = true;
                 return self.notice(ended, false);
             }
-            // Also where it answered: a node that is ending ends each report at once.
+            // Pause even if the last attempt connected, because a node that is stopping ends each
+            // report at once.
             if self.is_away {
                 tokio::time::sleep(AGAIN).await;
             }

@@ -1,5 +1,6 @@
-//! `/_admin/v1/drive/accept`. A GET returns the [`AcceptPlan`], for all sets with `restored=true`.
-//! A POST takes one step and returns its [`AcceptProgress`]:
+//! `/_admin/v1/drive/accept`, the steps of `adminctl drive accept` (INV-ACCEPT-1). A GET returns
+//! the [`AcceptPlan`], which covers all sets if it has `restored=true`. A POST takes one step and
+//! returns its [`AcceptProgress`]:
 //!
 //! | `step=` | Other parameters | Effect |
 //! |---|---|---|
@@ -74,13 +75,15 @@ pub(crate) async fn step(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
     Ok(progress)
 }
 
-/// Sends an order to all nodes. It fails if it does so on a node with a drive of `set`.
+/// Sends a command to all nodes. Reports the errors of this node and of nodes with a drive of
+/// `set`.
 async fn order(admin: &Admin, set: u16, order: AcceptOrder) -> AdminResult<AcceptProgress> {
     let mut drives = admin.view()?.cluster().await.drives;
     drives.retain(|drive| drive.set == u32::from(set));
     let reports = admin.nodes()?.ask_all(&NodeQuestion::Accept(order)).await;
     let mut results = join_all(reports.into_iter().map(read_report)).await;
-    // The first is this node, whose URL in the layout may be outdated if it is the only one.
+    // The first result is this node's. It always counts, because the URL of a single node may be
+    // outdated in the layout.
     let peers = results.split_off(1);
     results.extend(peers.into_iter().filter(|(node, _)| drives.iter().any(|it| it.node == *node)));
     let errors =

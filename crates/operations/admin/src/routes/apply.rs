@@ -16,8 +16,8 @@ use crate::{
     users::{parsed, rights},
 };
 
-/// Answers a request from root. Nobody else may send it, because a manifest can set any user's
-/// secret key and is not subject to bucket policies.
+/// Applies a manifest. Only root may do so, because a manifest can set any user's secret key and is
+/// not subject to bucket policies.
 pub(crate) async fn answer(
     admin: &Admin,
     request: &AdminRequest<'_>,

@@ -8,7 +8,7 @@ use holdfast_s3_gateway::admin::{
 
 use crate::{events, operations::Admin};
 
-/// The parameter `target`, which is `ID:KIND` or an ARN. If it is valid, the request must pass
+/// Parses the parameter `target`, which is `ID:KIND` or an ARN, and then passes the request through
 /// the replay guard.
 pub(crate) async fn admit_target(
     admin: &Admin,

@@ -34,7 +34,8 @@ pub(crate) async fn finish(admin: &Admin, request: &AdminRequest<'_>) -> AdminRe
     Ok(format!("the import of {bucket} is finished"))
 }
 
-/// Checks the setting that archives call `file` or, without one, that an import could start.
+/// Validates `document` as the bucket setting that the parameter `file` names. Without `file`,
+/// checks that an import could start. The response is the problem as JSON, or null.
 pub(crate) async fn check(
     admin: &Admin,
     request: &AdminRequest<'_>,

@@ -30,7 +30,8 @@ pub(crate) async fn switch(
 pub(crate) async fn status(admin: &Admin) -> AdminResult<Response<AdminBody>> {
     let mut view = admin.local_site()?.status().await?;
     if view.is_comparing {
-        // Clients wait for a switch as long as they see this role.
+        // Clients wait for a switch while they see this role, and must also wait during the
+        // comparison.
         view.role = ClusterRole::Draining;
     }
     Ok(json(&view))

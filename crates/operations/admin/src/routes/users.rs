@@ -27,7 +27,7 @@ use crate::{
     },
 };
 
-/// An order, and the secret that it makes.
+/// The changes to make, and the credentials to return if they were generated.
 type WithSecret = (DirectoryOrder, Option<MadeKeyView>);
 
 pub(crate) async fn own_prefixes(
@@ -104,7 +104,7 @@ pub(crate) async fn order(
     Ok(made.map_or_else(|| response::text(message), |made| json(&made)))
 }
 
-/// The changes that an order means.
+/// Translates a request into changes of the directory.
 async fn order_of(
     users: &UserAdmin,
     request: &AdminRequest<'_>,
@@ -168,7 +168,7 @@ async fn order_of(
     Ok((change.into(), None))
 }
 
-/// An unchanged document keeps its rules, unless the request has `rules=aws`.
+/// An unchanged document keeps its dialect (AWS or MinIO), unless the request has `rules=aws`.
 async fn set_policy(
     users: &UserAdmin,
     request: &AdminRequest<'_>,
@@ -185,7 +185,8 @@ async fn set_policy(
     Ok(DirectoryOrder::in_dialect(Change::PutPolicy { policy, text }, dialect))
 }
 
-/// A user's secret key: as it came, or a new one that he is told.
+/// Returns the given secret key or, if that is empty, a generated one with the view that shows it
+/// to the caller.
 fn secret_of(users: &UserAdmin, user: &str, asked: SecretText) -> (Secret, Option<MadeKeyView>) {
     if !asked.0.is_empty() {
         return (Secret::new(asked.0), None);
@@ -217,7 +218,8 @@ async fn new_key(
     Ok((order, Some(made)))
 }
 
-/// A clause about the buckets whose policies still name somebody; empty when there are none.
+/// A clause for the response that lists the buckets whose policies still name a removed user; empty
+/// if there are none.
 async fn left_by(users: &UserAdmin, request: &AdminRequest<'_>, user: &str) -> String {
     match users.buckets_naming(&request.permissions, user).await {
         Ok(buckets) if buckets.is_empty() => String::new(),

@@ -65,7 +65,8 @@ pub(crate) async fn start(
     admin.replay_guard.admit_request(request).await?;
     let mut jobs = Vec::new();
     for destination in destinations {
-        // A standby gets every delete, so the primary has probably lost the versions that it lacks.
+        // A standby gets every delete, so the primary has probably lost any version that only the
+        // standby has.
         let is_site = destination.kind == DestinationKind::Site;
         let unmatched =
             chosen.unwrap_or(if is_site { Unmatched::Restore } else { Unmatched::Report });

@@ -1,4 +1,4 @@
-//! Why somebody may do something, or not: the decision that his request would meet, with what it rests on.
+//! Simulates the authorization of a request, and explains the decision (`adminctl policy explain`).
 
 use holdfast_iam::{
     actions::{self, ResourceKind},
@@ -17,10 +17,11 @@ use holdfast_types::view::{DecisionQuestion, DecisionView};
 
 use super::{UserAdmin, refusal, rights, settings_of};
 
-/// What names of buckets and objects begin with in policies.
+/// The prefix of bucket and object resources in policies.
 const ARN: &str = "arn:aws:s3:::";
 
-/// Answers everybody about himself, and administrators about all.
+/// Evaluates a hypothetical request. Callers may query their own access, and need `admin:GetPolicy`
+/// to query that of others.
 pub(crate) async fn decide(
     admin: &UserAdmin,
     request: &AdminRequest<'_>,
@@ -73,7 +74,7 @@ pub(crate) async fn decide(
     })
 }
 
-/// The action, bucket and key that a question names.
+/// Parses the action, bucket and key of a query.
 fn asked(question: &DecisionQuestion) -> AdminResult<(&'static str, &str, &str)> {
     let name = &question.action;
     let action = actions::find(name).ok_or_else(|| {
@@ -101,7 +102,8 @@ fn asked(question: &DecisionQuestion) -> AdminResult<(&'static str, &str, &str)>
     Err(invalid("InvalidArgument", format!("{} applies to {wrong}", action.name)))
 }
 
-/// The circumstances: those of whoever asks, but for what he says.
+/// The permissions of the hypothetical request. It has the TLS status of the real request and,
+/// unless the query gives one, its client address.
 fn simulate(
     asker: &Permissions,
     caller: Caller,

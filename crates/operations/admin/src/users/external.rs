@@ -1,6 +1,6 @@
 //! Finds the LDAP and OpenID users that admin requests name.
 //!
-//! The caller's permission is checked before the LDAP server is queried, because its answer shows
+//! The caller's permission is checked before the LDAP server is queried, because its reply shows
 //! which names exist.
 
 use holdfast_iam::directory::{
@@ -38,8 +38,8 @@ pub(crate) struct UserLookup<'a> {
 }
 
 impl UserLookup<'_> {
-    /// The owner of credentials that `name` refers to; the caller if it is empty. A DN needs no
-    /// query, so that the keys of a deleted user can be managed.
+    /// The owner of credentials that `name` refers to; the caller if it is empty. A DN is resolved
+    /// without an LDAP query, so that the keys of a deleted user can be managed.
     pub(crate) async fn parent(&self, name: &str) -> AdminResult<Parent> {
         let own = UserAdmin::parent_named(self.request, self.directory, "")?;
         let record = self.directory.external().user(self.directory.name_of(&own));
@@ -171,7 +171,8 @@ pub(crate) async fn resolve_user(
     })
 }
 
-/// The order that ends a user's sessions.
+/// Builds the change that revokes a user's temporary credentials. For an unknown OpenID user, this
+/// carries it out and then returns an error.
 pub(crate) async fn end_sessions_of(
     admin: &UserAdmin,
     request: &AdminRequest<'_>,
@@ -196,8 +197,9 @@ pub(crate) async fn end_sessions_of(
     Err(coded("XMinioAdminNoSuchUser", StatusCode::NOT_FOUND, message))
 }
 
-/// Verifies an LDAP user or group whose policies are to change, and names it by its DN. One that
-/// has policies needs no query, so that they can be detached after it was deleted.
+/// Checks that an LDAP user or group exists before its policies change, and returns it with its DN.
+/// A holder that already has policies needs no LDAP query, so that they can be detached after it
+/// was deleted.
 pub(crate) async fn resolve_holder(
     admin: &UserAdmin,
     request: &AdminRequest<'_>,
@@ -223,7 +225,8 @@ pub(crate) async fn resolve_holder(
     })
 }
 
-/// Not a 503, which MinIO's clients would retry for minutes without showing the cause.
+/// The error for a failed LDAP query. It is not a 503, because MinIO's clients would retry that for
+/// minutes without showing the cause.
 fn unavailable(cause: String) -> AdminError {
     coded("IDPCommunicationError", StatusCode::FAILED_DEPENDENCY, cause)
 }

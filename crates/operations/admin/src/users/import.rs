@@ -1,4 +1,4 @@
-//! Users that a cluster exports, and those that another one has exported.
+//! Exports this cluster's users as an archive, and imports those of another cluster.
 
 use bytes::Bytes;
 use holdfast_iam::directory::{
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::archive;
 
-/// Bytes of an archive: a full directory, deflated.
+/// The size limit of an archive, which fits a full directory after compression.
 pub(crate) const ARCHIVE_BYTES_MAX: usize = 32 << 20;
 
 /// How an archive is imported.
@@ -24,7 +24,7 @@ pub(crate) const ARCHIVE_BYTES_MAX: usize = 32 << 20;
 pub(crate) struct ImportOptions {
     /// The names that the other cluster's root user had.
     pub(crate) roots: Vec<String>,
-    /// Set if the import is repeated, and follows changes.
+    /// Set if this repeats an earlier import, to apply the source's changes since then.
     pub(crate) update: Option<ImportUpdate>,
     /// Whether it only reports what it would do.
     pub(crate) is_dry_run: bool,
@@ -32,12 +32,12 @@ pub(crate) struct ImportOptions {
 }
 
 impl UserAdmin {
-    /// All users, groups, policies and keys, with their secrets, as an archive. Keys of root are for root alone: whoever had
-    /// one would be he.
+    /// Exports all users, groups, policies and keys, with their secrets, as an archive. Root's
+    /// access keys are included only for root, because they allow acting as root.
     pub(crate) async fn export(&self, request: &AdminRequest<'_>) -> AdminResult<Vec<u8>> {
         let permissions = &request.permissions;
         let directory = self.directory().await?;
-        // Whoever has the archive can sign as anybody in it.
+        // The archive allows signing as any user in it, so a restricted key must not get it.
         rights::check_unlimited(permissions, &directory, "admin:ExportIAM")?;
         let is_root = rights::own(permissions, &directory) == Some((Parent::Root, true));
         let make = move || {
@@ -75,7 +75,8 @@ impl UserAdmin {
         }
         let left_out = if is_root { Vec::new() } else { take_roots(&mut import, &directory) };
         let change = |directory: &mut Directory, now: u64| -> Result<_, ChangeError> {
-            // What comes in may deny something to those who are here.
+            // An import always counts as removing permissions, because its policies may deny
+            // something to existing users.
             let imported = match update {
                 Some(update) => directory.import_again(&import, update, now),
                 None => directory.import(&import, now),
@@ -105,7 +106,7 @@ impl UserAdmin {
     }
 }
 
-/// Leaves out keys that would be root's here.
+/// Removes the access keys that would belong to this cluster's root, and returns them as failures.
 fn take_roots(import: &mut Import, directory: &Directory) -> Vec<Imported> {
     let keys = std::mem::take(&mut import.files.keys);
     let (of_root, others) =

@@ -1,10 +1,10 @@
-//! The administration of users, groups, policies and access keys, for adminctl and for clients made for MinIO.
+//! The administration of users, groups, policies and access keys, for adminctl and MinIO's clients.
 //!
 //! [`UserAdmin`] has the operations that both APIs call. Provisioning changes users, too.
 //!
 //! | module | holds |
 //! |---|---|
-//! | [`rights`] | who may change whom, and whose keys |
+//! | [`rights`] | the authorization of changes, and of access to keys |
 //! | [`order`] | changes that belong together |
 //! | [`external`] | the LDAP and OpenID users that requests name |
 //! | [`import`] | users that a cluster has exported |
@@ -12,7 +12,7 @@
 //! | `reset` | new secret keys after a lost cluster secret |
 //! | [`views`] | the directory as adminctl shows it |
 //! | [`reach`] | the buckets and prefixes that the caller may use |
-//! | [`decision`] | why somebody may do something, or not |
+//! | [`decision`] | why a request would be allowed or denied |
 
 pub(crate) mod decision;
 pub(crate) mod external;
@@ -58,13 +58,13 @@ use self::{
 };
 use crate::replay_guard::ReplayGuard;
 
-/// The code for policies that are attached, or not attached, as they should be.
+/// The error code for attaching or detaching policies when that would change nothing.
 pub(crate) const ALREADY_APPLIED: &str = "XMinioAdminPolicyChangeAlreadyApplied";
 
-/// How far ahead the clock of a node may be that has issued temporary keys.
+/// How far ahead the clock of a node that issued temporary credentials may be.
 const AHEAD_MICROS: u64 = 900_000_000;
 
-/// Changes the directory of users on behalf of those who may.
+/// Changes the user directory on behalf of authorized callers.
 pub(crate) struct UserAdmin {
     pub(crate) users: Arc<Users>,
     pub(crate) ldap: Option<Arc<dyn LdapDirectory>>,
@@ -74,7 +74,7 @@ pub(crate) struct UserAdmin {
     pub(crate) random: Arc<dyn Random>,
 }
 
-/// A new access key. Keys that are empty are generated.
+/// A request for a new access key. An empty `access_key` or `secret_key` is generated.
 #[derive(Default)]
 pub(crate) struct KeyRequest {
     /// The owner; the caller if it is empty.
@@ -89,13 +89,13 @@ pub(crate) struct KeyRequest {
 }
 
 impl UserAdmin {
-    /// The directory as it is now: administrators see at each node what they have changed at another.
+    /// The newest directory, so that administrators see on every node what they changed on another.
     pub(crate) async fn directory(&self) -> AdminResult<Arc<Directory>> {
         self.users.newest().await.map_err(AdminError::from)
     }
 
-    /// Carries out an order if its sender may. A change that removes permissions returns only when
-    /// it has taken effect on every node.
+    /// Authorizes and applies a list of changes. A change that removes permissions returns only
+    /// when it has taken effect on every node.
     pub(crate) async fn carry_out(
         &self,
         request: &AdminRequest<'_>,
@@ -117,7 +117,7 @@ impl UserAdmin {
         Ok(changed)
     }
 
-    /// The change that ends all temporary keys of `parent`.
+    /// The change that revokes all temporary credentials of `parent`.
     pub(crate) fn end_sessions(&self, parent: Parent) -> Change {
         let now = self.clock.wall_micros() / 1_000_000 * 1_000_000;
         Change::EndSessions { parent, before_micros: now + AHEAD_MICROS }
@@ -147,7 +147,8 @@ impl UserAdmin {
         UserLookup { admin: self, request, directory, scope, action }
     }
 
-    /// The order that creates an access key, and the credentials to return once it is carried out.
+    /// Builds the change that creates an access key, and the credentials to return after it is
+    /// applied.
     pub(crate) async fn new_access_key(
         &self,
         request: &AdminRequest<'_>,
@@ -207,7 +208,7 @@ impl UserAdmin {
         Ok(naming)
     }
 
-    /// What the log calls the sender of a request.
+    /// The name of a request's sender, for logs and responses.
     fn name_of<'a>(&'a self, permissions: &'a Permissions, directory: &'a Directory) -> &'a str {
         match permissions.caller() {
             Caller::Anonymous => "nobody",
@@ -218,14 +219,14 @@ impl UserAdmin {
         }
     }
 
-    /// An access key that nobody has, and a secret key.
+    /// Generates a random access key and secret key.
     pub(crate) fn new_keys(&self) -> (String, Secret) {
         let access_key = format!("HF{}", letters(&*self.random, 18));
         (access_key, Secret::new(letters(&*self.random, 40)))
     }
 }
 
-/// What a body asks for, as JSON. Where it is something else there may be a secret, which errors do not repeat.
+/// Parses a JSON body. The error gives only a position, because the invalid text may be a secret.
 pub(crate) fn parsed<T: DeserializeOwned>(body: &[u8], code: &str) -> AdminResult<T> {
     serde_json::from_slice(body).map_err(|error| {
         let (line, column) = (error.line(), error.column());
@@ -233,7 +234,8 @@ pub(crate) fn parsed<T: DeserializeOwned>(body: &[u8], code: &str) -> AdminResul
     })
 }
 
-/// The error for a change that was not made, with MinIO's codes where it has some: programs compare them.
+/// The error for a change that was not made. It has MinIO's code where there is one, because
+/// programs compare these codes.
 pub(crate) fn refusal(error: UsersError) -> AdminError {
     match error {
         UsersError::Refused(error) => {
@@ -269,7 +271,7 @@ fn code_of(error: &ChangeError) -> (&'static str, StatusCode) {
     }
 }
 
-/// The settings of a bucket; those of a new one when there is none.
+/// Returns the settings of a bucket, and whether it exists. A missing bucket has default settings.
 async fn settings_of(
     store: &dyn ObjectStore,
     bucket: &str,
@@ -281,7 +283,7 @@ async fn settings_of(
     }
 }
 
-/// Random letters and digits, 5 bits each, that every signature, URL and command line takes as they are.
+/// Random letters and digits, of 5 bits each, that need no escaping in signatures, URLs or shells.
 fn letters(random: &dyn Random, count: usize) -> String {
     const LETTERS: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
     let bits = std::iter::repeat_with(|| random.next_u128()).flat_map(u128::to_le_bytes);

@@ -1,4 +1,4 @@
-//! Changes of the directory that belong together: all are carried out, or none.
+//! [`DirectoryOrder`]: a list of changes of the user directory that is applied atomically.
 
 use std::fmt;
 
@@ -7,23 +7,24 @@ use holdfast_iam::{
     directory::{Change, ChangeError, Changed, Directory, ExternalUser, Holder, Parent},
 };
 
-/// Changes, and what must be so when they are carried out.
+/// Changes, and the preconditions that must be true when they are applied.
 pub(crate) struct DirectoryOrder {
     pub(super) changes: Vec<Change>,
     pub(super) expected: Vec<OrderPrecondition>,
-    /// The name and the record of the external user for whom an access key is created.
+    /// The name and the record of the external user who gets a new access key.
     pub(super) external_owner: Option<(String, ExternalUser)>,
     /// The dialect of the policy documents in the changes.
     dialect: Dialect,
 }
 
-/// What must be so: others may change the directory between the look at it and the order.
+/// A condition that is checked again when the changes are applied, because the directory may change
+/// after the request was authorized.
 pub(crate) enum OrderPrecondition {
-    /// Nobody has this name.
+    /// No user or access key has this name.
     NoAccount(String),
     /// There is a user with this name.
     User(String),
-    /// The access key is this one's.
+    /// The access key belongs to this owner.
     KeyOf(String, Parent),
     /// The OpenID user has no access keys from a client other than this one.
     KeysFromClient(Parent, String),
@@ -34,7 +35,7 @@ impl DirectoryOrder {
         Self { changes, expected, external_owner: None, dialect: Dialect::Aws }
     }
 
-    /// A change whose policy document has MinIO's meaning.
+    /// A change whose policy document is in MinIO's dialect.
     pub(crate) fn of_minio(change: Change) -> Self {
         Self::in_dialect(change, Dialect::Minio)
     }
@@ -43,7 +44,7 @@ impl DirectoryOrder {
         Self { dialect, ..change.into() }
     }
 
-    /// Carries it out in a directory that is dropped when this fails.
+    /// Applies the changes. After an error, `directory` may be partly changed and must be dropped.
     pub(super) fn apply(
         &self,
         directory: &mut Directory,
@@ -102,7 +103,7 @@ impl OrderPrecondition {
     }
 }
 
-/// What was done, as a sentence without secrets.
+/// Describes the changes as a sentence without secrets.
 impl fmt::Display for DirectoryOrder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, change) in self.changes.iter().enumerate() {

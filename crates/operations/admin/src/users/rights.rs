@@ -1,11 +1,13 @@
-//! Who may change whom.
+//! Authorizes changes of users, groups, policies and access keys.
 //!
-//! Changes need the action that MinIO's policies name for them. Access keys are different: everybody may make, see, change
-//! and remove those of his own, and change his password, unless a policy denies it to him. Root's keys are changed by root alone.
+//! A change needs the action that MinIO's policies use for it. As an exception, users may create,
+//! see, change and remove their own access keys, and change their own password, unless a policy
+//! denies it. Only root can change root's keys.
 //!
-//! Whoever signs by a limited or a temporary key gives nobody anything, whatever his policies say: he could make himself a
-//! key, a user or a policy that is not limited. SSO and LDAP users have no password here, so their
-//! temporary credentials count as their own unless they have a session policy.
+//! Restricted credentials, which expire or have a limiting policy, cannot make a change that may
+//! grant permissions, whatever the user's policies allow. Otherwise they could create a key, user
+//! or policy without the restriction. SSO and LDAP users have no password here, so their temporary
+//! credentials count as unrestricted unless they have a session policy.
 
 use holdfast_engine_api::settings::BucketSettings;
 use holdfast_iam::{
@@ -26,14 +28,14 @@ use super::{
     refusal,
 };
 
-/// What is done to access keys.
+/// The kind of access to access keys that a request needs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Touch {
     Look,
     Change,
 }
 
-/// The action that a change needs. A new change must have a row.
+/// The policy action that a change needs.
 fn action_of(change: &Change) -> &'static str {
     match change {
         Change::PutUser { .. } => "admin:CreateUser",
@@ -58,7 +60,7 @@ fn is_user(permissions: &Permissions, user: &str) -> bool {
     matches!(permissions.caller(), Caller::Key(own) if **own == *user)
 }
 
-/// The caller's permissions, with what policies may ask about one change.
+/// The caller's permissions, with the facts about one change that policy conditions can test.
 fn permissions_for(permissions: &Permissions, change: &Change) -> Permissions {
     let operation = match change {
         Change::PutUser { user, secret: Some(_), .. } if is_user(permissions, user) => {
@@ -80,7 +82,8 @@ fn permissions_for(permissions: &Permissions, change: &Change) -> Permissions {
     permissions.for_operation(operation, (expires_micros != 0).then_some(seconds))
 }
 
-/// Whether nobody can do more after a change. Who loses a policy or a group may: they can deny something.
+/// Whether a change cannot grant anything. Removing a policy or a group membership can, because the
+/// policies that are lost may contain a Deny.
 const fn only_takes(change: &Change) -> bool {
     matches!(
         change,
@@ -91,7 +94,8 @@ const fn only_takes(change: &Change) -> bool {
     )
 }
 
-/// Checks each change of an order, and has it expect that keys are still whose they are now.
+/// Authorizes each change. Adds preconditions for the facts that this relied on, such as the owner
+/// of an access key.
 pub(super) async fn check_order(
     permissions: &Permissions,
     directory: &Directory,
@@ -128,7 +132,8 @@ pub(super) async fn check_order(
 }
 
 /// The precondition for an OpenID user who creates or edits their own key. All their keys share one
-/// record, so a session from a client with fewer permissions must not get hold of one.
+/// record, so a session from a client with fewer permissions must not obtain a key that has those
+/// of another client.
 fn same_client(
     permissions: &Permissions,
     directory: &Directory,
@@ -143,7 +148,7 @@ fn same_client(
         let why = "an older release issued these temporary credentials; sign in again";
         refused(permissions, action_of(change), why)
     })?;
-    // Keys follow the newest token, which may allow more than this session's.
+    // Access keys get the permissions of the newest token, which may exceed this session's.
     let known = directory.session(session, permissions.now_micros());
     if known.and_then(|known| known.by_own_token(permissions.caller().session())).is_some() {
         let why = "a newer token of this user has other policies or claims; sign in again";
@@ -152,7 +157,7 @@ fn same_client(
     Ok(Some(OrderPrecondition::KeysFromClient(owner.clone(), client.clone())))
 }
 
-/// Checks that whoever asks signs by no limited or temporary key.
+/// Fails if the request is signed with restricted credentials.
 pub(super) fn check_unlimited(
     permissions: &Permissions,
     directory: &Directory,
@@ -168,7 +173,7 @@ pub(super) fn check_unlimited(
     if is_limited { Err(refused(permissions, action, why)) } else { Ok(()) }
 }
 
-/// Checks that whoever asks may do something to the cluster.
+/// Fails unless the caller's policies allow `action` on the cluster.
 pub(crate) async fn check(permissions: &Permissions, action: &'static str) -> AdminResult<()> {
     if allows(permissions, action).await? {
         return Ok(());
@@ -176,12 +181,14 @@ pub(crate) async fn check(permissions: &Permissions, action: &'static str) -> Ad
     Err(refused(permissions, action, &format!("the user's policies do not allow {action}")))
 }
 
-/// Whether whoever asks may see all that there is. Who may not is not refused: he sees his own.
+/// Whether the caller's policies allow `action`. This records no denial, because a caller without
+/// the permission gets a filtered result instead of an error.
 pub(crate) async fn sees_all(permissions: &Permissions, action: &'static str) -> bool {
     evaluate(permissions, action).await.is_ok_and(|decision| decision.is_allowed())
 }
 
-/// Whose an access key is. To those who may do nothing about it, it is not there.
+/// Returns the owner of an access key, after [`check_keys_of`]. Another user's key appears not to
+/// exist unless the caller has `action`.
 pub(crate) async fn parent_of(
     permissions: &Permissions,
     directory: &Directory,
@@ -202,7 +209,7 @@ pub(crate) async fn parent_of(
     Ok(parent.clone())
 }
 
-/// Checks that whoever asks may see or change the access keys of `parent`.
+/// Fails unless the caller may see or change the access keys of `parent`.
 pub(crate) async fn check_keys_of(
     permissions: &Permissions,
     directory: &Directory,
@@ -224,7 +231,8 @@ pub(crate) async fn check_keys_of(
                    user's keys; use the user's own credentials";
         return Err(refused(why));
     }
-    // A key would outlive the job, and a public provider gives tokens to strangers too.
+    // A workload needs an explicit permission, because a key would outlive its job, and a public
+    // provider issues tokens to anyone.
     let is_workload = matches!(permissions.caller(), Caller::Session(session)
         if session.claims.contains_key(WebClaims::WORKLOAD_CLAIM));
     if touch == Touch::Change && is_workload {
@@ -242,7 +250,8 @@ pub(crate) async fn check_keys_of(
     }
 }
 
-/// Whose keys are those of whoever asks, and whether he may change them.
+/// The owner of the caller's credentials, and whether these credentials may change the owner's
+/// keys. Returns `None` for invalid credentials, anonymous callers and the other site.
 pub(crate) fn own(permissions: &Permissions, directory: &Directory) -> Option<(Parent, bool)> {
     let now = permissions.now_micros();
     match permissions.caller() {
@@ -272,7 +281,8 @@ async fn allows(permissions: &Permissions, action: &'static str) -> AdminResult<
     Ok(decision.is_allowed())
 }
 
-/// The error for a denied request. Only its first reason is recorded, which may be a policy's.
+/// Records a denial and returns its error. Only a request's first reason is kept, so an earlier one
+/// from a policy takes precedence.
 fn refused(permissions: &Permissions, action: &'static str, why: &str) -> AdminError {
     permissions.record(action, false, why);
     denied(why)

@@ -15,14 +15,15 @@ use holdfast_s3_gateway::{
 /// Each lookup has its own connection to the LDAP server.
 const LOOKUPS_AT_ONCE: usize = 16;
 
-/// What a running MinIO has reported about itself. `None` is unknown.
+/// The facts that a running MinIO has reported about itself. `None` means unknown.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct SourceReport {
     pub(crate) uses_ldap: Option<bool>,
     pub(crate) normalises_dns: Option<bool>,
 }
 
-/// Without a report, any sign of LDAP counts: a DN in the archive, or an LDAP server here.
+/// Determines how the source used LDAP. If `report` does not say, any sign of LDAP counts: a DN in
+/// the archive, or an LDAP server in this cluster's settings.
 pub(super) async fn find_out(
     files: &ExportFiles,
     report: SourceReport,

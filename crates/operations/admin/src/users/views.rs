@@ -65,7 +65,7 @@ pub(crate) fn by_dn(
     all.values().map(|attached| (attached.dn.as_str(), &attached.policies))
 }
 
-/// Who has each policy.
+/// The names of the holders of each policy.
 pub(crate) fn by_policy<'a>(
     holders: impl Iterator<Item = (&'a str, &'a SortedNames)>,
 ) -> BTreeMap<&'a str, Vec<String>> {

@@ -1,4 +1,5 @@
-//! What an archive holds of buckets: a folder for each, and in it a file for each setting.
+//! Reads an archive of bucket settings, which has a directory for each bucket, and in it a file for
+//! each setting.
 
 use std::collections::BTreeMap;
 
@@ -7,17 +8,17 @@ use holdfast_s3_gateway::is_bucket_name;
 
 use crate::archive;
 
-/// Characters of a path that an error repeats.
+/// The most characters of a path that an error message includes.
 const SHOWN_CHARACTERS: usize = 100;
 
-/// Files by their names.
+/// The contents of files, by name.
 pub(super) type FilesByName = BTreeMap<String, Vec<u8>>;
 
-/// Reads the folders of an archive, by the names of their buckets. It is the data of strangers: whatever is in no bucket's
-/// folder, comes twice, or is longer than all settings of a bucket may be, refuses it as a whole.
+/// Returns the files of an archive, by bucket name. The archive is untrusted input.
 ///
 /// # Errors
-/// What is wrong with it.
+/// Rejects the whole archive if a file is outside a bucket's directory, has an invalid name,
+/// appears twice, or exceeds the size limit of all settings of a bucket.
 pub(super) fn read(archive: &[u8]) -> Result<BTreeMap<String, FilesByName>, String> {
     let mut folders = BTreeMap::<String, FilesByName>::new();
     for (path, text) in archive::read(archive)? {
@@ -27,7 +28,7 @@ pub(super) fn read(archive: &[u8]) -> Result<BTreeMap<String, FilesByName>, Stri
             return Err(format!("{shown:?} is not in a bucket directory"));
         };
         let files = folders.entry(bucket.to_owned()).or_default();
-        // Folders have entries of their own where people have packed the archive.
+        // An archive that was packed by hand also has entries for its directories.
         if file.is_empty() && text.is_empty() {
             continue;
         }
@@ -56,8 +57,9 @@ mod tests {
         archive::write(&files.collect::<Vec<_>>())
     }
 
-    /// Goal: each file belongs to one bucket, and none is longer than a setting can be. Method: a good archive, packed anew
-    /// with its folders; paths that lead elsewhere; a file twice; one that is too long; something else than an archive.
+    /// Goal: each file belongs to one bucket, and none is longer than a setting can be. Method: a
+    /// good archive, repacked with its directories; paths that lead elsewhere; a duplicate file;
+    /// one that is too long; input that is not an archive.
     #[test]
     fn hostile_archives_are_refused() {
         let good = [("photos/", ""), ("photos/policy.json", "{}"), ("logs/tagging.xml", "<T/>")];

@@ -1,7 +1,8 @@
-//! The settings of buckets as an archive, in MinIO's form ([`folders`]).
+//! Exports and imports the settings of buckets as an archive in MinIO's format ([`folders`]).
 //!
-//! Each file goes the way of its S3 operation, which knows the right to a setting, its text, and what is wrong with one.
-//! Import makes buckets that are not there, as MinIO does. What it cannot set stands in its answer.
+//! Each file is handled by the S3 operation for its setting, which checks the permission, and
+//! parses and validates the text. As in MinIO, an import creates missing buckets. Its response
+//! lists the settings that could not be set.
 
 mod folders;
 
@@ -24,10 +25,11 @@ use self::folders::FilesByName;
 use super::{quota, refusals};
 use crate::{archive, operations::Admin, response};
 
-/// Buckets that are looked at or changed at a time.
+/// The number of buckets that are exported or imported concurrently.
 const AT_ONCE: usize = 16;
 
-/// The file that every bucket has, so that import makes those without settings, too.
+/// An empty notification configuration. It gives every bucket at least one file, so that an import
+/// also creates buckets without settings.
 const NOTHING: (&str, &str) = (
     "notification.xml",
     "<NotificationConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"></NotificationConfiguration>",
@@ -36,8 +38,9 @@ const NOTHING: (&str, &str) = (
 /// The file that names the dialect of `policy.json`. Only Holdfast writes it.
 const DIALECT_FILE: &str = "policy-dialect.json";
 
-/// Files that are not imported if another one failed. Without it, lifecycle rules would delete
-/// permanently what the source kept, and a policy or ACL would allow more than at the source.
+/// Each file with the files that it depends on. It is not imported if one of those failed.
+/// Otherwise lifecycle rules would permanently delete versions that the source kept, and a policy
+/// or ACL would allow more than at the source.
 const PREREQUISITES: [(&str, &[&str]); 3] = [
     ("lifecycle.xml", &["versioning.xml", "object-lock.xml"]),
     ("policy.json", &["public-access-block.xml", DIALECT_FILE]),
@@ -49,7 +52,7 @@ struct DialectFile {
     dialect: Dialect,
 }
 
-/// Answers with the settings of one bucket, or of all.
+/// Responds with an archive of the settings of one bucket, or of all.
 pub(crate) async fn export(
     admin: &Admin,
     request: &AdminRequest<'_>,
@@ -78,7 +81,7 @@ pub(crate) async fn export(
     Ok(response::typed("application/zip", AdminBody::whole(archive)))
 }
 
-/// Sets what an archive says of one bucket, or of all that it names.
+/// Imports the settings of one bucket from an archive, or those of all buckets in it.
 pub(crate) async fn import(
     admin: &Admin,
     request: &AdminRequest<'_>,
@@ -111,18 +114,18 @@ pub(crate) async fn import(
     Ok(json!({ "buckets": buckets }))
 }
 
-/// The way of S3's operations, for whoever sent a request.
+/// Reads and writes bucket settings through their S3 operations, with the caller's permissions.
 struct Way<'r> {
     admin: &'r Admin,
     request: &'r AdminRequest<'r>,
 }
 
 impl Way<'_> {
-    /// A bucket's folder.
+    /// The paths and contents of the files in a bucket's directory.
     async fn files_of(&self, bucket: &str) -> AdminResult<Vec<(String, String)>> {
         let path = |file: &str| format!("{bucket}/{file}");
         let settings = match self.admin.store.settings(bucket).await {
-            // It was removed a moment ago.
+            // The bucket was deleted since it was listed.
             Err(StoreError::NoSuchBucket { .. }) => return Ok(Vec::new()),
             settings => settings?,
         };
@@ -143,7 +146,8 @@ impl Way<'_> {
         Ok(files)
     }
 
-    /// Sets what a bucket's folder says, and answers what became of each file: MinIO's clients mark those with an error.
+    /// Imports the files of one bucket, and returns the result for each. MinIO's clients highlight
+    /// those with an error.
     async fn set_all(
         &self,
         bucket: &str,
@@ -201,11 +205,11 @@ impl Way<'_> {
     }
 }
 
-/// What became of a bucket's files.
+/// The results of importing one bucket's files.
 #[derive(Default)]
 struct ImportStatus {
     fields: Map<String, Value>,
-    /// Errors for which there is no field.
+    /// The errors that have no field of their own in MinIO's response.
     others: Vec<String>,
     failed_files: Vec<String>,
 }
@@ -222,7 +226,7 @@ impl ImportStatus {
             (Some(field), Ok(())) => {
                 self.fields.insert(field.to_owned(), json!({ "isSet": true }));
             }
-            // Clients show an error only of what is set.
+            // Clients show the error only if `isSet` is true.
             (Some(field), Err(why)) => {
                 self.fields.insert(field.to_owned(), json!({ "isSet": true, "error": why }));
             }
@@ -239,7 +243,8 @@ impl ImportStatus {
     }
 }
 
-/// Whether a file of MinIO asks for anything: some are there for every bucket.
+/// Whether a file configures anything. MinIO exports some files for every bucket, even if they are
+/// empty.
 fn says_something(text: &[u8]) -> bool {
     match serde_json::from_slice(text) {
         Ok(Value::Object(fields)) => fields.values().any(|value| match value {

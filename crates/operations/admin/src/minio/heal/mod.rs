@@ -1,5 +1,6 @@
-//! `heal/BUCKET/PREFIX`: looks for the shards of every object there, and has those restored that lack some. The client
-//! asks again and again for what was found since.
+//! `heal/BUCKET/PREFIX`: locates the shards of every object under the prefix, and restores the
+//! missing ones. A *run* is such a heal job together with the results that wait for its client,
+//! which polls for them.
 //!
 //! ```text
 //! POST heal/B/P ---> a run begins: list, locate and heal each object --> locate again
@@ -32,56 +33,55 @@ use self::work::HealWork;
 use super::refusals;
 use crate::operations::Admin;
 
-/// The kind of job, and its arguments.
+/// The name of this kind of job, followed by the names of its arguments.
 const HEAL: &str = "heal";
 const PREFIX: &str = "prefix";
 const RECURSIVE: &str = "recursive";
 const DRY_RUN: &str = "dry_run";
 
-/// Runs at a time; each lists and locates objects.
+/// The most concurrent runs on a node. Each lists and locates objects.
 const RUNS_MAX: usize = 8;
 
-/// Items that wait for the client. A run waits, too, when nobody takes them.
+/// The most results that wait for the client. The job pauses while the queue is full.
 const ITEMS_MAX: usize = 1000;
 
-/// A job goes on without a client that has not polled for this long.
+/// A client that has not polled for this long is dropped, and the job continues without it.
 const IDLE_MICROS_MAX: u64 = 600_000_000;
 
-/// What a run found.
+/// A message from the job to its client.
 enum HealFindings {
     Item(Value),
-    /// The run ended before its end.
+    /// The job failed with this error.
     Failure(String),
 }
 
-/// A run.
 struct HealRun {
-    /// What it is about, `bucket/prefix`.
+    /// The objects to heal, as `bucket/prefix`.
     target: String,
-    /// When it began, as the client is told.
+    /// The start time, as it is reported to the client.
     began: String,
     asked_at: u64,
-    /// Whether the client was told the end.
+    /// Whether the client has been notified that the run ended.
     is_over: bool,
     found: mpsc::Receiver<HealFindings>,
     sender: mpsc::WeakSender<HealFindings>,
     task: AbortHandle,
 }
 
-/// The runs that were begun at this node.
+/// The runs that were started on this node, by client token.
 #[derive(Clone)]
 pub(crate) struct HealRuns(Arc<Mutex<BTreeMap<String, HealRun>>>);
 
-/// What a client asks for.
+/// The options in the body of a request.
 #[derive(Clone, Copy, Default)]
 struct Settings {
     is_recursive: bool,
-    /// Only look.
+    /// Whether to only report missing shards.
     is_dry: bool,
 }
 
 impl Settings {
-    /// Reads them.
+    /// Parses a body, and rejects the options that Holdfast does not support.
     fn of(body: &[u8]) -> AdminResult<Self> {
         if body.is_empty() {
             return Ok(Self::default());
@@ -96,7 +96,7 @@ impl Settings {
                  cannot be restored",
             ));
         }
-        // 1 looks for shards, 2 reads them all.
+        // Mode 1 checks that shards exist, and mode 2 reads them all.
         if asked["scanMode"].as_u64().is_some_and(|mode| mode > 1) {
             return Err(refusals::refused(
                 "the scrub rereads all data automatically; run adminctl scrub start to start it \
@@ -107,14 +107,15 @@ impl Settings {
     }
 }
 
-/// Whether a call does more than poll or start a dry run. A dry run may end a run that heals.
+/// Whether a request does more than poll or start a dry run. A forced dry run counts, because it
+/// may stop a run that heals.
 pub(crate) fn has_effect(request: &AdminRequest<'_>, body: &[u8]) -> bool {
     let is_forced = request.is_true("forceStop") || request.is_true("forceStart");
     request.value("clientToken").is_empty()
         && Settings::of(body).is_ok_and(|settings| is_forced || !settings.is_dry)
 }
 
-/// `heal/...`: begins a run, tells what it found, or ends it.
+/// `heal/...`: starts a run, returns its new results, or stops it.
 pub(crate) async fn call(
     admin: &Admin,
     runs: &HealRuns,
@@ -153,7 +154,7 @@ pub(crate) async fn call(
 }
 
 impl HealRuns {
-    /// Also lets this node run heal jobs.
+    /// Creates an empty set of runs, and lets this node run heal jobs.
     pub(crate) fn new(admin: &Admin) -> Self {
         let runs = Self(Arc::default());
         if let Ok(view) = admin.view() {
@@ -194,7 +195,7 @@ impl HealRuns {
         Ok(())
     }
 
-    /// What a run found since it was asked last.
+    /// Returns the results of a run since the last poll.
     fn progress(&self, token: &str, now: u64) -> AdminResult<Value> {
         let mut runs = self.0.lock();
         let Some(run) = runs.get_mut(token) else {
@@ -221,7 +222,7 @@ impl HealRuns {
         }))
     }
 
-    /// Ends runs about `target`.
+    /// Stops the runs for `target`.
     fn end(&self, target: &str) {
         let mut runs = self.0.lock();
         for run in runs.values().filter(|run| run.target == target) {

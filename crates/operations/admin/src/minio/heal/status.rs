@@ -1,4 +1,4 @@
-//! How the healing of drives stands, from what every node says of its own.
+//! The state of the rebuilds, collected from each node's report about its own drives.
 
 use holdfast_s3_gateway::admin::error::AdminResult;
 use holdfast_types::view::{HealView, NodeQuestion, RebuildView};
@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use super::super::{cluster, rfc_3339};
 use crate::operations::Admin;
 
-/// The phase of a rebuild that has come to its end.
+/// The phase of a finished rebuild.
 const DONE: &str = "done";
 
-/// `background-heal/status`: every set with its drives, and how far each drive's rebuild is.
+/// `background-heal/status`: every set with its drives, and the progress of each drive's rebuild.
 pub(crate) async fn status(admin: &Admin) -> AdminResult<Value> {
     let (view, said) = tokio::join!(admin.cluster(), admin.said_by_all(&NodeQuestion::Healing));
     let view = view?;
@@ -38,7 +38,8 @@ pub(crate) async fn status(admin: &Admin) -> AdminResult<Value> {
     Ok(json!({ "sets": sets.collect::<Vec<_>>(), "sc_parity": { "STANDARD": parity }, "mrf": {} }))
 }
 
-/// A rebuild in MinIO's words. Clients tell how far it is from the bytes that the set's drives have.
+/// A rebuild in MinIO's format. Clients compute the progress from the used bytes of the set's
+/// drives.
 fn progress(rebuild: &RebuildView, drive: &Value, now: u64) -> Value {
     json!({
         "id": drive["uuid"],

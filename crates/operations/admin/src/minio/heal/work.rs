@@ -1,4 +1,4 @@
-//! The heal job: every version is located, and those that lack shards are healed and located again.
+//! The heal job: locates and heals every version, and locates those that lacked shards again.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use super::{DRY_RUN, HealFindings, HealRuns, IDLE_MICROS_MAX, PREFIX, RECURSIVE};
 use crate::cluster::AdminView;
 
-/// Versions that are located at a time.
+/// The number of versions that are located or healed concurrently.
 const LOCATED_AT_ONCE: usize = 8;
 
 type VersionName = (Bytes, VersionId);
@@ -58,7 +58,8 @@ impl JobWork for HealWork {
 }
 
 impl HealWork {
-    /// A job goes on without its client, for example after a restart.
+    /// Queues results for the job's client. They are dropped if there is no client, as after a
+    /// restart, and the job continues.
     async fn send_to_client(&self, id: &str, items: Vec<Value>) {
         let sender: Option<mpsc::Sender<HealFindings>> =
             self.runs.0.lock().get(id).and_then(|run| run.sender.upgrade());
@@ -81,7 +82,7 @@ impl HealWork {
     ) -> Result<Vec<Value>, StoreError> {
         let before = self.locate_all(bucket, names.clone()).await?;
         let is_dry = run.job.argument(DRY_RUN) == "true";
-        // All of them, because `locate` shows neither delete markers nor all parts.
+        // Heal every version, because `locate` shows neither delete markers nor all parts.
         let mut failures = self.heal_all(bucket, if is_dry { Vec::new() } else { names }).await?;
         let short = before.iter().filter(|(_, object)| !is_whole(object));
         let short: Vec<VersionName> = short.map(|(name, _)| name.clone()).collect();
@@ -127,7 +128,7 @@ impl HealWork {
         healed.into_iter().filter_map(Result::transpose).collect()
     }
 
-    /// Where the shards of versions are. One that was deleted meanwhile is left out.
+    /// Locates the shards of each version. A version that was deleted meanwhile is left out.
     async fn locate_all(
         &self,
         bucket: &str,
@@ -146,7 +147,8 @@ impl HealWork {
     }
 }
 
-/// Every drive of an object, with what it lacks of it. Of objects with many parts the first are looked at.
+/// The ID, endpoint and shard state of each drive of an object. A drive that lacks any of its
+/// shards counts as missing. For an object with many parts, this covers only the first parts.
 fn drives(object: &ObjectView) -> Vec<(&str, String, ShardState)> {
     let mut drives: Vec<(&str, String, ShardState)> = Vec::new();
     for shard in &object.shards {
@@ -169,7 +171,7 @@ fn is_whole(object: &ObjectView) -> bool {
     drives(object).iter().all(|(_, _, state)| *state == ShardState::Present)
 }
 
-/// An object as it was and as it is, in MinIO's words.
+/// The state of a version before and after healing, in MinIO's format.
 fn item(version: VersionId, before: &ObjectView, after: &ObjectView) -> Value {
     let states = |object: &ObjectView| {
         let shown = drives(object).into_iter().map(|(drive, endpoint, state)| {

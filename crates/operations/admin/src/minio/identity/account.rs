@@ -1,4 +1,5 @@
-//! `accountinfo`: what the caller may do, and the buckets that he may use. Consoles log in by it.
+//! `accountinfo`: the caller's policy, and the buckets that the caller may use. Consoles use this
+//! call to sign in.
 
 use holdfast_engine_api::{
     StoreError,
@@ -18,7 +19,7 @@ use crate::{
     users::UserAdmin,
 };
 
-/// Buckets of one answer.
+/// The most buckets in a response.
 const BUCKETS_MAX: usize = 10_000;
 
 pub(crate) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {

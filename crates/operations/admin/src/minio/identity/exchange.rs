@@ -1,4 +1,4 @@
-//! All users, groups, policies and keys as an archive, which MinIO exports and imports, too.
+//! Exports and imports all users, groups, policies and keys as an archive in MinIO's format.
 
 use bytes::Bytes;
 use holdfast_iam::directory::exchange::{EntryOutcome, Imported, ImportedKind};
@@ -41,8 +41,8 @@ pub(crate) async fn import(
     Err(invalid("InvalidRequest", message))
 }
 
-/// Names by what became of them and by kind. Clients show nothing but names, so that the reason of a failure stands there,
-/// and read nothing at all when there is another field.
+/// The names of the imported entries, by outcome and kind. The reason for a failure is appended to
+/// the name, because clients show only names, and cannot parse a report with any other field.
 fn report(imported: Vec<Imported>) -> Value {
     let mut report = json!({ "added": {}, "skipped": {}, "removed": {}, "failed": {} });
     for Imported { kind, name, outcome } in imported {
@@ -55,7 +55,8 @@ fn report(imported: Vec<Imported>) -> Value {
             ImportedKind::GroupPolicies => "groupPolicies",
             ImportedKind::FederatedPolicies => "stsPolicies",
         };
-        // Policies of somebody come with their names, which are not known here.
+        // MinIO lists the names of the attached policies for each holder, but they are unknown
+        // here.
         let entry = if kind.ends_with("Policies") { json!({ &name: [] }) } else { json!(name) };
         let (became, entry) = match outcome {
             EntryOutcome::Added | EntryOutcome::Updated => ("added", entry),

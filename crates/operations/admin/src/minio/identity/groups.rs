@@ -22,7 +22,8 @@ struct GroupUpdate {
     is_remove: bool,
 }
 
-/// Brings users in and takes them out. A group is made by its first member, and removed by an order without any.
+/// Adds or removes members. Adding creates the group if needed, and a removal that names no members
+/// removes the group.
 pub(crate) async fn update(
     admin: &Admin,
     request: &AdminRequest<'_>,

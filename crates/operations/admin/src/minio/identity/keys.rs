@@ -1,6 +1,6 @@
-//! Further access keys of users, which MinIO calls service accounts, and temporary ones.
+//! The access keys of users, which MinIO calls service accounts, and temporary credentials.
 //!
-//! Everybody may see and change his own: whose a key is, [`rights`] looks at.
+//! Users may see and change their own keys. [`rights`] checks the owner of a key.
 
 use bytes::Bytes;
 use holdfast_iam::Dialect;
@@ -32,7 +32,7 @@ use crate::{
     },
 };
 
-/// What those need who see keys of others.
+/// The action that is needed to see the keys of other users.
 pub(super) const LIST: &str = "admin:ListServiceAccounts";
 
 #[derive(Default, Deserialize)]
@@ -47,7 +47,7 @@ struct New {
     expiration: Time,
 }
 
-/// Makes a key, and what of it the caller has not chosen.
+/// Creates an access key. The access key and secret key are generated unless the caller gives them.
 pub(crate) async fn add(
     admin: &Admin,
     request: &AdminRequest<'_>,
@@ -86,7 +86,7 @@ struct Update {
     new_expiration: Option<Time>,
 }
 
-/// Changes a key. What is empty stays.
+/// Changes an access key. Empty fields keep their values.
 pub(crate) async fn update(
     admin: &Admin,
     request: &AdminRequest<'_>,
@@ -119,7 +119,8 @@ pub(crate) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminRe
     Ok(ResponseForm::Gone)
 }
 
-/// One key. Of users' own and of the caller's temporary one `info-access-key` tells, too.
+/// Describes one access key. `info-access-key` also covers a user's own key, and the temporary
+/// credentials that signed the request.
 pub(crate) async fn info(
     admin: &Admin,
     request: &AdminRequest<'_>,
@@ -148,7 +149,8 @@ pub(crate) async fn info(
             let policy = key.policy.as_ref().map(|policy| policy.text().to_owned());
             let implied = || policy_of(&directory, &key.parent).to_string();
             shown["policy"] = json!(policy.unwrap_or_else(implied));
-            // Lists name the year 1970 for never, and this call nothing.
+            // For a key that never expires, listings return the year 1970, but this call returns
+            // null.
             if key.expires_micros == 0 {
                 shown["expiration"] = Value::Null;
             }
@@ -168,7 +170,8 @@ pub(crate) async fn info(
     Ok(ResponseForm::Sealed(shown))
 }
 
-/// `temporary-account-info`. Temporary keys are stored nowhere: whoever has one can ask about it.
+/// `temporary-account-info`. Temporary credentials are not stored, so callers can query only those
+/// that they sign with.
 pub(crate) async fn session(
     admin: &Admin,
     request: &AdminRequest<'_>,
@@ -216,7 +219,7 @@ pub(crate) async fn list_many(
 
 /// Checks that the caller may list the keys of all users.
 pub(super) async fn check_lists_all(request: &AdminRequest<'_>) -> AdminResult<()> {
-    // By this very sentence `mc` knows that it may ask for the caller's own.
+    // `mc` falls back to listing the caller's own keys only after exactly this message.
     let refused = |_| coded("AccessDenied", StatusCode::FORBIDDEN, "Access Denied.");
     rights::check(&request.permissions, LIST).await.map_err(refused)
 }
@@ -255,7 +258,7 @@ fn of_key(directory: &Directory, access_key: &str, key: &AccessKey) -> Value {
     })
 }
 
-/// A user's own key.
+/// Describes the key that a user, or root, signs in with.
 fn of_user(directory: &Directory, name: &str) -> AdminResult<Value> {
     let parent = directory.parent(name);
     let user = directory.user(name);

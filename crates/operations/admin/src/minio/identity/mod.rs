@@ -1,18 +1,19 @@
-//! Users, groups, policies and access keys, as MinIO's clients ask for them.
+//! Users, groups, policies and access keys, for MinIO's clients.
 //!
-//! | module | answers |
+//! | module | serves |
 //! |---|---|
 //! | `users` | users |
 //! | `groups` | groups |
-//! | `policies` | policies, and who has them |
+//! | `policies` | policies, and the users and groups that have them |
 //! | `keys` | access keys of users, which MinIO calls service accounts |
 //! | `ldap` | the policies and keys of LDAP users |
 //! | `openid` | the keys of OpenID users |
-//! | `account` | what the caller may do |
+//! | `account` | the caller's permissions |
 //! | `exchange` | all of it as an archive |
 //!
-//! Changes are authorized where they are carried out, in [`crate::users`]. Reads are authorized
-//! before the call arrives here, except those of access keys: users may see their own.
+//! Changes are authorized where they are carried out, in [`crate::users`]. Reads are authorized by
+//! the route table, except those of access keys and of a single user or account, because users may
+//! see their own.
 
 pub(crate) mod account;
 pub(crate) mod exchange;
@@ -34,10 +35,10 @@ use serde_json::{Value, json};
 
 use crate::{operations::Admin, response::ResponseForm, users::parsed};
 
-/// The code for a body that is not as MinIO's clients write it.
+/// The error code for a body that does not have MinIO's format.
 const BAD_JSON: &str = "XMinioAdminConfigBadJSON";
 
-/// Reads JSON that the caller has sealed.
+/// Decrypts and parses a JSON body that the caller has encrypted.
 async fn opened<T: DeserializeOwned>(
     admin: &Admin,
     request: &AdminRequest<'_>,
@@ -46,7 +47,7 @@ async fn opened<T: DeserializeOwned>(
     parsed(&admin.open(request, body.clone()).await?, BAD_JSON)
 }
 
-/// Users and groups have other words for this than access keys.
+/// The status of a user or group. Access keys use `on` and `off` instead.
 const fn status(is_enabled: bool) -> &'static str {
     if is_enabled { "enabled" } else { "disabled" }
 }
@@ -62,7 +63,7 @@ fn is_enabled(status: &str) -> AdminResult<bool> {
     }
 }
 
-/// Policies as MinIO writes them: one text, with commas.
+/// Joins policy names with commas, as MinIO does.
 fn joined(names: &SortedNames) -> String {
     list(names).join(",")
 }
@@ -71,7 +72,7 @@ fn list(names: &SortedNames) -> Vec<&str> {
     names.iter().map(|name| &**name).collect()
 }
 
-/// Names that came as one text.
+/// Splits a comma-separated list of names.
 fn split(names: &str) -> Vec<String> {
     let names = names.split(',').map(str::trim).filter(|name| !name.is_empty());
     names.map(str::to_owned).collect()
@@ -81,7 +82,7 @@ fn time(micros: u64) -> Value {
     json!(Time(micros))
 }
 
-/// One document that says what several policies say together.
+/// One policy document with the statements of all the given ones.
 fn merged<'a>(texts: impl Iterator<Item = &'a str>) -> Value {
     let mut statements = Vec::new();
     for text in texts {
@@ -95,7 +96,7 @@ fn merged<'a>(texts: impl Iterator<Item = &'a str>) -> Value {
     json!({ "Version": "2012-10-17", "Statement": statements })
 }
 
-/// What somebody may do by himself and by his groups, as one document.
+/// The policies of a user and of their groups, as one document.
 fn policy_of(directory: &Directory, parent: &Parent) -> Value {
     match parent {
         Parent::Root => json!({

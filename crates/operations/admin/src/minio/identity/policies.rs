@@ -1,4 +1,4 @@
-//! Policies, and who has them.
+//! Policies, and the users and groups that have them.
 
 use std::collections::BTreeSet;
 
@@ -46,7 +46,7 @@ pub(crate) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminRe
     Ok(ResponseForm::Done)
 }
 
-/// All policies, or those that let somebody use a bucket.
+/// All policies or, if the request names a bucket, those that grant access to it.
 pub(crate) async fn list(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
     let (directory, bucket) = (admin.users.directory().await?, request.value("bucket"));
     let is_of_bucket = |policy| request.permissions.policy_opens(policy, bucket);
@@ -61,7 +61,7 @@ pub(crate) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
     let missing = || ChangeError::NoSuchPolicy { policy: name.to_owned() };
     let known = directory.policy(name).ok_or_else(|| refusal(UsersError::Refused(missing())))?;
     let document = document(&known.policy);
-    // Clients of earlier years take the document alone.
+    // Older clients expect only the document.
     if request.value("v") != "2" {
         return Ok(ResponseForm::Plain(document));
     }
@@ -85,7 +85,8 @@ struct Association {
     group: String,
 }
 
-/// Attaches policies, or detaches them. To attach what is attached is an error here, which newer clients take for success.
+/// Attaches or detaches policies. Attaching policies that are already attached returns an error,
+/// which newer clients treat as success.
 pub(crate) async fn attach(
     admin: &Admin,
     request: &AdminRequest<'_>,
@@ -106,14 +107,15 @@ pub(crate) async fn attach(
         false => (Change::Detach { holder, policies }, "policiesDetached"),
     };
     let policies = match admin.users.carry_out(request, change.into()).await {
-        // After the error clients would say that they took away what nobody had.
+        // After this error, clients would report that they detached policies that were never
+        // attached.
         Err(error) if !attaches && error.code() == ALREADY_APPLIED => Vec::new(),
         changed => changed?.policies,
     };
     Ok(ResponseForm::Sealed(json!({ field: policies, "updatedAt": admin.now() })))
 }
 
-/// Gives a user or a group these policies alone.
+/// Replaces all policies of a user or a group.
 pub(crate) async fn set(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
     let name = request.value("userOrGroup").to_owned();
     let holder = if request.is_true("isGroup") { Holder::Group(name) } else { Holder::User(name) };
@@ -124,7 +126,8 @@ pub(crate) async fn set(admin: &Admin, request: &AdminRequest<'_>) -> AdminResul
     Ok(ResponseForm::Done)
 }
 
-/// Who has which policies: by user, by group and by policy. Without a name all are told.
+/// Lists the attached policies by user, by group and by policy. If the request names none of these,
+/// all are listed.
 pub(crate) async fn entities(
     admin: &Admin,
     request: &AdminRequest<'_>,
@@ -153,7 +156,8 @@ pub(crate) async fn entities(
     Ok(ResponseForm::Sealed(answer))
 }
 
-/// The policies of these users and of their groups; of all who have any when nobody is named.
+/// The policies of the named users and of their groups. Without names, lists every user who has a
+/// policy.
 fn of_users(directory: &Directory, named: &BTreeSet<String>) -> Value {
     let users = directory.users().into_iter();
     let users = users.filter(|(name, _)| named.is_empty() || named.contains(*name));
@@ -171,7 +175,7 @@ fn of_users(directory: &Directory, named: &BTreeSet<String>) -> Value {
     mappings.collect()
 }
 
-/// Who has these policies; of all that somebody has when none is named.
+/// The users and groups that have the named policies. Without names, lists every attached policy.
 fn of_policies(directory: &Directory, named: &BTreeSet<String>) -> Value {
     let policies = views::policies(directory).into_iter();
     let policies = policies.filter(|one| match named.is_empty() {

@@ -100,7 +100,7 @@ pub(crate) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminRe
     Ok(ResponseForm::Done)
 }
 
-/// Ends the temporary keys of a user, or those of whoever asks.
+/// Revokes the temporary credentials of the named user, or else those of the caller.
 pub(crate) async fn end_sessions(
     admin: &Admin,
     request: &AdminRequest<'_>,
