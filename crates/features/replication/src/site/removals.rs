@@ -1,7 +1,10 @@
 //! Decides when the standby may delete a bucket that the primary no longer has.
 //!
-//! A client must have deleted it (INV-SITE-6), and the earlier writes must have arrived, because
-//! they may be its objects under new names.
+//! A client must have deleted the bucket (INV-SITE-6). All writes from before the deletion must
+//! also have arrived, because they may be the bucket's objects under new names.
+//!
+//! A bucket is *recreated* if the primary has a new bucket with the name of a deleted one. Writes
+//! to the new bucket can arrive only after the standby has deleted the old one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,9 +20,11 @@ use super::{
     losses,
 };
 
-/// Returns the standby's buckets that can be deleted now. The other deleted buckets wait for
-/// earlier writes, which also hold the recovery point back. A bucket that the primary lacks
-/// although nobody deleted it is recorded as a loss.
+/// Returns the names of the standby's buckets (`there`) that can be deleted now, given the
+/// primary's buckets (`here`). The other deleted buckets wait for earlier writes, which also hold
+/// the recovery point back.
+///
+/// If the primary lacks a bucket that no client deleted, this records a loss and fails.
 pub(super) async fn find_due(
     site: &LocalSite,
     state: &SiteState,
@@ -30,7 +35,8 @@ pub(super) async fn find_due(
     let mut due = BTreeSet::new();
     for (name, copy) in there {
         let Some(identity) = &copy.identity else {
-            // A rejoin has given it up, and the standby deletes it only if it is empty.
+            // A rejoin removed the ID because the primary has no matching bucket. The standby
+            // deletes such a bucket only if it is empty.
             due.insert(name.clone());
             continue;
         };
@@ -51,12 +57,14 @@ pub(super) async fn find_due(
             losses::check_primary(losses::update(site, state, &record).await?.loss.as_ref())?;
         }
     }
-    // The writes to a recreated bucket wait for its deletion, so they delay only later deletions.
-    // A write that is gone stands for later ones, which may in turn wait for those.
+    // The writes to a recreated bucket wait for the old bucket's deletion, so that deletion must
+    // not wait for them. They delay only later deletions. An unsent write whose version is gone
+    // counts as unsent until later writes have arrived (see `DeleteFence`). Those may be writes to
+    // a recreated bucket, so gone writes are ignored too if there is such a bucket.
     let buckets = deleted.iter().map(|&(_, name)| name.clone()).collect::<BTreeSet<_>>();
     let has_recreated = buckets.iter().any(|name| here.contains_key(name));
     let mut ignored = IgnoredWrites { buckets, gone: has_recreated };
-    // A repair also sends to recreated buckets, so their deletion cannot wait for it.
+    // Waiting for a repair would deadlock, because the repair also writes to recreated buckets.
     let waits_for_repair = !deleted.is_empty() && !has_recreated;
     let repaired = if waits_for_repair { Box::pin(repair_horizon(site, state)).await? } else { 0 };
     let mut arrived = 0;
@@ -80,8 +88,9 @@ pub(super) async fn find_due(
     Ok(due)
 }
 
-/// The time up to which the writes of a repair come first. The repair of a standby that has just
-/// reported a loss starts only after this round.
+/// Returns the time up to which a repair has queued writes that all deletions must wait for, or
+/// `u64::MAX` while it may find more. That includes the case that the standby has just reported a
+/// loss, because the repair for that loss starts only at the end of the worker's round.
 async fn repair_horizon(site: &LocalSite, state: &SiteState) -> Result<u64, StoreError> {
     let history = losses::current(site, state).await?;
     if history.peer.loss.as_ref().is_some_and(|loss| loss.position > history.resynced) {
@@ -90,9 +99,13 @@ async fn repair_horizon(site: &LocalSite, state: &SiteState) -> Result<u64, Stor
     site.changes().repair_horizon(&state.destination_id()).await
 }
 
-/// Objects may have been moved out of a bucket that was deleted at `micros`, and from there into a
-/// recreated one. Those cannot arrive before the deletion, so the standby lacks them for a while.
-/// Returns whether that is impossible, or the standby knows that it has no recovery point.
+/// Whether the standby can delete a bucket without making its recovery point false. `micros` is the
+/// time of the deletion at the primary.
+///
+/// A client may have moved objects out of that bucket, and later into a recreated one. The new
+/// copies cannot arrive before the deletion, so for a while the standby would have no copy at all.
+/// That is ruled out if every earlier write has arrived, including the ignored ones. Otherwise this
+/// suspends the recovery point, and returns true once the standby knows that it has none.
 async fn is_loss_announced(
     site: &LocalSite,
     state: &SiteState,
@@ -102,7 +115,8 @@ async fn is_loss_announced(
     if micros < site.changes().written_before(&id).await? {
         return Ok(true);
     }
-    // The worker has read this round's point already, and sends it after the buckets.
+    // The worker read this round's recovery point earlier, and sends it after the buckets. If it
+    // was still known, the deletion must wait for a later round.
     let was_unknown = site.verifier.suspend_recovery_point(&id).await?;
     Ok(was_unknown && site.progress.read(state.term).await?.recovery_point_micros.is_none())
 }

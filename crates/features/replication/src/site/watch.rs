@@ -1,5 +1,9 @@
-//! Keeps each node's copy of the role fresh, and asks the other site when a primary's node starts,
-//! because the cluster may have been replaced or restored while it was down (INV-SITE-7).
+//! The worker that keeps each node's cached copy of the role current.
+//!
+//! A starting node holds back client requests and the sending of changes. At a primary, this worker
+//! first checks the role with the other site, because the cluster may have been replaced or
+//! restored while it was down. Clients wait only for the first attempt, but changes are sent only
+//! after the other site has replied (INV-SITE-7).
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,14 +21,14 @@ use super::{
     losses, refused, worker,
 };
 
-/// Clients wait at most this long for a site that does not respond.
+/// The time limit for each of the two exchanges with the other site, during which clients wait.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 const STARTING_PAUSE: Duration = Duration::from_millis(250);
 const PAIRED_PAUSE: Duration = Duration::from_secs(1);
 const UNPAIRED_PAUSE: Duration = Duration::from_secs(5);
 
-/// Starts this work, which ends the hold on clients and on the sender. Needs a tokio runtime.
+/// Starts the worker, which releases the clients and the sender. Needs a tokio runtime.
 pub(super) fn start(site: &Arc<LocalSite>) {
     site.services.workers.start(RoleWatch { site: site.clone(), pause: STARTING_PAUSE });
 }
@@ -50,7 +54,8 @@ impl Worker for RoleWatch {
     }
 }
 
-/// Returns the pause before the next check.
+/// Reads the role, releases the clients and the sender when that is safe, and returns the pause
+/// before the next check.
 async fn check_role(site: &LocalSite) -> Result<Duration, StoreError> {
     let state = site.state().read().await?;
     if state.role == ClusterRole::Demoted {
@@ -66,8 +71,9 @@ async fn check_role(site: &LocalSite) -> Result<Duration, StoreError> {
     Ok(if state.is_paired() { PAIRED_PAUSE } else { UNPAIRED_PAUSE })
 }
 
-/// Fails if clients must keep waiting. They do not wait for an unreachable site, but changes are
-/// sent only after it has replied.
+/// Checks a primary's role with the other site. An error keeps the clients waiting: either this
+/// site's history cannot be read, or this site may be outdated and could not act on the reply. An
+/// unreachable site is not an error, but the sender then stays held.
 async fn confirm_role(site: &LocalSite, state: &Arc<SiteState>) -> Result<(), StoreError> {
     let report = losses::report(site, state).await?;
     let Ok(Some((peer, reply))) = timeout(REPLY_TIMEOUT, ask(site, state, &report)).await else {
@@ -96,7 +102,8 @@ async fn follow(site: &LocalSite, peer: &SitePeer, reply: &LinkMessage) -> Resul
     if !state.role.sends() {
         return Box::pin(worker::apply_role(site)).await.map(drop);
     }
-    // The standby now sees a position that no copy of the stopped cluster has.
+    // The first exchange raised this site's position, and this one shows it to the standby. No
+    // snapshot of the stopped cluster has that position, so a restore from one is noticed.
     if peer.hello(site).await.is_ok() && losses::current(site, &state).await?.loss.is_none() {
         site.state().release_sender();
     }

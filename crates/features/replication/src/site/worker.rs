@@ -1,4 +1,9 @@
-//! Does what the cluster's role needs, once a second.
+//! The worker that does what the cluster's role needs. It runs once a second, on one node.
+//!
+//! Each round applies the role to the buckets, and exchanges roles and positions (see `history`)
+//! with the other site. A primary then sends users, settings and the recovery point, and advances a
+//! switch. A rejoining site saves the versions that only it has. A *resync* is a repair job that
+//! compares all objects with the standby and sends those that it lacks.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -19,13 +24,14 @@ use crate::verify::Unmatched;
 
 const ROUND_EVERY: Duration = Duration::from_secs(1);
 
-/// A cluster that is no longer paired still removes a role that a slow request gave a bucket.
+/// After a cluster has left its pair, the worker still removes the buckets' roles once in this many
+/// rounds, because a slow request may have given a bucket a role since.
 const ROUNDS_PER_CLEANUP: u64 = 60;
 
 /// The worker's name.
 pub const SITE_WORKER: &str = "site";
 
-/// Lets this node work for the site. Needs a tokio runtime.
+/// Starts the worker on this node. Needs a tokio runtime.
 pub(super) fn start(site: &Arc<LocalSite>) {
     site.services.workers.start_after_pause(SiteWorker {
         site: site.clone(),
@@ -38,9 +44,9 @@ pub(super) fn start(site: &Arc<LocalSite>) {
 struct SiteWorker {
     site: Arc<LocalSite>,
     rounds: u64,
-    /// Kept for its connections while the state stays the same.
+    /// The client for the other site. It is reused, with its connections, until the state changes.
     peer: Option<Arc<SitePeer>>,
-    /// During a switch, a time by which the events of all writes were stored.
+    /// During a switch, a time by which the events of all writes were in the feed.
     quiet_since: Option<u64>,
 }
 
@@ -61,7 +67,7 @@ impl Worker for SiteWorker {
     async fn round(&mut self) -> Result<(), WorkerError> {
         let is_cleanup_due = self.rounds.is_multiple_of(ROUNDS_PER_CLEANUP);
         self.rounds += 1;
-        // An unpaired cluster reads too, because `site add` may have reached another node.
+        // An unpaired cluster reads the state too, because `site add` may have run on another node.
         let state = self.site.state().read().await?;
         if state.role == ClusterRole::None && !(is_cleanup_due && state.term > 0) {
             return Ok(());
@@ -87,7 +93,8 @@ impl Worker for SiteWorker {
 }
 
 impl SiteWorker {
-    /// One node's failure is not the site's problem while another node does the work.
+    /// Stores the round's problem for `adminctl site status`; an empty one clears it. A failure is
+    /// not stored while another node runs this worker successfully, because it is only this node's.
     async fn store_problem(&self, term: u64, problem: &str) -> Result<(), StoreError> {
         if !problem.is_empty() && self.site.services.workers.works_elsewhere(SITE_WORKER).await {
             return Ok(());
@@ -97,10 +104,11 @@ impl SiteWorker {
 
     async fn work(&mut self, before: &SiteState) -> Result<(), StoreError> {
         let site = &*self.site.clone();
-        // The point accounts only for the resyncs that had started before it was taken.
+        // Read this before the recovery point, which accounts only for resyncs that started
+        // earlier.
         let resynced = losses::current(site, before).await?.resynced;
-        // The recovery point is read first, because it is valid only once the settings of that time
-        // have been sent too.
+        // Read the recovery point before sending the settings, because it is valid only once the
+        // settings of its time have arrived too.
         let point = match before.role.sends() && !before.needs_resync {
             true => {
                 let id = before.destination_id();
@@ -119,8 +127,10 @@ impl SiteWorker {
         let peer = self.connect(&state).await?;
         let mut other = peer.hello(site).await?;
         if matches!(point, Ok(Some(_))) {
-            // The first reply had a position that covers the point, and this request moves the
-            // standby past it. So every copy of the standby that lacks an object is recognized.
+            // The first reply had a position at which the standby held all objects up to the
+            // recovery point. This second exchange moves the standby past that position. If the
+            // standby is restored to a state that lacks one of those objects, its position then
+            // reveals the loss.
             other = peer.hello(site).await?;
         }
         if site.state().recent().await?.revision != state.revision {
@@ -143,7 +153,8 @@ impl SiteWorker {
         Ok(())
     }
 
-    /// Fails with the operator's next step.
+    /// Returns an error that tells the operator of a demoted site what to do next. If the other
+    /// site is the standby, it does so only while this site has a loss.
     async fn explain_demotion(&mut self, state: &Arc<SiteState>) -> Result<(), StoreError> {
         let site = &*self.site.clone();
         let fix = match self.connect(state).await?.hello(site).await {
@@ -169,7 +180,11 @@ impl SiteWorker {
         Ok(self.peer.insert(Arc::new(peer)).clone())
     }
 
-    /// Sends users and settings, and then `point`, the recovery point of the objects.
+    /// Does the primary's part of a round. Sends users and settings, and then `point`, the recovery
+    /// point of the objects. Afterwards it starts a resync if one is needed, and advances a switch.
+    ///
+    /// `resynced` is the position of the standby's last loss whose resync started before `point`
+    /// was read. If the standby has a later loss, no recovery point is sent.
     async fn send(
         &mut self,
         peer: &SitePeer,
@@ -181,7 +196,8 @@ impl SiteWorker {
         let history = losses::current(site, state).await?;
         losses::check_primary(history.loss.as_ref())?;
         let Ok(point) = point else {
-            // The stored point is still true, and a failing primary is when it is needed.
+            // Keep the stored recovery point. It is still true, and operators need it most when the
+            // primary is failing.
             return sending::send_all(site, peer).await.and(point.map(drop));
         };
         let lost_at = history.peer.loss.as_ref().map_or(0, |loss| loss.position);
@@ -190,7 +206,8 @@ impl SiteWorker {
             state.role == ClusterRole::Draining && self.is_drained(state, point).await?;
         sending::send_all(site, peer).await?;
         let request = LinkRequest::Standby(StandbyRequest::RecoveryPoint(point));
-        // With the newest positions, a standby that was restored meanwhile notices it first.
+        // The request carries the newest positions, so a standby that was restored during this
+        // round notices its loss before it stores the recovery point.
         let report = SiteReport { resynced, ..history.report(site.bucket_destinations()) };
         let reply = Box::pin(peer.exchange(site, request, Some(report))).await?;
         if lost_at > 0 {
@@ -199,7 +216,9 @@ impl SiteWorker {
         }
         site.progress.update(state.term, &|it| it.recovery_point_micros = point).await?;
         if state.needs_resync || lost_at > history.resynced {
-            // Only a standby's loss brings deleted versions back (INV-REPAIR-2).
+            // A restore can bring deleted versions back at the standby, so the repair after its
+            // loss removes extra versions. It must not if the primary has lost data with its
+            // drives, because they may then be the last copies (INV-REPAIR-2).
             let removes = lost_at > history.resynced && site.drive_losses() == 0;
             let unmatched = if removes { Unmatched::Remove } else { Unmatched::Report };
             site.verifier.repair(&state.destination_id(), false, unmatched).await?;
@@ -228,13 +247,14 @@ impl SiteWorker {
         let LocalSite { store, engine, clock, .. } = &*self.site;
         let feed = &engine.feed;
         if self.quiet_since.is_some_and(|since| since <= clock.wall_micros()) {
-            // The count includes the records of nodes whose clocks are ahead.
+            // The recovery point is not enough, because a node whose clock is ahead dates its
+            // records after `quiet_since`. The backlog counts those too.
             let backlog = feed.changes().backlog(&state.destination_id()).await?;
             return Ok(backlog.changes == 0 && point >= self.quiet_since);
         }
         let mut ids = BTreeSet::new();
         for name in buckets::list(&self.site).await?.into_keys() {
-            // This completes a change of the role that not all drives know of.
+            // Reading the settings completes a change of the role that some drives have missed.
             store.settings(&name).await?;
             ids.insert(store.bucket(&name).await?.id);
         }
@@ -252,7 +272,7 @@ pub(super) fn expect_standby(other: ClusterRole) -> Result<(), StoreError> {
     Err(refused(format!("the other site is {}; {fix}", other.description())))
 }
 
-/// Takes the next role, unless the role has changed since `from`.
+/// Enters `role` and `term`, unless the state's revision has changed since `from`.
 pub(super) async fn advance(
     site: &LocalSite,
     from: &SiteState,
@@ -268,7 +288,8 @@ pub(super) async fn advance(
     site.state().change(&enter).await.map(drop)
 }
 
-/// Makes the destinations and the buckets follow the role, and returns the state that they follow.
+/// Updates the buckets and the site's destination to match the role, and returns the state that was
+/// applied.
 pub(super) async fn apply_role(site: &LocalSite) -> Result<Arc<SiteState>, StoreError> {
     let state = Box::pin(buckets::assign_roles(site)).await?;
     if state.role.sends() {
