@@ -50,7 +50,7 @@ pub(crate) mod upload;
 use std::{
     collections::HashMap,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
@@ -135,6 +135,9 @@ pub(crate) struct VolumeSet {
     files: VolumeFiles,
     /// Held while a volume is created, and while holes are punched or filled.
     resizing: Mutex<()>,
+    /// The failure of the device that ended all growth. Other uploads may run before the drive is
+    /// fenced, and must not repeat a failed sync (INV-DRIVE-FENCE).
+    growth_failure: OnceLock<DiskError>,
     /// See [`VolumeLimits::allows_holes`].
     allows_holes: AtomicBool,
     /// The file system cannot punch holes.
@@ -172,6 +175,7 @@ impl VolumeSet {
             inner: Mutex::new(Inner { maps, highest, ..Inner::default() }),
             files,
             resizing: Mutex::new(()),
+            growth_failure: OnceLock::new(),
             allows_holes: AtomicBool::new(false),
             lacks_holes: AtomicBool::new(false),
             reserve: AtomicU64::new(sizes.reserve),
@@ -327,6 +331,7 @@ impl VolumeSet {
     ///
     /// # Errors
     /// [`DiskErrorKind::Full`] if it would need the reserve, or another kind if the device fails.
+    /// The caller must then fence the drive.
     pub fn grow(&self) -> Result<(), DiskError> {
         self.grow_within(self.reserve.load(Ordering::Relaxed), u64::MAX)
     }
@@ -368,7 +373,14 @@ impl VolumeSet {
             drop(self.resizing.lock());
             return Ok(());
         };
-        add()
+        if let Some(failure) = self.growth_failure.get() {
+            return Err(failure.clone());
+        }
+        add().inspect_err(|error| {
+            if error.kind == DiskErrorKind::Failed {
+                self.growth_failure.get_or_init(|| error.clone());
+            }
+        })
     }
 
     /// Whether there is a free run that is long enough for every upload.

@@ -357,7 +357,8 @@ impl VolumeUpload {
             };
             grown.map_err(|error| {
                 self.shared.volumes.refused(&error);
-                self.shared.report(&error, false)
+                // As in the background, any failure of the device fences (INV-DRIVE-FENCE).
+                self.shared.report(&error, error.kind != DiskErrorKind::Full)
             })?;
         };
         self.header.ordinal = self.extents.len() as u32;

@@ -2,6 +2,7 @@
 
 mod descriptors;
 mod erase;
+mod fencing;
 mod footprints;
 mod free_space;
 mod handle;
