@@ -1,15 +1,18 @@
 //! Drives the components in `maintenance`. It collects their jobs for the I/O threads, delivers the
 //! outcomes, and runs the steps that may have to wait for a lookup.
 
+use std::sync::Arc;
+
 use crate::{
     log::record::Record,
     lsm::layers::BaseError,
     maintenance::{
-        defragmentation,
+        defragmentation::{self, DefragmentationNext},
         job::Job,
         level_mark, log_compaction, log_segments, lsm,
         scrub::{self, ScrubNext, owners::OwningRegister},
-        space, verification,
+        space,
+        verification::{self, LostShard},
     },
     state::{decision::Rejection, rot_met},
 };
@@ -141,17 +144,12 @@ impl Drive {
             ComponentOutcome::Lsm(outcome) => self.parts.lsm.done(core, outcome),
             ComponentOutcome::Defragmentation(step) => {
                 if let Some(next) = self.parts.defragmentation.done(core, step) {
-                    self.work(move |parts| {
-                        let Parts { core, defragmentation, verification, scrub, .. } = parts;
-                        let outcome = defragmentation.go_on(core, verification, &next);
-                        defragmentation.unowned.drain(..).for_each(|lost| scrub.owners.want(lost));
-                        outcome
-                    });
+                    self.defragment(next);
                 }
             }
             ComponentOutcome::Verification(verified) => {
                 if let Some(lost) = self.parts.verification.done(core, verified) {
-                    self.work(move |parts| parts.verification.record_loss(&mut parts.core, &lost));
+                    self.record_loss(lost);
                 }
             }
             ComponentOutcome::Scrub(step) => self.parts.scrub.done(core, step),
@@ -160,9 +158,37 @@ impl Drive {
     }
 
     /// Runs a component's step. If it needs data that is not in memory, it is parked and run again
-    /// after the lookup.
+    /// after the lookup. A step that may be abandoned there must leave nothing behind that its
+    /// component waits for. Any other step needs a cleanup, and calls `Parked::work` itself.
     fn work(&mut self, work: impl FnMut(&mut Parts) -> Result<(), Rejection> + Send + 'static) {
-        self.parked.work(&mut self.parts, work);
+        self.parked.work(&mut self.parts, work, |_, _| ());
+    }
+
+    /// Does the work that a job of the defragmentation has left.
+    fn defragment(&mut self, next: DefragmentationNext) {
+        let next = Arc::new(next);
+        let abandoned = next.clone();
+        let work = move |parts: &mut Parts| {
+            let Parts { core, defragmentation, verification, scrub, .. } = parts;
+            let outcome = defragmentation.go_on(core, verification, &next);
+            defragmentation.unowned.drain(..).for_each(|lost| scrub.owners.want(lost));
+            outcome
+        };
+        self.parked.work(&mut self.parts, work, move |parts, _| {
+            if let Some(corrupt) = abandoned.abandon(&parts.core) {
+                parts.scrub.owners.want(corrupt);
+            }
+        });
+    }
+
+    /// Logs that a shard is corrupt. If that is abandoned, the shard is checked again later.
+    fn record_loss(&mut self, lost: LostShard) {
+        let operation = lost.operation;
+        let work = move |parts: &mut Parts| parts.verification.record_loss(&mut parts.core, &lost);
+        self.parked.work(&mut self.parts, work, move |parts, stop| {
+            parts.verification.fail_loss(&parts.core, operation, stop);
+            parts.scrub.owners.want(operation);
+        });
     }
 
     /// Writes log records for the corrupt ranges that were found since the last call.
@@ -229,9 +255,11 @@ impl Drive {
             let Some(((register, operation), look)) = scrub.owners.next_named(verification) else {
                 continue;
             };
-            self.work(move |parts| {
+            let work = move |parts: &mut Parts| {
                 parts.verification.accuse(&mut parts.core, &register, operation, &look)
-            });
+            };
+            let retry = move |parts: &mut Parts, _| parts.scrub.owners.want(operation);
+            self.parked.work(&mut self.parts, work, retry);
         }
     }
 

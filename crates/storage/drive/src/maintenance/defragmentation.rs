@@ -377,6 +377,21 @@ pub(crate) enum DefragmentationNext {
     Condemn { shard: Shard, _token: TurnToken },
 }
 
+impl DefragmentationNext {
+    /// Cleans up after this work was abandoned. A shard that was not moved is found again, because
+    /// the search has not passed it. Returns a corrupt shard that is still to be reported.
+    pub(crate) fn abandon(&self, core: &Core) -> Option<OperationId> {
+        match self {
+            Self::Copy { .. } => None,
+            Self::Name { handle, .. } => {
+                core.uploads.discard(*handle);
+                None
+            }
+            Self::Condemn { shard, .. } => Some(shard.operation),
+        }
+    }
+}
+
 /// An extent's header, and the block that it is stored in.
 #[derive(Clone)]
 pub(crate) struct Owner {

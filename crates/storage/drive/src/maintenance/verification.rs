@@ -77,7 +77,7 @@ pub(crate) struct ShardVerdict {
 /// A shard that was found corrupt, and the location at which it was read.
 pub(crate) struct LostShard {
     register: Bytes,
-    operation: OperationId,
+    pub operation: OperationId,
     place: Place,
 }
 
@@ -277,18 +277,27 @@ impl Verification {
         let (register, place) = (register.clone(), place.clone());
         let forgotten = core.forget_open(&register, *operation);
         let record = Record::Lost { register, operation: *operation, place };
-        let mut basis = BasisBatch::default();
-        let verdict = match forgotten.and_then(|()| core.record(&record, true)) {
-            Err(stop @ (Rejection::Waits(_) | Rejection::NoRoom)) => return Err(stop),
-            Err(Rejection::Failed(class, message)) => Err((class, message)),
-            Err(Rejection::Refused(_)) => Ok(DriveReply::Done),
+        match forgotten.and_then(|()| core.record(&record, true)) {
+            Err(stop) if stop.is_for_now() => return Err(stop),
+            Err(stop) => self.fail_loss(core, *operation, stop),
             Ok(appended) => {
+                let mut basis = BasisBatch::default();
                 basis.add(appended.batch);
-                Ok(DriveReply::Accepted(ShardStatus::Missing))
+                let verdict = Ok(DriveReply::Accepted(ShardStatus::Missing));
+                self.conclude(core, *operation, basis, &verdict);
             }
-        };
-        self.conclude(core, *operation, basis, &verdict);
+        }
         Ok(())
+    }
+
+    /// Ends the check of a corrupt shard whose loss could not be logged, so that its requests get
+    /// their replies (INV-ACTOR-3) and the shard can be reported again.
+    pub(crate) fn fail_loss(&mut self, core: &Core, operation: OperationId, stop: Rejection) {
+        let verdict = match stop {
+            Rejection::Failed(class, message) => Err((class, message)),
+            _ => Ok(DriveReply::Done),
+        };
+        self.conclude(core, operation, BasisBatch::default(), &verdict);
     }
 
     /// Removes the suspect, and sends `verdict` to all requests that wait for it.

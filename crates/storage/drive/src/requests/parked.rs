@@ -12,6 +12,9 @@
 //!
 //! A request fails with `Overloaded` if the drive's limit on parked requests or their bytes is
 //! reached, or after [`ROUNDS_MAX`] rounds. It fails with `TimedOut` at its deadline.
+//!
+//! Background work is *abandoned* after as many rounds, or if its lookup fails or is refused. It is
+//! not called again then, and its [`Cleanup`] runs instead.
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -47,6 +50,9 @@ pub type ShardDone = Box<dyn FnOnce(Result<ShardReader, DriveError>) + Send>;
 /// Background work on `D` that needs lookups. If it has to wait, it is called again later.
 pub(crate) type Work<D> = Box<dyn FnMut(&mut D) -> Result<(), Rejection> + Send>;
 
+/// Releases what abandoned background work has left in `D`. It gets the cause.
+pub(crate) type Cleanup<D> = Box<dyn FnOnce(&mut D, Rejection) + Send>;
+
 /// The state that decides the tasks.
 pub(crate) trait Decider {
     /// The drive's core.
@@ -67,7 +73,7 @@ pub(crate) trait Decider {
 pub(crate) enum Task<D> {
     Request(Box<DriveRequest>, Completion),
     Shard(Box<ShardRead>, ShardDone),
-    Work(Work<D>),
+    Work(Work<D>, Cleanup<D>),
 }
 
 /// A task, and the data that has been loaded for it.
@@ -126,7 +132,7 @@ impl LoadJob {
     }
 }
 
-impl<D> Task<D> {
+impl<D: Decider> Task<D> {
     /// The size of the inline shard that the task keeps in memory.
     fn bytes(&self) -> usize {
         let source = match self {
@@ -147,17 +153,21 @@ impl<D> Task<D> {
     }
 
     /// Reports that the task was not carried out, to its caller or, for background work, to the
-    /// log.
-    fn fail(self, core: &Core, stop: Rejection) {
+    /// log and to its [`Cleanup`].
+    fn fail(self, decider: &mut D, stop: Rejection) {
+        let core = decider.core();
         match self {
             Self::Request(_, done) => core.answer(BasisBatch::default(), Err(stop), done),
             Self::Shard(_, done) => done(core.named(Err(stop))),
-            Self::Work(_) => tracing::warn!(drive = %core.id(), "background work was abandoned"),
+            Self::Work(_, cleanup) => {
+                tracing::warn!(drive = %core.id(), "background work was abandoned");
+                cleanup(decider, stop);
+            }
         }
     }
 
-    fn give_up(self, core: &Core, class: ErrorClass, message: &str) {
-        self.fail(core, Rejection::Failed(class, message.to_owned()));
+    fn give_up(self, decider: &mut D, class: ErrorClass, message: &str) {
+        self.fail(decider, Rejection::Failed(class, message.to_owned()));
     }
 }
 
@@ -178,9 +188,9 @@ impl<D: Decider> ParkedTask<D> {
                 let (done, stop) = decider.shard(&read, done)?;
                 (Task::Shard(read, done), stop)
             }
-            Task::Work(mut work) => {
+            Task::Work(mut work, cleanup) => {
                 let stop = work(decider).err().filter(Rejection::is_for_now)?;
-                (Task::Work(work), stop)
+                (Task::Work(work, cleanup), stop)
             }
         };
         Some((Self { task, deadline, prefetched, rounds }, stop))
@@ -252,13 +262,15 @@ impl<D: Decider> Parked<D> {
         self.attempt(decider, None, waiting);
     }
 
-    /// Like [`Self::begin`], for background work, which has no deadline.
+    /// Like [`Self::begin`], for background work, which has no deadline. `cleanup` runs if the work
+    /// is abandoned.
     pub fn work(
         &mut self,
         decider: &mut D,
         work: impl FnMut(&mut D) -> Result<(), Rejection> + Send + 'static,
+        cleanup: impl FnOnce(&mut D, Rejection) + Send + 'static,
     ) {
-        self.begin(decider, Task::Work(Box::new(work)), u64::MAX);
+        self.begin(decider, Task::Work(Box::new(work), Box::new(cleanup)), u64::MAX);
     }
 
     /// Decides a task, and parks it if it has to wait. `number` is set if it was parked before.
@@ -290,7 +302,7 @@ impl<D: Decider> Parked<D> {
         waiting.rounds += 1;
         if waiting.rounds > ROUNDS_MAX {
             let message = "the drive's state changed too often";
-            waiting.task.give_up(decider.core(), ErrorClass::Overloaded, message);
+            waiting.task.give_up(decider, ErrorClass::Overloaded, message);
             return true;
         }
         let number = match number {
@@ -334,8 +346,8 @@ impl<D: Decider> Parked<D> {
         let is_full = self.waiting.len() >= core.options.waiting_max
             || self.bytes + bytes > core.options.pending_bytes_max;
         // Background work is exempt, because each component limits its own.
-        if is_full && !matches!(waiting.task, Task::Work(_)) {
-            waiting.task.give_up(core, ErrorClass::Overloaded, "the device's I/O queue is full");
+        if is_full && !matches!(waiting.task, Task::Work(..)) {
+            waiting.task.give_up(decider, ErrorClass::Overloaded, "the device's I/O queue is full");
             return None;
         }
         let number = self.next;
@@ -359,7 +371,7 @@ impl<D: Decider> Parked<D> {
                     decider.core().table.layers.meet(met.clone());
                 }
                 self.forget(number, &waiting);
-                waiting.task.fail(decider.core(), Rejection::from(error));
+                waiting.task.fail(decider, Rejection::from(error));
                 self.next_in_line(decider);
             }
         }
@@ -388,7 +400,7 @@ impl<D: Decider> Parked<D> {
         let (line, bytes) = (waiting.task.line(), waiting.task.bytes());
         if waiting.deadline < decider.core().micros() {
             self.forget(number, &waiting);
-            waiting.task.give_up(decider.core(), ErrorClass::TimedOut, LATE);
+            waiting.task.give_up(decider, ErrorClass::TimedOut, LATE);
         } else if self.attempt(decider, Some(number), waiting) {
             self.leave(number, bytes, line);
         }
@@ -433,7 +445,7 @@ impl<D: Decider> Parked<D> {
     fn end(&mut self, decider: &mut D, number: u64, class: ErrorClass, message: &str) {
         let Some(waiting) = self.waiting.remove(&number) else { return };
         self.forget(number, &waiting);
-        waiting.task.give_up(decider.core(), class, message);
+        waiting.task.give_up(decider, class, message);
         self.next_in_line(decider);
     }
 

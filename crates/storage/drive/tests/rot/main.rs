@@ -1,6 +1,7 @@
 //! Rot on a drive: found out when a reader complains, recorded, survived, healed. The drive takes
 //! nobody's word for it, and what is left of a rotten shard stays until another copy is there.
 
+mod abandoned;
 mod counting;
 mod fill;
 mod index;

@@ -1,0 +1,128 @@
+//! Background work that is abandoned because its lookup fails.
+
+use holdfast_drive::drive::JobOutcome;
+use holdfast_drive_api::scrub::ScrubPhase;
+use holdfast_types::ScrubOrder;
+
+use super::*;
+
+impl Rig {
+    /// Runs the jobs of one tick. The outcome of the job `held` is returned instead of delivered.
+    fn tick_holding(&mut self, held: &str) -> Option<JobOutcome> {
+        let mut kept = None;
+        for job in self.drive.tick() {
+            if job.name == held {
+                kept = Some(job.run());
+            } else {
+                self.drive.job_done(job.run());
+            }
+        }
+        kept
+    }
+
+    /// Delivers an outcome whose next step has to wait for a lookup, and lets that lookup fail.
+    fn fail_lookup_after(&mut self, outcome: JobOutcome) {
+        // A tick makes the drive forget its earlier lookups.
+        self.tick_holding("");
+        self.sim.set_cold(true);
+        self.drive.job_done(outcome);
+        self.sim.set_cold(false);
+        self.fail_lookups();
+    }
+
+    fn fail_lookups(&mut self) {
+        let loads = self.drive.take_load_jobs();
+        assert!(!loads.is_empty(), "the step waits for a lookup");
+        for load in loads {
+            self.sim.refuse_reads(true);
+            let failed = load.run();
+            self.sim.refuse_reads(false);
+            self.drive.on_loaded(failed);
+        }
+        assert_eq!(self.drive.waiting(), 0);
+    }
+}
+
+/// A drive without a block cache, and an object in its runs whose shard is corrupt.
+fn with_corrupt_shard() -> (Rig, Object) {
+    let mut rig = Rig::with(DriveOptions { run_cache_bytes: 0, ..options() });
+    let object = object(1, 9_000);
+    rig.put(&object);
+    rig.checkpoint_twice();
+    assert!(rig.rot(&object, 100));
+    (rig, object)
+}
+
+/// The story: the lookup for recording a corrupt shard failed, and the shard stayed a suspect until
+/// the drive was reopened. No Verify of it got a reply (INV-ACTOR-3), and it was never healed.
+#[test]
+fn a_loss_that_could_not_be_recorded_is_recorded_later() {
+    let (mut rig, object) = with_corrupt_shard();
+    let verify = Verify {
+        scope: scope(),
+        key: object.key.clone(),
+        version: VersionId::NULL,
+        operation: object.entry.operation,
+        shard: SHARD,
+    };
+    let (sender, replies) = std::sync::mpsc::channel();
+    rig.drive.handle(DriveRequest::Verify(verify), Box::new(move |r| drop(sender.send(r))));
+    while rig.load() {}
+    let verdict = rig.tick_holding("verify shard").expect("the shard is checked");
+    rig.fail_lookup_after(verdict);
+    assert!(replies.try_recv().expect("the request has a reply").is_err());
+    run_jobs(&mut rig.drive);
+    assert_eq!(rig.repairs().len(), 1);
+    assert_eq!(rig.verify(&object), Ok(DriveReply::Accepted(ShardStatus::Missing)));
+}
+
+/// The story: the scrub found a corrupt shard, the lookup of its register failed, and the shard was
+/// forgotten until the next pass.
+#[test]
+fn a_corrupt_shard_that_the_scrub_found_is_recorded_despite_a_failed_lookup() {
+    let (mut rig, _) = with_corrupt_shard();
+    rig.only(DriveRequest::Scrub(ScrubOrder::Start)).unwrap().unwrap();
+    let owners = (0..100).find_map(|_| {
+        rig.clock.advance_micros(200_000);
+        while rig.load() {}
+        rig.tick_holding("find the owners of corrupt shards")
+    });
+    rig.drive.job_done(owners.expect("the scrub finds the shard"));
+    rig.sim.set_cold(true);
+    rig.tick_holding("");
+    rig.sim.set_cold(false);
+    rig.fail_lookups();
+    (0..100).for_each(|_| rig.pass_a_tick());
+    assert_eq!(rig.drive.scrub_status().phase, ScrubPhase::Idle);
+    assert_eq!(rig.repairs().len(), 1);
+}
+
+/// The story: the lookup for logging a shard's move failed, and the copy kept its blocks for as
+/// long as an unclaimed upload does, while the shard was copied again.
+#[test]
+fn a_copy_whose_move_could_not_be_logged_is_freed() {
+    let volumes = VolumeSizes { first: 1 << 20, max: 1 << 20, reserve: 0 };
+    let moving = DriveOptions { run_cache_bytes: 0, volumes, ..options() };
+    let mut rig = Rig::with(DriveOptions { move_bytes_per_second: 0, ..moving.clone() });
+    let objects: Vec<Object> = (1..=60).map(|n| object(n, 180_000)).collect();
+    objects.iter().for_each(|object| rig.put(object));
+    for (n, object) in (1000..).zip(&objects).step_by(2) {
+        rig.put(&places::tombstone(object, n));
+    }
+    rig.checkpoint_twice();
+    rig.options = moving;
+    rig.reopen();
+    let copied = (0..20).find_map(|_| {
+        rig.clock.advance_micros(1_100_000);
+        while rig.load() {}
+        rig.tick_holding("move shard")
+    });
+    rig.fail_lookup_after(copied.expect("a shard is copied"));
+    rig.drive.audit_blocks().unwrap();
+    for _ in 0..20 {
+        rig.clock.advance_micros(1_100_000);
+        run_jobs(&mut rig.drive);
+    }
+    assert!(rig.drive.given_back().volumes > 0, "the volume is emptied all the same");
+    assert!(objects.iter().skip(1).step_by(2).all(|object| rig.whole(object)));
+}
