@@ -14,8 +14,8 @@
 //!
 //! The recount must be separate, because healing depends on it, whereas the other two must wait for
 //! healing. They start only when no entry lacks a shard whose location was lost (`unlocated`), and
-//! the census also waits until all registers are refilled. The tally must see each location after
-//! the census has corrected it, but nothing else requires these two to be separate walks.
+//! all registers are refilled. The tally must see each location after the census has corrected it,
+//! but nothing else requires these two to be separate walks.
 //!
 //! Once a manifest has the tally's result, `lsm::retirement` removes the ranges from the drive's
 //! list. No walk stores its position. After a restart, an unfinished walk starts again, and a
@@ -170,17 +170,19 @@ impl Recount {
             ShardNeed::Needed => return Ok(None),
             ShardNeed::Unneeded => {}
         }
+        // Both walks need all registers. Until those are refilled, the extra references keep the
+        // shards of the ones that may still return, and a tally would miss the hidden ones.
+        let mut ranges = core.table.layers.rot().all().iter();
+        if ranges.any(|range| range.is_of_registers() && range.is_unfilled()) {
+            return Ok(None);
+        }
         // Void registers, replay over corrupt blocks and unlocated shards leave extra references.
         let needs_census = core.table.layers.rot().of_data().any(|range| !range.is_unfilled());
         if needs_census && !core.table.is_named_right {
-            // Until all registers are refilled, the extra references keep the shards of those that
-            // may still return.
-            let rot = core.table.layers.rot().all().iter();
-            let is_whole = !rot.clone().any(|range| range.is_of_registers() && range.is_unfilled());
-            core.table.census = is_whole.then(|| CensusWalk::new(core.table.facts.shards));
-            return Ok(is_whole.then_some(0));
+            core.table.census = Some(CensusWalk::new(core.table.facts.shards));
+        } else {
+            core.table.usage.tally = Some(TallyWalk::default());
         }
-        core.table.usage.tally = Some(TallyWalk::default());
         Ok(Some(0))
     }
 

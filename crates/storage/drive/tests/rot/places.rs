@@ -13,7 +13,7 @@ use holdfast_drive::{
     index::{MemoryMedium, keeper::IndexBackend},
     value::{PLACE_SPACE, PlaceRecord, REPAIR_SPACE},
 };
-use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingKind};
+use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingKind, RotRange};
 use holdfast_register::{Held, HolderMask, KeyExtent, ShardStatus};
 use holdfast_types::{Entry, EntryKind, Geometry, OperationId, codec::Reader};
 
@@ -324,6 +324,34 @@ fn a_range_of_pending_items_is_known_again() {
         rig.drive.audit().unwrap();
         rig.reopen();
     }
+}
+
+/// The story: a tally followed the recount of pending items although a range of registers was
+/// hidden. It left those registers out of the counters, which could then fall below zero.
+/// Method: one block of each kind is corrupt, and the registers are refilled later.
+#[test]
+fn the_tally_waits_until_all_registers_are_refilled() {
+    let mut rig = Rig::with(patient());
+    super::EPOCH.set(0);
+    (1..=MANY).for_each(|n| rig.put(&tombstone(&object(n, 0), n)));
+    rig.checkpoint_twice();
+    let registers = rig.drive.facts().registers;
+    rot_block(&rig.sim, REPAIR_SPACE..=REPAIR_SPACE + 2, 2);
+    rot_block(&rig.sim, 1..=5, 2);
+    rig.reopen();
+    let list =
+        ListPending { kind: PendingKind::Tombstones, age_micros: 0, after: None, limit: 1 << 20 };
+    rig.only(DriveRequest::ListPending(list));
+    let hidden = (1..=MANY).filter(|n| rig.held(&object(*n, 0)).is_none()).count();
+    assert!(hidden > 0 && !rig.all_pending(PendingKind::Tombstones).is_empty());
+    assert_eq!(rig.drive.facts().registers, registers);
+    assert_eq!(rig.fill(1), Ok(DriveReply::Done));
+    let mut opened = rig.ranges();
+    opened.retain(RotRange::is_unfilled);
+    assert_eq!(rig.filled(1, opened), Ok(DriveReply::Done));
+    rig.put(&object(500_000, 100));
+    assert_eq!(rig.ranges(), []);
+    rig.drive.audit().unwrap();
 }
 
 /// Goal: after a range of registers is filled, what nobody names any more goes, parts of objects among them, and

@@ -181,8 +181,10 @@ impl Table {
         self.bucket_usage.change(&self.layers, register, (&known.state, &record.state));
         self.footprints.change(register, &known.state, &record.state);
         let is_held = !record.notes.is_empty();
-        self.facts.registers += u64::from(is_held);
-        self.facts.registers -= u64::from(was_held);
+        // This count and that of repairs saturate, because a tally by an earlier release may have
+        // missed hidden registers. The next tally corrects both.
+        let registers = self.facts.registers + u64::from(is_held);
+        self.facts.registers = registers.saturating_sub(u64::from(was_held));
         if let Some(tally) = &mut self.usage.tally {
             tally.register(register, was_held, is_held);
         }
@@ -241,7 +243,8 @@ impl Table {
             return;
         }
         if let Some(key) = before.map(|prefix| prefix.key(register)) {
-            self.facts.repairs -= u64::from(key[0] == REPAIR_SPACE);
+            let is_repair = key[0] == REPAIR_SPACE;
+            self.facts.repairs = self.facts.repairs.saturating_sub(u64::from(is_repair));
             self.count_pending(&key, false);
             self.layers.put(key.into(), None, 0, false);
         }

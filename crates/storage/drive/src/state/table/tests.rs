@@ -108,3 +108,26 @@ fn a_delete_looks_up_each_key_once() {
     // The key's registers, and the place of the shard that goes; a tombstone has none.
     assert_eq!(base.asked.load(Ordering::Relaxed), 2);
 }
+
+/// Goal: the counters do not underflow after a tally that missed hidden registers, which the log of
+/// an earlier release may contain. Method: a register with a repair record is erased after one.
+#[test]
+fn counters_that_a_tally_left_too_low_stop_at_zero() {
+    let asked = AtomicUsize::new(0);
+    let empty = Counting { register: Default::default(), place: Default::default(), asked };
+    let mut table = Table::new(Arc::new(empty));
+    let register = Bytes::from(key("k").encode_register(VersionId::NULL));
+    let entry = entry(1, Geometry::EMPTY);
+    let held =
+        Held { entry, shard: ShardStatus::NoData, settled: true, holders: HolderMask::full(1) };
+    let note = Note { shard: ShardIndex(0), set_size: 2, at: 1 };
+    let accept = Record::Accept { register: register.clone(), held, note, shard: NewShard::None };
+    let mut apply = |record: Record| {
+        table.ready_for(&record).unwrap();
+        table.apply(1, &record, &Place::None).unwrap();
+        (table.facts.registers, table.facts.repairs)
+    };
+    assert_eq!(apply(accept), (1, 1));
+    assert_eq!(apply(Record::Tally(Default::default())), (0, 0));
+    assert_eq!(apply(Record::Erase { register }), (0, 0));
+}
