@@ -370,7 +370,8 @@ impl VolumeUpload {
         Ok(header)
     }
 
-    /// Step 2: appends to the last extent.
+    /// Step 2: appends to the last extent. A failure does not fence the drive, because it affects
+    /// only this upload's blocks, which no record refers to.
     fn write_run(&mut self, run: &[&[u8]]) -> Result<(), DriveError> {
         let bytes: usize = run.iter().map(|piece| piece.len()).sum();
         assert!(bytes <= self.room(), "what lies behind an extent is another's");
