@@ -14,8 +14,13 @@
 //!
 //! The recount must be separate, because healing depends on it, whereas the other two must wait for
 //! healing. They start only when no entry lacks a shard whose location was lost (`unlocated`), and
-//! all registers are refilled. The tally must see each location after the census has corrected it,
-//! but nothing else requires these two to be separate walks.
+//! all registers are refilled. The census and the tally are separate for three reasons:
+//!
+//! - The tally must count a location only after the census has corrected it. The census removes a
+//!   location without freeing its blocks or notifying a tally, which must find them unreferenced.
+//! - The census scans the registers once for each stretch of operation IDs, to limit its memory.
+//!   The tally needs one position that only moves forward. A combined walk would need both.
+//! - If only pending items were corrupt, the tally runs without a census.
 //!
 //! Once a manifest has the tally's result, `lsm::retirement` removes the ranges from the drive's
 //! list. No walk stores its position. After a restart, an unfinished walk starts again, and a

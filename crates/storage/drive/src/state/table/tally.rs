@@ -13,8 +13,9 @@
 //!
 //! Unlike the recount and the census, the tally changes no shard location, and it is the only one
 //! that frees space. It cannot be part of the recount, because it must wait until the unlocated
-//! shards are healed. It must see each location after the census has corrected it, although one
-//! walk could do both. `maintenance::recount` compares and runs all three.
+//! shards are healed and all registers are refilled. It follows the census, if one is needed, so
+//! that it counts no location that the census removes. `maintenance::recount` runs all three walks,
+//! and explains why they are separate.
 
 use std::collections::BTreeMap;
 
