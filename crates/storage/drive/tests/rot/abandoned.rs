@@ -71,7 +71,8 @@ fn a_loss_that_could_not_be_recorded_is_recorded_later() {
     let verdict = rig.tick_holding("verify shard").expect("the shard is checked");
     rig.fail_lookup_after(verdict);
     assert!(replies.try_recv().expect("the request has a reply").is_err());
-    run_jobs(&mut rig.drive);
+    // Finding the register, queuing the shard and checking it take one tick each.
+    (0..3).for_each(|_| rig.pass_a_tick());
     assert_eq!(rig.repairs().len(), 1);
     assert_eq!(rig.verify(&object), Ok(DriveReply::Accepted(ShardStatus::Missing)));
 }
