@@ -89,13 +89,18 @@ fn open(path: &Path) -> io::Result<File> {
     let options = OpenOptions::new().append(true).create(true).mode(PRIVATE).clone();
     // A pipe or terminal cannot always be read.
     let readable = options.clone().read(true).open(path);
-    let mut file = readable.or_else(|_| options.open(path))?;
+    end_last_line(readable.or_else(|_| options.open(path))?)
+}
+
+/// Leaves a file as it is if the node may append to it, but not read it.
+fn end_last_line(mut file: File) -> io::Result<File> {
     let facts = file.metadata()?;
     let mut last = [b'\n'];
-    if facts.is_file() && facts.len() > 0 {
-        file.read_exact_at(&mut last, facts.len() - 1)?;
-    }
-    if last != [b'\n'] {
+    if facts.is_file()
+        && facts.len() > 0
+        && file.read_exact_at(&mut last, facts.len() - 1).is_ok()
+        && last != [b'\n']
+    {
         file.write_all(b"\n")?;
     }
     Ok(file)
@@ -145,5 +150,14 @@ mod tests {
         fs::create_dir(folder.path().join("logs")).expect("made");
         assert!(log.deliver(&["1".into()]).await.is_ok());
         assert_eq!(fs::read_to_string(&path).expect("it is there"), "1\n");
+    }
+
+    #[test]
+    fn a_file_that_cannot_be_read_is_still_appended_to() {
+        let earlier = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&earlier, "one\n").unwrap();
+        let write_only = OpenOptions::new().append(true).open(&earlier).unwrap();
+        end_last_line(write_only).unwrap().write_all(b"two\n").unwrap();
+        assert_eq!(fs::read_to_string(&earlier).unwrap(), "one\ntwo\n");
     }
 }
