@@ -3,9 +3,9 @@
 //! also redacts the caller's secret key.
 
 use std::{
-    fs::OpenOptions,
+    fs::{OpenOptions, Permissions},
     io::{self, Write as _},
-    os::unix::fs::OpenOptionsExt as _,
+    os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -214,8 +214,8 @@ fn pretty(text: &[u8]) -> String {
     }
 }
 
-/// Writes the archive, with all files in one top-level directory, and returns its size in bytes. A
-/// new archive file is readable only by its owner.
+/// Writes the archive, with all files in one top-level directory, and returns its size in bytes. The
+/// archive file is readable only by its owner.
 fn write(
     path: &Path,
     folder: &str,
@@ -223,6 +223,10 @@ fn write(
     now: OffsetDateTime,
 ) -> io::Result<u64> {
     let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    // An existing file keeps its mode when it is opened.
+    if file.metadata()?.is_file() {
+        file.set_permissions(Permissions::from_mode(0o600))?;
+    }
     let mut archive = tar::Builder::new(GzEncoder::new(file, Compression::default()));
     for BundleFile { name, text } in entries {
         let mut header = tar::Header::new_gnu();
@@ -247,5 +251,13 @@ mod tests {
         assert_eq!(of("http://n1:9000"), "n1_9000");
         assert_eq!(of("http://../../etc"), "_.._etc");
         assert_eq!(folder(&Value::Null), "unknown");
+    }
+
+    #[test]
+    fn a_bundle_that_replaces_a_public_file_is_private() {
+        let old = tempfile::NamedTempFile::new().unwrap();
+        old.as_file().set_permissions(Permissions::from_mode(0o644)).unwrap();
+        write(old.path(), "bundle", &[], OffsetDateTime::UNIX_EPOCH).unwrap();
+        assert_eq!(old.path().metadata().unwrap().permissions().mode() & 0o777, 0o600);
     }
 }
