@@ -24,6 +24,9 @@ pub struct MemoryLimit {
     pub of: &'static str,
 }
 
+/// cgroup v1 reports "no limit" as a number just below 2^63.
+const UNLIMITED_MIN: u64 = 1 << 62;
+
 /// The memory that the machine and the control groups allow this process.
 pub fn memory() -> MemoryLimit {
     memory_by(&|path| fs::read_to_string(path).ok())
@@ -34,7 +37,7 @@ fn memory_by(read: &dyn Fn(&str) -> Option<String>) -> MemoryLimit {
     let machine = read("/proc/meminfo").as_deref().and_then(total_of);
     let bytes = machine.unwrap_or(MEMORY_UNKNOWN);
     match limit(&read(OWN_GROUPS).unwrap_or_default(), read) {
-        Some(limit) if limit < bytes || machine.is_none() => {
+        Some(limit) if limit < machine.unwrap_or(UNLIMITED_MIN) => {
             MemoryLimit { bytes: limit, of: "container" }
         }
         _ => MemoryLimit { bytes, of: "machine" },
@@ -146,5 +149,12 @@ mod tests {
         }
         assert_eq!(found(&[]).bytes, MEMORY_UNKNOWN);
         assert_eq!(found(&[("/proc/meminfo", "MemTotal: lots")]).bytes, MEMORY_UNKNOWN);
+    }
+
+    #[test]
+    fn no_limit_is_not_taken_for_the_memory_of_an_unknown_machine() {
+        let unlimited =
+            [(OWN_GROUPS, "4:memory:/"), ("/sys/fs/cgroup/memory/memory.limit_in_bytes", NONE)];
+        assert_eq!(found(&unlimited).bytes, MEMORY_UNKNOWN);
     }
 }
