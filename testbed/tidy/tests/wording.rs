@@ -1,4 +1,4 @@
-//! Text that users read (pages, help and messages) uses the field's words. Only words that are
+//! Pages, help, messages and the product's comments use the field's words. Only words that are
 //! never the right choice are listed; good writing takes more than avoiding them.
 
 use crate::{files::files, is_test_file, product, report, sources};
@@ -17,16 +17,41 @@ const BANNED_WORDS: &[(&str, &str)] = &[
     ("whoever", "a user who, anyone who"),
 ];
 
+/// More words for comments. Text for users may need them, as in "bit rot".
+const BANNED_IN_COMMENTS: &[(&str, &str)] = &[
+    ("folder", "directory, prefix"),
+    ("folders", "directories, prefixes"),
+    ("rot", "corruption"),
+    ("whom", "the user that, the node that"),
+];
+
+/// Files of the repository's first commit, whose comments are left as they are.
+const OLDEST_FILES: &[&str] = &[
+    "admin-cli/src/lib.rs",
+    "crates/base/types/src/drive.rs",
+    "crates/base/types/src/error.rs",
+    "crates/storage/drive-api/src/node.rs",
+    "crates/storage/drive/src/lib.rs",
+    "crates/storage/engine-api/src/error.rs",
+    "crates/storage/erasure/src/lib.rs",
+    "daemon/src/lib.rs",
+    "daemon/src/main.rs",
+];
+
 /// Macros and methods whose text is for developers.
 const INTERNAL: [&str; 4] = ["assert", "expect", "panic", "unreachable"];
 
 /// The banned words of a text. Names do not count: those in backticks or braces, and those that
 /// are joined to others as in `rotten_bytes` or `mend-link`.
 fn banned_words(text: &str) -> Vec<String> {
+    listed_words(text, BANNED_WORDS)
+}
+
+fn listed_words(text: &str, list: &[(&str, &str)]) -> Vec<String> {
     let prose = text.split('`').step_by(2);
     let is_part = |character: char| character.is_alphanumeric() || "_-/{}=".contains(character);
     let words = prose.flat_map(|prose| prose.split(move |character| !is_part(character)));
-    let find = |word: &str| BANNED_WORDS.iter().find(|(bad, _)| word.eq_ignore_ascii_case(bad));
+    let find = |word: &str| list.iter().find(|(bad, _)| word.eq_ignore_ascii_case(bad));
     words.filter_map(find).map(|(word, better)| format!("{word}: write {better}")).collect()
 }
 
@@ -85,6 +110,31 @@ fn help(code: &str) -> Vec<&str> {
     let items = code.split("\n}\n").filter(is_of_clap);
     let lines = items.flat_map(|item| item.lines().skip_while(|l| !l.starts_with("#[derive(")));
     lines.filter_map(|line| line.trim().strip_prefix("///")).collect()
+}
+
+/// The banned words in the comments of Rust code.
+fn banned_words_in_comments(code: &str) -> Vec<String> {
+    let list = [BANNED_WORDS, BANNED_IN_COMMENTS].concat();
+    let comments = code.lines().filter_map(|line| line.trim_start().strip_prefix("//"));
+    comments
+        .flat_map(|comment| listed_words(comment.trim_start_matches(['/', '!']), &list))
+        .collect()
+}
+
+#[test]
+fn comments_use_the_usual_words() {
+    let mut broken = Vec::new();
+    for (name, text) in &sources() {
+        if !is_test_file(name) && !name.starts_with("testbed/") && !OLDEST_FILES.contains(&&**name)
+        {
+            broken.extend(
+                banned_words_in_comments(text).iter().map(|word| format!("{name}: {word}")),
+            );
+        }
+    }
+    report("words that the field does not use", &broken);
+    let code = "/// Whoever finds rot (INV-ROT-1) in `folder`\nlet folder = 1;\n";
+    assert_eq!(banned_words_in_comments(code).len(), 2);
 }
 
 #[test]
