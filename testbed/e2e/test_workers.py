@@ -96,7 +96,7 @@ def test_a_rebuild_a_move_and_stored_events_finish_after_the_engines_workers_hav
     with shared(2, 2, env={"RUST_BACKTRACE": "0"}) as cluster, Webhook() as hook:
         admin = operator(cluster)
         objects = fill(cluster.s3(), 20)
-        admin("pool", "add", *cluster.start_pool(1, 4), "--yes")
+        admin("pool", "add", *cluster.start_pool(2, 2), "--yes")
         admin.wait_for("active", "active")
         cluster.adminctl("events", "set", "late:webhook", f"endpoint={hook.url}")
         set_rule(cluster.s3(), "data", "late:webhook", "s3:ObjectCreated:Put")
@@ -106,7 +106,7 @@ def test_a_rebuild_a_move_and_stored_events_finish_after_the_engines_workers_hav
         for switch in switches:
             switch.touch()
         expected = OF_THE_ENGINE | {"suspension-check"}
-        until("the workers should panic", lambda: all(expected <= panicked(cluster, node) for node in (1, 2, 3)))
+        until("the workers should panic", lambda: all(expected <= panicked(cluster, node) for node in (1, 2, 3, 4)))
         hook.status = 500
         objects["late"] = b"its event is stored"
         cluster.s3().put_object(Bucket="data", Key="late", Body=objects["late"])
@@ -116,7 +116,7 @@ def test_a_rebuild_a_move_and_stored_events_finish_after_the_engines_workers_hav
         cluster.fault("wipe-drive", 2, 1)
         assert re.search(r"healer .* failing for .*injected fault", cluster.adminctl("status", "workers").stdout)
         assert "injected fault" in str(cluster.ask("heal", "status"))
-        assert admin.states() == ["active", "draining"] and not hook.messages
+        assert admin.states() == ["filling", "draining"] and not hook.messages
 
         for switch in switches:
             switch.unlink()
