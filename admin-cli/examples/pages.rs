@@ -13,18 +13,18 @@ use clap_complete::{Shell, generate_to};
 mod daemon;
 
 fn main() -> io::Result<()> {
-    let folder = std::env::args_os().nth(1).map(PathBuf::from);
-    let folder = folder.ok_or_else(|| io::Error::other("name the folder to write to"))?;
-    fs::create_dir_all(&folder)?;
+    let directory = std::env::args_os().nth(1).map(PathBuf::from);
+    let directory = directory.ok_or_else(|| io::Error::other("name the folder to write to"))?;
+    fs::create_dir_all(&directory)?;
     for command in [daemon::Cli::command(), holdfast_admin_cli::command()] {
         let mut command = command.disable_help_subcommand(true);
         let name = command.get_name().to_owned();
         for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
-            generate_to(shell, &mut command, &name, &folder)?;
+            generate_to(shell, &mut command, &name, &directory)?;
         }
         // A page for each command, as `man adminctl-drive-replace`.
-        clap_mangen::generate_to(command, &folder)?;
+        clap_mangen::generate_to(command, &directory)?;
     }
-    let page = folder.join("holdfastd.1");
+    let page = directory.join("holdfastd.1");
     fs::write(&page, fs::read_to_string(&page)? + &holdfast_settings::man_section())
 }

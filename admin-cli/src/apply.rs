@@ -39,7 +39,7 @@ pub(crate) async fn run(
     let body = serde_json::to_vec(&manifest.map_err(|error| invalid(error.to_string()))?)?;
     let query = [("dry-run", if args.dry_run { "true" } else { "false" })];
     let client = client.with_timeout(TIMEOUT);
-    match client.order("/minio/admin/holdfast/v1/apply", &query, body.into()).await {
+    match client.post_with_body("/minio/admin/holdfast/v1/apply", &query, body.into()).await {
         Err(ClientError::Refused { code, message, .. }) if code == "InvalidManifest" => {
             Err(invalid(message))
         }

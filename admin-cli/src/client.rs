@@ -26,10 +26,10 @@ use serde::de::DeserializeOwned;
 use self::transport::open_transport;
 
 /// The default time limit for a response.
-const ANSWER_SECONDS_MAX: u64 = 30;
+const RESPONSE_SECONDS_MAX: u64 = 30;
 
 /// The largest accepted response. The report of a cluster with 1,000 drives is under a megabyte.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// The region in signatures. Holdfast accepts any region.
 pub(crate) const REGION: &str = "us-east-1";
@@ -53,18 +53,18 @@ pub(crate) enum ClientError {
     #[error("the node returned {code}: {message}")]
     Refused { code: String, message: String, cause: Option<ErrorCause> },
     #[error("{0}")]
-    Authorities(#[from] TlsError),
+    InvalidCa(#[from] TlsError),
     #[error("the response is not a valid Holdfast response: {detail}")]
-    Strange { detail: String },
+    InvalidResponse { detail: String },
     #[error("{0}")]
     Unknown(String),
     /// A user, group, policy or access key does not exist. The fields are its kind and its name.
     #[error("there is no {0} {1}")]
     Missing(&'static str, String),
     #[error("{0}")]
-    Forgotten(String),
+    RequestNotRecorded(String),
     #[error("{0}")]
-    Wrong(String),
+    InvalidArguments(String),
     #[error("{0}")]
     InvalidFile(String),
     #[error("nothing was changed, because {0}")]
@@ -82,9 +82,9 @@ pub(crate) enum ClientError {
     #[error("{0}")]
     PartlyDone(String),
     #[error("the command failed on every node:\n{0}")]
-    Nobody(String),
+    FailedOnAllNodes(String),
     #[error("the command failed on some nodes:\n{0}")]
-    Some(String),
+    FailedOnSomeNodes(String),
     #[error("{0}")]
     Import(String),
     #[error("{0}")]
@@ -97,7 +97,7 @@ pub(crate) enum ClientError {
 /// Invalid JSON means that the server is not a compatible Holdfast node.
 impl From<serde_json::Error> for ClientError {
     fn from(error: serde_json::Error) -> Self {
-        Self::Strange { detail: error.to_string() }
+        Self::InvalidResponse { detail: error.to_string() }
     }
 }
 
@@ -123,7 +123,7 @@ impl ClientError {
             Self::BadEndpoint { .. } => {
                 "pass the address of any node as --endpoint http(s)://HOST:PORT"
             }
-            Self::Authorities(_) => "pass the CA certificate (PEM) as --ca FILE",
+            Self::InvalidCa(_) => "pass the CA certificate (PEM) as --ca FILE",
             Self::Unreachable { .. } => {
                 "check that holdfastd is running there (with TLS for https://; --ca sets the CA \
                  certificate), or pass another node as --endpoint"
@@ -132,12 +132,14 @@ impl ClientError {
                 "repeat this command after the raise; see docs/upgrade.md"
             }
             Self::Refused { code, .. } => fix_for_code(code),
-            Self::Strange { .. } => {
+            Self::InvalidResponse { .. } => {
                 "check that --endpoint is a node that runs the same Holdfast version as adminctl"
             }
             Self::PartlyDone(_) => "fix the reported problems and run the command again",
-            Self::Nobody(_) => "check the logs on these nodes (`journalctl -u holdfast`) and retry",
-            Self::Forgotten(_) => {
+            Self::FailedOnAllNodes(_) => {
+                "check the logs on these nodes (`journalctl -u holdfast`) and retry"
+            }
+            Self::RequestNotRecorded(_) => {
                 "run `adminctl status request` without an ID to list the recorded requests, or \
                  `adminctl status problems` to list current problems"
             }
@@ -148,10 +150,10 @@ impl ClientError {
             Self::Hub(_) => "fix that and run the command again",
             Self::InvalidFile(_) => "nothing was changed; correct the file and apply it again",
             Self::NotConfirmed => "pass --yes to confirm",
-            Self::Wrong(_) => "see --help for the expected arguments",
+            Self::InvalidArguments(_) => "see --help for the expected arguments",
             Self::NotWritten { .. } => "choose another file with --out FILE",
             Self::Output(_) => "redirect the output to a file system with free space",
-            Self::Some(_) => "run the command again when all nodes are online",
+            Self::FailedOnSomeNodes(_) => "run the command again when all nodes are online",
             Self::Missing("user", _) => "run `adminctl user list` to see all users",
             Self::Missing("group", _) => "run `adminctl group list` to see all groups",
             Self::Missing("policy", _) => "run `adminctl policy list` to see all policies",
@@ -218,7 +220,7 @@ impl Client {
             sign::Credentials { access_key: user, secret_key: password, region: REGION.to_owned() };
         let (http, signer) = open_transport(endpoint, ca, keys, ServerRole::Destination)?;
         let ca = ca.map(Path::to_owned);
-        let timeout = Duration::from_secs(ANSWER_SECONDS_MAX);
+        let timeout = Duration::from_secs(RESPONSE_SECONDS_MAX);
         Ok(Self { endpoint: endpoint.to_owned(), signer, http, ca, timeout })
     }
 
@@ -268,7 +270,7 @@ impl Client {
         query: &[(&str, &str)],
     ) -> Result<Bytes, ClientError> {
         let asking = self.exchange(Method::GET, path, query, Bytes::new());
-        let (status, body) = self.bounded(asking).await?;
+        let (status, body) = self.within_timeout(asking).await?;
         if status == StatusCode::OK { Ok(body) } else { Err(refusal(status, &body)) }
     }
 
@@ -292,7 +294,7 @@ impl Client {
             let (status, body) = self.whole(answer).await?;
             Err(refusal(status, &body))
         };
-        self.bounded(asking).await
+        self.within_timeout(asking).await
     }
 
     /// Sends a POST request with a ticket and no body, and returns the response as text.
@@ -301,13 +303,13 @@ impl Client {
         path: &str,
         query: &[(&str, &str)],
     ) -> Result<String, ClientError> {
-        let answer = self.order(path, query, Bytes::new()).await?;
+        let answer = self.post_with_body(path, query, Bytes::new()).await?;
         Ok(String::from_utf8_lossy(&answer).into_owned())
     }
 
     /// Sends a POST request with a ticket and a body, and returns the body of the response. It
     /// retries with a new ticket if the node reports a stale one.
-    pub(crate) async fn order(
+    pub(crate) async fn post_with_body(
         &self,
         path: &str,
         query: &[(&str, &str)],
@@ -315,7 +317,7 @@ impl Client {
     ) -> Result<Bytes, ClientError> {
         for _ in 0..TICKETS_MAX {
             let sending = self.with_ticket(path, query, body.clone());
-            let (status, answer) = self.bounded(sending).await?;
+            let (status, answer) = self.within_timeout(sending).await?;
             if status == StatusCode::OK {
                 return Ok(answer);
             }
@@ -351,7 +353,7 @@ impl Client {
         self.exchange(Method::POST, path, &query, body).await
     }
 
-    async fn bounded<T>(
+    async fn within_timeout<T>(
         &self,
         exchange: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, ClientError> {
@@ -375,7 +377,7 @@ impl Client {
 
     async fn whole(&self, answer: HttpResponse) -> Result<(StatusCode, Bytes), ClientError> {
         let status = answer.status;
-        let body = answer.bytes(ANSWER_BYTES_MAX).await;
+        let body = answer.bytes(RESPONSE_BYTES_MAX).await;
         let body = body.map_err(|error| self.unreachable(error))?;
         Ok((status, body))
     }
@@ -391,7 +393,7 @@ impl Client {
             .signer
             .signed(&method, (path, query), &[], &sign::sha256_hex(&body))
             .body(body)
-            .map_err(|error| ClientError::Strange { detail: error.to_string() })?;
+            .map_err(|error| ClientError::InvalidResponse { detail: error.to_string() })?;
         let response = match method {
             Method::GET => self.http.send(request).await,
             _ => self.http.send_once(request).await,

@@ -77,7 +77,7 @@ pub(crate) async fn run(
             }
             let body = serde_json::to_vec(&settings)?.into();
             let path = "/minio/admin/holdfast/v1/events/set";
-            let done = client.order(path, &[("target", target)], body).await?;
+            let done = client.post_with_body(path, &[("target", target)], body).await?;
             return Ok(String::from_utf8_lossy(&done).into_owned());
         }
         EventsCommand::Test { target } => ("/_admin/v1/events/test", target),

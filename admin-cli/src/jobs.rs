@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     client::{Client, ClientError},
-    tables::{moment, print, table},
+    tables::{format_timestamp, print, table},
 };
 
 /// The pause between polls grows by this much with each of the first [`SLOW_POLL`] polls.
@@ -121,7 +121,7 @@ fn list(view: &ShownJobs) -> String {
     for ShownJob { job, verdict } in &view.jobs {
         let is_paused = !job.has_ended() && view.paces.get(&job.kind) == Some(&0);
         let state = if is_paused { "paused" } else { state_name(job.state) };
-        let started = moment(job.started_micros / 1_000_000);
+        let started = format_timestamp(job.started_micros / 1_000_000);
         let result =
             if verdict.is_empty() { counts(job).join("\n") } else { verdict.replace(", ", ",\n") };
         rows.add_row([&*job.id, &job.kind, scope(job), state, &job.owner, &started, &result]);
@@ -144,8 +144,8 @@ fn describe_with(job: &JobView, verdict: &str) -> String {
         ("result", verdict.to_owned()),
         ("error", job.error.clone()),
         ("node", job.owner.clone()),
-        ("started", moment(job.started_micros / 1_000_000)),
-        ("updated", moment(job.updated_micros / 1_000_000)),
+        ("started", format_timestamp(job.started_micros / 1_000_000)),
+        ("updated", format_timestamp(job.updated_micros / 1_000_000)),
         ("position", position.unwrap_or_default()),
         ("progress", counts(job).join(", ")),
     ];

@@ -15,7 +15,7 @@ use crate::{
     client::{Client, ClientError},
     jobs,
     kms_removal::{self, RemoveOptions, ResetOptions},
-    tables::{moment, number, print, table},
+    tables::{format_timestamp, number, print, table},
 };
 
 #[derive(Subcommand)]
@@ -95,10 +95,12 @@ pub(crate) async fn run(
             format!("saved the key ring to {}; it is useless without its root key", file.display())
         }
         KmsCommand::Import { file } => {
-            let unreadable =
-                |error| ClientError::Wrong(format!("cannot read {}: {error}", file.display()));
+            let unreadable = |error| {
+                ClientError::InvalidArguments(format!("cannot read {}: {error}", file.display()))
+            };
             let ring = fs::read(file).map_err(unreadable)?;
-            let done = client.order("/minio/admin/holdfast/v1/kms/import", &[], ring.into());
+            let done =
+                client.post_with_body("/minio/admin/holdfast/v1/kms/import", &[], ring.into());
             String::from_utf8_lossy(&done.await?).into_owned()
         }
     };
@@ -140,8 +142,9 @@ fn save(path: &Path, bytes: &[u8]) -> Result<(), ClientError> {
         file.write_all(bytes)?;
         file.sync_all()
     };
-    write()
-        .map_err(|error| ClientError::Wrong(format!("cannot create {}: {error}", path.display())))
+    write().map_err(|error| {
+        ClientError::InvalidArguments(format!("cannot create {}: {error}", path.display()))
+    })
 }
 
 fn status(view: &KmsView) -> String {
@@ -151,8 +154,12 @@ fn status(view: &KmsView) -> String {
         keys.add_row([
             Cell::new(format!("{}{mark}", key.name)),
             number(key.versions),
-            Cell::new(moment(key.created_at)),
-            Cell::new(if key.versions > 1 { moment(key.rotated_at) } else { "never".to_owned() }),
+            Cell::new(format_timestamp(key.created_at)),
+            Cell::new(if key.versions > 1 {
+                format_timestamp(key.rotated_at)
+            } else {
+                "never".to_owned()
+            }),
             Cell::new(if key.error.is_empty() { "ok" } else { "unavailable" }),
         ]);
     }

@@ -416,7 +416,7 @@ impl Arguments {
         if let AdminCommand::Policy(users::PolicyCommand::Explain(asked)) = &mut read.subject {
             let is_typed = |name| matches.value_source(name) == Some(ValueSource::CommandLine);
             let is_alone = read.user.is_none() || (is_typed("password") && !is_typed("user"));
-            read.user = asked.settle(is_alone).or(read.user);
+            read.user = asked.resolve_user_option(is_alone).or(read.user);
         }
         Ok(read)
     }

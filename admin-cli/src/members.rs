@@ -109,8 +109,8 @@ pub(crate) async fn heal(
     }
     let text = lines.join("\n");
     match took {
-        0 => Err(ClientError::Nobody(text)),
-        took if took < lines.len() => Err(ClientError::Some(text)),
+        0 => Err(ClientError::FailedOnAllNodes(text)),
+        took if took < lines.len() => Err(ClientError::FailedOnSomeNodes(text)),
         _ => Ok(text),
     }
 }

@@ -106,7 +106,7 @@ fn daemons(
 /// Expands patterns such as `storage-node{1...8}` into names.
 fn expand(names: &[String]) -> Result<Vec<String>, ClientError> {
     let wrong = |error: holdfast_placement::PlacementError| {
-        ClientError::Wrong(format!("invalid --nodes: {error}; {}", error.cure()))
+        ClientError::InvalidArguments(format!("invalid --nodes: {error}; {}", error.cure()))
     };
     let mut all = Vec::new();
     for name in names {

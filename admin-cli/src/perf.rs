@@ -149,17 +149,18 @@ async fn order<T: DeserializeOwned>(
 }
 
 /// Formats bytes per second, such as `2.1 GiB/s`.
-fn a_second(rate: u64) -> String {
+fn format_rate(rate: u64) -> String {
     format!("{}/s", show_bytes(rate))
 }
 
 /// A line that compares the slowest of the named rates with their median.
-fn judgement(what: &str, figures: &[(String, u64)]) -> String {
+fn describe_slowest(what: &str, figures: &[(String, u64)]) -> String {
     let Some((slowest, rate)) = figures.iter().min_by_key(|(_, rate)| *rate) else {
         return format!("{what}: nothing was measured");
     };
     let usual = median(figures.iter().map(|(_, rate)| *rate));
-    let (below, usual) = (percent_below(*rate, usual), a_second(usual));
+    let below = percent_below(*rate, usual);
+    let usual = format_rate(usual);
     if figures.len() < 2 {
         return format!("{what}: {usual}");
     }
@@ -176,8 +177,8 @@ fn drive_rows(drives: &[DriveSpeedView]) -> String {
         rows.add_row([
             Cell::new(&drive.node),
             Cell::new(&drive.path),
-            number(a_second(drive.write_rate)),
-            number(a_second(drive.read_rate)),
+            number(format_rate(drive.write_rate)),
+            number(format_rate(drive.read_rate)),
         ]);
     }
     let figures = |rate: fn(&DriveSpeedView) -> u64| {
@@ -189,8 +190,8 @@ fn drive_rows(drives: &[DriveSpeedView]) -> String {
     lines.extend(
         bad.iter().map(|one| format!("{}{}: not tested: {}", one.node, one.path, one.error)),
     );
-    lines.push(judgement("writes", &figures(|drive| drive.write_rate)));
-    lines.push(judgement("reads", &figures(|drive| drive.read_rate)));
+    lines.push(describe_slowest("writes", &figures(|drive| drive.write_rate)));
+    lines.push(describe_slowest("reads", &figures(|drive| drive.read_rate)));
     lines.join("\n")
 }
 
@@ -266,7 +267,7 @@ fn object_rows(nodes: &[ObjectSpeedView]) -> String {
                 Cell::new(&node.node),
                 Cell::new(what),
                 number(requests),
-                number(a_second(rate)),
+                number(format_rate(rate)),
                 millis(median_micros),
                 millis(longest_micros),
             ]);
@@ -278,8 +279,8 @@ fn object_rows(nodes: &[ObjectSpeedView]) -> String {
     let mut lines = vec![rows.to_string()];
     let bad = nodes.iter().filter(|node| !node.error.is_empty());
     lines.extend(bad.map(|node| format!("{}: not tested: {}", node.node, node.error)));
-    lines.push(judgement("PUT", &figures(|node| node.put.rate)));
-    lines.push(judgement("GET", &figures(|node| node.get.rate)));
+    lines.push(describe_slowest("PUT", &figures(|node| node.put.rate)));
+    lines.push(describe_slowest("GET", &figures(|node| node.get.rate)));
     lines.join("\n")
 }
 

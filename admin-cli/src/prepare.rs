@@ -41,10 +41,15 @@ pub(crate) struct PrepareArgs {
     #[arg(long, value_parser = parse_size)]
     size: Option<u64>,
     /// Prefix of the mount points. The drive's number is appended.
-    #[arg(long, default_value = "/mnt/holdfast", value_name = "PATH", value_parser = a_path)]
+    #[arg(
+        long,
+        default_value = "/mnt/holdfast",
+        value_name = "PATH",
+        value_parser = parse_mount_prefix
+    )]
     mount_prefix: String,
     /// Prefix of the file system labels. The drive's number is appended.
-    #[arg(long, default_value = "HOLDFAST", value_name = "TEXT", value_parser = a_label)]
+    #[arg(long, default_value = "HOLDFAST", value_name = "TEXT", value_parser = parse_label_prefix)]
     label_prefix: String,
     /// The user that the service runs as.
     #[arg(long, default_value = "holdfast", value_name = "USER")]
@@ -69,7 +74,7 @@ pub(crate) struct PrepareArgs {
     devices: Vec<PathBuf>,
 }
 
-fn a_path(text: &str) -> Result<String, String> {
+fn parse_mount_prefix(text: &str) -> Result<String, String> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/_.-".contains(c);
     let is_fit = text.starts_with('/') && text.chars().all(is_plain) && !text.contains("..");
     if is_fit {
@@ -79,7 +84,7 @@ fn a_path(text: &str) -> Result<String, String> {
     }
 }
 
-fn a_label(text: &str) -> Result<String, String> {
+fn parse_label_prefix(text: &str) -> Result<String, String> {
     let is_fit =
         !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || c == '-');
     // The drive's number is appended, and a digit before it would look like part of that number.
@@ -93,10 +98,10 @@ fn a_label(text: &str) -> Result<String, String> {
 
 /// Shows the plan and carries it out.
 pub(crate) fn run(asked: &PrepareArgs, json: bool) -> ExitCode {
-    crate::finish(carried_out(asked, json))
+    crate::finish(plan_and_apply(asked, json))
 }
 
-fn carried_out(asked: &PrepareArgs, json: bool) -> Result<String, String> {
+fn plan_and_apply(asked: &PrepareArgs, json: bool) -> Result<String, String> {
     let machine = Computer::here();
     let (request, plan) = planned(&machine, asked, &asked.erase)?;
     let as_json = |plan: &Plan| serde_json::to_string_pretty(plan).expect("texts are JSON");

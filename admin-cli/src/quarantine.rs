@@ -9,7 +9,7 @@ use holdfast_types::view::{ClusterView, QuarantineRow, QuarantineView};
 use crate::{
     QuarantineCommand,
     client::{Client, ClientError},
-    tables::{moment, number, print, table},
+    tables::{format_timestamp, number, print, table},
 };
 
 /// The time limit for a node's list. The node looks up the bucket names of its entries, and may
@@ -135,7 +135,7 @@ fn rows(views: &[QuarantineView]) -> String {
             Cell::new(name(row)),
             number(row.good),
             number(row.need),
-            Cell::new(moment(row.since)),
+            Cell::new(format_timestamp(row.since)),
             Cell::new(&row.why),
         ]);
     }

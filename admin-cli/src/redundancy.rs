@@ -4,7 +4,7 @@ use comfy_table::Cell;
 use holdfast_types::view::{RedundancyState, SetView};
 use serde_json::{Value, json};
 
-use crate::tables::{moment, number, table};
+use crate::tables::{format_timestamp, number, table};
 
 /// The set with the least redundancy; among equals, the one that was compared longest ago.
 fn worst(sets: &[SetView]) -> Option<&SetView> {
@@ -38,7 +38,7 @@ pub(crate) fn summary(sets: &[SetView]) -> String {
         }
     };
     if let Some(last) = &redundancy.last {
-        let when = moment(last.finished_at);
+        let when = format_timestamp(last.finished_at);
         line += &format!("; fewest spare shards at {when}: {}", last.spare_shards);
         if last.spare_shards_found < last.spare_shards {
             line += &format!(" ({} before healing)", last.spare_shards_found);
@@ -49,7 +49,7 @@ pub(crate) fn summary(sets: &[SetView]) -> String {
         }
         match last.scrubbed_since {
             0 => line += "; no scrub had read all data yet",
-            since => line += &format!("; all data was scrubbed after {}", moment(since)),
+            since => line += &format!("; all data was scrubbed after {}", format_timestamp(since)),
         }
     }
     if !redundancy.suspect_drives.is_empty() {
@@ -85,7 +85,7 @@ pub(crate) fn details(sets: &[SetView]) -> String {
         for pass in redundancy.last.iter().chain(&redundancy.current) {
             let when = match pass.finished_at {
                 0 => format!("now, by {}", pass.node),
-                seconds => moment(seconds),
+                seconds => format_timestamp(seconds),
             };
             rows.add_row([
                 number(set),

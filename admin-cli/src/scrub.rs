@@ -8,7 +8,7 @@ use crate::{
     ScrubCommand,
     client::{Client, ClientError},
     shown,
-    tables::{bytes, moment, number, table},
+    tables::{bytes, format_timestamp, number, table},
 };
 
 /// Runs an `adminctl scrub` command.
@@ -68,7 +68,7 @@ fn rows(view: &ScrubView) -> String {
             number(row.found),
             Cell::new(row.last_complete.as_ref().map_or_else(|| "never".to_owned(), whole)),
         ]);
-        text.extend(trouble(row));
+        text.extend(describe_drive_problem(row));
     }
     format!("{rows}\n{}", text.join("\n"))
 }
@@ -76,12 +76,14 @@ fn rows(view: &ScrubView) -> String {
 fn whole(pass: &ScrubPassView) -> String {
     let took = pass.finished_at.saturating_sub(pass.started_at);
     let read = bytes(pass.bytes + pass.run_bytes);
-    let (at, shards, found) = (moment(pass.finished_at), pass.shards, pass.found);
+    let at = format_timestamp(pass.finished_at);
+    let shards = pass.shards;
+    let found = pass.found;
     format!("{at}, pass {}: {shards} shards, {read} in {took} s, {found} corrupt", pass.pass)
 }
 
 /// A line for a drive that did not respond, or whose last pass was incomplete.
-fn trouble(row: &ScrubRow) -> Option<String> {
+fn describe_drive_problem(row: &ScrubRow) -> Option<String> {
     let place = format!("{}{}", row.node, row.path);
     if !row.error.is_empty() {
         return Some(format!("no status from {place}: {}", row.error));

@@ -102,7 +102,7 @@ pub(crate) async fn run(
         }
         SiteCommand::Promote { force: true } => post(client, "promote", &[]).await?,
         SiteCommand::Promote { force: false } => {
-            return Err(ClientError::Wrong(format!(
+            return Err(ClientError::InvalidArguments(format!(
                 "nothing was changed: this cluster is {}. If the primary works, run `adminctl site \
                  switch` there, which loses nothing; otherwise pass --force",
                 summary(&before)
@@ -142,7 +142,7 @@ async fn add(client: &Client, args: &AddStandbyArgs) -> Result<SiteView, ClientE
         bandwidth: args.bandwidth.unwrap_or_default(),
         exclude_sse_c: args.exclude_sse_c,
     })?;
-    let view = client.order("/minio/admin/holdfast/v1/site/add", &[], body.into()).await?;
+    let view = client.post_with_body("/minio/admin/holdfast/v1/site/add", &[], body.into()).await?;
     Ok(serde_json::from_slice(&view)?)
 }
 

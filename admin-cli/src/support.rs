@@ -141,7 +141,7 @@ impl Gathered<'_> {
             self.errors.push(format!("{path}: {error}"));
             Vec::new()
         });
-        let (silent, found): (Vec<_>, Vec<_>) = found.into_iter().partition(is_silent);
+        let (silent, found): (Vec<_>, Vec<_>) = found.into_iter().partition(is_error_document);
         let why = |one: &Value| {
             let text = |name: &str| one[name].as_str().unwrap_or_default().to_owned();
             format!("{path} of {}: {}", text("node"), text("error"))
@@ -152,7 +152,7 @@ impl Gathered<'_> {
 
     async fn each_node(&mut self, path: &str, name: &str) {
         for document in self.ask(path).await {
-            let node = folder(&document);
+            let node = directory(&document);
             self.add(&format!("{node}/{name}"), format!("{document:#}"));
         }
     }
@@ -160,7 +160,7 @@ impl Gathered<'_> {
     async fn requests(&mut self) {
         let mut of_node: std::collections::BTreeMap<String, Vec<Value>> = Default::default();
         for request in self.ask("nodes/requests").await {
-            of_node.entry(folder(&request)).or_default().push(request);
+            of_node.entry(directory(&request)).or_default().push(request);
         }
         for (node, requests) in of_node {
             self.add(&format!("{node}/requests.json"), format!("{:#}", Value::Array(requests)));
@@ -176,15 +176,18 @@ impl Gathered<'_> {
             let there = there.with_timeout(METRICS_TIME);
             let shown = there.get("/_metrics", &[]).await.unwrap_or_default();
             if shown.starts_with(b"#") {
-                let folder = folder(&serde_json::json!({ "node": node.node }));
-                self.add(&format!("{folder}/metrics.txt"), String::from_utf8_lossy(&shown).into());
+                let directory = directory(&serde_json::json!({ "node": node.node }));
+                self.add(
+                    &format!("{directory}/metrics.txt"),
+                    String::from_utf8_lossy(&shown).into(),
+                );
             }
         }
     }
 
     async fn logs(&mut self) {
         for document in self.ask("nodes/log").await {
-            let node = folder(&document);
+            let node = directory(&document);
             let log: LogView = serde_json::from_value(document).unwrap_or_default();
             self.add(&format!("{node}/log.txt"), log.lines.join("\n"));
         }
@@ -192,14 +195,14 @@ impl Gathered<'_> {
 }
 
 /// Whether a document has only the error of a node that did not report.
-fn is_silent(document: &Value) -> bool {
+fn is_error_document(document: &Value) -> bool {
     let fields = document.as_object().map(serde_json::Map::len);
     fields == Some(2) && document["node"].is_string() && document["error"].is_string()
 }
 
 /// The directory in the archive for the node that sent `document`: its host and port, with unsafe
 /// characters replaced.
-fn folder(document: &Value) -> String {
+fn directory(document: &Value) -> String {
     let url = document["node"].as_str().unwrap_or("unknown");
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
     let name: String =
@@ -214,11 +217,11 @@ fn pretty(text: &[u8]) -> String {
     }
 }
 
-/// Writes the archive, with all files in one top-level directory, and returns its size in bytes. The
-/// archive file is readable only by its owner.
+/// Writes the archive, with all files in one top-level directory, and returns its size in bytes.
+/// The archive file is readable only by its owner.
 fn write(
     path: &Path,
-    folder: &str,
+    directory: &str,
     entries: &[BundleFile],
     now: OffsetDateTime,
 ) -> io::Result<u64> {
@@ -233,7 +236,7 @@ fn write(
         header.set_size(text.len() as u64);
         header.set_mode(0o644);
         header.set_mtime(u64::try_from(now.unix_timestamp()).unwrap_or_default());
-        archive.append_data(&mut header, format!("{folder}/{name}"), text.as_bytes())?;
+        archive.append_data(&mut header, format!("{directory}/{name}"), text.as_bytes())?;
     }
     let mut file = archive.into_inner()?.finish()?;
     file.flush()?;
@@ -246,11 +249,11 @@ mod tests {
 
     /// Goal: a node's name cannot lead to a path outside its directory.
     #[test]
-    fn folders_are_plain() {
-        let of = |url: &str| folder(&serde_json::json!({ "node": url }));
+    fn directories_are_plain() {
+        let of = |url: &str| directory(&serde_json::json!({ "node": url }));
         assert_eq!(of("http://n1:9000"), "n1_9000");
         assert_eq!(of("http://../../etc"), "_.._etc");
-        assert_eq!(folder(&Value::Null), "unknown");
+        assert_eq!(directory(&Value::Null), "unknown");
     }
 
     #[test]

@@ -248,7 +248,7 @@ pub(crate) fn time(micros: u64) -> String {
 }
 
 /// Formats seconds since 1970 as a date and time in UTC.
-pub(crate) fn moment(seconds: u64) -> String {
+pub(crate) fn format_timestamp(seconds: u64) -> String {
     let at = time::OffsetDateTime::from_unix_timestamp(seconds as i64);
     let format =
         time::macros::format_description!("[year]-[month]-[day] [hour]:[minute]:[second] UTC");

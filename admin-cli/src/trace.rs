@@ -7,7 +7,7 @@ use holdfast_preflight::text::printable;
 use holdfast_types::{
     amount::show_bytes,
     node_url::authority_of,
-    view::{FeedNotice, RequestFilter, RequestView, is_status},
+    view::{RequestFilter, RequestStreamNotice, RequestView, is_status},
 };
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -94,7 +94,7 @@ pub(crate) async fn run(
     let feed = client.follow(PATH, &query).await?;
     tokio::select! {
         ended = print_all(client, &query, feed, json) => ended,
-        () = unread() => Err(io::Error::from(io::ErrorKind::BrokenPipe).into()),
+        () = wait_for_closed_stdout() => Err(io::Error::from(io::ErrorKind::BrokenPipe).into()),
     }
 }
 
@@ -106,7 +106,7 @@ async fn print_all(
 ) -> Result<Infallible, ClientError> {
     let notice = |error: String, is_back| {
         let node = client.endpoint().to_owned();
-        let notice = FeedNotice { node, error, is_back, missed: 0 };
+        let notice = RequestStreamNotice { node, error, is_back, missed: 0 };
         serde_json::to_vec(&notice).expect("notices are plain values")
     };
     loop {
@@ -154,7 +154,7 @@ async fn reconnect(client: &Client, query: &[(&str, &str)]) -> Result<Incoming, 
 
 /// Completes when the reader of standard output has gone, so that `| head` ends the command even
 /// while there are no requests. It never completes if the output is a file.
-async fn unread() {
+async fn wait_for_closed_stdout() {
     let output = io::stdout().as_fd().try_clone_to_owned();
     // Nothing is written through this handle, so the descriptor can stay in blocking mode.
     match output.and_then(pipe::Sender::from_owned_fd_unchecked) {
@@ -223,8 +223,8 @@ fn request_text(request: &RequestView) -> String {
     )
 }
 
-fn notice_text(notice: &FeedNotice) -> String {
-    let FeedNotice { node, missed, error, is_back } = notice;
+fn notice_text(notice: &RequestStreamNotice) -> String {
+    let RequestStreamNotice { node, missed, error, is_back } = notice;
     match (missed, is_back) {
         (1.., _) => {
             format!("{node}: {missed} requests are not shown because they arrived too fast")

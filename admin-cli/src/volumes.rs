@@ -55,12 +55,12 @@ pub(crate) fn local_endpoint(settings: &NodeSettings) -> String {
 }
 
 fn parse(given: &[String], setting: &str) -> Result<Vec<NamedNode>, PlacementError> {
-    let is_folder = |path: &str| Path::new(path).is_dir();
+    let is_directory = |path: &str| Path::new(path).is_dir();
     let volumes = if given.is_empty() {
-        split_setting(setting, &is_folder)?
+        split_setting(setting, &is_directory)?
     } else {
         let each: Result<Vec<_>, _> =
-            given.iter().map(|volume| split_argument(volume, &is_folder)).collect();
+            given.iter().map(|volume| split_argument(volume, &is_directory)).collect();
         each?.concat()
     };
     if volumes.is_empty() {
@@ -98,7 +98,7 @@ mod tests {
         let node = |host: &str, port, folders: &[&str]| NamedNode {
             host: host.to_owned(),
             port,
-            folders: folders.iter().map(|&folder| folder.to_owned()).collect(),
+            folders: folders.iter().map(|&directory| directory.to_owned()).collect(),
         };
         let pools =
             read(&["http://n{1...2}:9000/mnt/a{1...2}", "http://n{1...2}:9000/mnt/b{1...2}"]);

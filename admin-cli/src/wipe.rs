@@ -17,10 +17,10 @@ use std::{
     process::ExitCode,
 };
 
-use files::{FolderInventory, remove, survey};
+use files::{DirectoryInventory, remove, survey};
 use holdfast_preflight::{
     Computer, NamedNode,
-    gather::mounts::{MountTables, notes_of},
+    gather::mounts::{MountTables, marker_paths},
     text::{decimal, printable},
 };
 use rustix::{fs::FlockOperation, io::Errno};
@@ -40,11 +40,11 @@ pub(crate) struct Wipe {
 
 /// A directory from which files are removed.
 #[derive(Serialize)]
-struct WipedFolder {
+struct WipedDirectory {
     path: String,
     cluster: String,
     #[serde(flatten)]
-    inventory: FolderInventory,
+    inventory: DirectoryInventory,
     /// The lock on the directory, which keeps a daemon from opening the drive during the wipe.
     #[serde(skip)]
     _claim: File,
@@ -57,27 +57,31 @@ pub(crate) fn run(asked: &Wipe, json: bool) -> ExitCode {
         false => Ok(nodes),
     });
     match nodes {
-        Ok(nodes) => crate::finish(wiped(&nodes, asked.cluster.as_deref(), json)),
+        Ok(nodes) => crate::finish(confirm_and_wipe(&nodes, asked.cluster.as_deref(), json)),
         Err(error) => crate::refuse(&error),
     }
 }
 
-fn wiped(nodes: &[NamedNode], named: Option<&str>, json: bool) -> Result<String, String> {
+fn confirm_and_wipe(
+    nodes: &[NamedNode],
+    named: Option<&str>,
+    json: bool,
+) -> Result<String, String> {
     // Check the paths of all nodes, which are usually the same. A directory is wiped if it has
     // Holdfast's files on this machine.
-    let folders: BTreeSet<&str> =
+    let directories: BTreeSet<&str> =
         nodes.iter().flat_map(|node| &node.folders).map(String::as_str).collect();
     let mut drives = Vec::new();
-    for path in &folders {
+    for path in &directories {
         drives.extend(drive(path)?);
     }
     let as_json =
-        |drives: &[WipedFolder]| serde_json::to_string_pretty(drives).expect("texts are JSON");
+        |drives: &[WipedDirectory]| serde_json::to_string_pretty(drives).expect("texts are JSON");
     let is_blank = |path: &&str| !drives.iter().any(|drive| drive.path == *path);
-    let mounted = check_mounted(folders.iter().copied().filter(is_blank));
+    let mounted = check_mounted(directories.iter().copied().filter(is_blank));
     let Some(first) = drives.first() else {
         mounted?;
-        if !folders.iter().any(|path| Path::new(path).is_dir()) {
+        if !directories.iter().any(|path| Path::new(path).is_dir()) {
             return Err("none of the volumes' directories exists on this machine; check --volumes"
                 .to_owned());
         }
@@ -123,7 +127,7 @@ fn check_mounted<'a>(directories: impl Iterator<Item = &'a str>) -> Result<(), S
     let mounts = MountTables::gather(&Computer::here());
     let is_expected = |point: &&Path| {
         mounts.planned.iter().any(|entry| Path::new(&entry.point) == *point)
-            || notes_of(point).iter().any(|note| note.exists())
+            || marker_paths(point).iter().any(|note| note.exists())
     };
     let unmounted = |directory: &str| {
         let path = Path::new(directory).canonicalize().or(std::path::absolute(directory)).ok()?;
@@ -143,15 +147,16 @@ fn check_mounted<'a>(directories: impl Iterator<Item = &'a str>) -> Result<(), S
 }
 
 /// Locks a directory and lists its files. Returns `None` if it has no files of Holdfast.
-fn drive(path: &str) -> Result<Option<WipedFolder>, String> {
-    let folder = Path::new(path);
+fn drive(path: &str) -> Result<Option<WipedDirectory>, String> {
+    let directory = Path::new(path);
     let failed =
         |error: std::io::Error| format!("cannot read {path}: {error}. Nothing was removed");
-    let claim = match File::open(folder) {
+    let claim = match File::open(directory) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         opened => opened.map_err(failed)?,
     };
-    // The lock that drives hold while they are open (`crates/storage/drive/src/device/claim.rs`).
+    // The lock that drives hold while they are open
+    // (`crates/storage/drive/src/device/directory_lock.rs`).
     match rustix::fs::flock(&claim, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => {}
         Err(Errno::WOULDBLOCK) => {
@@ -162,22 +167,22 @@ fn drive(path: &str) -> Result<Option<WipedFolder>, String> {
         }
         Err(error) => return Err(failed(error.into())),
     }
-    let inventory = survey(folder).map_err(failed)?;
+    let inventory = survey(directory).map_err(failed)?;
     if inventory.files.is_empty() {
         return Ok(None);
     }
-    let cluster = files::cluster_of(folder).ok_or_else(|| {
+    let cluster = files::cluster_of(directory).ok_or_else(|| {
         format!(
             "{path} contains drive files without a cluster ID; inspect them and remove them \
              manually. Nothing was removed"
         )
     })?;
-    Ok(Some(WipedFolder { path: path.to_owned(), cluster, inventory, _claim: claim }))
+    Ok(Some(WipedDirectory { path: path.to_owned(), cluster, inventory, _claim: claim }))
 }
 
-fn shown(drives: &[WipedFolder]) -> String {
-    let line = |drive: &WipedFolder| {
-        let FolderInventory { bytes, files, others } = &drive.inventory;
+fn shown(drives: &[WipedDirectory]) -> String {
+    let line = |drive: &WipedDirectory| {
+        let DirectoryInventory { bytes, files, others } = &drive.inventory;
         let stay = match others.len() {
             0 => String::new(),
             count => format!("; {count} unrelated files are kept, such as {}", others[0].display()),

@@ -43,9 +43,9 @@ fn a_node_that_is_not_there_is_named_with_a_cure() {
 /// keys. Method: a folder that is nobody's drive, and volumes that are none.
 #[test]
 fn preflight_tells_by_its_code() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let folder = folder.path().display().to_string();
-    let asked = adminctl(&["preflight", "--json", "--volumes", &folder]);
+    let directory = tempfile::tempdir().expect("a folder");
+    let directory = directory.path().display().to_string();
+    let asked = adminctl(&["preflight", "--json", "--volumes", &directory]);
     assert_eq!(asked.status.code(), Some(1), "{asked:?}");
     let report: serde_json::Value = serde_json::from_slice(&asked.stdout).expect("JSON");
     let checks = report["checks"].as_array().expect("a list");
@@ -64,9 +64,9 @@ fn the_unit_reads_drives_and_cards() {
     let command = unit.lines().find_map(|line| line.strip_prefix("ExecStart=adminctl "));
     let options = command.and_then(|command| command.strip_suffix(HARDWARE_FILE));
     let options: Vec<&str> = options.expect("it writes that file").split_whitespace().collect();
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     let read = |file: &str| {
-        let file = folder.path().join(file);
+        let file = directory.path().join(file);
         let done = adminctl(&[&options[..], &[file.to_str().expect("text")]].concat());
         (done.status.code(), std::fs::read(file).ok())
     };

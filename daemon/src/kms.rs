@@ -58,7 +58,7 @@ pub(crate) fn key_settings(config: &Config) -> Result<KeySettings, FatalError> {
 
 /// Moves the key ring off the old cluster secret as soon as that is safe. Operators who rotate the
 /// secret may not know that it also wraps the ring, and would lose data by discarding it.
-pub(crate) fn leave_old_secret(
+pub(crate) fn start_key_ring_rewrap(
     config: &Config,
     ring: Arc<KeyRing>,
     admin: Arc<Admin>,

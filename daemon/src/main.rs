@@ -24,7 +24,7 @@ use holdfast_daemon::{
 use holdfast_node::{
     drives::handover,
     failure::FatalError,
-    system::ending::{Ending, STOPPED},
+    system::ending::{ExitReason, STOPPED},
 };
 use holdfast_tls::Certs;
 use tokio::signal::unix::{SignalKind, signal};
@@ -45,15 +45,15 @@ fn main() -> ExitCode {
     let ended = start(cli);
     output::flush();
     let failure = match ended {
-        Ok(Ending::Restart) => {
+        Ok(ExitReason::Restart) => {
             let error = program.start_again();
             let cause = format!("cannot restart {}: {error}", program.path().display());
             FatalError::new(cause, "start the node manually")
         }
-        Ok(Ending::Stop) if std::env::var_os("NOTIFY_SOCKET").is_some() => {
+        Ok(ExitReason::Stop) if std::env::var_os("NOTIFY_SOCKET").is_some() => {
             return ExitCode::from(STOPPED);
         }
-        Ok(Ending::Stop | Ending::Signal) => return ExitCode::SUCCESS,
+        Ok(ExitReason::Stop | ExitReason::Signal) => return ExitCode::SUCCESS,
         Err(failure) => failure,
     };
     fail(&failure)
@@ -76,7 +76,7 @@ fn start_salvage(mut cli: Cli, args: &SalvageArgs) -> Result<ExitCode, FatalErro
 }
 
 /// Runs the process. What it refuses is told with the lines of the files to mend.
-fn start(mut cli: Cli) -> Result<Ending, FatalError> {
+fn start(mut cli: Cli) -> Result<ExitReason, FatalError> {
     let variables = variables();
     let translated = translate(variables.clone(), &mut cli).map_err(|failure| {
         SettingsFiles::read(&variables).locate(failure, &variables, |name| Some(name.to_owned()))
@@ -132,7 +132,7 @@ fn read(cli: &Cli, translated: &Translated) -> Result<(Environment, Config), Fat
     Ok((settled, Config { is_for_minio: translated.is_used(), provision, commit, ..config }))
 }
 
-fn run_with(cli: &Cli, translated: &Translated) -> Result<Ending, FatalError> {
+fn run_with(cli: &Cli, translated: &Translated) -> Result<ExitReason, FatalError> {
     let (Environment { settings: env, notes, .. }, config) = read(cli, translated)?;
     plant(&env)?;
     allocator::adapt_to_memory(config.memory_bytes);

@@ -3,13 +3,13 @@
 //! INV-START-ORDER: the port is bound before anything is formatted. Peers and clients reach the
 //! drives only after the layout is known and this node's drives are open.
 
-mod asked_buckets;
 mod gateway;
 mod minio_import;
 mod minio_source;
 mod opening;
 mod provisioning;
 mod readiness;
+mod requested_buckets;
 mod secret_check;
 mod sizes;
 
@@ -22,7 +22,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use holdfast_admin::{EngineAdmin, KnownOrders, reports::cluster::ReportSource as _};
+use holdfast_admin::{EngineAdmin, SeenAdminRequests, reports::cluster::ReportSource as _};
 use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_drive_api::{
     node::Node,
@@ -47,10 +47,10 @@ use holdfast_node::{
         peers::{Links, Peers},
     },
     drives::{
-        folders::{Folders, wait_free},
+        directories::{DriveDirectories, wait_free},
         incarnations::{DriveLocator, Incarnations},
         layout_document::LayoutDocument,
-        progress::ProgressWatch,
+        stale_drives::ProgressWatch,
     },
     failure::FatalError,
     node_admin::NodeAdmin,
@@ -58,7 +58,7 @@ use holdfast_node::{
     pools::PoolManager,
     reconciler::{Reconciler, history::History},
     system::{
-        ending::{EndOrders, Ending, StartCheck},
+        ending::{ExitReason, ExitRequests, StartCheck},
         open_files,
         sizing::Sizes,
     },
@@ -113,12 +113,12 @@ struct Process {
     /// key.
     generated: Option<(PathBuf, bool)>,
     notify_socket: Option<String>,
-    orders: Arc<KnownOrders>,
+    orders: Arc<SeenAdminRequests>,
     audit: Audit,
     /// Cancelled at shutdown, to end the live reports.
     ending: CancellationToken,
     /// Receives operators' commands to stop or restart.
-    end_orders: EndOrders,
+    end_orders: ExitRequests,
     console: ConsoleListener,
     workers: Arc<WorkerRunner>,
     /// The cluster level that drives are marked with, and below which peers are refused.
@@ -167,7 +167,7 @@ pub async fn run(
     mut stop: StopSignal,
     check: StartCheck,
     other_runtimes: Vec<Handle>,
-) -> Result<Ending, FatalError> {
+) -> Result<ExitReason, FatalError> {
     let process = Process::new(platform, config, env, check, other_runtimes)?;
     let _health_url = process.platform.owns_process().then(|| {
         tls::keep_renewing(process.certs.clone(), &process.workers);
@@ -178,8 +178,8 @@ pub async fn run(
     // because systemd keeps watching a process that restarted itself with `exec`.
     let running = tokio::select! {
         running = process.start() => running?,
-        () = &mut stop => return Ok(Ending::Signal),
-        () = process.feed_watchdog(env) => return Ok(Ending::Signal),
+        () = &mut stop => return Ok(ExitReason::Signal),
+        () = process.feed_watchdog(env) => return Ok(ExitReason::Signal),
     };
     // A node must also be able to stop while it waits for its peers.
     let serve = async {
@@ -192,15 +192,15 @@ pub async fn run(
         }
     };
     let ended = tokio::select! {
-        () = &mut stop => Ok(Ending::Signal),
+        () = &mut stop => Ok(ExitReason::Signal),
         ending = process.end_orders.given() => Ok(ending),
         failure = serve => Err(failure),
         never = running.watch_secret() => never,
-        () = process.feed_watchdog(env) => Ok(Ending::Signal),
+        () = process.feed_watchdog(env) => Ok(ExitReason::Signal),
     };
     // A restart is reported as a reload, because systemd kills a service that reports STOPPING and
     // does not exit in time.
-    process.tell(if ended == Ok(Ending::Restart) { "RELOADING=1" } else { "STOPPING=1" });
+    process.tell(if ended == Ok(ExitReason::Restart) { "RELOADING=1" } else { "STOPPING=1" });
     process.end(running).await;
     ended
 }
@@ -231,7 +231,7 @@ impl Process {
         let secret = match &config.secret {
             Some(secret) => secret.clone(),
             None if defaults => generated_secrets::cluster_secret(data)?,
-            None => generated_secrets::passing_secret()?,
+            None => generated_secrets::ephemeral_secret()?,
         };
         Ok(Self {
             certs: config.certs_dir.as_deref().map(Certs::open).transpose()?,
@@ -239,10 +239,10 @@ impl Process {
             key: CallKey::of_secret(secret.0.as_bytes()),
             lasting_secret: (config.secret.is_some() || defaults)
                 .then(|| secret.0.as_bytes().to_vec()),
-            orders: KnownOrders::new(clock.clone()),
+            orders: SeenAdminRequests::new(clock.clone()),
             audit: Audit::open(&config.audit, config.connector())?,
             ending: CancellationToken::new(),
-            end_orders: EndOrders::new(check),
+            end_orders: ExitRequests::new(check),
             console: ConsoleListener::default(),
             workers: WorkerRunner::new(clock.clone(), platform.worker_faults()),
             level_mark: SharedLevel::default(),
@@ -275,8 +275,8 @@ impl Process {
         let (me, url) = self.identify(&urls).await?;
         let fresh = self.plan_cluster(pools, &url)?;
         let listener = self.platform.bind(self.config.listen).await?;
-        let folders = self.prepare_folders(my_paths(pools, &url), allow_root_disk).await?;
-        let startup = self.startup(&url, pools, folders).await;
+        let directories = self.prepare_directories(my_paths(pools, &url), allow_root_disk).await?;
+        let startup = self.startup(&url, pools, directories).await;
         let sizes = startup.sizes.clone();
         let here = watch::Sender::new(self.here(&url));
         let host = self.host(here.subscribe(), &startup, &sizes.current());
@@ -296,7 +296,9 @@ impl Process {
         let my_index = my_index(&document.layout, &url)?;
         here.send_modify(|here| belong(here, &document));
         others.set(others_in(&document.layout, &[], Some(my_index), &peers));
-        levels.learn_mark(&startup.level, startup.folders.paths(), document.layout.cluster).await;
+        levels
+            .learn_mark(&startup.level, startup.directories.paths(), document.layout.cluster)
+            .await;
         let asked = asked_before_opening(named, &others);
         let drives = self.opening(my_index, &asked, &sizes).open(&startup, &document).await?;
         let local: Arc<dyn Node> = Traced::new(drives.node(), Side::Local);
@@ -312,7 +314,7 @@ impl Process {
         let drives = Some(drives);
         let seats = drives.clone();
         let reports = self.open_s3(&router, &engine, admin, &level, seats, &sizes, &manager);
-        startup.report_by(Box::new(move |question| reports.answer(question)));
+        startup.report_by(Box::new(move |query| reports.answer(query)));
         startup.progress.start(&self.workers, members.others.clone());
         self.workers.start(reconciler);
         Ok(Running {
@@ -323,7 +325,7 @@ impl Process {
             members,
             engine,
             level,
-            asking: startup.folders.asking(),
+            asking: startup.directories.asking(),
             progress: Some(startup.progress.clone()),
         })
     }
@@ -355,7 +357,7 @@ impl Process {
         drives: &NodeHandle,
     ) -> Reconciler {
         Reconciler {
-            folders: startup.folders.clone(),
+            directories: startup.directories.clone(),
             drives: drives.clone(),
             engine: pools.engine.clone(),
             me,
@@ -398,19 +400,19 @@ impl Process {
         &self,
         url: &str,
         pools: &[PoolSpec],
-        mut folders: Folders,
+        mut directories: DriveDirectories,
     ) -> Arc<LocalStartup> {
-        let incarnations = Incarnations::load(folders.storage(), folders.paths());
+        let incarnations = Incarnations::load(directories.storage(), directories.paths());
         let progress =
             ProgressWatch::new(self.platform.storage(), self.clock.clone(), incarnations.clone());
-        progress.read(folders.paths());
-        let sizes = node_sizes(&*self.platform, &self.config, url, folders.paths()).await;
-        folders.limit_segment_bytes(&sizes.current());
+        progress.read(directories.paths());
+        let sizes = node_sizes(&*self.platform, &self.config, url, directories.paths()).await;
+        directories.limit_segment_bytes(&sizes.current());
         let orders = self.orders.clone();
         Arc::new(LocalStartup {
             url: url.to_owned(),
             arguments: pools.iter().flat_map(PoolSpec::arguments).collect(),
-            folders: Arc::new(folders),
+            directories: Arc::new(directories),
             incarnations,
             progress,
             sizes,
@@ -419,7 +421,7 @@ impl Process {
                 level: self.level_mark.clone(),
                 drives: OnceLock::new(),
             },
-            witness: Box::new(move |order| orders.witness(order)),
+            witness: Box::new(move |order| orders.record_and_check_seen(order)),
             reports: OnceLock::new(),
         })
     }
@@ -429,15 +431,15 @@ impl Process {
     }
 
     /// Claims the directories of this node's drives.
-    async fn prepare_folders(
+    async fn prepare_directories(
         &self,
         paths: Vec<String>,
         allows_system: bool,
-    ) -> Result<Folders, FatalError> {
-        let rules = self.config.folder_rules(allows_system);
+    ) -> Result<DriveDirectories, FatalError> {
+        let rules = self.config.directory_rules(allows_system);
         let storage = self.platform.storage();
         let paths = wait_free(&*storage, paths).await;
-        Folders::prepare(storage, paths, rules, self.clock.clone())
+        DriveDirectories::prepare(storage, paths, rules, self.clock.clone())
     }
 
     /// The information that this process gives its peers before it knows its cluster.
@@ -455,7 +457,7 @@ impl Process {
     async fn start_gateway(&self, urls: &[String]) -> Result<Running, FatalError> {
         if let Some(certs) = &self.certs {
             certs.client_config()?;
-            tls::remind_of(certs);
+            tls::log_certificate_warnings(certs);
         }
         let name = format!("gateway at port {}", self.config.listen.port);
         let here = watch::Sender::new(self.here(&name));
@@ -539,7 +541,7 @@ impl Process {
             certs.client_config()?;
             certs.check_name(&host_and_port(url)?.0)?;
         }
-        self.certs.iter().for_each(|certs| tls::remind_of(certs));
+        self.certs.iter().for_each(|certs| tls::log_certificate_warnings(certs));
         Ok(())
     }
 
@@ -557,7 +559,7 @@ impl Process {
             listener,
             router.clone(),
             acceptor,
-            open_files::take_all(),
+            open_files::raise_connection_limit(),
             transfer_sizes(&*self.platform, &self.config),
             stop.subscribe(),
             self.other_runtimes.clone(),

@@ -10,7 +10,7 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use holdfast_engine_api::keys::Key;
-use holdfast_node::{drives::progress, failure::FatalError, system::open_files};
+use holdfast_node::{drives::stale_drives, failure::FatalError, system::open_files};
 use holdfast_placement::notation;
 use holdfast_salvage::{SalvageKeys, SalvageOptions, SalvageProgress, SalvageTotals, salvage};
 use holdfast_types::amount::show_bytes;
@@ -52,7 +52,7 @@ pub fn run(args: &SalvageArgs, config: &Config) -> Result<ExitCode, FatalError> 
         to: args.to.clone(),
         bucket: args.bucket.clone(),
         prefix: args.prefix.clone().unwrap_or_default(),
-        read_progress: progress::recorded_on,
+        read_progress: stale_drives::recorded_on,
         keys: SalvageKeys {
             unwrap: &unwrap,
             exported_ring: args.key_ring.as_deref().map(read_file).transpose()?,

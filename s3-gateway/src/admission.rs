@@ -1,12 +1,12 @@
 //! Admission control: limits how many requests the gateway processes at once.
 //!
 //! A request waits in a queue for its *turn*, the permit to be processed. An S3 request with a body
-//! first needs an upload slot. An anonymous request also needs a [`Stranger`] permit, which has a
-//! lower limit.
+//! first needs an upload slot. An anonymous request also needs a [`AnonymousPermit`] permit, which
+//! has a lower limit.
 //!
 //! ```text
 //! arrives --> waits for its turn --> is processed --> its response is sent --> done
-//!             '---- an anonymous request holds its `Stranger` permit throughout ----'
+//!             '---- an anonymous request holds its `AnonymousPermit` permit throughout ----'
 //! ```
 //!
 //! Some bodies are read before admission, under the separate limits of
@@ -33,7 +33,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::{
     activity::timers::RequestTimers,
     body::{
-        memory_budget::{HeldBytes, MemoryBudget, STRANGERS},
+        memory_budget::{ANONYMOUS_CLIENTS, HeldBytes, MemoryBudget},
         waiting_room::{RoomPermit, WaitingRoom},
     },
     error::{self, cut_off},
@@ -65,9 +65,9 @@ const WAITING_BYTES_SHARE: usize = 8;
 /// limit keeps its request's turn.
 const LEAVING_SHARE: usize = 16;
 
-/// Anonymous requests get at most `1 / STRANGERS_SHARE` of the turns and of the connections, so
+/// Anonymous requests get at most `1 / ANONYMOUS_SHARE` of the turns and of the connections, so
 /// that they cannot lock out authenticated clients.
-const STRANGERS_SHARE: usize = 4;
+const ANONYMOUS_SHARE: usize = 4;
 
 /// `1 / READS_SHARE` of the turns is reserved for requests without a body, so that slow uploads
 /// cannot block reads.
@@ -90,29 +90,32 @@ pub(crate) struct RequestAdmission {
     /// Responses whose bodies are being sent.
     leaving: WaitQueue,
     /// Anonymous requests, from their headers to the last byte of their response.
-    strangers: Arc<Semaphore>,
+    anonymous_requests: Arc<Semaphore>,
     /// The anonymous requests that are being processed.
-    strangers_line: WaitQueue,
+    anonymous_queue: WaitQueue,
 }
 
 /// The permit of an anonymous request. It is held until the response has been sent, because the
 /// client may read slowly.
-pub(crate) struct Stranger {
+pub(crate) struct AnonymousPermit {
     _present: OwnedSemaphorePermit,
-    /// The permit from [`RequestAdmission::strangers_line`].
+    /// The permit from [`RequestAdmission::anonymous_queue`].
     _worked_on: Option<OwnedSemaphorePermit>,
 }
 
 /// The permits that a request holds until its response has been sent.
 pub(crate) struct AdmissionPermit {
     _turn: OwnedSemaphorePermit,
-    _stranger: Option<Stranger>,
+    _anonymous_permit: Option<AnonymousPermit>,
 }
 
 impl AdmissionPermit {
     /// Keeps the given permits until the response has been sent, which suits a short response.
-    pub(crate) const fn new(turn: OwnedSemaphorePermit, stranger: Option<Stranger>) -> Self {
-        Self { _turn: turn, _stranger: stranger }
+    pub(crate) const fn new(
+        turn: OwnedSemaphorePermit,
+        anonymous_permit: Option<AnonymousPermit>,
+    ) -> Self {
+        Self { _turn: turn, _anonymous_permit: anonymous_permit }
     }
 }
 
@@ -120,8 +123,8 @@ impl RequestAdmission {
     pub(crate) fn new(requests_max: usize, held_bytes_max: usize, connections_max: usize) -> Self {
         let waiting = WAITING_SHARE * requests_max.max(1);
         let leaving = LEAVING_SHARE * requests_max;
-        let strangers = (leaving.min(connections_max) / STRANGERS_SHARE).max(1);
-        let worked_on = (requests_max / STRANGERS_SHARE).max(1);
+        let anonymous_requests = (leaving.min(connections_max) / ANONYMOUS_SHARE).max(1);
+        let worked_on = (requests_max / ANONYMOUS_SHARE).max(1);
         let unread_bytes = held_bytes_max / UNREAD_BYTES_SHARE;
         Self {
             line: WaitQueue::new(requests_max, waiting, limits::ADMISSION_WAIT),
@@ -131,8 +134,8 @@ impl RequestAdmission {
             unread: WaitingRoom::new((unread_bytes / HELD_BYTES).clamp(1, ROOM_MAX)),
             unmeasured: WaitingRoom::new(ROOM_MAX),
             leaving: WaitQueue::new(leaving, 0, limits::ADMISSION_WAIT),
-            strangers: Arc::new(Semaphore::new(strangers)),
-            strangers_line: WaitQueue::new(worked_on, strangers, limits::ADMISSION_WAIT),
+            anonymous_requests: Arc::new(Semaphore::new(anonymous_requests)),
+            anonymous_queue: WaitQueue::new(worked_on, anonymous_requests, limits::ADMISSION_WAIT),
         }
     }
 
@@ -145,25 +148,25 @@ impl RequestAdmission {
     /// Waits for the permit of an anonymous request. An HTTP/2 request with a body gets it at once
     /// or fails, because its data would arrive while it waits, and anonymous requests get no memory
     /// for that.
-    pub(crate) async fn stranger(
+    pub(crate) async fn anonymous_permit(
         &self,
         parts: &Parts,
         timers: &RequestTimers,
-    ) -> S3Result<Stranger> {
-        if brings_unread(parts) {
-            return self.stranger_at_once();
+    ) -> S3Result<AnonymousPermit> {
+        if sends_body_while_queued(parts) {
+            return self.try_anonymous_permit();
         }
-        let present = self.strangers.clone().try_acquire_owned().map_err(|_| crowded())?;
-        let turn = timers.queue(self.strangers_line.enter(1)).await.map_err(|_| crowded())?;
-        Ok(Stranger { _present: present, _worked_on: Some(turn) })
+        let present = self.anonymous_requests.clone().try_acquire_owned().map_err(|_| crowded())?;
+        let turn = timers.queue(self.anonymous_queue.enter(1)).await.map_err(|_| crowded())?;
+        Ok(AnonymousPermit { _present: present, _worked_on: Some(turn) })
     }
 
-    /// As [`Self::stranger`], but fails instead of waiting. For a request that cannot wait, or that
-    /// already holds memory.
-    pub(crate) fn stranger_at_once(&self) -> S3Result<Stranger> {
-        let present = self.strangers.clone().try_acquire_owned().map_err(|_| crowded())?;
-        let turn = self.strangers_line.try_enter(1).ok_or_else(crowded)?;
-        Ok(Stranger { _present: present, _worked_on: Some(turn) })
+    /// As [`Self::anonymous_permit`], but fails instead of waiting. For a request that cannot wait,
+    /// or that already holds memory.
+    pub(crate) fn try_anonymous_permit(&self) -> S3Result<AnonymousPermit> {
+        let present = self.anonymous_requests.clone().try_acquire_owned().map_err(|_| crowded())?;
+        let turn = self.anonymous_queue.try_enter(1).ok_or_else(crowded)?;
+        Ok(AnonymousPermit { _present: present, _worked_on: Some(turn) })
     }
 
     /// Exchanges a request's turn for a permit to send its response, so that a slow reader does not
@@ -173,14 +176,15 @@ impl RequestAdmission {
         &self,
         answer: Response<s3s::Body>,
         turn: OwnedSemaphorePermit,
-        stranger: Option<Stranger>,
+        anonymous_permit: Option<AnonymousPermit>,
     ) -> (Response<s3s::Body>, AdmissionPermit) {
         let leaving = if answer.body().is_end_stream() { None } else { self.leaving.try_enter(1) };
         let Some(leaving) = leaving else {
-            return (answer, AdmissionPermit::new(turn, stranger));
+            return (answer, AdmissionPermit::new(turn, anonymous_permit));
         };
-        let stranger = stranger.map(|stranger| Stranger { _worked_on: None, ..stranger });
-        (answer, AdmissionPermit::new(leaving, stranger))
+        let anonymous_permit = anonymous_permit
+            .map(|anonymous_permit| AnonymousPermit { _worked_on: None, ..anonymous_permit });
+        (answer, AdmissionPermit::new(leaving, anonymous_permit))
     }
 
     /// Waits for the request's turn. An HTTP/2 client starts sending its body meanwhile, so memory
@@ -221,7 +225,7 @@ impl RequestAdmission {
         parts: &Parts,
         holder: impl Future<Output = Arc<str>>,
     ) -> S3Result<Option<HeldBytes>> {
-        if !brings_unread(parts) {
+        if !sends_body_while_queued(parts) {
             return Ok(None);
         }
         let mut held = self.waiting.account(holder.await);
@@ -239,7 +243,7 @@ impl RequestAdmission {
         client: Option<IpAddr>,
     ) -> S3Result<()> {
         let place = match &**held.holder() {
-            STRANGERS => self.unread(client),
+            ANONYMOUS_CLIENTS => self.unread(client),
             _ => self.unmeasured.enter(held.holder().clone()),
         };
         let pieces = std::mem::take(body).map(|piece| piece.map_err(|error| cut_off(&error)));
@@ -289,14 +293,14 @@ pub(crate) fn overloaded(message: &str) -> s3s::S3Error {
 }
 
 /// Whether a PUT or POST declares no length. Its body then comes in HTTP chunks, or it has none.
-pub(crate) fn has_no_length(parts: &Parts) -> bool {
+pub(crate) fn lacks_declared_length(parts: &Parts) -> bool {
     !parts.headers.contains_key(header::CONTENT_LENGTH)
         && !parts.headers.contains_key("x-amz-decoded-content-length")
         && has_body(&parts.method)
 }
 
 /// Whether the client can send part of a body before the gateway reads it.
-fn brings_unread(parts: &Parts) -> bool {
+fn sends_body_while_queued(parts: &Parts) -> bool {
     parts.version == Version::HTTP_2 && has_body(&parts.method)
 }
 

@@ -24,7 +24,7 @@ pub(crate) fn is_minio_api(path: &str) -> bool {
 
 /// Whether a request is for STS ([`crate::sts`]). STS can use `POST /` because S3 has no such
 /// operation. MinIO's clients name the action in the URL instead of sending a form.
-pub(crate) fn asks_for_keys(parts: &Parts) -> bool {
+pub(crate) fn is_sts_request(parts: &Parts) -> bool {
     let kind = parts.headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
     let is_form = kind.is_some_and(|kind| kind.starts_with(b"application/x-www-form-urlencoded"));
     let names_action = || {
@@ -152,7 +152,7 @@ impl RequestInfo {
             method: parts.method.clone(),
             host: host_of(&parts.headers, &parts.uri),
             path: parts.uri.path().to_owned(),
-            is_sts: asks_for_keys(parts),
+            is_sts: is_sts_request(parts),
             is_tls,
             resource: OnceLock::new(),
             waits: parts.version < Version::HTTP_2 && is(header::EXPECT, "100-continue"),

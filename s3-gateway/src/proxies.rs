@@ -33,7 +33,7 @@ impl TrustedProxies {
 
     /// Replaces the request's client address with the one behind the trusted proxies, and returns
     /// whether that client used TLS. `is_tls` says whether the connection itself does.
-    pub fn look_behind(&self, parts: &mut Parts, is_tls: bool) -> bool {
+    pub fn resolve_client(&self, parts: &mut Parts, is_tls: bool) -> bool {
         let Some(ClientAddress(address)) = parts.extensions.get_mut() else { return is_tls };
         if !self.trusts(*address) {
             return is_tls;
@@ -121,7 +121,7 @@ mod tests {
                 }
             }
             let (mut parts, ()) = request.body(()).expect("a request").into_parts();
-            let found = proxies.look_behind(&mut parts, is_tls);
+            let found = proxies.resolve_client(&mut parts, is_tls);
             assert_eq!(found, expected, "{peer} {forwarded_for:?} {proto:?}");
         }
     }

@@ -31,14 +31,17 @@ use s3s::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::Instrument;
 
-use self::cross_origin::Script;
+use self::cross_origin::CorsRequestHead;
 use crate::{
     activity::{
-        Activity, ClientAddress, RequestEnd, counted_body::CountedBody, judgement::Witness,
-        timers::WaitTimer,
+        Activity, ClientAddress, RequestEnd, counted_body::CountedBody,
+        judgement::DecisionRecorder, timers::WaitTimer,
     },
     admin::Administration,
-    admission::{AdmissionPermit, RequestAdmission, Stranger, has_body, has_no_length, read_in},
+    admission::{
+        AdmissionPermit, AnonymousPermit, RequestAdmission, has_body, lacks_declared_length,
+        read_in,
+    },
     body::{
         lingering_close::{self, LingeringBody},
         request_body::RequestBody,
@@ -49,8 +52,8 @@ use crate::{
     error::{self, refusal_log::RefusalLog},
     headers::original_headers,
     identity::{
-        Authority, Caller, LdapDirectory, Users, asks::AskedAction, authority::Authorizer,
-        facts::RequestFacts, rules::RuleCache,
+        Caller, LdapDirectory, RequestAuthorizer, Users, asks::RequiredAction,
+        authority::Authorizer, facts::RequestFacts, rules::RuleCache,
     },
     idle_timeout::IdleTimeoutBody,
     ops::Operations,
@@ -174,12 +177,14 @@ impl GatewayService {
         let (caller, access_key, signed) =
             caller::of(parts, &inner.authorizer.users, self.now()).await?;
         let mut parts = parts.clone();
-        let is_tls = inner.proxies.look_behind(&mut parts, inner.is_tls);
+        let is_tls = inner.proxies.resolve_client(&mut parts, inner.is_tls);
         parts.extensions.insert(signed);
         let client = parts.extensions.get().map(|ClientAddress(address)| address.to_canonical());
         let facts = self.facts(&parts, client, is_tls);
-        let allowed =
-            inner.authorizer.may(caller, "admin:Prometheus", facts, Witness::default()).await;
+        let allowed = inner
+            .authorizer
+            .may(caller, "admin:Prometheus", facts, DecisionRecorder::default())
+            .await;
         match allowed {
             Ok(true) => Ok(access_key),
             Ok(false) => Err("the user's policies do not allow admin:Prometheus".to_owned()),
@@ -201,7 +206,7 @@ impl GatewayService {
         key: &str,
     ) -> Result<bool, String> {
         let authorizer = &self.inner.authorizer;
-        let is_tls = self.inner.proxies.look_behind(&mut parts, self.inner.is_tls);
+        let is_tls = self.inner.proxies.resolve_client(&mut parts, self.inner.is_tls);
         let host = host_of(&parts.headers, &parts.uri);
         let sender = authentication::verify(&parts, &host, &[], &authorizer.users, self.now());
         let sender = sender.await.map_err(|error| error.code().as_str().to_owned())?;
@@ -215,9 +220,11 @@ impl GatewayService {
             Err(StoreError::NoSuchBucket { .. }) => Arc::default(),
             settings => settings.map_err(|error| error.to_string())?,
         };
-        let witness = Witness::default();
-        let authority = Authority::new(authorizer.clone(), sender.caller, vec![], facts, witness);
-        let decision = authority.explain(&AskedAction::new(action, bucket, key), &settings).await;
+        let witness = DecisionRecorder::default();
+        let authority =
+            RequestAuthorizer::new(authorizer.clone(), sender.caller, vec![], facts, witness);
+        let decision =
+            authority.explain(&RequiredAction::new(action, bucket, key), &settings).await;
         Ok(decision.map_err(|error| error.to_string())?.0.is_allowed())
     }
 
@@ -270,7 +277,7 @@ impl GatewayService {
     #[dyn_async]
     async fn respond(&self, request: Request<s3s::Body>) -> Response<GatewayBody> {
         let (mut parts, body) = request.into_parts();
-        let is_tls = self.inner.proxies.look_behind(&mut parts, self.inner.is_tls);
+        let is_tls = self.inner.proxies.resolve_client(&mut parts, self.inner.is_tls);
         // Internal requests cross no network, so a policy that demands TLS must not refuse them.
         let is_tls = is_tls || parts.extensions.get::<InternalCaller>().is_some();
         let request_id = format!("{:016X}", self.inner.random.next_u64());
@@ -278,12 +285,12 @@ impl GatewayService {
         let request_info = Arc::new(RequestInfo::new(&parts, request_id, activity, is_tls));
         // The span starts here so that it also covers queueing and rejections.
         let span = self.span(&parts, &request_info);
-        let script = Script::of(&parts);
+        let script = CorsRequestHead::of(&parts);
         let may_take_long = early_response::may_take_long(&parts);
         let body = self.with_timeouts(&mut parts, body, &request_info);
         if !may_take_long {
             let answer = self.answered(parts, body, &request_info, span).await;
-            return cross_origin::tell_browser(self, script, &request_info, answer).await;
+            return cross_origin::add_cors_headers(self, script, &request_info, answer).await;
         }
         let (service, of) = (self.clone(), request_info.clone());
         let answering = async move { service.answered(parts, body, &of, span).await };
@@ -291,7 +298,8 @@ impl GatewayService {
             |begun| response::finish(&request_info, begun).map(|b| GatewayBody::new(b, None));
         let has_versions = Box::pin(self.has_versions(&request_info));
         let answer = early_response::respond_in_time(Box::pin(answering), has_versions).await;
-        cross_origin::tell_browser(self, script, &request_info, answer.unwrap_or_else(late)).await
+        cross_origin::add_cors_headers(self, script, &request_info, answer.unwrap_or_else(late))
+            .await
     }
 
     /// Whether versioning was ever enabled for the bucket of a request in progress.
@@ -325,7 +333,7 @@ impl GatewayService {
             }
             Err(error) => (response::of_error(error), None),
         };
-        let is_refused = response::precedes_bucket_lookup(&answer);
+        let is_refused = response::yields_to_no_such_bucket(&answer);
         let answer = match request_info.resource.get() {
             Some(resource) if is_refused && !(may_create_bucket && resource.key().is_none()) => {
                 Box::pin(self.missing_bucket(resource)).await.unwrap_or(answer)
@@ -404,7 +412,7 @@ impl GatewayService {
         let host = request_info.host.as_str();
         let address = inner.hosts.read(host, parts.uri.path());
         if let Ok(Address { resource, .. }) = &address {
-            tell_concern(request_info, resource);
+            record_resource(request_info, resource);
         }
         if parts.method == Method::OPTIONS {
             let resource = &address?.resource;
@@ -413,7 +421,7 @@ impl GatewayService {
         if post_form::is_form(&parts.method, &parts.headers) {
             return Box::pin(self.store_form(parts, body, address?, request_info)).await;
         }
-        if context::asks_for_keys(&parts) {
+        if context::is_sts_request(&parts) {
             // STS clients sign the hash of the form but do not send it, so it is computed here.
             let place = inner.admission.unread(request_info.activity.client());
             body = Box::pin(read_in(&place, sts::hashed(&mut parts, body))).await?;
@@ -423,22 +431,24 @@ impl GatewayService {
         let activity = &request_info.activity;
         inner.authorizer.introduce(activity, &identity.caller, &identity.access_key).await;
         let address = address?;
-        let asks_for_keys = context::asks_for_keys(&parts) && address.resource == Resource::Service;
+        let asks_for_keys =
+            context::is_sts_request(&parts) && address.resource == Resource::Service;
         let sender = (&identity.caller, &**request_info);
-        let stranger = self.stranger(&parts, &address.resource, &query, sender).await?;
+        let anonymous_permit =
+            self.anonymous_permit(&parts, &address.resource, &query, sender).await?;
         let _ = request_info.resource.set(address.resource.clone());
         parts.extensions.insert(identity.signed);
         if asks_for_keys {
-            let call = self.give_keys(&parts, body, identity, request_info);
+            let call = self.handle_sts(&parts, body, identity, request_info);
             let (answer, turn) = Box::pin(call).await?;
-            return Ok((answer, AdmissionPermit::new(turn, stranger)));
+            return Ok((answer, AdmissionPermit::new(turn, anonymous_permit)));
         }
         validation::check(&mut parts, &address, &mut query, &identity)?;
         let makes_bucket = parts.method == Method::PUT && address.resource.key().is_none();
         inner.hosts.check(host, &address, makes_bucket).await?;
         let mut held = None;
         // Admin handlers that take a body read it themselves.
-        if has_no_length(&parts) && !address.resource.is_admin() {
+        if lacks_declared_length(&parts) && !address.resource.is_admin() {
             let held = held.insert(inner.account(&identity.caller).await);
             let client = activity.client();
             Box::pin(inner.admission.measure(&mut parts, &mut body, held, client)).await?;
@@ -454,7 +464,7 @@ impl GatewayService {
             parts.extensions.insert(identity.caller.clone());
             self.answer(parts, query, address, RequestBody::new(body, identity.payload)).await
         };
-        Ok(inner.admission.leave(answer.unwrap_or_else(response::of_error), turn, stranger))
+        Ok(inner.admission.leave(answer.unwrap_or_else(response::of_error), turn, anonymous_permit))
     }
 
     /// Waits until a request may be processed. Admin requests never queue for an upload slot.
@@ -475,7 +485,7 @@ impl GatewayService {
     }
 
     /// Waits for a turn and serves an STS request.
-    async fn give_keys(
+    async fn handle_sts(
         &self,
         parts: &Parts,
         body: s3s::Body,
@@ -492,21 +502,22 @@ impl GatewayService {
     }
 
     /// Admits an anonymous request and returns its permit. Returns `None` for a signed request.
-    async fn stranger(
+    async fn anonymous_permit(
         &self,
         parts: &Parts,
         resource: &Resource,
         query: &[Pair<'_>],
         (caller, request_info): (&Caller, &RequestInfo),
-    ) -> S3Result<Option<Stranger>> {
+    ) -> S3Result<Option<AnonymousPermit>> {
         if !caller.is_anonymous() {
             return Ok(None);
         }
-        let place = self.inner.admission.stranger(parts, &request_info.activity.timers).await?;
+        let place =
+            self.inner.admission.anonymous_permit(parts, &request_info.activity.timers).await?;
         // STS requests are exempt, because a token or password in the form authenticates them.
-        if !context::asks_for_keys(parts) || *resource != Resource::Service {
+        if !context::is_sts_request(parts) || *resource != Resource::Service {
             let witness = request_info.activity.witness();
-            self.inner.authorizer.admit_stranger(&parts.method, resource, query, &witness).await?;
+            self.inner.authorizer.admit_anonymous(&parts.method, resource, query, &witness).await?;
         }
         Ok(Some(place))
     }
@@ -529,7 +540,7 @@ impl GatewayService {
         self.attach_facts(&mut parts)?;
         let makes_bucket = parts.method == Method::PUT && resource.key().is_none();
         let mut held = None;
-        let brings_object = validation::brings_object(&parts.method, &resource, &query);
+        let brings_object = validation::has_object_body(&parts.method, &resource, &query);
         let body = match (has_body(&parts.method), brings_object) {
             (_, true) => {
                 incoming.detach(&mut parts.extensions);
@@ -556,7 +567,7 @@ impl GatewayService {
 }
 
 /// Records the request's bucket and key for listeners.
-fn tell_concern(request_info: &RequestInfo, resource: &Resource) {
+fn record_resource(request_info: &RequestInfo, resource: &Resource) {
     if !resource.is_admin() {
         let (bucket, key) = (resource.bucket(), resource.key());
         request_info.activity.concern(bucket.unwrap_or_default(), key.unwrap_or_default());

@@ -13,7 +13,7 @@ from rotting import drive_of, flip, places, scrub_all, scrub_status
 # What rots heals between drives, whatever clients speak.
 pytestmark = pytest.mark.parametrize("cluster", ["https"], indirect=True)
 
-simulated = pytest.mark.long("crates/storage/drive/tests/rot shows the drive's part on a simulated device")
+simulated = pytest.mark.long("crates/storage/drive/tests/corruption shows the drive's part on a simulated device")
 
 INLINE, VOLUME = 200 << 10, 2 << 20
 

@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use holdfast_test_certificates::Authority;
-use holdfast_tls::certs::{AUTHORITIES, CERTIFICATE};
+use holdfast_tls::certs::{CA_DIRECTORY, CERTIFICATE};
 
 /// Where the nodes of `testbed up` are. (No client believes `*.localhost`: a wildcard needs a domain of two labels.)
 const HOSTS: [&str; 3] = ["127.0.0.1", "localhost", "::1"];
@@ -34,7 +34,7 @@ pub fn run(args: &Args) -> Result<()> {
     }
     let hosts: Vec<&str> = HOSTS.into_iter().chain(args.host.iter().map(String::as_str)).collect();
     make(&args.dir, &hosts)?;
-    say!("{}", args.dir.join(AUTHORITIES).join("ca.crt").display());
+    say!("{}", args.dir.join(CA_DIRECTORY).join("ca.crt").display());
     Ok(())
 }
 
@@ -56,7 +56,7 @@ fn make(dir: &Path, hosts: &[&str]) -> Result<()> {
 
 /// All authorities of a certificates folder in one file of the cluster, for clients.
 pub fn bundle(certs: &Path, cluster: &Path) -> Result<PathBuf> {
-    let folder = certs.join(AUTHORITIES);
+    let folder = certs.join(CA_DIRECTORY);
     let entries = fs::read_dir(&folder).with_context(|| format!("read {}", folder.display()))?;
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     paths.retain(|path| path.is_file());

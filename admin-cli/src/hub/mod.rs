@@ -107,7 +107,11 @@ async fn token(client: &Client, lifetime: Duration, json: bool) -> Result<String
     }
     let expires_at = now_seconds() + lifetime.as_secs();
     let token = HubToken::issue(&keys.access_key, &keys.secret_key, expires_at);
-    note(&format!("the token of {} expires at {}", keys.access_key, tables::moment(expires_at)));
+    note(&format!(
+        "the token of {} expires at {}",
+        keys.access_key,
+        tables::format_timestamp(expires_at)
+    ));
     let view = json!({ "token": token, "access_key": keys.access_key, "expires_at": expires_at });
     tables::print(json, &view, || token)
 }

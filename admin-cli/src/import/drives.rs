@@ -43,9 +43,10 @@ pub(super) fn open_drives(patterns: &[String]) -> Result<MinioDrives, ClientErro
     for pattern in patterns {
         if pattern.contains("://") {
             let message = "--drives takes directories of this machine, not URLs";
-            return Err(ClientError::Wrong(message.to_owned()));
+            return Err(ClientError::InvalidArguments(message.to_owned()));
         }
-        let expanded = expand(pattern).map_err(|error| ClientError::Wrong(error.to_string()))?;
+        let expanded =
+            expand(pattern).map_err(|error| ClientError::InvalidArguments(error.to_string()))?;
         paths.extend(expanded.into_iter().map(PathBuf::from));
     }
     Ok(MinioDrives::open(&paths).map_err(unreadable)?)

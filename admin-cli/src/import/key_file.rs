@@ -26,7 +26,9 @@ impl KeyLine {
 pub(super) fn read_key_file(path: &Path) -> Result<Vec<KeyLine>, ClientError> {
     let bytes = std::fs::read(path).map_err(|error| error.to_string());
     let lines = bytes.and_then(|bytes| parse(&bytes));
-    lines.map_err(|why| ClientError::Wrong(format!("cannot read {}: {why}", path.display())))
+    lines.map_err(|why| {
+        ClientError::InvalidArguments(format!("cannot read {}: {why}", path.display()))
+    })
 }
 
 fn parse(bytes: &[u8]) -> Result<Vec<KeyLine>, String> {

@@ -27,7 +27,7 @@
 //! | `seaweedfs`, `encoded_words` | corrections of some servers' listings and metadata |
 //! | `transfer` | the copy of one body |
 //! | `details` | metadata, tags and locks as headers |
-//! | `report`, `progress` | the final report, and the progress lines |
+//! | `report`, `progress_lines` | the final report, and the progress lines |
 
 mod commands;
 mod compare;
@@ -46,7 +46,7 @@ mod lookup;
 mod objects;
 mod order;
 mod prerequisites;
-mod progress;
+mod progress_lines;
 mod refusals;
 mod removals;
 mod replacement;
@@ -80,7 +80,7 @@ use self::{
     keys::KeysPass,
     objects::{CompareDepth, PassOptions},
     prerequisites::ImportPrerequisites,
-    progress::PassSize,
+    progress_lines::PassSize,
     report::{FindingSubject, ImportReport, PassMode},
     server::ImportSource,
     settings::SettingsPass,
@@ -112,7 +112,9 @@ pub(crate) async fn run(
             (import, PassMode::Verify, if *content { Content } else { Details })
         }
         ImportCommand::Finish { import, .. } if import.prefix.is_some() => {
-            return Err(ClientError::Wrong("finish applies to whole buckets".to_owned()));
+            return Err(ClientError::InvalidArguments(
+                "finish applies to whole buckets".to_owned(),
+            ));
         }
         ImportCommand::Finish { import, .. } => (import, PassMode::Verify, Details),
     };
@@ -168,7 +170,7 @@ fn source_url(given: &str, destination: &str) -> Result<String, ClientError> {
     } else {
         return Ok(url);
     };
-    Err(ClientError::Wrong(problem.to_owned()))
+    Err(ClientError::InvalidArguments(problem.to_owned()))
 }
 
 fn variable(name: &str) -> Option<String> {
@@ -222,7 +224,9 @@ impl ImportJob<'_> {
         };
         tokio::select! {
             outcome = working => outcome?,
-            never = progress::show(&self.report, self.measure(&source, &buckets)) => match never {},
+            never = progress_lines::show(&self.report, self.measure(&source, &buckets)) => {
+                match never {}
+            }
         }
         let hides_keys = source.is_minio && self.drives.is_none();
         if hides_keys && self.report.mode != PassMode::Run && lines.is_empty() {
@@ -289,13 +293,13 @@ impl ImportJob<'_> {
         let ImportArgs { source_ca, source_region, .. } = self.args;
         let Some((user, secret)) = variable(ACCESS_KEY).zip(variable(SECRET_KEY)) else {
             let message = format!("set {ACCESS_KEY} and {SECRET_KEY} to the source's credentials");
-            return Err(ClientError::Wrong(message));
+            return Err(ClientError::InvalidArguments(message));
         };
         let region = source_region.clone();
         let keys = Credentials { access_key: user.clone(), secret_key: secret, region };
         let (http, endpoint) =
             open_transport(&self.url, source_ca.as_deref(), keys, ServerRole::Source)
-                .map_err(|error| ClientError::Wrong(format!("the source: {error}")))?;
+                .map_err(|error| ClientError::InvalidArguments(format!("the source: {error}")))?;
         let http = PooledClient::new(http, endpoint, ServerRole::Source);
         Ok(ImportSource::connect(http, &user).await?)
     }
@@ -580,7 +584,10 @@ impl ImportJob<'_> {
         let unknown = named.iter().find(|name| !marks.iter().any(|mark| mark.bucket == **name));
         if unknown.is_some() || marks.is_empty() {
             let what = unknown.map_or("no bucket is".to_owned(), |name| format!("{name} is not"));
-            return Err(ClientError::Wrong(format!("{what} being imported from {}", self.url)));
+            return Err(ClientError::InvalidArguments(format!(
+                "{what} being imported from {}",
+                self.url
+            )));
         }
         let ends_users = named.is_empty();
         for mark in

@@ -34,7 +34,7 @@ const DOCUMENTS: [(&str, &str); 8] = [
 ];
 
 /// The settings that are not imported. A bucket that has one gets a warning.
-const LEFT_BEHIND: [(&str, &str); 4] = [
+const UNIMPORTED_SETTINGS: [(&str, &str); 4] = [
     ("acl", "AccessControlPolicy"),
     ("replication", "ReplicationConfiguration"),
     ("website", "WebsiteConfiguration"),
@@ -80,7 +80,7 @@ impl SettingsPass<'_> {
         if is_wanted(QUOTA) && self.source.server.is_minio {
             self.record(QUOTA, self.quota().await)?;
         }
-        for (name, root) in LEFT_BEHIND {
+        for (name, root) in UNIMPORTED_SETTINGS {
             let text = self.of_source(name).await.unwrap_or_else(|error| {
                 let message = format!("its {name} setting is unknown, and not imported: {error}");
                 self.report.warn(self.subject(), &message);

@@ -74,7 +74,7 @@ impl BodyTransfer<'_> {
         for range in ranges(&sizes) {
             parts.push((String::new(), Some(digest(range).await?)));
         }
-        Ok(make_etag(&parts, &version.etag))
+        Ok(parts_match_etag(&parts, &version.etag))
     }
 
     async fn outcome(&self, is_as_expected: bool) -> Result<TransferOutcome, CallError> {
@@ -139,10 +139,11 @@ impl BodyTransfer<'_> {
         let (upload, has_md5s) = self.destination.create_upload(&version.key, headers).await?;
         let uploading = async {
             let mut parts = self.put_parts(&upload, &ranges, !(has_md5_etag && has_md5s)).await?;
-            if has_md5_etag && has_md5s && !make_etag(&parts, &version.etag) {
+            if has_md5_etag && has_md5s && !parts_match_etag(&parts, &version.etag) {
                 parts = self.put_parts(&upload, &ranges, true).await?;
             }
-            let outcome = self.outcome(!has_md5_etag || make_etag(&parts, &version.etag)).await?;
+            let outcome =
+                self.outcome(!has_md5_etag || parts_match_etag(&parts, &version.etag)).await?;
             let etags: Vec<String> = parts.into_iter().map(|(etag, _)| etag).collect();
             let is_completed =
                 self.destination.complete_upload(self.placed, &upload, &etags).await?;
@@ -216,7 +217,7 @@ async fn check_on_drives(stored: &MinioVersion, etag: &str) -> Result<TransferOu
     for body in stored.compressed_parts() {
         parts.push((String::new(), Some(digest_body(body).await?)));
     }
-    if !parts.is_empty() && make_etag(&parts, etag) {
+    if !parts.is_empty() && parts_match_etag(&parts, etag) {
         return Ok(TransferOutcome::Checked);
     }
     let stored = stored.clone();
@@ -243,7 +244,7 @@ fn md5_in(etag: &str) -> Option<[u8; 16]> {
 }
 
 /// Whether these parts make an object with this ETag.
-fn make_etag(parts: &[(String, Option<[u8; 16]>)], etag: &str) -> bool {
+fn parts_match_etag(parts: &[(String, Option<[u8; 16]>)], etag: &str) -> bool {
     let digests: Option<Vec<[u8; 16]>> = parts.iter().map(|(_, md5)| *md5).collect();
     let whole = digests.map(|digests| <[u8; 16]>::from(Md5::digest(digests.concat())));
     whole.is_some() && whole == etag.split_once('-').and_then(|(digest, _)| md5_in(digest))
@@ -289,8 +290,8 @@ mod tests {
     fn a_multipart_etag_is_checked_against_the_parts() {
         let part = |size| (String::new(), Some(Md5::digest(vec![b'x'; size]).into()));
         let etag = "f9af03a335fac2d85d50f71e95fc590c-2";
-        assert!(make_etag(&[part(5 << 20), part(7)], etag));
-        assert!(!make_etag(&[part(5 << 20), part(8)], etag));
-        assert!(!make_etag(&[(String::new(), None)], "not-1"));
+        assert!(parts_match_etag(&[part(5 << 20), part(7)], etag));
+        assert!(!parts_match_etag(&[part(5 << 20), part(8)], etag));
+        assert!(!parts_match_etag(&[(String::new(), None)], "not-1"));
     }
 }

@@ -102,7 +102,9 @@ impl UsersPass<'_> {
         query.extend(ldap_parameters(info));
         query.extend(self.prunes.then_some(("prune", "true")));
         query.extend(is_dry_run.then_some(("dry-run", "true")));
-        Ok(serde_json::from_slice(&self.destination.order(IMPORT_PATH, &query, archive).await?)?)
+        Ok(serde_json::from_slice(
+            &self.destination.post_with_body(IMPORT_PATH, &query, archive).await?,
+        )?)
     }
 
     /// After the cut-over both sides may change, so only a missing entry is a problem.

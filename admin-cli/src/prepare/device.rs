@@ -11,7 +11,7 @@ use holdfast_preflight::{
     Computer,
     gather::DiskFacts,
     machine::Known,
-    prepare::{DiskContents, Point},
+    prepare::{DiskContents, MountPointState},
 };
 use rustix::fs::{major, minor};
 
@@ -92,7 +92,7 @@ pub(super) fn is_empty(mut file: File) -> std::io::Result<bool> {
 }
 
 /// The directory at a mount point; `None` when there is none.
-pub(super) fn point(path: &str) -> Option<Point> {
+pub(super) fn point(path: &str) -> Option<MountPointState> {
     let first_entry = fs::read_dir(path).and_then(|mut entries| entries.next().transpose());
     let has_failed = first_entry.as_ref().is_err_and(|error| {
         let ordinary = [ErrorKind::NotFound, ErrorKind::PermissionDenied, ErrorKind::NotADirectory];
@@ -100,7 +100,7 @@ pub(super) fn point(path: &str) -> Option<Point> {
     });
     let owner = fs::metadata(path).ok().map(|found| found.uid()).or(has_failed.then_some(0))?;
     // A directory that cannot be listed may have files.
-    Some(Point { owner, has_files: !matches!(first_entry, Ok(None)), has_failed })
+    Some(MountPointState { owner, has_files: !matches!(first_entry, Ok(None)), has_failed })
 }
 
 /// Whether the source of an fstab line names a disk or one of its partitions, by a path or by a

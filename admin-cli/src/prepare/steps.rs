@@ -189,9 +189,9 @@ fn rewrite(table: &Path, change: &str, edit: impl FnOnce(&[u8]) -> Vec<u8>) -> i
     let _ = fs::remove_file(&new);
     write(&new, &edit(&before))?;
     fs::rename(&new, &table)?;
-    let folder = table.parent().expect("a file is in a folder");
+    let directory = table.parent().expect("a file is in a folder");
     eprintln!("{}: {change}; backup: {}", table.display(), backup.display());
-    File::open(folder)?.sync_all()
+    File::open(directory)?.sync_all()
 }
 
 #[cfg(test)]
@@ -201,8 +201,8 @@ mod tests {
     /// Goal: the table keeps all that it had, its mode, and a copy. Method: twice, with a file that is no text.
     #[test]
     fn the_table_of_file_systems_is_kept() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let table = folder.path().join("fstab");
+        let directory = tempfile::tempdir().expect("a folder");
+        let table = directory.path().join("fstab");
         let before = b"# \xff\n/dev/vda / ext4".to_vec();
         fs::write(&table, &before).expect("a file");
         fs::set_permissions(&table, fs::Permissions::from_mode(0o640)).expect("a mode");
@@ -210,11 +210,11 @@ mod tests {
         add_lines(&table, &[]).expect("nothing to do");
         add_lines(&table, &line("a")).expect("a line");
         add_lines(&table, &line("b")).expect("a line");
-        let read = |name: &str| fs::read(folder.path().join(name)).expect(name);
+        let read = |name: &str| fs::read(directory.path().join(name)).expect(name);
         assert_eq!(read("fstab.before-holdfast-1"), before);
         let after = [&before[..], b"\nLABEL=a /a xfs noatime 0 0\nLABEL=b /b xfs noatime 0 0\n"];
         assert_eq!(read("fstab"), after.concat());
         assert_eq!(fs::metadata(&table).expect("it is there").mode() & 0o777, 0o640);
-        assert_eq!(fs::read_dir(folder.path()).expect("a folder").count(), 3);
+        assert_eq!(fs::read_dir(directory.path()).expect("a folder").count(), 3);
     }
 }

@@ -90,7 +90,9 @@ pub(super) async fn mirror(
 impl DestinationArgs {
     fn request(&self) -> Result<Value, ClientError> {
         let (endpoint, path) = split_url(&self.url).ok_or_else(|| {
-            ClientError::Wrong("the URL is not of the form http(s)://HOST[:PORT]/BUCKET".to_owned())
+            ClientError::InvalidArguments(
+                "the URL is not of the form http(s)://HOST[:PORT]/BUCKET".to_owned(),
+            )
         })?;
         let mut endpoints = vec![endpoint];
         for url in &self.more_endpoints {
@@ -129,7 +131,7 @@ fn split_url(url: &str) -> Option<(&str, &str)> {
 
 async fn send(client: &Client, request: &Value, json: bool) -> Result<String, ClientError> {
     let path = "/minio/admin/holdfast/v1/replication/add";
-    let response = client.order(path, &[], request.to_string().into()).await?;
+    let response = client.post_with_body(path, &[], request.to_string().into()).await?;
     let view: DestinationView = serde_json::from_slice(&response)?;
     if view.endpoints.iter().any(|url| url.starts_with("http:")) {
         eprintln!("warning: without https, objects are sent in the clear, even encrypted ones");
@@ -146,7 +148,7 @@ async fn send(client: &Client, request: &Value, json: bool) -> Result<String, Cl
 pub(crate) fn destination_keys() -> Result<(String, String), ClientError> {
     let key = |name: &str| {
         let missing = |_| format!("set {name} to the credentials for the destination");
-        std::env::var(name).map_err(missing).map_err(ClientError::Wrong)
+        std::env::var(name).map_err(missing).map_err(ClientError::InvalidArguments)
     };
     Ok((key("DESTINATION_ACCESS_KEY")?, key("DESTINATION_SECRET_KEY")?))
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use comfy_table::Cell;
 use holdfast_types::view::{DestinationView, FailingKeyView};
 
-use crate::tables::{bytes, moment, number, table};
+use crate::tables::{bytes, format_timestamp, number, table};
 
 pub(super) fn list(views: &[DestinationView]) -> String {
     let mut rows = table(&["bucket", "ID", "kind", "endpoints", "access key", "limit", "ARN"]);
@@ -76,5 +76,5 @@ fn source(view: &DestinationView) -> &str {
 }
 
 fn recovery_point(micros: Option<u64>) -> String {
-    micros.map_or_else(|| "unknown".to_owned(), |micros| moment(micros / 1_000_000))
+    micros.map_or_else(|| "unknown".to_owned(), |micros| format_timestamp(micros / 1_000_000))
 }

@@ -29,11 +29,11 @@ const EVEN_PERCENT: u64 = 5;
 #[derive(clap::Args, Default)]
 pub(crate) struct StatusArgs {
     #[command(subcommand)]
-    question: Option<StatusQuestion>,
+    question: Option<StatusSubcommand>,
 }
 
 #[derive(Subcommand)]
-enum StatusQuestion {
+enum StatusSubcommand {
     /// Show used and free capacity.
     Capacity,
     /// List current problems, most severe first.
@@ -94,25 +94,25 @@ pub(crate) async fn run(
     asked: &StatusArgs,
     json: bool,
 ) -> Result<(String, bool), ClientError> {
-    if let Some(StatusQuestion::Request { id }) = &asked.question {
+    if let Some(StatusSubcommand::Request { id }) = &asked.question {
         return request::explain(client, id.as_deref(), json).await.map(|text| (text, true));
     }
     let cluster: ClusterView = client.view("/_admin/v1/cluster").await.map_err(explain)?;
     match &asked.question {
-        Some(StatusQuestion::Capacity) => {
+        Some(StatusSubcommand::Capacity) => {
             let capacity = capacity(&cluster);
             print(json, &capacity, || capacity.text()).map(|text| (text, true))
         }
-        Some(StatusQuestion::Problems) => {
+        Some(StatusSubcommand::Problems) => {
             let found = problems::find(&cluster, &conditions(client).await?);
             print(json, &found, || problems::text(&found)).map(|text| (text, true))
         }
-        Some(StatusQuestion::Workers) => {
+        Some(StatusSubcommand::Workers) => {
             let nodes = conditions(client).await?;
             let text = print(json, &workers::to_json(&nodes), || workers::text(&nodes))?;
             Ok((text, true))
         }
-        Some(StatusQuestion::Stop { node }) => {
+        Some(StatusSubcommand::Stop { node }) => {
             let stop = stop(client, &cluster, node.as_deref()).await?;
             let text = print(json, &stop, || stop.text())?;
             Ok((text, stop.may_stop))
@@ -252,10 +252,12 @@ fn find(cluster: &ClusterView, named: &str) -> Result<String, ClientError> {
     let mut found = cluster.nodes.iter().filter(|node| is_named(&node.node, named));
     match (found.next(), found.next()) {
         (Some(node), None) => Ok(node.node.clone()),
-        (None, _) => Err(ClientError::Wrong(format!(
+        (None, _) => Err(ClientError::InvalidArguments(format!(
             "there is no node {named}: `adminctl cluster info` lists the nodes"
         ))),
-        _ => Err(ClientError::Wrong(format!("several nodes run on {named}; add the port"))),
+        _ => Err(ClientError::InvalidArguments(format!(
+            "several nodes run on {named}; add the port"
+        ))),
     }
 }
 

@@ -25,7 +25,7 @@ pub(super) async fn explain(
     let requests = found.into_iter().filter(|found| found["request_id"].is_string());
     let requests = requests.map(serde_json::from_value).collect::<Result<Vec<RequestView>, _>>()?;
     match (id, &requests[..]) {
-        (Some(id), []) => Err(ClientError::Forgotten(format!(
+        (Some(id), []) => Err(ClientError::RequestNotRecorded(format!(
             "no node has a record of request {id}; nodes keep only the failed and the slowest \
              requests of the last 15 minutes"
         ))),

@@ -3,7 +3,7 @@
 use holdfast_types::view::{NodeConditionView, NodeWorkerView};
 use serde_json::{Value, json};
 
-use crate::tables::{moment, table};
+use crate::tables::{format_timestamp, table};
 
 pub(super) fn to_json(nodes: &[NodeConditionView]) -> Vec<Value> {
     nodes
@@ -35,6 +35,7 @@ fn row(node: &str, worker: &NodeWorkerView) -> [String; 5] {
         None if worker.is_active => "running".to_owned(),
         None => "standing by".to_owned(),
     };
-    let success = worker.last_success_micros.map(|at| moment(at / 1_000_000)).unwrap_or_default();
+    let success =
+        worker.last_success_micros.map(|at| format_timestamp(at / 1_000_000)).unwrap_or_default();
     [worker.name.clone(), node.to_owned(), state, success, worker.last_error.clone()]
 }

@@ -9,7 +9,7 @@ use holdfast_types::{
 };
 use serde::Serialize;
 
-use super::{rows, silent, spans};
+use super::{pair_samples, rows, silent};
 use crate::tables::{number, time};
 
 /// The clients' requests between two samples.
@@ -42,7 +42,7 @@ struct OperationRates {
 
 pub(super) fn rates(before: &[CountersView], now: &[CountersView]) -> ApiRates {
     let mut all: BTreeMap<&str, OperationRates> = BTreeMap::new();
-    for span in spans(before, now) {
+    for span in pair_samples(before, now) {
         for operation in &span.now.operations {
             let known = span.before.iter().flat_map(|before| &before.operations);
             let mut before = known.filter(|known| known.operation == operation.operation);
@@ -53,8 +53,8 @@ pub(super) fn rates(before: &[CountersView], now: &[CountersView]) -> ApiRates {
     }
     let finished = |(name, rates): (&str, OperationRates)| OperationRates {
         operation: name.to_owned(),
-        median_micros: within(&rates.durations, 50),
-        p99_micros: within(&rates.durations, 99),
+        median_micros: percentile_bound(&rates.durations, 50),
+        p99_micros: percentile_bound(&rates.durations, 99),
         ..rates
     };
     let mut operations: Vec<OperationRates> = all.into_iter().map(finished).collect();
@@ -89,7 +89,7 @@ impl OperationRates {
 }
 
 /// The lowest bucket bound that covers `percent` of the requests.
-fn within(durations: &BTreeMap<u64, u64>, percent: u64) -> Option<u64> {
+fn percentile_bound(durations: &BTreeMap<u64, u64>, percent: u64) -> Option<u64> {
     let wanted = (durations.values().sum::<u64>() * percent).div_ceil(100);
     let mut seen = 0;
     let bound = durations.iter().find(|(_, count)| {
@@ -179,7 +179,7 @@ mod tests {
     #[test]
     fn shares_of_requests() {
         let of = |counts: [u64; 3], percent| {
-            within(&[1, 2, u64::MAX].into_iter().zip(counts).collect(), percent)
+            percentile_bound(&[1, 2, u64::MAX].into_iter().zip(counts).collect(), percent)
         };
         assert_eq!(
             [of([99, 1, 0], 99), of([98, 2, 0], 99), of([1, 1, 0], 50)],

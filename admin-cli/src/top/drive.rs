@@ -19,7 +19,7 @@ pub(super) struct DrivesSnapshot {
     drives: Vec<DriveView>,
 }
 
-pub(super) async fn look(client: &Client) -> Result<DrivesSnapshot, ClientError> {
+pub(super) async fn sample_drives(client: &Client) -> Result<DrivesSnapshot, ClientError> {
     let drives = client.view("/_admin/v1/drives").await?;
     Ok(DrivesSnapshot { at: Instant::now(), drives })
 }

@@ -74,7 +74,7 @@ pub(crate) async fn run(client: &Client, top: &Top, json: bool) -> Result<String
             pace.watch(json, counters, |before, now| net::flows(before, now), net::text).await
         }
         Top::Drive(pace) => {
-            let look = async || drive::look(client).await;
+            let look = async || drive::sample_drives(client).await;
             pace.watch(json, look, drive::rates, |rates| drive::text(rates)).await
         }
     }
@@ -140,7 +140,10 @@ struct CountedInterval<'a> {
 }
 
 /// Pairs the samples of each node that responded both times.
-fn spans<'a>(before: &'a [CountersView], now: &'a [CountersView]) -> Vec<CountedInterval<'a>> {
+fn pair_samples<'a>(
+    before: &'a [CountersView],
+    now: &'a [CountersView],
+) -> Vec<CountedInterval<'a>> {
     let span = |now: &'a CountersView| {
         let is_same = |view: &&CountersView| view.node == now.node && view.error.is_empty();
         let before = before.iter().find(is_same).filter(|_| now.error.is_empty())?;
@@ -173,7 +176,7 @@ mod tests {
         };
         let before = [node("a", 10, ""), node("b", 90, ""), node("c", 0, "away"), node("d", 5, "")];
         let now = [node("a", 12, ""), node("b", 1, ""), node("c", 7, ""), node("d", 0, "away")];
-        let spans = spans(&before, &now);
+        let spans = pair_samples(&before, &now);
         let seen = spans.iter().map(|span| (&*span.now.node, span.before.is_some(), span.seconds));
         assert_eq!(seen.collect::<Vec<_>>(), [("a", true, 2.0), ("b", false, 1.0)]);
         assert_eq!(silent(&now), ["d: away"]);

@@ -12,7 +12,7 @@ use holdfast_types::{
 };
 use serde::Serialize;
 
-use super::{rows, silent, spans};
+use super::{pair_samples, rows, silent};
 use crate::tables::number;
 
 /// The traffic between two samples.
@@ -35,7 +35,7 @@ struct Flow {
 
 pub(super) fn flows(before: &[CountersView], now: &[CountersView]) -> Flows {
     let mut ways: BTreeMap<(&str, &str), f64> = BTreeMap::new();
-    for span in spans(before, now) {
+    for span in pair_samples(before, now) {
         for peer in &span.now.peers {
             let mut known = span.before.iter().flat_map(|before| &before.peers);
             let before = known.rfind(|known| known.node == peer.node);

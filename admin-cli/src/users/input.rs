@@ -20,14 +20,14 @@ pub(super) fn secret(source: &SecretSource, name: &str) -> Result<SecretText, Cl
     let text = match &source.password_file {
         Some(path) => text(path)?,
         None if io::stdin().is_terminal() => {
-            asked(name).map_err(|error| unreadable(Path::new("terminal"), &error))?
+            prompt_for_secret(name).map_err(|error| unreadable(Path::new("terminal"), &error))?
         }
         // Without a terminal, do not wait for input that a script may never send.
         None => String::new(),
     };
     let line = text.lines().next().unwrap_or_default();
     if line.is_empty() && source.password_file.is_some() {
-        return Err(ClientError::Wrong(
+        return Err(ClientError::InvalidArguments(
             "the first line of the --password-file is empty".to_owned(),
         ));
     }
@@ -35,7 +35,7 @@ pub(super) fn secret(source: &SecretSource, name: &str) -> Result<SecretText, Cl
 }
 
 /// Prompts for a secret key, with the terminal's echo turned off.
-fn asked(name: &str) -> io::Result<String> {
+fn prompt_for_secret(name: &str) -> io::Result<String> {
     eprint!("secret key for {name} (leave empty to generate one): ");
     io::stderr().flush()?;
     let stdin = io::stdin();
@@ -62,7 +62,7 @@ pub(crate) fn text(path: &Path) -> Result<String, ClientError> {
 }
 
 pub(super) fn unreadable(path: &Path, error: &io::Error) -> ClientError {
-    ClientError::Wrong(format!("cannot read {}: {error}", path.display()))
+    ClientError::InvalidArguments(format!("cannot read {}: {error}", path.display()))
 }
 
 /// Seconds since 1970.
@@ -85,7 +85,7 @@ pub(super) fn end(text: &str) -> Result<u64, ClientError> {
         }
     };
     let wrong = || {
-        ClientError::Wrong(format!(
+        ClientError::InvalidArguments(format!(
             "{text} is not a duration or a date; use a value such as 90d, 12h or 2030-12-31"
         ))
     };

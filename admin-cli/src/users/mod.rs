@@ -14,8 +14,8 @@ use std::{fs, time::Duration};
 
 use bytes::Bytes;
 use holdfast_types::view::{
-    AccessKeyView, DecisionQuestion, DecisionView, GroupView, ImportedView, MadeKeyView,
-    NewAccessKey, PolicyHolder, PolicyView, UserOrder, UserView,
+    AccessKeyView, CreatedKeyView, DecisionQuery, DecisionView, GroupView, ImportedView,
+    NewAccessKey, PolicyHolder, PolicyView, UserAdminCommand, UserView,
 };
 use serde::de::DeserializeOwned;
 
@@ -51,7 +51,8 @@ pub(crate) async fn user(
         UserCommand::Import { archive, roots } => {
             let bytes = fs::read(&archive).map_err(|error| input::unreadable(&archive, &error))?;
             let roots: Vec<_> = roots.iter().map(|root| ("root", root.as_str())).collect();
-            let answer = waiting(client.order(&call("users/import"), &roots, bytes.into())).await?;
+            let answer =
+                waiting(client.post_with_body(&call("users/import"), &roots, bytes.into())).await?;
             let entries: Vec<ImportedView> = serde_json::from_slice(&answer)?;
             let report = print(json, &entries, || tables::imported(&entries))?;
             let has_failed = entries.iter().any(|entry| entry.outcome == "failed");
@@ -60,7 +61,8 @@ pub(crate) async fn user(
         UserCommand::Add { name, secret, policies, groups } => {
             let may_something = !policies.is_empty() || !groups.is_empty();
             let secret_key = input::secret(&secret, &name)?;
-            let order = UserOrder::AddUser { user: name.clone(), secret_key, policies, groups };
+            let order =
+                UserAdminCommand::AddUser { user: name.clone(), secret_key, policies, groups };
             let confirmation = send(client, &order, json).await?;
             if json || may_something {
                 return Ok(confirmation);
@@ -72,20 +74,24 @@ pub(crate) async fn user(
         }
         UserCommand::SetPassword { name, secret } => {
             let secret_key = input::secret(&secret, &name)?;
-            UserOrder::SetSecretKey { user: name, secret_key }
+            UserAdminCommand::SetSecretKey { user: name, secret_key }
         }
-        UserCommand::Enable { name } => UserOrder::EnableUser { user: name, is_enabled: true },
-        UserCommand::Disable { name } => UserOrder::EnableUser { user: name, is_enabled: false },
-        UserCommand::Remove { name } => UserOrder::RemoveUser { user: name },
-        UserCommand::EndSessions { name } => UserOrder::EndSessions { user: name },
+        UserCommand::Enable { name } => {
+            UserAdminCommand::EnableUser { user: name, is_enabled: true }
+        }
+        UserCommand::Disable { name } => {
+            UserAdminCommand::EnableUser { user: name, is_enabled: false }
+        }
+        UserCommand::Remove { name } => UserAdminCommand::RemoveUser { user: name },
+        UserCommand::EndSessions { name } => UserAdminCommand::EndSessions { user: name },
     };
     send(client, &order, json).await
 }
 
 async fn reset_users(client: &Client, yes: bool, json: bool) -> Result<String, ClientError> {
-    let request = async |confirm: &str| -> Result<Vec<MadeKeyView>, ClientError> {
+    let request = async |confirm: &str| -> Result<Vec<CreatedKeyView>, ClientError> {
         let query = [("confirm", confirm)];
-        let response = client.order(&call("users/reset"), &query, Bytes::new()).await?;
+        let response = client.post_with_body(&call("users/reset"), &query, Bytes::new()).await?;
         Ok(serde_json::from_slice(&response)?)
     };
     eprintln!(
@@ -125,13 +131,19 @@ pub(crate) async fn group(
             let group = find(groups, |group| group.group == name, "group", &name)?;
             return print(json, &group, || tables::groups(std::slice::from_ref(&group)));
         }
-        GroupCommand::Add { name, users } => UserOrder::AddMembers { group: name, users },
+        GroupCommand::Add { name, users } => UserAdminCommand::AddMembers { group: name, users },
         GroupCommand::Remove { name, users } if users.is_empty() => {
-            UserOrder::RemoveGroup { group: name }
+            UserAdminCommand::RemoveGroup { group: name }
         }
-        GroupCommand::Remove { name, users } => UserOrder::RemoveMembers { group: name, users },
-        GroupCommand::Enable { name } => UserOrder::EnableGroup { group: name, is_enabled: true },
-        GroupCommand::Disable { name } => UserOrder::EnableGroup { group: name, is_enabled: false },
+        GroupCommand::Remove { name, users } => {
+            UserAdminCommand::RemoveMembers { group: name, users }
+        }
+        GroupCommand::Enable { name } => {
+            UserAdminCommand::EnableGroup { group: name, is_enabled: true }
+        }
+        GroupCommand::Disable { name } => {
+            UserAdminCommand::EnableGroup { group: name, is_enabled: false }
+        }
     };
     send(client, &order, json).await
 }
@@ -161,7 +173,7 @@ pub(crate) async fn policy(
             return Ok(tables::printable_json(&shown));
         }
         PolicyCommand::Explain(asked) => {
-            let question = DecisionQuestion {
+            let query = DecisionQuery {
                 user: asked.whom.unwrap_or_default(),
                 is_anonymous: asked.anonymous,
                 action: asked.action,
@@ -170,23 +182,23 @@ pub(crate) async fn policy(
                 prefix: asked.prefix,
                 delimiter: asked.delimiter,
             };
-            let body = serde_json::to_vec(&question)?.into();
-            let decision = client.order(&call("decision"), &[], body).await?;
+            let body = serde_json::to_vec(&query)?.into();
+            let decision = client.post_with_body(&call("decision"), &[], body).await?;
             let decision: DecisionView = serde_json::from_slice(&decision)?;
             return print(json, &decision, || tables::decision(&decision));
         }
         PolicyCommand::Set { name, file, minio: true, .. } => {
-            UserOrder::SetMinioPolicy { policy: name, document: input::text(&file)? }
+            UserAdminCommand::SetMinioPolicy { policy: name, document: input::text(&file)? }
         }
         PolicyCommand::Set { name, file, aws, .. } => {
             return set_policy(client, &name, input::text(&file)?, aws).await;
         }
-        PolicyCommand::Remove { name } => UserOrder::RemovePolicy { policy: name },
+        PolicyCommand::Remove { name } => UserAdminCommand::RemovePolicy { policy: name },
         PolicyCommand::Attach { policies, to, to_group } => {
-            UserOrder::Attach { policies, holder: holder(to, to_group) }
+            UserAdminCommand::Attach { policies, holder: holder(to, to_group) }
         }
         PolicyCommand::Detach { policies, from, from_group } => {
-            UserOrder::Detach { policies, holder: holder(from, from_group) }
+            UserAdminCommand::Detach { policies, holder: holder(from, from_group) }
         }
     };
     send(client, &order, json).await
@@ -215,7 +227,7 @@ pub(crate) async fn access_key(
             return print(json, &key, text);
         }
         AccessKeyCommand::Create { owner, expires, policy, name } => {
-            UserOrder::AddAccessKey(NewAccessKey {
+            UserAdminCommand::AddAccessKey(NewAccessKey {
                 user: owner.unwrap_or_default(),
                 name,
                 description: String::new(),
@@ -224,12 +236,12 @@ pub(crate) async fn access_key(
             })
         }
         AccessKeyCommand::Enable { access_key } => {
-            UserOrder::EnableAccessKey { access_key, is_enabled: true }
+            UserAdminCommand::EnableAccessKey { access_key, is_enabled: true }
         }
         AccessKeyCommand::Disable { access_key } => {
-            UserOrder::EnableAccessKey { access_key, is_enabled: false }
+            UserAdminCommand::EnableAccessKey { access_key, is_enabled: false }
         }
-        AccessKeyCommand::Remove { access_key } => UserOrder::RemoveAccessKey { access_key },
+        AccessKeyCommand::Remove { access_key } => UserAdminCommand::RemoveAccessKey { access_key },
     };
     send(client, &order, json).await
 }
@@ -265,9 +277,11 @@ async fn set_policy(
         Some(policies.iter().any(|known| known.policy == name && known.is_minio))
     };
     let before = follows_minio().await;
-    let body = serde_json::to_vec(&UserOrder::SetPolicy { policy: name.to_owned(), document })?;
+    let body =
+        serde_json::to_vec(&UserAdminCommand::SetPolicy { policy: name.to_owned(), document })?;
     let query = is_aws.then_some(("rules", "aws"));
-    let response = waiting(client.order(&call("users"), query.as_slice(), body.into())).await?;
+    let response =
+        waiting(client.post_with_body(&call("users"), query.as_slice(), body.into())).await?;
     if !is_aws && before == Some(true) && follows_minio().await != Some(true) {
         eprintln!(
             "warning: policy {name} followed MinIO's rules, and its replacement follows AWS's: \
@@ -279,15 +293,19 @@ async fn set_policy(
 }
 
 /// Sends a change, and returns the node's confirmation or the new secret key.
-async fn send(client: &Client, order: &UserOrder, json: bool) -> Result<String, ClientError> {
+async fn send(
+    client: &Client,
+    order: &UserAdminCommand,
+    json: bool,
+) -> Result<String, ClientError> {
     let body: Bytes = serde_json::to_vec(order)?.into();
-    let answer = match waiting(client.order(&call("users"), &[], body)).await {
+    let answer = match waiting(client.post_with_body(&call("users"), &[], body)).await {
         // The requested state already exists, which scripts expect to count as success.
         Err(ClientError::Refused { code, message, .. }) if code == ALREADY => return Ok(message),
         answer => answer?,
     };
-    match serde_json::from_slice::<MadeKeyView>(&answer) {
-        Ok(made) => print(json, &made, || tables::made(&made)),
+    match serde_json::from_slice::<CreatedKeyView>(&answer) {
+        Ok(made) => print(json, &made, || tables::format_new_key(&made)),
         Err(_) => Ok(String::from_utf8_lossy(&answer).into_owned()),
     }
 }

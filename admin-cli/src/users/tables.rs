@@ -2,11 +2,11 @@
 
 use comfy_table::{Cell, ContentArrangement};
 use holdfast_types::view::{
-    AccessKeyView, DecisionView, GroupView, ImportedView, MadeKeyView, PolicyView, UserView,
+    AccessKeyView, CreatedKeyView, DecisionView, GroupView, ImportedView, PolicyView, UserView,
 };
 
 use super::input;
-use crate::tables::{moment, number, table};
+use crate::tables::{format_timestamp, number, table};
 
 pub(super) fn users(users: &[UserView]) -> String {
     if users.is_empty() {
@@ -22,7 +22,7 @@ pub(super) fn users(users: &[UserView]) -> String {
             Cell::new(user.policies.join(", ")),
             Cell::new(user.groups.join(", ")),
             number(user.access_keys),
-            Cell::new(moment(user.created_at)),
+            Cell::new(format_timestamp(user.created_at)),
         ]);
     }
     rows.to_string()
@@ -88,7 +88,8 @@ pub(super) fn access_keys(keys: &[AccessKeyView]) -> String {
     let mut rows = table(&["ACCESS KEY", "USER", "STATE", "LIMITED", "NAME", "EXPIRES"]);
     let now = input::now();
     for key in keys {
-        let ends = if key.expires_at == 0 { "never".to_owned() } else { moment(key.expires_at) };
+        let ends =
+            if key.expires_at == 0 { "never".to_owned() } else { format_timestamp(key.expires_at) };
         rows.add_row([
             Cell::new(&key.access_key),
             Cell::new(&key.user),
@@ -102,14 +103,14 @@ pub(super) fn access_keys(keys: &[AccessKeyView]) -> String {
 }
 
 /// A new key with its secret.
-pub(super) fn made(made: &MadeKeyView) -> String {
+pub(super) fn format_new_key(made: &CreatedKeyView) -> String {
     format!(
         "access key: {}\nsecret key: {}\nsave the secret key now; it will not be shown again",
         made.access_key, made.secret_key.0
     )
 }
 
-pub(super) fn new_secrets(keys: &[MadeKeyView]) -> String {
+pub(super) fn new_secrets(keys: &[CreatedKeyView]) -> String {
     let mut rows = table(&["USER", "ACCESS KEY", "SECRET KEY"]);
     // A wrapped secret key could not be copied.
     rows.set_content_arrangement(ContentArrangement::Disabled);

@@ -24,7 +24,7 @@ const BLOCK: u64 = 512;
 
 /// The contents of a drive's directory.
 #[derive(Default, Serialize)]
-pub(super) struct FolderInventory {
+pub(super) struct DirectoryInventory {
     /// The disk space that Holdfast's files occupy.
     pub(super) bytes: u64,
     /// Holdfast's files, relative to the directory.
@@ -35,21 +35,21 @@ pub(super) struct FolderInventory {
 }
 
 /// Lists a drive's directory. It follows no symbolic links, and enters no other file systems.
-pub(super) fn survey(root: &Path) -> io::Result<FolderInventory> {
+pub(super) fn survey(root: &Path) -> io::Result<DirectoryInventory> {
     let device = fs::metadata(root)?.dev();
-    let mut found = FolderInventory::default();
-    let mut folders = vec![PathBuf::new()];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(root.join(&folder))? {
+    let mut found = DirectoryInventory::default();
+    let mut directories = vec![PathBuf::new()];
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(root.join(&directory))? {
             let entry = entry?;
-            let path = folder.join(entry.file_name());
+            let path = directory.join(entry.file_name());
             let about = entry.metadata()?;
             let Some(parts) = parts(&path) else {
                 found.others.push(path);
                 continue;
             };
-            if about.is_dir() && about.dev() == device && is_our_folder(&parts) {
-                folders.push(path);
+            if about.is_dir() && about.dev() == device && is_our_directory(&parts) {
+                directories.push(path);
             } else if about.is_file() && is_our_file(&parts) {
                 found.bytes += about.blocks() * BLOCK;
                 found.files.push(path);
@@ -63,7 +63,7 @@ pub(super) fn survey(root: &Path) -> io::Result<FolderInventory> {
 
 /// Removes the files that [`survey`] found. The identity files are removed last, so that a partly
 /// wiped drive still names its cluster.
-pub(super) fn remove(root: &Path, found: &FolderInventory) -> io::Result<()> {
+pub(super) fn remove(root: &Path, found: &DirectoryInventory) -> io::Result<()> {
     let is_identity =
         |path: &&PathBuf| [IDENTITY, IDENTITY_COPY].iter().any(|name| path == &Path::new(name));
     let (mut last, first): (Vec<&PathBuf>, Vec<&PathBuf>) =
@@ -77,16 +77,18 @@ pub(super) fn remove(root: &Path, found: &FolderInventory) -> io::Result<()> {
         fs::remove_file(root.join(path))?;
     }
     // `remove_dir` fails for a directory that is not empty, so that one and its parents are kept.
-    let mut folders: Vec<&Path> =
+    let mut directories: Vec<&Path> =
         found.files.iter().flat_map(|path| path.ancestors().skip(1)).collect();
-    folders.extend(
+    directories.extend(
         ["log", "volumes", "runs", "manifest", "index/sled/blobs", "index/sled", "index"]
             .map(Path::new),
     );
-    folders.sort();
-    folders.dedup();
-    for folder in folders.into_iter().rev().filter(|folder| !folder.as_os_str().is_empty()) {
-        let _ = fs::remove_dir(root.join(folder));
+    directories.sort();
+    directories.dedup();
+    for directory in
+        directories.into_iter().rev().filter(|directory| !directory.as_os_str().is_empty())
+    {
+        let _ = fs::remove_dir(root.join(directory));
     }
     File::open(root)?.sync_all()
 }
@@ -119,11 +121,11 @@ fn is_number(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-fn is_our_folder(parts: &[&str]) -> bool {
+fn is_our_directory(parts: &[&str]) -> bool {
     match parts {
         ["aside"] => true,
         ["aside", number, rest @ ..] => {
-            is_number(number) && (rest.is_empty() || is_our_folder(rest))
+            is_number(number) && (rest.is_empty() || is_our_directory(rest))
         }
         ["log" | "volumes" | "runs" | "manifest" | "index" | "index.aside"] => true,
         ["index" | "index.aside", "sled"] | ["index" | "index.aside", "sled", "blobs"] => true,
@@ -132,10 +134,10 @@ fn is_our_folder(parts: &[&str]) -> bool {
 }
 
 fn is_our_file(parts: &[&str]) -> bool {
-    let Some((name, folders)) = parts.split_last() else { return false };
+    let Some((name, directories)) = parts.split_last() else { return false };
     let name = name.strip_suffix(".tmp").unwrap_or(name);
     let ends = |end: &str| name.strip_suffix(end).is_some_and(is_number);
-    match folders {
+    match directories {
         ["aside", number, rest @ ..] => is_number(number) && is_our_file(&[rest, &[name]].concat()),
         [] => [IDENTITY, "layout", "layout.proposed", "opens", "quarantine", "speed-test"]
             .contains(&name),
@@ -174,8 +176,9 @@ mod tests {
     /// directories, and a link that leads out of it.
     #[test]
     fn only_our_files_go() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (root, outside) = (folder.path().join("d"), folder.path().join("outside"));
+        let directory = tempfile::tempdir().expect("a folder");
+        let root = directory.path().join("d");
+        let outside = directory.path().join("outside");
         let ours = [
             "identity",
             "layout",
@@ -232,14 +235,14 @@ mod tests {
         let is_made_by_others = |name: &str| name == "lost+found" || name.starts_with('.');
         for name in names.into_iter().filter(|name| !is_made_by_others(name)) {
             let path: Vec<&str> = name.split('/').collect();
-            assert!(is_our_file(&path) || is_our_folder(&path), "{name}");
+            assert!(is_our_file(&path) || is_our_directory(&path), "{name}");
         }
     }
 
     #[test]
-    fn a_folder_says_whose_it_is() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let root = folder.path();
+    fn a_directory_says_whose_it_is() {
+        let directory = tempfile::tempdir().expect("a folder");
+        let root = directory.path();
         assert_eq!(cluster_of(root), None);
         let layout = r#"{"layout":{"cluster":"0a"}}"#;
         fs::write(root.join("layout.proposed"), layout).expect("a file");

@@ -20,14 +20,14 @@ const LINES_MAX: u64 = 10;
 const ADDRESSES_MAX: usize = 100;
 
 /// The refused anonymous requests of the current window.
-pub(super) struct Strangers {
+pub(super) struct AnonymousRefusals {
     /// This node's URL.
     node: String,
     /// The counts by client address. Addresses beyond [`ADDRESSES_MAX`] share the empty key.
     addresses: HashMap<String, RefusalSummary>,
 }
 
-impl Strangers {
+impl AnonymousRefusals {
     pub(super) fn new(node: &str) -> Self {
         Self { node: node.to_owned(), addresses: HashMap::new() }
     }
@@ -40,7 +40,7 @@ impl Strangers {
     /// Counts a request if it is anonymous and was refused, and returns whether it gets its own
     /// entry.
     pub(super) fn admit(&mut self, request: &RequestView) -> bool {
-        if !is_refused_stranger(request) {
+        if !is_anonymous_refusal(request) {
             return true;
         }
         let mut client = network_of(&request.client);
@@ -74,7 +74,7 @@ impl Strangers {
 }
 
 /// Whether a request has no known sender and failed without having been authorized.
-fn is_refused_stranger(request: &RequestView) -> bool {
+fn is_anonymous_refusal(request: &RequestView) -> bool {
     let is_known = !request.access_key.is_empty() || !request.user.is_empty();
     !is_known && request.status >= 400 && request.decision != "allowed"
 }
@@ -103,40 +103,44 @@ mod tests {
     /// theirs. Method: more than the limit from one address and from one IPv6 network; requests of
     /// users, and anonymous requests that were allowed.
     #[test]
-    fn strangers_are_counted_and_users_are_not() {
-        let mut strangers = Strangers::new("n1");
+    fn anonymous_clients_are_counted_and_users_are_not() {
+        let mut anonymous_refusals = AnonymousRefusals::new("n1");
         let of_v6 = |at: u64| refused(&format!("2001:db8:0:7::{at:x}"), at);
-        let lines = (0..25).filter(|at| strangers.admit(&refused("10.0.0.9", *at))).count();
-        let lines_v6 = (0..12).filter(|at| strangers.admit(&of_v6(*at))).count();
+        let lines =
+            (0..25).filter(|at| anonymous_refusals.admit(&refused("10.0.0.9", *at))).count();
+        let lines_v6 = (0..12).filter(|at| anonymous_refusals.admit(&of_v6(*at))).count();
         assert_eq!((lines, lines_v6), (10, 10));
         let known = RequestView { access_key: "alice".to_owned(), ..refused("10.0.0.9", 30) };
         let let_in = RequestView { decision: "allowed".to_owned(), ..refused("10.0.0.9", 30) };
         let good = RequestView { status: 200, ..refused("10.0.0.9", 30) };
         for reported in [known, let_in, good] {
-            assert!((0..100).all(|_| strangers.admit(&reported)), "{reported:?}");
+            assert!((0..100).all(|_| anonymous_refusals.admit(&reported)), "{reported:?}");
         }
         let summary = |client: &str, refused, began_at, ended_at| {
             let (node, client) = ("n1".to_owned(), client.to_owned());
             RefusalSummary { node, client, refused, began_at, ended_at }
         };
-        let mut reported = strangers.end();
+        let mut reported = anonymous_refusals.end();
         reported.sort_by(|one, other| one.client.cmp(&other.client));
         assert_eq!(
             reported,
             [summary("10.0.0.9", 15, 10, 24), summary("2001:db8:0:7::/64", 2, 10, 11)]
         );
-        assert!(strangers.admit(&refused("10.0.0.9", 70)) && strangers.end().is_empty());
+        assert!(
+            anonymous_refusals.admit(&refused("10.0.0.9", 70))
+                && anonymous_refusals.end().is_empty()
+        );
     }
 
     /// Goal: the entries are limited, however many addresses anonymous clients have. Method: a
     /// thousand addresses.
     #[test]
     fn addresses_are_bounded() {
-        let mut strangers = Strangers::new("n1");
+        let mut anonymous_refusals = AnonymousRefusals::new("n1");
         let requests = (0..1000).map(|at| refused(&format!("10.0.{}.{}", at / 250, at % 250), at));
-        let lines = requests.filter(|request| strangers.admit(request)).count();
+        let lines = requests.filter(|request| anonymous_refusals.admit(request)).count();
         assert_eq!(lines, ADDRESSES_MAX + 10);
-        let reported = strangers.end();
+        let reported = anonymous_refusals.end();
         let others: Vec<_> = reported.iter().map(|one| (&*one.client, one.refused)).collect();
         assert_eq!(others, [("", 1000 - 110)]);
     }

@@ -114,8 +114,9 @@ mod tests {
     /// Method: lines before and after each.
     #[tokio::test]
     async fn lines_go_to_the_file_of_that_name() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (path, old) = (folder.path().join("audit"), folder.path().join("audit.1"));
+        let directory = tempfile::tempdir().expect("a folder");
+        let path = directory.path().join("audit");
+        let old = directory.path().join("audit.1");
         fs::write(&path, "cut o").expect("written");
         let mut log = LogFile::open(&path).expect("opened");
         let text = |path: &Path| fs::read_to_string(path).expect("it is there");
@@ -138,16 +139,16 @@ mod tests {
     /// Method: a missing directory; a directory that disappears and returns.
     #[tokio::test]
     async fn a_file_that_cannot_be_written() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("logs").join("audit");
+        let directory = tempfile::tempdir().expect("a folder");
+        let path = directory.path().join("logs").join("audit");
         let failure = LogFile::open(&path).err().expect("no folder");
         assert!(failure.cause.contains("HOLDFAST_AUDIT_FILE") && failure.cause.contains("logs"));
-        fs::create_dir(folder.path().join("logs")).expect("made");
+        fs::create_dir(directory.path().join("logs")).expect("made");
         let mut log = LogFile::open(&path).expect("opened");
-        fs::remove_dir_all(folder.path().join("logs")).expect("removed");
+        fs::remove_dir_all(directory.path().join("logs")).expect("removed");
         let failed = log.deliver(&["1".into()]).await.expect_err("no folder");
         assert!(!failed.is_final, "{}", failed.why);
-        fs::create_dir(folder.path().join("logs")).expect("made");
+        fs::create_dir(directory.path().join("logs")).expect("made");
         assert!(log.deliver(&["1".into()]).await.is_ok());
         assert_eq!(fs::read_to_string(&path).expect("it is there"), "1\n");
     }

@@ -3,8 +3,8 @@
 //! The file and the webhook are called *receivers*. Each gets JSON documents, usually one
 //! [`RequestView`] for each request. Requests never wait for a receiver: documents wait in a
 //! bounded queue, and are dropped when the queue is full. The log marks such a gap with a
-//! [`FeedNotice`](holdfast_types::view::FeedNotice), whose `missed` field has the count. Repeatedly
-//! refused requests of an anonymous client are combined into one
+//! [`RequestStreamNotice`](holdfast_types::view::RequestStreamNotice), whose `missed` field has the
+//! count. Repeatedly refused requests of an anonymous client are combined into one
 //! [`RefusalSummary`](holdfast_types::view::RefusalSummary).
 //!
 //! ```text
@@ -14,16 +14,16 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | `strangers` | the rate limit for entries of refused anonymous requests |
+//! | `anonymous_refusals` | the rate limit for entries of refused anonymous requests |
 //! | `queue` | the documents that wait, and the count of dropped ones |
 //! | `delivery` | the worker that empties a queue |
 //! | `file` | the receiver that appends to a file |
 //! | `webhook` | the receiver that posts to a web server |
 
+mod anonymous_refusals;
 mod delivery;
 mod file;
 mod queue;
-mod strangers;
 mod webhook;
 
 use std::{sync::Arc, time::Duration};
@@ -50,10 +50,10 @@ use tokio_util::{
 use crate::config::audit::AuditSettings;
 
 use self::{
+    anonymous_refusals::{AnonymousRefusals, WINDOW},
     delivery::{AuditDelivery, IDLE_PAUSE, Receiver},
     file::LogFile,
     queue::AuditQueue,
-    strangers::{Strangers, WINDOW},
     webhook::Webhook,
 };
 
@@ -112,7 +112,7 @@ impl Audit {
     ) -> AuditCollector {
         AuditCollector {
             requests,
-            strangers: Strangers::new(node),
+            anonymous_refusals: AnonymousRefusals::new(node),
             queues,
             ending: self.ending.clone(),
             window_ends: None,
@@ -138,7 +138,7 @@ impl Audit {
 /// Queues every request for each receiver. Finishes at shutdown, once all requests are queued.
 struct AuditCollector {
     requests: broadcast::Receiver<Arc<RequestView>>,
-    strangers: Strangers,
+    anonymous_refusals: AnonymousRefusals,
     queues: Vec<Arc<AuditQueue>>,
     ending: CancellationToken,
     /// When the summary of the refused requests is due.
@@ -150,12 +150,14 @@ struct AuditCollector {
 impl AuditCollector {
     fn collect(&mut self, received: Result<Arc<RequestView>, RecvError>) {
         match received {
-            Ok(request) if self.strangers.admit(&request) => offer(&self.queues, &*request),
+            Ok(request) if self.anonymous_refusals.admit(&request) => {
+                offer(&self.queues, &*request);
+            }
             Ok(_) => {}
             Err(RecvError::Lagged(missed)) => self.queues.iter().for_each(|it| it.miss(missed)),
             Err(RecvError::Closed) => self.ending.cancel(),
         }
-        if self.window_ends.is_none() && !self.strangers.is_empty() {
+        if self.window_ends.is_none() && !self.anonymous_refusals.is_empty() {
             self.window_ends = Some(Instant::now() + WINDOW);
         }
     }
@@ -188,7 +190,7 @@ impl Worker for AuditCollector {
         }
         self.is_closed = is_ending && self.requests.is_empty();
         if self.is_closed || self.window_ends.is_some_and(|end| end <= Instant::now()) {
-            self.strangers.end().iter().for_each(|summary| offer(&self.queues, summary));
+            self.anonymous_refusals.end().iter().for_each(|summary| offer(&self.queues, summary));
             self.window_ends = None;
         }
         if self.is_closed {
@@ -284,7 +286,7 @@ mod tests {
     /// Goal: a flood of refused anonymous requests is logged as a count, after each minute and at
     /// shutdown. Method: refusals in two minutes, and a request of a user among them.
     #[tokio::test(start_paused = true)]
-    async fn refused_strangers_are_told_as_a_number() {
+    async fn anonymous_refusals_are_logged_as_a_count() {
         let queue = Arc::new(AuditQueue::new("n1", "a test"));
         let all = broadcast::Sender::new(64);
         let (audit, _workers) = start(&all, &queue);

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use holdfast_admin::reports::documents::document;
-use holdfast_types::view::FeedNotice;
+use holdfast_types::view::RequestStreamNotice;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -50,7 +50,7 @@ impl AuditQueue {
             drop(waiting);
             return self.miss(1);
         }
-        waiting.tell_gap(self);
+        waiting.push_gap_notice(self);
         waiting.push(document);
         drop(waiting);
         self.news.notify_one();
@@ -74,7 +74,11 @@ impl AuditQueue {
 
     /// The record which reports that `missed` requests are missing.
     pub(super) fn gap_notice(&self, missed: u64) -> Bytes {
-        let notice = FeedNotice { node: self.node.clone(), missed, ..FeedNotice::default() };
+        let notice = RequestStreamNotice {
+            node: self.node.clone(),
+            missed,
+            ..RequestStreamNotice::default()
+        };
         document(&notice).expect("notices are plain values")
     }
 
@@ -90,7 +94,7 @@ impl AuditQueue {
             {
                 let mut waiting = self.waiting.lock();
                 if waiting.documents.is_empty() {
-                    waiting.tell_gap(self);
+                    waiting.push_gap_notice(self);
                 }
                 let documents = waiting.take();
                 if !documents.is_empty() {
@@ -119,7 +123,7 @@ impl AuditBacklog {
     }
 
     /// Appends a notice with the number of requests that were dropped at this point, if any were.
-    fn tell_gap(&mut self, queue: &AuditQueue) {
+    fn push_gap_notice(&mut self, queue: &AuditQueue) {
         let missed = std::mem::take(&mut self.gap);
         if missed > 0 {
             self.push(queue.gap_notice(missed));

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use holdfast_admin::OrderWitness;
+use holdfast_admin::ReplayPeer;
 use holdfast_fabric::{PeerList, RemoteNode};
 use holdfast_macros::dyn_async;
 
@@ -14,7 +14,7 @@ const WITNESS_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct PeerWitnesses(pub PeerList);
 
 #[dyn_async]
-impl OrderWitness for PeerWitnesses {
+impl ReplayPeer for PeerWitnesses {
     async fn knows(&self, order: &str) -> bool {
         // An offline node misses this request, but after a restart it refuses every request that
         // was signed before it started.

@@ -7,7 +7,7 @@ use clap::{Command, CommandFactory as _, FromArgMatches as _, error::ErrorKind};
 use super::{
     cli::{Cli, DaemonCommand},
     minio,
-    names::{SLIPS_MAX, slips},
+    names::{EDIT_DISTANCE_MAX, edit_distance},
 };
 
 impl Cli {
@@ -18,7 +18,7 @@ impl Cli {
     /// The text that clap prints: the help, the version or a usage error.
     pub fn of(arguments: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
         let mut arguments: Vec<OsString> = arguments.into_iter().collect();
-        let mut minio_flags = minio::take_out(&mut arguments);
+        let mut minio_flags = minio::remove_minio_flags(&mut arguments);
         if arguments.get(1..3).is_some_and(|two| two[0] == "minio" && two[1] == "server") {
             arguments.remove(1);
         }
@@ -74,7 +74,7 @@ fn command_at(arguments: &[OsString]) -> Option<usize> {
 
 /// Refuses a misspelt command, which would otherwise be taken for a drive directory.
 fn check_word(word: &str) -> Result<(), clap::Error> {
-    let is_meant = |command: &&&str| slips(word, command) <= SLIPS_MAX;
+    let is_meant = |command: &&&str| edit_distance(word, command) <= EDIT_DISTANCE_MAX;
     match ["server", "gateway", "salvage", "--version"].iter().find(is_meant) {
         Some(command) if word == *command || !Path::new(word).is_dir() => {
             let message =

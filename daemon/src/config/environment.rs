@@ -13,7 +13,7 @@ use holdfast_settings::{PREFIX, Setting};
 
 use super::{
     minio,
-    names::{SLIPS_MAX, is_service_link, slips},
+    names::{EDIT_DISTANCE_MAX, edit_distance, is_service_link},
     openid,
 };
 
@@ -26,7 +26,7 @@ static KNOWN: LazyLock<Vec<&str>> = LazyLock::new(|| {
 });
 
 /// Other names that people use, and the settings that they mean.
-const ELSEWHERE: [(&str, &str); 15] = [
+const SETTING_SYNONYMS: [(&str, &str); 15] = [
     ("ACCESS_KEY", "ROOT_USER"),
     ("AUDIT_LOG", "AUDIT_FILE"),
     ("DATA", "VOLUMES"),
@@ -59,7 +59,7 @@ pub struct Environment {
     /// Warnings that do not prevent the start, one line each. They contain no secrets.
     pub notes: Vec<String>,
     /// The names that begin with `HOLDFAST_` but are not known settings.
-    strangers: Vec<String>,
+    unknown_names: Vec<String>,
 }
 
 impl Environment {
@@ -74,7 +74,8 @@ impl Environment {
         is_open: impl Fn(&str) -> bool,
         read: impl Fn(&str) -> io::Result<String>,
     ) -> Result<Self, FatalError> {
-        let mut settled = Self { settings: variables, notes: Vec::new(), strangers: Vec::new() };
+        let mut settled =
+            Self { settings: variables, notes: Vec::new(), unknown_names: Vec::new() };
         let mut names: Vec<String> = settled.settings.keys().cloned().collect();
         names.sort_unstable();
         let of_providers = settled.settle_named_providers(&read)?;
@@ -120,7 +121,7 @@ impl Environment {
                 "start `holdfastd gateway`, or set HOLDFAST_VOLUMES",
             ));
         }
-        if let Some(name) = self.strangers.first() {
+        if let Some(name) = self.unknown_names.first() {
             return Err(FatalError::new(
                 format!("{no_volumes}; {name} is set, but it is not a known setting"),
                 format!("rename it to HOLDFAST_VOLUMES if that is what you meant, or unset {name}"),
@@ -184,7 +185,7 @@ impl Environment {
         }
         let is_secret = |setting| meant(setting).is_some_and(|known| SECRETS.contains(&known));
         let (setting, in_file) = match rest.rsplit_once('_') {
-            Some((setting, end)) if slips(end, "FILE") <= 1 && is_secret(setting) => {
+            Some((setting, end)) if edit_distance(end, "FILE") <= 1 && is_secret(setting) => {
                 (setting, IN_FILE)
             }
             _ => (rest, ""),
@@ -192,7 +193,7 @@ impl Environment {
         if let Some(known) = meant(setting).filter(|known| is_open(known) && self.lacks(known)) {
             return Err(misspelt(name, &format!("{PREFIX}{known}{in_file}")));
         }
-        self.strangers.push(name.to_owned());
+        self.unknown_names.push(name.to_owned());
         self.notes.push(format!("{name} is set, but it is not a known setting"));
         Ok(())
     }
@@ -214,8 +215,8 @@ impl Environment {
         let mut all = KNOWN.iter().copied().map(|known| (known, "")).chain(in_files);
         let found = all.find(|(known, in_file)| {
             let whole = format!("{PREFIX}{known}{in_file}");
-            let slips = slips(upper, &whole);
-            slips <= SLIPS_MAX && is_open(known) && self.lacks(known)
+            let slips = edit_distance(upper, &whole);
+            slips <= EDIT_DISTANCE_MAX && is_open(known) && self.lacks(known)
         });
         let refuse = |(known, in_file)| Err(misspelt(name, &format!("{PREFIX}{known}{in_file}")));
         found.map_or(Ok(()), refuse)
@@ -329,12 +330,12 @@ fn misspelt(name: &str, right: &str) -> FatalError {
 /// The known setting that `rest`, a name without the prefix, probably means: a common synonym, a
 /// name that is a few letters off, or one that it partly matches.
 fn meant(rest: &str) -> Option<&'static str> {
-    if let Some((_, known)) = ELSEWHERE.iter().find(|(theirs, _)| *theirs == rest) {
+    if let Some((_, known)) = SETTING_SYNONYMS.iter().find(|(theirs, _)| *theirs == rest) {
         return Some(known);
     }
-    let slips = |known: &&str| slips(rest, known);
+    let slips = |known: &&str| edit_distance(rest, known);
     let nearest = KNOWN.iter().copied().min_by_key(|known| slips(known))?;
-    let bound = SLIPS_MAX.min(nearest.len() / 3);
+    let bound = EDIT_DISTANCE_MAX.min(nearest.len() / 3);
     if slips(&nearest) <= bound {
         return Some(nearest);
     }

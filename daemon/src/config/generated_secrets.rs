@@ -25,17 +25,18 @@ const PASSWORD_CHARS: usize = 32;
 /// Characters of a generated cluster secret: 256 bits.
 const SECRET_CHARS: usize = 43;
 
-/// Reads the root credentials from `folder`, or generates them. Also returns whether they are new.
+/// Reads the root credentials from `directory`, or generates them. Also returns whether they are
+/// new.
 ///
 /// # Errors
 /// [`FatalError`] when the file cannot be read or written.
-pub(crate) fn root_keys(folder: &Path) -> Result<(RootKeys, bool), FatalError> {
+pub(crate) fn root_keys(directory: &Path) -> Result<(RootKeys, bool), FatalError> {
     let mut are_new = false;
     let draw = || {
         are_new = true;
         Ok(format!("{}\n{}\n", draw_user()?, draw_secret(PASSWORD_CHARS)?))
     };
-    let text = kept(folder, "credentials", draw)?;
+    let text = kept(directory, "credentials", draw)?;
     let mut lines = text.lines();
     match (lines.next(), lines.next()) {
         (Some(user), Some(password)) if !user.is_empty() && password.len() >= 8 => {
@@ -44,19 +45,19 @@ pub(crate) fn root_keys(folder: &Path) -> Result<(RootKeys, bool), FatalError> {
         _ => Err(FatalError::new(
             format!(
                 "invalid credentials file {}: expected two lines",
-                folder.join("credentials").display()
+                directory.join("credentials").display()
             ),
             "write the access key and the secret key into it, or remove it to generate new ones",
         )),
     }
 }
 
-/// Reads the cluster secret from `folder`, or generates and stores one.
+/// Reads the cluster secret from `directory`, or generates and stores one.
 ///
 /// # Errors
 /// [`FatalError`] when the file cannot be read or written.
-pub fn cluster_secret(folder: &Path) -> Result<NodeSecret, FatalError> {
-    let text = kept(folder, "cluster-secret", || draw_secret(SECRET_CHARS))?;
+pub fn cluster_secret(directory: &Path) -> Result<NodeSecret, FatalError> {
+    let text = kept(directory, "cluster-secret", || draw_secret(SECRET_CHARS))?;
     Ok(NodeSecret(text.trim().to_owned()))
 }
 
@@ -64,7 +65,7 @@ pub fn cluster_secret(folder: &Path) -> Result<NodeSecret, FatalError> {
 ///
 /// # Errors
 /// [`FatalError`] when the kernel has no randomness.
-pub(crate) fn passing_secret() -> Result<NodeSecret, FatalError> {
+pub(crate) fn ephemeral_secret() -> Result<NodeSecret, FatalError> {
     let drawn = draw_secret(SECRET_CHARS).map(NodeSecret);
     drawn.map_err(|error| {
         FatalError::new(
@@ -84,16 +85,16 @@ fn draw_user() -> io::Result<String> {
 /// Reads a file, or creates it with the text from `draw`. A new file is readable only by its owner,
 /// and is durable before it is used.
 fn kept(
-    folder: &Path,
+    directory: &Path,
     name: &str,
     draw: impl FnOnce() -> io::Result<String>,
 ) -> Result<String, FatalError> {
-    let path = folder.join(name);
+    let path = directory.join(name);
     let read_or_make = || match fs::read_to_string(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            fs::DirBuilder::new().recursive(true).mode(0o750).create(folder)?;
+            fs::DirBuilder::new().recursive(true).mode(0o750).create(directory)?;
             let text = draw()?;
-            let temporary = folder.join(format!("{name}.tmp"));
+            let temporary = directory.join(format!("{name}.tmp"));
             let mut file = OpenOptions::new()
                 .write(true)
                 .create(true)
@@ -103,7 +104,7 @@ fn kept(
             file.write_all(text.as_bytes())?;
             file.sync_all()?;
             fs::rename(&temporary, &path)?;
-            fs::File::open(folder)?.sync_all()?;
+            fs::File::open(directory)?.sync_all()?;
             Ok(text)
         }
         other => other,
@@ -122,7 +123,7 @@ pub fn create_private() {
 }
 
 /// Warns of files with keys that every user of the machine can read.
-pub(crate) fn tell_open_files(certs: Option<&Path>, data: &Path, named: &[PathBuf]) {
+pub(crate) fn warn_of_readable_secrets(certs: Option<&Path>, data: &Path, named: &[PathBuf]) {
     let settings = std::env::var("MINIO_CONFIG_ENV_FILE").map(|path| minio::secret_path(&path));
     let settings = settings.into_iter().chain(USUAL.map(str::to_owned)).map(PathBuf::from);
     for file in open_files(certs, data, named, settings) {
@@ -163,10 +164,10 @@ fn open_files(
 /// The possible paths of private keys: one in `certs`, and one in each subdirectory.
 fn private_keys(certs: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(certs).into_iter().flatten().flatten();
-    let mut folders: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
-    folders.push(certs.to_owned());
-    folders.sort();
-    folders.iter().map(|folder| folder.join("private.key")).collect()
+    let mut directories: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
+    directories.push(certs.to_owned());
+    directories.sort();
+    directories.iter().map(|directory| directory.join("private.key")).collect()
 }
 
 /// Whether a settings file contains a secret itself, and not only the path of a file with one.
@@ -212,24 +213,24 @@ mod tests {
     #[test]
     fn keys_are_made_once_and_are_private() {
         let dir = tempfile::tempdir().expect("a folder");
-        let folder = dir.path().join("data");
-        let (keys, are_new) = root_keys(&folder).expect("made");
+        let directory = dir.path().join("data");
+        let (keys, are_new) = root_keys(&directory).expect("made");
         assert!(are_new);
-        assert_eq!(root_keys(&folder).expect("kept"), (keys.clone(), false));
+        assert_eq!(root_keys(&directory).expect("kept"), (keys.clone(), false));
         assert_eq!((keys.user.len(), keys.password.len()), (USER_CHARS, PASSWORD_CHARS));
         assert!(keys.user.chars().all(|c| c.is_ascii_uppercase() || c.is_ascii_digit()));
-        let secret = cluster_secret(&folder).expect("made");
-        assert_eq!(cluster_secret(&folder).expect("kept"), secret);
-        assert_ne!(passing_secret().expect("drawn"), secret);
+        let secret = cluster_secret(&directory).expect("made");
+        assert_eq!(cluster_secret(&directory).expect("kept"), secret);
+        assert_ne!(ephemeral_secret().expect("drawn"), secret);
         for name in ["credentials", "cluster-secret"] {
-            let mode = fs::metadata(folder.join(name)).expect("there").permissions().mode();
+            let mode = fs::metadata(directory.join(name)).expect("there").permissions().mode();
             assert_eq!(mode & 0o777, 0o600, "{name}");
-            assert!(!is_open(&folder.join(name)));
-            fs::set_permissions(folder.join(name), Permissions::from_mode(0o644)).expect("set");
-            assert!(is_open(&folder.join(name)));
+            assert!(!is_open(&directory.join(name)));
+            fs::set_permissions(directory.join(name), Permissions::from_mode(0o644)).expect("set");
+            assert!(is_open(&directory.join(name)));
         }
-        fs::write(folder.join("credentials"), "only one line").expect("written");
-        assert!(root_keys(&folder).is_err());
+        fs::write(directory.join("credentials"), "only one line").expect("written");
+        assert!(root_keys(&directory).is_err());
     }
 
     /// Goal: keys that any user of the machine can read do not go unnoticed. Method: files of all

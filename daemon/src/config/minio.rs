@@ -18,7 +18,7 @@ use std::{
 
 use holdfast_notify::syntax::EnvironmentTargets;
 
-pub use self::flags::take_out;
+pub(crate) use self::flags::remove_minio_flags;
 
 use holdfast_node::failure::FatalError;
 
@@ -26,7 +26,7 @@ use self::{keys::KEYS, unused::meaning_of};
 use crate::config::{
     console::missing_form,
     env_file::{self, Assignment},
-    names::{SLIPS_MAX, is_service_link, slips},
+    names::{EDIT_DISTANCE_MAX, edit_distance, is_service_link},
     openid::suffixes_of,
 };
 
@@ -75,9 +75,9 @@ pub struct Translated {
 }
 
 impl Translated {
-    /// Translates the variables, and the `flags` that [`take_out`] found on the command line.
-    /// `is_open` returns whether a setting comes from the environment, and `read` returns the text
-    /// of a file.
+    /// Translates the variables, and the `flags` that [`remove_minio_flags`] found on the command
+    /// line. `is_open` returns whether a setting comes from the environment, and `read` returns the
+    /// text of a file.
     ///
     /// # Errors
     /// [`FatalError`] when the file that `MINIO_CONFIG_ENV_FILE` names cannot be read.
@@ -115,9 +115,9 @@ impl Translated {
         let is_missing = |path: &str| read(path).is_err_and(|it| missing.contains(&it.kind()));
         all.take_kms_key_file(is_missing);
         all.take_home_certs(&is_open, is_missing);
-        all.leave_empty_certs(is_missing);
+        all.disable_tls_without_certs(is_missing);
         let of_providers = all.take_named_providers();
-        all.tell_others(&of_providers);
+        all.warn_of_unused(&of_providers);
         Ok(all)
     }
 
@@ -249,29 +249,29 @@ impl Translated {
         is_missing: impl Fn(&str) -> bool,
     ) {
         let Some(home) = self.get("HOME").filter(|_| self.is_used()) else { return };
-        let folder = Path::new(home).join(HOME_CERTS);
+        let directory = Path::new(home).join(HOME_CERTS);
         if !is_open("CERTS_DIR") || self.has("CERTS_DIR") {
             return;
         }
-        if is_empty(&folder, is_missing) {
-            self.trust_cas(&folder);
+        if is_empty(&directory, is_missing) {
+            self.trust_cas(&directory);
         } else {
-            let folder = folder.display().to_string();
-            self.take("CERTS_DIR", &folder.clone(), folder, is_open);
+            let directory = directory.display().to_string();
+            self.take("CERTS_DIR", &directory.clone(), directory, is_open);
         }
     }
 
     /// Turns TLS off if a MinIO setting names a directory without certificates. MinIO does the
     /// same, so its configurations often name the directory in any case.
-    fn leave_empty_certs(&mut self, is_missing: impl Fn(&str) -> bool) {
+    fn disable_tls_without_certs(&mut self, is_missing: impl Fn(&str) -> bool) {
         let theirs = self.sources.iter().find(|(ours, _)| *ours == "CERTS_DIR");
-        let folder = self.get("HOLDFAST_CERTS_DIR").map(str::to_owned);
-        if let (Some((_, theirs)), Some(folder)) = (theirs, folder)
-            && is_empty(Path::new(&folder), is_missing)
+        let directory = self.get("HOLDFAST_CERTS_DIR").map(str::to_owned);
+        if let (Some((_, theirs)), Some(directory)) = (theirs, directory)
+            && is_empty(Path::new(&directory), is_missing)
         {
-            self.notes.push(without_tls(theirs, Path::new(&folder)));
+            self.notes.push(without_tls(theirs, Path::new(&directory)));
             self.variables.remove("HOLDFAST_CERTS_DIR");
-            self.trust_cas(Path::new(&folder));
+            self.trust_cas(Path::new(&directory));
         }
     }
 
@@ -288,7 +288,7 @@ impl Translated {
     }
 
     /// Warns of the MinIO variables that have no effect, with one line for each reason.
-    fn tell_others(&mut self, of_providers: &[String]) {
+    fn warn_of_unused(&mut self, of_providers: &[String]) {
         let known: Vec<&str> = equivalents().flat_map(|(_, theirs)| theirs).copied().collect();
         let of_targets = EnvironmentTargets::read(&self.variables).used;
         let is_known = |name: &str| {
@@ -334,7 +334,7 @@ pub(super) fn meant_by(name: &str) -> Option<(&'static str, &'static str)> {
         let rest = name.strip_prefix(known);
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('_'))
     };
-    let is_slip = |known: &str| slips(&upper, known) <= SLIPS_MAX;
+    let is_slip = |known: &str| edit_distance(&upper, known) <= EDIT_DISTANCE_MAX;
     if known.clone().any(|(known, _)| is_own(known)) {
         return None;
     }

@@ -35,7 +35,7 @@ use std::{
     time::Duration,
 };
 
-use holdfast_node::drives::{handover::HandoverVolumes, path_checks::FolderRules};
+use holdfast_node::drives::{handover::HandoverVolumes, path_checks::DirectoryRules};
 use holdfast_notify::syntax::EnvironmentTargets;
 use holdfast_placement::{
     Endpoint, PoolSpec, Scheme, notation, parse_volumes,
@@ -159,7 +159,7 @@ pub struct Config {
     /// The factor by which tests scale drive sizes down ([`holdfast_node::system::sizing`]).
     pub scale: u32,
     /// Whether MinIO's settings are in use. Among other things, empty directories on a drive then
-    /// request buckets ([`holdfast_node::drives::bucket_folders`]).
+    /// request buckets ([`holdfast_node::drives::bucket_directories`]).
     pub is_for_minio: bool,
     /// The program's commit, or empty. `main` sets it, so that simulated runs do not depend on it.
     pub commit: &'static str,
@@ -167,7 +167,7 @@ pub struct Config {
 
 impl Config {
     /// Checks the command line and the environment together. Flags take precedence. `base` is the
-    /// absolute working directory, and `is_folder` returns whether a path is a directory.
+    /// absolute working directory, and `is_directory` returns whether a path is a directory.
     ///
     /// # Errors
     /// [`FatalError`] for the first invalid setting.
@@ -175,13 +175,13 @@ impl Config {
         cli: &Cli,
         env: &HashMap<String, String>,
         base: &str,
-        is_folder: &dyn Fn(&str) -> bool,
+        is_directory: &dyn Fn(&str) -> bool,
     ) -> Result<Self, FatalError> {
         let openid = openid::read_all(env)?;
         let event_targets = EnvironmentTargets::read(env);
         let env = |name: &str| env.get(name).map(String::as_str).filter(|text| !text.is_empty());
         let as_server =
-            |args| Ok::<_, FatalError>((server(args, env, base, is_folder)?, &args.common));
+            |args| Ok::<_, FatalError>((server(args, env, base, is_directory)?, &args.common));
         let (role, common) = match &cli.command {
             None | Some(DaemonCommand::Salvage(_)) => as_server(&cli.server)?,
             Some(DaemonCommand::Server(args)) => as_server(args)?,
@@ -275,9 +275,9 @@ impl Config {
 
     /// The rules for where this node may create drives. `allows_system` permits the root file
     /// system.
-    pub(crate) fn folder_rules(&self, allows_system: bool) -> FolderRules {
+    pub(crate) fn directory_rules(&self, allows_system: bool) -> DirectoryRules {
         let is_single = self.node_urls().len() < 2;
-        FolderRules { allows_system, is_single, takes_buckets: is_single && self.is_for_minio }
+        DirectoryRules { allows_system, is_single, takes_buckets: is_single && self.is_for_minio }
     }
 
     /// The directories that a container started as root hands over to its user; `None` on a
@@ -286,7 +286,7 @@ impl Config {
     pub fn handover_volumes(&self) -> Option<HandoverVolumes<'_>> {
         let Role::Server { pools, defaults, allow_root_disk } = &self.role else { return None };
         let store = defaults.then_some(Path::new(DEFAULT_DATA));
-        Some(HandoverVolumes { pools, store, rules: self.folder_rules(*allow_root_disk) })
+        Some(HandoverVolumes { pools, store, rules: self.directory_rules(*allow_root_disk) })
     }
 
     fn check_together(&self) -> Result<(), FatalError> {
@@ -356,19 +356,19 @@ fn server<'a>(
     args: &ServerArgs,
     env: impl Fn(&str) -> Option<&'a str>,
     base: &str,
-    is_folder: &dyn Fn(&str) -> bool,
+    is_directory: &dyn Fn(&str) -> bool,
 ) -> Result<Role, FatalError> {
     let mut volumes = Vec::new();
     for argument in &args.volumes {
-        volumes.extend(split_argument(argument, is_folder)?);
+        volumes.extend(split_argument(argument, is_directory)?);
     }
     if let (true, Some(text)) = (volumes.is_empty(), env("HOLDFAST_VOLUMES")) {
-        volumes = split_setting(text, is_folder)?;
+        volumes = split_setting(text, is_directory)?;
     }
     let defaults = volumes.is_empty();
     if defaults {
         // Existing default volumes show that the operator may want to keep using them.
-        check_defaults(env, base, is_folder(DEFAULT_DATA))?;
+        check_defaults(env, base, is_directory(DEFAULT_DATA))?;
         volumes = vec![format!("{DEFAULT_DATA}/drive{{1...4}}")];
     }
     let mut pools = parse_volumes(&volumes)?;
@@ -466,7 +466,7 @@ mod tests {
 
     /// Goal: a node works without any arguments. Method: the defaults, with and without `server`.
     #[test]
-    fn without_arguments_a_node_serves_four_folders_of_its_own() {
+    fn without_arguments_a_node_serves_four_directories_of_its_own() {
         for args in [&[][..], &["server"]] {
             let config = read(args, &[]).expect("defaults are valid");
             assert_eq!(paths(&config)[0], "/home/op/holdfast-data/drive1");
@@ -517,7 +517,7 @@ mod tests {
 
     /// Goal: TLS is for all nodes or for none, by flag or environment. Method: each way, and each mixture.
     #[test]
-    fn a_certificates_folder_goes_with_https() {
+    fn a_certificates_directory_goes_with_https() {
         let env = [ROOT[0], ROOT[1], SECRET];
         let certs = [ROOT[0], ROOT[1], SECRET, ("HOLDFAST_CERTS_DIR", "/env/certs")];
         let cluster = "https://n{1...4}/d{1...4}";

@@ -1,15 +1,15 @@
 //! Recognizes misspelt variable names, and the variables that Kubernetes generates.
 
 /// The largest edit distance at which a name counts as a misspelling of another.
-pub(super) const SLIPS_MAX: usize = 2;
+pub(super) const EDIT_DISTANCE_MAX: usize = 2;
 
 /// The edit distance between two names, in which swapping adjacent letters is one edit. Any
-/// distance above [`SLIPS_MAX`] is returned as `SLIPS_MAX + 1`.
+/// distance above [`EDIT_DISTANCE_MAX`] is returned as `EDIT_DISTANCE_MAX + 1`.
 ///
 /// At startup every variable is compared with every setting, and the exact distance is slow to
 /// compute. Two cheap lower bounds rule out almost all pairs first.
-pub(super) fn slips(one: &str, other: &str) -> usize {
-    let too_many = SLIPS_MAX + 1;
+pub(super) fn edit_distance(one: &str, other: &str) -> usize {
+    let too_many = EDIT_DISTANCE_MAX + 1;
     if one.chars().count().abs_diff(other.chars().count()) >= too_many
         || has_too_many_other_letters(one, other)
     {
@@ -18,8 +18,8 @@ pub(super) fn slips(one: &str, other: &str) -> usize {
     strsim::damerau_levenshtein(one, other).min(too_many)
 }
 
-/// Whether `one` has more than [`SLIPS_MAX`] letters that `other` lacks, in any order. Each of them
-/// takes an edit. All characters outside ASCII count as the same letter.
+/// Whether `one` has more than [`EDIT_DISTANCE_MAX`] letters that `other` lacks, in any order. Each
+/// of them takes an edit. All characters outside ASCII count as the same letter.
 fn has_too_many_other_letters(one: &str, other: &str) -> bool {
     const NOT_ASCII: usize = 128;
     let index = |letter: char| (letter as usize).min(NOT_ASCII);
@@ -34,7 +34,7 @@ fn has_too_many_other_letters(one: &str, other: &str) -> bool {
             count => *count -= 1,
         }
     }
-    lacking > SLIPS_MAX
+    lacking > EDIT_DISTANCE_MAX
 }
 
 /// Whether Kubernetes generated the variable for a service, whose name can look like a prefix of
@@ -65,7 +65,11 @@ mod tests {
         for one in &names {
             for other in &names {
                 let exact = strsim::damerau_levenshtein(one, other);
-                assert_eq!(slips(one, other), exact.min(SLIPS_MAX + 1), "{one} and {other}");
+                assert_eq!(
+                    edit_distance(one, other),
+                    exact.min(EDIT_DISTANCE_MAX + 1),
+                    "{one} and {other}"
+                );
             }
         }
     }

@@ -99,8 +99,8 @@ pub fn nodes(config: &Config) -> Vec<NamedNode> {
     let mut nodes: Vec<NamedNode> = Vec::new();
     for (url, drives) in pools.iter().flat_map(PoolSpec::by_node) {
         let here = format!("127.0.0.1:{}", config.listen.port);
-        let folders = drives.iter().map(|drive| drive.path.clone()).collect();
-        let named = NamedNode::at(url.map_or(&here, authority_of), folders);
+        let directories = drives.iter().map(|drive| drive.path.clone()).collect();
+        let named = NamedNode::at(url.map_or(&here, authority_of), directories);
         match nodes.iter_mut().find(|node| (&node.host, node.port) == (&named.host, named.port)) {
             Some(node) => node.folders.extend(named.folders),
             None => nodes.push(named),

@@ -61,16 +61,16 @@ impl Disk for HangingDisk {
         self.now().remove(path)
     }
 
-    fn list(&self, folder: &str) -> Result<Vec<String>, DiskError> {
-        self.now().list(folder)
+    fn list(&self, directory: &str) -> Result<Vec<String>, DiskError> {
+        self.now().list(directory)
     }
 
-    fn create_dir(&self, folder: &str) -> Result<(), DiskError> {
-        self.now().create_dir(folder)
+    fn create_dir(&self, directory: &str) -> Result<(), DiskError> {
+        self.now().create_dir(directory)
     }
 
-    fn sync_dir(&self, folder: &str) -> Result<(), DiskError> {
-        self.now().sync_dir(folder)
+    fn sync_dir(&self, directory: &str) -> Result<(), DiskError> {
+        self.now().sync_dir(directory)
     }
 
     fn space(&self) -> Result<Space, DiskError> {
@@ -137,8 +137,8 @@ impl DiskFile for HangingFile {
         self.now().write_zeros(offset, len)
     }
 
-    fn set_aside(&self, offset: u64, len: u64) -> Result<(), DiskError> {
-        self.now().set_aside(offset, len)
+    fn preallocate(&self, offset: u64, len: u64) -> Result<(), DiskError> {
+        self.now().preallocate(offset, len)
     }
 
     fn punch_hole(&self, offset: u64, len: u64) -> Result<bool, DiskError> {

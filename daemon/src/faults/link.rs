@@ -49,7 +49,7 @@ struct CutStream<S> {
 }
 
 impl<S> CutStream<S> {
-    fn poll_whole(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll_not_cut(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         while self.cut.is_on() {
             let pause = self.pause.get_or_insert_with(|| Box::pin(sleep(LOOK_AGAIN)));
             ready!(pause.as_mut().poll(cx));
@@ -65,7 +65,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for CutStream<S> {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        ready!(self.poll_whole(cx));
+        ready!(self.poll_not_cut(cx));
         let this = &mut *self;
         this.delay.poll_read(&mut this.stream, cx, buf)
     }
@@ -77,12 +77,12 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CutStream<S> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        ready!(self.poll_whole(cx));
+        ready!(self.poll_not_cut(cx));
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.poll_whole(cx));
+        ready!(self.poll_not_cut(cx));
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
@@ -95,7 +95,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CutStream<S> {
         cx: &mut Context<'_>,
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        ready!(self.poll_whole(cx));
+        ready!(self.poll_not_cut(cx));
         Pin::new(&mut self.stream).poll_write_vectored(cx, bytes)
     }
 

@@ -78,7 +78,7 @@ impl Switch {
 /// The faults of this process.
 #[derive(Debug, Default)]
 pub struct Faults {
-    folder: Option<PathBuf>,
+    directory: Option<PathBuf>,
     switches: Mutex<BTreeMap<String, Arc<Switch>>>,
     delay_drives: Arc<Switch>,
     delay_links: Arc<Switch>,
@@ -88,14 +88,14 @@ impl Faults {
     /// The faults that the environment enables; none by default.
     #[must_use]
     pub fn from_env(env: &HashMap<String, String>) -> Arc<Self> {
-        let folder = env.get(SETTING).filter(|folder| !folder.is_empty());
-        folder.map_or_else(Arc::default, |folder| Self::watching(folder.into()))
+        let directory = env.get(SETTING).filter(|directory| !directory.is_empty());
+        directory.map_or_else(Arc::default, |directory| Self::watching(directory.into()))
     }
 
-    /// Starts the thread that polls the control files in `folder`.
-    fn watching(folder: PathBuf) -> Arc<Self> {
-        tracing::warn!(folder = %folder.display(), "fault injection is enabled in this process");
-        let faults = Arc::new(Self { folder: Some(folder), ..Self::default() });
+    /// Starts the thread that polls the control files in `directory`.
+    fn watching(directory: PathBuf) -> Arc<Self> {
+        tracing::warn!(folder = %directory.display(), "fault injection is enabled in this process");
+        let faults = Arc::new(Self { directory: Some(directory), ..Self::default() });
         let pid = std::process::id();
         faults.switches().extend([
             (format!("delay-drives-{pid}"), faults.delay_drives.clone()),
@@ -125,7 +125,7 @@ impl Faults {
 
     /// Wraps the dialer of the node called `name`, so that its links can be cut.
     pub fn dialer(self: &Arc<Self>, name: &str, dialer: Arc<dyn Dialer>) -> Arc<dyn Dialer> {
-        if self.folder.is_none() {
+        if self.directory.is_none() {
             return dialer;
         }
         Arc::new(CutDialer { faults: self.clone(), from: authority(name), dialer })
@@ -139,7 +139,7 @@ impl Faults {
     }
 
     fn switch(&self, name: impl FnOnce() -> String) -> Option<Arc<Switch>> {
-        self.folder.as_ref()?;
+        self.directory.as_ref()?;
         let switch = self.switches().entry(name()).or_default().clone();
         self.look();
         Some(switch)
@@ -147,16 +147,16 @@ impl Faults {
 
     /// Sets each switch from its control file, and confirms the changes.
     fn look(&self) {
-        let Some(folder) = &self.folder else { return };
+        let Some(directory) = &self.directory else { return };
         for (name, switch) in &*self.switches() {
-            let wanted = folder.join(name).exists();
-            let seen = folder.join(format!("{name}.on"));
+            let wanted = directory.join(name).exists();
+            let seen = directory.join(format!("{name}.on"));
             if wanted == switch.is_on() && wanted == seen.exists() {
                 continue;
             }
             switch.0.store(wanted, Ordering::Relaxed);
             if name.starts_with(COUNT) {
-                switch_counters(wanted, &folder.join(format!("{name}.json")));
+                switch_counters(wanted, &directory.join(format!("{name}.json")));
             }
             if let Some((_, section)) = SLOWED_SECTIONS.iter().find(|it| name.starts_with(it.0)) {
                 section.slow_down(wanted);
@@ -214,8 +214,8 @@ mod tests {
     /// is the one given.
     #[test]
     fn without_the_setting_nothing_is_in_the_way() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(folder.path()).expect("a folder"));
+        let directory = tempfile::tempdir().expect("a folder");
+        let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(directory.path()).expect("a folder"));
         let same = Faults::from_env(&HashMap::new()).disk("/d", disk.clone());
         assert!(Arc::ptr_eq(&disk, &same));
     }
@@ -224,10 +224,11 @@ mod tests {
     /// reads; the file comes and goes; reads without waiting say so.
     #[test]
     fn a_drive_hangs_and_goes_on() {
-        let (control, folder) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let control = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let env = HashMap::from([(SETTING.to_owned(), control.path().display().to_string())]);
         let faults = Faults::from_env(&env);
-        let real: Arc<dyn Disk> = Arc::new(RealDisk::new(folder.path()).unwrap());
+        let real: Arc<dyn Disk> = Arc::new(RealDisk::new(directory.path()).unwrap());
         let disk = faults.disk("/mnt/d1", real);
         let file = disk.create("f", Access::Cached).expect("created");
         file.write_at(0, b"bytes").expect("written");

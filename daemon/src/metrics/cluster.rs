@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_drive::host::supervisor::SeatFigures;
+use holdfast_drive::host::supervisor::SeatMetrics;
 use holdfast_drive_api::{DriveFacts, node::Node as _};
 use holdfast_placement::endpoint::authority_of;
 use holdfast_types::{
@@ -24,7 +24,7 @@ pub fn families(
     sources: &MetricSources,
     load: &ListenerLoad,
     view: Option<&ClusterView>,
-    seats: &[SeatFigures],
+    seats: &[SeatMetrics],
 ) -> Vec<MetricFamily> {
     let layout = sources.engine.membership.current_layout();
     let own = seats.iter().filter_map(|seat| {

@@ -1,6 +1,6 @@
 //! Metrics of the node's drives: their state and capacity, devices, logs, indexes and scrubs.
 
-use holdfast_drive::{drive::DriveFigures, host::supervisor::SeatFigures};
+use holdfast_drive::{drive::DriveMetrics, host::supervisor::SeatMetrics};
 use holdfast_types::DriveState;
 
 use super::{
@@ -15,7 +15,7 @@ const CALL_BOUNDS: std::ops::RangeInclusive<usize> = 6..=24;
 const MICROS: f64 = 1e6;
 
 /// All families about drives.
-pub fn families(sources: &MetricSources, seats: &[SeatFigures]) -> Vec<MetricFamily> {
+pub fn families(sources: &MetricSources, seats: &[SeatMetrics]) -> Vec<MetricFamily> {
     let mut all = of_drives(sources, seats);
     all.extend(of_devices(seats));
     all.extend(of_logs(seats));
@@ -30,15 +30,15 @@ fn of_path(path: &str) -> Labels {
 
 /// A sample for each drive that serves.
 fn serving<N: Number>(
-    seats: &[SeatFigures],
-    figure: impl Fn(&DriveFigures) -> N,
+    seats: &[SeatMetrics],
+    figure: impl Fn(&DriveMetrics) -> N,
 ) -> impl Iterator<Item = (Labels, N)> {
     let sample =
-        move |seat: &SeatFigures| Some((of_path(&seat.facts.path), figure(seat.drive.as_ref()?)));
+        move |seat: &SeatMetrics| Some((of_path(&seat.facts.path), figure(seat.drive.as_ref()?)));
     seats.iter().filter_map(sample)
 }
 
-fn of_drives(sources: &MetricSources, seats: &[SeatFigures]) -> Vec<MetricFamily> {
+fn of_drives(sources: &MetricSources, seats: &[SeatMetrics]) -> Vec<MetricFamily> {
     let layout = sources.engine.membership.current_layout();
     let info = seats.iter().map(|seat| {
         let set = layout.slot_of(seat.facts.drive).map(|(set, _)| set.index.to_string());
@@ -99,7 +99,7 @@ fn of_drives(sources: &MetricSources, seats: &[SeatFigures]) -> Vec<MetricFamily
     ]
 }
 
-fn of_devices(seats: &[SeatFigures]) -> Vec<MetricFamily> {
+fn of_devices(seats: &[SeatMetrics]) -> Vec<MetricFamily> {
     let open = || seats.iter().filter(|seat| seat.drive.is_some());
     let mut times = MetricFamily::histogram(
         "holdfast_drive_call_seconds",
@@ -136,7 +136,7 @@ fn of_devices(seats: &[SeatFigures]) -> Vec<MetricFamily> {
     ]
 }
 
-fn of_logs(seats: &[SeatFigures]) -> Vec<MetricFamily> {
+fn of_logs(seats: &[SeatMetrics]) -> Vec<MetricFamily> {
     vec![
         MetricFamily::counter(
             "holdfast_log_batches_total",
@@ -155,7 +155,7 @@ fn of_logs(seats: &[SeatFigures]) -> Vec<MetricFamily> {
     ]
 }
 
-fn of_indexes(seats: &[SeatFigures]) -> Vec<MetricFamily> {
+fn of_indexes(seats: &[SeatMetrics]) -> Vec<MetricFamily> {
     vec![
         MetricFamily::gauge(
             "holdfast_index_memtable_bytes",
@@ -179,7 +179,7 @@ fn of_indexes(seats: &[SeatFigures]) -> Vec<MetricFamily> {
     ]
 }
 
-fn of_scrubs(seats: &[SeatFigures]) -> Vec<MetricFamily> {
+fn of_scrubs(seats: &[SeatMetrics]) -> Vec<MetricFamily> {
     let complete = seats.iter().filter_map(|seat| {
         let pass = seat.drive.as_ref()?.scrub.complete?;
         Some((of_path(&seat.facts.path), pass.finished_at as f64 / MICROS))

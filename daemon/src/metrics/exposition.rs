@@ -172,7 +172,7 @@ impl MetricFamily {
     /// Returns a copy with `disk` instead of `drive` in its name and labels. Users still copy alert
     /// rules with MinIO's older names, and a rule on a missing metric never fires.
     #[must_use]
-    pub(crate) fn of_disks(&self) -> Self {
+    pub(crate) fn with_disk_names(&self) -> Self {
         let mut older = self.clone();
         older.name = older.name.replace("drive", "disk").into();
         let labels = older.samples.iter_mut().flat_map(|sample| &mut sample.labels);

@@ -34,7 +34,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use holdfast_admin::Admin;
-use holdfast_drive::host::supervisor::{NodeHandle, SeatFigures};
+use holdfast_drive::host::supervisor::{NodeHandle, SeatMetrics};
 use holdfast_engine::Engine;
 use holdfast_fabric::PeerList;
 use holdfast_node::node_sizes::NodeSizes;
@@ -51,7 +51,7 @@ use crate::{
     events::{BACKLOG_WORKER, EventMonitor},
 };
 
-use self::{access::MetricsAccess, exposition::MetricFamily, process::ProcessFigures};
+use self::{access::MetricsAccess, exposition::MetricFamily, process::ProcessStats};
 
 /// How long a scrape waits for a source. Prometheus allows ten seconds for the whole scrape.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -95,8 +95,8 @@ pub struct MetricSources {
 /// The measurements for one scrape.
 #[derive(Default)]
 struct Measured {
-    seats: Vec<SeatFigures>,
-    process: ProcessFigures,
+    seats: Vec<SeatMetrics>,
+    process: ProcessStats,
 }
 
 /// The state of the node that only the listener knows.
@@ -130,7 +130,7 @@ impl MetricSources {
         let owns_process = self.owns_process;
         let read = move || {
             let seats = drives.map(|drives| drives.figures()).unwrap_or_default();
-            let process = owns_process.then(ProcessFigures::read);
+            let process = owns_process.then(ProcessStats::read);
             Measured { seats, process: process.unwrap_or_default() }
         };
         let measured = tokio::time::timeout(TIMEOUT, holdfast_blocking::spawn(read)).await;

@@ -13,7 +13,7 @@ use crate::observe::output;
 
 /// The process's resource usage. A value that Linux does not report is 0.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
-pub(crate) struct ProcessFigures {
+pub(crate) struct ProcessStats {
     /// CPU time in seconds.
     pub cpu_seconds: f64,
     /// Resident memory in bytes.
@@ -40,7 +40,7 @@ pub(crate) struct IoCalls {
     pub writes: u64,
 }
 
-impl ProcessFigures {
+impl ProcessStats {
     /// Reads the current values. This causes no device I/O.
     #[must_use]
     pub fn read() -> Self {
@@ -56,18 +56,18 @@ impl ProcessFigures {
 }
 
 /// Parses `/proc/self/stat` (proc_pid_stat(5)).
-fn of_stat(text: &str) -> ProcessFigures {
+fn of_stat(text: &str) -> ProcessStats {
     // The second field is the program's name, which may contain any character.
     let behind_name = text.rsplit_once(')').map_or("", |(_, rest)| rest);
     let fields: Vec<&str> = behind_name.split_whitespace().collect();
     let field = |number: usize| fields.get(number - 3).and_then(|field| field.parse().ok());
     let field = |number| field(number).unwrap_or(0_u64);
     let seconds = |ticks: u64| ticks as f64 / clock_ticks_per_second() as f64;
-    ProcessFigures {
+    ProcessStats {
         cpu_seconds: seconds(field(14) + field(15)),
         threads: field(20),
         resident_bytes: field(24) * page_size() as u64,
-        ..ProcessFigures::default()
+        ..ProcessStats::default()
     }
 }
 
@@ -88,13 +88,13 @@ fn calls_of(text: &str) -> IoCalls {
 /// Linux 6.2 and later report the number as the directory's size. On older kernels, the entries are
 /// counted.
 fn open_descriptors() -> u64 {
-    let folder = "/proc/self/fd";
-    let size = fs::metadata(folder).map_or(0, |folder| folder.len());
-    if size > 0 { size } else { fs::read_dir(folder).map_or(0, |all| all.count() as u64) }
+    let directory = "/proc/self/fd";
+    let size = fs::metadata(directory).map_or(0, |directory| directory.len());
+    if size > 0 { size } else { fs::read_dir(directory).map_or(0, |all| all.count() as u64) }
 }
 
 /// The process and its build.
-pub fn families(sources: &MetricSources, process: &ProcessFigures) -> Vec<MetricFamily> {
+pub fn families(sources: &MetricSources, process: &ProcessStats) -> Vec<MetricFamily> {
     let version = labels([("version", env!("CARGO_PKG_VERSION"))]);
     vec![
         MetricFamily::gauge("holdfast_build_info", "Always 1. The label contains the version.")
@@ -142,10 +142,10 @@ mod tests {
         let ticks = clock_ticks_per_second() as f64;
         assert!((read.cpu_seconds - 300.0 / ticks).abs() < 1e-9, "{read:?}");
         assert_eq!((read.threads, read.resident_bytes), (12, 25 * page_size() as u64));
-        assert_eq!(of_stat(""), ProcessFigures::default());
+        assert_eq!(of_stat(""), ProcessStats::default());
         let calls = calls_of("rchar: 10\nwchar: 20\nsyscr: 3\nsyscw: 4\nread_bytes: 99\n");
         assert_eq!(calls, IoCalls { read_bytes: 10, written_bytes: 20, reads: 3, writes: 4 });
-        let own = ProcessFigures::read();
+        let own = ProcessStats::read();
         assert!(own.resident_bytes > 1 << 20 && own.threads > 0 && own.open_files >= 3, "{own:?}");
     }
 }

@@ -25,7 +25,7 @@ use futures::StreamExt as _;
 use holdfast_admin::reports::{
     ReportStream, cluster::ReportSource, counters, health, keys, requests,
 };
-use holdfast_types::view::NodeQuestion;
+use holdfast_types::view::NodeQuery;
 use tokio_util::sync::CancellationToken;
 
 use crate::reports::{
@@ -34,7 +34,7 @@ use crate::reports::{
     speed::{drives, links, objects},
 };
 
-/// Produces this node's report for each [`NodeQuestion`].
+/// Produces this node's report for each [`NodeQuery`].
 pub(crate) struct LocalReports {
     /// The node's URL.
     pub node: String,
@@ -51,48 +51,48 @@ impl ReportSource for LocalReports {
         &self.node
     }
 
-    fn answer(&self, question: &NodeQuestion) -> Result<ReportStream, String> {
+    fn answer(&self, query: &NodeQuery) -> Result<ReportStream, String> {
         let (node, parts, sources) = (&*self.node, &self.parts, &self.parts.sources);
-        let report = match question {
-            NodeQuestion::Requests(filter) => {
+        let report = match query {
+            NodeQuery::Requests(filter) => {
                 let requests = requests::follow(&sources.activity, node, filter.clone());
                 return Ok(self.until_end(requests));
             }
-            NodeQuestion::Events(bucket) => {
+            NodeQuery::Events(bucket) => {
                 let events = sources.services.notifier.listen(bucket);
                 return Ok(self.until_end(events.map(Ok).boxed()));
             }
-            NodeQuestion::EventTargets => return Ok(parts.event_targets()),
-            NodeQuestion::Destinations => return Ok(parts.destinations()),
-            NodeQuestion::SendRepairs => return Ok(parts.send_repairs()),
-            NodeQuestion::Workers => return Ok(parts.workers()),
-            NodeQuestion::LayoutGeneration => return Ok(parts.layout_generation()),
-            NodeQuestion::ServingDrives => return Ok(parts.serving_drives()),
-            NodeQuestion::Accept(order) => return Ok(parts.accept_drives(order.clone())),
-            NodeQuestion::Time => return Ok(links::time(&parts.clock)),
-            NodeQuestion::Payload(bytes) => return Ok(links::payload(*bytes)),
-            NodeQuestion::Metrics => return Ok(metrics::report(sources.clone(), false)),
-            NodeQuestion::BucketMetrics => return Ok(metrics::report(sources.clone(), true)),
-            NodeQuestion::Counters => {
+            NodeQuery::EventTargets => return Ok(parts.event_targets()),
+            NodeQuery::Destinations => return Ok(parts.destinations()),
+            NodeQuery::SendRepairs => return Ok(parts.send_repairs()),
+            NodeQuery::Workers => return Ok(parts.workers()),
+            NodeQuery::LayoutGeneration => return Ok(parts.layout_generation()),
+            NodeQuery::ServingDrives => return Ok(parts.serving_drives()),
+            NodeQuery::Accept(order) => return Ok(parts.accept_drives(order.clone())),
+            NodeQuery::Time => return Ok(links::time(&parts.clock)),
+            NodeQuery::Payload(bytes) => return Ok(links::payload(*bytes)),
+            NodeQuery::Metrics => return Ok(metrics::report(sources.clone(), false)),
+            NodeQuery::BucketMetrics => return Ok(metrics::report(sources.clone(), true)),
+            NodeQuery::Counters => {
                 counters::report(node, &*parts.clock, &sources.activity, &sources.peers.now())
             }
-            NodeQuestion::Remembered(id) => requests::remembered(&sources.activity, id.as_deref()),
-            NodeQuestion::Condition => parts.condition(node),
-            NodeQuestion::Process => self.process.report(node),
-            NodeQuestion::Order(order) => self.process.order(node, *order),
-            NodeQuestion::Healing => health::healing(&sources.engine),
-            NodeQuestion::HealNow => health::heal(sources.engine.clone()),
-            NodeQuestion::Keys => keys::report(sources.engine.keys.clone(), node),
-            NodeQuestion::ProbeRootKey(probe) => keys::probe(&sources.engine.keys, probe.clone()),
-            NodeQuestion::Log => parts.log(node),
-            NodeQuestion::LogFeed => self.until_end(parts.log_feed(node)),
-            NodeQuestion::Settings => parts.settings_report(),
-            NodeQuestion::Machine => parts.machine(node),
-            NodeQuestion::DriveSpeed(bounds) => drives::measure(parts, node, *bounds),
-            NodeQuestion::LinkSpeed(bounds) => links::measure(parts, node, *bounds),
-            NodeQuestion::ObjectSpeed(bounds) => objects::measure(parts, node, *bounds),
+            NodeQuery::Remembered(id) => requests::remembered(&sources.activity, id.as_deref()),
+            NodeQuery::Condition => parts.condition(node),
+            NodeQuery::Process => self.process.report(node),
+            NodeQuery::Order(order) => self.process.order(node, *order),
+            NodeQuery::Healing => health::healing(&sources.engine),
+            NodeQuery::HealNow => health::heal(sources.engine.clone()),
+            NodeQuery::Keys => keys::report(sources.engine.keys.clone(), node),
+            NodeQuery::ProbeRootKey(probe) => keys::probe(&sources.engine.keys, probe.clone()),
+            NodeQuery::Log => parts.log(node),
+            NodeQuery::LogFeed => self.until_end(parts.log_feed(node)),
+            NodeQuery::Settings => parts.settings_report(),
+            NodeQuery::Machine => parts.machine(node),
+            NodeQuery::DriveSpeed(bounds) => drives::measure(parts, node, *bounds),
+            NodeQuery::LinkSpeed(bounds) => links::measure(parts, node, *bounds),
+            NodeQuery::ObjectSpeed(bounds) => objects::measure(parts, node, *bounds),
         };
-        Ok(parts.secrets.hidden_in(report))
+        Ok(parts.secrets.redact_report(report))
     }
 }
 

@@ -15,7 +15,7 @@ use holdfast_preflight::{Computer, MachineFacts, NamedNode, NodeFacts, gather::S
 use holdfast_types::{
     node_url::authority_of,
     seam::Clock,
-    view::{AcceptOrder, LogView, NodeConditionView},
+    view::{AcceptNodeCommand, LogView, NodeConditionView},
 };
 use tokio::time::MissedTickBehavior;
 
@@ -148,7 +148,7 @@ impl NodeParts {
     }
 
     /// The drives that a step of `adminctl drive accept` reports.
-    pub(super) fn accept_drives(&self, order: AcceptOrder) -> ReportStream {
+    pub(super) fn accept_drives(&self, order: AcceptNodeCommand) -> ReportStream {
         let admin = self.admin.clone();
         let documents = async move {
             match admin.accept_drives(order).await {

@@ -10,11 +10,11 @@ use holdfast_admin::reports::ReportStream;
 use holdfast_admin::reports::documents::one;
 use holdfast_node::{
     failure::FatalError,
-    system::ending::{EndOrders, Ending},
+    system::ending::{ExitReason, ExitRequests},
 };
 use holdfast_types::{
     seam::Clock,
-    view::{ProcessOrder, ProcessView},
+    view::{ProcessCommand, ProcessView},
 };
 
 use crate::reports::parts::NodeParts;
@@ -24,14 +24,14 @@ pub(crate) struct ProcessReports {
     clock: Arc<dyn Clock>,
     began_at: u64,
     is_ready: Arc<AtomicBool>,
-    orders: EndOrders,
+    orders: ExitRequests,
     commit: &'static str,
 }
 
 impl ProcessReports {
     /// `is_ready` is the node's readiness, and `orders` receives the commands to stop or restart.
     #[must_use]
-    pub fn new(parts: &NodeParts, is_ready: Arc<AtomicBool>, orders: EndOrders) -> Self {
+    pub fn new(parts: &NodeParts, is_ready: Arc<AtomicBool>, orders: ExitRequests) -> Self {
         let began_at = parts.sources.began_at;
         Self { clock: parts.clock.clone(), began_at, is_ready, orders, commit: parts.commit }
     }
@@ -55,15 +55,15 @@ impl ProcessReports {
 
     /// Passes on a command to stop or restart. The response is sent before the process ends. A
     /// restart is refused if the process could not start again.
-    pub(super) fn order(&self, node: &str, order: ProcessOrder) -> ReportStream {
+    pub(super) fn order(&self, node: &str, order: ProcessCommand) -> ReportStream {
         let (view, orders) = (self.view(node), self.orders.clone());
         one(async move {
             let ending = match order {
-                ProcessOrder::Stop => Some(Ending::Stop),
-                ProcessOrder::Restart => Some(Ending::Restart),
-                ProcessOrder::CheckRestart => None,
+                ProcessCommand::Stop => Some(ExitReason::Stop),
+                ProcessCommand::Restart => Some(ExitReason::Restart),
+                ProcessCommand::CheckRestart => None,
             };
-            if ending != Some(Ending::Stop) {
+            if ending != Some(ExitReason::Stop) {
                 let checking = orders.clone();
                 let checked = holdfast_blocking::spawn(move || checking.check_restart()).await;
                 let checked = checked.map_err(|error| error.to_string())?;

@@ -33,7 +33,7 @@ use holdfast_s3_gateway::{
     GatewayConfig, GatewayService,
     activity::Activity,
     config::EncryptionConfig,
-    lifecycle::{self, AbandonedCounter, Turns},
+    lifecycle::{self, AbandonedCounter, BucketAssignment},
     service,
 };
 use holdfast_services::{ClusterSecrets, RootCredentials, Services, ServicesConfig};
@@ -117,7 +117,7 @@ impl Process {
         };
         let services = Services::new(engine.store.clone(), &config);
         services.users.site.hold();
-        services.keep_fresh();
+        services.start_refresh_workers();
         if let Some(client) = self.ldap_client() {
             ldap::keep_refreshing(client, &services, self.clock.clone());
         }
@@ -144,12 +144,12 @@ impl Process {
     }
 
     /// Starts this node's lifecycle jobs, and lets it take over the jobs of others.
-    fn start_jobs(&self, config: &GatewayConfig, services: &Services, turns: Turns) {
+    fn start_jobs(&self, config: &GatewayConfig, services: &Services, turns: BucketAssignment) {
         let day = config.lifecycle_day;
         let activity = config.activity.clone();
         let Services { jobs, notifier, .. } = services;
         jobs.keep_resuming();
-        lifecycle::keep(jobs, activity.clone(), day, turns.clone(), notifier);
+        lifecycle::start_lifecycle_worker(jobs, activity.clone(), day, turns.clone(), notifier);
         if let Some(expiry) = self.config.uploads_expiry {
             lifecycle::expire_uploads(jobs, activity, day, turns, expiry);
         }
@@ -189,9 +189,9 @@ impl Process {
             region: gateway.region.clone(),
             lifecycle_day: gateway.lifecycle_day,
             provisioning: holdfast_admin::provision::shared_ledger(),
-            ask_nodes: Box::new(move |question| {
+            ask_nodes: Box::new(move |query| {
                 let reports = reports.clone();
-                Box::pin(async move { first_documents(&*reports, &question).await })
+                Box::pin(async move { first_documents(&*reports, &query).await })
             }),
         };
         site::start(&sources.services, &sources.engine, replicator, self.random.clone(), config)
@@ -200,7 +200,7 @@ impl Process {
     /// Starts the workers that need the administration.
     fn start_admin_workers(&self, admin: &Arc<Admin>, sources: &MetricSources) {
         let ring = sources.engine.keys.clone();
-        crate::kms::leave_old_secret(&self.config, ring, admin.clone(), &self.workers);
+        crate::kms::start_key_ring_rewrap(&self.config, ring, admin.clone(), &self.workers);
         sources.destinations.start(&self.workers, admin.clone());
     }
 
@@ -227,8 +227,8 @@ impl Process {
             feed: Some(here.parts.sources.engine.feed.clone()),
             sizes: Arc::new(move || sizes.view()),
             other_nodes: Arc::new(move || peers.hosts()),
-            known_orders: self.orders.clone(),
-            order_witnesses: vec![Arc::new(PeerWitnesses(reports.peers.clone()))],
+            seen_admin_requests: self.orders.clone(),
+            replay_peers: vec![Arc::new(PeerWitnesses(reports.peers.clone()))],
             ..defaults
         }
     }
@@ -308,7 +308,8 @@ impl Process {
         admin.local_site = Some(self.start_site(&config, &sources, replicator, reports.clone()));
         admin.pools = Some(pools.clone());
         if sources.drives.is_some() {
-            let turns = Turns::following(authority_of(&here.node), admin.other_nodes.clone());
+            let turns =
+                BucketAssignment::following(authority_of(&here.node), admin.other_nodes.clone());
             self.start_jobs(&config, &sources.services, turns);
         }
         let admin = holdfast_admin::install(&gateway, admin);

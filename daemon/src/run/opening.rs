@@ -10,7 +10,7 @@ use holdfast_fabric::RemoteNode;
 use holdfast_node::{
     cluster::layout_discovery::LocalStartup,
     drives::{
-        folder_contents::{FolderContents, SurveyedFolder},
+        directory_contents::{DirectoryContents, SurveyedDirectory},
         incarnations::{self, Incarnations},
         layout_document::LayoutDocument,
     },
@@ -30,14 +30,14 @@ use crate::platform::Platform;
 fn open(
     layout: &Layout,
     me: NodeIndex,
-    surveyed: &[SurveyedFolder],
+    surveyed: &[SurveyedDirectory],
     arbiters: Option<usize>,
     platform: &Arc<dyn Platform>,
     startup: &LocalStartup,
     sizes: &Arc<NodeSizes>,
     level: &SharedLevel,
 ) -> Result<NodeHandle, FatalError> {
-    let seat = |(at, surveyed): (usize, &SurveyedFolder)| Seat {
+    let seat = |(at, surveyed): (usize, &SurveyedDirectory)| Seat {
         path: surveyed.path.clone(),
         disk: platform.disk_factory(&surveyed.path),
         expected: expected(layout, me, &startup.incarnations, surveyed),
@@ -81,10 +81,10 @@ fn expected(
     layout: &Layout,
     me: NodeIndex,
     incarnations: &Incarnations,
-    surveyed: &SurveyedFolder,
+    surveyed: &SurveyedDirectory,
 ) -> Option<DriveId> {
     let planned = layout.slot_at(me, &surveyed.path).map(|(set, at)| set.drives[at].drive);
-    let FolderContents::Formatted { drive, .. } = &surveyed.found else { return planned };
+    let DirectoryContents::Formatted { drive, .. } = &surveyed.found else { return planned };
     match incarnations.place_of(layout, *drive) {
         Some((node, path)) if node == me => {
             if path != surveyed.path {
@@ -126,18 +126,20 @@ impl DriveOpener<'_> {
         document: &LayoutDocument,
     ) -> Result<NodeHandle, FatalError> {
         incarnations::exchange(&startup.incarnations, self.peers, &[], incarnations::TIMEOUT).await;
-        let (folders, wanted, me) = (startup.folders.clone(), document.clone(), self.me);
+        let directories = startup.directories.clone();
+        let wanted = document.clone();
+        let me = self.me;
         let known = startup.incarnations.clone();
         let progress = startup.progress.clone();
         let look = move || {
-            folders.belong(wanted.layout.cluster);
+            directories.set_cluster(wanted.layout.cluster);
             // Disks may have been mounted since the process began.
-            known.read(folders.storage(), folders.paths());
-            progress.read(folders.paths());
-            if let Err(why) = folders.commit(&wanted, me) {
+            known.read(directories.storage(), directories.paths());
+            progress.read(directories.paths());
+            if let Err(why) = directories.commit(&wanted, me) {
                 tracing::warn!("cannot format the drives: {why}");
             }
-            folders.survey()
+            directories.survey()
         };
         let surveyed = holdfast_blocking::spawn(look).await;
         self.sizes.measure().await;
@@ -153,21 +155,21 @@ impl DriveOpener<'_> {
                 "some drives are still being opened; they will join when they are ready"
             );
         }
-        startup.folders.release();
+        startup.directories.release();
         for facts in drives.drives(OPEN_TIMEOUT).await {
             if !facts.state.serves() {
                 tracing::error!(path = facts.path, state = facts.state.name(), "{}", facts.reason);
             }
         }
         startup.progress.publish(self.peers).await;
-        tell_opens(startup, layout, me, &drives, self.peers).await;
+        publish_incarnations(startup, layout, me, &drives, self.peers).await;
         Ok(drives)
     }
 }
 
 /// Stores each drive's new incarnation on this node's drives and on all reachable peers, which must
 /// happen before the drive serves (INV-MEMBER-3).
-async fn tell_opens(
+async fn publish_incarnations(
     startup: &LocalStartup,
     layout: &Layout,
     me: NodeIndex,
@@ -177,11 +179,11 @@ async fn tell_opens(
     let facts = drives.drives(OPEN_TIMEOUT).await;
     let own = incarnations::of_facts(&layout.nodes[me.get()].url, &facts);
     startup.incarnations.learn(own.iter().cloned());
-    let (known, folders, seen) =
-        (startup.incarnations.clone(), startup.folders.clone(), own.clone());
+    let (known, directories, seen) =
+        (startup.incarnations.clone(), startup.directories.clone(), own.clone());
     let keep = move || {
-        known.see(folders.storage(), &seen);
-        known.keep(&folders)
+        known.see(directories.storage(), &seen);
+        known.keep(&directories)
     };
     let kept = holdfast_blocking::spawn(keep).await;
     if let Err(why) = kept.expect("keeping a file does not panic") {
@@ -216,15 +218,15 @@ mod tests {
                 &layout,
                 NodeIndex(0),
                 &incarnations,
-                &SurveyedFolder { path: "/d1".to_owned(), found },
+                &SurveyedDirectory { path: "/d1".to_owned(), found },
             )
         };
         let drive =
-            |drive| FolderContents::Formatted { drive, cluster: ClusterId(7), document: None };
+            |drive| DirectoryContents::Formatted { drive, cluster: ClusterId(7), document: None };
         assert_eq!(at_one(drive(one)), Some(one));
         assert_eq!(at_one(drive(two)), Some(two));
         assert_eq!(at_one(drive(DriveId(99))), Some(one));
-        assert_eq!(at_one(FolderContents::Blank), Some(one));
+        assert_eq!(at_one(DirectoryContents::Blank), Some(one));
         assert_eq!(at_one(drive(theirs)), Some(one), "asked about first");
         let place =
             |node: &str| Some(DriveLocation { node: node.to_owned(), path: "/d1".to_owned() });

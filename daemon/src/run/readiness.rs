@@ -5,7 +5,7 @@ use std::{collections::HashMap, path::Path, sync::atomic::Ordering, time::Durati
 
 use holdfast_engine::Knobs;
 use holdfast_node::{
-    cluster::layout_discovery::{Reports, check_clocks},
+    cluster::layout_discovery::{WaitLogger, check_clocks},
     failure::FatalError,
 };
 
@@ -31,12 +31,12 @@ impl Process {
     /// [`FatalError`] when waiting does not help, because this node's clock is wrong, or a new
     /// cluster's provisioning is invalid.
     pub(super) async fn become_ready(&self, running: &Running) -> Result<(), FatalError> {
-        let mut reports = Reports::new(self.clock.as_ref());
+        let mut reports = WaitLogger::new(self.clock.as_ref());
         // Connected nodes are not enough: every set also needs enough serving drives, or the first
         // request would be refused.
         let missing = async || match running.missing() {
             Some(why) => Some(why),
-            None => running.engine.membership.short_set().await,
+            None => running.engine.membership.set_below_quorum().await,
         };
         while let Some(why) = missing().await {
             check_clocks(&running.members.others.now())?;
@@ -52,7 +52,7 @@ impl Process {
         import_once(self, running).await?;
         // The file may refer to imported users, and takes precedence over imported settings.
         provision(self, running).await?;
-        running.make_asked_buckets().await;
+        running.create_requested_buckets().await;
         running.router.set_importing(false);
         running.check_secret().await;
         if let Some(problem) = running.router.secret_problem() {
@@ -69,7 +69,7 @@ impl Process {
         });
         let endpoint = format!("{}://{ip}:{port}", self.config.scheme().name());
         tracing::info!(endpoint, "ready");
-        generated_secrets::tell_open_files(
+        generated_secrets::warn_of_readable_secrets(
             self.config.certs_dir.as_deref(),
             Path::new(DEFAULT_DATA),
             &self.config.secret_files,

@@ -2,16 +2,16 @@
 //! This happens before the node reports ready.
 
 use holdfast_engine_api::{ObjectStore, StoreError};
-use holdfast_node::drives::bucket_folders;
+use holdfast_node::drives::bucket_directories;
 
 use super::Running;
 
 impl Running {
     /// Creates the requested buckets. If one cannot be created, its request is kept for the next
     /// start.
-    pub(super) async fn make_asked_buckets(&self) {
+    pub(super) async fn create_requested_buckets(&self) {
         for path in &self.asking {
-            for name in blocking(path, |path| bucket_folders::requested(&path)).await {
+            for name in blocking(path, |path| bucket_directories::requested(&path)).await {
                 match self.engine.store.create_bucket(&name, "").await {
                     Ok(_) => tracing::info!(
                         "created bucket {name} because {path} contained an empty directory with \
@@ -25,7 +25,7 @@ impl Running {
                         continue;
                     }
                 }
-                blocking(path, move |path| bucket_folders::settle(&path, &name)).await;
+                blocking(path, move |path| bucket_directories::settle(&path, &name)).await;
             }
         }
     }

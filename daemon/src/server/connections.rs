@@ -52,7 +52,7 @@ pub const IDLE_MAX: Duration = Duration::from_secs(660);
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The grace period of a dismissed connection, for requests and data that are already in flight.
-const FAREWELL: Duration = Duration::from_secs(4);
+const DISMISS_GRACE: Duration = Duration::from_secs(4);
 
 /// When a limit is reached, the limit divided by this is freed at once, because choosing the
 /// connections scans the whole list.
@@ -61,7 +61,7 @@ const FREED_SHARE: usize = 64;
 /// The limit on connections with an incomplete request head, or an incomplete HTTP/2 frame outside
 /// any request. Each can buffer 256 KiB, and legitimate clients complete theirs at once. Above the
 /// limit, the connections that have taken longest are dismissed.
-const SPEAKING_MAX: usize = 512;
+const PARTIAL_HEADS_MAX: usize = 512;
 
 /// An idle HTTP/2 connection receives a few kilobytes of pings within [`IDLE_MAX`]. More than this
 /// counts as an incomplete request head.
@@ -94,13 +94,13 @@ pub(crate) struct ClientConnections {
     refusals: AtomicUsize,
     lingering: Arc<Semaphore>,
     began: Instant,
-    present: Mutex<Present>,
+    present: Mutex<OpenConnections>,
     next: AtomicU64,
 }
 
 /// The connections whose sockets are open, except those of peers.
 #[derive(Default)]
-struct Present {
+struct OpenConnections {
     staying: HashMap<u64, Arc<ClientConnection>>,
     /// The dismissed connections.
     leaving: HashMap<u64, Arc<ClientConnection>>,
@@ -126,7 +126,7 @@ pub struct ClientConnection {
     /// When the connection was accepted, or when its last response was sent.
     idle_since: AtomicU64,
     /// When the incomplete request head began, plus 1; 0 if there is none.
-    heard_at: AtomicU64,
+    head_began_at: AtomicU64,
     /// The bytes received outside requests since the last request began. Only HTTP/2 uses this.
     chatter_bytes: AtomicUsize,
     /// When the connection was dismissed, plus 1; 0 if it was not.
@@ -143,7 +143,7 @@ pub struct ActiveRequest(Arc<ClientConnection>);
 pub struct ActiveBody(ActiveRequest);
 
 /// A guard for a refusal that the client has not read yet.
-pub struct UntakenRefusal(Arc<ClientConnection>);
+pub struct UnreadRefusal(Arc<ClientConnection>);
 
 /// A connection's share of the connection limit, which is released on drop.
 pub(crate) struct ConnectionPermit(pub Arc<ClientConnection>);
@@ -172,12 +172,12 @@ impl ClientConnections {
         let places = self.busy_max + reserve;
         let mut present = self.present.lock();
         if present.staying.len() >= places {
-            for number in dispensable(&present.staying, places / FREED_SHARE + 1) {
+            for number in choose_idle_to_dismiss(&present.staying, places / FREED_SHARE + 1) {
                 present.dismiss(number);
             }
         }
         let sockets = present.staying.len() + present.leaving.len();
-        present.hurry(sockets.saturating_sub(places + reserve / 2));
+        present.close_dismissed(sockets.saturating_sub(places + reserve / 2));
         if present.staying.len() >= places || sockets >= places + reserve {
             return None;
         }
@@ -194,7 +194,7 @@ impl ClientConnections {
             refusals: AtomicUsize::new(0),
             refusal_since: AtomicU64::new(0),
             idle_since: AtomicU64::new(self.now()),
-            heard_at: AtomicU64::new(0),
+            head_began_at: AtomicU64::new(0),
             chatter_bytes: AtomicUsize::new(0),
             dismissed_at: AtomicU64::new(0),
             leave: Notify::new(),
@@ -211,24 +211,26 @@ impl ClientConnections {
     }
 
     /// Dismisses the connections whose request heads have been incomplete for longest.
-    fn hush(&self) {
+    fn dismiss_slowest_heads(&self) {
         let mut present = self.present.lock();
-        let speaking = present.staying.values().filter(|client| client.heard_at.load(Relaxed) > 0);
+        let speaking =
+            present.staying.values().filter(|client| client.head_began_at.load(Relaxed) > 0);
         let mut speaking: Vec<_> =
-            speaking.map(|client| (client.heard_at.load(Relaxed), client.number)).collect();
+            speaking.map(|client| (client.head_began_at.load(Relaxed), client.number)).collect();
         speaking.sort_unstable();
-        for (_, number) in speaking.iter().take(SPEAKING_MAX / FREED_SHARE) {
+        for (_, number) in speaking.iter().take(PARTIAL_HEADS_MAX / FREED_SHARE) {
             // A busy connection first completes its response. Stop counting its head now.
-            if let Some(client) = present.staying.get(number).filter(|client| !client.is_speaking())
+            if let Some(client) =
+                present.staying.get(number).filter(|client| !client.has_partial_head())
             {
-                client.has_spoken();
+                client.clear_partial_head();
             }
             present.dismiss(*number);
         }
     }
 
     /// Closes the connections with the most unread refusals.
-    fn forget_refusals(&self) {
+    fn close_most_unread_refusals(&self) {
         let mut present = self.present.lock();
         let clients = present.staying.values().chain(present.leaving.values());
         let mut hoards: Vec<_> = clients
@@ -254,7 +256,7 @@ impl ClientConnections {
     }
 }
 
-impl Present {
+impl OpenConnections {
     /// Tells a connection to close.
     fn dismiss(&mut self, number: u64) {
         if let Some(client) = self.staying.remove(&number) {
@@ -266,7 +268,7 @@ impl Present {
 
     /// Closes up to `count` dismissed connections immediately, earliest first. Busy ones are
     /// spared, so that they can complete their requests.
-    fn hurry(&self, count: usize) {
+    fn close_dismissed(&self, count: usize) {
         if count == 0 {
             return;
         }
@@ -295,7 +297,7 @@ fn network(address: IpAddr) -> IpAddr {
 
 /// Chooses up to `count` idle connections to dismiss. Networks with the most connections come
 /// first, and within a network the connection that has been idle longest.
-fn dispensable(present: &HashMap<u64, Arc<ClientConnection>>, count: usize) -> Vec<u64> {
+fn choose_idle_to_dismiss(present: &HashMap<u64, Arc<ClientConnection>>, count: usize) -> Vec<u64> {
     let mut crowds: HashMap<IpAddr, usize> = HashMap::new();
     present.values().for_each(|client| *crowds.entry(client.network).or_default() += 1);
     let idle = present.values().filter(|client| client.requests.load(Relaxed) == 0);
@@ -337,27 +339,27 @@ impl ClientConnection {
             return;
         }
         let now = self.clients.now() + 1;
-        if self.heard_at.compare_exchange(0, now, Relaxed, Relaxed).is_ok()
-            && self.clients.speaking.fetch_add(1, Relaxed) >= SPEAKING_MAX
+        if self.head_began_at.compare_exchange(0, now, Relaxed, Relaxed).is_ok()
+            && self.clients.speaking.fetch_add(1, Relaxed) >= PARTIAL_HEADS_MAX
         {
-            self.clients.hush();
+            self.clients.dismiss_slowest_heads();
         }
     }
 
     /// Whether the connection is idle and has an incomplete request head.
-    fn is_speaking(&self) -> bool {
-        self.heard_at.load(Relaxed) > 0 && self.requests.load(Relaxed) == 0
+    fn has_partial_head(&self) -> bool {
+        self.head_began_at.load(Relaxed) > 0 && self.requests.load(Relaxed) == 0
     }
 
     /// Whether the connection has an incomplete HTTP/1 request head, and so cannot close
     /// gracefully.
     pub(crate) fn is_within_head(&self) -> bool {
-        self.is_speaking() && !self.is_http2.load(Relaxed)
+        self.has_partial_head() && !self.is_http2.load(Relaxed)
     }
 
-    fn has_spoken(&self) {
+    fn clear_partial_head(&self) {
         self.chatter_bytes.store(0, Relaxed);
-        if self.heard_at.swap(0, Relaxed) > 0 {
+        if self.head_began_at.swap(0, Relaxed) > 0 {
             self.clients.speaking.fetch_sub(1, Relaxed);
         }
     }
@@ -368,9 +370,11 @@ impl ClientConnection {
     pub fn ask(self: &Arc<Self>, is_http2: bool) -> Option<ActiveRequest> {
         self.has_asked.store(true, Relaxed);
         self.is_http2.store(is_http2, Relaxed);
-        self.has_spoken();
+        self.clear_partial_head();
         let dismissed = self.dismissed_at.load(Relaxed).checked_sub(1);
-        if dismissed.is_some_and(|at| u128::from(self.clients.now() - at) >= FAREWELL.as_millis()) {
+        if dismissed
+            .is_some_and(|at| u128::from(self.clients.now() - at) >= DISMISS_GRACE.as_millis())
+        {
             return None;
         }
         let is_first = self.requests.fetch_add(1, Relaxed) == 0;
@@ -381,14 +385,14 @@ impl ClientConnection {
 
     /// Records a refusal. Drop the guard once the response has been sent.
     #[must_use]
-    pub fn refuse(self: &Arc<Self>) -> UntakenRefusal {
+    pub fn refuse(self: &Arc<Self>) -> UnreadRefusal {
         if self.refusals.fetch_add(1, Relaxed) == 0 {
             self.refusal_since.store(self.clients.now(), Relaxed);
         }
         if self.clients.refusals.fetch_add(1, Relaxed) >= REFUSALS_MAX {
-            self.clients.forget_refusals();
+            self.clients.close_most_unread_refusals();
         }
-        UntakenRefusal(self.clone())
+        UnreadRefusal(self.clone())
     }
 
     /// The permits for draining the body of a refused request.
@@ -398,8 +402,8 @@ impl ClientConnection {
 
     /// Marks the connection as a peer's, because it has proved that it knows the cluster secret. No
     /// limit of this module applies to it afterwards.
-    pub(crate) fn show_peer(&self) {
-        self.has_spoken();
+    pub(crate) fn mark_as_peer(&self) {
+        self.clear_partial_head();
         if !self.is_peer.swap(true, Relaxed) {
             self.clients.present.lock().remove(self.number);
         }
@@ -411,7 +415,7 @@ impl ClientConnection {
     }
 
     /// Returns when the connection has timed out or was dismissed.
-    pub(crate) async fn has_to_leave(&self) {
+    pub(crate) async fn wait_until_must_close(&self) {
         loop {
             let left = self.timeout(self.clients.now());
             if left.is_some_and(|left| left.is_zero()) {
@@ -432,11 +436,11 @@ impl ClientConnection {
         loop {
             tokio::select! {
                 () = self.cut.notified() => return,
-                () = tokio::time::sleep(FAREWELL) => {}
+                () = tokio::time::sleep(DISMISS_GRACE) => {}
             }
             let idle = self.clients.now().saturating_sub(self.idle_since.load(Relaxed));
             let is_busy = self.requests.load(Relaxed) > 0 || self.is_peer.load(Relaxed);
-            if !is_busy && u128::from(idle) >= FAREWELL.as_millis() {
+            if !is_busy && u128::from(idle) >= DISMISS_GRACE.as_millis() {
                 return;
             }
         }
@@ -448,13 +452,13 @@ impl ClientConnection {
             return None;
         }
         let idle_since = self.idle_since.load(Relaxed);
-        let heard_at = self.heard_at.load(Relaxed).checked_sub(1);
-        let (since, most) = match (self.has_asked.load(Relaxed), heard_at) {
+        let head_began_at = self.head_began_at.load(Relaxed).checked_sub(1);
+        let (since, most) = match (self.has_asked.load(Relaxed), head_began_at) {
             _ if self.refusals.load(Relaxed) > 0 => {
                 (self.refusal_since.load(Relaxed), REFUSAL_TIMEOUT)
             }
             (false, _) => (idle_since, HEADER_TIMEOUT),
-            (true, Some(heard_at)) => (heard_at, HEADER_TIMEOUT),
+            (true, Some(head_began_at)) => (head_began_at, HEADER_TIMEOUT),
             (true, None) => (idle_since, IDLE_MAX),
         };
         Some(most.saturating_sub(Duration::from_millis(now.saturating_sub(since))))
@@ -494,7 +498,7 @@ impl Drop for ActiveBody {
     }
 }
 
-impl Drop for UntakenRefusal {
+impl Drop for UnreadRefusal {
     fn drop(&mut self) {
         let Self(client) = self;
         client.refusal_since.store(client.clients.now(), Relaxed);
@@ -505,7 +509,7 @@ impl Drop for UntakenRefusal {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        self.0.has_spoken();
+        self.0.clear_partial_head();
         self.0.clients.present.lock().remove(self.0.number);
     }
 }

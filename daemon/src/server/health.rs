@@ -12,7 +12,7 @@
 use bytes::Bytes;
 use holdfast_admin::{
     Admin,
-    health::{ClusterHealth, HealthQuestion},
+    health::{ClusterHealth, HealthCheckKind},
 };
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
@@ -41,7 +41,7 @@ pub(crate) enum HealthCheck {
     /// [`Self::Ready`] in MinIO's form, without a body.
     MinioReady,
     /// Whether the cluster has quorum.
-    MinioCluster(HealthQuestion),
+    MinioCluster(HealthCheckKind),
 }
 
 impl HealthCheck {
@@ -60,7 +60,7 @@ impl HealthCheck {
         }
         let query = request.uri().query().unwrap_or_default();
         let stops = query.split('&').any(|pair| pair == "maintenance=true");
-        let cluster = |is_read| Self::MinioCluster(HealthQuestion { is_read, stops });
+        let cluster = |is_read| Self::MinioCluster(HealthCheckKind { is_read, stops });
         let check = match path.strip_prefix(MINIO)? {
             "live" => Self::MinioLive,
             "ready" => Self::MinioReady,
@@ -85,7 +85,7 @@ impl HealthCheck {
         match self {
             Self::Ready | Self::Serving | Self::Primary | Self::MinioReady => true,
             Self::Live | Self::MinioLive | Self::MayStop => false,
-            Self::MinioCluster(question) => !question.stops,
+            Self::MinioCluster(check_kind) => !check_kind.stops,
         }
     }
 
@@ -122,11 +122,11 @@ impl HealthCheck {
             (Self::MayStop, None) => return plain(StatusCode::OK, "may stop\n"),
             (Self::MinioLive, _) => bare(StatusCode::OK),
             (Self::MinioReady, _) => bare(ready),
-            (Self::MinioCluster(question), Some(health)) => {
-                let mut answer = health.answer(question).await.map(|()| Full::default());
+            (Self::MinioCluster(check_kind), Some(health)) => {
+                let mut answer = health.answer(check_kind).await.map(|()| Full::default());
                 // `mc ready` waits for this check. A quorum is not enough for its next command,
                 // because a new cluster stores its level and its first buckets afterwards.
-                if answer.status().is_success() && !question.is_read && !question.stops {
+                if answer.status().is_success() && !check_kind.is_read && !check_kind.stops {
                     *answer.status_mut() = ready;
                 }
                 answer
@@ -214,9 +214,9 @@ mod tests {
                 assert_eq!(answer.headers()["x-minio-server-status"], "offline");
             }
         }
-        let question = HealthQuestion { is_read: true, stops: true };
+        let check_kind = HealthCheckKind { is_read: true, stops: true };
         let asked = ask("GET", "/minio/health/cluster/read?a&maintenance=true", "");
-        assert_eq!(asked, Some(HealthCheck::MinioCluster(question)));
+        assert_eq!(asked, Some(HealthCheck::MinioCluster(check_kind)));
         assert_eq!(ask("PUT", "/minio/health/live", ""), None);
         assert_eq!(ask("GET", "/minio/health/live", "AWS4-HMAC-SHA256 .."), None);
         assert_eq!(ask("GET", "/minio/health/live?X-Amz-Signature=1", ""), None);

@@ -225,13 +225,13 @@ impl ConnectionHandler {
         let _ = stream.set_nodelay(true);
         let client = place.0.clone();
         let Some(acceptor) = &self.acceptor else {
-            return self.converse(stream, client, stop).await;
+            return self.serve_http(stream, client, stop).await;
         };
         let shaken = tokio::select! {
             shaken = tls::accept(acceptor, stream, self.sizes) => shaken,
             // There is no request to complete yet, so the connection can just be dropped.
             _ = stop.wait_for(|stop| *stop) => return,
-            () = client.has_to_leave() => return,
+            () = client.wait_until_must_close() => return,
         };
         match shaken {
             Ok(stream) => self.open_stream(Box::new(stream), place, stop).await,
@@ -245,10 +245,10 @@ impl ConnectionHandler {
         place: ConnectionPermit,
         stop: watch::Receiver<bool>,
     ) {
-        self.converse(stream, place.0.clone(), stop).await;
+        self.serve_http(stream, place.0.clone(), stop).await;
     }
 
-    async fn converse<S>(
+    async fn serve_http<S>(
         self,
         stream: S,
         client: Arc<ClientConnection>,
@@ -295,7 +295,7 @@ impl ConnectionHandler {
 async fn must_end(client: &ClientConnection, stop: &mut watch::Receiver<bool>) {
     tokio::select! {
         _ = stop.wait_for(|stop| *stop) => {}
-        () = client.has_to_leave() => {}
+        () = client.wait_until_must_close() => {}
     }
 }
 

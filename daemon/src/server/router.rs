@@ -16,7 +16,7 @@ use holdfast_admin::Admin;
 use holdfast_console::{Console, ConsoleBody};
 use holdfast_fabric::{
     FabricService,
-    server::{AskedByPeer, PATH_PREFIX},
+    server::{AuthenticatedPeer, PATH_PREFIX},
 };
 use holdfast_hub::{Hub, RetryStatus, is_hub_path};
 use holdfast_s3_gateway::{BodyInProgress, GatewayBody, GatewayService, activity::ClientAddress};
@@ -30,7 +30,7 @@ use tower::Service;
 use crate::{
     metrics::{ListenerLoad, Metrics, MetricsPage},
     server::{
-        connections::{ActiveRequest, ClientConnection, UntakenRefusal},
+        connections::{ActiveRequest, ClientConnection, UnreadRefusal},
         console_redirect::ConsoleRedirect,
         health::{HealthCheck, plain},
         rollout::RolloutState,
@@ -51,13 +51,13 @@ pub struct HeldBody {
     /// Keeps the connection busy.
     _busy: Option<ActiveRequest>,
     /// Counts the response as an unread refusal.
-    refusal: Option<Arc<UntakenRefusal>>,
+    refusal: Option<Arc<UnreadRefusal>>,
 }
 
 /// The bytes of a refusal, which keep it counted while they are in the connection's buffers.
 struct UntakenBytes {
     bytes: Bytes,
-    _refusal: Arc<UntakenRefusal>,
+    _refusal: Arc<UnreadRefusal>,
 }
 
 impl AsRef<[u8]> for UntakenBytes {
@@ -228,8 +228,8 @@ impl RequestRouter {
     ) -> Result<Response<HeldBody>, Infallible> {
         let mut fabric = self.fabric.clone().expect("it was looked for");
         let answer = fabric.call(request).await?;
-        if answer.extensions().get::<AskedByPeer>().is_some() {
-            client.show_peer();
+        if answer.extensions().get::<AuthenticatedPeer>().is_some() {
+            client.mark_as_peer();
         }
         Ok(answer.map(|body| {
             let answer = Either::Right(Either::Left(body));

@@ -50,7 +50,7 @@ pub async fn accept(
     let shaken = async {
         let mut first = [0];
         if stream.peek(&mut first).await? > 0 && first[0] != HANDSHAKE_RECORD {
-            let _ = tokio::time::timeout(FAREWELL_TIMEOUT, turn_away(&mut stream)).await;
+            let _ = tokio::time::timeout(FAREWELL_TIMEOUT, reject_plaintext(&mut stream)).await;
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the client does not use TLS"));
         }
         let stream = BufReader::with_capacity(sizes.tls_read_bytes, stream);
@@ -62,7 +62,7 @@ pub async fn accept(
 
 /// Rejects a plaintext request in its own HTTP version. The rest of the request is read, because
 /// closing with unread data sends a reset that would overtake the response.
-async fn turn_away(stream: &mut TcpStream) -> io::Result<()> {
+async fn reject_plaintext(stream: &mut TcpStream) -> io::Result<()> {
     let mut request = [0; 1024];
     let length = stream.read(&mut request).await?;
     let http_2 = request[..length].starts_with(b"PRI");
@@ -135,7 +135,7 @@ async fn connect(
     let connected = connector
         .connect_with(name, stream, |tls| tls.set_buffer_limit(Some(PEER_BUFFER_BYTES)))
         .await;
-    let authorities = certs.dir().join(holdfast_tls::certs::AUTHORITIES);
+    let authorities = certs.dir().join(holdfast_tls::certs::CA_DIRECTORY);
     connected.map_err(|error| {
         let url = format!("https://{authority}");
         io::Error::other(explain(&error, &url, &authorities.display().to_string()))
@@ -179,14 +179,14 @@ impl Worker for CertificateReloader {
         };
         if self.reminded.elapsed() >= REMIND {
             self.reminded = Instant::now();
-            remind_of(&certs);
+            log_certificate_warnings(&certs);
         }
         let reloading = holdfast_blocking::spawn(move || (certs.reload(), certs)).await;
         let (outcome, certs) = reloading.expect("reading certificates does not panic");
         match outcome {
             Ok(true) => {
                 tracing::info!("certificates renewed");
-                remind_of(&certs);
+                log_certificate_warnings(&certs);
             }
             Ok(false) if is_requested => tracing::info!("certificates are unchanged"),
             Ok(false) => {}
@@ -209,7 +209,7 @@ impl Worker for CertificateReloader {
 }
 
 /// Logs the problems of certificates that are usable, such as an expiry that is near.
-pub(crate) fn remind_of(certs: &Certs) {
+pub(crate) fn log_certificate_warnings(certs: &Certs) {
     for warning in certs.warnings() {
         tracing::warn!("{warning}");
     }

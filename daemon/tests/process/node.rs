@@ -40,39 +40,44 @@ pub fn free_port() -> u16 {
 }
 
 /// The daemon with nothing of the environment but what tests give it.
-pub fn holdfastd(folder: &Path, args: &[&str]) -> Command {
+pub fn holdfastd(directory: &Path, args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_holdfastd"));
-    command.args(args).current_dir(folder).env_clear();
+    command.args(args).current_dir(directory).env_clear();
     command
 }
 
 impl Node {
-    /// Starts `holdfastd` with `args` at a port of loopback; its log goes to `folder`.
-    pub fn start(folder: &Path, port: u16, args: &[&str], env: &[(&str, &str)]) -> Self {
+    /// Starts `holdfastd` with `args` at a port of loopback; its log goes to `directory`.
+    pub fn start(directory: &Path, port: u16, args: &[&str], env: &[(&str, &str)]) -> Self {
         let address = SocketAddr::from(([127, 0, 0, 1], port));
-        let mut command = holdfastd(folder, args);
+        let mut command = holdfastd(directory, args);
         command.args(["--address", &address.to_string()]).envs(env.iter().copied());
-        let log = folder.join(format!("log-{port}"));
+        let log = directory.join(format!("log-{port}"));
         let open =
             |path: &Path| File::options().create(true).append(true).open(path).expect("log file");
-        command.stderr(open(&log)).stdout(open(&folder.join(format!("out-{port}"))));
+        command.stderr(open(&log)).stdout(open(&directory.join(format!("out-{port}"))));
         Self { address, tls: None, child: command.spawn().expect("started"), log }
     }
 
     /// With root's keys as [`crate::client::Client`] has them.
-    pub fn start_with_keys(folder: &Path, port: u16, args: &[&str]) -> Self {
-        Self::start_with_env(folder, port, args, &[])
+    pub fn start_with_keys(directory: &Path, port: u16, args: &[&str]) -> Self {
+        Self::start_with_env(directory, port, args, &[])
     }
 
     /// The same with more environment.
-    pub fn start_with_env(folder: &Path, port: u16, args: &[&str], more: &[(&str, &str)]) -> Self {
+    pub fn start_with_env(
+        directory: &Path,
+        port: u16,
+        args: &[&str],
+        more: &[(&str, &str)],
+    ) -> Self {
         let mut env = vec![
             ("HOLDFAST_ROOT_USER", USER),
             ("HOLDFAST_ROOT_PASSWORD", PASSWORD),
             ("HOLDFAST_CLUSTER_SECRET", "a secret of sixteen or more"),
         ];
         env.extend(more);
-        Self::start(folder, port, args, &env)
+        Self::start(directory, port, args, &env)
     }
 
     /// Waits until it says that it is ready; returns how long that took.

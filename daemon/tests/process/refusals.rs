@@ -7,8 +7,8 @@ use crate::{
     node::{Node, free_port, holdfastd},
 };
 
-fn refusal(folder: &Path, args: &[&str], env: &[(&str, &str)]) -> String {
-    let output = holdfastd(folder, args).envs(env.iter().copied()).output().expect("run");
+fn refusal(directory: &Path, args: &[&str], env: &[(&str, &str)]) -> String {
+    let output = holdfastd(directory, args).envs(env.iter().copied()).output().expect("run");
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(1), "{args:?}: {said}");
     let lines: Vec<_> = said.lines().filter(|line| !line.contains("INFO")).collect();
@@ -44,7 +44,7 @@ fn refusals_are_two_lines_and_exit_1() {
 /// Goal: two processes never write to the same folders (INV-DISK-1), and the folders are free when one
 /// of them ended, however. Method: a second daemon while the first serves; then kill, and start again.
 #[test]
-fn folders_in_use_are_refused() {
+fn directories_in_use_are_refused() {
     let dir = tempfile::tempdir().expect("a folder");
     let keys = [("HOLDFAST_ROOT_USER", USER), ("HOLDFAST_ROOT_PASSWORD", PASSWORD)];
     let volumes = format!("{}/d{{1...2}}", dir.path().display());

@@ -10,7 +10,7 @@ use std::{
 };
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use holdfast_types::view::{SecretText, UserOrder};
+use holdfast_types::view::{SecretText, UserAdminCommand};
 use ring::hmac::{self, HMAC_SHA1_FOR_LEGACY_USE_ONLY, HMAC_SHA256};
 use sha2::{Digest as _, Sha256};
 
@@ -133,7 +133,7 @@ fn use_secrets(node: &Node, signer: &Signer) -> Vec<String> {
     };
     let ann = format!("anns-secret-{}", node.address.port());
     let name = format!("ann{}", node.address.port());
-    let order = UserOrder::AddUser {
+    let order = UserAdminCommand::AddUser {
         user: name.clone(),
         secret_key: SecretText(ann.clone()),
         policies: vec!["readwrite".to_owned()],
@@ -230,7 +230,7 @@ fn the_loudest_log_holds_no_secrets() {
 /// Goal: strangers do not fill disks with lines. Method: many requests without a signature, and with a wrong one, at a
 /// node with the log level of the README: the log reports some of the refusals, not each.
 #[test]
-fn strangers_do_not_fill_the_log() {
+fn anonymous_clients_do_not_fill_the_log() {
     let dir = tempfile::tempdir().expect("a folder");
     let port = free_port();
     let volumes = format!("{}/d{{1...2}}", dir.path().display());

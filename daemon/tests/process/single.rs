@@ -81,9 +81,9 @@ fn without_arguments_it_serves_and_keeps_what_it_acknowledged() {
     check_private(&dir.path().join("holdfast-data"));
 }
 
-/// Whatever was made below `folder` is its owner's alone.
-fn check_private(folder: &Path) {
-    for entry in fs::read_dir(folder).expect("a folder") {
+/// Whatever was made below `directory` is its owner's alone.
+fn check_private(directory: &Path) {
+    for entry in fs::read_dir(directory).expect("a folder") {
         let entry = entry.expect("an entry");
         let found = entry.metadata().expect("there");
         assert_eq!(found.permissions().mode() & 0o077, 0, "{}", entry.path().display());
@@ -195,7 +195,7 @@ fn a_wiped_drive_is_somebody_new_and_the_node_serves() {
 /// The story: another process had a drive's folder when the node started, and the drive stayed down long after that
 /// process had ended. Method: this test has the folder, and lets go of it.
 #[test]
-fn a_drive_whose_folder_was_in_use_is_opened_when_it_is_free() {
+fn a_drive_whose_directory_was_in_use_is_opened_when_it_is_free() {
     let dir = tempfile::tempdir().expect("a folder");
     let (port, volumes) = (free_port(), format!("{}/d{{1...4}}", dir.path().display()));
     let start = || {
@@ -205,8 +205,8 @@ fn a_drive_whose_folder_was_in_use_is_opened_when_it_is_free() {
         node
     };
     start().terminate();
-    let folder = fs::File::open(dir.path().join("d3")).expect("a folder");
-    rustix::fs::flock(&folder, rustix::fs::FlockOperation::LockExclusive).expect("it is free");
+    let directory = fs::File::open(dir.path().join("d3")).expect("a folder");
+    rustix::fs::flock(&directory, rustix::fs::FlockOperation::LockExclusive).expect("it is free");
     let node = start();
     let client = Client::new(node.address);
     let shows = |what: &str, count: usize| {
@@ -223,6 +223,6 @@ fn a_drive_whose_folder_was_in_use_is_opened_when_it_is_free() {
     };
     shows("another process is using it", 1);
     shows("\"state\":\"healthy\"", 3);
-    drop(folder);
+    drop(directory);
     shows("\"state\":\"healthy\"", 4);
 }

@@ -171,19 +171,19 @@ fn bad_certificates_are_refused_at_the_start() {
     let dir = tempfile::tempdir().expect("a folder");
     let dir = dir.path();
     let authority = Authority::new();
-    let folder = |name: &str, hosts: &[&str], days: i64| -> PathBuf {
+    let directory = |name: &str, hosts: &[&str], days: i64| -> PathBuf {
         authority.issue(hosts, days).write(&dir.join(name), &authority).expect("written");
         dir.join(name)
     };
-    let alone = folder("alone", &["127.0.0.1"], 30);
+    let alone = directory("alone", &["127.0.0.1"], 30);
     fs::remove_dir_all(alone.join("CAs")).expect("removed");
-    let mismatched = folder("mismatched", &["127.0.0.1"], 30);
+    let mismatched = directory("mismatched", &["127.0.0.1"], 30);
     fs::write(mismatched.join("private.key"), authority.issue(&["a"], 1).key).expect("written");
     let vectors = [
         (dir.join("missing"), "public.crt: No such file"),
-        (folder("old", &["127.0.0.1"], -9), "expired on"),
+        (directory("old", &["127.0.0.1"], -9), "expired on"),
         (mismatched, "its key does not match"),
-        (folder("named", &["node1"], 30), "the certificate is not valid for 127.0.0.1"),
+        (directory("named", &["node1"], 30), "the certificate is not valid for 127.0.0.1"),
         (alone, "no CA certificate"),
     ];
     let ports = [free_port(), free_port()];

@@ -240,7 +240,7 @@ fn a_request_is_one_tree_over_both_nodes() {
     assert_no_orphans(&spans, &known);
     let spans = spans.lock().expect("held");
     let known = known.map(u128::to_be_bytes);
-    let strangers: Vec<_> =
+    let unexpected: Vec<_> =
         spans.values().filter(|(_, span)| !known.iter().any(|id| span.trace_id == id)).collect();
-    assert!(strangers.is_empty(), "background work is not traced: {strangers:#?} of {before}");
+    assert!(unexpected.is_empty(), "background work is not traced: {unexpected:#?} of {before}");
 }

@@ -10,7 +10,7 @@ use super::{RequestActivity, beginning, shown};
 
 /// One decision, formatted for listeners.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct JudgementTexts {
+pub(crate) struct DecisionRecord {
     /// The policy action; empty if the request was refused before that was known.
     pub(crate) action: String,
     /// The resource of the action.
@@ -24,7 +24,7 @@ pub(crate) struct JudgementTexts {
 /// The significance of a decision, in ascending order. A request is reported with its most
 /// significant decision.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Weight {
+pub(crate) enum DecisionSignificance {
     /// A secondary action was allowed, such as reading the source of a copy.
     Part,
     /// The request's main action was allowed.
@@ -39,8 +39,8 @@ pub(super) struct Judgements(Mutex<JudgementLog>);
 
 #[derive(Default)]
 struct JudgementLog {
-    /// The first decision of each [`Weight`].
-    first: [Option<Box<JudgementTexts>>; 3],
+    /// The first decision of each [`DecisionSignificance`].
+    first: [Option<Box<DecisionRecord>>; 3],
     /// For each action, resource and version, whether its latest decision was a refusal. A bulk
     /// delete has up to a thousand entries.
     parts: BTreeMap<(String, String, String), bool>,
@@ -48,11 +48,11 @@ struct JudgementLog {
 
 impl Judgements {
     /// The most significant decision, and whether it is a refusal.
-    pub(super) fn last_word(&self) -> Option<(bool, JudgementTexts)> {
+    pub(super) fn most_significant_decision(&self) -> Option<(bool, DecisionRecord)> {
         let heard = self.0.lock();
         let weight = heard.first.iter().rposition(Option::is_some)?;
         let judgement = heard.first[weight].as_deref().cloned().unwrap_or_default();
-        Some((weight == Weight::Refusal as usize, judgement))
+        Some((weight == DecisionSignificance::Refusal as usize, judgement))
     }
 
     /// The outcome for each action and resource; empty if there is only one.
@@ -71,14 +71,14 @@ impl Judgements {
 
 /// Records the decisions of a request if it has a listener. The default value records nothing.
 #[derive(Clone, Default)]
-pub(crate) struct Witness {
+pub(crate) struct DecisionRecorder {
     /// `None` if there is no listener. Decisions are then not even formatted.
     activity: Option<Arc<RequestActivity>>,
     /// Replaces the resource in the recorded decisions.
     about: Option<Arc<str>>,
 }
 
-impl Witness {
+impl DecisionRecorder {
     pub(super) const fn new(activity: Option<Arc<RequestActivity>>) -> Self {
         Self { activity, about: None }
     }
@@ -96,14 +96,18 @@ impl Witness {
     }
 
     /// Records a decision.
-    pub(crate) fn hear(&self, weight: Weight, judgement: impl FnOnce() -> JudgementTexts) {
+    pub(crate) fn record_decision(
+        &self,
+        weight: DecisionSignificance,
+        judgement: impl FnOnce() -> DecisionRecord,
+    ) {
         if let Some(activity) = &self.activity {
-            let JudgementTexts { action, resource, version_id, why } = judgement();
+            let DecisionRecord { action, resource, version_id, why } = judgement();
             let resource = self.about.as_deref().map_or(resource, str::to_owned);
             let mut heard = activity.judgements.0.lock();
             let part = (action.clone(), beginning(&shown::path(&resource)), beginning(&version_id));
-            heard.parts.insert(part, matches!(weight, Weight::Refusal));
-            let named = || Box::new(JudgementTexts { action, resource, version_id, why });
+            heard.parts.insert(part, matches!(weight, DecisionSignificance::Refusal));
+            let named = || Box::new(DecisionRecord { action, resource, version_id, why });
             heard.first[weight as usize].get_or_insert_with(named);
         }
     }
@@ -130,21 +134,21 @@ mod tests {
     fn what_is_judged_anew_counts_anew() {
         let activity = Activity::new(Arc::new(ManualClock::at(1)), String::new());
         let (parts, ()) = http::Request::new(()).into_parts();
-        let judge = |weight: Weight, why: &str, witness: &Witness| {
-            witness.hear(weight, || JudgementTexts {
+        let judge = |weight: DecisionSignificance, why: &str, witness: &DecisionRecorder| {
+            witness.record_decision(weight, || DecisionRecord {
                 why: why.to_owned(),
-                ..JudgementTexts::default()
+                ..DecisionRecord::default()
             });
         };
-        let reported = |witness: &Witness, request: &RequestActivity| {
-            judge(Weight::Part, "part", witness);
-            judge(Weight::Refusal, "old", witness);
-            judge(Weight::Whole, "whole", witness);
-            let refused = request.judgements.last_word();
+        let reported = |witness: &DecisionRecorder, request: &RequestActivity| {
+            judge(DecisionSignificance::Part, "part", witness);
+            judge(DecisionSignificance::Refusal, "old", witness);
+            judge(DecisionSignificance::Whole, "whole", witness);
+            let refused = request.judgements.most_significant_decision();
             witness.forget();
-            judge(Weight::Whole, "new", witness);
-            judge(Weight::Part, "part", witness);
-            [refused, request.judgements.last_word()]
+            judge(DecisionSignificance::Whole, "new", witness);
+            judge(DecisionSignificance::Part, "part", witness);
+            [refused, request.judgements.most_significant_decision()]
                 .map(|word| word.map(|(is_refused, judgement)| (is_refused, judgement.why)))
         };
         let unheard = activity.begin(&parts, "1");

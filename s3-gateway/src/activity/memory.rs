@@ -62,7 +62,7 @@ struct Minute {
 
 /// A node's history of slow and failed requests.
 #[derive(Default)]
-pub struct RequestMemory {
+pub struct RequestHistory {
     /// The newest first.
     minutes: Mutex<VecDeque<Minute>>,
     /// The number of the current minute.
@@ -71,7 +71,7 @@ pub struct RequestMemory {
     floor: AtomicU64,
 }
 
-impl RequestMemory {
+impl RequestHistory {
     /// Keeps a request that ended at `now` on the monotonic clock, if it failed or is among the
     /// slowest. `own_micros` is its time without the waits for its client.
     pub(crate) fn note(
@@ -135,7 +135,7 @@ mod tests {
 
     const MINUTE: u64 = 60_000_000;
 
-    fn note(memory: &RequestMemory, now: u64, status: u16, own: u64) {
+    fn note(memory: &RequestHistory, now: u64, status: u16, own: u64) {
         let view = RequestView { status, duration_micros: own, ..RequestView::default() };
         memory.note(now, status, own, || Arc::new(view));
     }
@@ -144,7 +144,7 @@ mod tests {
     /// than are kept around a slow one, more failures than are kept, and a quarter of an hour.
     #[test]
     fn what_stands_out_is_remembered() {
-        let memory = RequestMemory::default();
+        let memory = RequestHistory::default();
         for n in 0..1_000 {
             note(&memory, MINUTE, 200, 100 + n % 7);
         }
@@ -156,7 +156,7 @@ mod tests {
         }
         let all = memory.all();
         assert_eq!(all.len(), SLOWEST_MAX + 2 * FAILED_MAX);
-        let slow = |memory: &RequestMemory| {
+        let slow = |memory: &RequestHistory| {
             memory.all().iter().any(|view| view.duration_micros == 5_000_000)
         };
         assert!(slow(&memory));

@@ -33,8 +33,8 @@ use tokio::sync::broadcast;
 use crate::activity::{
     buckets::{BucketRow, BucketSlot, CountedBuckets},
     counters::{RequestCounters, RequestOutcome},
-    judgement::{JudgementTexts, Judgements, Witness},
-    memory::RequestMemory,
+    judgement::{DecisionRecord, DecisionRecorder, Judgements},
+    memory::RequestHistory,
     timers::{RequestTimers, WaitTimer},
 };
 
@@ -79,7 +79,7 @@ pub struct Activity {
     slowed_down: AtomicU64,
     buckets: CountedBuckets,
     /// The slow and failed requests of the last minutes.
-    pub memory: RequestMemory,
+    pub memory: RequestHistory,
 }
 
 impl Activity {
@@ -129,10 +129,10 @@ impl Activity {
 
     /// Starts tracking a request whose headers have arrived.
     pub(crate) fn begin(self: &Arc<Self>, parts: &Parts, request_id: &str) -> Arc<RequestActivity> {
-        let is_heard = self.listeners.receiver_count() > 0;
+        let has_listener = self.listeners.receiver_count() > 0;
         Arc::new(RequestActivity {
-            head: RequestHead::of(parts, request_id, is_heard),
-            is_heard,
+            head: RequestHead::of(parts, request_id, has_listener),
+            has_listener,
             timers: RequestTimers::new(self.clock.clone()),
             all: self.clone(),
             began_at: self.clock.wall_micros(),
@@ -167,11 +167,11 @@ struct RequestHead {
 }
 
 impl RequestHead {
-    /// Omits the query and the user agent unless `is_heard`, because only listeners need them.
-    fn of(parts: &Parts, request_id: &str, is_heard: bool) -> Self {
-        let agent = parts.headers.get(header::USER_AGENT).filter(|_| is_heard);
+    /// Omits the query and the user agent unless `has_listener`, because only listeners need them.
+    fn of(parts: &Parts, request_id: &str, has_listener: bool) -> Self {
+        let agent = parts.headers.get(header::USER_AGENT).filter(|_| has_listener);
         let agent = agent.map(HeaderValue::as_bytes);
-        let query = parts.uri.query().filter(|_| is_heard);
+        let query = parts.uri.query().filter(|_| has_listener);
         Self {
             request_id: request_id.to_owned(),
             method: parts.method.clone(),
@@ -214,7 +214,7 @@ pub(crate) struct RequestActivity {
     pub(crate) timers: RequestTimers,
     head: RequestHead,
     /// Whether there was a listener when the request began.
-    is_heard: bool,
+    has_listener: bool,
 }
 
 impl RequestActivity {
@@ -241,13 +241,13 @@ impl RequestActivity {
     /// Records the request's bucket and key for listeners. An empty string means that there is
     /// none.
     pub(crate) fn concern(&self, bucket: &str, key: &str) {
-        if self.is_heard {
+        if self.has_listener {
             *self.resource.lock() = (beginning(bucket), beginning(&shown::path(key)));
         }
     }
 
     /// As [`Self::name`], and also counts the request under its bucket.
-    pub(crate) fn name_within(&self, operation: &'static str, bucket: Option<&str>) {
+    pub(crate) fn set_operation_and_bucket(&self, operation: &'static str, bucket: Option<&str>) {
         self.name(operation);
         // A second slot could not be stored, and would count as in flight forever.
         let bucket = bucket.filter(|_| self.bucket.get().is_none());
@@ -272,13 +272,13 @@ impl RequestActivity {
     }
 
     /// Whether there was a listener when the request began.
-    pub(crate) const fn is_heard(&self) -> bool {
-        self.is_heard
+    pub(crate) const fn has_listener(&self) -> bool {
+        self.has_listener
     }
 
     /// Returns the recorder for the request's authorization decisions.
-    pub(crate) fn witness(self: &Arc<Self>) -> Witness {
-        Witness::new(self.is_heard.then(|| self.clone()))
+    pub(crate) fn witness(self: &Arc<Self>) -> DecisionRecorder {
+        DecisionRecorder::new(self.has_listener.then(|| self.clone()))
     }
 
     /// The sender's identity type and name.
@@ -292,16 +292,16 @@ impl RequestActivity {
 
     /// The outcome of authorization (`allowed`, `refused`, or empty if it is unknown), and the
     /// decision behind it.
-    fn decision(&self, status: u16) -> (&'static str, JudgementTexts) {
+    fn decision(&self, status: u16) -> (&'static str, DecisionRecord) {
         let is_known = self.access_key.get().is_some();
         let is_refused = status == 403 || (!is_known && (400..CLIENT_LEFT).contains(&status));
-        match self.judgements.last_word() {
+        match self.judgements.most_significant_decision() {
             Some((true, judgement)) => ("refused", judgement),
             // Refused for a reason other than permissions, such as a wrong clock.
-            _ if is_refused => ("refused", JudgementTexts::default()),
+            _ if is_refused => ("refused", DecisionRecord::default()),
             Some((false, judgement)) => ("allowed", judgement),
-            None if status < 400 => ("allowed", JudgementTexts::default()),
-            None => ("", JudgementTexts::default()),
+            None if status < 400 => ("allowed", DecisionRecord::default()),
+            None => ("", DecisionRecord::default()),
         }
     }
 
@@ -402,7 +402,7 @@ impl RequestEnd {
     }
 }
 
-/// Removes the per-key decisions before a request is kept in [`RequestMemory`], because a bulk
+/// Removes the per-key decisions before a request is kept in [`RequestHistory`], because a bulk
 /// delete has up to a thousand.
 fn remembered(view: &Arc<RequestView>) -> Arc<RequestView> {
     match view.parts.is_empty() {
@@ -430,7 +430,7 @@ impl Drop for RequestEnd {
             activity.all.buckets.count(place, operation, &outcome);
         }
         let view = LazyCell::new(|| Arc::new(self.view(duration_micros)));
-        if activity.is_heard {
+        if activity.has_listener {
             // The last listener may have left meanwhile.
             let _ = activity.all.listeners.send(Arc::clone(&view));
         }

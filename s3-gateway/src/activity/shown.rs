@@ -89,7 +89,7 @@ const QUERY_BEGINS: [&str; 5] = ["?", "%3F", "%3f", "%253F", "%253f"];
 
 /// The ends of parameter names whose values would let a reader replay a request or impersonate a
 /// user.
-const PROOFS: [&str; 4] = ["signature=", "token=", "password=", "secret="];
+const SECRET_PARAMETERS: [&str; 4] = ["signature=", "token=", "password=", "secret="];
 
 /// Returns `query` with every value that may be a secret replaced by `...`.
 pub(super) fn query(query: &str) -> String {
@@ -118,7 +118,7 @@ pub(crate) fn path(path: &str) -> Cow<'_, str> {
     let ends = QUERY_BEGINS.iter().filter_map(|mark| path.find(mark).map(|at| at + mark.len()));
     let Some((name, query)) = ends.min().map(|at| path.split_at(at)) else { return path.into() };
     let query = query.to_ascii_lowercase().replace("%253d", "=").replace("%3d", "=");
-    let has_proof = PROOFS.iter().any(|proof| query.contains(proof));
+    let has_proof = SECRET_PARAMETERS.iter().any(|proof| query.contains(proof));
     if has_proof { format!("{name}...").into() } else { path.into() }
 }
 

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     error::{denied, invalid, s3_error},
-    identity::{Authority, asks::AskedAction, rules::names},
+    identity::{RequestAuthorizer, asks::RequiredAction, rules::names},
     ops::{self, Operations},
     request::access::check_new_bucket,
     sse,
@@ -133,11 +133,16 @@ impl BucketDocuments<'_> {
     /// Builds a request for `operation`, which is authorized for the sender of the admin request.
     fn asking<I>(&self, operation: &str, bucket: &str, input: I) -> S3Result<S3Request<I>> {
         let action = ops::action_of(operation).ok_or_else(|| denied("AccessDenied", None, &[]))?;
-        let Authority { authorizer, caller, facts, witness, .. } = &self.permissions.0;
-        let asked = vec![AskedAction::new(action, bucket, "")];
+        let RequestAuthorizer { authorizer, caller, facts, witness, .. } = &self.permissions.0;
+        let asked = vec![RequiredAction::new(action, bucket, "")];
         let authorizer = authorizer.clone();
-        let authority =
-            Authority::new(authorizer, caller.clone(), asked, facts.clone(), witness.clone());
+        let authority = RequestAuthorizer::new(
+            authorizer,
+            caller.clone(),
+            asked,
+            facts.clone(),
+            witness.clone(),
+        );
         let mut extensions = Extensions::new();
         extensions.insert(Arc::new(authority));
         Ok(S3Request {
@@ -229,7 +234,7 @@ impl BucketDocuments<'_> {
         }
         let input = CreateBucketInput { bucket: name.to_owned(), ..Default::default() };
         let asked = self.asking("CreateBucket", name, input)?;
-        let authority = asked.extensions.get::<Arc<Authority>>();
+        let authority = asked.extensions.get::<Arc<RequestAuthorizer>>();
         check_new_bucket(authority.expect("whoever asks has one")).await?;
         self.operations.create_bucket(asked).await.map(drop)
     }

@@ -148,7 +148,7 @@ impl AdminRequestBody {
     /// # Errors
     /// When the node has no memory for it.
     pub fn hold_unpacked(&mut self, bytes: usize) -> Result<(), StoreError> {
-        self.held.grow_if_alone(bytes)
+        self.held.grow_capped(bytes)
     }
 }
 

@@ -4,24 +4,25 @@ use std::{fmt::Display, net::IpAddr, sync::Arc};
 
 use holdfast_engine_api::{StoreError, settings::BucketSettings};
 use holdfast_iam::{
-    Ask, Dialect, Effect, ExplainedPolicy, Policies, Policy, Principal, directory::Directory,
+    Dialect, Effect, ExplainedPolicy, PermissionQuery, Policies, Policy, Principal,
+    directory::Directory,
 };
 use holdfast_macros::dyn_async;
 use http::Uri;
 
 use super::error::{AdminResult, denied};
 use crate::{
-    activity::judgement::{JudgementTexts, Weight, Witness},
+    activity::judgement::{DecisionRecord, DecisionRecorder, DecisionSignificance},
     identity::{
-        Authority, Caller,
-        asks::AskedAction,
+        Caller, RequestAuthorizer,
+        asks::RequiredAction,
         facts::{Lifetime, RequestFacts},
-        verdict::Why,
+        verdict::DecisionReason,
     },
 };
 
 /// Evaluates policies for one request, and records the decisions for its trace and audit entry.
-pub struct Permissions(pub(crate) Authority);
+pub struct Permissions(pub(crate) RequestAuthorizer);
 
 /// The outcome of evaluating one action.
 pub struct AdminDecision {
@@ -62,19 +63,22 @@ impl Permissions {
     /// `AccessDenied`, with the action that is missing.
     #[dyn_async]
     pub async fn check(&self, action: &'static str) -> AdminResult<()> {
-        let Authority { authorizer, caller, facts, witness, .. } = &self.0;
-        let texts = |why: Why| JudgementTexts {
+        let RequestAuthorizer { authorizer, caller, facts, witness, .. } = &self.0;
+        let texts = |why: DecisionReason| DecisionRecord {
             action: action.to_owned(),
             why: why.to_string(),
-            ..JudgementTexts::default()
+            ..DecisionRecord::default()
         };
         let is_allowed = match caller {
             Caller::Root => {
-                witness.hear(Weight::Whole, || texts(Why::Root));
+                witness
+                    .record_decision(DecisionSignificance::Whole, || texts(DecisionReason::Root));
                 true
             }
             Caller::Anonymous => {
-                witness.hear(Weight::Refusal, || texts(Why::Nothing));
+                witness.record_decision(DecisionSignificance::Refusal, || {
+                    texts(DecisionReason::Nothing)
+                });
                 false
             }
             _ => authorizer.may(caller.clone(), action, facts.clone(), witness.clone()).await?,
@@ -95,7 +99,7 @@ impl Permissions {
             return self.check(action).await;
         }
         let settings = self.0.authorizer.store.settings(bucket).await?;
-        Ok(self.0.judge(&AskedAction::new(action, bucket, ""), &settings).await?)
+        Ok(self.0.judge(&RequiredAction::new(action, bucket, ""), &settings).await?)
     }
 
     /// Checks that the sender may perform a `kms:` action on one key.
@@ -104,7 +108,7 @@ impl Permissions {
     /// `AccessDenied`, with the action and the key.
     #[dyn_async]
     pub async fn check_key(&self, action: &'static str, name: &str) -> AdminResult<()> {
-        let asked = AskedAction::new(action, name, "");
+        let asked = RequiredAction::new(action, name, "");
         match self.0.may(&asked, &BucketSettings::default()).await? {
             true => Ok(()),
             false => Err(denied(&format!("the user's policies do not allow {action} on {name}"))),
@@ -117,8 +121,8 @@ impl Permissions {
     /// When the store does not respond.
     #[dyn_async]
     pub async fn allows_key(&self, action: &'static str, name: &str) -> Result<bool, StoreError> {
-        let asked = AskedAction::new(action, name, "");
-        Ok(self.0.glance(&asked, &BucketSettings::default()).await?.is_allowed())
+        let asked = RequiredAction::new(action, name, "");
+        Ok(self.0.authorize_cached(&asked, &BucketSettings::default()).await?.is_allowed())
     }
 
     /// Evaluates an action on a bucket or an object, without recording the decision. The bucket
@@ -133,7 +137,7 @@ impl Permissions {
         (bucket, key): (&str, &str),
         settings: &BucketSettings,
     ) -> Result<AdminDecision, StoreError> {
-        let asked = AskedAction::new(action, bucket, key);
+        let asked = RequiredAction::new(action, bucket, key);
         let (verdict, absence) = self.0.explain(&asked, settings).await?;
         let is_object_missing = absence.is_some();
         let why = verdict.why.to_string();
@@ -155,13 +159,13 @@ impl Permissions {
         (bucket, key): (&str, &str),
         settings: &BucketSettings,
     ) -> Result<bool, StoreError> {
-        let (verdict, _) = self.0.explain(&AskedAction::list(bucket, key), settings).await?;
+        let (verdict, _) = self.0.explain(&RequiredAction::list(bucket, key), settings).await?;
         Ok(verdict.is_allowed())
     }
 
     /// Records a decision about an action on the cluster.
     pub fn record(&self, action: &'static str, is_allowed: bool, why: &str) {
-        self.0.tell(&AskedAction::new(action, "*", ""), is_allowed, &why);
+        self.0.tell(&RequiredAction::new(action, "*", ""), is_allowed, &why);
     }
 
     /// Whether the sender may read from a bucket, and whether they may write to it.
@@ -174,7 +178,11 @@ impl Permissions {
     ) -> (bool, bool) {
         // Any key will do, because most policies treat all keys alike.
         let may = |action, key| {
-            self.0.may_by(directory, &AskedAction::new(action, bucket, key), settings)
+            self.0.is_allowed_by_directory(
+                directory,
+                &RequiredAction::new(action, bucket, key),
+                settings,
+            )
         };
         (may("s3:ListBucket", "") || may("s3:GetObject", "*"), may("s3:PutObject", "*"))
     }
@@ -187,8 +195,13 @@ impl Permissions {
         let policies = Policies { identity: &named, ..Policies::default() };
         let asked = [("s3:ListBucket", ""), ("s3:GetObject", "*"), ("s3:PutObject", "*")];
         asked.iter().any(|(action, key)| {
-            let resource = AskedAction::new(action, bucket, key).resource();
-            let ask = Ask { principal: Principal::User(""), action, resource: &resource, facts };
+            let resource = RequiredAction::new(action, bucket, key).resource();
+            let ask = PermissionQuery {
+                principal: Principal::User(""),
+                action,
+                resource: &resource,
+                facts,
+            };
             holdfast_iam::decide_within(&ask, &policies, &facts.budget).effect == Effect::Allowed
         })
     }
@@ -209,7 +222,7 @@ impl Permissions {
     /// The policy that restricts the sender's access key or session.
     #[must_use]
     pub fn restricting_policy(&self, directory: &Directory) -> Option<String> {
-        let caller = self.0.caller.known_in(directory, self.now_micros())?;
+        let caller = self.0.caller.look_up_in(directory, self.now_micros())?;
         Some(caller.limit?.text().to_owned())
     }
 
@@ -233,7 +246,7 @@ impl Permissions {
     /// The permissions that this request would have if `caller` had sent it.
     #[must_use]
     pub fn of_another(&self, caller: Caller) -> Self {
-        self.derived(caller, self.0.facts.clone(), Witness::default())
+        self.derived(caller, self.0.facts.clone(), DecisionRecorder::default())
     }
 
     /// The permissions of a hypothetical request for `uri` by `caller`. It has this request's TLS
@@ -250,10 +263,10 @@ impl Permissions {
         if let Some(operation) = operation {
             facts.set_operation(operation);
         }
-        self.derived(caller, facts.into(), Witness::default())
+        self.derived(caller, facts.into(), DecisionRecorder::default())
     }
 
-    fn derived(&self, caller: Caller, facts: Arc<RequestFacts>, witness: Witness) -> Self {
-        Self(Authority::new(self.0.authorizer.clone(), caller, Vec::new(), facts, witness))
+    fn derived(&self, caller: Caller, facts: Arc<RequestFacts>, witness: DecisionRecorder) -> Self {
+        Self(RequestAuthorizer::new(self.0.authorizer.clone(), caller, Vec::new(), facts, witness))
     }
 }

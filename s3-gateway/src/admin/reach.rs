@@ -4,14 +4,14 @@
 use std::cell::Cell;
 
 use holdfast_engine_api::settings::BucketSettings;
-use holdfast_iam::{Ask, Policy, directory::Directory};
+use holdfast_iam::{PermissionQuery, Policy, directory::Directory};
 use http::Uri;
 
 use super::Permissions;
 use crate::identity::{
-    Authority,
-    asks::AskedAction,
-    facts::{InBucket, Sender},
+    RequestAuthorizer,
+    asks::RequiredAction,
+    facts::{DecisionFacts, Sender},
     rules::Acl,
 };
 
@@ -22,7 +22,7 @@ const WILDCARDS: [char; 2] = ['*', '?'];
 
 /// Finds the buckets, prefixes and names that the sender of a request may use.
 pub struct UserReach<'a> {
-    authority: &'a Authority,
+    authority: &'a RequestAuthorizer,
     /// The permissions of a request that lists one directory.
     listing: Permissions,
     directory: &'a Directory,
@@ -39,7 +39,7 @@ impl<'a> UserReach<'a> {
         let listing = permissions.simulated(caller.clone(), uri, None, Some("ListObjects"));
         let authority = &permissions.0;
         let mut patterns = Vec::new();
-        if let Some(known) = caller.known_in(directory, permissions.now_micros()) {
+        if let Some(known) = caller.look_up_in(directory, permissions.now_micros()) {
             for named in known.policies.iter().chain(known.named_limit()) {
                 patterns.extend(patterns_in(authority, directory, named.policy));
             }
@@ -56,7 +56,11 @@ impl<'a> UserReach<'a> {
     ) -> impl Iterator<Item = String> {
         self.key_patterns(bucket, "", settings).into_iter().filter_map(move |pattern| {
             let start = literal_start(&pattern);
-            if self.listing.0.may_by(self.directory, &AskedAction::list(bucket, start), settings) {
+            if self.listing.0.is_allowed_by_directory(
+                self.directory,
+                &RequiredAction::list(bucket, start),
+                settings,
+            ) {
                 return Some(start.to_owned());
             }
             let may = |action| self.may(action, bucket, &pattern, settings);
@@ -102,7 +106,11 @@ impl<'a> UserReach<'a> {
     }
 
     fn may(&self, action: &'static str, bucket: &str, key: &str, rules: &BucketSettings) -> bool {
-        self.authority.may_by(self.directory, &AskedAction::new(action, bucket, key), rules)
+        self.authority.is_allowed_by_directory(
+            self.directory,
+            &RequiredAction::new(action, bucket, key),
+            rules,
+        )
     }
 
     /// The key parts of the patterns that could match below a prefix.
@@ -128,12 +136,18 @@ fn literal_start(pattern: &str) -> &str {
     pattern.split(WILDCARDS).next().unwrap_or_default()
 }
 
-fn patterns_in(authority: &Authority, directory: &Directory, policy: &Policy) -> Vec<String> {
-    let Authority { caller, facts: request, .. } = authority;
-    let Some(known) = caller.known_in(directory, request.now_micros()) else { return Vec::new() };
+fn patterns_in(
+    authority: &RequestAuthorizer,
+    directory: &Directory,
+    policy: &Policy,
+) -> Vec<String> {
+    let RequestAuthorizer { caller, facts: request, .. } = authority;
+    let Some(known) = caller.look_up_in(directory, request.now_micros()) else { return Vec::new() };
     let sender = Sender::of(caller, &known, directory);
     let wants_tags = &Cell::new(false);
-    let facts = InBucket { request, asked: None, owner: "", sender, object_tags: None, wants_tags };
-    let ask = Ask { principal: sender.principal, action: "", resource: "", facts: &facts };
+    let facts =
+        DecisionFacts { request, asked: None, owner: "", sender, object_tags: None, wants_tags };
+    let ask =
+        PermissionQuery { principal: sender.principal, action: "", resource: "", facts: &facts };
     policy.allowed_patterns(&ask, &request.budget)
 }

@@ -51,7 +51,7 @@ const SHORT_BYTES: usize = 1 << 10;
 
 /// How long buffered bytes wait for more chunks from a slow client. This is well below the time
 /// after which an upload counts as paused.
-const COMPANY_WAIT: Duration = Duration::from_millis(100);
+const BUFFER_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// The position in the framing.
 enum FramingState {
@@ -217,13 +217,13 @@ impl AwsChunkedBody {
         self.chunks.len() - usize::from(is_within && !self.chunks.is_empty())
     }
 
-    /// Ready when the unverified chunks have waited [`COMPANY_WAIT`] for more data.
+    /// Ready when the unverified chunks have waited [`BUFFER_WAIT_MAX`] for more data.
     fn poll_due(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let is_held = self.chunks.iter().any(|chunk| chunk.passed.is_none());
         if !is_held && self.whole_chunks() == 0 {
             return Poll::Pending;
         }
-        let due = self.due.get_or_insert_with(|| Box::pin(tokio::time::sleep(COMPANY_WAIT)));
+        let due = self.due.get_or_insert_with(|| Box::pin(tokio::time::sleep(BUFFER_WAIT_MAX)));
         due.as_mut().poll(context)
     }
 
@@ -259,7 +259,7 @@ impl AwsChunkedBody {
         let hashes = passed.map(|hash| hash.finish()).into_iter();
         let hashes = hashes.chain(digests::<Sha256Function>(held));
         for (chunk, hash) in chunks.iter().zip(hashes) {
-            if !chain.goes_on(&chunk.signature, hash) {
+            if !chain.verify_chunk(&chunk.signature, hash) {
                 return Err(rejected("SignatureDoesNotMatch", ""));
             }
         }

@@ -53,7 +53,7 @@ impl BodyHasher {
         let mut lane =
             Self { total: 0, state: HashingState::Here(Box::new(Digester::new(algorithm))) };
         if length.is_some_and(|length| length >= LONG_BYTES) {
-            lane.send_away();
+            lane.offload_hashing();
         }
         lane
     }
@@ -62,7 +62,7 @@ impl BodyHasher {
     pub(crate) fn push(&mut self, bytes: &Bytes) {
         self.total += bytes.len() as u64;
         if self.total > INLINE_BYTES {
-            self.send_away();
+            self.offload_hashing();
         }
         match &mut self.state {
             HashingState::Here(hashes) => hashes.update(bytes),
@@ -104,7 +104,7 @@ impl BodyHasher {
     }
 
     /// Moves the hashing to the pool or to a blocking thread, unless it has already moved.
-    fn send_away(&mut self) {
+    fn offload_hashing(&mut self) {
         // The pool belongs to the process, so simulated nodes would share its workers.
         if holdfast_blocking::is_simulated() {
             return;
@@ -141,7 +141,7 @@ impl DedicatedHasher {
 
     fn poll_room(&mut self, context: &mut Context<'_>) -> Poll<Result<(), StoreError>> {
         while self.backlog_bytes > BACKLOG_BYTES_MAX {
-            ready!(self.poll_home(context))?;
+            ready!(self.poll_batch_done(context))?;
             self.send_batch();
         }
         Poll::Ready(Ok(()))
@@ -151,10 +151,10 @@ impl DedicatedHasher {
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Result<Box<Digester>, StoreError>> {
-        ready!(self.poll_home(context))?;
+        ready!(self.poll_batch_done(context))?;
         if self.backlog_bytes >= BATCH_BYTES {
             self.send_batch();
-            ready!(self.poll_home(context))?;
+            ready!(self.poll_batch_done(context))?;
         }
         let Some(mut hashes) = self.hashes.take() else { return Poll::Ready(Err(lost())) };
         self.backlog.drain(..).for_each(|bytes| hashes.update(&bytes));
@@ -174,7 +174,7 @@ impl DedicatedHasher {
         }));
     }
 
-    fn poll_home(&mut self, context: &mut Context<'_>) -> Poll<Result<(), StoreError>> {
+    fn poll_batch_done(&mut self, context: &mut Context<'_>) -> Poll<Result<(), StoreError>> {
         if let Some(job) = &mut self.away {
             let hashes = ready!(Pin::new(job).poll(context)).map_err(|_| lost())?;
             (self.hashes, self.away) = (Some(hashes), None);

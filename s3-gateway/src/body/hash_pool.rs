@@ -77,7 +77,7 @@ struct BodyState {
     waiting: VecDeque<Bytes>,
     waiting_bytes: usize,
     /// Bytes that a worker has taken and not yet hashed.
-    away_bytes: usize,
+    bytes_with_worker: usize,
     listed: bool,
     lost: bool,
     /// Wakes the task that waits for buffer space or for the final hashes.
@@ -86,9 +86,9 @@ struct BodyState {
 }
 
 impl BodyState {
-    /// Removes the waiting bytes for hashing, and counts them in `away_bytes`.
+    /// Removes the waiting bytes for hashing, and counts them in `bytes_with_worker`.
     fn take(&mut self) -> VecDeque<Bytes> {
-        self.away_bytes = std::mem::take(&mut self.waiting_bytes);
+        self.bytes_with_worker = std::mem::take(&mut self.waiting_bytes);
         std::mem::take(&mut self.waiting)
     }
 
@@ -104,8 +104,8 @@ impl BodyState {
     /// that waits for buffer space is woken at half of the limit, so that it can refill the buffer
     /// while the rest is hashed.
     fn hashed(&mut self, len: usize, backlog_bytes: usize) -> Option<Waker> {
-        self.away_bytes -= len;
-        let has_room = self.waiting_bytes + self.away_bytes <= backlog_bytes / 2;
+        self.bytes_with_worker -= len;
+        let has_room = self.waiting_bytes + self.bytes_with_worker <= backlog_bytes / 2;
         self.waker.take_if(|_| has_room && !self.has_ended)
     }
 
@@ -126,7 +126,8 @@ pub(crate) struct PooledBody {
 impl Drop for PooledBody {
     fn drop(&mut self) {
         self.pool.bodies.fetch_sub(1, Relaxed);
-        // The hash is not needed any more. `away_bytes` stays, because a worker subtracts from it.
+        // The hash is not needed any more. `bytes_with_worker` stays, because a worker subtracts
+        // from it.
         let mut inner = self.inner.lock();
         (inner.waker, inner.waiting_bytes) = (None, 0);
         inner.waiting.clear();
@@ -159,7 +160,7 @@ impl PooledBody {
         if inner.lost {
             return Poll::Ready(Err(HasherGone));
         }
-        if inner.waiting_bytes + inner.away_bytes <= self.pool.backlog_bytes() {
+        if inner.waiting_bytes + inner.bytes_with_worker <= self.pool.backlog_bytes() {
             inner.waker = None;
             return Poll::Ready(Ok(()));
         }
@@ -307,7 +308,7 @@ struct HashLane {
 impl Drop for HashLane {
     fn drop(&mut self) {
         let mut inner = self.body.lock();
-        inner.away_bytes = 0;
+        inner.bytes_with_worker = 0;
         while let Some(last) = self.bytes.pop_back() {
             inner.waiting_bytes += last.len();
             inner.waiting.push_front(last);
@@ -354,13 +355,13 @@ impl HashLane {
                 return true;
             }
             self.hashes.as_mut().expect("a lane has its hashes until it is over").update(front);
-            self.body.lock().away_bytes -= front.len();
+            self.body.lock().bytes_with_worker -= front.len();
             self.bytes.pop_front();
         }
     }
 
     /// The longest slice that this lane can supply from contiguous memory.
-    fn at_hand(&self) -> usize {
+    fn next_slice_len(&self) -> usize {
         self.bytes.front().map_or(0, |bytes| bytes.len().min(SLICE_BYTES))
     }
 
@@ -407,8 +408,8 @@ impl HashWorker {
             let others_wait = self.others_wait;
             lanes.retain_mut(|lane| lane.has_block(others_wait));
             // All slices have the same length, because a turn costs as much as its longest slice.
-            let at_hand = lanes.iter().map(HashLane::at_hand).min();
-            let len = at_hand.unwrap_or(0) / BLOCK_BYTES * BLOCK_BYTES;
+            let next_slice_len = lanes.iter().map(HashLane::next_slice_len).min();
+            let len = next_slice_len.unwrap_or(0) / BLOCK_BYTES * BLOCK_BYTES;
             let slices = lanes.iter_mut().map(|lane| lane.slice(len));
             Digester::update_many(&mut slices.collect::<Vec<_>>());
             let backlog_bytes = self.pool.backlog_bytes();

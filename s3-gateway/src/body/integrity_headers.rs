@@ -85,7 +85,7 @@ fn several() -> s3s::S3Error {
 }
 
 /// Whether `name: value` is the checksum of an empty body.
-pub(crate) fn is_of_nothing(name: &str, value: &str) -> bool {
+pub(crate) fn is_empty_body_checksum(name: &str, value: &str) -> bool {
     let algorithm = Algorithm::ALL.into_iter().find(|algorithm| header_name(*algorithm) == name);
     algorithm.is_some_and(|algorithm| {
         let nothing = Digester::new(Some(algorithm)).finish().checksum;

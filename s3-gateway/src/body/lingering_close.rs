@@ -115,13 +115,13 @@ impl Drop for LingeringBody {
         let places = all_places.into_iter().flatten().cloned().map(Semaphore::try_acquire_owned);
         let Ok(places) = places.collect::<Result<Vec<_>, _>>() else { return };
         runtime.spawn(async move {
-            let _ = tokio::time::timeout(TIME_MAX, read_away(rest)).await;
+            let _ = tokio::time::timeout(TIME_MAX, drain_body(rest)).await;
             drop((places, connection));
         });
     }
 }
 
-async fn read_away(mut rest: StreamingBlob) {
+async fn drain_body(mut rest: StreamingBlob) {
     let mut bytes = 0;
     while let Some(Ok(chunk)) = rest.next().await {
         bytes += chunk.len();

@@ -13,7 +13,7 @@ use holdfast_engine_api::StoreError;
 use parking_lot::Mutex;
 
 /// The holder that all anonymous clients share.
-pub(crate) const STRANGERS: &str = "";
+pub(crate) const ANONYMOUS_CLIENTS: &str = "";
 
 /// A holder may have at most this many times the bytes that remain free. A single holder can thus
 /// use three quarters of the budget, and two can use three sevenths each.
@@ -80,7 +80,7 @@ impl HeldBytes {
     ///
     /// # Errors
     /// As [`Self::grow`].
-    pub(crate) fn grow_if_alone(&mut self, bytes: usize) -> Result<(), StoreError> {
+    pub(crate) fn grow_capped(&mut self, bytes: usize) -> Result<(), StoreError> {
         let most = self.budget.bytes_max / (SHARE + 1) * SHARE;
         self.grow(bytes.min(most.saturating_sub(self.bytes)))
     }
@@ -147,6 +147,6 @@ mod tests {
         let left = std::mem::take(&mut *budget.taken.lock());
         assert!(left.by.is_empty() && left.bytes == 0);
         let mut alone = budget.account("ann".into());
-        assert!(alone.grow_if_alone(1 << 30).is_ok() && greedy().bytes == 0);
+        assert!(alone.grow_capped(1 << 30).is_ok() && greedy().bytes == 0);
     }
 }

@@ -22,12 +22,12 @@ use tokio::sync::Notify;
 /// The slots, and the bodies that occupy them.
 pub(crate) struct WaitingRoom {
     places_max: usize,
-    present: Mutex<HashMap<u64, Arc<Guest>>>,
+    present: Mutex<HashMap<u64, Arc<WaitingBody>>>,
     /// A logical clock, which orders entries and arrivals of data.
     next: AtomicU64,
 }
 
-struct Guest {
+struct WaitingBody {
     /// The key by which slots are counted.
     client: Arc<str>,
     /// The logical time at which the body last received data.
@@ -39,7 +39,7 @@ struct Guest {
 pub(crate) struct RoomPermit<'r> {
     room: &'r WaitingRoom,
     number: u64,
-    guest: Arc<Guest>,
+    guest: Arc<WaitingBody>,
 }
 
 impl WaitingRoom {
@@ -50,11 +50,13 @@ impl WaitingRoom {
     /// Takes a slot for a body of `client`, and evicts a body if the room is full.
     pub(crate) fn enter(&self, client: Arc<str>) -> RoomPermit<'_> {
         let number = self.next.fetch_add(1, Relaxed);
-        let guest = Arc::new(Guest { client, heard: AtomicU64::new(number), leave: Notify::new() });
+        let guest =
+            Arc::new(WaitingBody { client, heard: AtomicU64::new(number), leave: Notify::new() });
         let mut present = self.present.lock();
         present.insert(number, guest.clone());
         if present.len() > self.places_max
-            && let Some(leaving) = dispensable(&present).and_then(|number| present.remove(&number))
+            && let Some(leaving) =
+                choose_eviction(&present).and_then(|number| present.remove(&number))
         {
             leaving.leave.notify_one();
         }
@@ -63,7 +65,7 @@ impl WaitingRoom {
 }
 
 /// Chooses the body to evict.
-fn dispensable(present: &HashMap<u64, Arc<Guest>>) -> Option<u64> {
+fn choose_eviction(present: &HashMap<u64, Arc<WaitingBody>>) -> Option<u64> {
     let mut places: HashMap<&str, usize> = HashMap::new();
     for guest in present.values() {
         *places.entry(&*guest.client).or_default() += 1;

@@ -34,7 +34,7 @@ const NOT_ALLOWED: &str = "CORSResponse: This CORS request is not allowed. This 
                            whitelisted by the resource's CORS spec.";
 
 /// The origin, method and headers that a browser wants to use.
-struct CorsQuestion<'r> {
+struct CorsRequest<'r> {
     origin: &'r str,
     method: &'r str,
     headers: Vec<&'r str>,
@@ -54,7 +54,7 @@ impl CorsRules {
         // S3 uses `Access-Control-Request-Method` even if the request is not a preflight.
         let method = text(headers, &ACCESS_CONTROL_REQUEST_METHOD).unwrap_or(method.as_str());
         let allowed = text(headers, &ORIGIN)
-            .and_then(|origin| self.allowed(&CorsQuestion::new(origin, method, headers)));
+            .and_then(|origin| self.allowed(&CorsRequest::new(origin, method, headers)));
         Some(allowed.unwrap_or_else(varying))
     }
 
@@ -77,28 +77,29 @@ impl CorsRules {
             let message = "CORSResponse: CORS is not enabled for this bucket.";
             return Err(denied("AccessForbidden", Some(message), &[]));
         }
-        let question = CorsQuestion::new(origin, method, headers);
-        self.allowed(&question).ok_or_else(|| {
-            let detail = self.obstacle(&question);
+        let cors_request = CorsRequest::new(origin, method, headers);
+        self.allowed(&cors_request).ok_or_else(|| {
+            let detail = self.obstacle(&cors_request);
             denied("AccessForbidden", Some(NOT_ALLOWED), &[("Detail", detail)])
         })
     }
 
     /// The response headers from the first rule that matches.
-    fn allowed(&self, question: &CorsQuestion<'_>) -> Option<HeaderMap> {
+    fn allowed(&self, cors_request: &CorsRequest<'_>) -> Option<HeaderMap> {
         self.0.iter().find_map(|rule| {
-            let origin = rule.origin(question.origin)?;
-            let fits = rule.has_method(question.method) && rule.has_headers(&question.headers);
-            fits.then(|| rule.answer(origin, &question.headers))
+            let origin = rule.origin(cors_request.origin)?;
+            let fits =
+                rule.has_method(cors_request.method) && rule.has_headers(&cors_request.headers);
+            fits.then(|| rule.answer(origin, &cors_request.headers))
         })
     }
 
     /// Explains why no rule matches, which users otherwise find hard to debug.
-    fn obstacle(&self, question: &CorsQuestion<'_>) -> &'static str {
-        let of_origin = || self.0.iter().filter(|rule| rule.origin(question.origin).is_some());
+    fn obstacle(&self, cors_request: &CorsRequest<'_>) -> &'static str {
+        let of_origin = || self.0.iter().filter(|rule| rule.origin(cors_request.origin).is_some());
         if of_origin().next().is_none() {
             "no CORS rule matches this origin"
-        } else if !of_origin().any(|rule| rule.has_method(question.method)) {
+        } else if !of_origin().any(|rule| rule.has_method(cors_request.method)) {
             "no CORS rule allows this method for this origin"
         } else {
             "no CORS rule allows all requested headers for this origin and method"
@@ -151,7 +152,7 @@ impl CorsRule {
     }
 }
 
-impl<'r> CorsQuestion<'r> {
+impl<'r> CorsRequest<'r> {
     fn new(origin: &'r str, method: &'r str, headers: &'r HeaderMap) -> Self {
         let requested = headers.get_all(ACCESS_CONTROL_REQUEST_HEADERS).iter();
         let names =

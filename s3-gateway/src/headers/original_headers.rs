@@ -106,7 +106,7 @@ pub(crate) fn replace_misread(parts: &mut Parts) -> S3Result<()> {
         let source = copy_source(&utf8(source.as_bytes()))?;
         parts.headers.insert(COPY_SOURCE, source);
     }
-    for (name, value) in in_one_text(&parts.headers) {
+    for (name, value) in normalized_values(&parts.headers) {
         parts.headers.insert(name, value);
     }
     let misread: Vec<(HeaderName, StandIn)> = misread(&parts.method, &parts.headers)
@@ -158,7 +158,7 @@ fn no_source() -> s3s::S3Error {
 /// Returns new values for the headers that need normalizing. Bytes that are not UTF-8 are read as
 /// Latin-1, and repeated metadata headers are joined with commas (S3 user guide, "Working with
 /// object metadata").
-fn in_one_text(headers: &HeaderMap) -> Vec<(HeaderName, HeaderValue)> {
+fn normalized_values(headers: &HeaderMap) -> Vec<(HeaderName, HeaderValue)> {
     if headers.len() == headers.keys_len() && headers.values().all(|it| it.as_bytes().is_ascii()) {
         return Vec::new();
     }

@@ -15,7 +15,7 @@ use crate::{
 
 /// One action on one bucket or object, for which a request needs permission.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct AskedAction {
+pub(crate) struct RequiredAction {
     pub(crate) action: &'static str,
     pub(crate) bucket: String,
     /// Empty for the bucket itself.
@@ -28,7 +28,7 @@ pub(crate) struct AskedAction {
     pub(crate) version: Option<String>,
 }
 
-impl AskedAction {
+impl RequiredAction {
     pub(crate) fn new(action: &'static str, bucket: &str, key: &str) -> Self {
         let (bucket, key) = (bucket.to_owned(), key.to_owned());
         Self { action, bucket, key, prefix: None, if_match: None, version: None }
@@ -109,44 +109,45 @@ pub(crate) fn of(
     resource: &Resource,
     query: &[Pair<'_>],
     headers: &HeaderMap,
-) -> Vec<AskedAction> {
+) -> Vec<RequiredAction> {
     let (bucket, key) = (resource.bucket().unwrap_or_default(), resource.key().unwrap_or_default());
     let version = value(query, "versionId").unwrap_or_default();
     if let Some(action) = of_replica(action, headers) {
         // The replication action covers the version's tags and lock, but not an ACL.
-        let list = gives_list(headers).then(|| AskedAction::new("s3:PutObjectAcl", bucket, key));
-        return [AskedAction::on_version(action, bucket, key, version)]
+        let list =
+            sets_granting_acl(headers).then(|| RequiredAction::new("s3:PutObjectAcl", bucket, key));
+        return [RequiredAction::on_version(action, bucket, key, version)]
             .into_iter()
             .chain(list)
             .collect();
     }
-    let mut asked = vec![AskedAction::on_version(action, bucket, key, version)];
+    let mut asked = vec![RequiredAction::on_version(action, bucket, key, version)];
     if action == "s3:PutObject" {
         asked.extend(of_new_object(headers, bucket, key));
     }
-    if action == "s3:CreateBucket" && gives_list(headers) {
-        asked.push(AskedAction::new("s3:PutBucketAcl", bucket, ""));
+    if action == "s3:CreateBucket" && sets_granting_acl(headers) {
+        asked.push(RequiredAction::new("s3:PutBucketAcl", bucket, ""));
     }
     if action == "s3:CreateBucket" && headers.contains_key("x-amz-object-ownership") {
-        asked.push(AskedAction::new("s3:PutBucketOwnershipControls", bucket, ""));
+        asked.push(RequiredAction::new("s3:PutBucketOwnershipControls", bucket, ""));
     }
     let lock = headers.get("x-amz-bucket-object-lock-enabled");
     let enables_lock = lock.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"));
     if action == "s3:CreateBucket" && enables_lock {
-        asked.push(AskedAction::new("s3:PutBucketObjectLockConfiguration", bucket, ""));
-        asked.push(AskedAction::new("s3:PutBucketVersioning", bucket, ""));
+        asked.push(RequiredAction::new("s3:PutBucketObjectLockConfiguration", bucket, ""));
+        asked.push(RequiredAction::new("s3:PutBucketVersioning", bucket, ""));
     }
     if action == "s3:DeleteObject" && headers.contains_key(header::IF_MATCH) {
         // As with a conditional PUT, the response reveals whether the object has this ETag.
-        asked.push(AskedAction::on_version("s3:GetObject", bucket, key, version));
+        asked.push(RequiredAction::on_version("s3:GetObject", bucket, key, version));
     }
     if action == "s3:GetObjectAttributes" {
         // The attributes reveal as much as HEAD does (S3 API, GetObjectAttributes, "Permissions").
-        asked.push(AskedAction::on_version("s3:GetObject", bucket, key, version));
+        asked.push(RequiredAction::on_version("s3:GetObject", bucket, key, version));
     }
     let deletes = matches!(action, "s3:DeleteBucket" | "s3:DeleteObject");
     if deletes && minio_extensions::is_forced(headers) {
-        asked.push(AskedAction::new("s3:ForceDeleteBucket", bucket, ""));
+        asked.push(RequiredAction::new("s3:ForceDeleteBucket", bucket, ""));
     }
     asked.extend(copied(headers).filter(|_| action == "s3:PutObject"));
     asked
@@ -167,28 +168,28 @@ pub(crate) fn of_new_object(
     headers: &HeaderMap,
     bucket: &str,
     key: &str,
-) -> impl Iterator<Item = AskedAction> {
+) -> impl Iterator<Item = RequiredAction> {
     let says = move |name: &str| headers.get(name).is_some_and(|value| !value.is_empty());
     let more = MORE.iter().filter(move |(name, _)| says(name)).map(|(_, action)| *action);
-    let list = gives_list(headers).then_some("s3:PutObjectAcl");
-    more.chain(list).map(move |action| AskedAction::new(action, bucket, key))
+    let list = sets_granting_acl(headers).then_some("s3:PutObjectAcl");
+    more.chain(list).map(move |action| RequiredAction::new(action, bucket, key))
 }
 
 /// Whether the headers set an ACL that may grant access to others: explicit grants, or a canned ACL
 /// that is public or unknown.
-fn gives_list(headers: &HeaderMap) -> bool {
+fn sets_granting_acl(headers: &HeaderMap) -> bool {
     let name = headers.get("x-amz-acl").and_then(|value| value.to_str().ok());
     let grants = headers.keys().any(|name| name.as_str().starts_with("x-amz-grant-"));
     grants || name.is_some_and(|name| Acl::named(name).is_none_or(Acl::is_public))
 }
 
 /// The action that reads the source of a copy.
-pub(crate) fn copied(headers: &HeaderMap) -> Option<AskedAction> {
+pub(crate) fn copied(headers: &HeaderMap) -> Option<RequiredAction> {
     let text = headers.get("x-amz-copy-source")?.to_str().ok()?;
     let (path, version) = text.split_once("?versionId=").unwrap_or((text, ""));
     let path = String::from_utf8(text::decode_path(path).into_owned()).ok()?;
     let (bucket, key) = path.trim_start_matches('/').split_once('/')?;
-    Some(AskedAction::on_version("s3:GetObject", bucket, key, version))
+    Some(RequiredAction::on_version("s3:GetObject", bucket, key, version))
 }
 
 fn versioned(action: &'static str, has_version: bool) -> &'static str {

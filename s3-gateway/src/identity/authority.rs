@@ -1,4 +1,4 @@
-//! [`Authority`], which makes the authorization decisions of one request.
+//! [`RequestAuthorizer`], which makes the authorization decisions of one request.
 //!
 //! It is the store's authorization hook. The store calls it with the bucket settings that the
 //! request will run under, and again whenever drives report newer ones (INV-BUCKET-5). The same
@@ -18,10 +18,10 @@ use holdfast_engine_api::{
     StoreError,
     api::GetObject,
     meta::ObjectMeta,
-    settings::{BucketSettings, Terms},
+    settings::{AuthorizationHook, BucketSettings},
 };
 use holdfast_iam::{
-    Ask, Effect, ExplainedPolicy, Policies, PolicyDecision, Principal,
+    Effect, ExplainedPolicy, PermissionQuery, Policies, PolicyDecision, Principal,
     directory::{Directory, DirectoryCaller},
 };
 use holdfast_macros::dyn_async;
@@ -30,40 +30,40 @@ use parking_lot::Mutex;
 pub(crate) use self::authorizer::Authorizer;
 use self::{found::FoundObject, last_allowed::LastAllowed};
 use crate::{
-    activity::judgement::{JudgementTexts, Weight, Witness},
+    activity::judgement::{DecisionRecord, DecisionRecorder, DecisionSignificance},
     identity::{
         Caller,
-        asks::AskedAction,
-        facts::{InBucket, RequestFacts, Sender},
+        asks::RequiredAction,
+        facts::{DecisionFacts, RequestFacts, Sender},
         rules::{Acl, BucketRules, PublicAccessBlock},
         site::access,
-        verdict::{AccessVerdict, Why},
+        verdict::{AccessVerdict, DecisionReason},
     },
 };
 
 /// Authorizes the actions of one request.
-pub(crate) struct Authority {
+pub(crate) struct RequestAuthorizer {
     pub(crate) authorizer: Arc<Authorizer>,
     pub(crate) caller: Caller,
     /// The actions that the request needs. The first is its main action.
-    pub(crate) asked: Vec<AskedAction>,
+    pub(crate) asked: Vec<RequiredAction>,
     pub(crate) facts: Arc<RequestFacts>,
     /// Records the decisions that take effect.
-    pub(crate) witness: Witness,
+    pub(crate) witness: DecisionRecorder,
     /// The bucket's default encryption setting, if the request's encryption depends on it. The
     /// inner `None` means that the bucket had no default.
     pub(crate) default_encryption: Mutex<Option<Option<String>>>,
     allowed: LastAllowed,
 }
 
-impl Authority {
+impl RequestAuthorizer {
     /// Creates the authority for a request that needs all of `asked`, with its main action first.
     pub(crate) fn new(
         authorizer: Arc<Authorizer>,
         caller: Caller,
-        asked: Vec<AskedAction>,
+        asked: Vec<RequiredAction>,
         facts: Arc<RequestFacts>,
-        witness: Witness,
+        witness: DecisionRecorder,
     ) -> Self {
         let default_encryption = Mutex::default();
         let allowed = LastAllowed::default();
@@ -73,7 +73,7 @@ impl Authority {
     /// As [`Self::judge`], but returns `false` instead of `AccessDenied`.
     pub(crate) async fn may(
         &self,
-        asked: &AskedAction,
+        asked: &RequiredAction,
         settings: &BucketSettings,
     ) -> Result<bool, StoreError> {
         match self.judge(asked, settings).await {
@@ -90,7 +90,7 @@ impl Authority {
             return Ok(None);
         }
         let directory = self.authorizer.users.directory().await?;
-        let known = self.caller.known_in(&directory, self.facts.now_micros());
+        let known = self.caller.look_up_in(&directory, self.facts.now_micros());
         let gone = || StoreError::AccessDenied {
             message: "the access key expired or was revoked".to_owned(),
         };
@@ -102,7 +102,7 @@ impl Authority {
     /// permission gets a filtered result instead of `AccessDenied`, so the decision is recorded as
     /// allowed either way.
     pub(crate) async fn may_in_service(&self, action: &'static str) -> Result<bool, StoreError> {
-        let asked = AskedAction::new(action, "*", "");
+        let asked = RequiredAction::new(action, "*", "");
         let (verdict, _) = self.explain(&asked, &BucketSettings::default()).await?;
         match verdict.is_allowed() {
             true => self.tell(&asked, true, &verdict.why),
@@ -116,16 +116,16 @@ impl Authority {
     }
 
     /// Records a decision and its reason for listeners.
-    pub(crate) fn tell(&self, asked: &AskedAction, is_allowed: bool, why: &dyn fmt::Display) {
+    pub(crate) fn tell(&self, asked: &RequiredAction, is_allowed: bool, why: &dyn fmt::Display) {
         if !self.witness.listens() {
             return;
         }
         let weight = match self.asked.first() {
-            _ if !is_allowed => Weight::Refusal,
-            Some(first) if first != asked => Weight::Part,
-            _ => Weight::Whole,
+            _ if !is_allowed => DecisionSignificance::Refusal,
+            Some(first) if first != asked => DecisionSignificance::Part,
+            _ => DecisionSignificance::Whole,
         };
-        self.witness.hear(weight, || JudgementTexts {
+        self.witness.record_decision(weight, || DecisionRecord {
             action: asked.action.to_owned(),
             resource: asked.resource(),
             version_id: asked.version.clone().unwrap_or_default(),
@@ -134,7 +134,11 @@ impl Authority {
     }
 
     /// Enforces a decision: records it, and returns the client's error if it is a refusal.
-    fn pronounce(&self, asked: &AskedAction, verdict: &AccessVerdict) -> Result<(), StoreError> {
+    fn enforce_decision(
+        &self,
+        asked: &RequiredAction,
+        verdict: &AccessVerdict,
+    ) -> Result<(), StoreError> {
         self.tell(asked, verdict.is_allowed(), &verdict.why);
         verdict.result(asked, &self.caller)
     }
@@ -148,13 +152,17 @@ impl Authority {
         }
     }
 
-    async fn check_found(&self, asked: &AskedAction, meta: &ObjectMeta) -> Result<(), StoreError> {
+    async fn check_found(
+        &self,
+        asked: &RequiredAction,
+        meta: &ObjectMeta,
+    ) -> Result<(), StoreError> {
         if self.caller.is_root() {
             return Ok(());
         }
         let settings = self.authorizer.store.known_settings(&asked.bucket).await?;
         let verdict = self.decide(asked, &settings, Some(&FoundObject::of(meta))).await?;
-        self.pronounce(asked, &verdict)
+        self.enforce_decision(asked, &verdict)
     }
 
     /// Replaces a "not found" error with `AccessDenied` if the caller may not list the bucket (S3
@@ -164,7 +172,7 @@ impl Authority {
         let Some(asked) = self.asked.first().filter(|_| is_absent && !self.caller.is_root()) else {
             return error;
         };
-        let list = AskedAction::list(&asked.bucket, &asked.key);
+        let list = RequiredAction::list(&asked.bucket, &asked.key);
         let settings = match self.authorizer.store.known_settings(&asked.bucket).await {
             Ok(settings) => settings,
             Err(error) => return error,
@@ -188,13 +196,13 @@ impl Authority {
     /// refused, or if it reads an object that was found to be missing.
     pub(crate) async fn judge(
         &self,
-        asked: &AskedAction,
+        asked: &RequiredAction,
         settings: &BucketSettings,
     ) -> Result<(), StoreError> {
         let (mut verdict, absence) = self.explain(asked, settings).await?;
         if let Some(absence) = absence.filter(|_| asked.reads_object()) {
             // Only a caller who may list the bucket learns that the object does not exist.
-            let list = AskedAction::list(&asked.bucket, &asked.key);
+            let list = RequiredAction::list(&asked.bucket, &asked.key);
             let listing = self.decide(&list, settings, None).await?;
             if listing.is_allowed() {
                 self.tell(&list, true, &listing.why);
@@ -202,22 +210,22 @@ impl Authority {
             }
             // A caller who is refused anyway gets the same error as for an existing object.
             if verdict.is_allowed() {
-                verdict = AccessVerdict::new(Effect::Unmentioned, Why::Nothing);
+                verdict = AccessVerdict::new(Effect::Unmentioned, DecisionReason::Nothing);
             }
         }
-        self.pronounce(asked, &verdict)
+        self.enforce_decision(asked, &verdict)
     }
 
     /// Evaluates one action under these settings without recording the decision. If that needed an
     /// object that does not exist, also returns the error from reading the object.
     pub(crate) async fn explain(
         &self,
-        asked: &AskedAction,
+        asked: &RequiredAction,
         settings: &BucketSettings,
     ) -> Result<(AccessVerdict, Option<StoreError>), StoreError> {
         let (verdict, absence) = self.explain_by_rules(asked, settings).await?;
         if verdict.is_open() && self.is_initiator(asked, settings).await? {
-            let why = Why::Text(
+            let why = DecisionReason::Text(
                 "the user who started an upload can abort it and list its parts".to_owned(),
             );
             return Ok((AccessVerdict::new(Effect::Allowed, why), absence));
@@ -227,7 +235,7 @@ impl Authority {
 
     async fn explain_by_rules(
         &self,
-        asked: &AskedAction,
+        asked: &RequiredAction,
         settings: &BucketSettings,
     ) -> Result<(AccessVerdict, Option<StoreError>), StoreError> {
         let verdict = self.decide(asked, settings, None).await?;
@@ -248,7 +256,7 @@ impl Authority {
     /// Reads the version that an action refers to. The inner error says why it does not exist.
     async fn look(
         &self,
-        asked: &AskedAction,
+        asked: &RequiredAction,
     ) -> Result<Result<FoundObject, StoreError>, StoreError> {
         let Ok(version) = asked.version.as_deref().map(str::parse).transpose() else {
             return Ok(Err(StoreError::NoSuchVersion));
@@ -269,7 +277,7 @@ impl Authority {
 
     async fn decide(
         &self,
-        asked: &AskedAction,
+        asked: &RequiredAction,
         settings: &BucketSettings,
         object: Option<&FoundObject>,
     ) -> Result<AccessVerdict, StoreError> {
@@ -285,17 +293,17 @@ impl Authority {
 
     async fn decide_by_facts(
         &self,
-        asked: &AskedAction,
+        asked: &RequiredAction,
         settings: &BucketSettings,
         object: Option<&FoundObject>,
     ) -> Result<AccessVerdict, StoreError> {
         let rules = self.authorizer.rules.of(settings);
-        if let Some(verdict) = self.of_no_user(asked, &rules, object) {
+        if let Some(verdict) = self.decide_without_directory(asked, &rules, object) {
             return Ok(verdict);
         }
         let users = &self.authorizer.users;
         let known = users.directory().await?;
-        let verdict = self.of_known(asked, (settings, &rules), object, known.clone());
+        let verdict = self.decide_for_user_cached(asked, (settings, &rules), object, known.clone());
         if verdict.is_allowed() || self.facts.needed_upload().is_some() {
             return Ok(verdict);
         }
@@ -309,38 +317,38 @@ impl Authority {
 
     /// Evaluates an action with the cached user directory only, without recording the decision. It
     /// is meant for optional parts of a request, where a refusal does not justify a refresh.
-    pub(crate) async fn glance(
+    pub(crate) async fn authorize_cached(
         &self,
-        asked: &AskedAction,
+        asked: &RequiredAction,
         settings: &BucketSettings,
     ) -> Result<AccessVerdict, StoreError> {
-        let verdict = self.glance_at(asked, settings, None).await?;
+        let verdict = self.authorize_cached_with_object(asked, settings, None).await?;
         if asked.key.is_empty() || !verdict.wants_tags {
             return Ok(verdict);
         }
         let found = self.look(asked).await?.unwrap_or_default();
-        self.glance_at(asked, settings, Some(&found)).await
+        self.authorize_cached_with_object(asked, settings, Some(&found)).await
     }
 
-    async fn glance_at(
+    async fn authorize_cached_with_object(
         &self,
-        asked: &AskedAction,
+        asked: &RequiredAction,
         settings: &BucketSettings,
         object: Option<&FoundObject>,
     ) -> Result<AccessVerdict, StoreError> {
         let rules = self.authorizer.rules.of(settings);
-        if let Some(verdict) = self.of_no_user(asked, &rules, object) {
+        if let Some(verdict) = self.decide_without_directory(asked, &rules, object) {
             return Ok(verdict);
         }
         let directory = self.authorizer.users.directory().await?;
-        Ok(self.of_known(asked, (settings, &rules), object, directory))
+        Ok(self.decide_for_user_cached(asked, (settings, &rules), object, directory))
     }
 
     /// Evaluates an action of a user against `directory`. If the request's main action is allowed,
     /// that decision is cached.
-    fn of_known(
+    fn decide_for_user_cached(
         &self,
-        asked: &AskedAction,
+        asked: &RequiredAction,
         (settings, rules): (&BucketSettings, &BucketRules),
         object: Option<&FoundObject>,
         directory: Arc<Directory>,
@@ -360,37 +368,37 @@ impl Authority {
 
     /// Whether an action is allowed according to a user directory that the caller already has, for
     /// checks of many buckets. Object tags and object ACLs are not considered.
-    pub(crate) fn may_by(
+    pub(crate) fn is_allowed_by_directory(
         &self,
         directory: &Directory,
-        asked: &AskedAction,
+        asked: &RequiredAction,
         settings: &BucketSettings,
     ) -> bool {
         let rules = self.authorizer.rules.of(settings);
-        let verdict = self.of_no_user(asked, &rules, None);
+        let verdict = self.decide_without_directory(asked, &rules, None);
         verdict.unwrap_or_else(|| self.of_user(asked, &rules, None, directory)).is_allowed()
     }
 
     /// Makes the decisions that need no user directory: for root, the other site, anonymous
     /// callers, and buckets with unreadable settings. Returns `None` in all other cases.
-    fn of_no_user(
+    fn decide_without_directory(
         &self,
-        asked: &AskedAction,
+        asked: &RequiredAction,
         rules: &BucketRules,
         object: Option<&FoundObject>,
     ) -> Option<AccessVerdict> {
         let sender = match &self.caller {
             Caller::Root if rules.policy.is_none() => {
-                return Some(AccessVerdict::new(Effect::Allowed, Why::Root));
+                return Some(AccessVerdict::new(Effect::Allowed, DecisionReason::Root));
             }
             Caller::Root => Sender::root(self.authorizer.users.root()),
             Caller::Site { .. } => return Some(access::authorize(asked)),
             _ if rules.flaw.is_some() => {
                 let flaw = rules.flaw.as_deref().unwrap_or_default();
-                let why = Why::Text(format!("only root can access the bucket: {flaw}"));
+                let why = DecisionReason::Text(format!("only root can access the bucket: {flaw}"));
                 return Some(AccessVerdict::new(Effect::Denied, why));
             }
-            Caller::Anonymous => Sender::STRANGER,
+            Caller::Anonymous => Sender::ANONYMOUS,
             Caller::Key(_) | Caller::Session(_) => return None,
         };
         Some(self.of(asked, rules, object, (sender, &rules.owner), &[], &[]))
@@ -398,14 +406,14 @@ impl Authority {
 
     fn of_user(
         &self,
-        asked: &AskedAction,
+        asked: &RequiredAction,
         rules: &BucketRules,
         object: Option<&FoundObject>,
         directory: &Directory,
     ) -> AccessVerdict {
-        let Some(caller) = self.caller.known_in(directory, self.facts.now_micros()) else {
+        let Some(caller) = self.caller.look_up_in(directory, self.facts.now_micros()) else {
             let why = self.caller.why_unknown(directory).to_owned();
-            return AccessVerdict::new(Effect::Denied, Why::Text(why));
+            return AccessVerdict::new(Effect::Denied, DecisionReason::Text(why));
         };
         // A new user with the name of a deleted one does not inherit that user's buckets.
         let made = directory.user(caller.user).map(|user| user.created_micros);
@@ -435,7 +443,7 @@ impl Authority {
     /// `limits` those that restrict the access key or session.
     fn of(
         &self,
-        asked: &AskedAction,
+        asked: &RequiredAction,
         rules: &BucketRules,
         object: Option<&FoundObject>,
         (sender, owner): (Sender<'_>, &str),
@@ -444,14 +452,14 @@ impl Authority {
     ) -> AccessVerdict {
         let block = self.block(rules);
         let principal = sender.principal;
-        let is_stranger = principal == Principal::Anonymous;
+        let is_anonymous = principal == Principal::Anonymous;
         // A user whose name later became root's access key does not own root's buckets.
         let root =
             Some(self.authorizer.users.root()).filter(|root| principal != Principal::User(root));
         let owner = if rules.owner.is_empty() { root.unwrap_or_default() } else { owner };
         let object_tags = object.map(|object| &object.tags[..]);
         let wants = Cell::new(false);
-        let facts = InBucket {
+        let facts = DecisionFacts {
             request: &self.facts,
             asked: Some(asked),
             owner,
@@ -460,41 +468,48 @@ impl Authority {
             wants_tags: &wants,
         };
         let resource = asked.resource();
-        let ask = Ask { principal, action: asked.action, resource: &resource, facts: &facts };
+        let ask =
+            PermissionQuery { principal, action: asked.action, resource: &resource, facts: &facts };
         let bucket = rules.policy.as_ref();
         let bucket = bucket.map(|policy| ExplainedPolicy { name: "the bucket's policy", policy });
         let policies = Policies { identity, limits, bucket };
         let PolicyDecision { effect, by } =
             holdfast_iam::decide_within(&ask, &policies, &self.facts.budget);
         let wants_tags = wants.get();
-        let why = Why::of(effect, by, identity);
+        let why = DecisionReason::of(effect, by, identity);
         // With RestrictPublicBuckets, a public policy grants nothing outside the owner's account.
         let is_restricted = rules.is_policy_public
             && block.restrict_buckets
             && ![Principal::Root, Principal::User(owner)].contains(&principal)
-            && (is_stranger || matches!(why, Why::BucketPolicy(_)));
+            && (is_anonymous || matches!(why, DecisionReason::BucketPolicy(_)));
         if effect == Effect::Allowed && !is_restricted {
             return AccessVerdict { effect, why, wants_tags };
         }
         // An ACL cannot allow what the policy of an access key or session leaves out.
-        let is_limited = effect == Effect::Unmentioned && matches!(why, Why::Policy(_));
+        let is_limited = effect == Effect::Unmentioned && matches!(why, DecisionReason::Policy(_));
         let lists_count = effect != Effect::Denied
             && !is_limited
             && !rules.is_owner_enforced
             && !block.ignore_acls;
-        let by_bucket =
-            allows(rules.acl, asked, is_stranger) || self.is_of_upload(asked, rules.acl);
+        let by_bucket = allows(rules.acl, asked, is_anonymous)
+            || self.is_acl_of_public_upload(asked, rules.acl);
         let list = match object.filter(|_| asked.reads_object()) {
-            _ if by_bucket => Some(Why::List("bucket", rules.acl)),
-            Some(found) if reads(found.acl, is_stranger) => Some(Why::List("object", found.acl)),
-            Some(found) if found.is_of(&sender) => Some(Why::Writer),
+            _ if by_bucket => Some(DecisionReason::List("bucket", rules.acl)),
+            Some(found) if reads(found.acl, is_anonymous) => {
+                Some(DecisionReason::List("object", found.acl))
+            }
+            Some(found) if found.is_of(&sender) => Some(DecisionReason::Writer),
             _ => None,
         };
         match list.filter(|_| lists_count) {
             Some(why) => AccessVerdict { effect: Effect::Allowed, why, wants_tags },
             None if is_restricted => {
                 let why = "public access to the bucket is blocked".to_owned();
-                AccessVerdict { effect: Effect::Unmentioned, why: Why::Text(why), wants_tags }
+                AccessVerdict {
+                    effect: Effect::Unmentioned,
+                    why: DecisionReason::Text(why),
+                    wants_tags,
+                }
             }
             None => AccessVerdict { effect, why, wants_tags },
         }
@@ -502,8 +517,8 @@ impl Authority {
 
     /// Whether `asked` sets the ACL of an object as part of uploading it to a publicly writable
     /// bucket. The uploader may choose that ACL.
-    fn is_of_upload(&self, asked: &AskedAction, acl: Acl) -> bool {
-        let uploads = |one: &AskedAction| one.action == "s3:PutObject" && one.key == asked.key;
+    fn is_acl_of_public_upload(&self, asked: &RequiredAction, acl: Acl) -> bool {
+        let uploads = |one: &RequiredAction| one.action == "s3:PutObject" && one.key == asked.key;
         acl == Acl::PublicReadWrite
             && asked.action == "s3:PutObjectAcl"
             && self.asked.iter().any(uploads)
@@ -522,20 +537,20 @@ impl Authority {
 }
 
 /// Whether an ACL grants read access. Every signed request counts as authenticated.
-fn reads(acl: Acl, is_stranger: bool) -> bool {
+fn reads(acl: Acl, is_anonymous: bool) -> bool {
     match acl {
         Acl::Private => false,
-        Acl::AuthenticatedRead => !is_stranger,
+        Acl::AuthenticatedRead => !is_anonymous,
         Acl::PublicRead | Acl::PublicReadWrite => true,
     }
 }
 
 /// Whether a bucket's ACL allows an action. It can allow only listing, writing and deleting objects
 /// (S3 user guide, "Mapping of ACL permissions").
-fn allows(acl: Acl, asked: &AskedAction, is_stranger: bool) -> bool {
+fn allows(acl: Acl, asked: &RequiredAction, is_anonymous: bool) -> bool {
     match asked.action {
         "s3:ListBucket" | "s3:ListBucketVersions" | "s3:ListBucketMultipartUploads" => {
-            reads(acl, is_stranger)
+            reads(acl, is_anonymous)
         }
         "s3:PutObject" | "s3:DeleteObject" => acl == Acl::PublicReadWrite,
         _ => false,
@@ -543,7 +558,7 @@ fn allows(acl: Acl, asked: &AskedAction, is_stranger: bool) -> bool {
 }
 
 #[dyn_async]
-impl Terms for Authority {
+impl AuthorizationHook for RequestAuthorizer {
     async fn check(&self, bucket: &str, settings: &Arc<BucketSettings>) -> Result<(), StoreError> {
         // Earlier decisions are obsolete, because even a refused request comes back here if there
         // are newer settings. A bulk delete has no `asked`, and keeps its per-key decisions.
@@ -563,7 +578,7 @@ impl Terms for Authority {
         key: &[u8],
         found: &ObjectMeta,
     ) -> Result<(), StoreError> {
-        let is_it = |asked: &&AskedAction| {
+        let is_it = |asked: &&RequiredAction| {
             asked.reads_object() && asked.bucket == bucket && asked.key.as_bytes() == key
         };
         match self.asked.iter().find(is_it) {

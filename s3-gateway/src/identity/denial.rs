@@ -4,11 +4,13 @@
 use std::{cell::Cell, sync::Arc};
 
 use holdfast_engine_api::StoreError;
-use holdfast_iam::{Ask, Effect, ExplainedPolicy, Policies, Reason, directory::Directory};
+use holdfast_iam::{
+    Effect, ExplainedPolicy, PermissionQuery, Policies, Reason, directory::Directory,
+};
 
 use crate::identity::{
     Caller, Users,
-    facts::{InBucket, RequestFacts, Sender},
+    facts::{DecisionFacts, RequestFacts, Sender},
 };
 
 /// The reason why a policy denies an action that concerns no bucket; `None` if none does.
@@ -32,15 +34,20 @@ fn find(
     request: &Arc<RequestFacts>,
     owner: &str,
 ) -> Option<Reason> {
-    let known = caller.known_in(directory, request.now_micros())?;
+    let known = caller.look_up_in(directory, request.now_micros())?;
     std::iter::once(known).chain(known.by_own_token(caller.session())).find_map(|known| {
         let identity: Vec<ExplainedPolicy<'_>> = known.policies.iter().collect();
         let limit = known.named_limit();
         let sender = Sender::of(caller, &known, directory);
         let wants_tags = &Cell::new(false);
-        let facts = InBucket { request, asked: None, owner, sender, object_tags: None, wants_tags };
-        let ask =
-            Ask { principal: known.principal(), action, resource: "arn:aws:s3:::*", facts: &facts };
+        let facts =
+            DecisionFacts { request, asked: None, owner, sender, object_tags: None, wants_tags };
+        let ask = PermissionQuery {
+            principal: known.principal(),
+            action,
+            resource: "arn:aws:s3:::*",
+            facts: &facts,
+        };
         let policies = Policies { identity: &identity, limits: limit.as_slice(), bucket: None };
         let decision = holdfast_iam::decide_within(&ask, &policies, &request.budget);
         decision.by.filter(|_| decision.effect == Effect::Denied)

@@ -22,7 +22,7 @@ use crate::{
     headers::original_headers,
     identity::{
         Caller,
-        asks::AskedAction,
+        asks::RequiredAction,
         continued_upload::{ALGORITHM, ContinuedUpload, KEY_ID},
     },
     query,
@@ -291,7 +291,7 @@ pub(crate) struct Sender<'a> {
 }
 
 impl<'a> Sender<'a> {
-    pub(crate) const STRANGER: Self = Self {
+    pub(crate) const ANONYMOUS: Self = Self {
         principal: Principal::Anonymous,
         account: "",
         made_micros: 0,
@@ -303,7 +303,7 @@ impl<'a> Sender<'a> {
 
     /// Root, signing with the credentials that the nodes were started with.
     pub(crate) const fn root(name: &'a str) -> Self {
-        Self { principal: Principal::Root, account: name, ..Self::STRANGER }
+        Self { principal: Principal::Root, account: name, ..Self::ANONYMOUS }
     }
 
     /// A user, access key or session from the user directory.
@@ -355,10 +355,10 @@ impl<'a> Sender<'a> {
 
 /// A request's facts together with those of one decision: the bucket's owner, the sender, and the
 /// object's tags once they have been read.
-pub(crate) struct InBucket<'a> {
+pub(crate) struct DecisionFacts<'a> {
     pub(crate) request: &'a Arc<RequestFacts>,
     /// The action being evaluated; `None` if it concerns no bucket.
-    pub(crate) asked: Option<&'a AskedAction>,
+    pub(crate) asked: Option<&'a RequiredAction>,
     pub(crate) owner: &'a str,
     pub(crate) sender: Sender<'a>,
     pub(crate) object_tags: Option<&'a [(String, String)]>,
@@ -366,7 +366,7 @@ pub(crate) struct InBucket<'a> {
     pub(crate) wants_tags: &'a Cell<bool>,
 }
 
-impl ConditionFacts for InBucket<'_> {
+impl ConditionFacts for DecisionFacts<'_> {
     fn values(&self, key: &str) -> Option<Vec<String>> {
         let own = self.asked.and_then(|asked| match key {
             "s3:prefix" => asked.prefix.clone(),
@@ -415,7 +415,7 @@ fn iso_8601(seconds: i64) -> String {
 #[cfg(test)]
 mod tests {
     use holdfast_iam::{
-        Ask, Effect, ExplainedPolicy, Policies, Policy, PolicyKind, decide,
+        Effect, ExplainedPolicy, PermissionQuery, Policies, Policy, PolicyKind, decide,
         directory::{
             Change, Parent, SealingKey, SealingKeys, Secret,
             sessions::{self, SessionRequest},
@@ -479,7 +479,7 @@ mod tests {
         let client = Some(IpAddr::from([10, 0, 0, 7]));
         let request = RequestFacts::of(&parts, client, true, 1_900_000_000, "eu-north-1".into());
         let (directory, caller) = alice();
-        let known = caller.known_in(&directory, NOW).expect("the session holds");
+        let known = caller.look_up_in(&directory, NOW).expect("the session holds");
         for key in keys::all() {
             let request = Arc::new(match key {
                 "sts:DurationSeconds" => request.for_operation("", Some(Lifetime::Session(900))),
@@ -487,7 +487,7 @@ mod tests {
                 "s3:ObjectCreationOperation" => request.for_operation("PutObject", None),
                 _ => request.for_operation("ListObjects", None),
             });
-            let facts = InBucket {
+            let facts = DecisionFacts {
                 request: &request,
                 asked: None,
                 owner: "alice",
@@ -497,7 +497,8 @@ mod tests {
             };
             let principal = facts.sender.principal;
             let resource = "arn:aws:s3:::b/k";
-            let ask = Ask { principal, action: "s3:GetObject", resource, facts: &facts };
+            let ask =
+                PermissionQuery { principal, action: "s3:GetObject", resource, facts: &facts };
             let text = format!(
                 r#"{{"Statement": {{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*",
                     "Condition": {{"Null": {{"{key}": "false"}}}}}}}}"#

@@ -10,13 +10,13 @@ use s3s::{S3Error, S3Result};
 use crate::{
     activity::{
         RequestActivity, Requester,
-        judgement::{JudgementTexts, Weight, Witness},
+        judgement::{DecisionRecord, DecisionRecorder, DecisionSignificance},
     },
     context::Resource,
     error::{denied, invalid, s3_error},
     identity::{
-        Authority, Caller, asks::AskedAction, authority::Authorizer, facts::RequestFacts,
-        verdict::Why,
+        Caller, RequestAuthorizer, asks::RequiredAction, authority::Authorizer,
+        facts::RequestFacts, verdict::DecisionReason,
     },
     query::Pair,
 };
@@ -33,7 +33,7 @@ impl Authorizer {
         activity.sign(access_key);
         let known = match caller {
             Caller::Anonymous | Caller::Root => None,
-            Caller::Site { .. } if !activity.is_heard() => None,
+            Caller::Site { .. } if !activity.has_listener() => None,
             _ => self.users.directory().await.ok(),
         };
         let signer = match caller {
@@ -41,19 +41,19 @@ impl Authorizer {
             _ => known.as_ref().and_then(|known| caller.kind_and_user(known)),
         };
         activity.timers.drives.set_user(signer.map_or(access_key, |(_, user)| user));
-        if let Some((identity, user)) = signer.filter(|_| activity.is_heard()) {
+        if let Some((identity, user)) = signer.filter(|_| activity.has_listener()) {
             activity.introduce(Requester { identity, user: user.to_owned() });
         }
     }
 
     /// Refuses an anonymous request early, before its object or XML is read, unless its resource
     /// may be public. A request that passes is still authorized later.
-    pub(crate) async fn admit_stranger(
+    pub(crate) async fn admit_anonymous(
         &self,
         method: &Method,
         resource: &Resource,
         query: &[Pair<'_>],
-        witness: &Witness,
+        witness: &DecisionRecorder,
     ) -> S3Result<()> {
         if query.iter().any(|(name, _)| name.starts_with("response-")) {
             let message =
@@ -84,18 +84,18 @@ impl Authorizer {
         caller: Caller,
         action: &'static str,
         facts: Arc<RequestFacts>,
-        witness: Witness,
+        witness: DecisionRecorder,
     ) -> Result<bool, StoreError> {
-        let authority = Authority::new(self.clone(), caller, Vec::new(), facts, witness);
-        authority.may(&AskedAction::new(action, "*", ""), &BucketSettings::default()).await
+        let authority = RequestAuthorizer::new(self.clone(), caller, Vec::new(), facts, witness);
+        authority.may(&RequiredAction::new(action, "*", ""), &BucketSettings::default()).await
     }
 }
 
 /// Records the refusal of an anonymous request, and returns its error.
-fn unsigned(witness: &Witness) -> S3Error {
-    witness.hear(Weight::Refusal, || JudgementTexts {
-        why: Why::Nothing.to_string(),
-        ..JudgementTexts::default()
+fn unsigned(witness: &DecisionRecorder) -> S3Error {
+    witness.record_decision(DecisionSignificance::Refusal, || DecisionRecord {
+        why: DecisionReason::Nothing.to_string(),
+        ..DecisionRecord::default()
     });
     let detail = "this resource is not public; sign the request";
     denied("AccessDenied", None, &[("Detail", detail)])

@@ -2,13 +2,13 @@
 //!
 //! ```text
 //! signature --> Caller --.
-//! operation --> asks  ---+--> Authority <-- called by the store, again if the bucket changes
+//! operation --> asks  ---+--> RequestAuthorizer <-- the store calls it, again if a bucket changes
 //! bucket settings -------'        `- evaluates user policies, the bucket policy and ACLs
 //! ```
 //!
 //! Every way of reaching an operation gets the same decision, because an operation has only a store
-//! whose authorization hook is its request's [`Authority`]. The *user directory* (`Directory`) is a
-//! snapshot of the cluster's users, groups, keys and policies.
+//! whose authorization hook is its request's [`RequestAuthorizer`]. The *user directory*
+//! (`Directory`) is a snapshot of the cluster's users, groups, keys and policies.
 //!
 //! | module | holds |
 //! |---|---|
@@ -16,7 +16,7 @@
 //! | `throttle` | the rate limit for failed sign-ins |
 //! | [`rules`] | [`BucketRules`], a bucket's parsed settings, and the names of the settings |
 //! | [`asks`] | the actions that each request needs |
-//! | [`authority`] | [`Authority`], which makes the decisions |
+//! | [`authority`] | [`RequestAuthorizer`], which makes the decisions |
 //! | `verdict` | the outcome of a decision, and its reason |
 //! | `denial` | actions that need no Allow but can be denied |
 //! | `gate` | the early refusal of anonymous requests |
@@ -34,6 +34,6 @@ pub mod site;
 mod throttle;
 pub(crate) mod verdict;
 
-pub(crate) use authority::Authority;
+pub(crate) use authority::RequestAuthorizer;
 pub use holdfast_services::{Caller, LdapDirectory, Users};
 pub use throttle::SignInThrottle;

@@ -5,19 +5,19 @@ use std::fmt;
 use holdfast_engine_api::StoreError;
 use holdfast_iam::{Effect, ExplainedPolicy, Reason};
 
-use crate::identity::{Caller, asks::AskedAction, rules::Acl};
+use crate::identity::{Caller, asks::RequiredAction, rules::Acl};
 
 /// The outcome of one authorization decision.
 pub(crate) struct AccessVerdict {
     pub(crate) effect: Effect,
-    pub(crate) why: Why,
+    pub(crate) why: DecisionReason,
     /// Whether a policy tested the object's tags, which had not been read yet.
     pub(super) wants_tags: bool,
 }
 
 /// The reason for a decision. It is displayed as a sentence.
 #[derive(Clone)]
-pub(crate) enum Why {
+pub(crate) enum DecisionReason {
     /// A policy statement, or a policy of the access key or session that has no matching Allow.
     Policy(Reason),
     /// The bucket's policy allows the action, and none of the user's own policies does.
@@ -34,7 +34,7 @@ pub(crate) enum Why {
     Text(String),
 }
 
-impl Why {
+impl DecisionReason {
     /// The reason for a policy decision. `identity` holds the user's own policies.
     pub(super) fn of(effect: Effect, by: Option<Reason>, identity: &[ExplainedPolicy<'_>]) -> Self {
         let is_own = |reason: &Reason| identity.iter().any(|named| named.name == reason.policy);
@@ -47,7 +47,7 @@ impl Why {
     }
 }
 
-impl fmt::Display for Why {
+impl fmt::Display for DecisionReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Policy(reason) | Self::BucketPolicy(reason) => reason.fmt(f),
@@ -63,7 +63,7 @@ impl fmt::Display for Why {
 }
 
 impl AccessVerdict {
-    pub(super) const fn new(effect: Effect, why: Why) -> Self {
+    pub(super) const fn new(effect: Effect, why: DecisionReason) -> Self {
         Self { effect, why, wants_tags: false }
     }
 
@@ -81,18 +81,19 @@ impl AccessVerdict {
 
     /// Whether the action is allowed only by the bucket's policy or ACL.
     pub(super) fn is_by_bucket(&self) -> bool {
-        let is_buckets = matches!(self.why, Why::BucketPolicy(_) | Why::List("bucket", _));
+        let is_buckets =
+            matches!(self.why, DecisionReason::BucketPolicy(_) | DecisionReason::List("bucket", _));
         self.is_allowed() && is_buckets
     }
 
     /// Whether something other than a policy may still allow the action. That is not so if the
     /// policy of the access key or session leaves it out.
     pub(super) fn is_open(&self) -> bool {
-        self.effect == Effect::Unmentioned && !matches!(self.why, Why::Policy(_))
+        self.effect == Effect::Unmentioned && !matches!(self.why, DecisionReason::Policy(_))
     }
 
     /// Converts a refusal into the error that the client gets.
-    pub(super) fn result(&self, asked: &AskedAction, caller: &Caller) -> Result<(), StoreError> {
+    pub(super) fn result(&self, asked: &RequiredAction, caller: &Caller) -> Result<(), StoreError> {
         if self.is_allowed() {
             return Ok(());
         }

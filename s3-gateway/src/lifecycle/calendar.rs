@@ -51,7 +51,7 @@ impl Calendar {
 ///
 /// # Errors
 /// When the document cannot be read or written.
-pub(super) async fn is_open(
+pub(super) async fn check_clock(
     store: &Arc<dyn ObjectStore>,
     clock: &dyn Clock,
     day: u64,

@@ -9,7 +9,7 @@ use holdfast_engine_api::{
     api::{KeyVersion, ListObjects, UploadInfo},
     events::{EventNote, ObjectChange},
     meta::ObjectMeta,
-    settings::{BucketSettings, Terms, Versioning},
+    settings::{AuthorizationHook, BucketSettings, Versioning},
 };
 use holdfast_jobs::{JobError, JobRun, JobWork, VersionPages};
 use holdfast_macros::dyn_async;
@@ -131,8 +131,10 @@ impl ExpiryPass<'_> {
             let message = format!("cannot read the rules: {}", error.message().unwrap_or_default());
             StoreError::Internal { message }
         })?;
-        let store =
-            self.work.store.under(Arc::new(Unchanged(text.to_owned(), self.work.notifier.clone())));
+        let store = self
+            .work
+            .store
+            .under(Arc::new(RulesUnchangedHook(text.to_owned(), self.work.notifier.clone())));
         let is_versioned = settings.versioning() != Versioning::Unversioned;
         for prefix in schedule.prefixes_of_objects(is_versioned) {
             self.objects(&store, (bucket, prefix), &schedule, run).await?;
@@ -312,10 +314,10 @@ fn event_origin() -> EventOrigin {
 
 /// The authorization hook of a lifecycle job. It allows writes only while the bucket's active rules
 /// are still this text, and supplies the notes for their events.
-struct Unchanged(String, Option<Arc<Notifier>>);
+struct RulesUnchangedHook(String, Option<Arc<Notifier>>);
 
 #[dyn_async]
-impl Terms for Unchanged {
+impl AuthorizationHook for RulesUnchangedHook {
     async fn check(&self, _: &str, settings: &Arc<BucketSettings>) -> Result<(), StoreError> {
         if active_rules(settings) == Some(&self.0) {
             return Ok(());

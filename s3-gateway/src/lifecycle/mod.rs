@@ -38,4 +38,4 @@ mod scheduler;
 pub use abandoned::AbandonedCounter;
 pub(crate) use expiry::Expiries;
 pub use forecast::ExpiryForecast;
-pub use scheduler::{Turns, expire_uploads, keep};
+pub use scheduler::{BucketAssignment, expire_uploads, start_lifecycle_worker};

@@ -13,7 +13,7 @@ use holdfast_types::VersionId;
 
 use super::{
     rule::VersionFacts,
-    schedule::{Neighbours, Schedule, VersionPlace},
+    schedule::{Neighbours, Schedule, VersionPosition},
 };
 
 /// A deletion that was due when its key was listed. The write that carries it out decides again.
@@ -121,7 +121,7 @@ impl<'s> ExpiryPlanner<'s> {
         let Some(last) = key.last.take() else { return };
         let is_oldest = older.is_none();
         let is_stacked = last.is_delete_marker && older.is_some_and(|it| it.is_delete_marker);
-        let place = VersionPlace {
+        let place = VersionPosition {
             current: VersionFacts::listed(&key.current),
             newer: key.newer,
             counted: if is_stacked { key.newer } else { key.counted },
@@ -147,7 +147,8 @@ impl<'s> ExpiryPlanner<'s> {
         self.decide_last(&mut key, None);
         let current = VersionFacts::listed(&key.current);
         let is_oldest = key.kept == 1;
-        let place = VersionPlace { current, newer: 0, counted: 0, successor_micros: 0, is_oldest };
+        let place =
+            VersionPosition { current, newer: 0, counted: 0, successor_micros: 0, is_oldest };
         let object = &key.current.object;
         let removal = self.schedule.removing_rule(&current, &place, self.now);
         let removal = removal.map(|rule| (Some(object.version), rule));

@@ -25,7 +25,7 @@ pub(super) struct Schedule {
 
 /// The position of a version among the versions of its key.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct VersionPlace<'a> {
+pub(super) struct VersionPosition<'a> {
     pub(super) current: VersionFacts<'a>,
     /// The number of newer versions, delete markers included; 0 for the current version.
     pub(super) newer: usize,
@@ -126,7 +126,7 @@ impl Schedule {
     pub(super) fn removing_rule(
         &self,
         version: &VersionFacts<'_>,
-        place: &VersionPlace<'_>,
+        place: &VersionPosition<'_>,
         now: u64,
     ) -> Option<&str> {
         if place.newer == 0 && !place.is_oldest {
@@ -178,8 +178,13 @@ impl Schedule {
             true => at,
             false => (0..at).filter(|newer| !is_stacked(*newer)).count(),
         };
-        let place =
-            VersionPlace { current: versions[0], newer: at, counted, successor_micros, is_oldest };
+        let place = VersionPosition {
+            current: versions[0],
+            newer: at,
+            counted,
+            successor_micros,
+            is_oldest,
+        };
         self.removing_rule(version, &place, now)
     }
 

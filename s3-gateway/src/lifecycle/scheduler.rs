@@ -34,12 +34,12 @@ const ROUND: &str = "round";
 
 /// Assigns each bucket to one node in each round.
 #[derive(Clone)]
-pub struct Turns {
+pub struct BucketAssignment {
     here: String,
     others: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
 }
 
-impl Turns {
+impl BucketAssignment {
     /// The assignment for node `here` in a cluster with `others`. All nodes must use the same node
     /// names.
     #[must_use]
@@ -64,11 +64,11 @@ impl Turns {
 
 /// Starts the worker that applies the buckets' lifecycle rules. Must be called within a tokio
 /// runtime.
-pub fn keep(
+pub fn start_lifecycle_worker(
     jobs: &Arc<Jobs>,
     activity: Arc<Activity>,
     day: Duration,
-    turns: Turns,
+    turns: BucketAssignment,
     notifier: &Arc<Notifier>,
 ) {
     let notifier = Some(notifier.clone());
@@ -81,7 +81,7 @@ pub fn expire_uploads(
     jobs: &Arc<Jobs>,
     activity: Arc<Activity>,
     day: Duration,
-    turns: Turns,
+    turns: BucketAssignment,
     expiry: Duration,
 ) {
     let store = jobs.store.clone();
@@ -89,7 +89,7 @@ pub fn expire_uploads(
     start(jobs, turns, ExpiryWork { store, activity, notifier: None, day, kind });
 }
 
-fn start(jobs: &Arc<Jobs>, turns: Turns, work: ExpiryWork) {
+fn start(jobs: &Arc<Jobs>, turns: BucketAssignment, work: ExpiryWork) {
     let ExpiryWork { day, kind, .. } = work;
     jobs.register(kind.job_kind(), Arc::new(work));
     jobs.workers.start_after_pause(ExpiryScheduler {
@@ -107,7 +107,7 @@ fn start(jobs: &Arc<Jobs>, turns: Turns, work: ExpiryWork) {
 struct ExpiryScheduler {
     jobs: Arc<Jobs>,
     day: Duration,
-    turns: Turns,
+    turns: BucketAssignment,
     kind: ExpiryKind,
     /// The last round for which the calendar was checked.
     checked: Option<u64>,
@@ -166,7 +166,7 @@ impl ExpiryScheduler {
         let Jobs { store, clock, .. } = &*self.jobs;
         let round = clock.wall_micros() / micros(self.period());
         if self.checked != Some(round) {
-            let open = calendar::is_open(store, &**clock, micros(self.day)).await?;
+            let open = calendar::check_clock(store, &**clock, micros(self.day)).await?;
             self.checked = Some(round);
             self.next = open.map(|now| (round, now));
         }
@@ -177,7 +177,7 @@ impl ExpiryScheduler {
 /// This node's part of one round.
 struct ExpiryRound {
     jobs: Arc<Jobs>,
-    turns: Turns,
+    turns: BucketAssignment,
     kind: ExpiryKind,
     round: u64,
     /// The time at which the round began. Anything that becomes due later is left to the next
@@ -237,7 +237,7 @@ mod tests {
                 .filter(|(n, _)| *n != at)
                 .map(|(_, n)| n.clone())
                 .collect();
-            Turns::new(&names[at], &others)
+            BucketAssignment::new(&names[at], &others)
         });
         for bucket in ["tmp", "a", "z-9"] {
             let whose = |round| turns.iter().position(|turns| turns.is_mine(bucket, round));

@@ -21,8 +21,8 @@ pub(crate) async fn of_bucket(
     request: S3Request<GetBucketAclInput>,
 ) -> S3Result<S3Response<GetBucketAclOutput>> {
     let rules = gateway.rules(&request.input.bucket).await?;
-    let owner = gateway.owner_called(&rules.owner);
-    let grants = Some(grants::of(counting(&rules, rules.acl), &owner));
+    let owner = gateway.owner_for_user(&rules.owner);
+    let grants = Some(grants::of(effective_acl(&rules, rules.acl), &owner));
     Ok(S3Response::new(GetBucketAclOutput { grants, owner: Some(owner) }))
 }
 
@@ -36,13 +36,13 @@ pub(crate) async fn of_object(
     let get = api::GetObject { bucket, key, version, ..Default::default() };
     let meta = gateway.store.head_object(get).await.map_err(s3_error)?.info.meta;
     let rules = gateway.known_rules(&input.bucket).await?;
-    let owner = gateway.owner_called(&rules.owner);
-    let grants = Some(grants::of(counting(&rules, meta.acl), &owner));
+    let owner = gateway.owner_for_user(&rules.owner);
+    let grants = Some(grants::of(effective_acl(&rules, meta.acl), &owner));
     Ok(S3Response::new(GetObjectAclOutput { grants, owner: Some(owner), request_charged: None }))
 }
 
 /// The ACL that is in effect. `BucketOwnerEnforced` disables ACLs, which makes all of them private.
-fn counting(rules: &BucketRules, acl: Acl) -> Acl {
+fn effective_acl(rules: &BucketRules, acl: Acl) -> Acl {
     if rules.is_owner_enforced { Acl::Private } else { acl }
 }
 
@@ -89,7 +89,7 @@ async fn asked_for(
         (Some(named), None) => Ok((gateway.clone(), named)),
         (None, Some(policy)) => {
             let named = NamedAcl::of_xml(&policy, &owner).map_err(s3_error)?;
-            Ok((gateway.saying(&[(ACL, named.name())]), named))
+            Ok((gateway.with_implied_headers(&[(ACL, named.name())]), named))
         }
         (None, None) => {
             let message = "Your request was missing a required header";
@@ -98,8 +98,8 @@ async fn asked_for(
     }
 }
 
-/// The ACL that a request's headers give a new object. [`super::terms`] checks later whether the
-/// bucket accepts it.
+/// The ACL that a request's headers give a new object. [`super::authorization_hook`] checks later
+/// whether the bucket accepts it.
 pub(crate) async fn of_new(gateway: &Gateway, bucket: &str, headers: &HeaderMap) -> S3Result<Acl> {
     let is_asked = headers.keys().any(|name| {
         let name = name.as_str();

@@ -11,20 +11,20 @@ use holdfast_engine_api::{
     events::{EventNote, ObjectChange},
     meta::ObjectMeta,
     replication::check_sse_c,
-    settings::{BucketSettings, Terms},
+    settings::{AuthorizationHook, BucketSettings},
 };
 use holdfast_macros::dyn_async;
 use holdfast_types::OperationId;
 
 use crate::{
     headers::minio_extensions,
-    identity::{Authority, asks::AskedAction},
+    identity::{RequestAuthorizer, asks::RequiredAction},
     ops::{events::RequestEvents, grants::NamedAcl, write_gate},
     sse,
 };
 
 /// The actions that can set an ACL.
-const GIVE_LISTS: [&str; 5] = [
+const ACTIONS_THAT_SET_ACLS: [&str; 5] = [
     "s3:PutObject",
     "s3:PutObjectAcl",
     "s3:PutObjectVersionAcl",
@@ -33,23 +33,23 @@ const GIVE_LISTS: [&str; 5] = [
 ];
 
 /// The authorization hook of one request.
-pub(crate) struct RequestTerms {
-    pub(crate) authority: Arc<Authority>,
-    pub(crate) decided: Option<DecidedTerms>,
+pub(crate) struct RequestAuthorizationHook {
+    pub(crate) authority: Arc<RequestAuthorizer>,
+    pub(crate) decided: Option<PreauthorizedActions>,
     pub(crate) events: RequestEvents,
 }
 
-/// Actions that a handler has authorized itself, in addition to those in `Authority::asked`: the
-/// keys of a bulk delete, or a bypass of governance mode.
-pub(crate) struct DecidedTerms {
+/// Actions that a handler has authorized itself, in addition to those in
+/// `RequestAuthorizer::asked`: the keys of a bulk delete, or a bypass of governance mode.
+pub(crate) struct PreauthorizedActions {
     /// The ID of the bucket settings under which they were authorized.
     pub(crate) settings: OperationId,
     /// The actions that were allowed.
-    pub(crate) allowed: Vec<AskedAction>,
+    pub(crate) allowed: Vec<RequiredAction>,
 }
 
 #[dyn_async]
-impl Terms for RequestTerms {
+impl AuthorizationHook for RequestAuthorizationHook {
     async fn check(&self, bucket: &str, settings: &Arc<BucketSettings>) -> Result<(), StoreError> {
         self.authority.check(bucket, settings).await?;
         let allowed = self.decided.as_ref().map_or(&[][..], |decided| &decided.allowed);
@@ -64,7 +64,7 @@ impl Terms for RequestTerms {
         }
         self.check_default_encryption(bucket, settings)?;
         self.check_customer_key(bucket, settings)?;
-        self.check_list(bucket, settings)
+        self.check_request_acl(bucket, settings)
     }
 
     async fn check_source(
@@ -93,14 +93,14 @@ impl Terms for RequestTerms {
     }
 }
 
-impl RequestTerms {
+impl RequestAuthorizationHook {
     /// Fails when an object with SSE-C would have to be replicated.
     fn check_customer_key(
         &self,
         bucket: &str,
         settings: &BucketSettings,
     ) -> Result<(), StoreError> {
-        let Authority { asked, facts, .. } = &*self.authority;
+        let RequestAuthorizer { asked, facts, .. } = &*self.authority;
         let written = asked.first().filter(|it| it.action == "s3:PutObject" && it.bucket == bucket);
         match written.filter(|_| facts.headers.contains_key(sse::OF_OBJECT.key)) {
             Some(written) => check_sse_c(settings, written.key.as_bytes()),
@@ -114,7 +114,7 @@ impl RequestTerms {
         bucket: &str,
         settings: &BucketSettings,
     ) -> Result<(), StoreError> {
-        let Authority { asked, default_encryption, .. } = &*self.authority;
+        let RequestAuthorizer { asked, default_encryption, .. } = &*self.authority;
         let is_target = asked.first().is_some_and(|asked| asked.bucket == bucket);
         let used = default_encryption.lock();
         let used = used.as_ref().filter(|_| is_target);
@@ -125,11 +125,11 @@ impl RequestTerms {
     }
 
     /// Fails when the bucket does not accept the ACL in the request's headers.
-    fn check_list(&self, bucket: &str, settings: &BucketSettings) -> Result<(), StoreError> {
-        let Authority { authorizer, asked, facts, .. } = &*self.authority;
-        let gives = asked
-            .first()
-            .is_some_and(|asked| asked.bucket == bucket && GIVE_LISTS.contains(&asked.action));
+    fn check_request_acl(&self, bucket: &str, settings: &BucketSettings) -> Result<(), StoreError> {
+        let RequestAuthorizer { authorizer, asked, facts, .. } = &*self.authority;
+        let gives = asked.first().is_some_and(|asked| {
+            asked.bucket == bucket && ACTIONS_THAT_SET_ACLS.contains(&asked.action)
+        });
         // A standby also keeps ACLs that are older than the setting that blocks them.
         if !gives || self.authority.caller.is_site() {
             return Ok(());
@@ -142,11 +142,11 @@ impl RequestTerms {
     }
 }
 
-impl DecidedTerms {
+impl PreauthorizedActions {
     /// Authorizes all actions again if the bucket's settings have changed.
     async fn check(
         &self,
-        authority: &Authority,
+        authority: &RequestAuthorizer,
         settings: &BucketSettings,
     ) -> Result<(), StoreError> {
         if settings.id == self.settings {

@@ -18,8 +18,8 @@ use crate::{
     error::{bucket_name, coded, denied, invalid, not_implemented, s3_error},
     headers::minio_extensions,
     identity::{
-        Authority,
-        asks::AskedAction,
+        RequestAuthorizer,
+        asks::RequiredAction,
         denial::denial,
         rules::{BucketRules, names},
     },
@@ -101,12 +101,12 @@ pub(crate) async fn create(
 
 /// The user who sent the request; `None` for root and for root's other access keys.
 async fn user(gateway: &Gateway) -> S3Result<Option<String>> {
-    let Authority { authorizer, caller, facts, .. } = &*gateway.authority;
+    let RequestAuthorizer { authorizer, caller, facts, .. } = &*gateway.authority;
     if caller.is_root() {
         return Ok(None);
     }
     let directory = authorizer.users.directory().await.map_err(s3_error)?;
-    let known = caller.known_in(&directory, facts.now_micros());
+    let known = caller.look_up_in(&directory, facts.now_micros());
     // Returning `None` for an unknown caller would make root the owner of the caller's new bucket.
     let known = known.ok_or_else(|| denied("AccessDenied", None, &[]))?;
     Ok((!known.is_root_child).then(|| known.user.to_owned()))
@@ -250,7 +250,7 @@ pub(crate) async fn list(
         input.bucket_region.is_none() || bucket.bucket_region == input.bucket_region
     };
     let buckets = buckets.filter(wanted);
-    let owner = gateway.owner_called(&user(gateway).await?.unwrap_or_default());
+    let owner = gateway.owner_for_user(&user(gateway).await?.unwrap_or_default());
     Ok(S3Response::new(ListBucketsOutput {
         buckets: Some(buckets.collect()),
         continuation_token: page.next,
@@ -271,11 +271,11 @@ async fn visible(
     limit: usize,
 ) -> Result<BucketPage, StoreError> {
     let Gateway { authority, store, .. } = gateway;
-    let asked = AskedAction::new("s3:ListAllMyBuckets", "*", "");
+    let asked = RequiredAction::new("s3:ListAllMyBuckets", "*", "");
     if authority.may_in_service(asked.action).await? {
         return store.list_buckets(prefix, &after, limit).await;
     }
-    let Authority { authorizer, caller, facts, .. } = &**authority;
+    let RequestAuthorizer { authorizer, caller, facts, .. } = &**authority;
     if let Some(why) = denial(&authorizer.users, caller, asked.action, facts).await? {
         authority.tell(&asked, false, &why);
         let message = format!("{} on {}: {why}", asked.action, asked.resource());
@@ -297,9 +297,10 @@ async fn visible(
             // Yield regularly, because other tenants control how expensive their bucket policies
             // are.
             tokio::task::coop::consume_budget().await;
-            let place = AskedAction::new("s3:GetBucketLocation", &bucket.name, "");
-            let mut asked = [AskedAction::list(&bucket.name, ""), place].into_iter();
-            if !asked.any(|asked| authority.may_by(&directory, &asked, &settings)) {
+            let place = RequiredAction::new("s3:GetBucketLocation", &bucket.name, "");
+            let mut asked = [RequiredAction::list(&bucket.name, ""), place].into_iter();
+            if !asked.any(|asked| authority.is_allowed_by_directory(&directory, &asked, &settings))
+            {
                 continue;
             }
             if seen.buckets.len() == limit {

@@ -15,7 +15,7 @@ use crate::{
     dates::timestamp,
     error::{denied, invalid, not_implemented, s3_error},
     headers::{conditions, minio_extensions::is_replica_write, original_headers::OriginalHeaders},
-    identity::asks::AskedAction,
+    identity::asks::RequiredAction,
     ops::{Gateway, acl, encryption::Encrypting, object_lock, object_metadata, replica, tagging},
     sse::OF_SOURCE,
 };
@@ -122,7 +122,7 @@ pub(crate) fn source(gateway: &Gateway, source: &CopySource) -> S3Result<api::Ge
     };
     let version = version(version_id.as_deref())?;
     let named = version.map(|version| version.to_string()).unwrap_or_default();
-    let read = AskedAction::on_version("s3:GetObject", bucket, key, &named);
+    let read = RequiredAction::on_version("s3:GetObject", bucket, key, &named);
     if !gateway.authority.asked.contains(&read) {
         return Err(denied("AccessDenied", None, &[]));
     }
@@ -174,7 +174,7 @@ async fn tags(gateway: &Gateway, directive: Option<&TaggingDirective>) -> S3Resu
         // Refresh the settings first. Unlike the request's own actions, these are not authorized
         // again if a drive reports newer settings.
         gateway.store.newest_settings(&of.bucket).await.map_err(s3_error)?;
-        if !gateway.may_also(action, of).await? {
+        if !gateway.is_also_allowed(action, of).await? {
             return Ok(TagsOfCopy::Denied);
         }
     }

@@ -10,8 +10,8 @@ use crate::{
     convert::version,
     error::{invalid, messages, not_implemented, s3_error},
     headers::{conditions, minio_extensions, original_headers::OriginalHeaders},
-    identity::{Authority, asks::AskedAction},
-    ops::{Gateway, object_lock, replica, terms::DecidedTerms},
+    identity::{RequestAuthorizer, asks::RequiredAction},
+    ops::{Gateway, authorization_hook::PreauthorizedActions, object_lock, replica},
 };
 
 pub(crate) async fn one(
@@ -32,8 +32,8 @@ pub(crate) async fn one(
         }
         // Keep all trailing slashes: reducing `a//` to `a/` would delete other objects too.
         let slash = if input.key.ends_with('/') { "" } else { "/" };
-        let folder = format!("{}{slash}", input.key);
-        below(gateway, &input.bucket, Bytes::from(folder)).await?;
+        let prefix = format!("{}{slash}", input.key);
+        below(gateway, &input.bucket, Bytes::from(prefix)).await?;
         if gateway.has_versions(&input.bucket).await? {
             let key = Bytes::from(input.key);
             purge(gateway, &input.bucket, key.clone(), |found| *found == key).await?;
@@ -147,7 +147,7 @@ async fn each(
     keys: Vec<api::DeleteKey>,
 ) -> Result<Vec<Result<api::Deleted, StoreError>>, StoreError> {
     let settings = gateway.store.newest_settings(bucket).await?;
-    let asked: Vec<Vec<AskedAction>> = keys.iter().map(|key| asked_of(bucket, key)).collect();
+    let asked: Vec<Vec<RequiredAction>> = keys.iter().map(|key| asked_of(bucket, key)).collect();
     // Authorize concurrently. Every denial is checked again after a refresh of the users, and
     // concurrent checks share one refresh.
     let judged = asked.iter().map(|asked| judge(&gateway.authority, asked, &settings));
@@ -162,7 +162,7 @@ async fn each(
     let deleted = match keys.is_empty() {
         true => Vec::new(),
         false => {
-            let decided = DecidedTerms { settings: settings.id, allowed: allowed.concat() };
+            let decided = PreauthorizedActions { settings: settings.id, allowed: allowed.concat() };
             gateway.decided(decided).store.delete_objects(bucket, keys).await?
         }
     };
@@ -179,7 +179,7 @@ async fn each(
 
 /// The actions that deleting one key requires. With a condition they include `s3:GetObject`, as for
 /// a DELETE with `If-Match`.
-fn asked_of(bucket: &str, key: &api::DeleteKey) -> Vec<AskedAction> {
+fn asked_of(bucket: &str, key: &api::DeleteKey) -> Vec<RequiredAction> {
     let if_match = key.conditions.if_match.as_ref().map(|condition| match condition {
         api::EtagCondition::Any => "*".to_owned(),
         api::EtagCondition::Tags(tags) => format!("\"{}\"", tags.join("\", \"")),
@@ -187,8 +187,8 @@ fn asked_of(bucket: &str, key: &api::DeleteKey) -> Vec<AskedAction> {
     let version = key.version.map(|version| version.to_string()).unwrap_or_default();
     let ask = |action| {
         let name = String::from_utf8_lossy(&key.key);
-        let asked = AskedAction::on_version(action, bucket, &name, &version);
-        AskedAction { if_match: if_match.clone(), ..asked }
+        let asked = RequiredAction::on_version(action, bucket, &name, &version);
+        RequiredAction { if_match: if_match.clone(), ..asked }
     };
     let read = if_match.as_ref().map(|_| ask("s3:GetObject"));
     [ask("s3:DeleteObject")].into_iter().chain(read).collect()
@@ -197,8 +197,8 @@ fn asked_of(bucket: &str, key: &api::DeleteKey) -> Vec<AskedAction> {
 /// Authorizes the actions of one key. The inner error concerns that key, and the outer error fails
 /// the whole request.
 async fn judge(
-    authority: &Authority,
-    asked: &[AskedAction],
+    authority: &RequestAuthorizer,
+    asked: &[RequiredAction],
     settings: &BucketSettings,
 ) -> Result<Result<(), StoreError>, StoreError> {
     // A thousand decisions must not keep other requests off this thread.

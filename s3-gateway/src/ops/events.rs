@@ -11,7 +11,7 @@ use holdfast_notify::event::{EventOrigin, ObjectEvent};
 use holdfast_services::events::Notifier;
 use http::{Method, header};
 
-use crate::{context::RequestInfo, identity::Authority, ops::object_metadata};
+use crate::{context::RequestInfo, identity::RequestAuthorizer, ops::object_metadata};
 
 const REMOVED: &str = "s3:ObjectRemoved:Delete";
 const MARKER_CREATED: &str = "s3:ObjectRemoved:DeleteMarkerCreated";
@@ -28,7 +28,7 @@ impl RequestEvents {
     /// event.
     pub(super) fn note(
         &self,
-        authority: &Authority,
+        authority: &RequestAuthorizer,
         settings: &BucketSettings,
         key: &[u8],
         change: ObjectChange,
@@ -46,7 +46,7 @@ impl RequestEvents {
     /// `response_bytes` is the length of the range that a GET or HEAD selects.
     pub(super) async fn announce(
         &self,
-        authority: &Authority,
+        authority: &RequestAuthorizer,
         info: &ObjectInfo,
         response_bytes: Option<u64>,
     ) {
@@ -57,7 +57,7 @@ impl RequestEvents {
 
     async fn announce_object(
         &self,
-        authority: &Authority,
+        authority: &RequestAuthorizer,
         info: &ObjectInfo,
         response_bytes: Option<u64>,
     ) -> Option<()> {
@@ -97,7 +97,7 @@ impl RequestEvents {
     /// Passes a finished deletion to listeners.
     pub(super) fn announce_deletion(
         &self,
-        authority: &Authority,
+        authority: &RequestAuthorizer,
         bucket: &str,
         (key, is_by_id): (&[u8], bool),
         deleted: &Deleted,
@@ -107,7 +107,7 @@ impl RequestEvents {
     }
 
     /// Passes the creation or deletion of a bucket to listeners.
-    pub(super) fn announce_bucket(&self, authority: &Authority, name: &str, bucket: &str) {
+    pub(super) fn announce_bucket(&self, authority: &RequestAuthorizer, name: &str, bucket: &str) {
         let event = ObjectEvent {
             name: name.to_owned(),
             bucket: bucket.to_owned(),
@@ -118,7 +118,7 @@ impl RequestEvents {
     }
 
     /// The name of the event of an operation on one object, other than a deletion.
-    fn name(&self, authority: &Authority) -> Option<&'static str> {
+    fn name(&self, authority: &RequestAuthorizer) -> Option<&'static str> {
         let is_form = || self.request.as_ref().is_some_and(|it| it.method == Method::POST);
         Some(match authority.facts.routed_operation() {
             "PutObject" if is_form() => "s3:ObjectCreated:Post",
@@ -139,7 +139,7 @@ impl RequestEvents {
         })
     }
 
-    fn origin(&self, authority: &Authority) -> EventOrigin {
+    fn origin(&self, authority: &RequestAuthorizer) -> EventOrigin {
         let Some(request) = &self.request else { return EventOrigin::default() };
         let agent = authority.facts.headers.get(header::USER_AGENT);
         EventOrigin {

@@ -11,8 +11,8 @@ use crate::{
     identity::rules::{Acl, BucketRules, PublicAccessBlock},
 };
 
-const EVERYBODY: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
-const SIGNERS: &str = "http://acs.amazonaws.com/groups/global/AuthenticatedUsers";
+const ALL_USERS_URI: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
+const AUTHENTICATED_USERS_URI: &str = "http://acs.amazonaws.com/groups/global/AuthenticatedUsers";
 
 /// The only canned ACL that clients may send to a bucket whose ACLs are disabled.
 const OF_THE_OWNER: &str = "bucket-owner-full-control";
@@ -36,10 +36,10 @@ pub(crate) struct NamedAcl {
 }
 
 /// A grantee and a permission.
-type Granted<'a> = (Whom<'a>, &'a str);
+type Granted<'a> = (AclGrantee<'a>, &'a str);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Whom<'a> {
+enum AclGrantee<'a> {
     Everybody,
     Signers,
     Owner,
@@ -65,11 +65,11 @@ impl NamedAcl {
             let mut granted = Vec::new();
             for (grantees, permission) in granting {
                 for grantee in grantees.split(',') {
-                    granted.push((Whom::of_header(grantee.trim(), owner)?, permission));
+                    granted.push((AclGrantee::of_header(grantee.trim(), owner)?, permission));
                 }
             }
             // The owner's grant is implied, because S3's own examples leave it out.
-            return Self::meant_by(granted, true).map(Some);
+            return Self::from_grants(granted, true).map(Some);
         };
         if !granting.is_empty() {
             let message = "Specifying both Canned ACLs and Header Grants is not allowed";
@@ -90,18 +90,21 @@ impl NamedAcl {
         let granted = grants.map(|grant| {
             let permission = grant.permission.as_ref().map_or("", Permission::as_str);
             (
-                grant.grantee.as_ref().map_or(Whom::Other(""), |grantee| Whom::of(grantee, owner)),
+                grant
+                    .grantee
+                    .as_ref()
+                    .map_or(AclGrantee::Other(""), |grantee| AclGrantee::of(grantee, owner)),
                 permission,
             )
         });
-        Self::meant_by(granted.collect(), false)
+        Self::from_grants(granted.collect(), false)
     }
 
-    fn meant_by(mut granted: Vec<Granted<'_>>, implies_owner: bool) -> Result<Self, StoreError> {
-        if granted.iter().any(|(whom, _)| *whom == Whom::ByMail) {
+    fn from_grants(mut granted: Vec<Granted<'_>>, implies_owner: bool) -> Result<Self, StoreError> {
+        if granted.iter().any(|(whom, _)| *whom == AclGrantee::ByMail) {
             return Err(rejected("UnresolvableGrantByEmailAddress", ""));
         }
-        let has_all = (Whom::Owner, Permission::FULL_CONTROL);
+        let has_all = (AclGrantee::Owner, Permission::FULL_CONTROL);
         let is_owner_named = granted.contains(&has_all);
         granted.retain(|grant| *grant != has_all);
         granted.sort_unstable();
@@ -109,11 +112,12 @@ impl NamedAcl {
         let acl = match granted[..] {
             _ if !is_owner_named && !implies_owner => None,
             [] => Some(Acl::Private),
-            [(Whom::Everybody, Permission::READ)] => Some(Acl::PublicRead),
-            [(Whom::Everybody, Permission::READ), (Whom::Everybody, Permission::WRITE)] => {
-                Some(Acl::PublicReadWrite)
-            }
-            [(Whom::Signers, Permission::READ)] => Some(Acl::AuthenticatedRead),
+            [(AclGrantee::Everybody, Permission::READ)] => Some(Acl::PublicRead),
+            [
+                (AclGrantee::Everybody, Permission::READ),
+                (AclGrantee::Everybody, Permission::WRITE),
+            ] => Some(Acl::PublicReadWrite),
+            [(AclGrantee::Signers, Permission::READ)] => Some(Acl::AuthenticatedRead),
             _ => None,
         };
         let message = "only grants that match a canned ACL and leave the owner FULL_CONTROL are \
@@ -147,7 +151,7 @@ impl NamedAcl {
     }
 }
 
-impl<'a> Whom<'a> {
+impl<'a> AclGrantee<'a> {
     /// Parses `id="..."`, `uri="..."` or `emailAddress="..."`.
     fn of_header(text: &'a str, owner: &str) -> Result<Self, StoreError> {
         let unclear = || StoreError::InvalidArgument {
@@ -178,8 +182,8 @@ impl<'a> Whom<'a> {
 
     fn of_group(uri: &'a str) -> Self {
         match uri {
-            EVERYBODY => Self::Everybody,
-            SIGNERS => Self::Signers,
+            ALL_USERS_URI => Self::Everybody,
+            AUTHENTICATED_USERS_URI => Self::Signers,
             other => Self::Other(other),
         }
     }
@@ -198,11 +202,11 @@ pub(crate) fn of(acl: Acl, owner: &Owner) -> Vec<Grant> {
     };
     let mut grants = match acl {
         Acl::Private => Vec::new(),
-        Acl::PublicRead => vec![group(EVERYBODY, Permission::READ)],
+        Acl::PublicRead => vec![group(ALL_USERS_URI, Permission::READ)],
         Acl::PublicReadWrite => {
-            vec![group(EVERYBODY, Permission::READ), group(EVERYBODY, Permission::WRITE)]
+            vec![group(ALL_USERS_URI, Permission::READ), group(ALL_USERS_URI, Permission::WRITE)]
         }
-        Acl::AuthenticatedRead => vec![group(SIGNERS, Permission::READ)],
+        Acl::AuthenticatedRead => vec![group(AUTHENTICATED_USERS_URI, Permission::READ)],
     };
     let owner = Grantee {
         display_name: owner.display_name.clone(),
@@ -233,7 +237,8 @@ mod tests {
     /// kind.
     #[test]
     fn grants_in_headers() {
-        let (all, signers) = (format!("uri=\"{EVERYBODY}\""), format!("uri={SIGNERS}"));
+        let (all, signers) =
+            (format!("uri=\"{ALL_USERS_URI}\""), format!("uri={AUTHENTICATED_USERS_URI}"));
         let (read_, write) = ("x-amz-grant-read", "x-amz-grant-write");
         let full = "x-amz-grant-full-control";
         let not_supported = || Err("AccessControlListNotSupported".to_owned());

@@ -11,11 +11,11 @@ use holdfast_types::{ClusterLevel, VersionId, limits::PAGE_KEYS_MAX};
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
-    activity::judgement::Witness,
+    activity::judgement::DecisionRecorder,
     convert::{KeyText, version},
     error::{invalid, s3_error},
     headers::minio_extensions,
-    identity::{Authority, asks},
+    identity::{RequestAuthorizer, asks},
     ops::{Gateway, list_token, replica},
     xml::list_xml::ListXml,
 };
@@ -159,7 +159,7 @@ async fn hide(
     let mut meta = ObjectMeta::from(object.attributes.take().unwrap_or_default());
     let key = String::from_utf8_lossy(&object.key);
     let version = version.map(|version| version.to_string()).unwrap_or_default();
-    let action = |name| asks::AskedAction::on_version(name, bucket, &key, &version);
+    let action = |name| asks::RequiredAction::on_version(name, bucket, &key, &version);
     if !is_allowed(gateway, action("s3:GetObject"), &meta).await? {
         return Ok(());
     }
@@ -173,16 +173,16 @@ async fn hide(
 /// Evaluates an action on an object without recording a denial for the request.
 async fn is_allowed(
     gateway: &Gateway,
-    action: asks::AskedAction,
+    action: asks::RequiredAction,
     meta: &ObjectMeta,
 ) -> S3Result<bool> {
-    let Authority { authorizer, caller, facts, .. } = &*gateway.authority;
-    let authority = Authority::new(
+    let RequestAuthorizer { authorizer, caller, facts, .. } = &*gateway.authority;
+    let authority = RequestAuthorizer::new(
         authorizer.clone(),
         caller.clone(),
         vec![action],
         facts.clone(),
-        Witness::default(),
+        DecisionRecorder::default(),
     );
     match authority.check_read(meta).await {
         Ok(()) => Ok(true),

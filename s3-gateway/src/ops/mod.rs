@@ -3,9 +3,10 @@
 //!
 //! A handler converts s3s's input, calls the store, and builds s3s's output. Most handlers contain
 //! no permission check, because their `Gateway` has a store that authorizes the request against the
-//! bucket's settings (see `terms`).
+//! bucket's settings (see `authorization_hook`).
 
 mod acl;
+mod authorization_hook;
 pub(crate) mod bucket;
 mod copy;
 mod cors;
@@ -36,7 +37,6 @@ mod replication;
 mod setting_version;
 mod settings;
 mod tagging;
-mod terms;
 mod unconfigured;
 mod versioning;
 mod write_gate;
@@ -59,14 +59,14 @@ use crate::{
     context::RequestInfo,
     error::{denied, s3_error},
     identity::{
-        Authority,
-        asks::{self, AskedAction},
+        RequestAuthorizer,
+        asks::{self, RequiredAction},
         rules::BucketRules,
     },
     lifecycle::Expiries,
     ops::{
+        authorization_hook::{PreauthorizedActions, RequestAuthorizationHook},
         events::RequestEvents,
-        terms::{DecidedTerms, RequestTerms},
     },
 };
 
@@ -75,8 +75,8 @@ use crate::{
 pub(crate) struct Gateway {
     /// The store, with the request's authorization hook attached.
     pub(crate) store: Arc<dyn ObjectStore>,
-    pub(crate) authority: Arc<Authority>,
-    pub(crate) names: Arc<StoreNames>,
+    pub(crate) authority: Arc<RequestAuthorizer>,
+    pub(crate) names: Arc<GatewayEnvironment>,
     expiries: Arc<Expiries>,
     events: RequestEvents,
     draft: Option<SettingsDraft>,
@@ -86,7 +86,7 @@ pub(crate) struct Gateway {
 type SettingsDraft = Arc<parking_lot::Mutex<BTreeMap<String, String>>>;
 
 /// The store's names, defaults and replication destinations.
-pub(crate) struct StoreNames {
+pub(crate) struct GatewayEnvironment {
     pub(crate) region: String,
     pub(crate) deployment_id: String,
     pub(crate) owner: OwnerName,
@@ -96,7 +96,7 @@ pub(crate) struct StoreNames {
 
 impl Gateway {
     /// The `Owner` element for a user. An empty name means root.
-    pub(crate) fn owner_called(&self, name: &str) -> Owner {
+    pub(crate) fn owner_for_user(&self, name: &str) -> Owner {
         let id = self.authority.authorizer.owner_id(name).into_owned();
         let shown = if name.is_empty() { self.names.owner.display_name.as_str() } else { name };
         Owner { id: Some(id), display_name: Some(shown.to_owned()) }
@@ -104,7 +104,7 @@ impl Gateway {
 
     /// The owner of a bucket, who is also shown as the owner of its objects.
     pub(crate) async fn owner_of(&self, bucket: &str) -> S3Result<Owner> {
-        Ok(self.owner_called(&self.known_rules(bucket).await?.owner))
+        Ok(self.owner_for_user(&self.known_rules(bucket).await?.owner))
     }
 
     /// The value of `x-amz-expiration` for the request's object. If the settings are unavailable,
@@ -143,19 +143,23 @@ impl Gateway {
 
     /// Whether the caller may also perform `action` on the target of `to`, according to the cached
     /// users and settings.
-    pub(crate) async fn may_also(&self, action: &'static str, to: &AskedAction) -> S3Result<bool> {
+    pub(crate) async fn is_also_allowed(
+        &self,
+        action: &'static str,
+        to: &RequiredAction,
+    ) -> S3Result<bool> {
         let settings = self.store.known_settings(&to.bucket).await.map_err(s3_error)?;
         let version = to.version.as_deref().unwrap_or_default();
-        let asked = AskedAction::on_version(action, &to.bucket, &to.key, version);
-        let verdict = self.authority.glance(&asked, &settings).await.map_err(s3_error)?;
+        let asked = RequiredAction::on_version(action, &to.bucket, &to.key, version);
+        let verdict = self.authority.authorize_cached(&asked, &settings).await.map_err(s3_error)?;
         Ok(verdict.is_allowed())
     }
 
     /// A gateway that authorizes the request as if it had the headers `said`. They stand for values
     /// that came in the body, or when a multipart upload was created. Policies then see the same
     /// condition keys, and require the same permissions, however a value was sent.
-    pub(crate) fn saying(&self, said: &[(&'static str, &str)]) -> Self {
-        let Authority { authorizer, caller, asked, facts, witness, .. } = &*self.authority;
+    pub(crate) fn with_implied_headers(&self, said: &[(&'static str, &str)]) -> Self {
+        let RequestAuthorizer { authorizer, caller, asked, facts, witness, .. } = &*self.authority;
         let mut headers = facts.headers.clone();
         for &(name, value) in said {
             headers.remove(name);
@@ -163,29 +167,34 @@ impl Gateway {
             headers.extend(value.map(|value| (Some(HeaderName::from_static(name)), value)));
         }
         let mut asked = asked.clone();
-        if let Some(AskedAction { action: "s3:PutObject", bucket, key, .. }) =
+        if let Some(RequiredAction { action: "s3:PutObject", bucket, key, .. }) =
             asked.first().cloned()
         {
             let more = asks::of_new_object(&headers, &bucket, &key);
-            let more: Vec<AskedAction> = more.filter(|one| !asked.contains(one)).collect();
+            let more: Vec<RequiredAction> = more.filter(|one| !asked.contains(one)).collect();
             asked.extend(more);
         }
         let facts = Arc::new(facts.with_headers(headers));
         let (authorizer, caller) = (authorizer.clone(), caller.clone());
-        let authority = Authority::new(authorizer, caller, asked, facts, witness.clone());
+        let authority = RequestAuthorizer::new(authorizer, caller, asked, facts, witness.clone());
         self.under(authority.into(), None)
     }
 
     /// A gateway whose authorization hook also covers actions that the handler has authorized
     /// itself.
-    pub(crate) fn decided(&self, decided: DecidedTerms) -> Self {
+    pub(crate) fn decided(&self, decided: PreauthorizedActions) -> Self {
         self.under(self.authority.clone(), Some(decided))
     }
 
-    fn under(&self, authority: Arc<Authority>, decided: Option<DecidedTerms>) -> Self {
+    fn under(
+        &self,
+        authority: Arc<RequestAuthorizer>,
+        decided: Option<PreauthorizedActions>,
+    ) -> Self {
         let events = self.events.clone();
-        let terms = Arc::new(RequestTerms { authority: authority.clone(), decided, events });
-        Self { store: self.store.under(terms), authority, ..self.clone() }
+        let hook =
+            Arc::new(RequestAuthorizationHook { authority: authority.clone(), decided, events });
+        Self { store: self.store.under(hook), authority, ..self.clone() }
     }
 }
 
@@ -194,7 +203,7 @@ impl Gateway {
 #[derive(Clone)]
 pub(crate) struct Operations {
     store: Arc<dyn ObjectStore>,
-    names: Arc<StoreNames>,
+    names: Arc<GatewayEnvironment>,
     expiries: Arc<Expiries>,
     notifier: Arc<Notifier>,
     draft: Option<SettingsDraft>,
@@ -206,7 +215,7 @@ impl Operations {
         services: &Services,
         config: &GatewayConfig,
     ) -> Self {
-        let names = StoreNames {
+        let names = GatewayEnvironment {
             region: config.region.clone(),
             deployment_id: config.deployment_id.clone(),
             owner: config.owner.clone(),
@@ -228,10 +237,10 @@ impl Operations {
         Self { draft: Some(draft), ..self.clone() }
     }
 
-    /// Builds the context for one request from the [`Authority`] that [`crate::request::access`]
-    /// has put into its extensions.
+    /// Builds the context for one request from the [`RequestAuthorizer`] that
+    /// [`crate::request::access`] has put into its extensions.
     fn gateway(&self, extensions: &Extensions) -> S3Result<Gateway> {
-        let authority = extensions.get::<Arc<Authority>>().cloned();
+        let authority = extensions.get::<Arc<RequestAuthorizer>>().cloned();
         let authority = authority.ok_or_else(|| denied("AccessDenied", None, &[]))?;
         let Self { store, names, expiries, notifier, draft } = self;
         let draft = draft.clone();

@@ -160,7 +160,8 @@ pub(crate) async fn complete(
         }
         complete.replica = Some(sent);
     }
-    let gateway = begun.map_or_else(|| gateway.clone(), |it| as_begun(gateway, &it.attributes));
+    let gateway =
+        begun.map_or_else(|| gateway.clone(), |it| with_upload_attributes(gateway, &it.attributes));
     let info = gateway.store.complete_upload(complete).await.map_err(s3_error)?;
     gateway.announce(&info).await;
     let request_info = request.extensions.get::<Arc<RequestInfo>>();
@@ -181,7 +182,7 @@ pub(crate) async fn complete(
 
 /// The gateway for completing an upload. The ACL, tags, redirect and lock from the upload's
 /// creation are authorized again, because the object gets them only now.
-fn as_begun(gateway: &Gateway, attributes: &api::ObjectAttributes) -> Gateway {
+fn with_upload_attributes(gateway: &Gateway, attributes: &api::ObjectAttributes) -> Gateway {
     let tags = encode_tags(&attributes.tags);
     let said = [
         attributes.acl.is_public().then(|| (ACL, attributes.acl.name())),
@@ -191,7 +192,7 @@ fn as_begun(gateway: &Gateway, attributes: &api::ObjectAttributes) -> Gateway {
     let lock = object_lock::headers::describe(attributes.lock);
     let lock = lock.iter().map(|(name, value)| (*name, value.as_str()));
     let said: Vec<_> = said.into_iter().flatten().chain(lock).collect();
-    gateway.saying(&said)
+    gateway.with_implied_headers(&said)
 }
 
 fn completed(listed: Vec<CompletedPart>) -> S3Result<Vec<api::CompletedPart>> {
@@ -281,8 +282,10 @@ pub(crate) async fn list(
     let prefixes =
         page.prefixes.iter().map(|prefix| CommonPrefix { prefix: Some(keys.bytes(prefix)) });
     let owner = gateway.owner_of(&input.bucket).await?;
-    let uploads =
-        page.uploads.iter().map(|upload| shown(people(gateway, upload, &owner), keys, upload));
+    let uploads = page
+        .uploads
+        .iter()
+        .map(|upload| shown(owner_and_initiator(gateway, upload, &owner), keys, upload));
     Ok(S3Response::new(ListMultipartUploadsOutput {
         bucket: Some(input.bucket),
         common_prefixes: (!page.prefixes.is_empty()).then(|| prefixes.collect()),
@@ -302,12 +305,12 @@ pub(crate) async fn list(
 
 /// The owner of an upload's future object, and the user who initiated the upload. Earlier releases
 /// did not record the initiator, so their uploads show the owner instead.
-pub(crate) fn people(
+pub(crate) fn owner_and_initiator(
     gateway: &Gateway,
     upload: &UploadInfo,
     bucket_owner: &Owner,
 ) -> (Owner, Initiator) {
-    let user = |name: &String| gateway.owner_called(authorship::name_of(name));
+    let user = |name: &String| gateway.owner_for_user(authorship::name_of(name));
     let owner = upload.attributes.owner.as_ref().map_or_else(|| bucket_owner.clone(), user);
     let began = upload.attributes.headers.get(INITIATOR).map(user);
     let Owner { id, display_name } = began.unwrap_or_else(|| owner.clone());

@@ -22,7 +22,7 @@ use crate::{
         Gateway,
         copy::{source, source_error},
         encryption::Encrypting,
-        multipart::{people, shown_type},
+        multipart::{owner_and_initiator, shown_type},
         put::check_length,
     },
 };
@@ -131,7 +131,8 @@ pub(crate) async fn list(
     let page =
         gateway.store.list_parts(&input.bucket, key, upload, after, limit, customer_key).await;
     let page = page.map_err(s3_error)?;
-    let (owner, initiator) = people(gateway, &page.upload, &gateway.owner_of(&input.bucket).await?);
+    let (owner, initiator) =
+        owner_and_initiator(gateway, &page.upload, &gateway.owner_of(&input.bucket).await?);
     let next = page.parts.last().and_then(|last| i32::try_from(last.part.number).ok());
     let (abort_date, abort_rule_id) = gateway.abort_rule(&input.bucket, &page.upload).await.unzip();
     Ok(S3Response::new(ListPartsOutput {

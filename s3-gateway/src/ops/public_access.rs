@@ -59,7 +59,7 @@ pub(crate) async fn put_ownership(
     };
     let ownership = rule.object_ownership.as_str().to_owned();
     check_ownership(&ownership)?;
-    let check = |rules: &BucketRules| check_lists(&ownership, rules.acl);
+    let check = |rules: &BucketRules| check_acl_with_ownership(&ownership, rules.acl);
     let text = Some(ownership.clone());
     gateway.set(&input.bucket, names::OWNERSHIP, text, &check).await?;
     Ok(S3Response::new(PutBucketOwnershipControlsOutput {}))
@@ -81,7 +81,7 @@ pub(crate) async fn get_ownership(
 pub(crate) fn of_new_bucket(asked: Option<ObjectOwnership>, acl: Acl) -> S3Result<Option<String>> {
     let Some(ownership) = asked else { return Ok(None) };
     check_ownership(ownership.as_str())?;
-    check_lists(ownership.as_str(), acl).map_err(s3_error)?;
+    check_acl_with_ownership(ownership.as_str(), acl).map_err(s3_error)?;
     Ok(Some(ownership.as_str().to_owned()))
 }
 
@@ -95,7 +95,7 @@ fn check_ownership(name: &str) -> S3Result<()> {
 
 /// Refuses to disable ACLs while the bucket's ACL grants access to others, because the owner might
 /// believe that it still applies.
-fn check_lists(ownership: &str, acl: Acl) -> Result<(), StoreError> {
+fn check_acl_with_ownership(ownership: &str, acl: Acl) -> Result<(), StoreError> {
     match ownership == ENFORCED && acl.is_public() {
         true => Err(rejected("InvalidBucketAclWithObjectOwnership", "")),
         false => Ok(()),

@@ -127,8 +127,8 @@ pub(crate) async fn head(
     Ok(S3Response::with_headers(output, headers))
 }
 
-/// Calls [`read_as_it_is`], then authorizes the request for the object that was actually found, and
-/// announces the read.
+/// Calls [`read_with_if_range`], then authorizes the request for the object that was actually
+/// found, and announces the read.
 async fn read_validated<R>(
     gateway: &Gateway,
     get: api::GetObject,
@@ -138,7 +138,7 @@ async fn read_validated<R>(
 where
     R: Future<Output = Result<ObjectRead, StoreError>>,
 {
-    match read_as_it_is(gateway, get, validator, read).await {
+    match read_with_if_range(gateway, get, validator, read).await {
         Ok(found) => {
             gateway.authority.check_read(&found.0.info.meta).await.map_err(s3_error)?;
             let bytes = found.0.range.end - found.0.range.start;
@@ -156,7 +156,7 @@ where
 /// The client would otherwise combine bytes of two different objects (RFC 9110, 13.1.5). The
 /// validator is compared with the metadata from the read itself, so a concurrent overwrite cannot
 /// slip between the check and the read.
-async fn read_as_it_is<R>(
+async fn read_with_if_range<R>(
     gateway: &Gateway,
     get: api::GetObject,
     validator: Option<Validator>,
@@ -225,7 +225,7 @@ async fn headers(
     let count = meta.tags.len();
     let object = gateway.authority.asked.first().filter(|_| count > 0);
     if let Some(object) = object
-        && Box::pin(gateway.may_also("s3:GetObjectTagging", object)).await?
+        && Box::pin(gateway.is_also_allowed("s3:GetObjectTagging", object)).await?
     {
         headers.insert("x-amz-tagging-count", count.into());
         if minio_extensions::wants_tags(&gateway.authority.facts.headers) {

@@ -195,7 +195,8 @@ pub(super) async fn revise(
 ) -> S3Result<S3Response<CopyObjectOutput>> {
     let version = replica::version(&request.uri)?;
     let CopyObjectInput { bucket, key, metadata, .. } = &request.input;
-    let itself = asks::AskedAction::on_version("s3:GetObject", bucket, key, &version.to_string());
+    let itself =
+        asks::RequiredAction::on_version("s3:GetObject", bucket, key, &version.to_string());
     if asks::copied(&request.headers) != Some(itself) {
         let message = "a replica write can copy a version only onto itself";
         return Err(invalid("InvalidRequest", message));

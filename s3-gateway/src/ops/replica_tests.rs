@@ -6,7 +6,7 @@ use holdfast_engine_api::{
     meta::ObjectMeta,
 };
 use holdfast_types::{
-    mutant::{Counting, torment},
+    mutant::{CountingAllocator, fuzz_parser},
     replica::*,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
@@ -16,7 +16,7 @@ use super::replica_headers::of_version;
 use crate::{headers::replica, xml::replication};
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 const TARGET: &str = "/b/k?versionId=0b7e5a3c-1f2d-4e6a-9b8c-7d6e5f4a3b2c";
 
@@ -75,7 +75,7 @@ fn mutated_replica_headers_are_refused_or_can_be_sent_on() {
     ];
     let times = [ORDER, MODIFIED, READ_TIME, TAGS_TIME, ACL_TIME, RETENTION_TIME, LEGAL_HOLD_TIME];
     for (name, values) in times.map(|name| (name, TIMES)).into_iter().chain(others) {
-        torment(name, 5_000, &samples(values), |bytes| {
+        fuzz_parser(name, 5_000, &samples(values), |bytes| {
             let Ok(value) = HeaderValue::from_bytes(bytes) else { return false };
             let mut headers = valid.clone();
             headers.insert(name, value);
@@ -83,7 +83,7 @@ fn mutated_replica_headers_are_refused_or_can_be_sent_on() {
         });
     }
     let targets = samples(&[TARGET, "/b/k?uploadId=%C3%BC&versionId=null"]);
-    torment("replica versions", 5_000, &targets, |bytes| {
+    fuzz_parser("replica versions", 5_000, &targets, |bytes| {
         Uri::try_from(bytes).is_ok_and(|uri| check_request(&uri, &valid))
     });
 }
@@ -105,7 +105,7 @@ fn mutated_replication_rules_are_refused_or_returned_as_they_are() {
         )
     });
     assert!(replication::read(documents.concat().as_bytes()).is_err(), "rules were ignored");
-    torment("replication rules", 10_000, &documents.map(String::into_bytes), |xml| {
+    fuzz_parser("replication rules", 10_000, &documents.map(String::into_bytes), |xml| {
         let Ok(config) = replication::read(xml) else { return false };
         assert!(str::from_utf8(xml).is_ok(), "invalid bytes were replaced");
         assert_eq!(replication::read(replication::write(&config).as_bytes()).unwrap(), config);

@@ -83,7 +83,7 @@ async fn set(
     tags: Tags,
 ) -> S3Result<Option<String>> {
     // Policy conditions on a request's tags read them from `x-amz-tagging`.
-    let gateway = gateway.saying(&[(TAGGING, &encode_tags(&tags))]);
+    let gateway = gateway.with_implied_headers(&[(TAGGING, &encode_tags(&tags))]);
     let asked = version(version_id)?;
     let info = gateway.store.revise(bucket, &Bytes::from(key), asked, Revision::Tags(tags)).await;
     let info = info.map_err(s3_error)?;

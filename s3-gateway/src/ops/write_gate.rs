@@ -13,7 +13,7 @@ use holdfast_engine_api::{
 
 use crate::{
     headers::replica,
-    identity::{Authority, Caller, asks::AskedAction},
+    identity::{Caller, RequestAuthorizer, asks::RequiredAction},
 };
 
 const IMPORTING: &str = "is being imported, and is read-only until `adminctl import finish`";
@@ -22,13 +22,13 @@ const IMPORTING: &str = "is being imported, and is read-only until `adminctl imp
 /// `decided` are the actions that the handler has authorized itself, such as those of a bulk
 /// delete.
 pub(super) fn check(
-    authority: &Authority,
-    decided: &[AskedAction],
+    authority: &RequestAuthorizer,
+    decided: &[RequiredAction],
     bucket: &str,
     settings: &BucketSettings,
 ) -> Result<(), StoreError> {
     // A replica write names one bucket, and its replication action comes first.
-    let replicates = authority.asked.first().is_some_and(AskedAction::replicates);
+    let replicates = authority.asked.first().is_some_and(RequiredAction::replicates);
     let mut asked = authority.asked.iter().chain(decided);
     let changes = asked.any(|one| one.changes_object() && one.bucket == bucket);
     // The other site is authorized only for its standby's buckets.
@@ -57,7 +57,7 @@ pub(super) fn check(
 
 /// Fails unless the request is signed by the other site, or with a key that an operator has named.
 pub(super) fn check_replica_writer(
-    authority: &Authority,
+    authority: &RequestAuthorizer,
     bucket: &str,
     settings: &BucketSettings,
 ) -> Result<(), StoreError> {

@@ -8,14 +8,14 @@ use crate::post_form::fields::Fields;
 
 /// The response that a form requests: a redirect, or a status code.
 #[derive(Debug)]
-pub struct PostAnswer {
+pub struct PostResponseSpec {
     bucket: String,
     key: String,
     redirect: Option<String>,
     status: StatusCode,
 }
 
-impl PostAnswer {
+impl PostResponseSpec {
     pub(super) fn new(fields: &Fields, bucket: &str, key: &str) -> Self {
         let redirect = fields.get("success_action_redirect").or_else(|| fields.get("redirect"));
         // S3: "If the value is set to an invalid value, Amazon S3 returns an empty document with a
@@ -93,7 +93,7 @@ mod tests {
 
     /// Status, location and body for a form with these fields, whose file is stored as `a b/<c>`.
     fn answer<const N: usize>(fields: [(&str, &str); N]) -> (u16, String, String) {
-        let answer = PostAnswer::new(&fields.into(), "bkt", "a b/<c>");
+        let answer = PostResponseSpec::new(&fields.into(), "bkt", "a b/<c>");
         let stored = Response::builder().header("etag", "\"0f\"").header("content-length", "0");
         let stored = stored.body(s3s::Body::empty()).expect("a response");
         let mut answered = answer.of(stored, "http://store.example/bkt/");
@@ -142,7 +142,7 @@ mod tests {
     /// Goal: a failed upload is not taken for a stored one. Method: an error through the same way.
     #[test]
     fn errors_stay() {
-        let answer = PostAnswer::new(&[("redirect", "http://a.example/")].into(), "bkt", "k");
+        let answer = PostResponseSpec::new(&[("redirect", "http://a.example/")].into(), "bkt", "k");
         let failed = Response::builder().status(404).body(s3s::Body::from("why".to_owned()));
         let answered = answer.of(failed.expect("a response"), "http://store.example/bkt");
         assert_eq!((answered.status().as_u16(), answered.headers().len()), (404, 0));

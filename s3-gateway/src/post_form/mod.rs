@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! body --> PostForm::read (fields) --> PostForm::signer --> PostForm::verify (signature, policy)
-//!      --> PostedObject (key, headers, file) --> served as a PUT --> PostAnswer::of (response)
+//!      --> PostedObject (key, headers, file) --> served as a PUT --> PostResponseSpec::of
 //! ```
 //!
 //! | Module | Responsibility |
@@ -16,12 +16,12 @@
 //! | `signature`, `policy` | Verifying the signature, and the conditions of the policy |
 //! | `put_headers` | Converting fields into the headers of the PUT |
 //! | `file` | Streaming the file |
-//! | `answer` | The redirect, status or XML that the form requests |
+//! | `form_response` | The redirect, status or XML that the form requests |
 
-mod answer;
 mod fields;
 mod file;
 mod form_body;
+mod form_response;
 mod part_head;
 mod policy;
 mod put_headers;
@@ -34,13 +34,13 @@ use holdfast_types::limits::CHUNK_BYTES;
 use http::{HeaderMap, Method, header::CONTENT_TYPE};
 use s3s::{S3Error, S3Result};
 
-pub use self::{answer::PostAnswer, file::PostedFile, signature::SignedForm};
 use self::{
     fields::{Fields, argument},
     form_body::FormBody,
     policy::FormPolicy,
     signature::PolicySignature,
 };
+pub use self::{file::PostedFile, form_response::PostResponseSpec, signature::SignedForm};
 use crate::{
     error::{invalid, with_elements},
     idle_timeout::IDLE_MAX,
@@ -97,7 +97,7 @@ pub(crate) struct PostedObject {
     /// The body.
     pub file: PostedFile,
     /// The response to send once the object is stored.
-    pub answer: PostAnswer,
+    pub answer: PostResponseSpec,
 }
 
 impl PostForm {
@@ -150,7 +150,7 @@ impl PostForm {
             key: key.to_owned(),
             headers: put_headers::of(&fields)?,
             file: PostedFile::new(body, sizes),
-            answer: PostAnswer::new(&fields, bucket, key),
+            answer: PostResponseSpec::new(&fields, bucket, key),
         })
     }
 }

@@ -60,7 +60,7 @@ pub(super) fn of(fields: &Fields) -> S3Result<HeaderMap> {
             "acl" => ("x-amz-acl", value.to_owned()),
             "tagging" => ("x-amz-tagging", tags(value)?),
             _ if is_header(field) => (field, value.to_owned()),
-            _ if is_of_a_store(field) => {
+            _ if is_unsupported_feature_field(field) => {
                 return Err(not_implemented(&format!("the form field {field}")));
             }
             _ => continue,
@@ -85,7 +85,7 @@ fn is_header(field: &str) -> bool {
 
 /// Whether a field outside the allow list requests an S3 or MinIO feature. It is refused, so that
 /// the client does not believe that it took effect (INV-GATE-3).
-fn is_of_a_store(field: &str) -> bool {
+fn is_unsupported_feature_field(field: &str) -> bool {
     let begins = field.starts_with("x-amz-") || field.starts_with("x-minio-");
     begins && !OF_THE_FORM.contains(&field)
 }

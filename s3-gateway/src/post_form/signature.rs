@@ -3,7 +3,7 @@
 //! The signed text is the policy as it was sent, in Base64. Signature Version 2 is supported as
 //! well as Version 4, because boto3 uses it by default, and so do many applications.
 
-use holdfast_sigv4::{ALGORITHM, Claim, ClaimFlaw, SigningKey, date, version_2};
+use holdfast_sigv4::{ALGORITHM, Claim, ClaimError, SigningKey, date, version_2};
 use s3s::S3Result;
 
 use crate::{
@@ -62,7 +62,7 @@ impl PolicySignature {
         let credential = fields.required("X-Amz-Credential")?;
         let signature = fields.required("X-Amz-Signature")?;
         let date = fields.required("X-Amz-Date")?;
-        let malformed = |flaw: ClaimFlaw| {
+        let malformed = |flaw: ClaimError| {
             let message = format!("Error parsing the X-Amz-Credential parameter; {flaw}");
             argument(message, "X-Amz-Credential")
         };

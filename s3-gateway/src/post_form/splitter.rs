@@ -37,7 +37,7 @@ impl Splitter {
     pub(super) fn next(&mut self, sought: &Finder<'_>) -> FormEvent {
         let text = sought.needle();
         if !self.begun.is_empty() {
-            return self.go_on(text);
+            return self.continue_partial_match(text);
         }
         match sought.find(&self.piece) {
             Some(0) => {
@@ -61,7 +61,7 @@ impl Splitter {
 
     /// Continues a partial match with just the bytes that it lacks. If they do not match, no
     /// delimiter can be complete yet, because one that starts later lacks even more bytes.
-    fn go_on(&mut self, text: &[u8]) -> FormEvent {
+    fn continue_partial_match(&mut self, text: &[u8]) -> FormEvent {
         self.fill(text.len());
         if self.begun == text {
             self.begun.clear();

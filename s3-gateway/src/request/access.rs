@@ -17,7 +17,7 @@ use crate::{
     context::{RequestInfo, Resource, is_bucket_name},
     error::{self, denied},
     identity::{
-        Authority, Caller, asks,
+        Caller, RequestAuthorizer, asks,
         authority::Authorizer,
         facts::RequestFacts,
         rules::names,
@@ -29,7 +29,7 @@ use crate::{
     xml::bucket_tags::NewBucketTags,
 };
 
-/// Determines the actions that a routed request needs, and stores its [`Authority`] in the
+/// Determines the actions that a routed request needs, and stores its [`RequestAuthorizer`] in the
 /// request's extensions. The store consults that for every bucket that the request uses.
 /// CreateBucket is authorized here, because its bucket does not exist yet.
 pub(crate) struct AccessCheck {
@@ -44,7 +44,7 @@ impl S3Access for AccessCheck {
         let request = context.extensions_mut().get::<Arc<RequestInfo>>().cloned();
         let request = request.ok_or_else(|| denied("AccessDenied", None, &[]))?;
         let resource = request.resource.get().unwrap_or(&Resource::Service);
-        request.activity.name_within(operation, resource.bucket());
+        request.activity.set_operation_and_bucket(operation, resource.bucket());
         allow_list::check(context)?;
         let action = ops::action_of(context.s3_op().name());
         // An operation without a policy action is refused for everybody.
@@ -66,10 +66,10 @@ impl S3Access for AccessCheck {
         };
         if context.extensions_mut().get::<NewBucketTags>().is_some() {
             let bucket = resource.bucket().unwrap_or_default();
-            asked.push(asks::AskedAction::new("s3:PutBucketTagging", bucket, ""));
+            asked.push(asks::RequiredAction::new("s3:PutBucketTagging", bucket, ""));
         }
         let (authorizer, witness) = (self.authorizer.clone(), request.activity.witness());
-        let authority = Arc::new(Authority::new(authorizer, caller, asked, facts, witness));
+        let authority = Arc::new(RequestAuthorizer::new(authorizer, caller, asked, facts, witness));
         if operation == "CreateBucket" {
             check_new_bucket(&authority).await?;
         }
@@ -80,7 +80,7 @@ impl S3Access for AccessCheck {
 
 /// Authorizes CreateBucket. The new bucket has no settings yet, so it is evaluated as a bucket that
 /// its creator owns.
-pub(crate) async fn check_new_bucket(authority: &Authority) -> S3Result<()> {
+pub(crate) async fn check_new_bucket(authority: &RequestAuthorizer) -> S3Result<()> {
     let maker = authority.user().await.map_err(error::s3_error)?;
     let texts = maker.map(|user| (names::OWNER.to_owned(), user)).into_iter().collect();
     let settings = BucketSettings { texts, ..BucketSettings::default() };

@@ -452,7 +452,7 @@ fn refuse_list_type(operation: &str, query: &[Pair<'_>]) -> S3Result<()> {
 
 fn refuse_headers(takes: &AllowedNames, headers: &HeaderMap) -> S3Result<()> {
     let names = headers.keys().map(http::HeaderName::as_str);
-    let judged = names.filter(|name| is_of_a_store(name) || HTTP.contains(name));
+    let judged = names.filter(|name| is_s3_header(name) || HTTP.contains(name));
     let taken = |name: &str| takes.headers.iter().any(|group| holds(group, name));
     let Some(name) = judged.filter(|name| !HARMLESS.contains(name)).find(|name| !taken(name))
     else {
@@ -464,7 +464,7 @@ fn refuse_headers(takes: &AllowedNames, headers: &HeaderMap) -> S3Result<()> {
 }
 
 /// Whether a header belongs to S3 or MinIO rather than to HTTP.
-pub(crate) fn is_of_a_store(name: &str) -> bool {
+pub(crate) fn is_s3_header(name: &str) -> bool {
     name.starts_with("x-amz-") || name.starts_with("x-minio-")
 }
 

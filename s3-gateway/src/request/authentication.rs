@@ -9,7 +9,7 @@
 pub(crate) mod version_2;
 
 use holdfast_sigv4::{
-    ALGORITHM, Chain, Claim, ClaimFlaw, Sent, SigningKey, UNSIGNED_PAYLOAD, date,
+    ALGORITHM, Chain, Claim, ClaimError, ReceivedRequest, SigningKey, UNSIGNED_PAYLOAD, date,
 };
 use http::{HeaderMap, StatusCode, header, request::Parts};
 use s3s::{S3Error, S3Result};
@@ -17,7 +17,7 @@ use time::{OffsetDateTime, format_description::well_known::Rfc2822};
 
 use crate::{
     body::request_body::Payload,
-    context::{InternalCaller, Resource, Signature, asks_for_keys},
+    context::{InternalCaller, Resource, Signature, is_sts_request},
     error::{denied, invalid, refusal_log, s3_error, with_elements},
     identity::{Caller, Users, facts::SignatureFacts},
     query::{Pair, value},
@@ -65,7 +65,7 @@ pub(crate) struct VerifiedRequest {
 impl VerifiedRequest {
     /// An anonymous request. `payload` is its `x-amz-content-sha256`, which must not announce
     /// signed chunks.
-    fn of_nobody(payload: Option<&str>) -> S3Result<Self> {
+    fn anonymous_request(payload: Option<&str>) -> S3Result<Self> {
         check_payload_name(payload)?;
         let payload = match payload {
             Some(name) if framing(name).is_some_and(|(signed, _)| signed) => {
@@ -123,7 +123,7 @@ pub(crate) async fn verify(
             access_key: (*name).to_owned(),
             covered: headers.keys().map(ToString::to_string).collect(),
             caller: Caller::Root,
-            ..VerifiedRequest::of_nobody(None)?
+            ..VerifiedRequest::anonymous_request(None)?
         });
     }
     let is_presigned = ["X-Amz-Signature", "X-Amz-Algorithm", "X-Amz-Credential"]
@@ -134,7 +134,7 @@ pub(crate) async fn verify(
         return Box::pin(version_2::verify(parts, host, query, users, now)).await;
     }
     if !is_presigned && !headers.contains_key(header::AUTHORIZATION) {
-        return VerifiedRequest::of_nobody(
+        return VerifiedRequest::anonymous_request(
             headers.get(CONTENT_HASH).and_then(|name| name.to_str().ok()),
         );
     }
@@ -246,12 +246,12 @@ fn by_header(parts: &Parts, now: i64) -> S3Result<SignedRequest<'_>> {
         let named = [("ArgumentName", "Authorization"), ("ArgumentValue", text)];
         return Err(with_elements(invalid("InvalidArgument", message), &named));
     };
-    let malformed = |flaw: ClaimFlaw| {
+    let malformed = |flaw: ClaimError| {
         let message = format!("The authorization header is malformed; {flaw}");
         invalid("AuthorizationHeaderMalformed", message)
     };
     let claim = Claim::of_header(fields).map_err(malformed)?;
-    if !asks_for_keys(parts) {
+    if !is_sts_request(parts) {
         claim.is_for("s3").map_err(malformed)?;
     }
     let date = dated(headers)?;
@@ -469,8 +469,15 @@ fn sent<'r>(
     headers: HeaderValues<'r>,
     payload: &'r str,
     date: &'r str,
-) -> Sent<'r> {
-    Sent { method: parts.method.as_str(), path: parts.uri.path(), query, headers, payload, date }
+) -> ReceivedRequest<'r> {
+    ReceivedRequest {
+        method: parts.method.as_str(),
+        path: parts.uri.path(),
+        query,
+        headers,
+        payload,
+        date,
+    }
 }
 
 /// Builds the `SignatureDoesNotMatch` error. As in S3, it shows the text that the server signed. It

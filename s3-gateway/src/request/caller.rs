@@ -1,7 +1,7 @@
 //! Authenticates requests outside the S3 API, by signature or by bearer token
 //! ([`holdfast_sigv4::token`]).
 
-use holdfast_sigv4::token::{Token, TokenFlaw};
+use holdfast_sigv4::token::{Token, TokenError};
 use http::{header, request::Parts};
 
 use crate::{
@@ -48,10 +48,10 @@ pub(crate) async fn of(
     )
 }
 
-async fn holder(token: &str, users: &Users, now: i64) -> Result<(Caller, String), TokenFlaw> {
+async fn holder(token: &str, users: &Users, now: i64) -> Result<(Caller, String), TokenError> {
     let token = Token::read(token)?;
     let signer = users.signer(&token.access_key, None).await.ok().flatten();
-    let (caller, secret) = signer.ok_or(TokenFlaw::Seal)?;
+    let (caller, secret) = signer.ok_or(TokenError::Seal)?;
     token.check(&secret, now)?;
     Ok((caller, token.access_key))
 }

@@ -18,7 +18,7 @@ use crate::{
 
 /// How long a host is cached as not beginning with a bucket's name. Creating a bucket through this
 /// gateway clears the cache.
-const BELIEVED_MICROS: u64 = 10_000_000;
+const HOST_CACHE_MICROS: u64 = 10_000_000;
 
 /// The most hosts that are cached. A store has only a few names, but clients can invent any number.
 const HOSTS_MAX: usize = 1024;
@@ -71,7 +71,7 @@ impl HostResolver {
         }
         let now = self.clock.monotonic_micros();
         let known = self.clear.lock().get(host).copied();
-        if known.is_some_and(|found| now.saturating_sub(found) < BELIEVED_MICROS) {
+        if known.is_some_and(|found| now.saturating_sub(found) < HOST_CACHE_MICROS) {
             return Ok(());
         }
         for bucket in buckets {

@@ -17,7 +17,7 @@ use crate::{
     query::{Pair, pairs, value},
     request::{
         address::{Address, AddressingStyle},
-        allow_list::is_of_a_store,
+        allow_list::is_s3_header,
         authentication::{VerifiedRequest, not_signed, version_2, version_2_refused},
     },
 };
@@ -56,7 +56,7 @@ pub(crate) fn check(
         check_signed_resource(signed, &address.resource, query)?;
     }
     refuse_unrouted(query)?;
-    take_signature_off(parts, query)?;
+    move_query_to_headers(parts, query)?;
     if parts.method.is_safe() && address.resource.key().is_some() && !address.resource.is_admin() {
         // Neither means anything for an object. s3s would try to verify a CDN's `Signature`.
         query.retain(|(name, _)| name != "Signature" && name != "events");
@@ -74,7 +74,7 @@ pub(crate) fn check(
 
 /// Whether the body is the data of an object or part. Other bodies are XML, which is read before
 /// the operation begins.
-pub(crate) fn brings_object(method: &Method, resource: &Resource, query: &[Pair<'_>]) -> bool {
+pub(crate) fn has_object_body(method: &Method, resource: &Resource, query: &[Pair<'_>]) -> bool {
     let subresources = ["acl", "legal-hold", "retention", "tagging"];
     let is_of_object = |(name, _): &Pair<'_>| subresources.contains(&name.as_ref());
     *method == Method::PUT && resource.key().is_some() && !query.iter().any(is_of_object)
@@ -94,7 +94,7 @@ pub(crate) fn may_create_bucket(parts: &Parts) -> bool {
 fn refuse_unsigned(headers: &HeaderMap, identity: &VerifiedRequest) -> S3Result<()> {
     let mut names = headers.keys().map(HeaderName::as_str);
     let unsigned = names.find(|name| {
-        is_of_a_store(name) && !identity.covers(name) && !MAY_BE_UNSIGNED.contains(name)
+        is_s3_header(name) && !identity.covers(name) && !MAY_BE_UNSIGNED.contains(name)
     });
     unsigned.map_or(Ok(()), |name| Err(not_signed(name)))
 }
@@ -170,7 +170,7 @@ pub(crate) fn ambiguous_host() -> S3Error {
 /// there back into headers. The signature of a presigned URL covers them. A real header takes
 /// precedence. Checksums of an empty body are dropped, because SDKs add them when they sign a URL
 /// without having the body.
-fn take_signature_off(parts: &mut Parts, query: &mut Vec<Pair<'_>>) -> S3Result<()> {
+fn move_query_to_headers(parts: &mut Parts, query: &mut Vec<Pair<'_>>) -> S3Result<()> {
     let is_version_2 = version_2::is_claimed(query);
     let is_presigned = is_version_2 || value(query, "X-Amz-Signature").is_some();
     let writes = parts.method == Method::PUT || parts.method == Method::POST;
@@ -186,7 +186,7 @@ fn take_signature_off(parts: &mut Parts, query: &mut Vec<Pair<'_>>) -> S3Result<
             continue;
         }
         let counts = if is_moved { writes && lower != "content-length" } else { is_meant(&lower) };
-        let is_nothing = integrity_headers::is_of_nothing(&lower, &value);
+        let is_nothing = integrity_headers::is_empty_body_checksum(&lower, &value);
         if !counts || is_nothing || parts.headers.contains_key(&lower) {
             continue;
         }

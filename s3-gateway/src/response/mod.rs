@@ -146,14 +146,14 @@ pub(crate) fn finish(
     }
     if request_info.is_minio_api() {
         if status.is_client_error() || status.is_server_error() {
-            name_error(request_info, &mut answer);
+            rewrite_error_body(request_info, &mut answer);
         }
         return answer;
     }
     if status == StatusCode::NOT_MODIFIED || status == StatusCode::NO_CONTENT {
         drop_body(&mut answer);
     } else if status.is_client_error() || status.is_server_error() {
-        name_error(request_info, &mut answer);
+        rewrite_error_body(request_info, &mut answer);
     } else if let Some(rows) = answer.extensions_mut().remove::<ListXml>() {
         rows.put_into(&mut answer);
     } else if let Some(RawXml(xml)) = answer.extensions_mut().remove() {
@@ -233,7 +233,7 @@ fn rewrite(answer: &mut Response<s3s::Body>, is_plain: bool) {
 
 /// Whether a response refuses a request for something that S3 checks only after it has found the
 /// bucket: the request's arguments, or a feature that it asks for.
-pub(crate) fn precedes_bucket_lookup(response: &Response<s3s::Body>) -> bool {
+pub(crate) fn yields_to_no_such_bucket(response: &Response<s3s::Body>) -> bool {
     let code = || {
         let body = response.body().bytes()?;
         element(str::from_utf8(&body).ok()?, "Code").map(str::to_owned)
@@ -285,7 +285,7 @@ fn escape_beginning(text: &str, bytes_max: usize) -> String {
 
 /// Rewrites an error as S3 writes it, with AWS's message, our detail and the request's ID. Some
 /// errors from s3s have only a code.
-fn name_error(request_info: &RequestInfo, answer: &mut Response<s3s::Body>) {
+fn rewrite_error_body(request_info: &RequestInfo, answer: &mut Response<s3s::Body>) {
     let Some(body) = answer.body_mut().take_bytes() else { return };
     let xml = String::from_utf8_lossy(&body);
     let Some(code) = element(&xml, "Code") else {

@@ -7,7 +7,7 @@ use s3s::S3Result;
 
 use super::GatewayService;
 use crate::{
-    activity::{self, judgement::Witness},
+    activity::{self, judgement::DecisionRecorder},
     admin::{
         AdminRequest, AdminRequestBody, Administration, Permissions, replication_call,
         settings_editor::SettingsEditor,
@@ -15,7 +15,7 @@ use crate::{
     body::request_body::RequestBody,
     context::{RequestInfo, Resource},
     error::not_implemented,
-    identity::{Authority, Caller},
+    identity::{Caller, RequestAuthorizer},
     query::Pair,
     request::authentication::VerifiedRequest,
 };
@@ -39,7 +39,13 @@ impl GatewayService {
     pub fn settings_editor(&self) -> SettingsEditor {
         let facts = self.facts(&Request::new(()).into_parts().0, None, false);
         let authorizer = self.inner.authorizer.clone();
-        let root = Authority::new(authorizer, Caller::Root, Vec::new(), facts, Witness::default());
+        let root = RequestAuthorizer::new(
+            authorizer,
+            Caller::Root,
+            Vec::new(),
+            facts,
+            DecisionRecorder::default(),
+        );
         SettingsEditor { operations: self.inner.operations.clone(), permissions: Permissions(root) }
     }
 
@@ -63,8 +69,13 @@ impl GatewayService {
         let held = inner.account(&identity.caller).await;
         let facts = self.facts(&parts, request_info.activity.client(), request_info.is_tls);
         let witness = request_info.activity.witness();
-        let authority =
-            Authority::new(inner.authorizer.clone(), identity.caller, Vec::new(), facts, witness);
+        let authority = RequestAuthorizer::new(
+            inner.authorizer.clone(),
+            identity.caller,
+            Vec::new(),
+            facts,
+            witness,
+        );
         let request = AdminRequest {
             method: &parts.method,
             path: &path,

@@ -26,12 +26,12 @@ use crate::{
 const PREFLIGHT: &str = "Preflight";
 
 /// The method and CORS headers of a request, kept for its response.
-pub(super) struct Script {
+pub(super) struct CorsRequestHead {
     method: Method,
     headers: HeaderMap,
 }
 
-impl Script {
+impl CorsRequestHead {
     pub(super) fn of(parts: &Parts) -> Self {
         let names = [ORIGIN, ACCESS_CONTROL_REQUEST_METHOD, ACCESS_CONTROL_REQUEST_HEADERS];
         let said = names.into_iter().filter_map(|name| {
@@ -52,7 +52,7 @@ pub(super) async fn preflight(
     let inner = &*gateway.inner;
     request_info.activity.name(PREFLIGHT);
     let timers = &request_info.activity.timers;
-    let stranger = inner.admission.stranger(parts, timers).await?;
+    let anonymous_permit = inner.admission.anonymous_permit(parts, timers).await?;
     // The newest rules are fetched, because no request follows a refused preflight, so nothing else
     // would notice that the cached ones are stale.
     let default = &inner.default_cors;
@@ -75,14 +75,14 @@ pub(super) async fn preflight(
     let mut answer = Response::new(s3s::Body::empty());
     answer.headers_mut().extend(cors_headers);
     let turn = inner.admission.turn(parts, timers, inner.holder(&Caller::Anonymous)).await?;
-    Ok((answer, AdmissionPermit::new(turn, Some(stranger))))
+    Ok((answer, AdmissionPermit::new(turn, Some(anonymous_permit))))
 }
 
 /// Adds the CORS headers of the bucket's rules to a response, including errors. A cacheable
 /// response gets `Vary` even if the request has no `Origin`.
-pub(super) async fn tell_browser<B>(
+pub(super) async fn add_cors_headers<B>(
     gateway: &GatewayService,
-    script: Script,
+    script: CorsRequestHead,
     request_info: &RequestInfo,
     mut answer: Response<B>,
 ) -> Response<B> {
@@ -96,11 +96,11 @@ pub(super) async fn tell_browser<B>(
     let known = request_info.resource.get().map(Cow::Borrowed);
     // A request that was refused before its resource was recorded may come from anybody, so the
     // lookup needs an anonymous permit.
-    let (resource, _stranger) = match known {
+    let (resource, _anonymous_permit) = match known {
         Some(resource) => (resource, None),
         None => {
             let address = inner.hosts.read(&request_info.host, &request_info.path);
-            match (address, inner.admission.stranger_at_once()) {
+            match (address, inner.admission.try_anonymous_permit()) {
                 (Ok(address), Ok(place)) => (Cow::Owned(address.resource), Some(place)),
                 _ => return answer,
             }

@@ -50,11 +50,11 @@ impl GatewayService {
         let read = read_in(&unread, PostForm::read(&form.headers, body)).await?;
         let (caller, secret) = self.signer_of(&read).await?;
         let object = Resource::of(bucket, "form");
-        let stranger = match caller {
+        let anonymous_permit = match caller {
             Caller::Anonymous if read.signer().is_none() => {
-                let place = inner.admission.stranger_at_once()?;
+                let place = inner.admission.try_anonymous_permit()?;
                 let witness = request_info.activity.witness();
-                inner.authorizer.admit_stranger(&Method::PUT, &object, &[], &witness).await?;
+                inner.authorizer.admit_anonymous(&Method::PUT, &object, &[], &witness).await?;
                 Some(place)
             }
             _ => None,
@@ -94,7 +94,7 @@ impl GatewayService {
         drop(held);
         let stored = self.answer(put, query, address, RequestBody::posted(file)).await?;
         let url = format!("{}://{}{}", request_info.scheme(), request_info.host, request_info.path);
-        Ok((answer.of(stored, &url), AdmissionPermit::new(turn, stranger)))
+        Ok((answer.of(stored, &url), AdmissionPermit::new(turn, anonymous_permit)))
     }
 
     /// The caller that a form claims to be signed by, and their secret key. An unknown access key

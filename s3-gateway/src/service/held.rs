@@ -9,7 +9,7 @@ use super::GatewayParts;
 use crate::{
     body::{
         integrity_headers::{self, IntegrityHeaders},
-        memory_budget::{HeldBytes, STRANGERS},
+        memory_budget::{ANONYMOUS_CLIENTS, HeldBytes},
         request_body::RequestBody,
     },
     context::Resource,
@@ -26,12 +26,12 @@ impl GatewayParts {
     pub(super) async fn holder(&self, caller: &Caller) -> Arc<str> {
         let users = &self.authorizer.users;
         match caller {
-            Caller::Anonymous => STRANGERS.into(),
+            Caller::Anonymous => ANONYMOUS_CLIENTS.into(),
             Caller::Root => users.root().into(),
             caller => {
                 let known = users.directory().await.ok();
-                let signer = known.and_then(|known| caller.introduction(&known));
-                signer.map_or_else(|| STRANGERS.into(), |(_, user)| user.into())
+                let signer = known.and_then(|known| caller.owned_kind_and_user(&known));
+                signer.map_or_else(|| ANONYMOUS_CLIENTS.into(), |(_, user)| user.into())
             }
         }
     }

@@ -23,11 +23,11 @@ use tokio::{
 
 use super::GatewayParts;
 use crate::{
-    activity::judgement::Witness,
+    activity::judgement::DecisionRecorder,
     admin::AdminBody,
     context::{RequestInfo, Resource},
     error::{invalid, s3_error},
-    identity::{Authority, Caller, asks::AskedAction, facts::RequestFacts},
+    identity::{Caller, RequestAuthorizer, asks::RequiredAction, facts::RequestFacts},
     query::{Pair, value},
     request::authentication::VerifiedRequest,
 };
@@ -48,9 +48,9 @@ pub(super) async fn answer(
 ) -> S3Result<Response<s3s::Body>> {
     let bucket = request.resource.get().and_then(Resource::bucket).unwrap_or_default();
     let (operation, asked) = match bucket {
-        "" => ("ListenNotification", AskedAction::new("s3:ListenNotification", "*", "")),
+        "" => ("ListenNotification", RequiredAction::new("s3:ListenNotification", "*", "")),
         _ => {
-            let asked = AskedAction::new("s3:ListenBucketNotification", bucket, "");
+            let asked = RequiredAction::new("s3:ListenBucketNotification", bucket, "");
             ("ListenBucketNotification", asked)
         }
     };
@@ -104,12 +104,12 @@ struct ListenPermission {
     gateway: Arc<GatewayParts>,
     parts: Parts,
     caller: Caller,
-    asked: AskedAction,
+    asked: RequiredAction,
     request: Arc<RequestInfo>,
 }
 
 impl ListenPermission {
-    async fn check(&self, witness: Witness) -> Result<(), StoreError> {
+    async fn check(&self, witness: DecisionRecorder) -> Result<(), StoreError> {
         let authorizer = self.gateway.authorizer.clone();
         authorizer.users.site.admit(self.caller.is_root()).await?;
         let settings = match &*self.asked.bucket {
@@ -120,7 +120,8 @@ impl ListenPermission {
         let client = self.request.activity.client();
         let region = authorizer.region.clone();
         let facts = RequestFacts::of(&self.parts, client, self.request.is_tls, now, region).into();
-        let authority = Authority::new(authorizer, self.caller.clone(), Vec::new(), facts, witness);
+        let authority =
+            RequestAuthorizer::new(authorizer, self.caller.clone(), Vec::new(), facts, witness);
         authority.judge(&self.asked, &settings).await
     }
 }
@@ -146,7 +147,7 @@ impl EventListener {
                 document = self.events.next() => Some(document?),
             };
             let Some(document) = document else {
-                self.permission.check(Witness::default()).await.ok()?;
+                self.permission.check(DecisionRecorder::default()).await.ok()?;
                 self.seconds += 1;
                 match self.ping_seconds {
                     None => return Some(Bytes::from_static(b" ")),

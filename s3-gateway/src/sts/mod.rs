@@ -38,14 +38,14 @@ use self::{
 use crate::{
     activity::{
         RequestActivity,
-        judgement::{JudgementTexts, Weight},
+        judgement::{DecisionRecord, DecisionSignificance},
     },
     body::request_body::RequestBody,
     context::RequestInfo,
     error::{denied, detail_of, invalid, not_implemented, s3_error},
     identity::{
         Caller, Users,
-        asks::AskedAction,
+        asks::RequiredAction,
         denial::denial,
         facts::{Lifetime, RequestFacts},
     },
@@ -159,18 +159,20 @@ impl TokenService {
             ("AssumeRole", _) => self.assume((caller, access_key), &field, facts, activity).await,
             _ => self.assume_by_token(&field, facts, activity).await,
         };
-        let judged = |why: &str| JudgementTexts {
+        let judged = |why: &str| DecisionRecord {
             action: format!("sts:{action}"),
-            resource: AskedAction::new("", "*", "").resource(),
+            resource: RequiredAction::new("", "*", "").resource(),
             why: why.to_owned(),
-            ..JudgementTexts::default()
+            ..DecisionRecord::default()
         };
         let witness = activity.witness();
         match &done {
-            Ok(_) => witness.hear(Weight::Whole, || judged(granted)),
+            Ok(_) => witness.record_decision(DecisionSignificance::Whole, || judged(granted)),
             // A denial by a policy is already recorded, and takes precedence over this one.
             Err(error) if error.status_code() == Some(StatusCode::FORBIDDEN) => {
-                witness.hear(Weight::Refusal, || judged(detail_of(error).unwrap_or_default()));
+                witness.record_decision(DecisionSignificance::Refusal, || {
+                    judged(detail_of(error).unwrap_or_default())
+                });
             }
             Err(_) => {}
         }
@@ -194,7 +196,7 @@ impl TokenService {
     /// The user that an access key or session belongs to; `None` for root.
     async fn user_of(&self, caller: &Caller) -> S3Result<Option<String>> {
         let directory = self.users.directory().await.map_err(s3_error)?;
-        let found = caller.known_in(&directory, self.clock.wall_micros());
+        let found = caller.look_up_in(&directory, self.clock.wall_micros());
         let found = found.ok_or_else(|| denied("InvalidClientTokenId", None, &[]))?;
         Ok((!found.is_root_child).then(|| found.user.to_owned()))
     }
@@ -247,11 +249,11 @@ impl TokenService {
     ) -> S3Result<()> {
         let why = denial(&self.users, caller, action, &Arc::new(facts)).await.map_err(s3_error)?;
         let Some(why) = why else { return Ok(()) };
-        activity.witness().hear(Weight::Refusal, || JudgementTexts {
+        activity.witness().record_decision(DecisionSignificance::Refusal, || DecisionRecord {
             action: action.to_owned(),
-            resource: AskedAction::new(action, "*", "").resource(),
+            resource: RequiredAction::new(action, "*", "").resource(),
             why: why.to_string(),
-            ..JudgementTexts::default()
+            ..DecisionRecord::default()
         });
         Err(denied("AccessDenied", None, &[("Detail", &format!("{action}: {why}"))]))
     }

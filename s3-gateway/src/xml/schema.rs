@@ -179,7 +179,7 @@ const NUMBERS: &[&[u8]] = &[
 
 /// Elements that contain only other elements. s3s ignores text in them, so `<Filter>tmp/</Filter>`
 /// would select every object.
-const HOLDERS: &[&[u8]] = &[
+const CONTAINER_ELEMENTS: &[&[u8]] = &[
     b"AbortIncompleteMultipartUpload",
     b"AccessControlList",
     b"And",
@@ -209,17 +209,17 @@ const HOLDERS: &[&[u8]] = &[
 
 /// The content that is allowed at the current position.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Inside {
+enum AllowedContent {
     Elements,
     Number,
     Text,
 }
 
-impl Inside {
+impl AllowedContent {
     fn of(element: &[u8]) -> Self {
         match element {
             element if NUMBERS.contains(&element) => Self::Number,
-            element if HOLDERS.contains(&element) => Self::Elements,
+            element if CONTAINER_ELEMENTS.contains(&element) => Self::Elements,
             _ => Self::Text,
         }
     }
@@ -244,16 +244,16 @@ impl Inside {
 pub(crate) fn check(xml: &[u8]) -> Result<(), StoreError> {
     let mut reader = Reader::from_reader(xml);
     let mut known: Option<&Schema> = None;
-    let mut inside = Inside::Elements;
+    let mut inside = AllowedContent::Elements;
     loop {
         let (name, holds) = match reader.read_event() {
             Ok(Event::Start(element)) => {
                 let name = element.local_name().into_inner().to_owned();
-                let holds = known.map_or(Inside::Elements, |_| Inside::of(&name));
+                let holds = known.map_or(AllowedContent::Elements, |_| AllowedContent::of(&name));
                 (name, holds)
             }
             Ok(Event::Empty(element)) => {
-                (element.local_name().into_inner().to_owned(), Inside::Elements)
+                (element.local_name().into_inner().to_owned(), AllowedContent::Elements)
             }
             Ok(Event::Text(text)) if known.is_some() => {
                 inside.check(&text)?;
@@ -270,7 +270,7 @@ pub(crate) fn check(xml: &[u8]) -> Result<(), StoreError> {
             }
             // The parser is back in the parent, which evidently contains elements.
             Ok(Event::End(_)) => {
-                inside = Inside::Elements;
+                inside = AllowedContent::Elements;
                 continue;
             }
             Ok(Event::Eof) | Err(_) => return Ok(()),

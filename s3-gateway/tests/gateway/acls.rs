@@ -3,7 +3,7 @@
 use crate::support::{Answer, Call, Harness, begun_in_parts, get, put, put_in_parts};
 
 const ALL: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
-const SIGNERS: &str = "http://acs.amazonaws.com/groups/global/AuthenticatedUsers";
+const AUTHENTICATED_USERS_URI: &str = "http://acs.amazonaws.com/groups/global/AuthenticatedUsers";
 
 /// Sets a list by its name.
 async fn set(harness: &Harness, path: &str, acl: &str) -> Answer {
@@ -33,7 +33,12 @@ async fn canned_lists_let_in_whom_they_name() {
     let all = || vec![ALL.to_owned()];
     for (acl, shown, groups, status) in [
         ("private", "FULL_CONTROL", vec![], (403, 403)),
-        ("authenticated-read", "READ FULL_CONTROL", vec![SIGNERS.to_owned()], (200, 403)),
+        (
+            "authenticated-read",
+            "READ FULL_CONTROL",
+            vec![AUTHENTICATED_USERS_URI.to_owned()],
+            (200, 403),
+        ),
         ("public-read", "READ FULL_CONTROL", all(), (200, 200)),
         ("public-read-write", "READ WRITE FULL_CONTROL", [all(), all()].concat(), (200, 200)),
         ("bucket-owner-full-control", "FULL_CONTROL", vec![], (403, 403)),

@@ -9,7 +9,7 @@ use holdfast_s3_gateway::activity::{Activity, ClientAddress};
 use holdfast_services::openid::{WebClaims, WebIdentity, WebIdentityError};
 use holdfast_types::{
     seam::ManualClock,
-    view::{RequestView, UserOrder},
+    view::{RequestView, UserAdminCommand},
 };
 use http::Request;
 use tokio::sync::broadcast::Receiver;
@@ -240,7 +240,7 @@ async fn orders_are_told_with_whom_they_are_about() {
     harness.user("ann", "").await;
     let mut reported = activity.listen();
     let (group, users) = ("staff".to_owned(), vec!["ann".to_owned()]);
-    let order = serde_json::to_vec(&UserOrder::AddMembers { group, users }).unwrap();
+    let order = serde_json::to_vec(&UserAdminCommand::AddMembers { group, users }).unwrap();
     let ours = Call::new("POST", "/minio/admin/holdfast/v1/users").body(order);
     let theirs = Call::new("PUT", "/minio/admin/v3/update-group-members")
         .body(r#"{"group": "staff", "members": ["ann"]}"#);

@@ -29,7 +29,7 @@ async fn enable(harness: &Harness, user: &str, is_enabled: bool) {
         let user = user.to_owned();
         let change = Change::PutUser { user, secret: None, is_enabled: Some(is_enabled) };
         let changed = directory.change(change, now)?;
-        Ok(((), changed.takes_rights))
+        Ok(((), changed.removes_permissions))
     };
     harness.service.users().change(change).await.expect("the store answers");
 }

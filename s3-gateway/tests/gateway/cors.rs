@@ -109,8 +109,8 @@ async fn scripts_see_what_the_rules_let_them_see() {
         assert!(read.header("vary").contains("Origin"), "{read:?}");
         let absent = from("GET", "/bkt/none", origin).send(&harness).await;
         assert_eq!((absent.status, allowed(&absent)), (404, reported));
-        let stranger = from("PUT", "/bkt/k", origin).body("x").send_unsigned(&harness).await;
-        assert_eq!((stranger.status, allowed(&stranger)), (403, reported));
+        let anonymous = from("PUT", "/bkt/k", origin).body("x").send_unsigned(&harness).await;
+        assert_eq!((anonymous.status, allowed(&anonymous)), (403, reported));
         let mut call = from("GET", "/bkt/k", origin);
         call.secret_key.push('x');
         let unknown = call.send(&harness).await;

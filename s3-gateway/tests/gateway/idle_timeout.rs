@@ -138,7 +138,7 @@ async fn publish(harness: &Harness) {
 /// Goal: strangers who do not read their answers keep nobody out who signs. The story: such answers counted as anybody's, so that
 /// slow public downloads took all there is. Method: room for 16 answers; more strangers who do not read, and a user.
 #[tokio::test(start_paused = true)]
-async fn strangers_who_read_slowly_keep_no_signer_out() {
+async fn slow_anonymous_readers_do_not_block_signed_requests() {
     let harness = Harness::with(|config| config.requests_max = 1);
     publish(&harness).await;
     let read = || harness.service.handle(unsigned("GET", "/bkt/k", s3s::Body::empty()));
@@ -157,7 +157,7 @@ async fn strangers_who_read_slowly_keep_no_signer_out() {
 /// Goal: strangers wait for their turn, as others do, and nobody else waits for them. Method: one is worked on at a time; he takes
 /// ten seconds to send his byte, and another one and a user come meanwhile.
 #[tokio::test(start_paused = true)]
-async fn strangers_wait_for_each_other() {
+async fn anonymous_clients_wait_for_each_other() {
     let harness = Harness::with(|config| config.requests_max = 4);
     publish(&harness).await;
     let late = stream::once(async {

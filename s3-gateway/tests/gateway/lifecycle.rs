@@ -12,7 +12,7 @@ use holdfast_engine_api::api::{
 };
 use holdfast_s3_gateway::{
     activity::Activity,
-    lifecycle::{Turns, keep},
+    lifecycle::{BucketAssignment, start_lifecycle_worker},
 };
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -78,9 +78,9 @@ async fn what_is_old_goes() {
 
     let (store, clock) = harness.parts();
     let activity = Activity::new(Arc::new(clock.clone()), String::new());
-    let turns = Turns::new("node1:9000", &[]);
+    let turns = BucketAssignment::new("node1:9000", &[]);
     let services = harness.service.services();
-    keep(&services.jobs, activity, DAY, turns, &services.notifier);
+    start_lifecycle_worker(&services.jobs, activity, DAY, turns, &services.notifier);
     tokio::time::pause();
     let (bucket, limit) = ("bkt".to_owned(), 100);
     let keys = async || {
@@ -164,9 +164,9 @@ async fn run_for_days(harness: &Harness, days: u32) -> Vec<(String, String)> {
     let activity = Activity::new(Arc::new(clock.clone()), String::new());
     let mut records = activity.listen();
     tokio::time::pause();
-    let turns = Turns::new("node1:9000", &[]);
+    let turns = BucketAssignment::new("node1:9000", &[]);
     let services = harness.service.services();
-    keep(&services.jobs, activity, DAY, turns, &services.notifier);
+    start_lifecycle_worker(&services.jobs, activity, DAY, turns, &services.notifier);
     for day in 0..=days {
         clock.advance_micros(if day == 0 { 0 } else { DAY.as_micros() as u64 });
         // The walk looks at the clock every minute.

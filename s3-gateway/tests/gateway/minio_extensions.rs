@@ -37,7 +37,7 @@ async fn forced_deletes_keep_to_their_key() {
 /// Goal: nothing is answered with a list of objects, or as it is stored, that asked for something else. Method: such
 /// requests.
 #[tokio::test]
-async fn other_questions_are_refused() {
+async fn other_preflight_requests_are_refused() {
     let harness = harness().await;
     get(&harness, "/bkt?replication-check=1").await.refused(501, "NotImplemented");
     for (method, name) in [("GET", "x-minio-extract"), ("PUT", "x-amz-meta-snowball-auto-extract")]

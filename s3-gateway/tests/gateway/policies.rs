@@ -185,12 +185,12 @@ async fn conditions_of_awss_guides_hold() {
 
 /// Goal: who may look into a bucket folder by folder finds it. Method: the rights of AWS's guide to home folders.
 #[tokio::test]
-async fn buckets_are_shown_to_who_may_list_their_folders() {
+async fn buckets_are_shown_to_who_may_list_their_prefixes() {
     let harness = Harness::with_bucket().await;
-    let folders =
+    let prefixes =
         r#""Condition": {"StringEquals": {"s3:prefix": ["", "home/"], "s3:delimiter": "/"}}"#;
     harness
-        .user("hugo", &allow(r#""s3:ListBucket""#, "bkt").replace('}', &format!(", {folders}}}")))
+        .user("hugo", &allow(r#""s3:ListBucket""#, "bkt").replace('}', &format!(", {prefixes}}}")))
         .await;
     let shown = Call::new("GET", "/").by("hugo").send(&harness).await;
     assert_eq!(shown.ok().tag("Name"), "bkt");
@@ -243,14 +243,14 @@ async fn refusals_say_why_to_who_signs() {
 /// Goal: strangers get what is public as it is, and nothing that an operator did not mean. Method: headers of the answer asked for
 /// in the query; settings under a policy that allows everything; requests to the service.
 #[tokio::test]
-async fn strangers_read_and_change_no_settings() {
+async fn anonymous_clients_read_and_change_no_settings() {
     let harness = Harness::with_bucket().await;
     put(&harness, "/bkt/k", b"v").await.ok();
     let everything = public("Allow", r#""s3:*""#, "bkt*");
     set_policy(&harness, &everything).await.ok();
-    let stranger = |method, path| Call::new(method, path).send_unsigned(&harness);
-    assert_eq!(stranger("GET", "/bkt/k").await.ok().text(), "v");
-    stranger("GET", "/bkt/k?response-content-type=text/html").await.refused(400, "InvalidRequest");
+    let anonymous = |method, path| Call::new(method, path).send_unsigned(&harness);
+    assert_eq!(anonymous("GET", "/bkt/k").await.ok().text(), "v");
+    anonymous("GET", "/bkt/k?response-content-type=text/html").await.refused(400, "InvalidRequest");
     for (path, body) in [
         ("/bkt?policy", everything.as_str()),
         ("/bkt?publicAccessBlock", "<PublicAccessBlockConfiguration/>"),
@@ -258,16 +258,16 @@ async fn strangers_read_and_change_no_settings() {
     ] {
         let call = Call::new("PUT", path).body(body.to_owned());
         call.send_unsigned(&harness).await.refused(403, "AccessDenied");
-        stranger("DELETE", path).await.refused(403, "AccessDenied");
+        anonymous("DELETE", path).await.refused(403, "AccessDenied");
     }
-    stranger("GET", "/").await.refused(403, "AccessDenied");
-    stranger("PUT", "/new").await.refused(404, "NoSuchBucket");
+    anonymous("GET", "/").await.refused(403, "AccessDenied");
+    anonymous("PUT", "/new").await.refused(404, "NoSuchBucket");
 }
 
 /// Goal: strangers read the versions of objects when they may, and not because they may read the objects (S3 API, GetObject,
 /// "Permissions"). Method: each rule that makes an object public, with and without a version.
 #[tokio::test]
-async fn strangers_need_a_right_to_versions() {
+async fn anonymous_clients_need_permission_to_read_versions() {
     let harness = Harness::with_bucket().await;
     put(&harness, "/bkt/k", b"v").await.ok();
     let read = async || {

@@ -14,9 +14,9 @@ async fn signed_requests_pass_and_others_do_not() {
     put(&harness, "/bkt/k", b"v").await.ok();
     assert_eq!(get(&harness, "/bkt/k").await.ok().body, "v");
 
-    let mut stranger = Call::new("GET", "/bkt/k");
-    stranger.access_key = "nobody".to_owned();
-    stranger.send(&harness).await.refused(403, "InvalidAccessKeyId");
+    let mut unauthenticated = Call::new("GET", "/bkt/k");
+    unauthenticated.access_key = "nobody".to_owned();
+    unauthenticated.send(&harness).await.refused(403, "InvalidAccessKeyId");
 
     let mut forged = Call::new("GET", "/bkt/k");
     forged.secret_key = "guessed-wrong".to_owned();
@@ -33,7 +33,7 @@ async fn signed_requests_pass_and_others_do_not() {
 /// The story: 15 KB of `&` in a header came back as 78 KB, which a stranger left untaken. Goal: a refusal is short,
 /// whatever it repeats of the request, and names the request. Method: long values where errors show them.
 #[tokio::test]
-async fn refusals_of_strangers_are_short() {
+async fn refusals_of_unauthenticated_requests_are_short() {
     let harness = Harness::with_bucket().await;
     let long = "&".repeat(15_000);
     let anonymous = |path: &str, name: &str, value: &str| {
@@ -200,9 +200,9 @@ async fn chunks_of_long_bodies_are_verified() {
         first.swap_with_slice(second);
     })
     .await;
-    let mut stranger = Call::new("PUT", "/bkt/k");
-    stranger.secret_key = "another".to_owned();
-    let answer = harness.exchange(chunked_to(stranger, &chunks, |_| {})).await;
+    let mut unauthenticated = Call::new("PUT", "/bkt/k");
+    unauthenticated.secret_key = "another".to_owned();
+    let answer = harness.exchange(chunked_to(unauthenticated, &chunks, |_| {})).await;
     answer.refused(403, "SignatureDoesNotMatch");
     assert_eq!(get(&harness, "/bkt/k").await.status, 404);
 
@@ -404,9 +404,9 @@ async fn urls_of_version_2_are_for_one_thing() {
         );
     }
     // The host is not signed. It must not make a bucket of a folder's name.
-    let folder = old_url("GET", "/open/bkt/secret", &[], ends);
-    ask(&harness, "GET", "store", &folder, &[]).await.ok();
-    let moved = folder.replace("/open/", "/");
+    let prefixed_url = old_url("GET", "/open/bkt/secret", &[], ends);
+    ask(&harness, "GET", "store", &prefixed_url, &[]).await.ok();
+    let moved = prefixed_url.replace("/open/", "/");
     ask(&harness, "GET", "open.rack.example", &moved, &[]).await.refused(mismatch.0, mismatch.1);
     for path in ["/_admin/v1/cluster", "/minio/admin/v3/info"] {
         let answer = ask(&harness, "GET", "store", &old_url("GET", path, &[], ends), &[]).await;

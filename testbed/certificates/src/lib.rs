@@ -2,7 +2,7 @@
 
 use std::{fs, io, path::Path};
 
-use holdfast_tls::certs::{AUTHORITIES, CERTIFICATE, KEY};
+use holdfast_tls::certs::{CA_DIRECTORY, CERTIFICATE, KEY};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
     KeyPair, KeyUsagePurpose,
@@ -62,8 +62,8 @@ impl Issued {
     /// # Errors
     /// When a file cannot be written.
     pub fn write(&self, dir: &Path, authority: &Authority) -> io::Result<()> {
-        fs::create_dir_all(dir.join(AUTHORITIES))?;
-        fs::write(dir.join(AUTHORITIES).join("ca.crt"), authority.pem())?;
+        fs::create_dir_all(dir.join(CA_DIRECTORY))?;
+        fs::write(dir.join(CA_DIRECTORY).join("ca.crt"), authority.pem())?;
         fs::write(dir.join(KEY), &self.key)?;
         fs::write(dir.join(CERTIFICATE), &self.certificate)
     }

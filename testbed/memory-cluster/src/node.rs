@@ -12,7 +12,7 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use futures::{FutureExt, StreamExt, stream};
 use holdfast_drive::{
-    host::gather::{AnswerSlot, Gathering},
+    host::gather::{PendingReplies, ReplySlot},
     volume::read::Medium,
 };
 use holdfast_drive_api::{
@@ -215,7 +215,7 @@ impl MemoryNode {
 
     /// A byte of the operation's shard rots. False when it is not here.
     pub fn rot(&self, drive: DriveId, operation: OperationId) -> bool {
-        self.cell(drive).drive.lock().rot(operation)
+        self.cell(drive).drive.lock().corrupt_shard(operation)
     }
 
     /// The drive is replaced by a blank one, `fresh`, which joins: its former identity is gone.
@@ -276,14 +276,14 @@ impl MemoryNode {
     }
 
     /// Carries one drive's requests out in order.
-    async fn run(cell: Arc<Cell>, requests: Vec<(AnswerSlot, DriveRequest)>, is_heard: bool) {
+    async fn run(cell: Arc<Cell>, requests: Vec<(ReplySlot, DriveRequest)>, is_heard: bool) {
         let delay = cell.faults.delay.load(SeqCst);
         let mut requests = requests;
         let hangs = delay >= HANGS_MICROS;
         if hangs || cell.faults.is_queueing.load(SeqCst) {
             // As a real one it tells from memory what it knows of itself.
             let is_answered =
-                |(_, request): &mut (AnswerSlot, DriveRequest)| *request == DriveRequest::Facts;
+                |(_, request): &mut (ReplySlot, DriveRequest)| *request == DriveRequest::Facts;
             for (reply, _) in requests.extract_if(.., is_answered) {
                 let mut result = cell.drive.lock().handle(DriveRequest::Facts);
                 if hangs && let Ok(DriveReply::Facts(facts)) = &mut result {
@@ -327,8 +327,8 @@ impl Node for MemoryNode {
     fn ask(&self, deadline: Duration, batch: Vec<(DriveId, DriveRequest)>) -> Answers {
         self.calls.fetch_add(1, SeqCst);
         let drives: Vec<DriveId> = batch.iter().map(|(drive, _)| *drive).collect();
-        let (gathering, gather) = Gathering::new(drives, None, Instant::now() + deadline);
-        let mut groups: BTreeMap<DriveId, Vec<(AnswerSlot, DriveRequest)>> = BTreeMap::new();
+        let (gathering, gather) = PendingReplies::new(drives, None, Instant::now() + deadline);
+        let mut groups: BTreeMap<DriveId, Vec<(ReplySlot, DriveRequest)>> = BTreeMap::new();
         for (at, (drive, request)) in batch.into_iter().enumerate() {
             groups.entry(drive).or_default().push((gather.reply(at, drive), request));
         }

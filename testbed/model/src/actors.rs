@@ -1,11 +1,11 @@
 //! How operations begin: clients, the roll-forward, the healer and the rebuild of a drive.
 
 use holdfast_register::{
-    Answer, Blind, Candidate, Conditional, Destination, Drives, Held, HolderMask, QuorumRead,
-    Refusal, Reply, Resolve, Subject, Target,
+    Answer, Candidate, Conditional, Destination, Drives, Held, HolderMask, QuorumRead, Refusal,
+    Reply, Resolve, Subject, Target, UnconditionalWrite,
     judge::versions_held,
     rebuild::{self, Indexed},
-    resolve::Reach,
+    resolve::ResolveMode,
 };
 use holdfast_types::{
     Ballot, Entry, EntryKind, Geometry, HybridTime, OperationId, PartList, VersionId,
@@ -114,7 +114,7 @@ impl World {
             Ask::Put | Ask::Delete => {
                 let (to, mut entry) = self.draft(id, ask, drives);
                 entry.operation = (0..shape).fold(entry.operation, |op, _| reshaped(op));
-                let machine = Blind::new(drives, to, entry, drives.up);
+                let machine = UnconditionalWrite::new(drives, to, entry, drives.up);
                 // A quarter of the writers are of a release that lacks the rule.
                 let is_old = self.config.drawn && (id as u64 + self.swarm.salt).is_multiple_of(4);
                 let has_rule =
@@ -165,7 +165,7 @@ impl World {
         });
         Some(match (machine, self.bug) {
             (AnyMachine::Blind(_), Some(Bug::ForgetShapes)) => {
-                AnyMachine::Blind(Blind::new(drives, version, entry, up))
+                AnyMachine::Blind(UnconditionalWrite::new(drives, version, entry, up))
             }
             // The planted bug forgets what its condition was decided for as well.
             (AnyMachine::Conditional(_), Some(Bug::ForgetShapes)) => {
@@ -285,7 +285,8 @@ impl World {
         self.budgets.sweeps = self.budgets.sweeps.saturating_sub(1);
         let drives = self.known_drives();
         let seal = self.next_seal();
-        let reach = if self.rng.chance(30) { Reach::Rewrite(seal) } else { Reach::Sweep(seal) };
+        let reach =
+            if self.rng.chance(30) { ResolveMode::Rewrite(seal) } else { ResolveMode::Sweep(seal) };
         let machine = AnyMachine::Resolve(Resolve::new(drives, Target::Version(version), reach));
         self.spawn(Work::Sweep, machine, drives, 0, self.epoch);
     }
@@ -375,7 +376,7 @@ impl World {
     pub fn rewrite(&mut self, at: usize, version: VersionId) {
         let seal = self.next_seal();
         let drives = self.tasks[at].drives;
-        let machine = Resolve::new(drives, Target::Version(version), Reach::Rewrite(seal));
+        let machine = Resolve::new(drives, Target::Version(version), ResolveMode::Rewrite(seal));
         self.replace(at, AnyMachine::Resolve(machine));
     }
 
@@ -388,7 +389,7 @@ impl World {
         let Some(version) = version.filter(|_| may_try) else {
             return self.crash(self.tasks[at].id);
         };
-        let reach = Reach::Abandon(self.next_seal());
+        let reach = ResolveMode::Abandon(self.next_seal());
         let machine = Resolve::new(self.tasks[at].drives, Target::Version(version), reach);
         self.replace(at, AnyMachine::Resolve(machine));
     }

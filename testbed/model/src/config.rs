@@ -156,7 +156,7 @@ pub const COUNT: u64 = 24;
 pub const REPLACED: u64 = 18;
 
 /// Those that come after them, with rot: a part of their own.
-pub const ROTTEN: u64 = 6;
+pub(crate) const ROTTEN: u64 = 6;
 
 /// Those that come after these, with clocks that were ahead once.
 pub(crate) const AHEAD: u64 = 6;

@@ -2,9 +2,9 @@
 //! outcomes told to clients.
 
 use holdfast_register::{
-    Basis, Candidate, Command, Decided, Decision, Failure, Judgement, Machine, Refusal, Reply,
-    Resolve, Round, Seen, Settlement, Step, Target, Verdict, Written, entries_mut, judge::judge,
-    judge_latest_without, resolve::Reach,
+    Basis, Candidate, Command, Decided, Decision, Failure, Judgement, Machine, ReadResult, Refusal,
+    Reply, Resolve, Round, Settlement, Step, Target, Verdict, Written, entries_mut, judge::judge,
+    judge_latest_without, resolve::ResolveMode,
 };
 use holdfast_types::{
     Ballot, EntryKind, HybridTime, OperationId, WriterId, ballot::AHEAD_OF_CLOCK_MICROS,
@@ -254,7 +254,12 @@ impl World {
         let ask = self.history.ops[id].ask;
         let (version, entry) = self.clone().draft(id, ask, task.drives);
         let up = task.drives.up;
-        Some(AnyMachine::Blind(holdfast_register::Blind::new(task.drives, version, entry, up)))
+        Some(AnyMachine::Blind(holdfast_register::UnconditionalWrite::new(
+            task.drives,
+            version,
+            entry,
+            up,
+        )))
     }
 
     // ---- outcomes --------------------------------------------------------------------------------
@@ -299,16 +304,16 @@ impl World {
             Ended::Write(outcome) => write_outcome(outcome.map(|_| ClientResult::Done)),
             Ended::Decide(Ok(Decided::Kept)) => ClientResult::Kept(self.tasks[at].saw),
             Ended::Decide(outcome) => write_outcome(outcome.map(|_| ClientResult::Done)),
-            Ended::Read(Ok(Seen::Open(head))) if self.bug == Some(Bug::SkipOpen) => {
+            Ended::Read(Ok(ReadResult::Open(head))) if self.bug == Some(Bug::SkipOpen) => {
                 ClientResult::Value(self.below(at, &head))
             }
-            Ended::Read(Ok(Seen::Open(head)))
+            Ended::Read(Ok(ReadResult::Open(head)))
                 if self.bug == Some(Bug::ThinRead) && head.is_thin(self.quorum) =>
             {
                 ClientResult::Value(value_of(&head))
             }
-            Ended::Read(Ok(Seen::Open(_))) => return self.resolve(at, id),
-            Ended::Read(Ok(Seen::Found(head))) => {
+            Ended::Read(Ok(ReadResult::Open(_))) => return self.resolve(at, id),
+            Ended::Read(Ok(ReadResult::Found(head))) => {
                 ClientResult::Value(head.as_ref().and_then(value_of))
             }
             Ended::Resolve(Ok(head)) => match self.resolved(at, id, head) {
@@ -403,7 +408,7 @@ impl World {
             _ => Target::Latest,
         };
         let drives = self.tasks[at].drives;
-        self.replace(at, AnyMachine::Resolve(Resolve::new(drives, target, Reach::Open)));
+        self.replace(at, AnyMachine::Resolve(Resolve::new(drives, target, ResolveMode::Open)));
     }
 
     /// What a resolved head means for a reader: under a tombstone another version may be the latest.
@@ -459,7 +464,7 @@ impl World {
     fn end_heal(&mut self, at: usize, ended: Ended) {
         let epoch = self.tasks[at].epoch;
         self.tasks.swap_remove(at);
-        let Ended::Read(Ok(Seen::Found(Some(head)))) = ended else { return };
+        let Ended::Read(Ok(ReadResult::Found(Some(head)))) = ended else { return };
         if !head.is_firm(self.quorum) {
             return;
         }
@@ -493,17 +498,17 @@ impl World {
                 }
                 true
             }
-            Ended::Read(Ok(Seen::Open(head))) => {
+            Ended::Read(Ok(ReadResult::Open(head))) => {
                 let drives = self.tasks[at].drives;
                 let target = Target::Version(head.version);
-                let resolve = Resolve::new(drives, target, Reach::Open);
+                let resolve = Resolve::new(drives, target, ResolveMode::Open);
                 return self.replace(at, AnyMachine::Resolve(resolve));
             }
             Ended::Resolve(Err(Failure::Short { operation, .. })) => {
                 return self.abandon(at, operation);
             }
-            Ended::Read(Ok(Seen::Found(None))) => true,
-            Ended::Read(Ok(Seen::Found(Some(head)))) | Ended::Resolve(Ok(Some(head)))
+            Ended::Read(Ok(ReadResult::Found(None))) => true,
+            Ended::Read(Ok(ReadResult::Found(Some(head)))) | Ended::Resolve(Ok(Some(head)))
                 if installs =>
             {
                 match self.install(at, drive, &head) {

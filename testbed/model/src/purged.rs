@@ -3,7 +3,7 @@
 //! The model has one key, so other walks hardly ever meet a live entry below a purge floor. These
 //! begin with one, and some of their Installs arrive only after the key was deleted and purged.
 
-use holdfast_register::{Candidate, Recheck, Refusal, Reply, Seen, Target};
+use holdfast_register::{Candidate, ReadResult, Recheck, Refusal, Reply, Target};
 use holdfast_types::SetEpoch;
 
 use super::{
@@ -81,7 +81,7 @@ pub(crate) fn begin_recheck(world: &mut World, drive: u8, epoch: SetEpoch, head:
 pub(crate) fn end_recheck(world: &mut World, at: usize, ended: Ended) {
     let task = world.tasks.swap_remove(at);
     let Work::Recheck { drive, identity, operation, id } = task.work else { return };
-    let Ended::Read(Ok(Seen::Found(Some(head)))) = ended else { return };
+    let Ended::Read(Ok(ReadResult::Found(Some(head)))) = ended else { return };
     let shards = world.drives.iter().filter(|drive| drive.up && drive.is_whole(operation));
     if head.entry.operation != operation || shards.count() < usize::from(head.entry.data_shards()) {
         return;

@@ -1,8 +1,9 @@
 //! A coordinator of the model: one of the real machines and the calls it has out.
 
 use holdfast_register::{
-    Blind, Conditional, DecideOutcome, Decision, Drives, HolderMask, KeyExtent, Machine,
-    QuorumRead, ReadOutcome, Reply, Resolve, ResolveOutcome, Round, Settlement, Step, WriteOutcome,
+    Conditional, DecideOutcome, Decision, Drives, HolderMask, KeyExtent, Machine, QuorumRead,
+    ReadOutcome, Reply, Resolve, ResolveOutcome, Round, Settlement, Step, UnconditionalWrite,
+    WriteOutcome,
 };
 use holdfast_types::{Ballot, HybridTime, OperationId, SetEpoch, VersionId};
 
@@ -15,7 +16,7 @@ use super::{
 /// One of the real machines.
 #[derive(Clone, Debug, Hash)]
 pub(crate) enum AnyMachine {
-    Blind(Blind),
+    Blind(UnconditionalWrite),
     Conditional(Conditional),
     Resolve(Resolve),
     Read(QuorumRead),

@@ -3,7 +3,9 @@
 //! Fronts end early only behind settled versions, which the other walks seldom have. These begin
 //! with a few, and with a drive that missed some of what happened to them.
 
-use holdfast_register::{Blind, Command, Destination, KeyExtent, KeyView, entries_mut};
+use holdfast_register::{
+    Command, Destination, KeyExtent, KeyView, UnconditionalWrite, entries_mut,
+};
 use holdfast_types::{Ballot, EntryKind, HybridTime, VersionId, WriterId};
 
 use super::{
@@ -178,7 +180,10 @@ pub(crate) fn skips_seal(world: &mut World, at: usize, commands: &[(u8, Command)
         Some(Bug::KeepsId) => {
             let drives = task.drives;
             let (_, entry) = world.draft(id, world.history.ops[id].ask, drives);
-            world.replace(at, AnyMachine::Blind(Blind::new(drives, *version, entry, drives.up)));
+            world.replace(
+                at,
+                AnyMachine::Blind(UnconditionalWrite::new(drives, *version, entry, drives.up)),
+            );
             true
         }
         Some(Bug::SealNotAwaited) => {

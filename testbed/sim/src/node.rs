@@ -26,9 +26,9 @@ use holdfast_daemon::{
 };
 use holdfast_drive::{
     DriveOptions,
-    device::sim::{Mishap, SimDisk},
+    device::sim::{InjectedFault, SimDisk},
 };
-use holdfast_node::system::ending::Ending;
+use holdfast_node::system::ending::ExitReason;
 use holdfast_testbed::machines::{DriveAction, NodeAction};
 use holdfast_types::seam::{Random, SeededRandom};
 use parking_lot::Mutex;
@@ -182,7 +182,7 @@ impl SimNode {
             let mut state = self.state.lock();
             state.phase = match ended {
                 _ if state.phase != Phase::Up => state.phase,
-                Ok(Ending::Signal) => Phase::Ending,
+                Ok(ExitReason::Signal) => Phase::Ending,
                 unexpected => {
                     observer::record_violation(&format!("the daemon exited: {unexpected:?}"));
                     Phase::Ending
@@ -192,7 +192,7 @@ impl SimNode {
         std::future::pending().await
     }
 
-    async fn run_daemon(&self) -> turmoil::Result<Ending> {
+    async fn run_daemon(&self) -> turmoil::Result<ExitReason> {
         let args = self.state.lock().args.clone();
         let env = self.state.lock().env.clone();
         let stop = self.state.lock().stop.clone().cancelled_owned();
@@ -213,7 +213,7 @@ impl SimNode {
     fn plan_power_cut(&self) {
         let mut state = self.state.lock();
         for disk in &state.storage.disks {
-            disk.plan(self.random.next_u64() % POWER_CUT_CALLS, Mishap::PowerOff);
+            disk.plan(self.random.next_u64() % POWER_CUT_CALLS, InjectedFault::PowerOff);
         }
         let now = turmoil::sim_elapsed().expect("scenarios run on a host");
         state.phase = Phase::LosingPower { deadline: now + POWER_CUT_WITHIN };

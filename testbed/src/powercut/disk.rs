@@ -158,8 +158,8 @@ impl DiskFile for Unsynced {
         self.file.write_zeros(offset, len)
     }
 
-    fn set_aside(&self, offset: u64, len: u64) -> Result<(), DiskError> {
-        self.file.set_aside(offset, len)
+    fn preallocate(&self, offset: u64, len: u64) -> Result<(), DiskError> {
+        self.file.preallocate(offset, len)
     }
 
     fn punch_hole(&self, offset: u64, len: u64) -> Result<bool, DiskError> {

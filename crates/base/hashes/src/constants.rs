@@ -75,11 +75,11 @@ pub(crate) const SINES: [u32; 64] = [
 ];
 
 /// RFC 1321: how far each step of a round rotates.
-pub(crate) const TURNS: [[u32; 4]; 4] =
+pub(crate) const MD5_ROTATIONS: [[u32; 4]; 4] =
     [[7, 12, 17, 22], [5, 9, 14, 20], [4, 11, 16, 23], [6, 10, 15, 21]];
 
 /// SHA-256's round constants (FIPS 180-4, section 4.2.2), which derive from cube roots.
-pub(crate) const CUBES: [u32; 64] = [
+pub(crate) const SHA256_ROUND_CONSTANTS: [u32; 64] = [
     0x428a_2f98,
     0x7137_4491,
     0xb5c0_fbcf,

@@ -75,7 +75,7 @@ pub(crate) fn columns<const N: usize, const W: usize>(chains: &[[u32; W]]) -> [[
 
 /// The inverse of [`columns`]. The words of padding lanes are discarded.
 #[inline(always)]
-pub(crate) fn put_back<const N: usize, const W: usize>(
+pub(crate) fn store_columns<const N: usize, const W: usize>(
     columns: &[[u32; N]; W],
     chains: &mut [[u32; W]],
 ) {

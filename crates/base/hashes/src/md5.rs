@@ -1,7 +1,7 @@
 //! MD5 (RFC 1321): its initial value, its steps, and the form of a digest.
 
 use crate::{
-    constants::{Md5Chain, SINES, TURNS},
+    constants::{MD5_ROTATIONS, Md5Chain, SINES},
     function::Function,
     lanes::{BLOCK_BYTES, Width},
 };
@@ -43,7 +43,7 @@ fn round<const ROUND: usize, const MUL: usize, const ADD: usize, const N: usize>
         ($($i:literal)*) => {$(
             for (state, words) in states.iter_mut().zip(words) {
                 let word = words[(MUL * $i + ADD) % 16];
-                let turn = TURNS[ROUND][$i % 4];
+                let turn = MD5_ROTATIONS[ROUND][$i % 4];
                 let next = step::<ROUND>(*state, word, SINES[16 * ROUND + $i], turn);
                 *state = [state[3], next, state[1], state[2]];
             }
@@ -88,7 +88,7 @@ fn compress_in_pairs(chains: &mut [Md5Chain], lanes: &[&[u8]], blocks: usize) {
 
 /// With this many lanes or more, NEON is faster than pairs of streams in ordinary registers.
 #[cfg(target_arch = "aarch64")]
-const WORTH_BY_NEON: usize = 5;
+const NEON_LANES_MIN: usize = 5;
 
 /// MD5 as a [`Function`].
 #[derive(Clone, Copy, Debug)]
@@ -108,7 +108,7 @@ impl Function for Md5Function {
                 crate::x86::md5(width, chains, lanes, blocks);
             }
             #[cfg(target_arch = "aarch64")]
-            Width::Eight | Width::Sixteen if lanes.len() >= WORTH_BY_NEON => {
+            Width::Eight | Width::Sixteen if lanes.len() >= NEON_LANES_MIN => {
                 crate::aarch64::md5(chains, lanes, blocks);
             }
             _ => compress_in_pairs(chains, lanes, blocks),

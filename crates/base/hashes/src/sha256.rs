@@ -10,7 +10,7 @@ use crate::{
 
 /// With this many lanes or more, AVX-512 is faster than hashing one lane after the other.
 #[cfg(target_arch = "x86_64")]
-const WORTH: usize = 4;
+const AVX512_LANES_MIN: usize = 4;
 
 /// Hashes blocks of a single stream.
 fn compress_one(chain: &mut Sha256Chain, blocks: &[[u8; BLOCK_BYTES]]) {
@@ -62,7 +62,9 @@ impl Function for Sha256Function {
         width.check(chains, lanes, blocks);
         match width {
             #[cfg(target_arch = "x86_64")]
-            Width::Sixteen if lanes.len() >= WORTH => crate::x86::sha256(chains, lanes, blocks),
+            Width::Sixteen if lanes.len() >= AVX512_LANES_MIN => {
+                crate::x86::sha256(chains, lanes, blocks);
+            }
             #[cfg(target_arch = "x86_64")]
             Width::Two if lanes.len() == 2 => crate::x86::sha256_of_two(chains, lanes, blocks),
             #[cfg(target_arch = "aarch64")]

@@ -4,7 +4,7 @@
 
 use sha2::{Digest as _, Sha256};
 
-use crate::{HASH_OF_NOTHING, SigningKey};
+use crate::{EMPTY_PAYLOAD_SHA256, SigningKey};
 
 /// A sequence of signatures in which each covers the previous one. The first is the request's.
 #[derive(Clone, Debug)]
@@ -29,7 +29,7 @@ impl Chain {
 
     /// Whether `signature` is valid for the next chunk, whose SHA-256 is `hash`. The chain advances
     /// in either case.
-    pub fn goes_on(&mut self, signature: &str, hash: [u8; 32]) -> bool {
+    pub fn verify_chunk(&mut self, signature: &str, hash: [u8; 32]) -> bool {
         let is_right = self.key.verifies(&self.of_chunk(hash), signature);
         signature.clone_into(&mut self.previous);
         is_right
@@ -51,7 +51,9 @@ impl Chain {
     fn of_chunk(&self, hash: [u8; 32]) -> String {
         let Self { key, date, previous } = self;
         let (scope, hash) = (key.scope(), hex::encode(hash));
-        format!("AWS4-HMAC-SHA256-PAYLOAD\n{date}\n{scope}\n{previous}\n{HASH_OF_NOTHING}\n{hash}")
+        format!(
+            "AWS4-HMAC-SHA256-PAYLOAD\n{date}\n{scope}\n{previous}\n{EMPTY_PAYLOAD_SHA256}\n{hash}"
+        )
     }
 
     fn of_trailers(&self, trailers: &str) -> String {
@@ -87,8 +89,8 @@ mod tests {
         ];
         for (chunk, signature) in chunks.iter().zip(signatures) {
             assert_eq!(plain.clone().sign(hash(chunk)), signature);
-            assert!(!plain.clone().goes_on(signature, hash(b"other")));
-            assert!(plain.goes_on(signature, hash(chunk)));
+            assert!(!plain.clone().verify_chunk(signature, hash(b"other")));
+            assert!(plain.verify_chunk(signature, hash(chunk)));
         }
         let mut trailed = chain("106e2a8a18243abcf37539882f36619c00e2dfc72633413f02d3b74544bfeb8e");
         for (chunk, signature) in chunks.iter().zip([
@@ -96,7 +98,7 @@ mod tests {
             "1c1344b170168f8e65b41376b44b20fe354e373826ccbbe2c1d40a8cae51e5c7",
             "2ca2aba2005185cf7159c6277faf83795951dd77a3a99e6e65d5c9f85863f992",
         ]) {
-            assert!(trailed.goes_on(signature, hash(chunk)));
+            assert!(trailed.verify_chunk(signature, hash(chunk)));
         }
         let signature = "d81f82fc3505edab99d459891051a732e8730629a2e4a59689829ca17fe2e435";
         assert!(trailed.ends_with(signature, "x-amz-checksum-crc32c:sOO8/Q==\n"));

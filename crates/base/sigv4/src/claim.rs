@@ -22,7 +22,7 @@ pub struct Claim<'r> {
 /// Why a claim is malformed. The messages are AWS's, and follow the prefix "The authorization
 /// header is malformed; " or "Error parsing the X-Amz-Credential parameter; ".
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ClaimFlaw {
+pub enum ClaimError {
     /// A field of the header is missing or empty.
     #[error("the authorization component \"{0}\" is missing.")]
     Missing(&'static str),
@@ -56,11 +56,11 @@ impl<'r> Claim<'r> {
     ///
     /// # Errors
     /// When a field is missing or the credential is malformed.
-    pub fn of_header(fields: &'r str) -> Result<Self, ClaimFlaw> {
+    pub fn of_header(fields: &'r str) -> Result<Self, ClaimError> {
         let field = |name: &'static str| {
             let mut fields = fields.split(',').map(str::trim);
             let found = fields.find_map(|field| field.strip_prefix(name)?.strip_prefix('='));
-            found.filter(|value| !value.is_empty()).ok_or(ClaimFlaw::Missing(name))
+            found.filter(|value| !value.is_empty()).ok_or(ClaimError::Missing(name))
         };
         Self::new(field("Credential")?, field("SignedHeaders")?, field("Signature")?)
     }
@@ -69,25 +69,25 @@ impl<'r> Claim<'r> {
     ///
     /// # Errors
     /// When the credential is malformed.
-    pub fn new(credential: &'r str, headers: &str, signature: &'r str) -> Result<Self, ClaimFlaw> {
+    pub fn new(credential: &'r str, headers: &str, signature: &'r str) -> Result<Self, ClaimError> {
         // Split from the right, because an access key may contain slashes.
         let mut pieces = credential.rsplitn(5, '/');
         let (Some(terminal), Some(service), Some(region), Some(day), Some(access_key)) =
             (pieces.next(), pieces.next(), pieces.next(), pieces.next(), pieces.next())
         else {
-            return Err(ClaimFlaw::Credential);
+            return Err(ClaimError::Credential);
         };
         if terminal != "aws4_request" {
-            return Err(ClaimFlaw::Terminal(terminal.to_owned()));
+            return Err(ClaimError::Terminal(terminal.to_owned()));
         }
         if service != "s3" && service != "sts" {
-            return Err(ClaimFlaw::Service(service.to_owned()));
+            return Err(ClaimError::Service(service.to_owned()));
         }
         if day.len() != 8 || !day.bytes().all(|byte| byte.is_ascii_digit()) {
-            return Err(ClaimFlaw::Day(day.to_owned()));
+            return Err(ClaimError::Day(day.to_owned()));
         }
         if access_key.is_empty() {
-            return Err(ClaimFlaw::AccessKey);
+            return Err(ClaimError::AccessKey);
         }
         let mut headers: Vec<String> = headers.split(';').map(str::to_ascii_lowercase).collect();
         headers.sort_unstable();
@@ -98,25 +98,25 @@ impl<'r> Claim<'r> {
     /// Checks that the claim is for `service`.
     ///
     /// # Errors
-    /// [`ClaimFlaw::Service`] when it is for another service.
-    pub fn is_for(&self, service: &str) -> Result<(), ClaimFlaw> {
+    /// [`ClaimError::Service`] when it is for another service.
+    pub fn is_for(&self, service: &str) -> Result<(), ClaimError> {
         if self.service == service {
             Ok(())
         } else {
-            Err(ClaimFlaw::Service(self.service.to_owned()))
+            Err(ClaimError::Service(self.service.to_owned()))
         }
     }
 
     /// Checks that the claim's day is the day of `date`, the request's timestamp.
     ///
     /// # Errors
-    /// [`ClaimFlaw::OtherDay`] when the days differ.
-    pub fn is_of(&self, date: &str) -> Result<(), ClaimFlaw> {
+    /// [`ClaimError::OtherDay`] when the days differ.
+    pub fn is_of(&self, date: &str) -> Result<(), ClaimError> {
         let day = date.get(..8).unwrap_or(date);
         if self.day == day {
             return Ok(());
         }
-        Err(ClaimFlaw::OtherDay(self.day.to_owned(), day.to_owned()))
+        Err(ClaimError::OtherDay(self.day.to_owned(), day.to_owned()))
     }
 
     /// Whether the signature covers a header.
@@ -155,7 +155,7 @@ mod tests {
             let found = of(credential).unwrap_err().to_string();
             assert!(found.starts_with(flaw), "{credential}: {found}");
         }
-        assert_eq!(Claim::of_header("Credential=a"), Err(ClaimFlaw::Missing("SignedHeaders")));
+        assert_eq!(Claim::of_header("Credential=a"), Err(ClaimError::Missing("SignedHeaders")));
         let claim = Claim::new("a/20130524/r/s3/aws4_request", "host", "s").unwrap();
         assert!(
             claim.is_of("20130524T000000Z").is_ok() && claim.is_of("20130525T000000Z").is_err()

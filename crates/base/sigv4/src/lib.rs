@@ -27,9 +27,9 @@ pub mod token;
 pub mod version_2;
 
 pub use chunks::Chain;
-pub use claim::{Claim, ClaimFlaw};
+pub use claim::{Claim, ClaimError};
 pub use key::SigningKey;
-pub use sent::Sent;
+pub use sent::ReceivedRequest;
 
 /// The only supported algorithm of Signature Version 4.
 pub const ALGORITHM: &str = "AWS4-HMAC-SHA256";
@@ -38,5 +38,5 @@ pub const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 pub const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 
 /// The SHA-256 of the empty string.
-pub(crate) const HASH_OF_NOTHING: &str =
+pub(crate) const EMPTY_PAYLOAD_SHA256: &str =
     "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";

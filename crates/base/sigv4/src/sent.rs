@@ -16,7 +16,7 @@ use std::borrow::Cow;
 use crate::{Claim, SigningKey, text};
 
 /// The signed parts of a request, as the client sent them.
-pub struct Sent<'r> {
+pub struct ReceivedRequest<'r> {
     /// `GET` and so on.
     pub method: &'r str,
     /// The path from the request line, not decoded.
@@ -37,7 +37,7 @@ enum Spaces {
     Unicode,
 }
 
-impl Sent<'_> {
+impl ReceivedRequest<'_> {
     /// Whether the claim's signature was made with `key` for this request.
     #[must_use]
     pub fn is_signed(&self, key: &SigningKey, claim: &Claim<'_>) -> bool {
@@ -150,10 +150,10 @@ mod tests {
         SigningKey::new(SECRET, "20130524", "us-east-1", "s3")
     }
 
-    fn sent<'r>(path: &'r str, value: &'r [u8]) -> Sent<'r> {
+    fn sent<'r>(path: &'r str, value: &'r [u8]) -> ReceivedRequest<'r> {
         let headers = vec![("host", vec![&b"h"[..]]), ("x-amz-meta-a", vec![value])];
         let payload = crate::UNSIGNED_PAYLOAD;
-        Sent { method: "PUT", path, query: &[], headers, payload, date: DATE }
+        ReceivedRequest { method: "PUT", path, query: &[], headers, payload, date: DATE }
     }
 
     /// Goal: a presigned URL is verified as AWS signs it, and a changed one is not. Method: the example of "Authenticating
@@ -174,8 +174,14 @@ mod tests {
         let is_signed = |query: &[(Cow<'_, str>, Cow<'_, str>)]| {
             let headers = vec![("host", vec![&b"examplebucket.s3.amazonaws.com"[..]])];
             let payload = crate::UNSIGNED_PAYLOAD;
-            let sent =
-                Sent { method: "GET", path: "/test.txt", query, headers, payload, date: DATE };
+            let sent = ReceivedRequest {
+                method: "GET",
+                path: "/test.txt",
+                query,
+                headers,
+                payload,
+                date: DATE,
+            };
             sent.is_signed(&key(), &claim)
         };
         assert!(is_signed(&query));
@@ -203,8 +209,14 @@ mod tests {
             let claim = Claim::new(CREDENTIAL, "host", &signature).unwrap();
             let headers = vec![("host", vec![&b"h"[..]])];
             let payload = crate::UNSIGNED_PAYLOAD;
-            let sent =
-                Sent { method: "GET", path: "/b", query: &query, headers, payload, date: DATE };
+            let sent = ReceivedRequest {
+                method: "GET",
+                path: "/b",
+                query: &query,
+                headers,
+                payload,
+                date: DATE,
+            };
             assert_eq!(sent.is_signed(&key(), &claim), expected, "{signed}");
         }
     }

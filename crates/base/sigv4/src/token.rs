@@ -14,7 +14,7 @@ const ALGORITHM: &str = "HS512";
 
 /// Why a token is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum TokenFlaw {
+pub enum TokenError {
     /// The text is not a JSON Web Token that names an access key.
     #[error("the token is malformed")]
     Malformed,
@@ -61,17 +61,17 @@ impl<'t> Token<'t> {
     /// Parses a token without verifying it.
     ///
     /// # Errors
-    /// [`TokenFlaw::Malformed`], [`TokenFlaw::Algorithm`].
-    pub fn read(text: &'t str) -> Result<Self, TokenFlaw> {
+    /// [`TokenError::Malformed`], [`TokenError::Algorithm`].
+    pub fn read(text: &'t str) -> Result<Self, TokenError> {
         let parts = text.rsplit_once('.').filter(|_| text.len() <= BYTES_MAX);
-        let (sealed, seal) = parts.ok_or(TokenFlaw::Malformed)?;
-        let (header, claims) = sealed.split_once('.').ok_or(TokenFlaw::Malformed)?;
+        let (sealed, seal) = parts.ok_or(TokenError::Malformed)?;
+        let (header, claims) = sealed.split_once('.').ok_or(TokenError::Malformed)?;
         let header = bytes(header)?;
         if json::<TokenHeader<'_>>(&header)?.alg != ALGORITHM {
-            return Err(TokenFlaw::Algorithm);
+            return Err(TokenError::Algorithm);
         }
         let claims: Claims = json(&bytes(claims)?)?;
-        let access_key = claims.sub.or(claims.access_key).ok_or(TokenFlaw::Malformed)?;
+        let access_key = claims.sub.or(claims.access_key).ok_or(TokenError::Malformed)?;
         Ok(Self { access_key, ends: claims.exp, sealed, seal: bytes(seal)? })
     }
 
@@ -79,11 +79,11 @@ impl<'t> Token<'t> {
     /// 1970). The signature is compared in constant time.
     ///
     /// # Errors
-    /// [`TokenFlaw::Seal`], [`TokenFlaw::Expired`].
-    pub fn check(&self, secret: &str, now: i64) -> Result<(), TokenFlaw> {
-        mac(secret, self.sealed).verify_slice(&self.seal).map_err(|_| TokenFlaw::Seal)?;
+    /// [`TokenError::Seal`], [`TokenError::Expired`].
+    pub fn check(&self, secret: &str, now: i64) -> Result<(), TokenError> {
+        mac(secret, self.sealed).verify_slice(&self.seal).map_err(|_| TokenError::Seal)?;
         let is_over = self.ends.is_some_and(|ends| ends <= now as f64);
-        if is_over { Err(TokenFlaw::Expired) } else { Ok(()) }
+        if is_over { Err(TokenError::Expired) } else { Ok(()) }
     }
 }
 
@@ -113,12 +113,12 @@ fn mac(secret: &str, text: &str) -> Hmac<Sha512> {
     mac
 }
 
-fn bytes(part: &str) -> Result<Vec<u8>, TokenFlaw> {
-    BASE64_URL_SAFE_NO_PAD.decode(part).map_err(|_| TokenFlaw::Malformed)
+fn bytes(part: &str) -> Result<Vec<u8>, TokenError> {
+    BASE64_URL_SAFE_NO_PAD.decode(part).map_err(|_| TokenError::Malformed)
 }
 
-fn json<'p, T: Deserialize<'p>>(part: &'p [u8]) -> Result<T, TokenFlaw> {
-    serde_json::from_slice(part).map_err(|_| TokenFlaw::Malformed)
+fn json<'p, T: Deserialize<'p>>(part: &'p [u8]) -> Result<T, TokenError> {
+    serde_json::from_slice(part).map_err(|_| TokenError::Malformed)
 }
 
 #[cfg(test)]
@@ -127,7 +127,7 @@ mod tests {
 
     const NOW: i64 = 1_700_000_000;
 
-    fn check(text: &str) -> Result<(), TokenFlaw> {
+    fn check(text: &str) -> Result<(), TokenError> {
         let token = Token::read(text)?;
         assert_eq!(token.access_key, "someroot");
         token.check("somepassword", NOW)
@@ -143,20 +143,20 @@ mod tests {
         assert_eq!(check(printed), Ok(()));
         assert_eq!(check(&make("someroot", "somepassword", None)), Ok(()));
         assert_eq!(check(&make("someroot", "somepassword", Some(NOW + 1))), Ok(()));
-        assert_eq!(check(&make("someroot", "somepassword", Some(NOW))), Err(TokenFlaw::Expired));
-        assert_eq!(check(&make("someroot", "another", None)), Err(TokenFlaw::Seal));
+        assert_eq!(check(&make("someroot", "somepassword", Some(NOW))), Err(TokenError::Expired));
+        assert_eq!(check(&make("someroot", "another", None)), Err(TokenError::Seal));
         let of = |header: &str, claims: &str| {
             check(&seal(header.as_bytes(), claims.as_bytes(), "somepassword"))
         };
         let (header, claims) = (r#"{"alg":"HS512"}"#, r#"{"accessKey":"someroot"}"#);
         assert_eq!(of(header, claims), Ok(()), "the older claim");
-        assert_eq!(of(r#"{"alg":"none"}"#, claims), Err(TokenFlaw::Algorithm));
-        assert_eq!(of(r#"{"alg":"HS256"}"#, claims), Err(TokenFlaw::Algorithm));
-        assert_eq!(of(header, "{}"), Err(TokenFlaw::Malformed), "nobody's");
+        assert_eq!(of(r#"{"alg":"none"}"#, claims), Err(TokenError::Algorithm));
+        assert_eq!(of(r#"{"alg":"HS256"}"#, claims), Err(TokenError::Algorithm));
+        assert_eq!(of(header, "{}"), Err(TokenError::Malformed), "nobody's");
         let (text, _) = printed.rsplit_once('.').expect("three parts");
-        assert_eq!(check(&format!("{text}.")), Err(TokenFlaw::Seal), "no seal");
+        assert_eq!(check(&format!("{text}.")), Err(TokenError::Seal), "no seal");
         for odd in ["", ".", "..", "...", "a.b.c", text, &"a.".repeat(9000)] {
-            assert_eq!(check(odd), Err(TokenFlaw::Malformed), "{odd:.20}");
+            assert_eq!(check(odd), Err(TokenError::Malformed), "{odd:.20}");
         }
     }
 }

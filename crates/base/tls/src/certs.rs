@@ -13,7 +13,7 @@ use rustls::{
     sign::CertifiedKey,
 };
 
-pub use crate::identity::{AUTHORITIES, CERTIFICATE, KEY};
+pub use crate::identity::{CA_DIRECTORY, CERTIFICATE, KEY};
 use crate::{
     H2, HTTP_1, TlsError,
     identity::{IdentityFiles, ServedCertificate},
@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// The maximum number of files in `CAs/`.
-const AUTHORITY_FILES_MAX: usize = 256;
+const CA_FILES_MAX: usize = 256;
 
 /// A certificates directory. The content of its files takes effect with [`Certs::open`] and with
 /// each successful [`Certs::reload`].
@@ -31,7 +31,7 @@ pub struct Certs {
     dir: PathBuf,
     current: RwLock<Arc<Loaded>>,
     /// The host name by which peers reach this node. [`Certs::check_name`] sets it.
-    peers_know_it_as: OnceLock<String>,
+    peer_facing_host: OnceLock<String>,
 }
 
 /// The raw content of the files, which a reload compares to detect changes.
@@ -67,7 +67,7 @@ impl Certs {
     pub fn open(dir: &Path) -> Result<Arc<Self>, TlsError> {
         let loaded = Loaded::of(CertificateFiles::read(dir)?)?;
         let current = RwLock::new(Arc::new(loaded));
-        Ok(Arc::new(Self { dir: dir.to_owned(), current, peers_know_it_as: OnceLock::new() }))
+        Ok(Arc::new(Self { dir: dir.to_owned(), current, peer_facing_host: OnceLock::new() }))
     }
 
     /// The path of the directory.
@@ -87,7 +87,7 @@ impl Certs {
             return Ok(false);
         }
         let loaded = Arc::new(Loaded::of(files)?);
-        if let Some(host) = self.peers_know_it_as.get() {
+        if let Some(host) = self.peer_facing_host.get() {
             loaded.check_name(&self.dir, host)?;
             loaded.client(&self.dir)?;
         }
@@ -122,7 +122,7 @@ impl Certs {
     /// The configuration for connections to peers.
     ///
     /// # Errors
-    /// [`TlsError::NoAuthorities`] when `CAs/` has no certificates.
+    /// [`TlsError::NoCaCertificates`] when `CAs/` has no certificates.
     pub fn client_config(&self) -> Result<Arc<ClientConfig>, TlsError> {
         self.current().client(&self.dir)
     }
@@ -135,7 +135,7 @@ impl Certs {
     pub fn check_name(&self, host: &str) -> Result<(), TlsError> {
         self.current().check_name(&self.dir, host)?;
         // A node has only one name, so a second call has nothing to change.
-        let _ = self.peers_know_it_as.set(host.to_owned());
+        let _ = self.peer_facing_host.set(host.to_owned());
         Ok(())
     }
 
@@ -167,8 +167,8 @@ impl CertificateFiles {
     fn read(dir: &Path) -> Result<Self, TlsError> {
         Ok(Self {
             own: IdentityFiles::read(dir)?,
-            further: IdentityFiles::read_further(dir)?,
-            authorities: authorities(&dir.join(AUTHORITIES))?,
+            further: IdentityFiles::read_additional(dir)?,
+            authorities: authorities(&dir.join(CA_DIRECTORY))?,
         })
     }
 }
@@ -189,7 +189,7 @@ fn authorities(dir: &Path) -> Result<Vec<(PathBuf, Vec<u8>)>, TlsError> {
             paths.push(path);
         }
     }
-    if paths.len() > AUTHORITY_FILES_MAX {
+    if paths.len() > CA_FILES_MAX {
         return Err(unreadable(format!("too many files ({})", paths.len())));
     }
     paths.sort();
@@ -198,7 +198,9 @@ fn authorities(dir: &Path) -> Result<Vec<(PathBuf, Vec<u8>)>, TlsError> {
 
 impl Loaded {
     fn client(&self, dir: &Path) -> Result<Arc<ClientConfig>, TlsError> {
-        self.client.clone().ok_or_else(|| TlsError::NoAuthorities { path: dir.join(AUTHORITIES) })
+        self.client
+            .clone()
+            .ok_or_else(|| TlsError::NoCaCertificates { path: dir.join(CA_DIRECTORY) })
     }
 
     fn check_name(&self, dir: &Path, host: &str) -> Result<(), TlsError> {
@@ -209,7 +211,7 @@ impl Loaded {
         if self.own.lacks_alt_names() {
             return Err(TlsError::NoAltNames { path: dir.join(CERTIFICATE) });
         }
-        Err(TlsError::OtherName { path: dir.join(CERTIFICATE), host: host.to_owned() })
+        Err(TlsError::HostMismatch { path: dir.join(CERTIFICATE), host: host.to_owned() })
     }
 
     /// The certificate for the host that a client requests: the node's own, unless only an
@@ -257,7 +259,7 @@ mod tests {
     /// Goal: every kind of bad directory is refused with its cause and fix, and a good one is
     /// accepted. Method: a good directory, damaged in each way.
     #[test]
-    fn bad_folders_are_refused_with_cause_and_cure() {
+    fn bad_directories_are_refused_with_cause_and_cure() {
         let dir = tempfile::tempdir().expect("a folder");
         let dir = dir.path();
         let authority = Authority::new();
@@ -303,14 +305,14 @@ mod tests {
             (Ok(()), Ok(()))
         );
         assert_eq!(certs.check_name("::1"), Ok(()));
-        assert!(matches!(certs.check_name("n1"), Err(TlsError::OtherName { .. })));
+        assert!(matches!(certs.check_name("n1"), Err(TlsError::HostMismatch { .. })));
         assert_eq!(certs.warnings(), [""; 0]);
         let own = certs.expiries().into_iter().find(|(path, _)| path.ends_with(CERTIFICATE));
         let days_left = (own.expect("listed").1 - UnixTime::now().as_secs()) / 86_400;
         assert!((28..=29).contains(&days_left), "{days_left}");
-        fs::remove_dir_all(dir.join(AUTHORITIES)).expect("removed");
+        fs::remove_dir_all(dir.join(CA_DIRECTORY)).expect("removed");
         let alone = Certs::open(dir).expect("a single node trusts nobody");
-        assert!(matches!(alone.client_config(), Err(TlsError::NoAuthorities { .. })));
+        assert!(matches!(alone.client_config(), Err(TlsError::NoCaCertificates { .. })));
     }
 
     /// Goal: a chain is served with the node's own certificate first, in whatever order the file has it, and unusable
@@ -371,7 +373,7 @@ mod tests {
         // Peers reach the node by this name. Without it the next connection would be refused, weeks later perhaps.
         assert_eq!(certs.check_name("localhost"), Ok(()));
         authority.issue(&["s3.example.org"], 60).write(dir.path(), &authority).expect("written");
-        assert!(matches!(certs.reload(), Err(TlsError::OtherName { .. })));
+        assert!(matches!(certs.reload(), Err(TlsError::HostMismatch { .. })));
         fs::write(dir.path().join(KEY), "half a ke").expect("written");
         assert!(certs.reload().is_err());
         assert_eq!(shown(&certs), second);

@@ -40,7 +40,7 @@ pub enum TlsError {
     },
     /// A certificate has expired or is not valid yet.
     #[error("cannot use {}: the certificate {state} {at}", .path.display())]
-    Untimely {
+    OutsideValidity {
         /// The file.
         path: PathBuf,
         /// `expired on` or `is valid only from`.
@@ -50,7 +50,7 @@ pub enum TlsError {
     },
     /// No CA certificate was found.
     #[error("cannot use {}: no CA certificate was found there", .path.display())]
-    NoAuthorities {
+    NoCaCertificates {
         /// The path that was searched.
         path: PathBuf,
     },
@@ -71,7 +71,7 @@ pub enum TlsError {
     },
     /// The certificate is not valid for the required host.
     #[error("cannot use {}: the certificate is not valid for {host}", .path.display())]
-    OtherName {
+    HostMismatch {
         /// The file.
         path: PathBuf,
         /// The required host.
@@ -98,8 +98,10 @@ impl TlsError {
                  bits"
             }
             Self::Mismatch { .. } => "use the private key that the certificate was issued for",
-            Self::Untimely { .. } => "renew the certificate, or correct this machine's clock",
-            Self::NoAuthorities { .. } => {
+            Self::OutsideValidity { .. } => {
+                "renew the certificate, or correct this machine's clock"
+            }
+            Self::NoCaCertificates { .. } => {
                 "put the certificate of the CA that issued the nodes' certificates there; for a \
                  self-signed certificate, use that certificate"
             }
@@ -108,7 +110,7 @@ impl TlsError {
                 "TLS clients ignore the common name: reissue the certificate with the extension \
                  subjectAltName=DNS:HOST (or IP:ADDRESS)"
             }
-            Self::OtherName { .. } => {
+            Self::HostMismatch { .. } => {
                 "reissue it with that name or address among its subject alternative names, or \
                  start the nodes with the names that it contains"
             }

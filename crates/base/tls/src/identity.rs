@@ -17,7 +17,7 @@ use time::OffsetDateTime;
 
 use crate::{
     TlsError, provider,
-    roots::{certificates, plain_pem, read},
+    roots::{certificates, normalize_pem, read},
     x509::CertificateFields,
 };
 
@@ -28,10 +28,10 @@ pub const CERTIFICATE: &str = "public.crt";
 pub const KEY: &str = "private.key";
 
 /// The name of the directory with the CA certificates.
-pub const AUTHORITIES: &str = "CAs";
+pub const CA_DIRECTORY: &str = "CAs";
 
 /// The maximum number of directories with certificates for additional host names.
-const FURTHER_MAX: usize = 256;
+const ADDITIONAL_CERTIFICATES_MAX: usize = 256;
 
 /// The raw content of both files, which a reload compares to detect changes.
 #[derive(PartialEq, Eq)]
@@ -48,24 +48,25 @@ impl IdentityFiles {
     }
 
     /// Reads the files of each subdirectory of `dir` that has a certificate, sorted by name.
-    pub(crate) fn read_further(dir: &Path) -> Result<Vec<Self>, TlsError> {
+    pub(crate) fn read_additional(dir: &Path) -> Result<Vec<Self>, TlsError> {
         let unreadable = |cause: String| TlsError::Unreadable { path: dir.to_owned(), cause };
         let entries = fs::read_dir(dir).map_err(|error| unreadable(error.to_string()))?;
-        let folders = entries.flatten().map(|entry| entry.path());
+        let directories = entries.flatten().map(|entry| entry.path());
         // `CAs/` may have a `public.crt` without a key, copied there to trust a self-signed
         // certificate.
-        let folders = folders.filter(|path| !path.ends_with(AUTHORITIES));
+        let directories = directories.filter(|path| !path.ends_with(CA_DIRECTORY));
         // Kubernetes keeps the real files in hidden directories.
         let is_hidden = |path: &PathBuf| {
             path.file_name().is_none_or(|name| name.as_encoded_bytes().starts_with(b"."))
         };
-        let mut folders: Vec<PathBuf> =
-            folders.filter(|path| !is_hidden(path) && path.join(CERTIFICATE).exists()).collect();
-        if folders.len() > FURTHER_MAX {
-            return Err(unreadable(format!("too many directories ({})", folders.len())));
+        let mut directories: Vec<PathBuf> = directories
+            .filter(|path| !is_hidden(path) && path.join(CERTIFICATE).exists())
+            .collect();
+        if directories.len() > ADDITIONAL_CERTIFICATES_MAX {
+            return Err(unreadable(format!("too many directories ({})", directories.len())));
         }
-        folders.sort();
-        folders.iter().map(|folder| Self::read(folder)).collect()
+        directories.sort();
+        directories.iter().map(|directory| Self::read(directory)).collect()
     }
 }
 
@@ -104,7 +105,7 @@ impl ServedCertificate {
         let name = ServerName::try_from("any.name").expect("a name");
         let verdict = verifier.verify_server_cert(own, &[], &name, &[], time);
         let untimely = |state, at: Option<UnixTime>| {
-            Err(TlsError::Untimely { path: self.path.clone(), state, at: day(at) })
+            Err(TlsError::OutsideValidity { path: self.path.clone(), state, at: day(at) })
         };
         match verdict {
             Err(Error::InvalidCertificate(why)) => match why {
@@ -139,7 +140,7 @@ fn parse(files: &IdentityFiles) -> Result<CertifiedKey, TlsError> {
     let (certificate, key) = (files.dir.join(CERTIFICATE), files.dir.join(KEY));
     let mut chain = certificates(&certificate, &files.certificate)?;
     let no_key = |cause: String| TlsError::NoKey { path: key.clone(), cause };
-    let private = PrivateKeyDer::from_pem_slice(&plain_pem(&files.key)).map_err(|error| {
+    let private = PrivateKeyDer::from_pem_slice(&normalize_pem(&files.key)).map_err(|error| {
         let encrypted = files.key.windows(9).any(|word| word == b"ENCRYPTED");
         match error {
             // The parser does not report encryption. It skips an encrypted PKCS #8 section, and

@@ -34,7 +34,7 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
 
 /// Repairs what editors and `cat` do to PEM files: removes a byte-order mark, converts UTF-16 to
 /// UTF-8, and separates sections that were joined without a line break.
-pub(crate) fn plain_pem(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn normalize_pem(bytes: &[u8]) -> Vec<u8> {
     let wide = |word: fn([u8; 2]) -> u16| {
         let words: Vec<u16> =
             bytes[2..].chunks_exact(2).map(|pair| word([pair[0], pair[1]])).collect();
@@ -55,7 +55,7 @@ pub(crate) fn certificates(
     pem: &[u8],
 ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let none = |cause: String| TlsError::NoCertificate { path: path.to_owned(), cause };
-    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&plain_pem(pem)).collect();
+    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&normalize_pem(pem)).collect();
     match read {
         Err(error) => Err(none(error.to_string())),
         Ok(none_there) if none_there.is_empty() => Err(none("no matching PEM section".to_owned())),
@@ -97,7 +97,7 @@ pub fn client_config(ca: Option<&Path>, alpn: &[&[u8]]) -> Result<Arc<ClientConf
 /// a PEM file or a directory of such files. Unreadable files are skipped.
 ///
 /// # Errors
-/// [`TlsError::NoAuthorities`] when no CA certificate is found at all.
+/// [`TlsError::NoCaCertificates`] when no CA certificate is found at all.
 pub fn client_config_with_system(
     paths: &[PathBuf],
     alpn: &[&[u8]],
@@ -116,7 +116,7 @@ pub fn client_config_with_system(
     store.add_parsable_certificates(trusted.iter().cloned());
     if store.is_empty() {
         let path = paths.first().cloned().unwrap_or_else(|| SYSTEM_BUNDLES[0].into());
-        return Err(TlsError::NoAuthorities { path });
+        return Err(TlsError::NoCaCertificates { path });
     }
     Ok(trusting_self_signed(store, trusted, alpn))
 }
@@ -146,7 +146,7 @@ pub fn with_client_certificate(
 ) -> Result<Arc<ClientConfig>, TlsError> {
     let no_key = |cause: String| TlsError::NoKey { path: key.to_owned(), cause };
     let chain = certificates(certificate, &read(certificate)?)?;
-    let private = PrivateKeyDer::from_pem_slice(&plain_pem(&read(key)?));
+    let private = PrivateKeyDer::from_pem_slice(&normalize_pem(&read(key)?));
     let private = private.map_err(|error| no_key(error.to_string()))?;
     let identity = CertifiedKey::from_der(chain, private, &provider());
     let identity = identity.map_err(|error| no_key(error.to_string()))?;

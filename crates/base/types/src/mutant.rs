@@ -5,7 +5,7 @@ mod memory;
 
 use crate::seam::{Random, SeededRandom};
 
-pub use memory::{Counting, most_taken};
+pub use memory::{CountingAllocator, peak_allocated_bytes};
 
 /// The values that overwrite lengths and counts: the limits of integer types, and values that
 /// overflow in an addition.
@@ -48,11 +48,11 @@ pub fn rounds(parser: &str, few: usize) -> usize {
 }
 
 /// Calls `read` with as many mutants of `samples` as [`rounds`] allows. `read` returns whether it
-/// accepted the bytes. The test must use [`Counting`] as its allocator.
+/// accepted the bytes. The test must use [`CountingAllocator`] as its allocator.
 ///
 /// # Panics
 /// When `read` rejects a sample, panics, or allocates much more memory than the size of its input.
-pub fn torment(parser: &str, few: usize, samples: &[Vec<u8>], read: impl Fn(&[u8]) -> bool) {
+pub fn fuzz_parser(parser: &str, few: usize, samples: &[Vec<u8>], read: impl Fn(&[u8]) -> bool) {
     for (at, sample) in samples.iter().enumerate() {
         assert!(read(sample), "{parser}: sample {at} is refused");
     }
@@ -60,7 +60,7 @@ pub fn torment(parser: &str, few: usize, samples: &[Vec<u8>], read: impl Fn(&[u8
     for round in 0..rounds(parser, few) {
         let bytes = mutants.next(samples);
         let _printed = PrintOnPanic { parser, round, bytes: &bytes };
-        let taken = most_taken(|| _ = read(&bytes));
+        let taken = peak_allocated_bytes(|| _ = read(&bytes));
         let most = TAKEN_BYTES_MAX + TAKEN_FACTOR * bytes.len();
         assert!(taken <= most, "it took {taken} bytes for {}", bytes.len());
     }

@@ -15,10 +15,10 @@ mod import;
 mod jobs;
 mod kms;
 mod level;
+mod node_query;
 mod outage;
 mod pools;
 mod process;
-mod question;
 mod redundancy;
 mod reencoding;
 mod requests;
@@ -34,7 +34,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     acceptance::{
-        ACCEPT_COMMAND, AcceptOrder, AcceptPlan, AcceptProgress, InspectedDrive, LossKind,
+        ACCEPT_COMMAND, AcceptNodeCommand, AcceptPlan, AcceptProgress, InspectedDrive, LossKind,
         LossView, SetAcceptance,
     },
     capacity::{Capacity, DriveSpace},
@@ -49,20 +49,20 @@ pub use self::{
         InactiveKeyView, KeyUsageView, KmsKeyView, KmsView, NodeKmsView, RewrapView, RootKeyProbe,
     },
     level::LevelView,
+    node_query::NodeQuery,
     pools::{BucketLoss, PlannedPool, PoolPhase, PoolPlanView, PoolStatus, PoolsView},
-    process::{ProcessOrder, ProcessView},
-    question::NodeQuestion,
+    process::{ProcessCommand, ProcessView},
     redundancy::{ComparisonView, RedundancyState, RedundancyView},
     reencoding::ReencodingView,
-    requests::{DecidedPart, FeedNotice, RefusalSummary, RequestView},
+    requests::{DecidedPart, RefusalSummary, RequestStreamNotice, RequestView},
     site::{ClusterRole, NewStandby, SiteView},
     sizes::{DriveSizesView, SizesView},
-    speed::{DriveSpeedView, ObjectSpeedView, RequestSpeed, TestBounds},
+    speed::{DriveSpeedView, ObjectSpeedView, RequestSpeed, SpeedTestLimits},
     times::RequestTimes,
     usage::BucketUsageView,
     users::{
-        AccessKeyView, DecisionQuestion, DecisionView, GroupView, ImportedView, MadeKeyView,
-        NewAccessKey, PolicyHolder, PolicyView, SecretText, UserOrder, UserView,
+        AccessKeyView, CreatedKeyView, DecisionQuery, DecisionView, GroupView, ImportedView,
+        NewAccessKey, PolicyHolder, PolicyView, SecretText, UserAdminCommand, UserView,
     },
     workers::NodeWorkerView,
 };
@@ -250,7 +250,7 @@ pub struct RebuildView {
     /// How many of them lack shards on other drives.
     pub short_count: u64,
     /// The first few versions that lack shards, each with the reason.
-    pub short: Vec<ShortView>,
+    pub short: Vec<DegradedVersionView>,
     /// Why the last attempt did not finish; empty if there was no error.
     pub error: String,
     /// When the rebuild began, on its node's monotonic clock.
@@ -447,7 +447,7 @@ pub struct QuarantineRow {
 /// A version that lacks shards.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct ShortView {
+pub struct DegradedVersionView {
     /// Its key.
     pub key: String,
     /// The number of its intact shards.

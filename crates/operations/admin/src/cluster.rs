@@ -9,7 +9,8 @@ use holdfast_services::control::DriveControl;
 use holdfast_types::{
     DriveId, ScrubOrder, SetIndex, VersionId,
     view::{
-        AcceptOrder, ClusterView, HealView, InspectedDrive, ObjectView, QuarantineView, ScrubView,
+        AcceptNodeCommand, ClusterView, HealView, InspectedDrive, ObjectView, QuarantineView,
+        ScrubView,
     },
 };
 
@@ -93,7 +94,10 @@ pub trait AdminView: Send + Sync + 'static {
     }
 
     /// Carries out a step of that command on this node's drives, if it has any.
-    async fn accept_drives(&self, _order: AcceptOrder) -> Result<Vec<InspectedDrive>, String> {
+    async fn accept_drives(
+        &self,
+        _order: AcceptNodeCommand,
+    ) -> Result<Vec<InspectedDrive>, String> {
         Ok(Vec::new())
     }
 
@@ -172,7 +176,7 @@ impl AdminView for EngineAdmin {
         Some(self.engine.acceptance())
     }
 
-    async fn accept_drives(&self, order: AcceptOrder) -> Result<Vec<InspectedDrive>, String> {
+    async fn accept_drives(&self, order: AcceptNodeCommand) -> Result<Vec<InspectedDrive>, String> {
         match &self.drives {
             Some(drives) => drives.accept_drives(order).await,
             None => Ok(Vec::new()),
@@ -196,7 +200,7 @@ impl AdminView for EngineAdmin {
                 let requested = self.engine.comparisons.request_all().await;
                 self.engine.workers.heal_now().await;
                 requested?;
-                let (is_paused, _) = self.engine.rebuilds.bounds();
+                let (is_paused, _) = self.engine.rebuilds.pause_and_limit();
                 if is_paused {
                     "the pending repairs and the comparison of all drives start after `adminctl \
                      heal resume`"

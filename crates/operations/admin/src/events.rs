@@ -9,7 +9,7 @@ use holdfast_notify::{
     settings::{TargetName, TargetSettings},
 };
 use holdfast_s3_gateway::admin::error::{AdminResult, coded, invalid, not_implemented};
-use holdfast_types::view::{EventTargetView, NodeQuestion};
+use holdfast_types::view::{EventTargetView, NodeQuery};
 use http::StatusCode;
 
 use crate::operations::Admin;
@@ -21,7 +21,7 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// appear too if events wait for them.
 pub(crate) async fn status(admin: &Admin) -> AdminResult<Vec<EventTargetView>> {
     let mut targets = BTreeMap::<String, EventTargetView>::new();
-    for document in admin.said_by_all(&NodeQuestion::EventTargets).await {
+    for document in admin.query_all_nodes(&NodeQuery::EventTargets).await {
         for view in serde_json::from_slice::<Vec<EventTargetView>>(&document).unwrap_or_default() {
             let Some(sum) = targets.get_mut(&view.name) else {
                 targets.insert(view.name.clone(), view);
@@ -58,7 +58,7 @@ pub(crate) async fn change(
     changes: Option<&TargetSettings>,
 ) -> AdminResult<String> {
     admin.notifier.targets.change(name, changes).await?;
-    admin.said_by_all(&NodeQuestion::EventTargets).await;
+    admin.query_all_nodes(&NodeQuery::EventTargets).await;
     let message = match changes {
         Some(_) => format!("target {name} is set; bucket rules name it arn:minio:sqs::{name}"),
         None => format!("target {name} is removed; remove the bucket rules that name it, too"),

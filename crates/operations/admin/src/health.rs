@@ -26,7 +26,7 @@ const VIEW_AGE_MICROS_MAX: u64 = 15_000_000;
 
 /// The kind of health check that a client requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct HealthQuestion {
+pub struct HealthCheckKind {
     /// If true, checks that every set can be read; otherwise, that every set accepts writes.
     pub is_read: bool,
     /// Whether to check that this would still be so if this node stopped now.
@@ -59,14 +59,14 @@ impl ClusterHealth {
 
     /// Returns the response to a health check, which has no body.
     #[dyn_async]
-    pub async fn answer(&self, question: HealthQuestion) -> Response<()> {
+    pub async fn answer(&self, check_kind: HealthCheckKind) -> Response<()> {
         let Some(view) = self.view().await else {
             let mut unknown = Response::new(());
             *unknown.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
             return unknown;
         };
-        let mut answer = judge(&view, &self.node, question);
-        if question.stops && answer.status().is_success() {
+        let mut answer = judge(&view, &self.node, check_kind);
+        if check_kind.stops && answer.status().is_success() {
             let repairs = self.awaited_repairs().await;
             if repairs > 0 {
                 *answer.status_mut() = StatusCode::PRECONDITION_FAILED;
@@ -107,8 +107,8 @@ impl ClusterHealth {
 
 /// Responds with 200 if every set can serve the reads or writes. With `stops`, the drives of `node`
 /// do not count.
-fn judge(view: &ClusterView, node: &str, question: HealthQuestion) -> Response<()> {
-    let HealthQuestion { is_read, stops } = question;
+fn judge(view: &ClusterView, node: &str, check_kind: HealthCheckKind) -> Response<()> {
+    let HealthCheckKind { is_read, stops } = check_kind;
     let goes_on = view.stopped_sets(is_read, stops.then_some(node)).is_empty()
         && (!stops || view.sets_that_need(node).is_empty());
     let mut answer = Response::new(());
@@ -182,7 +182,7 @@ mod tests {
     fn statuses_follow_the_sets() {
         let status = |left, node: &str, is_read, stops| {
             let view = cluster(left, Some(1));
-            judge(&view, node, HealthQuestion { is_read, stops }).status().as_u16()
+            judge(&view, node, HealthCheckKind { is_read, stops }).status().as_u16()
         };
         let node = "http://n1:9000";
         for (left, serves, may_stop) in [(Some(1), 200, 200), (Some(0), 200, 412), (None, 503, 412)]
@@ -193,7 +193,7 @@ mod tests {
         }
         assert_eq!(status(Some(0), "gateway at port 1", false, true), 200);
         let asked = |is_read| {
-            judge(&cluster(Some(0), Some(1)), node, HealthQuestion { is_read, stops: false })
+            judge(&cluster(Some(0), Some(1)), node, HealthCheckKind { is_read, stops: false })
         };
         for (name, value) in [("x-minio-write-quorum", "3"), ("x-minio-healing-drives", "1")] {
             assert_eq!(asked(false).headers()[name], value);
@@ -230,7 +230,7 @@ mod tests {
         for (node, stops, status) in [("n", true, 412), ("n", false, 200), ("stalled", true, 200)] {
             let clock = Arc::new(ManualClock::default());
             let health = ClusterHealth::new(Some(Arc::new(Counting::default())), node, clock);
-            let answer = health.answer(HealthQuestion { is_read: false, stops }).await;
+            let answer = health.answer(HealthCheckKind { is_read: false, stops }).await;
             assert_eq!(answer.status(), status);
             let repairs = answer.headers().get("x-holdfast-pending-repairs");
             assert_eq!(repairs.is_some_and(|count| count == "7"), status == 412);
@@ -243,7 +243,7 @@ mod tests {
     async fn one_view_serves_many() {
         let (counting, clock) = (Arc::new(Counting::default()), Arc::new(ManualClock::default()));
         let health = ClusterHealth::new(Some(counting.clone()), "", clock.clone());
-        let writes = HealthQuestion { is_read: false, stops: false };
+        let writes = HealthCheckKind { is_read: false, stops: false };
         for _ in 0..30 {
             assert_eq!(health.answer(writes).await.status(), StatusCode::OK);
         }

@@ -9,7 +9,7 @@ use holdfast_engine_api::{
 };
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::admin::error::{AdminError, AdminResult, coded, invalid, not_implemented};
-use holdfast_types::view::{KmsKeyView, KmsView, NodeKmsView, NodeQuestion, RootKeyProbe};
+use holdfast_types::view::{KmsKeyView, KmsView, NodeKmsView, NodeQuery, RootKeyProbe};
 use http::StatusCode;
 
 use crate::{operations::Admin, reports::NodeReport};
@@ -29,7 +29,7 @@ impl Admin {
 
     /// The state of the key ring, after every node has tried to unwrap all of its keys.
     pub(crate) async fn kms_status(&self) -> AdminResult<KmsView> {
-        let reports = self.nodes()?.ask_all(&NodeQuestion::Keys).await;
+        let reports = self.nodes()?.ask_all(&NodeQuery::Keys).await;
         let replies = join_all(reports.into_iter().map(NodeReport::first)).await;
         let view = |(node, reply): (String, Result<NodeKmsView, String>)| {
             reply.unwrap_or_else(|error| NodeKmsView { node, error, ..NodeKmsView::default() })
@@ -98,8 +98,8 @@ impl Admin {
             return Err(conflict("this node has no root key; set HOLDFAST_KMS_KEY".to_owned()));
         };
         let id = root.id();
-        let question = NodeQuestion::ProbeRootKey(create_probe(&*root, status).await?);
-        let mut reports = self.nodes()?.ask_all(&question).await;
+        let query = NodeQuery::ProbeRootKey(create_probe(&*root, status).await?);
+        let mut reports = self.nodes()?.ask_all(&query).await;
         // An offline node can be ignored for a key that is derived from the cluster secret, because
         // it cannot connect again without that secret.
         if ignores_offline || id.starts_with(OF_CLUSTER_SECRET) {

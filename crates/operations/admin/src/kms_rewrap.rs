@@ -60,7 +60,7 @@ pub(crate) fn register(admin: &Admin) {
 
 pub(crate) async fn start_rewrap(admin: &Admin, bucket: &str) -> AdminResult<JobView> {
     admin.key_ring()?;
-    admin.look_for(bucket).await?;
+    admin.require_bucket(bucket).await?;
     Ok(admin.jobs.start(admin.jobs.draft(REWRAP, bucket, &[])).await?)
 }
 

@@ -64,6 +64,6 @@ pub use cluster::{AdminAction, AdminView, EngineAdmin};
 pub use import::import_marks;
 pub use minio::cluster::uuid;
 pub use operations::{Admin, AdminConfig};
-pub use replay_guard::{KnownOrders, OrderWitness};
+pub use replay_guard::{ReplayPeer, SeenAdminRequests};
 pub use replication::watch_destinations;
 pub use service::install;

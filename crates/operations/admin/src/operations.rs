@@ -24,15 +24,15 @@ use holdfast_services::{
 };
 use holdfast_types::{
     seam::{Clock, Random},
-    view::{ClusterView, NodeQuestion, RequestFilter, SizesView, is_status},
+    view::{ClusterView, NodeQuery, RequestFilter, SizesView, is_status},
 };
 
 use crate::{
     cluster::AdminView,
     health::ClusterHealth,
-    replay_guard::{KnownOrders, NodeHosts, OrderWitness, ReplayGuard},
+    replay_guard::{NodeHosts, ReplayGuard, ReplayPeer, SeenAdminRequests},
     reports::{self, NodeReport, NodeReports},
-    restart::RestartTurn,
+    restart::RestartLock,
     sealed::SealedBodies,
     users::UserAdmin,
 };
@@ -69,9 +69,9 @@ pub struct AdminConfig {
     /// Hosts and ports of the other nodes. This node rejects requests that are signed for them.
     pub other_nodes: NodeHosts,
     /// The admin requests without a ticket that were already received, here or by a peer.
-    pub known_orders: Arc<KnownOrders>,
+    pub seen_admin_requests: Arc<SeenAdminRequests>,
     /// The other nodes, which are notified of such requests first.
-    pub order_witnesses: Vec<Arc<dyn OrderWitness>>,
+    pub replay_peers: Vec<Arc<dyn ReplayPeer>>,
 }
 
 impl AdminConfig {
@@ -92,8 +92,8 @@ impl AdminConfig {
             keys: gateway.encryption.keys.clone(),
             sizes: Arc::new(SizesView::default),
             other_nodes: Arc::new(Vec::new),
-            known_orders: KnownOrders::new(gateway.clock.clone()),
-            order_witnesses: Vec::new(),
+            seen_admin_requests: SeenAdminRequests::new(gateway.clock.clone()),
+            replay_peers: Vec::new(),
         }
     }
 }
@@ -125,7 +125,7 @@ pub struct Admin {
     pub(crate) region: String,
     /// This node's URL.
     pub(crate) node: String,
-    pub(crate) restart_turn: RestartTurn,
+    pub(crate) restart_lock: RestartLock,
     pub(crate) sealed: SealedBodies,
 }
 
@@ -135,8 +135,8 @@ impl Admin {
             config.clock.clone(),
             config.random.clone(),
             config.other_nodes,
-            config.known_orders,
-            config.order_witnesses,
+            config.seen_admin_requests,
+            config.replay_peers,
         ));
         let services = gateway.services();
         let users = UserAdmin {
@@ -171,7 +171,7 @@ impl Admin {
             random: config.random,
             region: config.region,
             node,
-            restart_turn: RestartTurn::default(),
+            restart_lock: RestartLock::default(),
             sealed: SealedBodies::new(),
         }
     }
@@ -220,15 +220,15 @@ impl Admin {
     }
 
     /// Checks that a bucket exists.
-    pub(crate) async fn look_for(&self, bucket: &str) -> AdminResult<()> {
+    pub(crate) async fn require_bucket(&self, bucket: &str) -> AdminResult<()> {
         self.store.bucket(bucket).await?;
         Ok(())
     }
 
     /// Sends a query to all nodes, and returns the first document from each node that replies.
-    pub(crate) async fn said_by_all(&self, question: &NodeQuestion) -> Vec<Bytes> {
+    pub(crate) async fn query_all_nodes(&self, query: &NodeQuery) -> Vec<Bytes> {
         let Some(nodes) = &self.reports else { return Vec::new() };
-        reports::first_documents(nodes.as_ref(), question).await
+        reports::first_documents(nodes.as_ref(), query).await
     }
 
     /// The client requests that match `filter`, from each node, as they finish.
@@ -238,18 +238,18 @@ impl Admin {
             return Err(invalid("InvalidArgument", message));
         }
         let node = filter.node.clone();
-        self.follow(&NodeQuestion::Requests(filter), &node).await
+        self.follow(&NodeQuery::Requests(filter), &node).await
     }
 
     /// The last log lines of `node`, and then its new ones. An empty name stands for all nodes.
     pub(crate) async fn follow_log(&self, node: &str) -> AdminResult<Vec<NodeReport>> {
-        self.follow(&NodeQuestion::LogFeed, node).await
+        self.follow(&NodeQuery::LogFeed, node).await
     }
 
-    async fn follow(&self, question: &NodeQuestion, node: &str) -> AdminResult<Vec<NodeReport>> {
+    async fn follow(&self, query: &NodeQuery, node: &str) -> AdminResult<Vec<NodeReport>> {
         let wanted = RequestFilter { node: node.to_owned(), ..RequestFilter::default() };
-        let mut reports = self.nodes()?.ask_all(question).await;
-        reports.retain(|report| wanted.takes_node(&report.node));
+        let mut reports = self.nodes()?.ask_all(query).await;
+        reports.retain(|report| wanted.matches_node(&report.node));
         if reports.is_empty() {
             return Err(invalid("InvalidArgument", format!("there is no node named {node}")));
         }

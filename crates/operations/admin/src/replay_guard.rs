@@ -46,7 +46,7 @@ const KNOWN_MAX: usize = 65_536;
 
 /// The part of [`KNOWN_MAX`] that callers other than root can fill. Every user can send requests
 /// about their own access keys, and must not be able to lock root out that way.
-const OF_USERS_MAX: usize = KNOWN_MAX / 2;
+const NON_ROOT_ENTRIES_MAX: usize = KNOWN_MAX / 2;
 
 /// A set of tickets or signatures, each of which expires.
 struct ReplayMemory {
@@ -92,9 +92,9 @@ impl ReplayMemory {
 }
 
 /// The signatures of the requests without a ticket that this node has admitted or was notified of.
-pub struct KnownOrders(ReplayMemory);
+pub struct SeenAdminRequests(ReplayMemory);
 
-impl KnownOrders {
+impl SeenAdminRequests {
     /// Creates an empty set.
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>) -> Arc<Self> {
@@ -105,14 +105,14 @@ impl KnownOrders {
     /// if that node must reject it, because the signature is known here or there is no space for
     /// it.
     #[must_use]
-    pub fn witness(&self, order: &str) -> bool {
+    pub fn record_and_check_seen(&self, order: &str) -> bool {
         self.0.add(order, SIGNATURE_MICROS, KNOWN_MAX) != ReplayVerdict::New
     }
 }
 
 /// Another node of the cluster, which is notified of a request before it is carried out here.
 #[dyn_async]
-pub trait OrderWitness: Send + Sync + 'static {
+pub trait ReplayPeer: Send + Sync + 'static {
     /// Sends a signature to the node, and returns whether it already knew it. Returns false if the
     /// node is unreachable.
     async fn knows(&self, order: &str) -> bool;
@@ -129,8 +129,8 @@ pub(crate) struct ReplayGuard {
     began: String,
     others: NodeHosts,
     tickets: ReplayMemory,
-    orders: Arc<KnownOrders>,
-    witnesses: Vec<Arc<dyn OrderWitness>>,
+    orders: Arc<SeenAdminRequests>,
+    witnesses: Vec<Arc<dyn ReplayPeer>>,
 }
 
 impl ReplayGuard {
@@ -138,24 +138,26 @@ impl ReplayGuard {
         clock: Arc<dyn Clock>,
         random: Arc<dyn Random>,
         others: NodeHosts,
-        orders: Arc<KnownOrders>,
-        witnesses: Vec<Arc<dyn OrderWitness>>,
+        orders: Arc<SeenAdminRequests>,
+        witnesses: Vec<Arc<dyn ReplayPeer>>,
     ) -> Self {
-        let (began, tickets) = (dated(clock.wall_micros()), ReplayMemory::new(clock.clone()));
+        let (began, tickets) =
+            (format_amz_date(clock.wall_micros()), ReplayMemory::new(clock.clone()));
         Self { clock, random, began, others, tickets, orders, witnesses }
     }
 
     /// Issues a ticket for one request.
     pub(crate) fn ticket(&self, caller: &Caller) -> AdminResult<String> {
         let ticket = format!("{:032x}", self.random.next_u128());
-        new_only(self.tickets.add(&ticket, TICKET_MICROS, room_of(caller))).map(|()| ticket)
+        require_new(self.tickets.add(&ticket, TICKET_MICROS, entry_limit_for(caller)))
+            .map(|()| ticket)
     }
 
     /// Admits a request whose signature was verified, unless it may be a replay.
     pub(crate) async fn admit_request(&self, request: &AdminRequest<'_>) -> AdminResult<()> {
         let ticket = request.parameter("ticket");
         let signed_at = request.headers.get("x-amz-date").and_then(|date| date.to_str().ok());
-        let room = room_of(request.permissions.caller());
+        let room = entry_limit_for(request.permissions.caller());
         self.admit(request.signature, ticket, signed_at, request.host, room).await?;
         request.is_replay_checked.store(true, Relaxed);
         Ok(())
@@ -183,7 +185,7 @@ impl ReplayGuard {
         };
         // A presigned URL may be valid for longer than signatures are remembered.
         let oldest = self.clock.wall_micros().saturating_sub(SIGNATURE_MICROS / 2);
-        if signed_at < self.began.as_str() || signed_at < dated(oldest).as_str() {
+        if signed_at < self.began.as_str() || signed_at < format_amz_date(oldest).as_str() {
             return Err(refused(
                 "RequestExpired",
                 "the request was signed too long ago, or before this node started; sign it \
@@ -192,7 +194,7 @@ impl ReplayGuard {
             ));
         }
         let latest = self.clock.wall_micros() + AHEAD_MICROS_MAX;
-        if signed_at > dated(latest).as_str() {
+        if signed_at > format_amz_date(latest).as_str() {
             return Err(refused(
                 "RequestTimeTooSkewed",
                 "the client's clock is more than 5 s ahead of this node's; correct it, or \
@@ -208,21 +210,21 @@ impl ReplayGuard {
         // The signature covers the host, so the same command sent to each node by name counts as
         // separate requests. Changing something that it does not cover, such as the number of
         // spaces in a header, does not create a new request.
-        new_only(self.orders.0.add(order, SIGNATURE_MICROS, room))?;
+        require_new(self.orders.0.add(order, SIGNATURE_MICROS, room))?;
         // Each node remembers the signature before it notifies the others. If two nodes get the
         // same request at once, at most one of them carries it out.
         let asked = self.witnesses.iter().map(|witness| witness.knows(order));
         let is_known = join_all(asked).await.contains(&true);
-        new_only(if is_known { ReplayVerdict::Known } else { ReplayVerdict::New })
+        require_new(if is_known { ReplayVerdict::Known } else { ReplayVerdict::New })
     }
 }
 
 /// The number of remembered entries at which this caller's requests are rejected.
-fn room_of(caller: &Caller) -> usize {
-    if caller.is_root() { KNOWN_MAX } else { OF_USERS_MAX }
+fn entry_limit_for(caller: &Caller) -> usize {
+    if caller.is_root() { KNOWN_MAX } else { NON_ROOT_ENTRIES_MAX }
 }
 
-fn new_only(remembered: ReplayVerdict) -> AdminResult<()> {
+fn require_new(remembered: ReplayVerdict) -> AdminResult<()> {
     match remembered {
         ReplayVerdict::New => Ok(()),
         ReplayVerdict::Known => Err(refused(
@@ -241,7 +243,7 @@ fn refused(code: &str, message: impl Into<String>) -> AdminError {
 }
 
 /// Formats a time like `x-amz-date`. These strings sort in the order of their times.
-fn dated(micros: u64) -> String {
+fn format_amz_date(micros: u64) -> String {
     date::text(i64::try_from(micros / 1_000_000).unwrap_or_default())
 }
 
@@ -256,12 +258,12 @@ mod tests {
     const NOW_MICROS: u64 = 1_700_000_000_000_000;
 
     /// The orders that another node knows.
-    struct Other(Arc<KnownOrders>);
+    struct Other(Arc<SeenAdminRequests>);
 
     #[dyn_async]
-    impl OrderWitness for Other {
+    impl ReplayPeer for Other {
         async fn knows(&self, order: &str) -> bool {
-            self.0.witness(order)
+            self.0.record_and_check_seen(order)
         }
     }
 
@@ -274,7 +276,7 @@ mod tests {
         let witnesses = others.iter().map(|other| Arc::new(Other(other.orders.clone())) as _);
         let (random, witnesses) = (Arc::new(SeededRandom::new(seed)), witnesses.collect());
         let others = Arc::new(|| vec!["node2:9000".to_owned()]);
-        ReplayGuard::new(clock.clone(), random, others, KnownOrders::new(clock), witnesses)
+        ReplayGuard::new(clock.clone(), random, others, SeenAdminRequests::new(clock), witnesses)
     }
 
     fn send(
@@ -355,7 +357,7 @@ mod tests {
         let user = Caller::Key("ann".into());
         let node = node(&ManualClock::at(NOW_MICROS), 1);
         let given = (0..KNOWN_MAX).take_while(|_| node.ticket(&user).is_ok()).count();
-        assert_eq!(given, OF_USERS_MAX);
+        assert_eq!(given, NON_ROOT_ENTRIES_MAX);
         assert!(node.ticket(&Caller::Root).is_ok());
     }
 }

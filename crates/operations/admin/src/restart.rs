@@ -16,7 +16,7 @@ use std::{sync::Arc, time::Duration};
 use futures::future::join_all;
 use holdfast_types::{
     node_url::authority_of,
-    view::{ClusterView, NodeQuestion, ProcessOrder, ProcessView},
+    view::{ClusterView, NodeQuery, ProcessCommand, ProcessView},
 };
 use tokio::sync::Mutex;
 
@@ -33,7 +33,7 @@ const BACK_WAIT: Duration = Duration::from_secs(120);
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
 
 /// The lock that allows one restart at a time from this node.
-pub(crate) type RestartTurn = Arc<Mutex<()>>;
+pub(crate) type RestartLock = Arc<Mutex<()>>;
 
 /// The result for one node. An error says why the node did not carry out the command.
 pub(crate) type NodeOutcome = Result<(), String>;
@@ -47,19 +47,20 @@ pub(crate) struct Nodes {
 impl Nodes {
     /// Checks whether each node could restart or stop, for a dry run.
     pub(crate) async fn look(&self, is_restart: bool) -> Vec<(String, NodeOutcome)> {
-        let question = match is_restart {
-            true => NodeQuestion::Order(ProcessOrder::CheckRestart),
-            false => NodeQuestion::Process,
+        let query = match is_restart {
+            true => NodeQuery::Order(ProcessCommand::CheckRestart),
+            false => NodeQuery::Process,
         };
-        let said = self.reports.ask_all(&question).await.into_iter().map(process);
+        let said = self.reports.ask_all(&query).await.into_iter().map(process);
         join_all(said).await.into_iter().map(|(node, said)| (node, said.map(drop))).collect()
     }
 
     /// Sends a command to all other nodes at once, and then to this one.
-    pub(crate) async fn order_all(&self, order: ProcessOrder) -> Vec<(String, NodeOutcome)> {
+    pub(crate) async fn order_all(&self, order: ProcessCommand) -> Vec<(String, NodeOutcome)> {
         let (here, others) = self.names().await;
-        let others = join_all(others.into_iter().map(|node| self.give(node, order))).await;
-        let here = self.give(here, order).await;
+        let others =
+            join_all(others.into_iter().map(|node| self.send_process_command(node, order))).await;
+        let here = self.send_process_command(here, order).await;
         let all = others.into_iter().chain([here]);
         all.map(|(node, said)| (node, said.map(drop))).collect()
     }
@@ -69,7 +70,7 @@ impl Nodes {
         let view = self.view.cluster().await;
         let goes_on = |node: &String| view.stopped_sets(false, Some(node)).is_empty();
         if !others.iter().chain([&here]).all(goes_on) {
-            return self.order_all(ProcessOrder::Restart).await;
+            return self.order_all(ProcessCommand::Restart).await;
         }
         let (mut outcomes, mut missing) = (Vec::new(), None);
         for node in others.into_iter().chain([here.clone()]) {
@@ -102,10 +103,10 @@ impl Nodes {
         };
         let waited = tokio::time::timeout(BACK_WAIT, spared).await;
         waited.map_err(|_| format!("not restarted because {why}"))?;
-        let before = self.give(node.to_owned(), ProcessOrder::Restart).await.1?;
+        let before = self.send_process_command(node.to_owned(), ProcessCommand::Restart).await.1?;
         let is_back = async {
             loop {
-                let said = process(self.reports.ask(node, &NodeQuestion::Process).await).await.1;
+                let said = process(self.reports.ask(node, &NodeQuery::Process).await).await.1;
                 if said.is_ok_and(|now| now.began_at != before.began_at && now.is_ready) {
                     return;
                 }
@@ -117,19 +118,19 @@ impl Nodes {
 
     /// The URL of this node, and those of the others.
     async fn names(&self) -> (String, Vec<String>) {
-        let asked = self.reports.ask_all(&NodeQuestion::Process).await;
+        let asked = self.reports.ask_all(&NodeQuery::Process).await;
         let mut names = asked.into_iter().map(|node| node.node);
         let here = names.next().expect("this node is the first");
         (here, names.collect())
     }
 
     /// Sends a command to a node, and returns the state of its process from before the command.
-    async fn give(
+    async fn send_process_command(
         &self,
         node: String,
-        order: ProcessOrder,
+        order: ProcessCommand,
     ) -> (String, Result<ProcessView, String>) {
-        process(self.reports.ask(&node, &NodeQuestion::Order(order)).await).await
+        process(self.reports.ask(&node, &NodeQuery::Order(order)).await).await
     }
 }
 

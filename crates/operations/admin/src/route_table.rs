@@ -12,7 +12,7 @@ use holdfast_s3_gateway::admin::AdminBody;
 use holdfast_services::control::{MoveControl::*, PoolCommand::*};
 use holdfast_types::{
     ScrubOrder,
-    view::{NodeQuestion, TicketView},
+    view::{NodeQuery, TicketView},
 };
 use http::Response;
 use serde_json::json;
@@ -42,9 +42,9 @@ use crate::{
         self, accept,
         cluster::{self, act, drive_id},
         events::admit_target,
-        jobs, json_body, kms, number, pools,
-        questions::{self, ask_all},
-        site, verify,
+        jobs, json_body, kms,
+        node_queries::{self, ask_all},
+        number, pools, site, verify,
     },
     users::{decision::decide, external::NameScope::*, parsed, reach, views},
 };
@@ -83,23 +83,23 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     POST "level/raise", Action("admin:ServerUpdate"), Checked =>
         cluster::raise_level(admin, request).await?;
     GET "nodes", Action("admin:ServerInfo"), Repeatable =>
-        ask_all(admin, NodeQuestion::Condition).await?;
+        ask_all(admin, NodeQuery::Condition).await?;
     GET "nodes/counters", Action("admin:ServerInfo"), Repeatable =>
-        ask_all(admin, NodeQuestion::Counters).await?;
+        ask_all(admin, NodeQuery::Counters).await?;
     GET "nodes/machine", Action("admin:ServerInfo"), Repeatable =>
-        ask_all(admin, NodeQuestion::Machine).await?;
+        ask_all(admin, NodeQuery::Machine).await?;
     GET "nodes/log", Action("admin:ConsoleLog"), Repeatable =>
-        ask_all(admin, NodeQuestion::Log).await?;
+        ask_all(admin, NodeQuery::Log).await?;
     GET "nodes/requests", Action("admin:ServerTrace"), Repeatable =>
-        ask_all(admin, NodeQuestion::Remembered(request.parameter("id").map(Into::into))).await?;
+        ask_all(admin, NodeQuery::Remembered(request.parameter("id").map(Into::into))).await?;
     GET "requests", Action("admin:ServerTrace"), Repeatable =>
-        questions::trace(admin, request).await?;
+        node_queries::trace(admin, request).await?;
     POST "perf/drive", Action("admin:OBDInfo"), Checked =>
-        questions::measure(admin, request, NodeQuestion::DriveSpeed).await?;
+        node_queries::measure(admin, request, NodeQuery::DriveSpeed).await?;
     POST "perf/net", Action("admin:OBDInfo"), Checked =>
-        questions::measure(admin, request, NodeQuestion::LinkSpeed).await?;
+        node_queries::measure(admin, request, NodeQuery::LinkSpeed).await?;
     POST "perf/object", Action("admin:OBDInfo"), Checked =>
-        questions::measure(admin, request, NodeQuestion::ObjectSpeed).await?;
+        node_queries::measure(admin, request, NodeQuery::ObjectSpeed).await?;
 
     // Buckets and objects.
     GET "object", Action("admin:InspectData"), Repeatable =>
@@ -263,7 +263,9 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     POST "site/pair", Action("admin:SiteReplicationAdd"), Once =>
         json(&pairing::accept(admin.local_site()?, json_body(body)?).await?);
     POST "site/link", SiteLink, Repeatable, BodyLimit::SITE_MESSAGE =>
-        Response::new(AdminBody::whole(receiving::answer(admin.local_site()?, body).await?));
+        Response::new(AdminBody::whole(
+            receiving::handle_link_request(admin.local_site()?, body).await?,
+        ));
 
     // Users.
     GET "users", Action("admin:ListUsers"), Repeatable =>
@@ -447,7 +449,7 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
 
     [Minio]
     // Calls that Holdfast does not support.
-    ANY "metrics", Action("admin:ServerInfo"), Repeatable => refuse(refusals::FIGURES)?;
+    ANY "metrics", Action("admin:ServerInfo"), Repeatable => refuse(refusals::METRICS_ALTERNATIVE)?;
     ANY "healthinfo" | "obdinfo", Action("admin:OBDInfo"), Repeatable => refuse(refusals::FACTS)?;
     ANY "speedtest*", Action("admin:OBDInfo"), Repeatable => refuse(refusals::SPEED)?;
     ANY "profil*", Action("admin:Profiling"), Repeatable => refuse(refusals::FACTS)?;

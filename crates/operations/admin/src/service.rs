@@ -16,7 +16,7 @@ use holdfast_s3_gateway::{
         error::{AdminError, AdminResult, coded, denied, not_implemented},
     },
 };
-use holdfast_types::view::NodeQuestion;
+use holdfast_types::view::NodeQuery;
 use http::{Response, StatusCode};
 
 use crate::{
@@ -84,8 +84,8 @@ impl Administration for AdminService {
     }
 
     async fn events_of_all_nodes(&self, bucket: &str) -> Option<BoxStream<'static, Bytes>> {
-        let question = NodeQuestion::Events(bucket.to_owned());
-        let reports = self.admin.reports.as_ref()?.ask_all(&question).await;
+        let query = NodeQuery::Events(bucket.to_owned());
+        let reports = self.admin.reports.as_ref()?.ask_all(&query).await;
         let streams = reports.into_iter().filter_map(|node| node.report.ok());
         Some(stream::select_all(streams).filter_map(|document| ready(document.ok())).boxed())
     }

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use holdfast_s3_gateway::BodyInProgress;
-use holdfast_types::view::DecisionQuestion;
+use holdfast_types::view::DecisionQuery;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header, request::Parts};
 use hyper::body::Incoming;
 
@@ -74,7 +74,7 @@ pub(crate) async fn forward(
         request.extensions_mut().insert(in_progress);
     }
     let mut response = client.config.gateway.handle(request).await.map(ConsoleBody::new);
-    disarm(response.headers_mut());
+    rename_stored_headers(response.headers_mut());
     Ok(response)
 }
 
@@ -87,8 +87,8 @@ async fn forward_to_peer(
     let (_, action) =
         route.ok_or_else(|| ConsoleError::invalid("this request cannot go to another node"))?;
     if let Some(action) = *action {
-        let question = DecisionQuestion { action: action.to_owned(), ..Default::default() };
-        if !permissions::is_allowed(client, &question).await? {
+        let query = DecisionQuery { action: action.to_owned(), ..Default::default() };
+        if !permissions::is_allowed(client, &query).await? {
             let message = format!("your policies do not allow {action}");
             return Err(ConsoleError::new(StatusCode::FORBIDDEN, "AccessDenied", message));
         }
@@ -125,7 +125,7 @@ fn request_headers(browser: &HeaderMap) -> HeaderMap {
 }
 
 /// Renames the response headers that an object's author controls.
-fn disarm(headers: &mut HeaderMap) {
+fn rename_stored_headers(headers: &mut HeaderMap) {
     for name in STORED {
         if let Some(value) = headers.remove(name) {
             let renamed = HeaderName::try_from(format!("{STORED_PREFIX}{name}"));

@@ -11,7 +11,7 @@ use holdfast_admin::reports::NodeReport;
 use holdfast_jobs::{Worker, WorkerError};
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::activity::ADMIN;
-use holdfast_types::view::{CountersView, NodeQuestion};
+use holdfast_types::view::{CountersView, NodeQuery};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -94,7 +94,7 @@ impl Worker for TrafficSampler {
 
 /// The counters of the nodes that respond, by node.
 async fn read_counters(config: &ConsoleConfig) -> HashMap<String, CountersView> {
-    let reports = config.reports.ask_all(&NodeQuestion::Counters).await;
+    let reports = config.reports.ask_all(&NodeQuery::Counters).await;
     let counters = join_all(reports.into_iter().map(first_document)).await;
     counters.into_iter().flatten().map(|view| (view.node.clone(), view)).collect()
 }

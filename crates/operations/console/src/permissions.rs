@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use holdfast_iam::{Dialect, Policy, PolicyKind};
-use holdfast_types::view::{DecisionQuestion, DecisionView};
+use holdfast_types::view::{DecisionQuery, DecisionView};
 use http::Method;
 use serde::Deserialize;
 use serde_json::json;
@@ -15,43 +15,37 @@ use crate::{
 };
 
 /// The most permission checks in one request. A page has fewer controls.
-const QUESTIONS_MAX: usize = 32;
+const CHECKS_MAX: usize = 32;
 
 /// A page waits this long for the results.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Asks the gateway's authorizer whether the user may do something. A resource that ends with `*`
 /// is allowed if any name that matches it is allowed.
-pub(crate) async fn is_allowed(
-    client: &UserClient,
-    question: &DecisionQuestion,
-) -> ConsoleResult<bool> {
+pub(crate) async fn is_allowed(client: &UserClient, query: &DecisionQuery) -> ConsoleResult<bool> {
     // No policy limits root's admin actions. This also works while the users cannot be read.
-    if client.is_root() && question.action.starts_with("admin:") {
+    if client.is_root() && query.action.starts_with("admin:") {
         return Ok(true);
     }
     let path = "/minio/admin/holdfast/v1/decision";
     let request = StoreRequest::new(Method::POST, path, &[("any", "true")]);
-    let body = serde_json::to_vec(question).expect("a question is JSON");
+    let body = serde_json::to_vec(query).expect("a question is JSON");
     let decision = client.fetch(request, body.into()).await?;
     Ok(serde_json::from_str::<DecisionView>(&decision).is_ok_and(|it| it.is_allowed))
 }
 
 /// Responds with a boolean for each permission check. If the cluster cannot decide now, the control
 /// is offered: using it then shows the real error.
-pub(crate) async fn check_all(
-    client: &UserClient,
-    questions: &[DecisionQuestion],
-) -> ConsoleResult {
-    if questions.len() > QUESTIONS_MAX {
-        return Err(ConsoleError::invalid(format!("send at most {QUESTIONS_MAX} questions")));
+pub(crate) async fn check_all(client: &UserClient, queries: &[DecisionQuery]) -> ConsoleResult {
+    if queries.len() > CHECKS_MAX {
+        return Err(ConsoleError::invalid(format!("send at most {CHECKS_MAX} questions")));
     }
-    let checks: Vec<_> = questions.iter().map(|question| is_offered(client, question)).collect();
+    let checks: Vec<_> = queries.iter().map(|query| is_offered(client, query)).collect();
     Ok(json_response(&json!(join_all(checks).await)))
 }
 
-async fn is_offered(client: &UserClient, question: &DecisionQuestion) -> bool {
-    match tokio::time::timeout(TIMEOUT, is_allowed(client, question)).await {
+async fn is_offered(client: &UserClient, query: &DecisionQuery) -> bool {
+    match tokio::time::timeout(TIMEOUT, is_allowed(client, query)).await {
         Ok(Ok(is_allowed)) => is_allowed,
         Ok(Err(error)) => error.status.is_server_error(),
         Err(_) => true,

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use holdfast_s3_gateway::identity::SignInThrottle;
-use holdfast_types::view::DecisionQuestion;
+use holdfast_types::view::DecisionQuery;
 use http::{HeaderValue, Method, Request, Response, StatusCode, request::Parts};
 use hyper::body::Incoming;
 use serde_json::{Value, json};
@@ -161,8 +161,8 @@ impl Console {
             _ if !has_csrf_header(session, &parts) => Err(wrong_csrf_token()),
             (_, "request") => bridge::forward(&client, parts, body).await,
             ("POST", "permissions") => {
-                let questions: Vec<DecisionQuestion> = read_json(body, BODY_BYTES_MAX).await?;
-                permissions::check_all(&client, &questions).await
+                let queries: Vec<DecisionQuery> = read_json(body, BODY_BYTES_MAX).await?;
+                permissions::check_all(&client, &queries).await
             }
             ("POST", "policy-check") => {
                 Ok(permissions::validate(&read_json(body, BODY_BYTES_MAX).await?))

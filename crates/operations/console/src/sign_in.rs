@@ -91,7 +91,7 @@ pub(crate) fn admit(
     access_key: &str,
 ) -> ConsoleResult<IpAddr> {
     let mut request = request.clone();
-    config.trusted_proxies.look_behind(&mut request, config.is_tls);
+    config.trusted_proxies.resolve_client(&mut request, config.is_tls);
     let address = request.extensions.get::<ClientAddress>();
     let address = address.map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |address| address.0);
     throttle.admit(address, access_key, config.clock.monotonic_micros()).map_err(|seconds| {

@@ -85,12 +85,12 @@ pub fn find(cluster: &ClusterView, nodes: &[NodeConditionView]) -> Vec<Problem> 
     let mut found = Vec::from_iter(outage::find(cluster));
     let has_outage = !found.is_empty();
     found.extend(outage::nodes(cluster));
-    found.extend(nodes.iter().filter_map(beyond_repair));
+    found.extend(nodes.iter().filter_map(find_quarantined));
     found.extend(cluster.sets.iter().filter_map(redundancy::find));
     found.extend(nodes.iter().flat_map(keys_and_certificates));
     found.extend(drives(cluster));
-    found.extend(weak(cluster));
-    let answers = |node: &&NodeConditionView| !is_away(cluster, &node.node);
+    found.extend(find_sets_at_risk(cluster));
+    let answers = |node: &&NodeConditionView| !is_unreachable(cluster, &node.node);
     found.extend(nodes.iter().filter(answers).flat_map(failures));
     found.extend(nodes.iter().flat_map(|node| &node.destinations).filter_map(replication::find));
     found.extend(nodes.iter().flat_map(notifications));
@@ -116,11 +116,11 @@ pub fn fullest(cluster: &ClusterView, set: u32) -> u64 {
 }
 
 /// Whether a node is known to be unreachable, which is reported as a separate problem.
-fn is_away(cluster: &ClusterView, url: &str) -> bool {
+fn is_unreachable(cluster: &ClusterView, url: &str) -> bool {
     cluster.nodes.iter().any(|node| node.node == url && !node.answers)
 }
 
-fn beyond_repair(node: &NodeConditionView) -> Option<Problem> {
+fn find_quarantined(node: &NodeConditionView) -> Option<Problem> {
     let count = node.quarantine.entries.len();
     let what = format!("{} reports {count} versions that cannot be restored", node.node);
     let records = format!("{:02x}", holdfast_types::Keyspace::Document as u8);
@@ -170,7 +170,7 @@ fn abandoned_uploads(node: &NodeConditionView) -> Option<Problem> {
 /// rebuilt.
 fn drives(cluster: &ClusterView) -> Vec<Problem> {
     let mut found = Vec::new();
-    for drive in cluster.drives.iter().filter(|drive| !is_away(cluster, &drive.node)) {
+    for drive in cluster.drives.iter().filter(|drive| !is_unreachable(cluster, &drive.node)) {
         let place = format!("drive {}{}", drive.node, drive.path);
         let state = drive.state.name();
         match (drive.state, drive.detail.as_str()) {
@@ -193,7 +193,7 @@ fn drives(cluster: &ClusterView) -> Vec<Problem> {
 
 /// Reports the sets that would stop accepting writes after one more failure, and those that are
 /// nearly full.
-fn weak(cluster: &ClusterView) -> Vec<Problem> {
+fn find_sets_at_risk(cluster: &ClusterView) -> Vec<Problem> {
     let mut found = Vec::new();
     for set in &cluster.sets {
         // A set with a single drive never tolerates a failure, so that is not reported.
@@ -231,7 +231,7 @@ fn weak(cluster: &ClusterView) -> Vec<Problem> {
 /// Whether objects have little free space on a drive because other files take it.
 fn is_crowded(drive: &DriveView) -> bool {
     let space = drive.space();
-    let others = space.capacity_bytes.saturating_sub(space.room_bytes());
+    let others = space.capacity_bytes.saturating_sub(space.shard_space_bytes());
     let is_tight = space.free_bytes < space.capacity_bytes / 10;
     drive.state.serves() && is_tight && others > space.capacity_bytes / 2
 }

@@ -5,7 +5,7 @@ use holdfast_types::{
     view::{ACCEPT_COMMAND, ClusterView, DriveView, NodeView, SetView},
 };
 
-use crate::{Area, Problem, critical, is_away, problem};
+use crate::{Area, Problem, critical, is_unreachable, problem};
 
 /// A sentence names this many nodes or sets, and counts the others.
 const NAMES_MAX: usize = 4;
@@ -35,7 +35,7 @@ pub(crate) fn find(cluster: &ClusterView) -> Option<Problem> {
     let missing = cluster.drives.iter().filter(|drive| !drive.state.serves());
     let missing = missing.filter(|drive| sets.iter().any(|set| set.set == drive.set));
     let (on_down_nodes, others): (Vec<&DriveView>, Vec<&DriveView>) =
-        missing.partition(|drive| is_away(cluster, &drive.node));
+        missing.partition(|drive| is_unreachable(cluster, &drive.node));
     let offline = others.iter().filter(|drive| drive.has_cause(DriveCause::Operator)).count();
     let refused = others.iter().filter(|drive| drive.has_cause(DriveCause::LostWrites)).count();
     let nodes = down_nodes(cluster).filter(|it| on_down_nodes.iter().any(|on| on.node == it.node));

@@ -146,7 +146,7 @@ mod tests {
     /// Goal: four directories on one disk are not four disks, and a drive of unknown size counts
     /// like the others.
     #[test]
-    fn folders_on_one_device_share_it() {
+    fn directories_on_one_device_share_it() {
         assert_eq!(shared(&[Some((1, 1000)); 4]), [250; 4]);
         assert_eq!(shared(&[Some((1, 1000)), None, Some((2, 900))]), [1000, 1000, 900]);
         assert_eq!(shared(&[None, None]), [0, 0]);

@@ -150,14 +150,14 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use holdfast_types::{
-        mutant::{Counting, torment},
+        mutant::{CountingAllocator, fuzz_parser},
         seam::{Random, SeededRandom},
     };
 
     use super::*;
 
     #[global_allocator]
-    static ALLOCATOR: Counting = Counting;
+    static ALLOCATOR: CountingAllocator = CountingAllocator;
 
     const DEFAULTS: &str = include_str!("../../../../packaging/systemd/holdfast.default");
 
@@ -267,7 +267,7 @@ mod tests {
     fn whatever_is_read_can_be_written() {
         let odd = "export A='p#a $s'\r\nB=\"/d1 \\\n/d2\\$\" ; c\n\tC = d\\ e ' f\n";
         let samples = [DEFAULTS, odd].map(|text| text.as_bytes().to_vec());
-        torment("settings", 4_000, &samples, |bytes| {
+        fuzz_parser("settings", 4_000, &samples, |bytes| {
             let Ok(text) = std::str::from_utf8(bytes) else { return false };
             for read in [of_minio, of_systemd] {
                 for Assignment { line, name, value, .. } in read(text) {

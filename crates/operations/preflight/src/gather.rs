@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 pub use clock::ClockFacts;
+pub use directories::{InspectedDirectory, Planned, SystemUsers};
 pub use disks::{DiskFacts, DiskHealth, gather as disks};
-pub use folders::{Folder, Planned, SystemUsers};
 pub use hardware::{HARDWARE_FILE, Hardware, READ_AGAIN};
 pub use kernel::{Iommu, Kernel, ProcessorFamily};
 pub(crate) use network::CONSOLE_PORT;
@@ -17,9 +17,9 @@ pub use system::System;
 use crate::machine::Computer;
 
 mod clock;
+mod directories;
 mod disks;
 mod firewall;
-mod folders;
 mod hardware;
 mod kernel;
 pub mod mounts;
@@ -63,7 +63,7 @@ pub struct MachineFacts {
     /// Whole disks.
     pub disks: Vec<DiskFacts>,
     /// The directories of this machine's drives.
-    pub folders: Vec<Folder>,
+    pub folders: Vec<InspectedDirectory>,
     /// Mount points of data drives that the volumes do not name.
     #[serde(default)]
     pub left_out: BTreeSet<String>,
@@ -94,14 +94,15 @@ impl MachineFacts {
         let mut paths: BTreeSet<String> =
             here.flat_map(|(node, _)| node.folders.iter().cloned()).collect();
         let mounts = mounts::MountTables::gather(machine);
-        let prepared = mounts.points_that_begin(folders::USUAL);
+        let prepared = mounts.points_that_begin(directories::USUAL);
         if nodes.is_empty() {
             paths.clone_from(&prepared);
         }
         let left_out = prepared.difference(&paths).cloned().collect();
         let mut disks = disks::gather(machine, &mounts);
         let users = SystemUsers::gather(machine);
-        let folders: Vec<Folder> = folders::gather(machine, &mounts, &disks, &users, &paths);
+        let folders: Vec<InspectedDirectory> =
+            directories::gather(machine, &mounts, &disks, &users, &paths);
         let root_read_ago = hardware::complete(machine, &mut disks, &mut network.interfaces);
         let has_owner = users.of(owner).is_some();
         let (kernel, clock) = (Kernel::gather(machine), ClockFacts::gather(machine));

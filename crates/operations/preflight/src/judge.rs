@@ -5,14 +5,14 @@
 //! it. Manual steps are written as shell comments.
 
 use crate::{
-    gather::{DiskFacts, Folder, MachineFacts, READ_AGAIN, mounts::MountFacts},
+    gather::{DiskFacts, InspectedDirectory, MachineFacts, READ_AGAIN, mounts::MountFacts},
     report::{Check, CheckVerdict, Report},
     text::counted,
 };
 
+mod directories;
 mod drives;
 mod firewall;
-mod folders;
 mod fstab;
 mod kernel;
 mod network;
@@ -36,7 +36,7 @@ pub fn judge(facts: &MachineFacts, owner: &str) -> Report {
         kernel::all(&facts.kernel),
         vec![kernel::clock(&facts.clock)],
         drives::all(&data, !facts.folders.is_empty(), facts.root_read_ago),
-        folders::all(facts, owner),
+        directories::all(facts, owner),
         network::all(&facts.network, facts.root_read_ago),
         Vec::from_iter(firewall::open_port(&facts.network)),
     ];
@@ -47,7 +47,7 @@ pub fn judge(facts: &MachineFacts, owner: &str) -> Report {
 /// used for them.
 fn data_disks(facts: &MachineFacts) -> Vec<&DiskFacts> {
     let named = |disk: &&DiskFacts| {
-        facts.folders.iter().any(|folder| folder.disk.as_ref() == Some(&disk.name))
+        facts.folders.iter().any(|directory| directory.disk.as_ref() == Some(&disk.name))
     };
     let used: Vec<&DiskFacts> =
         facts.disks.iter().filter(named).filter(|disk| !disk.is_system()).collect();
@@ -118,7 +118,7 @@ fn single(name: &'static str, why: &'static str, finding: Finding) -> Check {
 /// Adjusts a check whose facts come from the hardware file, written `ago` seconds ago. An old file
 /// cannot give a pass. The command that rewrites the file is appended if the file is old or the
 /// check has a cure, because a fix shows only after that.
-fn as_root_read(mut check: Check, ago: Option<u64>) -> Check {
+fn with_hardware_file_age(mut check: Check, ago: Option<u64>) -> Check {
     let Some(ago) = ago else { return check };
     let (is_old, hours) = (ago > ROOT_READ_AGO_MAX, (ago / 3_600) as usize);
     if is_old {
@@ -138,9 +138,12 @@ fn idle(name: &'static str, why: &'static str, reason: &str) -> Check {
 }
 
 /// Inspects the file system of a drive directory, unless the directory is on the system disk.
-fn on_own(folder: &Folder, look: impl FnOnce(&MountFacts) -> Finding) -> Finding {
-    match folder.mount.as_ref().filter(|_| !folder.is_on_system) {
+fn check_dedicated_mount(
+    directory: &InspectedDirectory,
+    look: impl FnOnce(&MountFacts) -> Finding,
+) -> Finding {
+    match directory.mount.as_ref().filter(|_| !directory.is_on_system) {
         Some(mount) => look(mount),
-        None => Finding::unknown(format!("{}: nothing is mounted there", folder.path)),
+        None => Finding::unknown(format!("{}: nothing is mounted there", directory.path)),
     }
 }

@@ -1,6 +1,6 @@
 //! The sources of facts about a machine. Files are read relative to a root directory, so that tests
 //! can use a directory as a machine. Everything that needs a live system goes through
-//! [`Surroundings`].
+//! [`LiveProbes`].
 
 use std::{
     collections::BTreeSet,
@@ -12,7 +12,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-pub use live::Here;
+pub use live::LocalProbes;
 
 mod live;
 
@@ -48,7 +48,7 @@ pub struct ProgramOutput {
 
 /// The result of connecting to a TCP port.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Contact {
+pub enum PortStatus {
     /// A server accepted the connection.
     Answers,
     /// The connection was refused, so the machine is reachable but nothing listens on the port.
@@ -58,39 +58,39 @@ pub enum Contact {
 }
 
 /// The probes that need a live system.
-pub trait Surroundings: Sync {
+pub trait LiveProbes: Sync {
     /// Runs a program and waits for it to exit.
     fn run(&self, command: &[&str]) -> Known<ProgramOutput>;
     /// The addresses of a host name.
     fn resolve(&self, host: &str) -> Known<Vec<IpAddr>>;
     /// Connects to a port without sending any data.
-    fn contact(&self, address: SocketAddr) -> Contact;
+    fn contact(&self, address: SocketAddr) -> PortStatus;
     /// The owner of a directory and the free space of its file system.
-    fn room(&self, folder: &str) -> Known<FreeSpace>;
+    fn room(&self, directory: &str) -> Known<FreeSpace>;
 }
 
 /// A machine to inspect: its files and its live probes.
 pub struct Computer {
     root: PathBuf,
-    surroundings: Box<dyn Surroundings>,
+    surroundings: Box<dyn LiveProbes>,
 }
 
 impl Computer {
     /// This machine.
     #[must_use]
     pub fn here() -> Self {
-        Self::at("/", Box::new(Here))
+        Self::at("/", Box::new(LocalProbes))
     }
 
     /// A machine whose files are under `root`.
     #[must_use]
-    pub fn at(root: impl Into<PathBuf>, surroundings: Box<dyn Surroundings>) -> Self {
+    pub fn at(root: impl Into<PathBuf>, surroundings: Box<dyn LiveProbes>) -> Self {
         Self { root: root.into(), surroundings }
     }
 
     /// The probes that need a live system.
     #[must_use]
-    pub fn live(&self) -> &dyn Surroundings {
+    pub fn live(&self) -> &dyn LiveProbes {
         &*self.surroundings
     }
 
@@ -134,8 +134,8 @@ impl Computer {
 
     /// The names of a directory's entries; empty if it cannot be read.
     #[must_use]
-    pub fn names(&self, folder: &str) -> BTreeSet<String> {
-        let entries = fs::read_dir(self.below(folder)).into_iter().flatten().flatten();
+    pub fn names(&self, directory: &str) -> BTreeSet<String> {
+        let entries = fs::read_dir(self.below(directory)).into_iter().flatten().flatten();
         entries.filter_map(|entry| entry.file_name().into_string().ok()).collect()
     }
 

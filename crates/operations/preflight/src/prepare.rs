@@ -30,7 +30,7 @@ use crate::{
 const LABEL_BYTES_MAX: usize = 12;
 
 /// More drives than any machine has.
-const PLACES_MAX: u32 = 999;
+const DRIVE_NUMBER_MAX: u32 = 999;
 
 /// The relative tolerance for comparing sizes, because manufacturers round them to four digits.
 const SIZE_TOLERANCE: f64 = 0.01;
@@ -53,7 +53,7 @@ pub enum DiskContents {
 
 /// The directory at a mount point.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Point {
+pub struct MountPointState {
     /// The user ID of its owner.
     pub owner: u32,
     /// Whether anything is in it.
@@ -92,7 +92,7 @@ pub struct ExistingSetup<'a> {
     /// Labels of all file systems that the machine knows.
     pub labels: BTreeSet<String>,
     /// Inspects a mount point; `None` if the directory does not exist.
-    pub point: &'a dyn Fn(&str) -> Option<Point>,
+    pub point: &'a dyn Fn(&str) -> Option<MountPointState>,
     /// Whether the source of an fstab line, such as `UUID=...`, means a disk or a partition of it.
     pub is_source_of: &'a dyn Fn(&str, &DiskFacts) -> bool,
 }
@@ -195,11 +195,12 @@ impl Plan {
         mut new: Vec<NewDrive<'_>>,
     ) -> Result<(), String> {
         let stale: Vec<FstabEntry> = new.iter().flat_map(|drive| drive.stale.clone()).collect();
-        let is_restricted = (1..=PLACES_MAX).any(|place| request.is_in_volumes(place));
-        let dead = (1..=PLACES_MAX).map(|n| request.point(n)).find(|point| found.is_dead(point));
-        new.sort_by_key(|drive| drive.former_place.is_none());
-        for NewDrive { disk, erases, former_place, stale: fstab_removed } in new {
-            let place = former_place.into_iter().chain(1..=PLACES_MAX).find(|&place| {
+        let is_restricted = (1..=DRIVE_NUMBER_MAX).any(|place| request.is_in_volumes(place));
+        let dead =
+            (1..=DRIVE_NUMBER_MAX).map(|n| request.point(n)).find(|point| found.is_dead(point));
+        new.sort_by_key(|drive| drive.former_number.is_none());
+        for NewDrive { disk, erases, former_number, stale: fstab_removed } in new {
+            let place = former_number.into_iter().chain(1..=DRIVE_NUMBER_MAX).find(|&place| {
                 request.is_free(place, found, &self.jobs)
                     && (!is_restricted || request.is_in_volumes(place))
             });
@@ -246,7 +247,7 @@ struct NewDrive<'a> {
     disk: &'a DiskFacts,
     erases: Option<String>,
     /// The place that its label or its old line in fstab gave it.
-    former_place: Option<u32>,
+    former_number: Option<u32>,
     /// The lines of fstab that cannot be mounted once the disk is formatted.
     stale: Vec<FstabEntry>,
 }
@@ -282,9 +283,9 @@ impl<'a> NewDrive<'a> {
             Ok(DiskContents::Labelled { label, .. }) => request.place(label),
             _ => None,
         };
-        let former_place = stale.iter().find_map(place_at).or(by_label);
+        let former_number = stale.iter().find_map(place_at).or(by_label);
         stale.extend(bound);
-        Self { disk, erases, former_place, stale }
+        Self { disk, erases, former_number, stale }
     }
 }
 
@@ -334,7 +335,7 @@ impl PrepareRequest {
     /// The place that a label stands for.
     fn place(&self, label: &str) -> Option<u32> {
         let number = label.strip_prefix(&self.label_prefix)?;
-        let place = number.parse().ok().filter(|place| (1..=PLACES_MAX).contains(place))?;
+        let place = number.parse().ok().filter(|place| (1..=DRIVE_NUMBER_MAX).contains(place))?;
         (number == place.to_string()).then_some(place)
     }
 
@@ -478,12 +479,12 @@ impl PrepareRequest {
             None => Some(format!("{source} {} xfs defaults,noatime,nofail 0 0", escape(&point))),
         };
         let is_mounted = disk.mounts.contains(&point);
-        let folder = (found.point)(&point);
-        if folder.is_some_and(|folder| folder.has_files) && !is_mounted {
+        let directory = (found.point)(&point);
+        if directory.is_some_and(|directory| directory.has_files) && !is_mounted {
             return Err(format!("{point} contains files, which mounting a drive there would hide"));
         }
         // The owner of an unmounted file system is unknown until it is mounted.
-        let owns = !is_mounted || folder.is_none_or(|folder| folder.owner != self.owner);
+        let owns = !is_mounted || directory.is_none_or(|directory| directory.owner != self.owner);
         let (disk, bytes) = (disk.name.clone(), disk.bytes);
         let (erases, secure_erase, formats, mounts) = (None, false, false, !is_mounted);
         Ok(DrivePlan {

@@ -9,7 +9,7 @@
 
 use std::sync::LazyLock;
 
-use crate::pattern::{Pattern, Signs};
+use crate::pattern::{Pattern, PatternSyntax};
 
 /// What precedes a key's name in the resource of a request.
 pub const KEY_ARN_PREFIX: &str = "arn:minio:kms:::";
@@ -196,20 +196,21 @@ pub fn find(name: &str) -> Option<&'static Action> {
 }
 
 /// The actions that match a pattern such as `s3:Get*`.
-pub(crate) fn meant_by(text: &str) -> impl Iterator<Item = &'static Action> + use<> {
+pub(crate) fn matching_actions(text: &str) -> impl Iterator<Item = &'static Action> + use<> {
     let lower = text.to_ascii_lowercase();
     let prefix = lower.split(['*', '?']).next().unwrap_or_default();
     let rows = &ACTIONS[ACTIONS.partition_point(|action| action.lower.as_str() < prefix)..];
     let rows = &rows[..rows.partition_point(|action| action.lower.starts_with(prefix))];
     let is_prefix = lower.strip_prefix(prefix) == Some("*");
-    let signs = Signs { wild: true, variables: false };
+    let signs = PatternSyntax { wild: true, variables: false };
     let pattern = (!is_prefix).then(|| Pattern::new(&lower, signs));
     rows.iter().filter(move |action| {
         pattern.as_ref().is_none_or(|pattern| pattern.covers_plain(&action.lower))
     })
 }
 
-/// Whether [`meant_by`] has to compare a text with many actions: it has a wildcard before its end.
+/// Whether [`matching_actions`] has to compare a text with many actions: it has a wildcard before
+/// its end.
 pub(crate) fn needs_search(text: &str) -> bool {
     text.strip_suffix('*').unwrap_or(text).contains(['*', '?'])
 }
@@ -221,7 +222,7 @@ pub(crate) fn has_service(name: &str) -> bool {
 
 /// Whether `text` names actions of a service that is not in the table, such as
 /// `cloudfront:CreateInvalidation`. No request needs such an action.
-pub(crate) fn are_elsewhere(text: &str) -> bool {
+pub(crate) fn is_foreign_action(text: &str) -> bool {
     let Some((service, name)) = text.split_once(':') else { return false };
     let has_only = |text: &str, signs: &[char]| {
         !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(&c))

@@ -31,7 +31,7 @@ pub trait ConditionFacts {
 
 /// One permission check. A copy needs two, and a bulk delete needs one for each key.
 #[derive(Clone, Copy)]
-pub struct Ask<'a> {
+pub struct PermissionQuery<'a> {
     /// The identity that makes the request.
     pub principal: Principal<'a>,
     /// The name of one of the [`crate::actions`], such as `s3:GetObject`.
@@ -43,7 +43,7 @@ pub struct Ask<'a> {
     pub facts: &'a dyn ConditionFacts,
 }
 
-impl Ask<'_> {
+impl PermissionQuery<'_> {
     /// The values of a condition key. If `facts` has none, keys that describe the caller are
     /// derived from the principal.
     pub(crate) fn values(&self, key: &str) -> Option<Vec<String>> {

@@ -1,7 +1,7 @@
 //! Condition keys and variables as one policy sees them, within the budget of the decision.
 
 use crate::{
-    ask::Ask,
+    ask::PermissionQuery,
     budget::StepMeter,
     dialect::{self, Dialect},
 };
@@ -12,7 +12,7 @@ const LOOKUP_STEPS: usize = 48;
 /// A request as one policy sees it.
 #[derive(Clone, Copy)]
 pub(crate) struct PolicyContext<'a> {
-    pub ask: &'a Ask<'a>,
+    pub ask: &'a PermissionQuery<'a>,
     pub dialect: Dialect,
     pub meter: &'a StepMeter,
 }

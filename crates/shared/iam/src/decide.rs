@@ -15,13 +15,14 @@ use std::fmt;
 
 use crate::{
     Dialect,
-    ask::{Ask, Principal},
+    ask::{PermissionQuery, Principal},
     budget::{Budget, StepMeter},
-    policy::{Policy, PolicyQuestion, Statement},
+    policy::{Policy, ResolvedQuery, Statement},
 };
 
 /// The actions that root needs to fix a bucket policy. The bucket policy cannot deny them to root.
-const REPAIRS: [&str; 3] = ["s3:GetBucketPolicy", "s3:PutBucketPolicy", "s3:DeleteBucketPolicy"];
+const BUCKET_POLICY_ACTIONS: [&str; 3] =
+    ["s3:GetBucketPolicy", "s3:PutBucketPolicy", "s3:DeleteBucketPolicy"];
 
 /// A policy with the name that explanations use for it, such as `bucket policy`.
 #[derive(Debug, Clone, Copy)]
@@ -85,13 +86,17 @@ enum ReasonKind {
 /// Decides a request that needs only this one decision. An action that [`crate::actions`] does not
 /// list is refused.
 #[must_use]
-pub fn decide(ask: &Ask<'_>, policies: &Policies<'_>) -> PolicyDecision {
+pub fn decide(ask: &PermissionQuery<'_>, policies: &Policies<'_>) -> PolicyDecision {
     decide_within(ask, policies, &Budget::default())
 }
 
 /// Makes one of the decisions that share a request's budget.
 #[must_use]
-pub fn decide_within(ask: &Ask<'_>, policies: &Policies<'_>, budget: &Budget) -> PolicyDecision {
+pub fn decide_within(
+    ask: &PermissionQuery<'_>,
+    policies: &Policies<'_>,
+    budget: &Budget,
+) -> PolicyDecision {
     let meter = budget.meter();
     let decision = evaluate(ask, policies, &meter)
         .unwrap_or_else(|by| PolicyDecision { effect: Effect::Denied, by: Some(by) });
@@ -101,19 +106,19 @@ pub fn decide_within(ask: &Ask<'_>, policies: &Policies<'_>, budget: &Budget) ->
 
 /// The error is the reason for a denial.
 fn evaluate(
-    ask: &Ask<'_>,
+    ask: &PermissionQuery<'_>,
     policies: &Policies<'_>,
     meter: &StepMeter,
 ) -> Result<PolicyDecision, Reason> {
     let unmentioned = |by| Ok(PolicyDecision { effect: Effect::Unmentioned, by });
-    let Some(mut question) = PolicyQuestion::new(ask, meter) else { return unmentioned(None) };
+    let Some(mut query) = ResolvedQuery::new(ask, meter) else { return unmentioned(None) };
     let is_root = ask.principal == Principal::Root;
     let identity = if is_root { &[] } else { policies.identity };
-    let is_repair = is_root && REPAIRS.contains(&question.action.name.as_str());
+    let is_repair = is_root && BUCKET_POLICY_ACTIONS.contains(&query.action.name.as_str());
     let bucket = policies.bucket.as_ref().filter(|_| !is_repair);
 
-    let find = |named: &ExplainedPolicy<'_>, question: &PolicyQuestion<'_>, denies| {
-        let statement = named.policy.find(question, denies);
+    let find = |named: &ExplainedPolicy<'_>, query: &ResolvedQuery<'_>, denies| {
+        let statement = named.policy.find(query, denies);
         if meter.is_exhausted() {
             return Err(Reason::new(named, None, ReasonKind::TooExpensive));
         }
@@ -122,26 +127,26 @@ fn evaluate(
     };
     let all = identity.iter().chain(policies.limits).chain(bucket);
     for named in all.clone() {
-        if let Some(reason) = find(named, &question, true)? {
+        if let Some(reason) = find(named, &query, true)? {
             return Err(reason);
         }
     }
     for limit in policies.limits {
-        if find(limit, &question, false)?.is_none() {
+        if find(limit, &query, false)?.is_none() {
             return unmentioned(Some(Reason::new(limit, None, ReasonKind::Allows)));
         }
     }
     // MinIO's Allow of s3:GetObject extends to versions, and AWS's Deny of it does not. An action
     // that is denied must not be the reason to allow another one.
     if identity.iter().any(|named| named.policy.dialect() == Dialect::Minio)
-        && let Some(general) = question.with_minio_action()
+        && let Some(general) = query.with_minio_action()
     {
         for named in all.filter(|named| named.policy.dialect() == Dialect::Aws) {
-            question.needs_own_action |= find(named, &general, true)?.is_some();
+            query.needs_own_action |= find(named, &general, true)?.is_some();
         }
     }
     for named in identity.iter().chain(bucket) {
-        if let Some(reason) = find(named, &question, false)? {
+        if let Some(reason) = find(named, &query, false)? {
             return Ok(PolicyDecision { effect: Effect::Allowed, by: Some(reason) });
         }
     }
@@ -211,7 +216,7 @@ mod tests {
             policies.iter().map(|policy| ExplainedPolicy { name: "policy", policy }).collect();
         let policies = Policies { identity: &named, ..Policies::default() };
         let principal = Principal::User("alice");
-        let ask = Ask { principal, action: "s3:GetObject", resource, facts: &Nothing };
+        let ask = PermissionQuery { principal, action: "s3:GetObject", resource, facts: &Nothing };
         let meter = StepMeter::unlimited();
         (evaluate(&ask, &policies, &meter).expect("nothing denies it"), meter.used())
     }

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ask::{Ask, Principal};
+use crate::ask::{PermissionQuery, Principal};
 
 /// The rules by which a policy is evaluated.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +29,7 @@ pub(crate) fn writes_object(operation: &str) -> bool {
 
 /// The values that a condition key has in MinIO, which ignores the prefix of a key: `aws:groups`,
 /// `jwt:groups` and `ldap:groups` are the same there.
-pub(crate) fn minio_values(ask: &Ask<'_>, key: &str) -> Option<Vec<String>> {
+pub(crate) fn minio_values(ask: &PermissionQuery<'_>, key: &str) -> Option<Vec<String>> {
     let either = |first, second| ask.values(first).or_else(|| ask.values(second));
     let name = || either("aws:username", "aws:principalaccount").or_else(empty);
     let is_presigned =

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The keys that Holdfast sets for the requests they apply to. `KEY` stands for any tag key.
-const HERE: &str = "
+const SUPPORTED_KEYS: &str = "
     aws:CurrentTime aws:EpochTime aws:groups aws:MultiFactorAuthPresent aws:PrincipalAccount
     aws:PrincipalArn aws:PrincipalIsAWSService aws:PrincipalType aws:Referer aws:RequestedRegion
     aws:ResourceAccount aws:SecureTransport aws:SourceIp aws:TokenIssueTime aws:UserAgent aws:userid aws:username
@@ -40,7 +40,7 @@ const HERE: &str = "
 
 /// AWS's keys that Holdfast never sets. A new policy must not use them, because its Deny or Allow
 /// could silently have no effect. A stored policy is evaluated as for a request without the key.
-const ELSEWHERE: &str = "
+const UNSUPPORTED_KEYS: &str = "
     aws:AssumedRoot aws:CalledVia aws:CalledViaFirst aws:CalledViaLast aws:ChatbotSourceArn
     aws:Ec2InstanceSourcePrivateIPv4 aws:Ec2InstanceSourceVpc aws:FederatedProvider
     aws:MultiFactorAuthAge aws:PrincipalOrgID aws:PrincipalOrgPaths aws:PrincipalServiceName
@@ -56,18 +56,18 @@ const ELSEWHERE: &str = "
     s3:JobSuspendedCause s3:LocationConstraint
     s3:RequestJobOperation s3:RequestJobPriority s3:TlsVersion";
 
-/// The one key of `ELSEWHERE` that new policies in MinIO's dialect may use.
+/// The one key of `UNSUPPORTED_KEYS` that new policies in MinIO's dialect may use.
 const OF_MINIO: &str = "s3:locationconstraint";
 
-/// The keys of `HERE` and `ELSEWHERE`, in lower case.
+/// The keys of `SUPPORTED_KEYS` and `UNSUPPORTED_KEYS`, in lower case.
 static KNOWN: LazyLock<HashSet<String>> = LazyLock::new(|| {
-    let known = all().chain(ELSEWHERE.split_whitespace());
+    let known = all().chain(UNSUPPORTED_KEYS.split_whitespace());
     known.map(str::to_ascii_lowercase).collect()
 });
 
 /// The keys that Holdfast sets, and that new policies can therefore use.
 pub fn all() -> impl Iterator<Item = &'static str> {
-    HERE.split_whitespace()
+    SUPPORTED_KEYS.split_whitespace()
 }
 
 /// Rejects an unknown key. The comparison ignores case.
@@ -88,7 +88,7 @@ pub(crate) fn check_new(key: &str, dialect: Dialect) -> Result<(), PolicyError> 
     if dialect == Dialect::Minio && name == OF_MINIO {
         return Ok(());
     }
-    let mut elsewhere = ELSEWHERE.split_whitespace();
+    let mut elsewhere = UNSUPPORTED_KEYS.split_whitespace();
     match elsewhere.find(|known| known.eq_ignore_ascii_case(&name)) {
         None => check(key),
         Some(known) => {

@@ -7,9 +7,9 @@
 //! for its extensions.
 //!
 //! ```text
-//! text --> Policy::parse or Policy::stored --> Policy ----.
-//!                                                         v
-//! request --> Ask (principal, action, resource, facts) --> decide --> PolicyDecision
+//! text --> Policy::parse or Policy::stored --> Policy ----------------.
+//!                                                                     v
+//! request --> PermissionQuery (principal, action, resource, facts) --> decide --> PolicyDecision
 //! ```
 //!
 //! | Module | Contents |
@@ -41,7 +41,7 @@ pub mod keys;
 mod pattern;
 mod policy;
 
-pub use ask::{Ask, ConditionFacts, Principal};
+pub use ask::{ConditionFacts, PermissionQuery, Principal};
 pub use budget::{Budget, DECISION_STEPS_MAX, REQUEST_STEPS_MAX};
 pub use canned::canned;
 pub use condition::IpNetwork;

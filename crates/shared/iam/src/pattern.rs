@@ -22,7 +22,7 @@ const ARN_BYTES_MAX: usize = 1_200;
 
 /// Which characters have a special meaning in a pattern.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Signs {
+pub(crate) struct PatternSyntax {
     /// Whether `*` and `?` are wildcards.
     pub wild: bool,
     /// Whether `${...}` is a variable. It is in version 2012-10-17 of the language.
@@ -48,7 +48,7 @@ enum PatternPart {
 }
 
 impl Pattern {
-    pub fn new(text: &str, signs: Signs) -> Self {
+    pub fn new(text: &str, signs: PatternSyntax) -> Self {
         let mut pattern = Self { runs: vec![PatternRun::new()], has_variables: false };
         let mut rest = text;
         while let Some(sign) = rest.chars().next() {
@@ -110,7 +110,7 @@ impl Pattern {
     }
 
     /// Whether each variable has a value in this request.
-    pub fn is_clear(&self, context: PolicyContext<'_>) -> bool {
+    pub(crate) fn has_variable_values(&self, context: PolicyContext<'_>) -> bool {
         !context.meter.exceeds(PART_STEPS) && self.filled(context, usize::MAX).is_some()
     }
 
@@ -294,7 +294,7 @@ mod tests {
     use super::*;
 
     fn wild(text: &str) -> Pattern {
-        Pattern::new(text, Signs { wild: true, variables: false })
+        Pattern::new(text, PatternSyntax { wild: true, variables: false })
     }
 
     /// What wildcards mean, and no more: a table of all beginnings of the pattern by all beginnings of the text.

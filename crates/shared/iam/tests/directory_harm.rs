@@ -5,18 +5,18 @@
 use std::collections::BTreeMap;
 
 use holdfast_iam::directory::{
-    Change, Directory, Holder, NewKey, Parent, SealingKeys, Secret,
-    exchange::{Import, export},
+    Change, Directory, NewKey, Parent, SealingKeys, Secret, UserOrGroup,
+    export_import::{Import, export},
     sessions::{SessionRequest, issue, open},
 };
-use holdfast_types::mutant::{Counting, torment};
+use holdfast_types::mutant::{CountingAllocator, fuzz_parser};
 use xxhash_rust::xxh3::xxh3_128;
 
 const NOW: u64 = 1_700_000_000_000_000;
 const ROUNDS: usize = 5_000;
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn keys() -> SealingKeys {
     SealingKeys::of_secret(b"a cluster secret")
@@ -44,7 +44,7 @@ fn cluster() -> Directory {
             is_enabled: None,
         },
         Change::AddMembers { group: "team".into(), users: vec!["alice".into()] },
-        Change::Attach { holder: Holder::Group("team".into()), policies: vec!["own".into()] },
+        Change::Attach { holder: UserOrGroup::Group("team".into()), policies: vec!["own".into()] },
         Change::AddKey(key),
         Change::EndSessions { parent: Parent::Root, before_micros: NOW },
     ] {
@@ -61,7 +61,7 @@ fn stored_directories() {
         bytes.truncate(bytes.len() - 16);
         bytes
     });
-    torment("directory", ROUNDS, &stored, |bytes| {
+    fuzz_parser("directory", ROUNDS, &stored, |bytes| {
         let sum = xxh3_128(bytes).to_be_bytes();
         let read = Directory::read(&[bytes, &sum].concat(), &keys(), &["admin"]);
         // Whatever was read can be used and written again.
@@ -91,7 +91,7 @@ fn tokens() {
         issue(&directory, &keys(), &request, &mut |bytes| bytes.fill(7)).expect("issued")
     });
     let tokens = sessions.each_ref().map(|session| session.token.reveal().as_bytes().to_vec());
-    torment("token", ROUNDS, &tokens, |bytes| {
+    fuzz_parser("token", ROUNDS, &tokens, |bytes| {
         let Ok(token) = std::str::from_utf8(bytes) else { return false };
         let is_of = |key: &str| open(&keys(), token, key, NOW).is_ok();
         let is_right = sessions.iter().any(|session| is_of(&session.access_key));
@@ -104,7 +104,7 @@ fn tokens() {
 fn archives() {
     let (empty, right) = (Directory::new(&["admin"]), export(&cluster()));
     for (path, text) in right.write() {
-        torment(&path, ROUNDS, &[text.into_bytes()], |bytes| {
+        fuzz_parser(&path, ROUNDS, &[text.into_bytes()], |bytes| {
             let mut files = right.clone();
             let is_read = files.read(&path, bytes).is_ok();
             let import = Import { files, roots: vec!["alice".into()] };

@@ -52,11 +52,11 @@ impl Caller {
 
     /// The kind of identity and the user's name, which is empty if the user was just removed.
     /// Returns `None` for root and anonymous callers.
-    pub fn introduction(&self, directory: &Directory) -> Option<(&'static str, String)> {
+    pub fn owned_kind_and_user(&self, directory: &Directory) -> Option<(&'static str, String)> {
         self.kind_and_user(directory).map(|(identity, user)| (identity, user.to_owned()))
     }
 
-    /// Like [`Self::introduction`], but borrows the user's name.
+    /// Like [`Self::owned_kind_and_user`], but borrows the user's name.
     #[must_use]
     pub fn kind_and_user<'a>(
         &'a self,
@@ -78,7 +78,7 @@ impl Caller {
     /// Looks up the caller's access key or session. Returns `None` if it is not valid at
     /// `now_micros`, and for root, the other site and anonymous callers, which are not in the
     /// directory.
-    pub fn known_in<'a>(
+    pub fn look_up_in<'a>(
         &'a self,
         directory: &'a Directory,
         now_micros: u64,
@@ -90,7 +90,7 @@ impl Caller {
         }
     }
 
-    /// Explains why [`Self::known_in`] returned `None` for an access key or a session.
+    /// Explains why [`Self::look_up_in`] returned `None` for an access key or a session.
     pub fn why_unknown(&self, directory: &Directory) -> &'static str {
         let (key, user) = match self {
             Self::Session(session) => (None, directory.name_of(&session.parent)),

@@ -118,7 +118,7 @@ impl Users {
         if is_recorded(&directory) {
             return Ok(directory);
         }
-        let turn = self.sign_in_turn.lock().await;
+        let turn = self.sign_in_lock.lock().await;
         if !is_recorded(&*self.directory().await?) {
             let users = [(name.to_owned(), user.clone())];
             let put = self.change_at_any_site(|directory, now| {

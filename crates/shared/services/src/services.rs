@@ -60,7 +60,7 @@ impl Services {
     }
 
     /// Starts to follow the changes that other nodes make. Needs a tokio runtime.
-    pub fn keep_fresh(&self) {
+    pub fn start_refresh_workers(&self) {
         self.workers.start_after_pause(RefreshWorker::Users(self.users.clone()));
         self.workers.start(RefreshWorker::EventTargets(self.notifier.clone()));
         self.workers.start(RefreshWorker::Destinations(self.destinations.clone()));

@@ -43,7 +43,7 @@ impl UsageCounter {
 
     /// Returns the current usage. If the query fails or times out, returns the last result, if any.
     #[dyn_async]
-    pub async fn look(&self) -> Option<Arc<Usage>> {
+    pub async fn current_or_last(&self) -> Option<Arc<Usage>> {
         let counted_at = self.clock.wall_micros();
         match tokio::time::timeout(WAIT, self.store.usage()).await {
             Ok(Ok(buckets)) => {
@@ -57,10 +57,10 @@ impl UsageCounter {
         self.last.lock().clone()
     }
 
-    /// As [`Self::look`], with the result's age in microseconds.
+    /// As [`Self::current_or_last`], with the result's age in microseconds.
     #[dyn_async]
-    pub async fn follow(&self) -> Option<(Arc<Usage>, u64)> {
-        let usage = self.look().await?;
+    pub async fn current_with_age(&self) -> Option<(Arc<Usage>, u64)> {
+        let usage = self.current_or_last().await?;
         let age = self.clock.wall_micros().saturating_sub(usage.counted_at);
         Some((usage, age))
     }

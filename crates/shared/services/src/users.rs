@@ -82,7 +82,7 @@ pub struct Users {
     pub(crate) token_order: TokenOrder,
     document: CachedDocument<Arc<Directory>>,
     /// Sign-ins write one at a time, so that a burst does not use up their retries on conflicts.
-    pub(crate) sign_in_turn: Mutex<()>,
+    pub(crate) sign_in_lock: Mutex<()>,
 }
 
 impl Users {
@@ -109,7 +109,7 @@ impl Users {
             clock,
             random,
             document,
-            sign_in_turn: Mutex::new(()),
+            sign_in_lock: Mutex::new(()),
         })
     }
 
@@ -185,12 +185,12 @@ impl Users {
             }
             change(directory, self.clock.wall_micros()).map_err(UsersError::from)
         };
-        let (outcome, takes_rights) = self.document.change(self, edit).await?;
+        let (outcome, removes_permissions) = self.document.change(self, edit).await?;
         // This precedes the delay, because a whole switch of sites could take place during it.
         if let Some(site) = site {
             self.site.end_change(site).await?;
         }
-        if takes_rights {
+        if removes_permissions {
             tokio::time::sleep(REVOCATION_DELAY).await;
         }
         self.document.read(self).await?;

@@ -1,4 +1,5 @@
-//! [`RotRange`]: a range of keys whose records a drive has lost to a corrupt block of a sorted run.
+//! [`CorruptRange`]: a range of keys whose records a drive has lost to a corrupt block of a sorted
+//! run.
 //!
 //! The keys are those of the runs, which store three kinds of records in this order: registers,
 //! shard locations and pending items. A range starts *hidden*, is *opened* for repair, and is
@@ -13,7 +14,7 @@ use holdfast_types::{
 };
 
 /// First byte of the keys of shard locations. The keys of registers begin with a lower byte.
-pub const PLACE_SPACE: u8 = 0x81;
+pub const LOCATION_SPACE: u8 = 0x81;
 /// First byte of the keys of repair records, for settled entries that some drives lack.
 pub const REPAIR_SPACE: u8 = 0x82;
 /// First byte of the pending items for unsettled heads. The time of acceptance follows.
@@ -31,7 +32,7 @@ const PENDING_END: [u8; 1] = [TOMBSTONE_SPACE + 1];
 
 /// The stage of a range's repair.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum RotStanding {
+pub enum RepairStage {
     /// The drive gives no answers about the range's keys.
     #[default]
     Hidden,
@@ -44,7 +45,7 @@ pub enum RotStanding {
     Filled(Lsn),
 }
 
-impl RotStanding {
+impl RepairStage {
     /// The log position before which records are void. `None` while the range is hidden.
     #[must_use]
     pub const fn since(self) -> Option<Lsn> {
@@ -55,10 +56,10 @@ impl RotStanding {
     }
 }
 
-/// A corrupt range as the drive records it. `RottenRange` in the drive crate is the form in which a
-/// reader of a run reports it.
+/// A corrupt range as the drive records it. `CorruptBlockRange` in the drive crate is the form in
+/// which a reader of a run reports it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct RotRange {
+pub struct CorruptRange {
     /// First key.
     pub start: Bytes,
     /// The first key after the range. Empty if the range has no end.
@@ -70,74 +71,76 @@ pub struct RotRange {
     /// The set epoch when the range was recorded. No lost entry was accepted under a newer one.
     pub epoch: SetEpoch,
     /// The stage of its repair.
-    pub standing: RotStanding,
+    pub standing: RepairStage,
 }
 
-impl RotRange {
+impl CorruptRange {
     /// A hidden range of all pending items that were written up to a log position.
     #[must_use]
     pub fn of_all_pending(upto: Lsn) -> Self {
         let (start, end) = (Bytes::from_static(&[REPAIR_SPACE]), Bytes::from_static(&PENDING_END));
-        let (highest, epoch, standing) = (Ballot::ZERO, SetEpoch(0), RotStanding::Hidden);
+        let highest = Ballot::ZERO;
+        let epoch = SetEpoch(0);
+        let standing = RepairStage::Hidden;
         Self { start, end, upto, highest, epoch, standing }
     }
 
     /// Whether the range ends after `key`.
     #[must_use]
-    pub fn is_behind(&self, key: &[u8]) -> bool {
+    pub fn ends_after(&self, key: &[u8]) -> bool {
         self.end.is_empty() || key < &self.end[..]
     }
 
     /// The first key after the range, or `None` if it has no end.
     #[must_use]
-    pub fn behind(&self) -> Option<Bytes> {
+    pub fn end_key(&self) -> Option<Bytes> {
         (!self.end.is_empty()).then(|| self.end.clone())
     }
 
     /// Whether the range contains `key`.
     #[must_use]
     pub fn holds(&self, key: &[u8]) -> bool {
-        key >= &self.start[..] && self.is_behind(key)
+        key >= &self.start[..] && self.ends_after(key)
     }
 
     /// Whether the range's repair has not begun.
     #[must_use]
     pub fn is_hidden(&self) -> bool {
-        self.standing == RotStanding::Hidden
+        self.standing == RepairStage::Hidden
     }
 
     /// Whether the drive gives no answers about the range, because it is hidden or being recounted.
     #[must_use]
     pub fn is_silent(&self) -> bool {
-        self.is_hidden() || self.is_counted_anew()
+        self.is_hidden() || self.is_recounting()
     }
 
     /// Whether the range's records are being rebuilt from the drive's registers.
-    pub fn is_counted_anew(&self) -> bool {
-        matches!(self.standing, RotStanding::Open(_)) && !self.is_of_registers()
+    pub fn is_recounting(&self) -> bool {
+        matches!(self.standing, RepairStage::Open(_)) && !self.is_of_registers()
     }
 
     /// Whether the range is hidden or open.
     #[must_use]
     pub const fn is_unfilled(&self) -> bool {
-        !matches!(self.standing, RotStanding::Filled(_))
+        !matches!(self.standing, RepairStage::Filled(_))
     }
 
     /// Whether the range begins among the keys of registers.
     #[must_use]
     pub fn is_of_registers(&self) -> bool {
-        self.start.first().is_none_or(|kind| *kind < PLACE_SPACE)
+        self.start.first().is_none_or(|kind| *kind < LOCATION_SPACE)
     }
 
     /// Whether it overlaps the keys from `start` (inclusive) to `end` (exclusive).
-    pub fn meets(&self, start: &[u8], end: Option<&[u8]>) -> bool {
-        self.is_behind(start) && end.is_none_or(|end| &self.start[..] < end)
+    pub fn overlaps(&self, start: &[u8], end: Option<&[u8]>) -> bool {
+        self.ends_after(start) && end.is_none_or(|end| &self.start[..] < end)
     }
 
     /// Whether the two have keys in common.
     #[must_use]
-    pub fn meets_range(&self, other: &Self) -> bool {
-        self.meets(&other.start, (!other.end.is_empty()).then_some(&other.end[..]))
+    pub fn overlaps_range(&self, other: &Self) -> bool {
+        self.overlaps(&other.start, (!other.end.is_empty()).then_some(&other.end[..]))
     }
 
     /// Whether `other` contains the whole range.
@@ -152,7 +155,7 @@ impl RotRange {
         if self.start < other.start {
             left.push(Self { end: other.start.clone(), ..self.clone() });
         }
-        if !other.end.is_empty() && self.is_behind(&other.end) {
+        if !other.end.is_empty() && self.ends_after(&other.end) {
             left.push(Self { start: other.end.clone(), ..self.clone() });
         }
         left
@@ -161,9 +164,9 @@ impl RotRange {
     /// Splits the range into one piece for each kind of record.
     pub fn by_kind(self) -> Vec<Self> {
         let (mut pieces, mut rest) = (Vec::new(), self);
-        for border in [PLACE_SPACE, REPAIR_SPACE] {
+        for border in [LOCATION_SPACE, REPAIR_SPACE] {
             let border = Bytes::copy_from_slice(&[border]);
-            if rest.start < border && rest.is_behind(&border) {
+            if rest.start < border && rest.ends_after(&border) {
                 pieces.push(Self { end: border.clone(), ..rest.clone() });
                 rest.start = border;
             }
@@ -173,7 +176,7 @@ impl RotRange {
     }
 
     /// Appends only the fields that describe the corrupt block, without the epoch and the stage.
-    pub fn encode_met(&self, out: &mut Writer) {
+    pub fn encode_finding(&self, out: &mut Writer) {
         out.blob(&self.start);
         out.blob(&self.end);
         out.varint(self.upto.0);
@@ -182,12 +185,12 @@ impl RotRange {
 
     /// Appends the range.
     pub fn encode(&self, out: &mut Writer) {
-        self.encode_met(out);
+        self.encode_finding(out);
         out.varint(self.epoch.0);
         let (standing, since) = match self.standing {
-            RotStanding::Hidden => (0, 0),
-            RotStanding::Open(since) => (1, since.0),
-            RotStanding::Filled(since) => (2, since.0),
+            RepairStage::Hidden => (0, 0),
+            RepairStage::Open(since) => (1, since.0),
+            RepairStage::Filled(since) => (2, since.0),
         };
         out.u8(standing);
         out.varint(since);
@@ -198,30 +201,30 @@ impl RotRange {
     /// # Errors
     /// [`CodecError`] when the bytes are malformed.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
-        let mut range = Self::decode_met(input)?;
+        let mut range = Self::decode_finding(input)?;
         range.epoch = SetEpoch(input.varint()?);
         let (standing, since) = (input.u8()?, Lsn(input.varint()?));
         range.standing = match standing {
-            0 => RotStanding::Hidden,
-            1 => RotStanding::Open(since),
-            2 => RotStanding::Filled(since),
+            0 => RepairStage::Hidden,
+            1 => RepairStage::Open(since),
+            2 => RepairStage::Filled(since),
             _ => return Err(CodecError::Unknown("standing of a range")),
         };
         Ok(range)
     }
 
-    /// The inverse of [`Self::encode_met`]. The range is hidden, and the caller sets its epoch.
+    /// The inverse of [`Self::encode_finding`]. The range is hidden, and the caller sets its epoch.
     ///
     /// # Errors
     /// [`CodecError`] when the bytes are malformed.
-    pub fn decode_met(input: &mut Reader<'_>) -> Result<Self, CodecError> {
+    pub fn decode_finding(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         Ok(Self {
             start: input.blob_bytes()?,
             end: input.blob_bytes()?,
             upto: Lsn(input.varint()?),
             highest: Ballot::decode(input)?,
             epoch: SetEpoch(0),
-            standing: RotStanding::Hidden,
+            standing: RepairStage::Hidden,
         })
     }
 }

@@ -12,22 +12,23 @@
 //! | [`error`] | [`DriveError`] |
 //! | [`stream`] | the parameters of shard uploads and reads |
 //! | [`member`] | requests for joining a set, and for comparing the drives' indexes |
-//! | [`rot`] | [`RotRange`], keys whose records a drive has lost to corruption |
+//! | [`corruption`] | [`CorruptRange`], keys whose records a drive has lost to corruption |
 //! | [`scrub`] | the status of a drive's scrub |
 //! | [`node`] | [`Node`], which sends one message to all drives of a node |
 //! | [`traced`] | a wrapper that adds tracing spans to a node |
 
+pub mod corruption;
 pub mod digest;
 pub mod error;
 pub mod member;
 pub mod node;
 pub mod reply;
 pub mod request;
-pub mod rot;
 pub mod scrub;
 pub mod stream;
 pub mod traced;
 
+pub use corruption::{CorruptRange, RepairStage};
 pub use digest::DigestInput;
 pub use error::DriveError;
 pub use member::{
@@ -43,6 +44,5 @@ pub use request::{
     Accept, DriveRequest, Guard, Install, ListPending, PendingKind, Pin, Prepare, Purge, Read,
     Scan, Scope, Settle, SettleBatch, SettleItem, ShardSource, UploadHandle, Verify,
 };
-pub use rot::{RotRange, RotStanding};
 pub use scrub::ScrubStatus;
 pub use stream::{Excerpt, ShardRead, UploadTarget};

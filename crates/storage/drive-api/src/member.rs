@@ -21,7 +21,7 @@ use holdfast_types::{
     VersionId, codec::CodecError,
 };
 
-use crate::{Scope, ShardSource, rot::RotRange};
+use crate::{Scope, ShardSource, corruption::CorruptRange};
 
 /// The most registers in one page of an index.
 pub const INDEX_LINES_MAX: u32 = 1024;
@@ -203,7 +203,7 @@ pub struct Filled {
     /// The set epoch under which the drives were compared.
     pub epoch: SetEpoch,
     /// The ranges, which were already open when the comparison began.
-    pub ranges: Vec<RotRange>,
+    pub ranges: Vec<CorruptRange>,
 }
 
 /// A request about a set's membership, or for the repair of one of its drives.
@@ -253,7 +253,7 @@ pub enum MemberReply {
         unfilled: u32,
     },
     /// All corrupt ranges that the drive has recorded, in key order.
-    Ranges(Vec<RotRange>),
+    Ranges(Vec<CorruptRange>),
     /// A page of the index.
     Index(IndexPage),
 }

@@ -108,9 +108,9 @@ fn main() {
 }
 
 /// What checkpoints and an opening do.
-fn store(drive: &mut Drive, lengths: &[(u32, u32)], folder: &str) {
-    let folder = tempfile::tempdir_in(folder).unwrap();
-    let disk = Arc::new(RealDisk::new(folder.path()).unwrap());
+fn store(drive: &mut Drive, lengths: &[(u32, u32)], directory: &str) {
+    let directory = tempfile::tempdir_in(directory).unwrap();
+    let disk = Arc::new(RealDisk::new(directory.path()).unwrap());
     let mut store = ManifestStore::create(disk.clone()).unwrap();
     let mut frozen = timed("set the map aside", 1, || drive.recorded.clone());
     timed("store the first manifest", 1, || store.store(&checkpoint(1, &frozen)).unwrap());
@@ -155,8 +155,8 @@ fn checkpoint(sequence: u64, volumes: &RecordedBlocks) -> Checkpoint {
         volumes: volumes.clone(),
         segments: holdfast_drive::log::inventory::SegmentMap::default(),
         runs: Vec::new(),
-        rot: holdfast_drive::lsm::rot::RotRanges::default(),
-        scrub: holdfast_drive::value::scrub_book::Book::default(),
+        corruption: holdfast_drive::lsm::corruption::CorruptRanges::default(),
+        scrub: holdfast_drive::value::scrub_state::ScrubState::default(),
         usage: None,
         footprints: None,
     }

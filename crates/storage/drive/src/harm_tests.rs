@@ -1,10 +1,11 @@
 //! Goal: what a drive keeps, and somebody harmed behind a right checksum, never makes a reader panic, nor take much more memory than
 //! it is long; what is read of it can be written again. Method: right bytes are changed at random, by a seed, and read.
-//! `HOLDFAST_FUZZ_ROUNDS=10000000` goes on for long, and `HOLDFAST_FUZZ_ONLY=places` with these alone.
+//! `HOLDFAST_FUZZ_ROUNDS=10000000` goes on for long, and `HOLDFAST_FUZZ_ONLY=locations` with these
+//! alone.
 
 use bytes::Bytes;
 use holdfast_drive_api::{
-    RotRange, RotStanding,
+    CorruptRange, RepairStage,
     member::Standing,
     scrub::{ScrubPass, ShardCount},
 };
@@ -13,7 +14,7 @@ use holdfast_types::{
     Ballot, BucketId, BucketStamp, ClusterId, DriveId, Entry, EntryKind, Geometry, HybridTime, Lsn,
     OperationId, PartRef, RegisterKey, SetEpoch, SetIndex, ShardIndex, VersionId,
     codec::{Reader, Writer},
-    mutant::{Counting, torment},
+    mutant::{CountingAllocator, fuzz_parser},
 };
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -22,9 +23,10 @@ use crate::{
     device::{Access, BLOCK, Disk, identity::IDENTITY_FILE, sim::SimDisk},
     index::{self, record::Certificate},
     log::record::{NewShard, Record},
-    lsm::checkpoint::Recounted,
+    lsm::checkpoint::RecomputedCounters,
     value::{
-        Extent, Note, PLACE_SPACE, Place, PlaceRecord, RegisterRecord, Value, scrub_book::Book,
+        EntryLocalData, Extent, LOCATION_SPACE, LocationRecord, RegisterRecord, ShardLocation,
+        Value, scrub_state::ScrubState,
     },
     volume::extent::ExtentHeader,
 };
@@ -35,7 +37,7 @@ const BALLOT: Ballot = Ballot { time: HybridTime(1 << 40), ..Ballot::ZERO };
 
 /// Of all tests here, and of those of runs and manifests.
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 /// `body`, and its checksum behind it.
 fn sealed(body: &[u8]) -> Vec<u8> {
@@ -67,20 +69,21 @@ fn held() -> Held {
     Held { entry, shard: ShardStatus::Present, settled: true, holders: HolderMask(5) }
 }
 
-const NOTE: Note = Note { shard: ShardIndex(1), set_size: 4, at: 1_700_000_000_000_000 };
+const NOTE: EntryLocalData =
+    EntryLocalData { shard: ShardIndex(1), set_size: 4, at: 1_700_000_000_000_000 };
 
-fn places() -> [Place; 3] {
+fn locations() -> [ShardLocation; 3] {
     let extents = [1, 8].map(|block| Extent { volume: 1, block, blocks: 7 });
     [
-        Place::None,
-        Place::Inline { segment: 3, offset: 4_096, len: 300 },
-        Place::Extents { len: 9_000, extents: extents.to_vec() },
+        ShardLocation::None,
+        ShardLocation::Inline { segment: 3, offset: 4_096, len: 300 },
+        ShardLocation::Extents { len: 9_000, extents: extents.to_vec() },
     ]
 }
 
-fn book() -> Book {
+fn book() -> ScrubState {
     let pass = ScrubPass { pass: 4, read: ShardCount::one(100), ..ScrubPass::default() };
-    let mut book = Book { last: Some(pass), ..Book::default() };
+    let mut book = ScrubState { last: Some(pass), ..ScrubState::default() };
     book.begin(ShardCount::one(9), 5);
     book
 }
@@ -88,19 +91,19 @@ fn book() -> Book {
 /// One of each kind.
 fn records() -> Vec<Record> {
     let register = Bytes::from(key().encode_register(VersionId(1)));
-    let [none, inline, extents] = places();
+    let [none, inline, extents] = locations();
     let shards = [
         NewShard::None,
         NewShard::Inline(Bytes::from_static(b"the shard's bytes")),
         NewShard::At(extents),
     ];
-    let range = RotRange {
+    let range = CorruptRange {
         start: register.clone(),
         end: Bytes::new(),
         upto: Lsn(5),
         highest: BALLOT,
         epoch: SetEpoch(2),
-        standing: RotStanding::Open(Lsn(9)),
+        standing: RepairStage::Open(Lsn(9)),
     };
     let (epoch, floor, membership) = (SetEpoch(2), BALLOT, Bytes::from_static(b"who"));
     let accept =
@@ -120,18 +123,23 @@ fn records() -> Vec<Record> {
         Record::Bucket(BucketStamp::REGISTRY),
         Record::Ceiling(BALLOT),
         Record::Open { open_count: 3, at: NOTE.at },
-        Record::Lost { register: register.clone(), operation: OPERATION, place: none },
+        Record::Lost { register: register.clone(), operation: OPERATION, location: none },
         Record::Member { epoch, membership },
         Record::Stand { standing: Standing::Rebuilding, floor, purge_floor: floor },
         Record::Erase { register: register.clone() },
-        Record::Rot(range.clone()),
+        Record::Corruption(range.clone()),
         Record::Scrub(Box::new(book())),
         Record::Fill { epoch, floor },
         Record::Filled(vec![range.clone(); 2]),
         Record::Healed(vec![range]),
         Record::Recount { pending: true },
         Record::Named { register },
-        Record::Tally(Recounted { registers: 1, repairs: 2, shards: 300, used_bytes: 1 << 40 }),
+        Record::Tally(RecomputedCounters {
+            registers: 1,
+            repairs: 2,
+            shards: 300,
+            used_bytes: 1 << 40,
+        }),
         Record::References { operation: OPERATION, count: 2 },
     ]);
     all
@@ -164,7 +172,7 @@ fn read(batch: &[u8]) -> Option<Vec<Record>> {
 #[test]
 fn records_of_the_log() {
     let each = records().chunks(1).map(written).chain([written(&records())]).collect::<Vec<_>>();
-    torment("batches", ROUNDS, &each, |bytes| {
+    fuzz_parser("batches", ROUNDS, &each, |bytes| {
         let records = read(bytes);
         let again = records.as_ref().map(|records| read(&written(records)));
         assert!(again.is_none_or(|again| again == records));
@@ -176,12 +184,14 @@ fn records_of_the_log() {
 fn values() {
     let state = RegisterState { entries: vec![held(); 2] };
     let register = Value::Register(RegisterRecord { state, notes: vec![NOTE; 2] });
-    let place = |place| PlaceRecord { references: 1, shard: ShardIndex(2), rotten: false, place };
-    let places = places().map(|at| Value::Place(place(at)).encode().to_vec());
-    for (name, space, samples) in
-        [("registers", 1, vec![register.encode().to_vec()]), ("places", PLACE_SPACE, places.into())]
-    {
-        torment(name, ROUNDS, &samples, |bytes| {
+    let location =
+        |location| LocationRecord { references: 1, shard: ShardIndex(2), corrupt: false, location };
+    let locations = locations().map(|at| Value::Location(location(at)).encode().to_vec());
+    for (name, space, samples) in [
+        ("registers", 1, vec![register.encode().to_vec()]),
+        ("places", LOCATION_SPACE, locations.into()),
+    ] {
+        fuzz_parser(name, ROUNDS, &samples, |bytes| {
             let Ok(value) = Value::decode(&[space], bytes) else { return false };
             assert_eq!(Value::decode(&[space], &value.encode()).as_ref(), Ok(&value));
             // Whatever was read can be asked for everything.
@@ -199,7 +209,7 @@ fn records_of_the_index() {
     let (name, lsn) = (&b"key"[..], Lsn(7));
     let seal = |value: &[u8]| index::record::seal(name, lsn, value);
     let samples = [seal(b"value"), seal(&[7; 5_000])].map(unsealed);
-    torment("index records", ROUNDS, &samples, |body| {
+    fuzz_parser("index records", ROUNDS, &samples, |body| {
         let covered = [&(name.len() as u32).to_be_bytes()[..], name, body].concat();
         let sum = xxh3_128(&covered).to_be_bytes();
         let Ok(held) = index::record::open(name, &[body, &sum].concat()) else { return false };
@@ -213,7 +223,7 @@ fn records_of_the_index() {
     });
     let digest = index::record::Digest { count: 5, sum: 1 << 100 };
     let certificate = unsealed(Certificate { lsn, digest }.to_bytes());
-    torment("certificates", ROUNDS, &[certificate], |body| {
+    fuzz_parser("certificates", ROUNDS, &[certificate], |body| {
         let Ok(read) = Certificate::from_bytes(&sealed(body)) else { return false };
         assert_eq!(Certificate::from_bytes(&read.to_bytes()), Ok(read));
         true
@@ -229,7 +239,7 @@ fn heads_of_extents() {
     let mut block = vec![0; BLOCK];
     head.write_to(&mut block);
     let end = block.iter().rposition(|byte| *byte != 0).expect("it was written");
-    torment("extents", ROUNDS, &[block[..end - 15].to_vec()], |body| {
+    fuzz_parser("extents", ROUNDS, &[block[..end - 15].to_vec()], |body| {
         let Ok(head) = ExtentHeader::decode(&sealed(body)) else { return false };
         let mut block = vec![0; BLOCK];
         head.write_to(&mut block);
@@ -252,7 +262,7 @@ fn identities() {
         .store(&right, holdfast_types::ClusterLevel::NEWEST)
         .expect("stored");
     let right = crate::device::read_file(&right, IDENTITY_FILE, 1 << 10).expect("there");
-    torment("identities", ROUNDS / 10, &[unsealed(right)], |body| {
+    fuzz_parser("identities", ROUNDS / 10, &[unsealed(right)], |body| {
         let disk = on(&sealed(body));
         let Ok(identity) = Identity::load(&disk) else { return false };
         identity

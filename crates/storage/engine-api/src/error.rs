@@ -79,7 +79,7 @@ pub enum StoreError {
     #[error("the upload's current state does not allow this")]
     UploadNotOpen,
 
-    /// S3: AccessDenied, by the [terms](crate::settings::Terms) that a request goes by.
+    /// S3: AccessDenied, by the [terms](crate::settings::AuthorizationHook) that a request goes by.
     #[error("access denied: {message}")]
     AccessDenied {
         /// By which policy, for operators.

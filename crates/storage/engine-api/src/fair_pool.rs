@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::{
-    wait_queue::Crowded,
+    wait_queue::AdmissionRefusal,
     waits::{DriveWaits, UserHash},
 };
 
@@ -23,7 +23,7 @@ const HELD_PER_FREE: usize = 3;
 
 /// The priority of a request in its user's queue: started requests are served before new ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Seniority {
+pub enum RequestPriority {
     /// The request is in the middle of its body, and waits without a time limit.
     Started,
     /// The request is refused if the queue is full or the wait is too long.
@@ -31,7 +31,7 @@ pub enum Seniority {
 }
 
 /// A position in a user's queue.
-type QueueTicket = (Seniority, u64);
+type QueueTicket = (RequestPriority, u64);
 
 /// A resource that is divided among users, and the queue of requests for it.
 #[derive(Debug)]
@@ -87,8 +87,8 @@ impl UserSlots {
     ///
     /// # Errors
     /// When the queue is full, or the wait is too long.
-    pub async fn take(&self, request: &DriveWaits) -> Result<PoolGrant, Crowded> {
-        self.0.take(request.user(), 1, Seniority::New).await
+    pub async fn take(&self, request: &DriveWaits) -> Result<PoolGrant, AdmissionRefusal> {
+        self.0.take(request.user(), 1, RequestPriority::New).await
     }
 }
 
@@ -111,8 +111,8 @@ impl FairPool {
         self: &Arc<Self>,
         user: UserHash,
         amount: usize,
-        seniority: Seniority,
-    ) -> Result<PoolGrant, Crowded> {
+        seniority: RequestPriority,
+    ) -> Result<PoolGrant, AdmissionRefusal> {
         let amount = amount.min(self.capacity);
         if let Some(grant) = self.try_take(user, amount) {
             return Ok(grant);
@@ -121,10 +121,10 @@ impl FairPool {
         let ticket = self.enqueue(user, amount, seniority, sender)?;
         let mut grant = PoolGrant { pool: self.clone(), user, amount, ticket: Some(ticket) };
         let served = match seniority {
-            Seniority::Started => Ok(served.await),
-            Seniority::New => tokio::time::timeout(limits::ADMISSION_WAIT, served).await,
+            RequestPriority::Started => Ok(served.await),
+            RequestPriority::New => tokio::time::timeout(limits::ADMISSION_WAIT, served).await,
         };
-        served.map_err(|_| Crowded::Late)?.expect("only its grant withdraws a request");
+        served.map_err(|_| AdmissionRefusal::Late)?.expect("only its grant withdraws a request");
         grant.ticket = None;
         Ok(grant)
     }
@@ -133,16 +133,16 @@ impl FairPool {
         &self,
         user: UserHash,
         amount: usize,
-        seniority: Seniority,
+        seniority: RequestPriority,
         sender: oneshot::Sender<()>,
-    ) -> Result<QueueTicket, Crowded> {
+    ) -> Result<QueueTicket, AdmissionRefusal> {
         let mut ledger = self.ledger.lock();
         let waiting: usize = ledger.turns.iter().map(|queue| queue.requests.len()).sum();
-        let is_full = seniority == Seniority::New && waiting >= self.waiting_max;
+        let is_full = seniority == RequestPriority::New && waiting >= self.waiting_max;
         ledger.tickets += 1;
         let ticket = (seniority, ledger.tickets);
         match ledger.turn_of(user) {
-            Some(_) if is_full => return Err(Crowded::Full),
+            Some(_) if is_full => return Err(AdmissionRefusal::Full),
             Some(turn) => {
                 ledger.turns[turn].requests.insert(ticket, (amount, sender));
             }
@@ -293,7 +293,8 @@ mod tests {
         let order = &Mutex::new(Vec::new());
         let all = pool.try_take(UserHash::of("a"), 1);
         let requests = ["a1", "a2", "a3", "b1", "b2"].map(|name| async move {
-            let seniority = if name == "a3" { Seniority::Started } else { Seniority::New };
+            let seniority =
+                if name == "a3" { RequestPriority::Started } else { RequestPriority::New };
             let _grant = pool.take(UserHash::of(&name[..1]), 1, seniority).await.unwrap();
             order.lock().push(name);
         });
@@ -304,12 +305,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn refused_and_cancelled_requests_hold_nothing() {
         let pool = FairPool::new(10, 1);
-        let take = |name| pool.take(UserHash::of(name), 99, Seniority::New);
+        let take = |name| pool.take(UserHash::of(name), 99, RequestPriority::New);
         let all = take("a").await.unwrap();
         let mut waiting = Box::pin(take("a"));
         assert!(waiting.as_mut().now_or_never().is_none() && all.is_contested());
-        assert_eq!(take("a").await.unwrap_err(), Crowded::Full);
-        assert_eq!(take("b").await.unwrap_err(), Crowded::Late);
+        assert_eq!(take("a").await.unwrap_err(), AdmissionRefusal::Full);
+        assert_eq!(take("b").await.unwrap_err(), AdmissionRefusal::Late);
         drop(all);
         assert_eq!(pool.taken(), 10);
         drop(waiting);

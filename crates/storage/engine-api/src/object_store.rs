@@ -24,15 +24,15 @@ use crate::{
     error::StoreError,
     meta::ObjectMeta,
     replication::{LocalVersion, ReplicationStatus, VersionChange},
-    settings::{BucketSettings, Edit, Terms},
+    settings::{AuthorizationHook, BucketSettings, Edit},
 };
 
 /// The operations of the engine.
 #[dyn_async]
 pub trait ObjectStore: Send + Sync + 'static {
-    /// A view of this store for one request, which calls the authorization hook `terms` for every
+    /// A view of this store for one request, which calls the authorization hook `hook` for every
     /// bucket that it accesses.
-    fn under(&self, terms: Arc<dyn Terms>) -> Arc<dyn ObjectStore>;
+    fn under(&self, hook: Arc<dyn AuthorizationHook>) -> Arc<dyn ObjectStore>;
 
     /// The cluster level as far as this node knows it, which may lag by a few seconds. Use it to
     /// choose between two formats that both work.

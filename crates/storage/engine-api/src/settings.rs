@@ -1,4 +1,5 @@
-//! Bucket settings, and the authorization hook ([`Terms`]) that checks a request against them.
+//! Bucket settings, and the authorization hook ([`AuthorizationHook`]) that checks a request
+//! against them.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -150,7 +151,7 @@ pub type Edit<'a> =
 /// whenever drives report newer ones. A request therefore never proceeds under settings for which
 /// it was not authorized (INV-BUCKET-5).
 #[dyn_async]
-pub trait Terms: Send + Sync + 'static {
+pub trait AuthorizationHook: Send + Sync + 'static {
     /// Checks that the request may proceed under these settings.
     ///
     /// # Errors

@@ -21,7 +21,7 @@ pub struct WaitQueue {
 
 /// Why a caller was not admitted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Crowded {
+pub enum AdmissionRefusal {
     /// The queue is full.
     Full,
     /// The wait timed out.
@@ -42,17 +42,18 @@ impl WaitQueue {
     ///
     /// # Errors
     /// When the queue is full, or the wait times out.
-    pub async fn enter(&self, count: usize) -> Result<OwnedSemaphorePermit, Crowded> {
+    pub async fn enter(&self, count: usize) -> Result<OwnedSemaphorePermit, AdmissionRefusal> {
         let count = self.at_most_all(count);
         if let Ok(places) = self.places.clone().try_acquire_many_owned(count) {
             return Ok(places);
         }
         let waiting = CountGuard::of(&self.waiting);
         if waiting.ahead >= self.waiting_max {
-            return Err(Crowded::Full);
+            return Err(AdmissionRefusal::Full);
         }
         let turn = self.places.clone().acquire_many_owned(count);
-        let turn = tokio::time::timeout(self.timeout, turn).await.map_err(|_| Crowded::Late)?;
+        let turn =
+            tokio::time::timeout(self.timeout, turn).await.map_err(|_| AdmissionRefusal::Late)?;
         Ok(turn.expect("a line is never closed"))
     }
 
@@ -117,7 +118,10 @@ mod tests {
         let fourth = async { (line.enter(1).await.map(drop), began.elapsed()) };
         let (second, third, fourth, ()) = tokio::join!(second, third, fourth, leaves);
         assert_eq!(second.unwrap().1.as_secs(), 49);
-        assert_eq!((third, fourth), (Err(Crowded::Late), (Err(Crowded::Full), Duration::ZERO)));
+        assert_eq!(
+            (third, fourth),
+            (Err(AdmissionRefusal::Late), (Err(AdmissionRefusal::Full), Duration::ZERO))
+        );
         assert_eq!(line.waiting.load(Ordering::Relaxed), 0);
     }
 
@@ -130,6 +134,9 @@ mod tests {
         assert_eq!((line.taken(), line.try_enter(1).is_none()), (10, true));
         drop(all);
         assert!(line.try_enter(10).is_some());
-        assert_eq!(WaitQueue::new(0, 1, TIMEOUT).enter(1).await.map(drop), Err(Crowded::Late));
+        assert_eq!(
+            WaitQueue::new(0, 1, TIMEOUT).enter(1).await.map(drop),
+            Err(AdmissionRefusal::Late)
+        );
     }
 }

@@ -26,7 +26,7 @@ use crate::{
         accept::Acceptance, quarantine::Quarantine, rebuild::Rebuilds, redundancy::Comparisons,
         reencode::Reencoder, scrub::Scrubs, throttle::Throttle, workers::Workers,
     },
-    seams::{Connect, NodeTable, Seams},
+    seams::{Connect, EngineContext, NodeTable},
     set::{documents::LayoutChange, membership::Membership, sets::Sets},
 };
 
@@ -99,7 +99,8 @@ impl Engine {
         let admission = Arc::new(Admission::new(&knobs));
         let level = SharedLevel::new(level);
         let nodes = NodeTable::new(nodes);
-        let seams = Seams { nodes, local, clock, random, knobs: knobs.clone(), level, runner };
+        let seams =
+            EngineContext { nodes, local, clock, random, knobs: knobs.clone(), level, runner };
         let sets = Arc::new(Sets::new(seams, layout, admission.clone(), connect));
         let feed = Arc::new(Feed::new(sets.clone()));
         let membership = Arc::new(Membership::new(sets.clone()));

@@ -67,7 +67,7 @@ mod testing;
 extern crate self as holdfast_engine;
 
 pub use body::cache::ReadCacheStats;
-pub use drives::members::Places;
+pub use drives::members::DriveLocations;
 pub use engine::{Engine, EngineConfig};
 pub use feed::{ChangeFeed, Feed};
 pub use knobs::Knobs;
@@ -75,4 +75,4 @@ pub use moves::{Moves, lost_sets::LostSets};
 pub use overview::repairs::PendingRepairs;
 pub use repair::accept::{AcceptStep, Acceptance};
 pub use seams::Connect;
-pub use set::{documents::LayoutChange, membership::Holdings};
+pub use set::{documents::LayoutChange, membership::ReplacedDriveData};

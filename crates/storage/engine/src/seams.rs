@@ -1,5 +1,5 @@
-//! [`Seams`]: the engine's interfaces to nodes, time and randomness, which tests can replace, and
-//! the other values that all its components share.
+//! [`EngineContext`]: the engine's interfaces to nodes, time and randomness, which tests can
+//! replace, and the other values that all its components share.
 
 use std::{ops::Deref, sync::Arc};
 
@@ -45,7 +45,7 @@ impl Deref for NodeTable {
 
 /// The interfaces and settings that all components of an engine share.
 #[derive(Clone)]
-pub(crate) struct Seams {
+pub(crate) struct EngineContext {
     pub(crate) nodes: NodeTable,
     /// The node that this process is, if it has drives.
     pub(crate) local: Option<NodeIndex>,

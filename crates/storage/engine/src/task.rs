@@ -107,7 +107,7 @@ pub(crate) fn detach(future: impl Future<Output = ()> + Send + 'static) {
 }
 
 /// Whether a runtime is available for new tasks. There may be none while the process exits.
-pub(crate) fn is_possible() -> bool {
+pub(crate) fn has_runtime() -> bool {
     tokio::runtime::Handle::try_current().is_ok()
 }
 
@@ -126,7 +126,7 @@ where
     F: Future + Send + 'static,
     F::Output: Send,
 {
-    if !calls.is_empty() && is_possible() {
+    if !calls.is_empty() && has_runtime() {
         detach(async move { while calls.next().await.is_some() {} });
     }
 }

@@ -21,14 +21,14 @@ mod bucket_record;
 #[allow(dead_code, reason = "the engine uses the rest")]
 #[path = "../src/multipart"]
 mod multipart {
-    pub(crate) mod judge;
+    pub(crate) mod assembly;
     pub(crate) mod record;
 }
 
 use bucket_record::BucketRecord;
 use meta::{Checksum, ListedMeta, ObjectMeta, PartMeta};
 use multipart::{
-    judge::PartRecord,
+    assembly::PartRecord,
     record::{UploadRecord, UploadState},
 };
 

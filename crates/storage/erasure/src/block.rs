@@ -113,9 +113,9 @@ mod tests {
             assert_eq!(open_block(&SALT, 4, &block), Ok(&payload[..]));
             for at in 0..block.len() {
                 for flip in [0x01, 0x80, 0xff] {
-                    let mut rotten = block.clone();
-                    rotten[at] ^= flip;
-                    let opened = open_block(&SALT, 4, &rotten);
+                    let mut corrupt = block.clone();
+                    corrupt[at] ^= flip;
+                    let opened = open_block(&SALT, 4, &corrupt);
                     assert!(matches!(opened, Err(BlockError::Checksum { .. })), "{len} {at}");
                 }
             }

@@ -22,13 +22,13 @@ pub(crate) const SHARDS_MAX: usize = DRIVES_MAX as usize;
 /// The products of one factor with every low nibble and every high nibble.
 #[derive(Clone, Copy)]
 #[repr(C, align(32))]
-pub(crate) struct Halves {
+pub(crate) struct NibbleTables {
     low: [u8; 16],
     high: [u8; 16],
 }
 
-/// [`Halves`] of every factor.
-static PRODUCTS: [Halves; 256] = products();
+/// [`NibbleTables`] of every factor.
+static PRODUCTS: [NibbleTables; 256] = products();
 
 /// The field's polynomial, x^8 + x^4 + x^3 + x^2 + 1, without its highest term (INV-CODE-2).
 const POLYNOMIAL: u8 = 0x1d;
@@ -50,8 +50,8 @@ const fn multiply(a: u8, b: u8) -> u8 {
     product
 }
 
-const fn products() -> [Halves; 256] {
-    let mut all = [Halves { low: [0; 16], high: [0; 16] }; 256];
+const fn products() -> [NibbleTables; 256] {
+    let mut all = [NibbleTables { low: [0; 16], high: [0; 16] }; 256];
     let mut factor = 0;
     while factor < 256 {
         let mut half = 0;
@@ -70,7 +70,7 @@ const ROWS_AT_ONCE: usize = 4;
 
 /// A vector loop for `M` rows. Its arguments are the factors for each payload, the payloads and the
 /// results. It processes whole vectors from the start, and returns the number of bytes processed.
-type Loop<const M: usize> = fn(&[[&Halves; M]], &[&[u8]], &mut [&mut [u8]; M]) -> usize;
+type Loop<const M: usize> = fn(&[[&NibbleTables; M]], &[&[u8]], &mut [&mut [u8]; M]) -> usize;
 
 /// Sets `results[r]` to the sum of `rows[r][p] * payloads[p]` over all payloads p. All payloads and
 /// results must have the same length.
@@ -103,7 +103,7 @@ fn multiply_some<const M: usize>(
     let mut results: [&mut [u8]; M] = collect(results);
     let factor_of =
         |payload: usize| collect(rows.iter().map(|row| &PRODUCTS[usize::from(row[payload])]));
-    let mut factors: [[&Halves; M]; SHARDS_MAX] = [[&PRODUCTS[0]; M]; SHARDS_MAX];
+    let mut factors: [[&NibbleTables; M]; SHARDS_MAX] = [[&PRODUCTS[0]; M]; SHARDS_MAX];
     for (payload, slot) in factors.iter_mut().enumerate().take(payloads.len()) {
         *slot = factor_of(payload);
     }
@@ -143,13 +143,13 @@ fn fastest<const M: usize>() -> Loop<M> {
 
 /// The loop for a CPU without vector instructions, which leaves all the work to [`by_bytes`].
 #[cfg_attr(target_arch = "aarch64", allow(dead_code))]
-fn none<const M: usize>(_: &[[&Halves; M]], _: &[&[u8]], _: &mut [&mut [u8]; M]) -> usize {
+fn none<const M: usize>(_: &[[&NibbleTables; M]], _: &[&[u8]], _: &mut [&mut [u8]; M]) -> usize {
     0
 }
 
 /// Computes the results from `start` on, one byte at a time.
 fn by_bytes<const M: usize>(
-    factors: &[[&Halves; M]],
+    factors: &[[&NibbleTables; M]],
     payloads: &[&[u8]],
     results: &mut [&mut [u8]; M],
     start: usize,
@@ -157,7 +157,7 @@ fn by_bytes<const M: usize>(
     for (row, result) in results.iter_mut().enumerate() {
         result[start..].fill(0);
         for (factors, payload) in factors.iter().zip(payloads) {
-            let Halves { low, high } = factors[row];
+            let NibbleTables { low, high } = factors[row];
             for (sum, byte) in result[start..].iter_mut().zip(&payload[start..]) {
                 *sum ^= low[usize::from(byte & 15)] ^ high[usize::from(byte >> 4)];
             }
@@ -194,7 +194,7 @@ mod tests {
 
     fn agree<const M: usize>(payloads: &[&[u8]], rows: &[[u8; SHARDS_MAX]]) {
         let factor_of = |at: usize| collect(rows.iter().map(|row| &PRODUCTS[usize::from(row[at])]));
-        let factors: Vec<[&Halves; M]> = (0..payloads.len()).map(factor_of).collect();
+        let factors: Vec<[&NibbleTables; M]> = (0..payloads.len()).map(factor_of).collect();
         let len = payloads[0].len();
         let mut expected = vec![vec![0xaa; len]; M];
         by_bytes(&factors, payloads, &mut collect(expected.iter_mut().map(|v| &mut v[..])), 0);

@@ -38,7 +38,7 @@ fn joined(pieces: &[Bytes]) -> Vec<u8> {
 /// of up to n - k damaged shards (a million patterns) decode a small stripe whose length leaves
 /// padding; damaged shards are lost or rotten in turn. The first lost shard is restored, too.
 #[test]
-fn every_pattern_of_lost_and_rotten_shards_is_restored() {
+fn every_pattern_of_lost_and_corrupt_shards_is_restored() {
     for n in 1..=16_u8 {
         for k in 1..=n {
             let size = 2 * u64::from(k) + 1;
@@ -47,9 +47,9 @@ fn every_pattern_of_lost_and_rotten_shards_is_restored() {
             let blocks = encode_stripe(&geometry, 0, &body, &salts);
             let whole = open_all(&salts, 0, &blocks);
             assert!(whole.iter().all(Option::is_some));
-            let rotten = rot(&blocks);
-            let seen_rot = open_all(&salts, 0, &rotten);
-            assert!(seen_rot.iter().all(Option::is_none), "rot of every block is detected");
+            let corrupt = corrupt_blocks(&blocks);
+            let seen_corruption = open_all(&salts, 0, &corrupt);
+            assert!(seen_corruption.iter().all(Option::is_none), "rot of every block is detected");
             for damage in 0..1_u32 << n {
                 if damage.count_ones() <= u32::from(n - k) {
                     check_pattern(&geometry, &body, &whole, damage);
@@ -60,7 +60,7 @@ fn every_pattern_of_lost_and_rotten_shards_is_restored() {
 }
 
 /// The same blocks, each with another byte flipped.
-fn rot(blocks: &[Bytes]) -> Vec<Bytes> {
+fn corrupt_blocks(blocks: &[Bytes]) -> Vec<Bytes> {
     let flip = |(i, block): (usize, &Bytes)| {
         let mut bytes = block.to_vec();
         let at = i * 5 % bytes.len();

@@ -20,12 +20,12 @@
 //! | [`wire`] | Encoding of requests, replies and errors; frames, keys and signatures |
 //! | [`settings`] | Limits and timeouts, each with its reason |
 //! | `peer_list` | [`PeerList`]: the links to the cluster's other nodes |
-//! | `progress` | The hook that finds stale drives before a session is used |
+//! | `progress_witness` | The hook that finds stale drives before a session is used |
 //! | `shared_settings` | Settings that must be the same on all nodes |
 
 pub mod client;
 mod peer_list;
-mod progress;
+mod progress_witness;
 pub mod server;
 pub mod settings;
 mod shared_settings;
@@ -36,7 +36,7 @@ pub use client::{
     dial::{Connection, Dialer, TcpDialer},
 };
 pub use peer_list::PeerList;
-pub use progress::ProgressWitness;
+pub use progress_witness::ProgressWitness;
 pub use server::{
     FabricService,
     host::{Host, HostConfig, PeerLimits, Startup},

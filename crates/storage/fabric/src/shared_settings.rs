@@ -30,7 +30,7 @@ impl SharedSettings {
 
     /// The names of the settings whose values differ at the peer. A setting that only one side
     /// knows belongs to another release, and does not count.
-    pub(crate) fn unlike(
+    pub(crate) fn differing_settings(
         &self,
         key: &CallKey,
         peer: &[v1::SettingFingerprint],
@@ -58,7 +58,7 @@ mod tests {
         let key = CallKey::of_secret(b"sixteen bytes or more");
         let ours = settings(&[("A", "1"), ("B", "2"), ("C", "3")]);
         let theirs = settings(&[("A", "1"), ("B", "3"), ("D", "4")]).fingerprints(&key);
-        assert_eq!(ours.unlike(&key, &theirs), ["B"]);
+        assert_eq!(ours.differing_settings(&key, &theirs), ["B"]);
         assert_eq!(format!("{ours:?}"), r#"{"A", "B", "C"}"#, "values are never printed");
     }
 }

@@ -17,7 +17,7 @@ use holdfast_drive::{
         batch::{BatchHeader, HEADER_BYTES},
         record::Record,
     },
-    value::{PlaceRecord, RegisterRecord},
+    value::{LocationRecord, RegisterRecord},
     volume::VolumeSizes,
 };
 use holdfast_drive_api::{
@@ -39,7 +39,7 @@ use holdfast_types::{
     BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, Entry, Geometry,
     OperationId, RegisterKey, SetEpoch, SetIndex, ShardIndex,
     codec::Reader,
-    mutant::{Counting, Mutants, most_taken, rounds},
+    mutant::{CountingAllocator, Mutants, peak_allocated_bytes, rounds},
     seam::ManualClock,
 };
 use http::HeaderMap;
@@ -54,7 +54,7 @@ const TAKEN_BYTES_MAX: usize = 1 << 20;
 const TAKEN_FACTOR: usize = 1_024;
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 /// Feeds `read` with what comes of `samples`.
 fn torment(name: &str, samples: &[Vec<u8>], read: impl Fn(&[u8])) {
@@ -67,7 +67,7 @@ fn torment_for(few: usize, name: &str, samples: &[Vec<u8>], read: impl Fn(&[u8])
     let mutants = Mutants::new(1);
     for round in 0..rounds(name, few) {
         let bytes = mutants.next(samples);
-        let taken = most_taken(|| read(&bytes));
+        let taken = peak_allocated_bytes(|| read(&bytes));
         let most = TAKEN_BYTES_MAX + TAKEN_FACTOR * bytes.len();
         assert!(taken <= most, "{name}, round {round}: {taken} bytes for {bytes:02x?}");
     }
@@ -190,7 +190,7 @@ async fn harmful_bytes_are_errors() {
     });
     torment("kept records", &records, |bytes| {
         let _ = RegisterRecord::decode(bytes);
-        let _ = PlaceRecord::decode(bytes);
+        let _ = LocationRecord::decode(bytes);
         let _ = Entry::decode(&mut Reader::new(bytes));
         let _ = RegisterKey::decode_register(bytes);
     });

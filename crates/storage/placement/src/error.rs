@@ -155,7 +155,7 @@ pub enum PlacementError {
     },
     /// Two nodes on one host have the same directory.
     #[error("invalid volumes: directory {path} on host {host} is assigned to two nodes")]
-    SharedFolder {
+    SharedDirectory {
         /// The host.
         host: String,
         /// The directory.
@@ -273,7 +273,7 @@ impl PlacementError {
                 "specify a host for every drive, or for none (a single node)"
             }
             Self::Duplicate { .. } => "list every drive only once",
-            Self::SharedFolder { .. } => "give each node on a host its own directories",
+            Self::SharedDirectory { .. } => "give each node on a host its own directories",
             Self::Uneven { .. } => "give every node of a pool the same number of drives",
             Self::SetSize { .. } => {
                 "use host and drive counts that divide evenly into sets, for example 4, 8, 12 or \

@@ -381,7 +381,7 @@ impl Layout {
 
     /// The set that stores the registry. This is set 0 only until the registry moves.
     #[must_use]
-    pub fn first_set(&self) -> &SetLayout {
+    pub fn registry_set(&self) -> &SetLayout {
         self.set(self.registry).expect("a checked layout has the registry's set")
     }
 

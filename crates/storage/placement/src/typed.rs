@@ -17,18 +17,18 @@ const MARKS: [char; 2] = [',', ';'];
 const QUOTES: [(char, char); 4] =
     [('"', '"'), ('\'', '\''), ('\u{201c}', '\u{201d}'), ('\u{2018}', '\u{2019}')];
 
-/// Splits the value of a setting into volumes. `is_folder` returns whether a name is an existing
+/// Splits the value of a setting into volumes. `is_directory` returns whether a name is an existing
 /// directory.
 ///
 /// # Errors
 /// [`PlacementError`] that describes the likely typo.
 pub fn split_setting(
     text: &str,
-    is_folder: &dyn Fn(&str) -> bool,
+    is_directory: &dyn Fn(&str) -> bool,
 ) -> Result<Vec<String>, PlacementError> {
     let as_typed = text.split_whitespace();
-    let mut odd = as_typed.clone().filter(|word| word.contains(is_odd));
-    if odd.any(|word| names_folder(word, is_folder)) {
+    let mut odd = as_typed.clone().filter(|word| word.contains(is_separator_or_quote));
+    if odd.any(|word| names_directory(word, is_directory)) {
         return Ok(as_typed.map(str::to_owned).collect());
     }
     let words = words(unquoted(text), char::is_whitespace);
@@ -36,27 +36,27 @@ pub fn split_setting(
         return Err(PlacementError::Comment { argument: comment.clone() });
     }
     let volumes: Result<Vec<_>, _> =
-        words.iter().map(|word| split_argument(word, is_folder)).collect();
+        words.iter().map(|word| split_argument(word, is_directory)).collect();
     let volumes = volumes?.concat();
     let absolute = volumes.iter().find(|volume| begins_volume(volume));
     let relative = volumes.iter().find(|volume| !begins_volume(volume));
     match (absolute, relative) {
-        (Some(_), Some(odd)) if !is_folder(odd) => {
+        (Some(_), Some(odd)) if !is_directory(odd) => {
             Err(PlacementError::Space { argument: odd.clone() })
         }
         _ => Ok(volumes),
     }
 }
 
-/// Splits one argument into volumes, usually just one. `is_folder` is as for [`split_setting`].
+/// Splits one argument into volumes, usually just one. `is_directory` is as for [`split_setting`].
 ///
 /// # Errors
 /// [`PlacementError`] that describes the likely typo.
 pub fn split_argument(
     argument: &str,
-    is_folder: &dyn Fn(&str) -> bool,
+    is_directory: &dyn Fn(&str) -> bool,
 ) -> Result<Vec<String>, PlacementError> {
-    if names_folder(argument, is_folder) {
+    if names_directory(argument, is_directory) {
         return Ok(vec![argument.to_owned()]);
     }
     let plain = unquoted(argument).trim_end_matches(MARKS);
@@ -64,22 +64,22 @@ pub fn split_argument(
     let is_clear = parts.len() == 1 || parts.iter().all(|part| begins_volume(part));
     let volumes = if is_clear && !parts.is_empty() { parts } else { vec![plain.to_owned()] };
     for volume in &volumes {
-        check(volume, is_folder)?;
+        check(volume, is_directory)?;
     }
     Ok(volumes)
 }
 
 /// Whether the unchanged text names an existing directory, or is a pattern that expands to one.
-fn names_folder(text: &str, is_folder: &dyn Fn(&str) -> bool) -> bool {
+fn names_directory(text: &str, is_directory: &dyn Fn(&str) -> bool) -> bool {
     let path = |name: &str| match name.split_once("://") {
-        Some((_, rest)) => rest.find('/').is_some_and(|at| is_folder(&rest[at..])),
-        None => is_folder(name),
+        Some((_, rest)) => rest.find('/').is_some_and(|at| is_directory(&rest[at..])),
+        None => is_directory(name),
     };
     expand(text).is_ok_and(|names| names.iter().any(|name| path(name)))
 }
 
 /// Whether a character is a separator or a quote.
-fn is_odd(c: char) -> bool {
+fn is_separator_or_quote(c: char) -> bool {
     MARKS.contains(&c) || QUOTES.iter().any(|(open, close)| [*open, *close].contains(&c))
 }
 
@@ -89,9 +89,9 @@ fn begins_volume(text: &str) -> bool {
 }
 
 /// Rejects a volume that is a legal directory name, but is probably a mistake.
-fn check(volume: &str, is_folder: &dyn Fn(&str) -> bool) -> Result<(), PlacementError> {
+fn check(volume: &str, is_directory: &dyn Fn(&str) -> bool) -> Result<(), PlacementError> {
     let argument = || volume.to_owned();
-    if volume.contains("://") || is_folder(volume) {
+    if volume.contains("://") || is_directory(volume) {
         return Ok(());
     }
     let first = volume.split('/').next().unwrap_or_default();
@@ -187,7 +187,7 @@ mod tests {
     /// Goal: one list, however it was typed. Method: spellings of two lists.
     #[test]
     fn what_is_meant_in_one_way_is_understood() {
-        let folders = [
+        let directories = [
             "/data/d1 /data/d2",
             "/data/d1,/data/d2",
             "/data/d1, /data/d2,",
@@ -197,7 +197,7 @@ mod tests {
             "\u{201c}/data/d1\u{201d} /data/d2",
             " /data/d1\t/data/d2\r",
         ];
-        for text in folders {
+        for text in directories {
             assert_eq!(
                 split(text),
                 Ok(vec!["/data/d1".to_owned(), "/data/d2".to_owned()]),
@@ -263,7 +263,7 @@ mod tests {
     /// Goal: a store whose name looks like a typo is found again, and no empty one is created
     /// beside it. Method: patterns of which one directory exists, in an argument and in a setting.
     #[test]
-    fn folders_that_are_there_are_taken_at_their_word() {
+    fn directories_that_are_there_are_taken_at_their_word() {
         let there =
             |name: &str| ["/mnt/Disk 2", "/a/d3,/b/d1", "/a/d1,", "\"/q/d1"].contains(&name);
         let one = |text: &str| split_argument(text, &there).expect("folders");

@@ -126,16 +126,16 @@ fn check_together(pools: &[PoolSpec]) -> Result<(), PlacementError> {
         return Err(PlacementError::MixedSchemes { http, https });
     }
     let mut endpoints = HashSet::new();
-    let mut folders = HashMap::new();
+    let mut directories = HashMap::new();
     for endpoint in all() {
         if !endpoints.insert(endpoint) {
             return Err(PlacementError::Duplicate { endpoint: endpoint.to_string() });
         }
         let Some(node) = &endpoint.node else { continue };
         let host = host_of(node);
-        if folders.insert((host, &endpoint.path), node).is_some_and(|other| other != node) {
+        if directories.insert((host, &endpoint.path), node).is_some_and(|other| other != node) {
             let (host, path) = (host.to_owned(), endpoint.path.clone());
-            return Err(PlacementError::SharedFolder { host, path });
+            return Err(PlacementError::SharedDirectory { host, path });
         }
     }
     Ok(())
@@ -206,7 +206,7 @@ mod tests {
             (&["/d", "/d/"], "Duplicate"),
             (&["http://a/d", "http://A:9000/d"], "Duplicate"),
             (&["http://a/d{1...2}", "http://a/d{2...3}"], "Duplicate"),
-            (&["http://a:1/d", "http://a:2/d"], "SharedFolder"),
+            (&["http://a:1/d", "http://a:2/d"], "SharedDirectory"),
         ];
         for (args, variant) in vectors {
             let error = parse(args).expect_err(variant);

@@ -17,7 +17,7 @@ use crate::{
     command::{Command, Drives, Reply, Source},
     decide::Refusal,
     judge::{Candidate, Verdict},
-    round::{AcceptRound, Tail, adopt},
+    round::{AcceptRound, LateReplies, adopt},
     state::HolderMask,
 };
 
@@ -165,14 +165,14 @@ impl Adopting {
     }
 
     /// Ends an adoption whose entry was chosen, and may be settled.
-    pub fn chosen(self) -> Tail {
+    pub fn chosen(self) -> LateReplies {
         let Self { round, candidate, .. } = self;
-        Tail::settling(round, candidate.version, &candidate.entry, candidate.flagged)
+        LateReplies::settling(round, candidate.version, &candidate.entry, candidate.flagged)
     }
 
     /// Ends an adoption whose entry must not be settled.
-    pub fn given_up(self) -> Tail {
-        Tail::of(self.round)
+    pub fn given_up(self) -> LateReplies {
+        LateReplies::of(self.round)
     }
 }
 

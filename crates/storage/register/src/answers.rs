@@ -1,4 +1,4 @@
-//! [`DecidedAnswers`]: the result that a conditional write returns to its caller.
+//! [`DecisionResults`]: the result that a conditional write returns to its caller.
 //!
 //! A conditional write may be decided several times, because other writers change the key
 //! meanwhile. An earlier decision can turn out to have taken effect, so the result of every
@@ -10,19 +10,19 @@ use crate::conditional::{Decided, Decision};
 
 /// The decisions so far, each with the result to return if it takes effect.
 #[derive(Debug)]
-pub struct DecidedAnswers<T, E> {
+pub struct DecisionResults<T, E> {
     /// Each decision to write, with the operation IDs of all its encodings.
     written: Vec<(Vec<OperationId>, T)>,
     kept: Option<Result<T, E>>,
 }
 
-impl<T, E> Default for DecidedAnswers<T, E> {
+impl<T, E> Default for DecisionResults<T, E> {
     fn default() -> Self {
         Self { written: Vec::new(), kept: None }
     }
 }
 
-impl<T, E> DecidedAnswers<T, E> {
+impl<T, E> DecisionResults<T, E> {
     /// Records a decision to write `operation`. Returns true if it repeats the last such decision,
     /// in which case the caller keeps the encoding that it already has.
     pub fn write(&mut self, operation: OperationId, answer: T) -> bool {
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn the_answer_is_that_of_what_was_written() {
         let decided = || {
-            let mut answers = DecidedAnswers::<_, ()>::default();
+            let mut answers = DecisionResults::<_, ()>::default();
             assert!(!answers.write(OperationId(1), "first"));
             assert!(!answers.write(OperationId(2), "too early"));
             assert!(answers.write(OperationId(2), "second"), "the same once more");

@@ -40,12 +40,12 @@ use crate::{
     command::{ATTEMPTS_MAX, Destination, Drives, Failure, Round, Step},
     finish::{FailedRounds, OperationEffect, effect, is_unchanged_since, is_unchosen},
     judge::{Basis, Candidate, Judgement, Verdict, judge, judge_without},
-    latest::{Walk, judge_latest_without, newest_elsewhere},
-    round::{AcceptRound, Tail, ViewRound, prepare, write},
+    latest::{VersionWalk, judge_latest_without, newest_elsewhere},
+    round::{AcceptRound, LateReplies, ViewRound, prepare, write},
     state::HolderMask,
 };
 
-use self::phase::{ConditionalPhase, Then};
+use self::phase::{AfterAdoption, ConditionalPhase};
 
 /// The registers that the condition depends on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
@@ -116,7 +116,7 @@ pub struct Conditional {
     /// The operations that may have left traces, oldest first. The last one may be in flight.
     attempts: Vec<Attempt>,
     /// The current encoding, after [`Self::again`].
-    shape: Option<again::Shape>,
+    shape: Option<again::RetryEncoding>,
     /// The last operation that it adopted before a decision. Another adoption would add no shard.
     resolved: Option<OperationId>,
     /// Whether the register may have traces. If so, [`Decision::Keep`] seals it first.
@@ -200,7 +200,7 @@ impl Conditional {
 
     /// Continues with the caller's decision on the value of [`Step::Evaluate`].
     pub fn on_decision(&mut self, decision: Decision) -> Step<DecideOutcome> {
-        let parked = ConditionalPhase::Over(Tail::default());
+        let parked = ConditionalPhase::Over(LateReplies::default());
         match std::mem::replace(&mut self.phase, parked) {
             ConditionalPhase::Deciding { round, ballot, current } => match decision {
                 Decision::Write { entry, own, keeps_order } => {
@@ -237,9 +237,9 @@ impl Conditional {
         }
     }
 
-    fn walk(&self, round: &ViewRound, ignored: &[OperationId]) -> Walk {
+    fn walk(&self, round: &ViewRound, ignored: &[OperationId]) -> VersionWalk {
         let through = (self.subject == Subject::Versions).then_some(self.version);
-        Walk::new(Basis::Prepare, self.drives.quorum, &round.answers, ignored, through)
+        VersionWalk::new(Basis::Prepare, self.drives.quorum, &round.answers, ignored, through)
     }
 
     /// The version that the next Prepare must reach, if replies end too early for the condition.
@@ -250,7 +250,7 @@ impl Conditional {
         self.walk(round, ignored).deeper(&round.answers)
     }
 
-    fn end(&mut self, tail: Tail, outcome: DecideOutcome) -> Step<DecideOutcome> {
+    fn end(&mut self, tail: LateReplies, outcome: DecideOutcome) -> Step<DecideOutcome> {
         self.phase = ConditionalPhase::Over(tail);
         Step::Done(if self.is_withdrawn { outcome.map_err(Failure::of_withdrawn) } else { outcome })
     }
@@ -261,7 +261,7 @@ impl Conditional {
         } else {
             Failure::Unavailable { need, have }
         };
-        self.end(Tail::default(), Err(failure))
+        self.end(LateReplies::default(), Err(failure))
     }
 
     fn ask_ballot(&mut self, above: Ballot) -> Step<DecideOutcome> {
@@ -270,7 +270,7 @@ impl Conditional {
                 return self.fail(self.drives.quorum.write(), self.drives.up.count());
             }
             let attempts = self.attempt;
-            return self.end(Tail::default(), Err(Failure::Contended { attempts }));
+            return self.end(LateReplies::default(), Err(Failure::Contended { attempts }));
         }
         self.attempt += 1;
         self.phase = ConditionalPhase::Ballot;
@@ -294,7 +294,7 @@ impl Conditional {
         grace_over: bool,
     ) -> Step<DecideOutcome> {
         if self.is_withdrawn && !self.dirty {
-            return self.end(Tail::default(), Err(Failure::Withdrawn));
+            return self.end(LateReplies::default(), Err(Failure::Withdrawn));
         }
         if round.winner > Ballot::ZERO {
             return self.ask_ballot(round.winner);
@@ -305,7 +305,7 @@ impl Conditional {
             return match round.refusal {
                 _ if !idle => self.wait(round, ballot, Step::Wait),
                 Some(refusal) if !self.dirty && round.answered().is_empty() => {
-                    self.end(Tail::default(), Err(Failure::Refused(refusal)))
+                    self.end(LateReplies::default(), Err(Failure::Refused(refusal)))
                 }
                 _ => self.fail(need, have),
             };
@@ -342,7 +342,7 @@ impl Conditional {
             if !round.waiting.is_empty() && !grace_over {
                 return self.wait(round, ballot, Step::Grace);
             }
-            return self.adopt(round, ballot, weak.clone(), Then::Resolved);
+            return self.adopt(round, ballot, weak.clone(), AfterAdoption::Resolved);
         }
         if live.last().is_none_or(|last| last.version != anchor) {
             live.clear();
@@ -373,7 +373,7 @@ impl Conditional {
             }
             Judgement::Found(head) if is_due(&head) && !self.has_resolved(&head) => {
                 let Some(through) = self.deeper(&round, ignored) else {
-                    return self.adopt(round, ballot, head, Then::Resolved);
+                    return self.adopt(round, ballot, head, AfterAdoption::Resolved);
                 };
                 self.through = through;
                 self.ask_ballot(ballot)
@@ -427,7 +427,7 @@ impl Conditional {
             };
             let by_us =
                 matches!(&effect, OperationEffect::Took(ballots) if self.is_own(index, ballots));
-            let holds = by_us || (!self.is_withdrawn && self.still_holds(&round, index));
+            let holds = by_us || (!self.is_withdrawn && self.is_decision_current(&round, index));
             match (&head, effect) {
                 (Judgement::Found(head), _) if head.entry.operation == operation && holds => {
                     return self.confirm(round, ballot, head.clone(), index, by_us);
@@ -469,7 +469,7 @@ impl Conditional {
     /// Whether the versions on which an attempt was decided are unchanged, because no other
     /// register of the key has a head with a higher ballot. The attempt's own register is evaluated
     /// separately.
-    fn still_holds(&self, round: &ViewRound, index: usize) -> bool {
+    fn is_decision_current(&self, round: &ViewRound, index: usize) -> bool {
         let decided = self.attempts[index].ballots.iter().max().copied();
         let newest = || match &self.successors {
             Some(successors) => successors.newest,
@@ -491,21 +491,22 @@ impl Conditional {
         let attempt = self.attempts[index].clone();
         match judge(Basis::Prepare, self.drives.quorum, &round.answers, self.version) {
             Judgement::Found(head)
-                if planted(Bug::ReencodeOnlyLatest) && self.is_reshaped(head.entry.operation) =>
+                if planted(Bug::ReencodeOnlyLatest)
+                    && self.is_earlier_encoding(head.entry.operation) =>
             {
                 self.fail(head.entry.data_shards(), head.shards.count())
             }
             Judgement::Found(head)
                 if head.entry.operation == attempt.entry.operation
-                    || self.is_reshaped(head.entry.operation) =>
+                    || self.is_earlier_encoding(head.entry.operation) =>
             {
                 self.confirm(round, ballot, head, index, by_us)
             }
             Judgement::Found(head) if !head.is_firm(self.drives.quorum) => {
                 self.attempts[index..].rotate_left(1);
-                self.adopt(round, ballot, head, Then::Written)
+                self.adopt(round, ballot, head, AfterAdoption::Written)
             }
-            _ => self.end(Tail::default(), Ok(Decided::Written(attempt.entry))),
+            _ => self.end(LateReplies::default(), Ok(Decided::Written(attempt.entry))),
         }
     }
 
@@ -522,15 +523,15 @@ impl Conditional {
     ) -> Step<DecideOutcome> {
         let need = self.drives.quorum.acknowledged(head.entry.data_shards());
         if by_us && head.verdict == Verdict::Settled && head.shards.count() >= need {
-            return self.end(Tail::known(&head), Ok(Decided::Written(head.entry)));
+            return self.end(LateReplies::known(&head), Ok(Decided::Written(head.entry)));
         }
-        if let Some(step) = self.take_place(ballot, &head) {
+        if let Some(step) = self.replace_earlier_encoding(ballot, &head) {
             return step;
         }
         if !by_us {
             self.attempts[index].ballots.push(ballot);
         }
-        self.adopt(round, ballot, head, Then::Written)
+        self.adopt(round, ballot, head, AfterAdoption::Written)
     }
 
     fn evaluate(
@@ -545,7 +546,7 @@ impl Conditional {
             let heads = self.walk(&round, &self.operations()).heads;
             let mut others = heads.into_iter().filter(|head| head.version != self.version);
             if let Some(weak) = others.find(|head| !head.is_firm(self.drives.quorum)) {
-                return self.adopt(round, ballot, weak, Then::Resolved);
+                return self.adopt(round, ballot, weak, AfterAdoption::Resolved);
             }
         }
         self.phase = ConditionalPhase::Deciding { round, ballot, current: current.clone() };
@@ -599,7 +600,7 @@ impl Conditional {
         if self.dirty {
             return self.send_seal(round, ballot, current);
         }
-        self.end(Tail::default(), Ok(Decided::Kept))
+        self.end(LateReplies::default(), Ok(Decided::Kept))
     }
 
     /// Seals the written register, so that no trace of this write can be adopted any more. The seal
@@ -615,10 +616,10 @@ impl Conditional {
             judge_without(Basis::Prepare, self.drives.quorum, &round.answers, self.version, &mine);
         let Judgement::Found(below) = below else {
             let tombstone = seal(self.version, self.seal, ballot);
-            return self.adopt(round, ballot, tombstone, Then::Sealed);
+            return self.adopt(round, ballot, tombstone, AfterAdoption::Sealed);
         };
         let is_current = current.is_some_and(|c| c.entry.operation == below.entry.operation);
-        let then = if is_current { Then::Kept } else { Then::Sealed };
+        let then = if is_current { AfterAdoption::Kept } else { AfterAdoption::Sealed };
         self.adopt(round, ballot, below, then)
     }
 
@@ -627,7 +628,7 @@ impl Conditional {
         round: ViewRound,
         ballot: Ballot,
         candidate: Candidate,
-        then: Then,
+        then: AfterAdoption,
     ) -> Step<DecideOutcome> {
         let operation = candidate.entry.operation;
         let attempt = self.attempts.iter().find(|a| a.entry.operation == operation);
@@ -638,7 +639,7 @@ impl Conditional {
             }
             let failure = Failure::Short { operation, need, have };
             let failure = if self.dirty { Failure::Unknown { need, have } } else { failure };
-            return self.end(Tail::default(), Err(failure));
+            return self.end(LateReplies::default(), Err(failure));
         }
         let (adopting, commands) = Adopting::begin(self.drives, candidate, ballot, own);
         self.round.0 += 1;
@@ -651,7 +652,7 @@ impl Conditional {
     }
 
     fn advance(&mut self, grace_over: bool) -> Step<DecideOutcome> {
-        let parked = ConditionalPhase::Over(Tail::default());
+        let parked = ConditionalPhase::Over(LateReplies::default());
         match std::mem::replace(&mut self.phase, parked) {
             ConditionalPhase::Asking { round, ballot } => self.after_ask(round, ballot, grace_over),
             ConditionalPhase::Writing(round) => self.after_write(round, grace_over),

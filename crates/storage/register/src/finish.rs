@@ -106,10 +106,12 @@ pub(crate) fn effect(
     }
     let needed = usize::from(quorum.write());
     let mut took = Vec::new();
-    let mut possible = answers.iter().filter(|a| !speaks(a, operation)).count() >= needed;
+    let mut possible =
+        answers.iter().filter(|a| !has_complete_memory(a, operation)).count() >= needed;
     for ballot in ballots {
-        let yes = answers.iter().filter(|a| took_part(a, operation, ballot)).count();
-        let silent = |a: &&Answer| !speaks(a, operation) && !took_part(a, operation, ballot);
+        let yes = answers.iter().filter(|a| has_accepted(a, operation, ballot)).count();
+        let silent =
+            |a: &&Answer| !has_complete_memory(a, operation) && !has_accepted(a, operation, ballot);
         let maybe = answers.iter().filter(silent).count();
         if yes >= needed {
             took.push(ballot);
@@ -197,14 +199,14 @@ pub(crate) fn is_unchanged_since(
 }
 
 /// Whether a drive has accepted `operation` only under the ballots that its reply shows.
-fn speaks(answer: &Answer, operation: OperationId) -> bool {
+fn has_complete_memory(answer: &Answer, operation: OperationId) -> bool {
     let Answer::View(view) = answer else { return false };
     let mut held = view.registers.values().flat_map(|r| &r.entries);
     let short = held.any(|h| h.entry.operation == operation && !h.is_whole());
     view.counts && view.remembers && !short
 }
 
-fn took_part(answer: &Answer, operation: OperationId, ballot: Ballot) -> bool {
+fn has_accepted(answer: &Answer, operation: OperationId, ballot: Ballot) -> bool {
     let Answer::View(view) = answer else { return false };
     view.memory.iter().any(|m| m.operation == operation && m.ballot == ballot)
         || view

@@ -47,7 +47,7 @@ pub(crate) fn judge_among_versions(
     answers: &[Answer],
     ignored: &[OperationId],
 ) -> Judgement {
-    let walk = Walk::new(basis, quorum, answers, ignored, None);
+    let walk = VersionWalk::new(basis, quorum, answers, ignored, None);
     if views(answers).all(|view| knows(view, walk.newest)) {
         return walk.latest(answers);
     }
@@ -58,7 +58,7 @@ pub(crate) fn judge_among_versions(
         _ => Answer::None,
     };
     let common: Vec<Answer> = answers.iter().map(common).collect();
-    match Walk::new(basis, quorum, &common, ignored, None).latest(&common) {
+    match VersionWalk::new(basis, quorum, &common, ignored, None).latest(&common) {
         Judgement::Unknown { .. } if walk.unheard.is_none() => undecided(answers),
         judgement => judgement,
     }
@@ -89,7 +89,7 @@ fn undecided(answers: &[Answer]) -> Judgement {
 }
 
 /// The result of evaluating a key's versions from the newest down.
-pub(crate) struct Walk {
+pub(crate) struct VersionWalk {
     /// The live versions, newest first. The last one may be an open register instead.
     pub heads: Vec<Candidate>,
     /// The highest ballot among the evaluated heads, including tombstones.
@@ -104,7 +104,7 @@ pub(crate) struct Walk {
     unheard: Option<Judgement>,
 }
 
-impl Walk {
+impl VersionWalk {
     /// Walks down to the latest version, or to the first live one that is older than `through`.
     pub fn new(
         basis: Basis,

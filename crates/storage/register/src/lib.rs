@@ -14,11 +14,11 @@
 //! | `latest` | [`judge_latest`], which of a key's versions is the latest |
 //! | `finish` | whether an operation took effect, from the drives' memory |
 //! | [`command`] | what machines and their callers say to each other: [`Machine`], [`Step`] |
-//! | [`write`] | [`Blind`], a write without conditions |
+//! | [`write`] | [`UnconditionalWrite`], a write without conditions |
 //! | [`overwrite`] | when such a write succeeds because another one overwrote it |
 //! | [`conditional`] | [`Conditional`], a write that depends on what the key holds |
 //! | [`lock`] | [`lock::may_replace`], what may replace a version under object lock |
-//! | [`answers`] | [`DecidedAnswers`], what its caller is told |
+//! | [`answers`] | [`DecisionResults`], what its caller is told |
 //! | [`read`] | [`QuorumRead`], an answer from just enough drives |
 //! | [`resolve`] | [`Resolve`], which settles what is open |
 //! | [`rebuild`] | what a drive lacks of what its set holds |
@@ -33,7 +33,9 @@
 //! replies still go to the machine, and then its [`Settlement`] is sent to the drives.
 //!
 //! ```
-//! use holdfast_register::{Blind, Command, Drives, HolderMask, Machine, Reply, ShardStatus, Step};
+//! use holdfast_register::{
+//!     Command, Drives, HolderMask, Machine, Reply, ShardStatus, Step, UnconditionalWrite,
+//! };
 //! use holdfast_types::{PartList,
 //!     Ballot, BallotClock, Entry, EntryKind, Geometry, OperationId, VersionId, WriterId,
 //!     seam::ManualClock,
@@ -50,7 +52,7 @@
 //!     parts: PartList::EMPTY,
 //! };
 //! let drives = Drives::all_up(4);
-//! let mut machine = Blind::new(drives, VersionId::NULL, entry, HolderMask::full(4));
+//! let mut machine = UnconditionalWrite::new(drives, VersionId::NULL, entry, HolderMask::full(4));
 //! let mut replies = std::collections::VecDeque::new();
 //! let mut step = machine.start();
 //! let outcome = loop {
@@ -98,7 +100,7 @@ pub mod state;
 pub mod upload;
 pub mod write;
 
-pub use answers::DecidedAnswers;
+pub use answers::DecisionResults;
 pub use command::{
     Command, Destination, Drives, Failure, Machine, Reply, Round, Settlement, Source, Step,
     WRITE_ATTEMPTS_MAX,
@@ -112,14 +114,14 @@ pub use front::KeyExtent;
 pub use judge::{Answer, Basis, Candidate, Judgement, Verdict, judge, judge_plain};
 pub use latest::{judge_latest, judge_latest_without};
 pub use overwrite::mark_unconditional;
-pub use read::{QuorumRead, ReadOutcome, Seen, Target};
+pub use read::{QuorumRead, ReadOutcome, ReadResult, Target};
 pub use recheck::{Recheck, Rechecks};
-pub use resolve::{Reach, Resolve, ResolveOutcome};
+pub use resolve::{Resolve, ResolveMode, ResolveOutcome};
 pub use state::{
     Held, HolderMask, KeyState, KeyView, RegisterState, Registers, Remembered, ShardStatus,
     entries_mut,
 };
-pub use write::{Blind, WriteOutcome, Written};
+pub use write::{UnconditionalWrite, WriteOutcome, Written};
 
 #[cfg(test)]
 mod tests;

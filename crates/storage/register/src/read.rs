@@ -43,7 +43,7 @@ impl Target {
 
 /// The result of a successful read.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
-pub enum Seen {
+pub enum ReadResult {
     /// The settled value: an object, a delete marker or a tombstone. `None` if there is no value.
     Found(Option<Candidate>),
     /// This entry may not have been chosen, or is [thin](Candidate::is_thin) although enough drives
@@ -52,7 +52,7 @@ pub enum Seen {
 }
 
 /// The outcome of a [`QuorumRead`].
-pub type ReadOutcome = Result<Seen, Failure>;
+pub type ReadOutcome = Result<ReadResult, Failure>;
 
 /// One read.
 #[derive(Clone, Debug, Hash)]
@@ -139,12 +139,12 @@ impl QuorumRead {
             Judgement::Found(head)
                 if head.verdict == Verdict::Settled && !self.drives.can_add_spare(&head) =>
             {
-                self.end(Ok(Seen::Found(Some(head))))
+                self.end(Ok(ReadResult::Found(Some(head))))
             }
-            Judgement::Absent => self.end(Ok(Seen::Found(None))),
+            Judgement::Absent => self.end(Ok(ReadResult::Found(None))),
             Judgement::Found(_) if !self.order.is_empty() => self.ask(usize::MAX),
             Judgement::Found(_) if waiting > 0 => Step::Grace,
-            Judgement::Found(head) => self.end(Ok(Seen::Open(head))),
+            Judgement::Found(head) => self.end(Ok(ReadResult::Open(head))),
             Judgement::Unknown { have, need } => self.end(Err(Failure::Unavailable { need, have })),
         }
     }

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! start -> Ballot -> Prepare, evaluate the replies
-//!                      |- settled or absent, and nothing to do (see Reach) --> done
+//!                      |- settled or absent, and nothing to do (see ResolveMode) --> done
 //!                      |- fewer than k_v shards -----------------------------> Failure::Short
 //!                      `- otherwise adopt: Accept, with restored shards where they are missing
 //!                               |- A_v holders ------------------------------> done
@@ -19,14 +19,14 @@ use crate::{
     command::{ATTEMPTS_MAX, Drives, Failure, Machine, Reply, Round, Settlement, Step},
     front::KeyExtent,
     judge::{Answer, Basis, Candidate, Judgement, Verdict, judge, judge_restorable},
-    latest::{Walk, judge_latest},
+    latest::{VersionWalk, judge_latest},
     read::Target,
-    round::{Tail, ViewRound, prepare},
+    round::{LateReplies, ViewRound, prepare},
 };
 
 /// Selects the cases in which a resolution writes to the register.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
-pub enum Reach {
+pub enum ResolveMode {
     /// For readers: adopts only a head that is open or [thin](Candidate::is_thin). The result is
     /// still thin if too many drives are offline or full.
     Open,
@@ -34,12 +34,12 @@ pub enum Reach {
     /// that has fewer than `A_v` holders, or remains above it. If the register has only remains, it
     /// is sealed by a tombstone with this new operation ID.
     Sweep(OperationId),
-    /// As [`Reach::Sweep`], but adopts the head in every case. The healer uses this when a drive
-    /// cannot install an old entry under its original ballot. So does the writer of a part, to
-    /// bring the upload's register to drives that lack it.
+    /// As [`ResolveMode::Sweep`], but adopts the head in every case. The healer uses this when a
+    /// drive cannot install an old entry under its original ballot. So does the writer of a part,
+    /// to bring the upload's register to drives that lack it.
     Rewrite(OperationId),
-    /// As [`Reach::Rewrite`], but skips unsettled entries with too few shards, which only replaced
-    /// drives could have completed. A rebuild would otherwise wait for them forever.
+    /// As [`ResolveMode::Rewrite`], but skips unsettled entries with too few shards, which only
+    /// replaced drives could have completed. A rebuild would otherwise wait for them forever.
     Abandon(OperationId),
 }
 
@@ -51,7 +51,7 @@ pub type ResolveOutcome = Result<Option<Candidate>, Failure>;
 pub struct Resolve {
     drives: Drives,
     target: Target,
-    reach: Reach,
+    reach: ResolveMode,
     extent: KeyExtent,
     attempt: u32,
     round: Round,
@@ -63,27 +63,27 @@ enum ResolvePhase {
     Ballot,
     Asking { round: ViewRound, ballot: Ballot },
     Adopting(Adopting),
-    Over(Tail),
+    Over(LateReplies),
 }
 
 impl Resolve {
-    /// A resolution of `target`. Every reach but [`Reach::Open`] needs a [`Target::Version`].
+    /// A resolution of `target`. Every reach but [`ResolveMode::Open`] needs a [`Target::Version`].
     #[must_use]
-    pub fn new(drives: Drives, target: Target, reach: Reach) -> Self {
-        debug_assert!(matches!((target, reach), (Target::Version(_), _) | (_, Reach::Open)));
+    pub fn new(drives: Drives, target: Target, reach: ResolveMode) -> Self {
+        debug_assert!(matches!((target, reach), (Target::Version(_), _) | (_, ResolveMode::Open)));
         let extent = target.extent();
         let phase = ResolvePhase::Ballot;
         Self { drives, target, reach, extent, attempt: 0, round: Round(0), phase }
     }
 
-    fn end(&mut self, tail: Tail, outcome: ResolveOutcome) -> Step<ResolveOutcome> {
+    fn end(&mut self, tail: LateReplies, outcome: ResolveOutcome) -> Step<ResolveOutcome> {
         self.phase = ResolvePhase::Over(tail);
         Step::Done(outcome)
     }
 
     /// Fails with nothing to settle and no replies to wait for.
     fn fail(&mut self, failure: Failure) -> Step<ResolveOutcome> {
-        self.end(Tail::default(), Err(failure))
+        self.end(LateReplies::default(), Err(failure))
     }
 
     fn ask_ballot(&mut self, above: Ballot) -> Step<ResolveOutcome> {
@@ -117,7 +117,7 @@ impl Resolve {
         }
         let judgement = match self.target {
             Target::Latest => judge_latest(Basis::Prepare, quorum, &round.answers),
-            Target::Version(version) if matches!(self.reach, Reach::Abandon(_)) => {
+            Target::Version(version) if matches!(self.reach, ResolveMode::Abandon(_)) => {
                 judge_restorable(quorum, &round.answers, version)
             }
             Target::Version(version) => judge(Basis::Prepare, quorum, &round.answers, version),
@@ -140,7 +140,7 @@ impl Resolve {
             }
             // A drive that missed the Settle must get another, which names all holders. R replies
             // do not show them all.
-            Judgement::Found(_) if !idle && matches!(self.reach, Reach::Sweep(_)) => {
+            Judgement::Found(_) if !idle && matches!(self.reach, ResolveMode::Sweep(_)) => {
                 self.wait(round, ballot, Step::Wait)
             }
             Judgement::Found(head) => self.settled(head),
@@ -152,7 +152,7 @@ impl Resolve {
     /// The version that the next Prepare must reach, if some replies end before the latest one.
     fn deeper(&self, round: &ViewRound) -> Option<VersionId> {
         let Target::Latest = self.target else { return None };
-        let walk = Walk::new(Basis::Prepare, self.drives.quorum, &round.answers, &[], None);
+        let walk = VersionWalk::new(Basis::Prepare, self.drives.quorum, &round.answers, &[], None);
         walk.deeper(&round.answers)
     }
 
@@ -160,9 +160,9 @@ impl Resolve {
     fn is_due(&self, round: &ViewRound, head: &Candidate) -> bool {
         let need = self.drives.quorum.acknowledged(head.entry.data_shards());
         match self.reach {
-            Reach::Open => self.drives.can_add_spare(head),
-            Reach::Rewrite(_) | Reach::Abandon(_) => true,
-            Reach::Sweep(_) => {
+            ResolveMode::Open => self.drives.can_add_spare(head),
+            ResolveMode::Rewrite(_) | ResolveMode::Abandon(_) => true,
+            ResolveMode::Sweep(_) => {
                 let thin = !head.flagged && head.shards.count() < need;
                 let reachable = self.drives.up.count() >= need;
                 (thin && reachable) || has_remains(&round.answers, head.version, Some(head))
@@ -173,24 +173,24 @@ impl Resolve {
     fn settled(&mut self, head: Candidate) -> Step<ResolveOutcome> {
         let need = self.drives.quorum.acknowledged(head.entry.data_shards());
         let is_firm = head.shards.count() >= need;
-        let tail = if is_firm { Tail::known(&head) } else { Tail::default() };
+        let tail = if is_firm { LateReplies::known(&head) } else { LateReplies::default() };
         self.end(tail, Ok(Some(head)))
     }
 
     fn absent(&mut self, round: ViewRound, ballot: Ballot, may_wait: bool) -> Step<ResolveOutcome> {
         let (
             Target::Version(version),
-            Reach::Sweep(fresh) | Reach::Rewrite(fresh) | Reach::Abandon(fresh),
+            ResolveMode::Sweep(fresh) | ResolveMode::Rewrite(fresh) | ResolveMode::Abandon(fresh),
         ) = (self.target, self.reach)
         else {
-            return self.end(Tail::default(), Ok(None));
+            return self.end(LateReplies::default(), Ok(None));
         };
         if !has_remains(&round.answers, version, None) {
             // The drive that has the remains may always be among the last to reply.
-            if !round.waiting.is_empty() && matches!(self.reach, Reach::Sweep(_)) {
+            if !round.waiting.is_empty() && matches!(self.reach, ResolveMode::Sweep(_)) {
                 return self.wait(round, ballot, Step::Wait);
             }
-            return self.end(Tail::default(), Ok(None));
+            return self.end(LateReplies::default(), Ok(None));
         }
         if may_wait {
             return self.wait(round, ballot, Step::Grace);
@@ -229,7 +229,7 @@ impl Resolve {
             }
             AdoptionProgress::Refused(winner) => self.ask_ballot(winner),
             AdoptionProgress::Short(TooFew { need, have }) => {
-                if self.reach == Reach::Open {
+                if self.reach == ResolveMode::Open {
                     match adopting.fall_back(self.drives) {
                         Fallback::Thin => {
                             let head = adopting.settled();
@@ -259,7 +259,7 @@ impl Resolve {
     }
 
     fn advance(&mut self, grace_over: bool) -> Step<ResolveOutcome> {
-        let parked = ResolvePhase::Over(Tail::default());
+        let parked = ResolvePhase::Over(LateReplies::default());
         match std::mem::replace(&mut self.phase, parked) {
             ResolvePhase::Asking { round, ballot } => self.after_ask(round, ballot, grace_over),
             ResolvePhase::Adopting(adopting) => self.after_adopt(adopting, grace_over),

@@ -85,12 +85,12 @@ impl AcceptRound {
 /// The state of a machine that has returned its outcome. Late replies to its last round still add
 /// holders to the settlement.
 #[derive(Clone, Debug, Default, Hash)]
-pub(crate) struct Tail {
+pub(crate) struct LateReplies {
     round: AcceptRound,
     settlement: Option<Settlement>,
 }
 
-impl Tail {
+impl LateReplies {
     /// No entry may be settled. Late replies are only received.
     pub fn of(round: AcceptRound) -> Self {
         Self { round, settlement: None }

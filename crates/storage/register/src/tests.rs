@@ -1,13 +1,13 @@
 //! Every decision and every path of the machines, one fact at a time. What they add up to is the model
 //! checker's business (`testbed model`).
 
+mod corruption;
 mod failed_rounds;
 pub mod matrix;
 mod memory;
 mod overwrite;
 mod plain;
 mod restarts;
-mod rot;
 mod stories;
 mod thin;
 
@@ -182,9 +182,9 @@ fn settle_drops_what_lies_below_at_a_v() {
         |holders| decide_settle(state.registers.get(&NULL), Quorum::of(4), OperationId(2), holders);
     assert_eq!(ask(HolderMask(0b11)), SettleVerdict::Mark { drop_below: false });
     assert_eq!(ask(HolderMask(0b111)), SettleVerdict::Mark { drop_below: true });
-    let stranger =
+    let unknown =
         decide_settle(state.registers.get(&NULL), Quorum::of(4), OperationId(9), HolderMask(7));
-    assert_eq!(stranger, SettleVerdict::Ignore);
+    assert_eq!(unknown, SettleVerdict::Ignore);
 }
 
 /// Goal: a memory says "unknown" when it began too late, was cut, or holds what it cannot explain.
@@ -288,9 +288,9 @@ fn stale() -> Reply {
 }
 
 /// Starts a blind write under ballot 10 on four drives and gives it replies; the step after the last.
-fn blind(replies: &[Reply]) -> (Blind, Step<WriteOutcome>) {
+fn blind(replies: &[Reply]) -> (UnconditionalWrite, Step<WriteOutcome>) {
     let all = HolderMask::full(4);
-    let mut machine = Blind::new(Drives::all_up(4), NULL, entry(1, Ballot::ZERO), all);
+    let mut machine = UnconditionalWrite::new(Drives::all_up(4), NULL, entry(1, Ballot::ZERO), all);
     assert!(matches!(machine.start(), Step::Ballot { attempt: 1, .. }));
     let mut step = machine.on_ballot(ballot(10));
     for (drive, reply) in replies.iter().enumerate() {
@@ -370,7 +370,7 @@ fn an_overtaken_write_waits_for_its_successor() {
         held
     };
     let all = HolderMask::full(5);
-    let mut machine = Blind::new(Drives::all_up(5), NULL, wide(1, 0).entry, all);
+    let mut machine = UnconditionalWrite::new(Drives::all_up(5), NULL, wide(1, 0).entry, all);
     machine.start();
     machine.on_ballot(ballot(10));
     for (drive, reply) in [OK, stale(), stale()].into_iter().enumerate() {
@@ -398,7 +398,8 @@ fn an_overtaken_write_waits_for_its_successor() {
 #[test]
 fn a_write_without_quorum_sends_nothing() {
     let drives = Drives { quorum: Quorum::of(4), up: HolderMask(0b11) };
-    let mut machine = Blind::new(drives, NULL, entry(1, Ballot::ZERO), HolderMask::full(4));
+    let mut machine =
+        UnconditionalWrite::new(drives, NULL, entry(1, Ballot::ZERO), HolderMask::full(4));
     let failure = Failure::Unavailable { need: 3, have: 2 };
     assert_eq!(machine.start(), Step::Done(Err(failure)));
 }
@@ -467,7 +468,7 @@ fn a_read_asks_just_enough_drives() {
     assert!(matches!(&step, Step::Send { commands, .. } if commands.len() == 2));
     machine.on_reply(Round(0), 2, Reply::View(view(&[])));
     let step = machine.on_reply(Round(0), 0, Reply::View(view(&[])));
-    assert_eq!(step, Step::Done(Ok(Seen::Found(None))));
+    assert_eq!(step, Step::Done(Ok(ReadResult::Found(None))));
     let mut machine = QuorumRead::new(Drives::all_up(4), Target::Latest, &[2, 0, 1, 3]);
     machine.start();
     machine.on_reply(Round(0), 2, Reply::View(view(&[(1, 10)])));
@@ -480,7 +481,7 @@ fn a_read_asks_just_enough_drives() {
 #[test]
 fn resolving_without_shards_names_what_is_missing() {
     let target = Target::Version(NULL);
-    let mut machine = Resolve::new(Drives::all_up(4), target, Reach::Open);
+    let mut machine = Resolve::new(Drives::all_up(4), target, ResolveMode::Open);
     machine.start();
     machine.on_ballot(ballot(30));
     let mut step = Step::Wait;

@@ -1,4 +1,4 @@
-//! [`Blind`]: an unconditional write, which normally takes one round of Accept.
+//! [`UnconditionalWrite`]: an unconditional write, which normally takes one round of Accept.
 //!
 //! A failed round leaves *traces* if any drive may have accepted it. A reader could adopt them, so
 //! the writer cannot simply write again. It *finishes* the write: it sends a Prepare to learn
@@ -20,9 +20,9 @@
 //!
 //! | Variant | Difference |
 //! |---|---|
-//! | [`Blind::again`] | Starts by finishing. If an earlier encoding is the head, replaces it. |
+//! | [`UnconditionalWrite::again`] | Finishes first. Replaces a head that is an earlier encoding. |
 //! | [`Machine::withdraw`] | Succeeds only if its own round chose it. Seals it if unchosen. |
-//! | [`Blind::last_writer_wins`] | Reads after a refusal, and succeeds if it was overwritten. |
+//! | [`UnconditionalWrite::last_writer_wins`] | If refused, reads, and succeeds if overwritten. |
 
 use holdfast_types::{
     Ballot, Entry, EntryKind, OperationId, VersionId, WriterId,
@@ -40,7 +40,7 @@ use crate::{
     judge::{Basis, Candidate, Judgement, Verdict, judge, judge_without},
     latest::{judge_latest, outranked},
     overwrite::{OverwriteCheck, mark_unconditional},
-    round::{AcceptRound, Tail, ViewRound, prepare, write},
+    round::{AcceptRound, LateReplies, ViewRound, prepare, write},
     state::HolderMask,
 };
 
@@ -52,12 +52,12 @@ pub struct Written {
     pub entry: Entry,
 }
 
-/// The outcome of a [`Blind`] write.
+/// The outcome of a [`UnconditionalWrite`] write.
 pub type WriteOutcome = Result<Written, Failure>;
 
 /// One unconditional write.
 #[derive(Clone, Debug, Hash)]
-pub struct Blind {
+pub struct UnconditionalWrite {
     drives: Drives,
     destination: Destination,
     /// The register of the last Accept.
@@ -77,11 +77,11 @@ pub struct Blind {
     is_withdrawn: bool,
     attempt: u32,
     round: Round,
-    phase: BlindPhase,
+    phase: UnconditionalPhase,
 }
 
 #[derive(Clone, Debug, Hash)]
-enum BlindPhase {
+enum UnconditionalPhase {
     /// Waiting for a ballot. With `finish`, the next round is a Prepare.
     Ballot {
         finish: bool,
@@ -103,10 +103,10 @@ enum BlindPhase {
     Adopting(Adopting),
     /// Accept of the register's value without this write, which then fails as overtaken.
     Sealing(Adopting),
-    Over(Tail),
+    Over(LateReplies),
 }
 
-impl Blind {
+impl UnconditionalWrite {
     /// A write of `entry`, whose ballot and order the machine fills in.
     ///
     /// `own` names the drives whose shards the writer has. These are all online drives for a small
@@ -128,7 +128,7 @@ impl Blind {
             is_withdrawn: false,
             attempt: 0,
             round: Round(0),
-            phase: BlindPhase::Ballot { finish: false },
+            phase: UnconditionalPhase::Ballot { finish: false },
         }
     }
 
@@ -193,7 +193,7 @@ impl Blind {
             return self.fail(failure);
         }
         self.attempt += 1;
-        self.phase = BlindPhase::Ballot { finish };
+        self.phase = UnconditionalPhase::Ballot { finish };
         let last = self.own_ballots.last().copied().unwrap_or(Ballot::ZERO);
         Step::Ballot { above: above.max(last), attempt: self.attempt }
     }
@@ -207,7 +207,7 @@ impl Blind {
         }
         self.round.0 += 1;
         let round = ViewRound::new(self.drives.quorum, self.drives.up);
-        self.phase = BlindPhase::Reading { round, winner, finish };
+        self.phase = UnconditionalPhase::Reading { round, winner, finish };
         let commands = self.drives.up.iter().map(|drive| (drive, Command::Read)).collect();
         Step::Send { round: self.round, commands }
     }
@@ -226,7 +226,7 @@ impl Blind {
             return self.ask_ballot(winner, finish);
         }
         let has_quorum = round.answered().count() >= self.drives.quorum.write();
-        self.phase = BlindPhase::Reading { round, winner, finish };
+        self.phase = UnconditionalPhase::Reading { round, winner, finish };
         if has_quorum { Step::Grace } else { Step::Wait }
     }
 
@@ -235,7 +235,8 @@ impl Blind {
     fn succeed_if_overwritten(&mut self, round: &ViewRound) -> Option<Step<WriteOutcome>> {
         let is_overwritten =
             self.overwrite.as_mut()?.is_overwritten(self.drives.quorum, &round.answers);
-        is_overwritten.then(|| self.end(Tail::default(), Ok(Written { entry: self.entry.clone() })))
+        is_overwritten
+            .then(|| self.end(LateReplies::default(), Ok(Written { entry: self.entry.clone() })))
     }
 
     fn note_sent(&mut self, ballot: Ballot) {
@@ -244,14 +245,14 @@ impl Blind {
         }
     }
 
-    fn end(&mut self, tail: Tail, outcome: WriteOutcome) -> Step<WriteOutcome> {
-        self.phase = BlindPhase::Over(tail);
+    fn end(&mut self, tail: LateReplies, outcome: WriteOutcome) -> Step<WriteOutcome> {
+        self.phase = UnconditionalPhase::Over(tail);
         Step::Done(if self.is_withdrawn { outcome.map_err(Failure::of_withdrawn) } else { outcome })
     }
 
     /// Fails with nothing to settle and no replies to wait for.
     fn fail(&mut self, failure: Failure) -> Step<WriteOutcome> {
-        self.end(Tail::default(), Err(failure))
+        self.end(LateReplies::default(), Err(failure))
     }
 
     /// Ends with an unknown outcome, although enough drives have answered the Prepare.
@@ -268,7 +269,7 @@ impl Blind {
         self.own_ballots.push(ballot);
         self.note_sent(ballot);
         self.round.0 += 1;
-        self.phase = BlindPhase::Writing(AcceptRound::new(self.own));
+        self.phase = UnconditionalPhase::Writing(AcceptRound::new(self.own));
         let commands = write(self.version, &self.entry, self.own);
         Step::Send { round: self.round, commands }
     }
@@ -291,14 +292,14 @@ impl Blind {
             if idle || grace_over {
                 return self.succeed(round, self.entry.clone());
             }
-            self.phase = BlindPhase::Writing(round);
+            self.phase = UnconditionalPhase::Writing(round);
             return Step::Grace;
         }
         if !round.refused.is_empty() && traces && round.possible() < need {
             // More acceptances help to recognize an overwrite, and save sending the body again.
             let may_learn = self.overwrite.is_some() && have < self.drives.quorum.read();
             if may_learn && !idle && !grace_over {
-                self.phase = BlindPhase::Writing(round);
+                self.phase = UnconditionalPhase::Writing(round);
                 return Step::Grace;
             }
             if round.has_failed(self.drives.quorum) {
@@ -307,25 +308,25 @@ impl Blind {
             return self.after_refusal(round.winner, true);
         }
         if !idle {
-            self.phase = BlindPhase::Writing(round);
+            self.phase = UnconditionalPhase::Writing(round);
             return Step::Wait;
         }
         match round.refusal {
             _ if round.refused.is_empty() => {
-                self.end(Tail::of(round), Err(Failure::Unknown { need, have }))
+                self.end(LateReplies::of(round), Err(Failure::Unknown { need, have }))
             }
             _ if round.winner > Ballot::ZERO => {
                 // Every drive refused, so this write has left no traces.
                 self.own_ballots.clear();
                 self.after_refusal(round.winner, false)
             }
-            Some(refusal) => self.end(Tail::of(round), Err(Failure::Refused(refusal))),
-            None => self.end(Tail::of(round), Err(Failure::Unavailable { need, have })),
+            Some(refusal) => self.end(LateReplies::of(round), Err(Failure::Refused(refusal))),
+            None => self.end(LateReplies::of(round), Err(Failure::Unavailable { need, have })),
         }
     }
 
     fn succeed(&mut self, round: AcceptRound, entry: Entry) -> Step<WriteOutcome> {
-        let tail = Tail::settling(round, self.version, &self.entry, false);
+        let tail = LateReplies::settling(round, self.version, &self.entry, false);
         self.end(tail, Ok(Written { entry }))
     }
 
@@ -344,7 +345,7 @@ impl Blind {
         }
         // A seal would restore the previous value's shards for the drives that have not replied.
         if have < need || (self.is_withdrawn && !idle) {
-            self.phase = BlindPhase::Asking { round, ballot };
+            self.phase = UnconditionalPhase::Asking { round, ballot };
             return Step::Wait;
         }
         let effect = self.effect(&round, ballot);
@@ -364,7 +365,7 @@ impl Blind {
                 (false, _) => self.confirm(round, ballot, head, by_us),
                 (true, true) => self.fail_undetermined(&round),
                 (true, false) => {
-                    self.phase = BlindPhase::Asking { round, ballot };
+                    self.phase = UnconditionalPhase::Asking { round, ballot };
                     Step::Wait
                 }
             };
@@ -375,7 +376,7 @@ impl Blind {
             OperationEffect::Took(_) => self.took(round, ballot, by_us),
             OperationEffect::Unknown if idle => self.fail_undetermined(&round),
             OperationEffect::Unknown => {
-                self.phase = BlindPhase::Asking { round, ballot };
+                self.phase = UnconditionalPhase::Asking { round, ballot };
                 Step::Wait
             }
         }
@@ -475,7 +476,7 @@ impl Blind {
             // do.
             _ => {
                 let entry = self.entry.clone();
-                self.end(Tail::default(), Ok(Written { entry }))
+                self.end(LateReplies::default(), Ok(Written { entry }))
             }
         }
     }
@@ -495,7 +496,7 @@ impl Blind {
         let settled = head.verdict == Verdict::Settled;
         let need = self.drives.quorum.acknowledged(head.entry.data_shards());
         if by_us && settled && head.shards.count() >= need {
-            return self.end(Tail::known(&head), Ok(Written { entry: head.entry }));
+            return self.end(LateReplies::known(&head), Ok(Written { entry: head.entry }));
         }
         if head.entry.operation != self.entry.operation {
             // The head is an earlier encoding, which cannot get enough holders. Any write that a
@@ -515,7 +516,7 @@ impl Blind {
             if round.waiting.is_empty() {
                 return self.fail(Failure::Unknown { need, have });
             }
-            self.phase = BlindPhase::Asking { round, ballot };
+            self.phase = UnconditionalPhase::Asking { round, ballot };
             return Step::Wait;
         }
         if mine {
@@ -524,7 +525,7 @@ impl Blind {
         let (adopting, commands) =
             Adopting::begin(self.drives, head, ballot, mine.then_some(self.own));
         self.round.0 += 1;
-        self.phase = BlindPhase::Adopting(adopting);
+        self.phase = UnconditionalPhase::Adopting(adopting);
         Step::Send { round: self.round, commands }
     }
 
@@ -548,12 +549,12 @@ impl Blind {
             if round.waiting.is_empty() {
                 return self.fail(Failure::Unknown { need, have });
             }
-            self.phase = BlindPhase::Asking { round, ballot };
+            self.phase = UnconditionalPhase::Asking { round, ballot };
             return Step::Wait;
         }
         let (adopting, commands) = Adopting::begin(self.drives, head, ballot, None);
         self.round.0 += 1;
-        self.phase = BlindPhase::Sealing(adopting);
+        self.phase = UnconditionalPhase::Sealing(adopting);
         Step::Send { round: self.round, commands }
     }
 
@@ -573,7 +574,7 @@ impl Blind {
                 return self.after_adopt(adopting, grace_over);
             }
         };
-        self.phase = BlindPhase::Sealing(adopting);
+        self.phase = UnconditionalPhase::Sealing(adopting);
         step
     }
 
@@ -600,21 +601,21 @@ impl Blind {
     }
 
     fn go_on(&mut self, adopting: Adopting, step: Step<WriteOutcome>) -> Step<WriteOutcome> {
-        self.phase = BlindPhase::Adopting(adopting);
+        self.phase = UnconditionalPhase::Adopting(adopting);
         step
     }
 
     fn advance(&mut self, grace_over: bool) -> Step<WriteOutcome> {
-        let parked = BlindPhase::Over(Tail::default());
+        let parked = UnconditionalPhase::Over(LateReplies::default());
         match std::mem::replace(&mut self.phase, parked) {
-            BlindPhase::Writing(round) => self.after_write(round, grace_over),
-            BlindPhase::Reading { round, winner, finish } => {
+            UnconditionalPhase::Writing(round) => self.after_write(round, grace_over),
+            UnconditionalPhase::Reading { round, winner, finish } => {
                 self.after_read(round, winner, finish, grace_over)
             }
-            BlindPhase::Asking { round, ballot } => self.after_ask(round, ballot),
-            BlindPhase::Adopting(adopting) => self.after_adopt(adopting, grace_over),
-            BlindPhase::Sealing(adopting) => self.after_seal(adopting, grace_over),
-            phase @ (BlindPhase::Ballot { .. } | BlindPhase::Over(_)) => {
+            UnconditionalPhase::Asking { round, ballot } => self.after_ask(round, ballot),
+            UnconditionalPhase::Adopting(adopting) => self.after_adopt(adopting, grace_over),
+            UnconditionalPhase::Sealing(adopting) => self.after_seal(adopting, grace_over),
+            phase @ (UnconditionalPhase::Ballot { .. } | UnconditionalPhase::Over(_)) => {
                 self.phase = phase;
                 Step::Wait
             }
@@ -622,7 +623,7 @@ impl Blind {
     }
 }
 
-impl Machine for Blind {
+impl Machine for UnconditionalWrite {
     type Outcome = WriteOutcome;
 
     fn start(&mut self) -> Step<WriteOutcome> {
@@ -637,7 +638,7 @@ impl Machine for Blind {
     }
 
     fn on_ballot(&mut self, ballot: Ballot) -> Step<WriteOutcome> {
-        let BlindPhase::Ballot { finish } = self.phase else { return Step::Wait };
+        let UnconditionalPhase::Ballot { finish } = self.phase else { return Step::Wait };
         let ballot = if self.overwrite.is_some() { mark_unconditional(ballot) } else { ballot };
         if !finish && self.is_withdrawn {
             return self.fail(Failure::Withdrawn);
@@ -648,7 +649,7 @@ impl Machine for Blind {
         let since = self.own_ballots.first().map_or(ballot.time, |first| first.time);
         let round = ViewRound::new(self.drives.quorum, self.drives.up);
         self.round.0 += 1;
-        self.phase = BlindPhase::Asking { round, ballot };
+        self.phase = UnconditionalPhase::Asking { round, ballot };
         Step::Send { round: self.round, commands: prepare(self.drives, ballot, since) }
     }
 
@@ -657,15 +658,14 @@ impl Machine for Blind {
             return Step::Wait;
         }
         let noted = match &mut self.phase {
-            BlindPhase::Writing(accepts) => accepts.note(drive, &reply),
-            BlindPhase::Adopting(adopting) | BlindPhase::Sealing(adopting) => {
+            UnconditionalPhase::Writing(accepts) => accepts.note(drive, &reply),
+            UnconditionalPhase::Adopting(adopting) | UnconditionalPhase::Sealing(adopting) => {
                 adopting.note(drive, &reply)
             }
-            BlindPhase::Over(tail) => tail.note(drive, &reply),
-            BlindPhase::Reading { round: views, .. } | BlindPhase::Asking { round: views, .. } => {
-                views.note(drive, reply)
-            }
-            BlindPhase::Ballot { .. } => false,
+            UnconditionalPhase::Over(tail) => tail.note(drive, &reply),
+            UnconditionalPhase::Reading { round: views, .. }
+            | UnconditionalPhase::Asking { round: views, .. } => views.note(drive, reply),
+            UnconditionalPhase::Ballot { .. } => false,
         };
         if noted { self.advance(false) } else { Step::Wait }
     }
@@ -685,18 +685,19 @@ impl Machine for Blind {
     }
 
     fn settlement(&self) -> Option<Settlement> {
-        if let BlindPhase::Over(tail) = &self.phase { tail.settlement() } else { None }
+        if let UnconditionalPhase::Over(tail) = &self.phase { tail.settlement() } else { None }
     }
 
     fn is_waiting(&self) -> bool {
         match &self.phase {
-            BlindPhase::Writing(round) => !round.waiting.is_empty(),
-            BlindPhase::Adopting(adopting) | BlindPhase::Sealing(adopting) => adopting.is_waiting(),
-            BlindPhase::Over(tail) => tail.is_waiting(),
-            BlindPhase::Reading { round, .. } | BlindPhase::Asking { round, .. } => {
-                !round.waiting.is_empty()
+            UnconditionalPhase::Writing(round) => !round.waiting.is_empty(),
+            UnconditionalPhase::Adopting(adopting) | UnconditionalPhase::Sealing(adopting) => {
+                adopting.is_waiting()
             }
-            BlindPhase::Ballot { .. } => false,
+            UnconditionalPhase::Over(tail) => tail.is_waiting(),
+            UnconditionalPhase::Reading { round, .. }
+            | UnconditionalPhase::Asking { round, .. } => !round.waiting.is_empty(),
+            UnconditionalPhase::Ballot { .. } => false,
         }
     }
 }

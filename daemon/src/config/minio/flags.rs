@@ -63,7 +63,7 @@ fn other(flag: &str) -> Option<(bool, &'static str)> {
 }
 
 /// Removes the flags that only MinIO has from a command line, and returns them with their values.
-pub fn take_out(arguments: &mut Vec<OsString>) -> Vec<String> {
+pub(crate) fn remove_minio_flags(arguments: &mut Vec<OsString>) -> Vec<String> {
     let (mut ours, mut theirs) = (Vec::with_capacity(arguments.len()), Vec::new());
     let mut words = std::mem::take(arguments).into_iter();
     while let Some(word) = words.next() {
@@ -135,11 +135,11 @@ impl Translated {
     /// Uses the certificates in the legacy configuration directory, unless another one is set.
     pub(super) fn take_settings_dir(
         &mut self,
-        (theirs, folder): &(String, String),
+        (theirs, directory): &(String, String),
         is_open: &impl Fn(&str) -> bool,
     ) {
         if is_open("CERTS_DIR") && !self.has("CERTS_DIR") {
-            self.take("CERTS_DIR", theirs, format!("{folder}/certs"), is_open);
+            self.take("CERTS_DIR", theirs, format!("{directory}/certs"), is_open);
         } else {
             self.notes.push(format!(
                 "{theirs}: no effect, because certificates are read from another directory"
@@ -157,10 +157,10 @@ mod tests {
     /// A start with flags on the command line and in `MINIO_OPTS`. Only `/etc/minio/certs` has certificates.
     fn start(line: &str, options: &str, certs: Option<&str>) -> Translated {
         let mut arguments: Vec<OsString> = line.split(' ').map(OsString::from).collect();
-        let mut flags = take_out(&mut arguments);
+        let mut flags = remove_minio_flags(&mut arguments);
         assert_eq!(arguments, ["minio", "server", "/data"], "{line}");
         flags.push("/data".to_owned());
-        let certs = certs.map(|folder| ("MINIO_CERTS_DIR", folder));
+        let certs = certs.map(|directory| ("MINIO_CERTS_DIR", directory));
         let variables = [("MINIO_OPTS", options)].into_iter().chain(certs);
         let variables: HashMap<String, String> =
             variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();

@@ -61,7 +61,7 @@ fn of_parts(view: &ClusterView) -> Vec<MetricFamily> {
         gauge("minio_cluster_drive_online_total", "Online drives.", drives),
         gauge("minio_cluster_drive_offline_total", "Offline drives.", view.drives.len() - drives),
     ];
-    let older = drive_counts.each_ref().map(MetricFamily::of_disks);
+    let older = drive_counts.each_ref().map(MetricFamily::with_disk_names);
     let mut all = vec![
         gauge("minio_cluster_health_status", "1 if every erasure set accepts writes.", is_healthy),
         gauge("minio_cluster_nodes_online_total", "Online nodes.", nodes),

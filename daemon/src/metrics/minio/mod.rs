@@ -14,7 +14,7 @@ use holdfast_engine_api::ObjectStore as _;
 use holdfast_fabric::RemoteNode;
 use holdfast_s3_gateway::activity::buckets::SECONDS_MAX;
 use holdfast_services::usage::Usage;
-use holdfast_types::view::{ClusterView, NodeQuestion};
+use holdfast_types::view::{ClusterView, NodeQuery};
 
 use super::{
     Measured, MetricSources, TIMEOUT,
@@ -67,7 +67,7 @@ pub(crate) fn of_node_and_drives(
 /// The cluster page: every node's part, and the cluster as this node sees it.
 pub async fn of_cluster(sources: &MetricSources, admin: &Admin) -> Vec<MetricFamily> {
     let own = async { of_node(sources, &sources.measure().await) };
-    let others = of_peers(sources, &NodeQuestion::Metrics);
+    let others = of_peers(sources, &NodeQuery::Metrics);
     let view = admin.health.view();
     let usage = usage_of(admin);
     let (buckets, own, others, view, usage) =
@@ -86,7 +86,7 @@ pub(crate) fn of_buckets(sources: &MetricSources) -> Vec<MetricFamily> {
 
 /// The bucket page: every node's requests by bucket, and the usage of each bucket.
 pub(crate) async fn of_all_buckets(sources: &MetricSources, admin: &Admin) -> Vec<MetricFamily> {
-    let others = of_peers(sources, &NodeQuestion::BucketMetrics);
+    let others = of_peers(sources, &NodeQuery::BucketMetrics);
     let (others, usage) = tokio::join!(others, usage_of(admin));
     let usage = usage.map(|(usage, _)| usage::of_buckets(&usage)).unwrap_or_default();
     merged(named(sources, usage).chain(of_buckets(sources)).chain(others))
@@ -94,25 +94,25 @@ pub(crate) async fn of_all_buckets(sources: &MetricSources, admin: &Admin) -> Ve
 
 /// The usage of the buckets, and its age in microseconds.
 async fn usage_of(admin: &Admin) -> Option<(Arc<Usage>, u64)> {
-    tokio::time::timeout(TIMEOUT, admin.usage.follow()).await.ok()?
+    tokio::time::timeout(TIMEOUT, admin.usage.current_with_age()).await.ok()?
 }
 
 /// The metrics of all other nodes that reply in time.
 async fn of_peers(
     sources: &MetricSources,
-    question: &NodeQuestion,
+    query: &NodeQuery,
 ) -> impl Iterator<Item = MetricFamily> + use<> {
-    let question = serde_json::to_string(question).expect("it is a plain value");
+    let query = serde_json::to_string(query).expect("it is a plain value");
     let peers = sources.peers.now();
-    let answers = join_all(peers.iter().map(|peer| of_peer(peer, question.clone())));
+    let answers = join_all(peers.iter().map(|peer| of_peer(peer, query.clone())));
     answers.await.into_iter().flatten()
 }
 
 /// A peer's metrics, or none if it does not reply in time. An offline peer still shows in the count
 /// of offline nodes.
-async fn of_peer(peer: &RemoteNode, question: String) -> Vec<MetricFamily> {
+async fn of_peer(peer: &RemoteNode, query: String) -> Vec<MetricFamily> {
     let ask = async {
-        let Ok(parts) = peer.report(question).await else { return Vec::new() };
+        let Ok(parts) = peer.report(query).await else { return Vec::new() };
         let family =
             |part: Result<bytes::Bytes, _>| async { serde_json::from_slice(&part.ok()?).ok() };
         parts.filter_map(family).collect().await

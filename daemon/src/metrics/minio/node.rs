@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use holdfast_drive::host::supervisor::SeatFigures;
+use holdfast_drive::host::supervisor::SeatMetrics;
 use holdfast_fabric::client::dial::PeerActivity;
 use holdfast_s3_gateway::activity::{
     ADMIN, Activity, REJECTED,
@@ -138,14 +138,14 @@ fn errors(of: &RequestCounters) -> u64 {
 }
 
 /// The metrics of this node's drives, under both MinIO's `drive` names and its older `disk` names.
-pub(crate) fn of_drives(seats: &[SeatFigures]) -> Vec<MetricFamily> {
+pub(crate) fn of_drives(seats: &[SeatMetrics]) -> Vec<MetricFamily> {
     let mut all = by_drive(seats);
-    all.extend(all.iter().map(MetricFamily::of_disks).collect::<Vec<_>>());
+    all.extend(all.iter().map(MetricFamily::with_disk_names).collect::<Vec<_>>());
     all
 }
 
-fn by_drive(seats: &[SeatFigures]) -> Vec<MetricFamily> {
-    let each = |figure: fn(&SeatFigures) -> u64| {
+fn by_drive(seats: &[SeatMetrics]) -> Vec<MetricFamily> {
+    let each = |figure: fn(&SeatMetrics) -> u64| {
         let open = seats.iter().filter(|seat| seat.drive.is_some());
         open.map(move |seat| (labels([("drive", &seat.facts.path)]), figure(seat)))
     };

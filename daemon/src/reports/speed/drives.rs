@@ -22,7 +22,7 @@ use holdfast_node::{
 };
 use holdfast_types::{
     amount::show_bytes,
-    view::{DriveSpeedView, TestBounds},
+    view::{DriveSpeedView, SpeedTestLimits},
 };
 use rand::RngCore as _;
 
@@ -53,7 +53,7 @@ pub fn clean(sizes: &NodeSizes, storage: Arc<dyn Storage>) {
 }
 
 /// Tests the drives one after the other.
-pub fn measure(parts: &NodeParts, node: &str, bounds: TestBounds) -> ReportStream {
+pub fn measure(parts: &NodeParts, node: &str, bounds: SpeedTestLimits) -> ReportStream {
     let seats = parts.sources.drives.as_ref().map(NodeHandle::seats).unwrap_or_default();
     let sizes = parts.sources.sizes.view().drives;
     let (tests, node) = (parts.tests.clone(), node.to_owned());
@@ -93,7 +93,7 @@ struct Speed {
 async fn in_time(
     path: String,
     reserve: u64,
-    bounds: TestBounds,
+    bounds: SpeedTestLimits,
     running: RunningTest,
 ) -> Result<Speed, String> {
     let wanted = Arc::new(());
@@ -110,7 +110,12 @@ async fn in_time(
 
 /// Writes the file and reads it back, for up to `bounds.millis` each. Stops early once `wanted` is
 /// dropped.
-fn test(path: &str, reserve: u64, bounds: TestBounds, wanted: &Weak<()>) -> Result<Speed, String> {
+fn test(
+    path: &str,
+    reserve: u64,
+    bounds: SpeedTestLimits,
+    wanted: &Weak<()>,
+) -> Result<Speed, String> {
     let failed = |error: DiskError| error.to_string();
     let bytes = bounds.bytes.next_multiple_of(PIECE_BYTES);
     let disk = RealDisk::new(path).map_err(failed)?;
@@ -126,7 +131,7 @@ fn test(path: &str, reserve: u64, bounds: TestBounds, wanted: &Weak<()>) -> Resu
         ));
     }
     let file = unnamed(&disk).map_err(failed)?;
-    file.set_aside(0, bytes).map_err(failed)?;
+    file.preallocate(0, bytes).map_err(failed)?;
     let mut piece = AlignedBuf::zeroed(PIECE_BYTES as usize);
     // Use random data, because some devices skip writes of zeros.
     rand::rng().fill_bytes(&mut piece);
@@ -191,8 +196,8 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    fn bounds(bytes: u64) -> TestBounds {
-        TestBounds { bytes, millis: 60_000 }
+    fn bounds(bytes: u64) -> SpeedTestLimits {
+        SpeedTestLimits { bytes, millis: 60_000 }
     }
 
     /// Goal: a drive is measured and no file is left, including that of an earlier test that
@@ -200,10 +205,10 @@ mod tests {
     /// and afterwards.
     #[test]
     fn nothing_is_left_behind() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().display().to_string();
-        fs::write(folder.path().join(SPEED_TEST), "old").expect("written");
-        let names = || fs::read_dir(folder.path()).expect("a folder").count();
+        let directory = tempfile::tempdir().expect("a folder");
+        let path = directory.path().display().to_string();
+        fs::write(directory.path().join(SPEED_TEST), "old").expect("written");
+        let names = || fs::read_dir(directory.path()).expect("a folder").count();
         let wanted = Arc::new(());
         let speed = test(&path, 0, bounds(9 * MIB - 1), &Arc::downgrade(&wanted)).expect("tested");
         assert_eq!((speed.bytes, names()), (9 * MIB, 0));
@@ -211,10 +216,10 @@ mod tests {
         let disk = RealDisk::new(&path).expect("a folder");
         let file = unnamed(&disk).expect("made");
         assert_eq!((names(), file.len()), (0, Ok(0)));
-        fs::write(folder.path().join(SPEED_TEST), "").expect("written");
+        fs::write(directory.path().join(SPEED_TEST), "").expect("written");
         LocalStorage.remove_speed_test(&path);
         assert_eq!(names(), 0);
-        fs::write(folder.path().join(SPEED_TEST), "precious").expect("written");
+        fs::write(directory.path().join(SPEED_TEST), "precious").expect("written");
         LocalStorage.remove_speed_test(&path);
         assert_eq!(names(), 1, "no test left this one");
     }
@@ -222,8 +227,8 @@ mod tests {
     /// Goal: a full drive is left alone, and a test that nobody waits for ends.
     #[test]
     fn a_full_drive_is_not_tested() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().display().to_string();
+        let directory = tempfile::tempdir().expect("a folder");
+        let path = directory.path().display().to_string();
         let wanted = Arc::new(());
         let full = test(&path, u64::MAX / 4, bounds(MIB), &Arc::downgrade(&wanted));
         assert!(full.err().expect("refused").contains("--size"));

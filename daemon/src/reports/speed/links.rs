@@ -19,7 +19,7 @@ use holdfast_placement::endpoint::authority_of;
 use holdfast_preflight::{NodeLink, nodes::median};
 use holdfast_types::{
     seam::Clock,
-    view::{NodeQuestion, TestBounds},
+    view::{NodeQuery, SpeedTestLimits},
 };
 use tokio::time::Instant;
 
@@ -62,7 +62,7 @@ pub fn payload(bytes: u64) -> ReportStream {
 }
 
 /// Measures the link from each other node to this one, one link in each round.
-pub fn measure(parts: &NodeParts, node: &str, bounds: TestBounds) -> ReportStream {
+pub fn measure(parts: &NodeParts, node: &str, bounds: SpeedTestLimits) -> ReportStream {
     if parts.sources.drives.is_none() {
         return stream::empty().boxed();
     }
@@ -138,8 +138,7 @@ async fn look(
 /// Returns the round-trip time and how far the peer's clock is ahead, both in microseconds.
 async fn ask_time(peer: &RemoteNode, clock: &Arc<dyn Clock>) -> Result<(u64, i64), String> {
     let (began, here) = (clock.monotonic_micros(), clock.wall_micros());
-    let mut answer =
-        peer.report(text(&NodeQuestion::Time)).await.map_err(DriveError::into_message)?;
+    let mut answer = peer.report(text(&NodeQuery::Time)).await.map_err(DriveError::into_message)?;
     let there = answer.next().await.ok_or("the peer did not report its time")?;
     let there = there.map_err(DriveError::into_message)?;
     let took = clock.monotonic_micros() - began;
@@ -152,7 +151,7 @@ async fn ask_time(peer: &RemoteNode, clock: &Arc<dyn Clock>) -> Result<(u64, i64
 async fn pull(peer: &RemoteNode, bytes: u64) -> Result<(), String> {
     let share = bytes.div_ceil(BULK_CONNECTIONS as u64);
     let one = || async {
-        let question = text(&NodeQuestion::Payload(share));
+        let question = text(&NodeQuery::Payload(share));
         let mut parts = peer.report_in_bulk(question).await.map_err(DriveError::into_message)?;
         let mut left = share;
         while let Some(part) = parts.next().await {
@@ -163,7 +162,7 @@ async fn pull(peer: &RemoteNode, bytes: u64) -> Result<(), String> {
     try_join_all((0..BULK_CONNECTIONS).map(|_| one())).await.map(drop)
 }
 
-fn text(question: &NodeQuestion) -> String {
+fn text(question: &NodeQuery) -> String {
     serde_json::to_string(question).expect("questions are plain values")
 }
 

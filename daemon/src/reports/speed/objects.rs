@@ -21,7 +21,7 @@ use holdfast_engine_api::{
 use holdfast_preflight::nodes::median;
 use holdfast_types::{
     amount::show_bytes,
-    view::{ClusterView, ObjectSpeedView, RequestSpeed, TestBounds},
+    view::{ClusterView, ObjectSpeedView, RequestSpeed, SpeedTestLimits},
 };
 use rand::RngCore as _;
 use tokio::{sync::oneshot, time::Instant};
@@ -41,7 +41,7 @@ const AT_ONCE: usize = 4;
 const WRITTEN_BYTES_MAX: u64 = 64 << 30;
 
 /// All nodes together use at most the free space divided by this. Clients need the rest.
-const ROOM_PART: u64 = 4;
+const FREE_SPACE_DIVISOR: u64 = 4;
 
 /// The number of attempts to empty and delete the bucket. A cancelled PUT of the test may still
 /// complete after the bucket was emptied.
@@ -57,7 +57,7 @@ const PREFIX: &str = "holdfast-perf/";
 const PIECE_BYTES: usize = 1 << 20;
 
 /// Tests this node. The test cleans up even if the caller stops waiting for it.
-pub fn measure(parts: &NodeParts, node: &str, bounds: TestBounds) -> ReportStream {
+pub fn measure(parts: &NodeParts, node: &str, bounds: SpeedTestLimits) -> ReportStream {
     if parts.sources.drives.is_none() {
         return stream::empty().boxed();
     }
@@ -89,7 +89,8 @@ pub fn clean(parts: &NodeParts) {
     if parts.sources.drives.is_none() {
         return;
     }
-    let (bounds, room) = (TestBounds { bytes: 0, millis: 0 }, 0);
+    let bounds = SpeedTestLimits { bytes: 0, millis: 0 };
+    let room = 0;
     let store = parts.sources.engine.store.clone();
     let test = Test { store, bucket: bucket_of(parts), bounds, room };
     let tests = parts.tests.clone();
@@ -114,11 +115,11 @@ fn room(cluster: &ClusterView, object_bytes: u64) -> Result<u64, String> {
         // At least half of a set's drives hold data, the others parity.
         let data = set.map_or(1, |set| u64::from(set.drives / 2).max(1));
         let space = drive.space();
-        let left = space.room_bytes() / 100 * LEFT_PERCENT;
+        let left = space.shard_space_bytes() / 100 * LEFT_PERCENT;
         space.free_bytes.saturating_sub(left).saturating_mul(data)
     };
     let free = known.map(of_set).min().unwrap_or_default();
-    let room = free / ROOM_PART / (cluster.nodes.len() as u64).max(1);
+    let room = free / FREE_SPACE_DIVISOR / (cluster.nodes.len() as u64).max(1);
     let need = object_bytes.saturating_mul(AT_ONCE as u64);
     if room >= need {
         return Ok(room);
@@ -138,7 +139,7 @@ fn bucket_of(parts: &NodeParts) -> String {
 struct Test {
     store: Arc<dyn ObjectStore>,
     bucket: String,
-    bounds: TestBounds,
+    bounds: SpeedTestLimits,
     /// The bytes that the test may write.
     room: u64,
 }

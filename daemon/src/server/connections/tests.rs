@@ -21,7 +21,7 @@ async fn whoever_has_most_makes_room() {
     assert!(from(&honest) && from(&other) && many[..10].iter().all(from));
     let gone: Vec<_> = many.iter().filter(|place| !from(place)).collect();
     assert_eq!(gone.len(), 80 / FREED_SHARE + 1);
-    tokio::time::timeout(Duration::from_millis(1), gone[0].0.has_to_leave())
+    tokio::time::timeout(Duration::from_millis(1), gone[0].0.wait_until_must_close())
         .await
         .expect("it is told");
 }
@@ -38,9 +38,9 @@ async fn busy_clients_leave_places_to_peers() {
     drop(busy);
     assert_eq!(clients.busy.load(Relaxed), 0);
     let peer = clients.admit(address).expect("room is made");
-    peer.0.show_peer();
+    peer.0.mark_as_peer();
     assert!(!from(&peer));
-    let patient = tokio::time::timeout(10 * IDLE_MAX, peer.0.has_to_leave()).await;
+    let patient = tokio::time::timeout(10 * IDLE_MAX, peer.0.wait_until_must_close()).await;
     assert!(patient.is_err(), "a peer may be idle");
 }
 
@@ -48,15 +48,15 @@ async fn busy_clients_leave_places_to_peers() {
 /// end.
 #[tokio::test(start_paused = true)]
 async fn few_are_within_a_head_at_a_time() {
-    let clients = ClientConnections::new(4 * SPEAKING_MAX);
+    let clients = ClientConnections::new(4 * PARTIAL_HEADS_MAX);
     let come = || clients.admit(IpAddr::from([10, 0, 0, 1])).expect("a place");
-    let places: Vec<_> = (0..=SPEAKING_MAX).map(|_| come()).collect();
+    let places: Vec<_> = (0..=PARTIAL_HEADS_MAX).map(|_| come()).collect();
     for place in &places {
         tokio::time::sleep(Duration::from_millis(1)).await;
         place.0.heard(1);
     }
     let gone = places.iter().take_while(|place| !from(place)).count();
-    assert_eq!(gone, SPEAKING_MAX / FREED_SHARE);
+    assert_eq!(gone, PARTIAL_HEADS_MAX / FREED_SHARE);
     assert!(places[gone..].iter().all(from));
     drop(places);
     assert_eq!(clients.speaking.load(Relaxed), 0);
@@ -66,12 +66,12 @@ async fn few_are_within_a_head_at_a_time() {
 /// those that end. Method: as many of them as may be within a head, and one more.
 #[tokio::test(start_paused = true)]
 async fn who_speaks_beside_a_download_counts_once() {
-    let clients = ClientConnections::new(4 * SPEAKING_MAX);
+    let clients = ClientConnections::new(4 * PARTIAL_HEADS_MAX);
     let come = || clients.admit(IpAddr::from([10, 0, 0, 1])).expect("a place");
-    let places: Vec<_> = (0..=SPEAKING_MAX).map(|_| come()).collect();
+    let places: Vec<_> = (0..=PARTIAL_HEADS_MAX).map(|_| come()).collect();
     let downloads: Vec<_> = places.iter().map(|place| place.0.ask(false)).collect();
     places.iter().for_each(|place| place.0.heard(1));
-    assert!(clients.speaking.load(Relaxed) < SPEAKING_MAX);
+    assert!(clients.speaking.load(Relaxed) < PARTIAL_HEADS_MAX);
     assert!(downloads.iter().all(Option::is_some));
     drop((downloads, places));
     assert_eq!(clients.speaking.load(Relaxed), 0);
@@ -95,7 +95,7 @@ async fn the_idle_timeout_depends_on_what_was_heard() {
     client.heard(1);
     assert_eq!(client.timeout(0), Some(IDLE_MAX), "a ping is no request");
     let began = Instant::now();
-    client.has_to_leave().await;
+    client.wait_until_must_close().await;
     assert!(began.elapsed() >= IDLE_MAX && began.elapsed() < IDLE_MAX + HEADER_TIMEOUT);
 }
 
@@ -151,15 +151,15 @@ async fn who_was_told_to_end_lets_no_request_in() {
     let on_its_way = client.ask(true).expect("it was sent before the client knew");
     let asking = tokio::spawn(async move {
         loop {
-            tokio::time::sleep(FAREWELL * 5 / 8).await;
+            tokio::time::sleep(DISMISS_GRACE * 5 / 8).await;
             drop(client.ask(true));
         }
     });
-    let done = tokio::time::timeout(10 * FAREWELL, place.0.is_done()).await;
+    let done = tokio::time::timeout(10 * DISMISS_GRACE, place.0.is_done()).await;
     assert!(done.is_err(), "a request is under way");
     assert!(place.0.ask(true).is_none());
     drop(on_its_way);
-    tokio::time::timeout(3 * FAREWELL, place.0.is_done()).await.expect("it ends");
+    tokio::time::timeout(3 * DISMISS_GRACE, place.0.is_done()).await.expect("it ends");
     asking.abort();
 }
 

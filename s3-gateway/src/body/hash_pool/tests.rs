@@ -76,9 +76,9 @@ async fn a_worker_goes_on_in_company_or_for_who_is_pressed() {
     assert!(begin().fill(&mut lanes), "it waits for no company");
     assert_eq!(lanes.len(), 1);
     let backlog = pool.backlog_bytes();
-    while waiting(&bodies[0]) + bodies[0].inner.lock().away_bytes > backlog / 2 {
+    while waiting(&bodies[0]) + bodies[0].inner.lock().bytes_with_worker > backlog / 2 {
         assert!(bodies[0].inner.lock().is_pressed());
-        let len = lanes[0].at_hand();
+        let len = lanes[0].next_slice_len();
         assert!(lanes[0].advance(len, backlog, false));
     }
     assert!(!begin().fill(&mut lanes), "half of it is done");
@@ -152,7 +152,7 @@ async fn lanes_are_given_up_when_others_wait() {
     assert!(worker.fill(&mut lanes) && worker.others_wait);
     let backlog = pool.backlog_bytes();
     let lane = &mut lanes[0];
-    while lane.advance(lane.at_hand(), backlog, worker.others_wait) {}
+    while lane.advance(lane.next_slice_len(), backlog, worker.others_wait) {}
     assert_eq!(long.inner.lock().waiting_bytes, RIPE_BYTES, "it waits for its next turn");
     lanes.clear();
     assert!(worker.fill(&mut lanes));
@@ -168,7 +168,7 @@ async fn a_body_may_be_given_up_while_it_is_hashed() {
     pooled.push(&body(RIPE_BYTES, 1));
     let mut lane = HashLane::of(pooled.inner.clone()).expect("it has bytes");
     drop(pooled);
-    while lane.advance(lane.at_hand(), pool.backlog_bytes(), false) {}
+    while lane.advance(lane.next_slice_len(), pool.backlog_bytes(), false) {}
 }
 
 /// Goal: machines of one size hash as much, whatever a worker takes at once. Method: 64 processors with wide, narrower and

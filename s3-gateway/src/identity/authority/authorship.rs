@@ -9,15 +9,15 @@
 
 use holdfast_engine_api::{StoreError, meta::INITIATOR, settings::BucketSettings};
 
-use super::Authority;
-use crate::{identity::asks::AskedAction, query};
+use super::RequestAuthorizer;
+use crate::{identity::asks::RequiredAction, query};
 
 /// The actions that the initiator of an upload may perform.
 const ACTIONS: [&str; 2] = ["s3:AbortMultipartUpload", "s3:ListMultipartUploadParts"];
 
 /// The *lasting name* under which objects and uploads record a user. It begins with the user's
 /// creation time, because a later user may get the same name.
-pub(super) fn lasting_name(name: &str, made_micros: u64) -> String {
+pub(super) fn unique_user_name(name: &str, made_micros: u64) -> String {
     format!("{made_micros} {name}")
 }
 
@@ -26,13 +26,13 @@ pub(crate) fn name_of(lasting: &str) -> &str {
     lasting.split_once(' ').map_or(lasting, |(_, name)| name)
 }
 
-impl Authority {
+impl RequestAuthorizer {
     /// The lasting name of the sender; `None` if [`Self::user`] is.
     pub(crate) async fn initiator(&self) -> Result<Option<String>, StoreError> {
         let Some(name) = self.user().await? else { return Ok(None) };
         let directory = self.authorizer.users.directory().await?;
         let made = directory.user(&name).map_or(0, |user| user.created_micros);
-        Ok(Some(lasting_name(&name, made)))
+        Ok(Some(unique_user_name(&name, made)))
     }
 
     /// The lasting name of the sender of a new object, if the sender is a guest and the bucket does
@@ -43,11 +43,11 @@ impl Authority {
         };
         let store = &self.authorizer.store;
         let mut settings = store.known_settings(&asked.bucket).await?;
-        let mut verdict = self.glance(asked, &settings).await?;
+        let mut verdict = self.authorize_cached(asked, &settings).await?;
         if !verdict.is_allowed() {
             // The bucket may have granted access a moment ago.
             settings = store.newest_settings(&asked.bucket).await?;
-            verdict = self.glance(asked, &settings).await?;
+            verdict = self.authorize_cached(asked, &settings).await?;
         }
         let is_owners = self.authorizer.rules.of(&settings).is_owner_enforced;
         Ok(Some(sender).filter(|_| verdict.is_by_bucket() && !is_owners))
@@ -56,7 +56,7 @@ impl Authority {
     /// Whether `asked` is one of [`ACTIONS`], on an upload that the sender started.
     pub(super) async fn is_initiator(
         &self,
-        asked: &AskedAction,
+        asked: &RequiredAction,
         settings: &BucketSettings,
     ) -> Result<bool, StoreError> {
         if !ACTIONS.contains(&asked.action) {
@@ -73,7 +73,7 @@ impl Authority {
             Err(StoreError::NoSuchUpload) => {
                 // Clients retry an abort whose response was lost, so a caller who may start uploads
                 // gets `NoSuchUpload` instead of `AccessDenied`.
-                let begin = AskedAction::new("s3:PutObject", &asked.bucket, &asked.key);
+                let begin = RequiredAction::new("s3:PutObject", &asked.bucket, &asked.key);
                 match self.decide(&begin, settings, None).await?.is_allowed() {
                     true => Err(StoreError::NoSuchUpload),
                     false => Ok(false),

@@ -3,17 +3,17 @@
 
 use holdfast_engine_api::{StoreError, settings::BucketSettings};
 
-use super::{Authority, Authorizer};
-use crate::identity::asks::{self, AskedAction};
+use super::{Authorizer, RequestAuthorizer};
+use crate::identity::asks::{self, RequiredAction};
 
 /// Fails if `bucket` is the request's target or copy source, and its owner is not the one that the
 /// client expects.
 pub(super) fn check(
-    authority: &Authority,
+    authority: &RequestAuthorizer,
     bucket: &str,
     settings: &BucketSettings,
 ) -> Result<(), StoreError> {
-    let Authority { authorizer, asked, facts, .. } = authority;
+    let RequestAuthorizer { authorizer, asked, facts, .. } = authority;
     let is_target = asked.first().is_none_or(|asked| asked.bucket == bucket);
     let is_source = || asks::copied(&facts.headers).is_some_and(|source| source.bucket == bucket);
     let expected = [
@@ -27,7 +27,7 @@ pub(super) fn check(
     let why = "the bucket owner does not match the expected owner";
     let refused = asked.iter().find(|asked| asked.bucket == bucket).cloned();
     // A bulk delete has no `asked`, because its keys are authorized one by one.
-    let bulk = || AskedAction::new("s3:DeleteObject", bucket, "");
+    let bulk = || RequiredAction::new("s3:DeleteObject", bucket, "");
     authority.tell(&refused.unwrap_or_else(bulk), false, &why);
     // The error does not reveal the actual owner.
     Err(authority.refusal(why))

@@ -3,7 +3,7 @@
 use holdfast_engine_api::meta::ObjectMeta;
 use holdfast_iam::Principal;
 
-use super::authorship::lasting_name;
+use super::authorship::unique_user_name;
 use crate::identity::{facts::Sender, rules::Acl};
 
 /// The ACL, tags and owner of the version that a request refers to.
@@ -28,7 +28,7 @@ impl FoundObject {
     pub(super) fn is_of(&self, sender: &Sender<'_>) -> bool {
         match (sender.principal, &self.writer) {
             (Principal::User(name), Some(writer)) => {
-                *writer == lasting_name(name, sender.made_micros)
+                *writer == unique_user_name(name, sender.made_micros)
             }
             _ => false,
         }

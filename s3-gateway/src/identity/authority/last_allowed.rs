@@ -7,13 +7,13 @@ use holdfast_iam::{Effect, directory::Directory};
 use holdfast_types::OperationId;
 use parking_lot::Mutex;
 
-use crate::identity::verdict::{AccessVerdict, Why};
+use crate::identity::verdict::{AccessVerdict, DecisionReason};
 
 /// The user directory and bucket settings under which the request's main action was allowed,
 /// whatever the object's tags are. Most requests are checked twice, before and after they read the
 /// body or the object, and the second check uses this result.
 #[derive(Default)]
-pub(super) struct LastAllowed(Mutex<Option<(Arc<Directory>, OperationId, Why)>>);
+pub(super) struct LastAllowed(Mutex<Option<(Arc<Directory>, OperationId, DecisionReason)>>);
 
 impl LastAllowed {
     pub(super) fn by(

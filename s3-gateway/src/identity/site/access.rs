@@ -16,9 +16,9 @@ use holdfast_iam::Effect;
 use http::{HeaderMap, Method};
 
 use crate::identity::{
-    Authority, Caller, Users,
-    asks::AskedAction,
-    verdict::{AccessVerdict, Why},
+    Caller, RequestAuthorizer, Users,
+    asks::RequiredAction,
+    verdict::{AccessVerdict, DecisionReason},
 };
 
 const REVISION_HEADER: &str = "x-holdfast-bucket-revision";
@@ -39,9 +39,11 @@ pub fn revision_header(settings: &BucketSettings) -> (&'static str, String) {
 }
 
 /// The decision about one action of the other site.
-pub(crate) fn authorize(asked: &AskedAction) -> AccessVerdict {
+pub(crate) fn authorize(asked: &RequiredAction) -> AccessVerdict {
     let is_allowed = LINK_ACTIONS.iter().any(|start| asked.action.starts_with(start));
-    let why = Why::Text("the link key of a site can read and replicate, and nothing else".into());
+    let why = DecisionReason::Text(
+        "the link key of a site can read and replicate, and nothing else".into(),
+    );
     AccessVerdict::new(if is_allowed { Effect::Allowed } else { Effect::Denied }, why)
 }
 
@@ -67,7 +69,7 @@ pub(crate) async fn admit(
 /// Fails if a bucket's role forbids a request. Writes of objects are also checked in
 /// `ops::write_gate`.
 pub(crate) fn check_role(
-    authority: &Authority,
+    authority: &RequestAuthorizer,
     bucket: &str,
     settings: &BucketSettings,
 ) -> Result<(), StoreError> {

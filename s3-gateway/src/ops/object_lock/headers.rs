@@ -59,7 +59,7 @@ pub(crate) fn describe(lock: ObjectLock) -> Vec<(&'static str, String)> {
 pub(crate) fn setting(gateway: &Gateway, lock: ObjectLock) -> Gateway {
     let headers = describe(lock);
     let said: Vec<_> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
-    gateway.saying(&said)
+    gateway.with_implied_headers(&said)
 }
 
 /// Adds to a GET or HEAD response the parts of the lock that the caller has permission to read.
@@ -69,10 +69,13 @@ pub(crate) async fn show(
     headers: &mut HeaderMap,
 ) -> S3Result<()> {
     let Some(object) = gateway.authority.asked.first() else { return Ok(()) };
-    if lock.retention.is_some() && !gateway.may_also("s3:GetObjectRetention", object).await? {
+    if lock.retention.is_some() && !gateway.is_also_allowed("s3:GetObjectRetention", object).await?
+    {
         lock.retention = None;
     }
-    if lock.legal_hold.is_some() && !gateway.may_also("s3:GetObjectLegalHold", object).await? {
+    if lock.legal_hold.is_some()
+        && !gateway.is_also_allowed("s3:GetObjectLegalHold", object).await?
+    {
         lock.legal_hold = None;
     }
     for (name, value) in describe(lock) {

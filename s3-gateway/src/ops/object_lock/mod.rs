@@ -14,8 +14,8 @@ use time::OffsetDateTime;
 
 use crate::{
     error::{invalid, s3_error},
-    identity::asks::AskedAction,
-    ops::{Gateway, terms::DecidedTerms},
+    identity::asks::RequiredAction,
+    ops::{Gateway, authorization_hook::PreauthorizedActions},
 };
 
 /// The permission to override a retention in governance mode.
@@ -34,12 +34,15 @@ pub(crate) async fn bypass(gateway: &Gateway, headers: &HeaderMap) -> S3Result<(
     let Some(object) = gateway.authority.asked.first().filter(|_| asks_to_bypass(headers)) else {
         return Ok((gateway.clone(), false));
     };
-    let asked = AskedAction { action: BYPASS, ..object.clone() };
+    let asked = RequiredAction { action: BYPASS, ..object.clone() };
     let settings = gateway.store.newest_settings(&asked.bucket).await.map_err(s3_error)?;
     if !gateway.authority.may(&asked, &settings).await.map_err(s3_error)? {
         return Ok((gateway.clone(), false));
     }
-    Ok((gateway.decided(DecidedTerms { settings: settings.id, allowed: vec![asked] }), true))
+    Ok((
+        gateway.decided(PreauthorizedActions { settings: settings.id, allowed: vec![asked] }),
+        true,
+    ))
 }
 
 /// Like [`bypass`], for one key of a bulk delete. `allowed` has the actions that were authorized
@@ -48,10 +51,10 @@ pub(crate) async fn authorize_bypass(
     gateway: &Gateway,
     settings: &BucketSettings,
     key: &mut DeleteKey,
-    allowed: &mut Vec<AskedAction>,
+    allowed: &mut Vec<RequiredAction>,
 ) -> Result<(), StoreError> {
     let delete = allowed.first().expect("the key was authorized for its deletion");
-    let asked = AskedAction { action: BYPASS, ..delete.clone() };
+    let asked = RequiredAction { action: BYPASS, ..delete.clone() };
     key.bypass_governance = gateway.authority.may(&asked, settings).await?;
     allowed.extend(key.bypass_governance.then_some(asked));
     Ok(())
@@ -88,7 +91,7 @@ async fn require_enabled(gateway: &Gateway, bucket: &str) -> S3Result<()> {
 fn retention(gateway: &Gateway, mode: RetentionMode, until: OffsetDateTime) -> S3Result<Retention> {
     let until_micros = u64::try_from(until.unix_timestamp_nanos() / 1_000_000 * 1000).unwrap_or(0);
     // A replica keeps a retention that has ended.
-    let is_replica = gateway.authority.asked.first().is_some_and(AskedAction::replicates);
+    let is_replica = gateway.authority.asked.first().is_some_and(RequiredAction::replicates);
     if until_micros <= gateway.authority.facts.now_micros() && !is_replica {
         return Err(invalid("InvalidArgument", "The retain until date must be in the future!"));
     }

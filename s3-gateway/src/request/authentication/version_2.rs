@@ -20,7 +20,7 @@ use super::{
     version_2_refused,
 };
 use crate::{
-    context::{Resource, Signature, asks_for_keys, is_bucket_name},
+    context::{Resource, Signature, is_bucket_name, is_sts_request},
     error::{denied, invalid, refusal_log},
     identity::{Users, facts::SignatureFacts},
     query::{Pair, value},
@@ -130,7 +130,7 @@ pub(super) async fn verify(
     users: &Users,
     now: i64,
 ) -> S3Result<VerifiedRequest> {
-    if asks_for_keys(parts) {
+    if is_sts_request(parts) {
         return Err(version_2_refused());
     }
     let is_presigned = is_claimed(query);
@@ -179,7 +179,7 @@ pub(super) async fn verify(
         signature: Signature(signature.to_owned()),
         signed: facts,
         caller,
-        ..VerifiedRequest::of_nobody(payload)?
+        ..VerifiedRequest::anonymous_request(payload)?
     })
 }
 

@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use holdfast_admin::AdminConfig;
 use holdfast_engine_api::ObjectStore;
-use holdfast_iam::directory::{Change, Directory, Holder, Secret};
+use holdfast_iam::directory::{Change, Directory, Secret, UserOrGroup};
 use holdfast_memory_cluster::memory_store;
 use holdfast_s3_gateway::{GatewayConfig, GatewayService, RootCredentials, service};
 use holdfast_services::{Services, ServicesConfig};
@@ -138,7 +138,7 @@ impl Harness {
             if text.contains("Effect") {
                 let (policy, text) = (policy.clone(), text.clone());
                 directory.change(Change::PutPolicy { policy: policy.clone(), text }, now)?;
-                let holder = Holder::User(user.clone());
+                let holder = UserOrGroup::User(user.clone());
                 directory.change(Change::SetPolicies { holder, policies: vec![policy] }, now)?;
             }
             Ok(((), false))

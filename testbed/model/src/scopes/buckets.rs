@@ -15,7 +15,7 @@ use holdfast_register::{
     Answer, Basis, Candidate, Judgement, KeyExtent, Refusal, Reply, Round, Verdict,
     bucket::{
         BucketChange, BucketCommand, BucketOutcome, BucketReply, BucketRequest, Presence,
-        Registration, Replacement, Ruling as Replacing, is_deleted, is_there,
+        Registration, Replacement, ReplacementDecision as Replacing, is_deleted, proves_not_empty,
         registration::STEP_MICROS,
     },
     judge_latest,
@@ -197,7 +197,7 @@ impl BucketClient {
                     let draft = Draft { kind, ..Draft::record(operation, record.to_bytes()) };
                     Ruling::Write(draft, BucketReply::Replaced)
                 }
-                Replacing::Stands => Ruling::Keep(BucketReply::Replaced),
+                Replacing::AlreadyApplied => Ruling::Keep(BucketReply::Replaced),
                 Replacing::Overtaken => Ruling::Keep(BucketReply::Registered(met)),
             })
         };
@@ -227,7 +227,7 @@ impl BucketClient {
             if found.verdict == Verdict::Open && self.has(Bug::OpenIsEmpty) {
                 continue;
             }
-            if is_there(stamp.phase, &found) {
+            if proves_not_empty(stamp.phase, &found) {
                 return Ok(false);
             }
             match Presence::of(&self.judged_by_all(stamp, key).await?) {
@@ -255,7 +255,7 @@ impl BucketClient {
             *known = Some(stamp);
             let at = At { stamp, key: Key::Object(stamp.id.0, object), until: None };
             match self.write(at, draft.clone().of_client()).await {
-                Err(Fail::Changed) if request.begins_again() => *known = None,
+                Err(Fail::Changed) if request.may_retry() => *known = None,
                 outcome => return outcome.map(|()| stamp.id.0),
             }
         }

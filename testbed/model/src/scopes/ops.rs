@@ -3,9 +3,10 @@
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use holdfast_register::{
-    Blind, Candidate, Command, Conditional, DecidedAnswers, Decision, Destination, Drives, Failure,
-    HolderMask, Machine, QuorumRead, Refusal, Reply, Resolve, Round, Seen, Source, Step, Subject,
-    Target, WRITE_ATTEMPTS_MAX, bucket::FollowedBucket, resolve::Reach,
+    Candidate, Command, Conditional, Decision, DecisionResults, Destination, Drives, Failure,
+    HolderMask, Machine, QuorumRead, ReadResult, Refusal, Reply, Resolve, Round, Source, Step,
+    Subject, Target, UnconditionalWrite, WRITE_ATTEMPTS_MAX, bucket::FollowedBucket,
+    resolve::ResolveMode,
 };
 use holdfast_types::{
     Ballot, BucketStamp, Entry, EntryKind, Geometry, OperationId, PartRef, VersionId,
@@ -246,7 +247,7 @@ impl<M: Machine> Talk<'_, M> {
                 if exchange == self.exchange =>
             {
                 if let Reply::Refused(refusal) = &reply {
-                    self.bucket.hear(refusal);
+                    self.bucket.note_refusal(refusal);
                 }
                 self.machine.on_reply(round, drive, reply)
             }
@@ -320,7 +321,8 @@ impl Coordinator {
     /// A blind write.
     pub async fn write(&self, at: At, draft: Draft) -> Result<(), Fail> {
         let drives = self.drives();
-        let machine = Blind::new(drives, VersionId::NULL, draft.entry(drives), drives.up);
+        let machine =
+            UnconditionalWrite::new(drives, VersionId::NULL, draft.entry(drives), drives.up);
         // Upkeep writes only tombstones.
         let is_clients = draft.is_clients || draft.kind == EntryKind::Put;
         let has_rule = is_clients && Bug::allows_overwrite_rule(self.shared.borrow().bug);
@@ -340,8 +342,12 @@ impl Coordinator {
     ) -> Result<Entry, Fail> {
         for _ in 0..WRITE_ATTEMPTS_MAX {
             let drives = self.drives();
-            let machine =
-                Blind::new(drives, Destination::NewVersion, draft.entry(drives), drives.up);
+            let machine = UnconditionalWrite::new(
+                drives,
+                Destination::NewVersion,
+                draft.entry(drives),
+                drives.up,
+            );
             let mut talk = Talk { record, ..self.talk(at, draft.guard.clone(), machine) };
             let first = talk.machine.start();
             let outcome = talk.run(first).await;
@@ -366,7 +372,7 @@ impl Coordinator {
         let (mut drives, seal) = (self.drives(), self.operation());
         let machine = Conditional::new(drives, VersionId::NULL, Subject::Register, seal);
         let mut talk = self.talk(at, None, machine);
-        let mut answers = DecidedAnswers::default();
+        let mut answers = DecisionResults::default();
         let mut last: Option<Draft> = None;
         let mut attempts = 1;
         let mut step = talk.machine.start();
@@ -487,12 +493,12 @@ impl Coordinator {
         let first = talk.machine.start();
         match talk.run(first).await {
             Pause::Done(Ok(_)) if talk.is_outdated() => return Err(Fail::Changed),
-            Pause::Done(Ok(Seen::Found(found))) => return Ok(found),
-            Pause::Done(Ok(Seen::Open(_))) => {}
+            Pause::Done(Ok(ReadResult::Found(found))) => return Ok(found),
+            Pause::Done(Ok(ReadResult::Open(_))) => {}
             Pause::Done(Err(failure)) => return Err(talk.explain(failure)),
             Pause::Late | Pause::Evaluate(_) => return Err(Fail::Unknown),
         }
-        let mut talk = self.talk(at, guard, Resolve::new(drives, target, Reach::Open));
+        let mut talk = self.talk(at, guard, Resolve::new(drives, target, ResolveMode::Open));
         let first = talk.machine.start();
         match talk.run(first).await {
             Pause::Done(Ok(found)) => {
@@ -508,7 +514,7 @@ impl Coordinator {
     pub async fn roll_forward(&self, at: At) -> Result<(), Fail> {
         let (drives, seal) = (self.drives(), self.operation());
         let target = Target::Version(VersionId::NULL);
-        let mut talk = self.talk(at, None, Resolve::new(drives, target, Reach::Sweep(seal)));
+        let mut talk = self.talk(at, None, Resolve::new(drives, target, ResolveMode::Sweep(seal)));
         let first = talk.machine.start();
         talk.finish(first).await
     }

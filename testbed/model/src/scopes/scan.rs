@@ -124,13 +124,17 @@ impl Coordinator {
     }
 
     /// What all drives together say of a key, nothing resolved.
-    pub async fn judged_by_all(&self, stamp: BucketStamp, key: Key) -> Result<Judgement, Fail> {
+    pub(crate) async fn judged_by_all(
+        &self,
+        stamp: BucketStamp,
+        key: Key,
+    ) -> Result<Judgement, Fail> {
         let answers = self.answers_of_all(stamp, key, KeyExtent::Front).await?;
         Ok(judge_latest(Basis::Reads, self.shared.borrow().quorum, &answers))
     }
 
     /// The same of one version.
-    pub async fn version_judged_by_all(
+    pub(crate) async fn version_judged_by_all(
         &self,
         at: At,
         version: VersionId,

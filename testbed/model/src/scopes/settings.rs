@@ -84,7 +84,7 @@ async fn request(of: &BucketClient, known: &mut Option<Record>, writes: bool) ->
             false => of.read(at).await.map(|_| ()),
         };
         match outcome {
-            Err(Fail::Changed) if request.begins_again() => *known = None,
+            Err(Fail::Changed) if request.may_retry() => *known = None,
             outcome => return outcome,
         }
     }

@@ -14,9 +14,10 @@ use futures::FutureExt as _;
 use holdfast_register::{
     Candidate, Drives, HolderMask, Judgement,
     upload::{
-        Frozen, SweepCommand, SweepReply, UploadChange, UploadCommand, UploadOutcome, UploadPhase,
-        UploadReply, UploadRuling, UploadStatus, UploadSweep, UploadTransition, choose,
-        sweep::{RemainingPart, Swept, is_everywhere},
+        FreezeStatus, SweepCommand, SweepReply, TransitionDecision, UploadChange, UploadCommand,
+        UploadOutcome, UploadPhase, UploadReply, UploadStatus, UploadSweep, UploadTransition,
+        choose,
+        sweep::{RemainingPart, SweepOutcome, is_everywhere},
         written_by,
     },
 };
@@ -194,8 +195,10 @@ impl UploadClient {
         if let (UploadTransition::Freeze { .. }, true) = (&transition, self.has(Bug::NoFreeze)) {
             let status = self.status().await?;
             return Ok(match transition.decide(status.as_ref(), now) {
-                UploadRuling::Write(frozen) => UploadReply::Changed(frozen),
-                UploadRuling::Stands | UploadRuling::Refused => UploadReply::Status(status),
+                TransitionDecision::Write(frozen) => UploadReply::Changed(frozen),
+                TransitionDecision::AlreadyApplied | TransitionDecision::Refused => {
+                    UploadReply::Status(status)
+                }
             });
         }
         let tombstone = Draft::tombstone(self.operation());
@@ -205,15 +208,15 @@ impl UploadClient {
             }
             let status = status_of(current);
             Ok(match transition.decide(status.as_ref(), now) {
-                UploadRuling::Write(None) => {
+                TransitionDecision::Write(None) => {
                     Ruling::Write(tombstone.clone(), UploadReply::Changed(None))
                 }
-                UploadRuling::Write(Some(next)) => {
+                TransitionDecision::Write(Some(next)) => {
                     let draft = Draft::record(self.operation(), to_bytes(&next));
                     Ruling::Write(draft, UploadReply::Changed(Some(next)))
                 }
-                UploadRuling::Stands => Ruling::Keep(UploadReply::Changed(status)),
-                UploadRuling::Refused => Ruling::Keep(UploadReply::Status(status)),
+                TransitionDecision::AlreadyApplied => Ruling::Keep(UploadReply::Changed(status)),
+                TransitionDecision::Refused => Ruling::Keep(UploadReply::Status(status)),
             })
         };
         let reply = self.update(UPLOAD, decide).await;
@@ -288,11 +291,11 @@ impl UploadClient {
         if self.has(Bug::NoFreeze) || self.has(Bug::UnfrozenHeard) {
             return Ok(EVERYONE);
         }
-        match Frozen::of(&self.judged_by_all(STAMP, UPLOAD.key).await?, operation) {
-            Frozen::By(holders) => Ok(holders),
-            Frozen::Not => Err(Fail::UploadNotOpen),
-            Frozen::Unheard { .. } if self.has(Bug::SilentUploadGone) => Err(Fail::Gone),
-            Frozen::Unheard { .. } => Err(Fail::Unavailable),
+        match FreezeStatus::of(&self.judged_by_all(STAMP, UPLOAD.key).await?, operation) {
+            FreezeStatus::By(holders) => Ok(holders),
+            FreezeStatus::Not => Err(Fail::UploadNotOpen),
+            FreezeStatus::Unheard { .. } if self.has(Bug::SilentUploadGone) => Err(Fail::Gone),
+            FreezeStatus::Unheard { .. } => Err(Fail::Unavailable),
         }
     }
 
@@ -359,7 +362,7 @@ impl UploadClient {
     }
 
     /// Frees the parts of an upload that is completed or gone, those that may go.
-    pub async fn sweep(&self) -> Result<Swept, Fail> {
+    pub async fn sweep(&self) -> Result<SweepOutcome, Fail> {
         let n = self.shared.borrow().quorum.n();
         let mut sweep = UploadSweep::new(n);
         let mut version = VersionId::NULL;

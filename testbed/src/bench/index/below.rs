@@ -11,7 +11,7 @@ use holdfast_drive::{
         manifest::ManifestStore,
         runs::RunStore,
     },
-    value::{PlaceRecord, REPAIR_SPACE},
+    value::{LocationRecord, REPAIR_SPACE},
 };
 use holdfast_types::{
     RegisterKey, VersionId,
@@ -79,7 +79,7 @@ fn side(args: &Args, base: &RunsBase, holds_objects: bool) -> Result<Side> {
         let gets = |next: &mut dyn FnMut() -> (Vec<u8>, bool)| gets(base, args.lookups, next);
         side.hit = gets(&mut || (register(names.key(any())), true))?;
         side.miss = gets(&mut || (register(names.absent(any())), false))?;
-        side.place = gets(&mut || (PlaceRecord::key(entries::body(any())).to_vec(), true))?;
+        side.place = gets(&mut || (LocationRecord::key(entries::body(any())).to_vec(), true))?;
         side.scan = scan(base, &register(names.key(0))[..1], PAGES)?;
     }
     side.repairs = scan(base, &[REPAIR_SPACE], 1)?;

@@ -16,7 +16,7 @@ use holdfast_drive::{
         manifest::ManifestStore,
         runs::{BlockCache, RunContent, RunEnv, RunId, RunItem, RunMeta, RunSizes, RunWriter},
     },
-    value::{Extent, Note, PlaceRecord, RegisterRecord, Value},
+    value::{EntryLocalData, Extent, LocationRecord, RegisterRecord, Value},
     volume::{blocks::RecordedBlocks, volume_path},
 };
 use holdfast_register::{Held, HolderMask, ShardStatus};
@@ -93,8 +93,8 @@ fn runs(args: &Args, disk: Arc<dyn Disk>, lsn: Lsn) -> Result<Vec<RunMeta>> {
         let whole = |n: u64| entries::body(n).0;
         order.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| whole(a.1).cmp(&whole(b.1))));
         for (_, n) in order {
-            let place = PlaceRecord { references: 1, ..PlaceRecord::default() };
-            add(PlaceRecord::key(entries::body(n)).to_vec(), Value::Place(place))?;
+            let place = LocationRecord { references: 1, ..LocationRecord::default() };
+            add(LocationRecord::key(entries::body(n)).to_vec(), Value::Location(place))?;
         }
         metas.insert(0, writer.finish()?.context("a run of no entries")?);
     }
@@ -107,7 +107,7 @@ fn register(n: u64, at: u64) -> Value {
     let holders = HolderMask::full(SET_SIZE);
     let mut record = RegisterRecord::default();
     record.state.entries.push(Held { entry, shard: ShardStatus::NoData, settled: true, holders });
-    record.notes.push(Note { set_size: SET_SIZE, at, ..Note::default() });
+    record.notes.push(EntryLocalData { set_size: SET_SIZE, at, ..EntryLocalData::default() });
     Value::Register(record)
 }
 

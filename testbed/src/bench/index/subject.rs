@@ -157,7 +157,7 @@ impl Subject {
     fn look_up(&mut self) {
         while self.drive.waiting() > 0 {
             let loads = self.drive.take_load_jobs();
-            let log = self.drive.log_jobs();
+            let log = self.drive.urgent_job_for_log();
             if loads.is_empty() && log.is_none() {
                 // It waits for a job that is out: a segment of the log.
                 if self.out.is_empty() {

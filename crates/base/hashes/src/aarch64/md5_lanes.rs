@@ -9,8 +9,8 @@ use std::arch::aarch64::{
 };
 
 use crate::{
-    constants::{Md5Chain, SINES, TURNS},
-    lanes::{BLOCK_BYTES, columns, filled, put_back},
+    constants::{MD5_ROTATIONS, Md5Chain, SINES},
+    lanes::{BLOCK_BYTES, columns, filled, store_columns},
 };
 
 /// A round of sixteen steps. Step `i` uses word `($mul * i + $add) % 16`, which reproduces the
@@ -25,7 +25,7 @@ macro_rules! round {
     ($round:literal, $mul:literal, $add:literal, $state:ident, $words:ident, $i:ident, $($nth:literal)*) => {
         $(
             for (state, words) in $state.iter_mut().zip(&$words) {
-                const LEFT: i32 = TURNS[$round][$nth] as i32;
+                const LEFT: i32 = MD5_ROTATIONS[$round][$nth] as i32;
                 *state = step::<$round, LEFT, { 32 - LEFT }>(
                     *state,
                     words[($mul * ($i + $nth) + $add) % 16],
@@ -73,7 +73,7 @@ pub(super) fn hash_lanes<const LANES: usize, const GROUPS: usize>(
             unsafe { vst1q_u32(column[4 * group..][..4].as_mut_ptr(), *word) };
         }
     }
-    put_back(&columns, chains);
+    store_columns(&columns, chains);
 }
 
 /// Loads a block of each of four lanes, so that a register has the same word of all of them.
@@ -89,14 +89,14 @@ fn transpose(lanes: &[&[u8]; 4], at: usize, words: &mut [uint32x4_t; 16]) {
             let four = unsafe { vld1q_u8(block.as_chunks::<16>().0[quarter].as_ptr()) };
             *row = vreinterpretq_u32_u8(four);
         }
-        *words = turned_over(rows);
+        *words = transpose_4x4(rows);
     }
 }
 
 /// Transposes four rows of four words.
 #[inline]
 #[target_feature(enable = "neon")]
-fn turned_over([a, b, c, d]: [uint32x4_t; 4]) -> [uint32x4_t; 4] {
+fn transpose_4x4([a, b, c, d]: [uint32x4_t; 4]) -> [uint32x4_t; 4] {
     // Words 0 and 2 of two lanes, and words 1 and 3.
     let even = (vtrn1q_u32(a, b), vtrn1q_u32(c, d));
     let odd = (vtrn2q_u32(a, b), vtrn2q_u32(c, d));

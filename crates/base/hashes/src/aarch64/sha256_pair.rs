@@ -8,7 +8,7 @@ use std::arch::aarch64::{
 };
 
 use crate::{
-    constants::{CUBES, Sha256Chain},
+    constants::{SHA256_ROUND_CONSTANTS, Sha256Chain},
     lanes::BLOCK_BYTES,
 };
 
@@ -52,7 +52,8 @@ pub fn two(chains: &mut [Sha256Chain; 2], lanes: [&[u8]; 2], blocks: usize) {
 #[inline]
 #[target_feature(enable = "neon,sha2")]
 fn steps([abcd, efgh]: &mut [Quads; 2], words: Quads, number: usize) {
-    let cubes: &[u32; 4] = CUBES[4 * number..].first_chunk().expect("there are 64");
+    let cubes: &[u32; 4] =
+        SHA256_ROUND_CONSTANTS[4 * number..].first_chunk().expect("there are 64");
     // SAFETY: it is 16 bytes, and the load needs no alignment.
     let cubes = unsafe { vld1q_u32(cubes.as_ptr()) };
     for lane in 0..2 {

@@ -9,8 +9,8 @@ use std::arch::x86_64::{
 
 use super::transpose::{octets, transposed};
 use crate::{
-    constants::{Md5Chain, SINES, TURNS},
-    lanes::{BLOCK_BYTES, columns, filled, put_back},
+    constants::{MD5_ROTATIONS, Md5Chain, SINES},
+    lanes::{BLOCK_BYTES, columns, filled, store_columns},
 };
 
 /// One register: a word of each of eight lanes.
@@ -42,7 +42,7 @@ macro_rules! eight_lanes {
             }
             // SAFETY: both are 32 bytes of integers.
             let columns = state.map(|word| unsafe { std::mem::transmute::<Octet, [u32; 8]>(word) });
-            put_back(&columns, chains);
+            store_columns(&columns, chains);
         }
     };
 }
@@ -97,7 +97,7 @@ fn octet_step<const ROUND: usize>([a, b, c, d]: [Octet; 4], word: Octet, i: usiz
             _mm256_add_epi32(known, _mm256_xor_si256(c, _mm256_or_si256(b, inverse)))
         }
     };
-    let turn = TURNS[ROUND][i % 4] as i32;
+    let turn = MD5_ROTATIONS[ROUND][i % 4] as i32;
     let left = _mm256_sllv_epi32(sum, _mm256_set1_epi32(turn));
     let right = _mm256_srlv_epi32(sum, _mm256_set1_epi32(32 - turn));
     [d, _mm256_add_epi32(_mm256_or_si256(left, right), b), b, c]
@@ -125,7 +125,7 @@ pub fn sixteen(chains: &mut [Md5Chain], lanes: &[&[u8]], blocks: usize) {
     }
     // SAFETY: both are 64 bytes of integers.
     let columns = state.map(|word| unsafe { std::mem::transmute::<Words, [u32; 16]>(word) });
-    put_back(&columns, chains);
+    store_columns(&columns, chains);
 }
 
 /// A round of sixteen steps. `LOGIC` is the truth table of RFC 1321's F, G, H or I over b, c, d.
@@ -137,7 +137,7 @@ fn round<const ROUND: usize, const LOGIC: i32, const MUL: usize, const ADD: usiz
     words: &[Words; 16],
 ) {
     let [mut a, mut b, mut c, mut d] = *state;
-    let turns = TURNS[ROUND].map(|turn| _mm512_set1_epi32(turn as i32));
+    let turns = MD5_ROTATIONS[ROUND].map(|turn| _mm512_set1_epi32(turn as i32));
     sixteen_times!(I {
         let sine = _mm512_set1_epi32(SINES[16 * ROUND + I] as i32);
         let chosen = _mm512_ternarylogic_epi32::<LOGIC>(b, c, d);

@@ -8,7 +8,7 @@ use std::arch::x86_64::{
 };
 
 use crate::{
-    constants::{CUBES, Sha256Chain},
+    constants::{SHA256_ROUND_CONSTANTS, Sha256Chain},
     lanes::BLOCK_BYTES,
 };
 
@@ -63,7 +63,8 @@ fn big_endian(words: __m128i) -> __m128i {
 #[inline]
 #[target_feature(enable = "sha,sse2")]
 fn steps(state: &mut PairState, words: Quads, number: usize) {
-    let cubes: &[u32; 4] = CUBES[4 * number..].first_chunk().expect("there are 64");
+    let cubes: &[u32; 4] =
+        SHA256_ROUND_CONSTANTS[4 * number..].first_chunk().expect("there are 64");
     // SAFETY: it is 16 bytes, and the load needs no alignment.
     let cubes = unsafe { _mm_loadu_si128(cubes.as_ptr().cast()) };
     let known = words.map(|words| _mm_add_epi32(words, cubes));

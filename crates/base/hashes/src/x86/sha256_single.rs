@@ -13,7 +13,7 @@ use std::arch::x86_64::{
 
 use super::transpose::octets;
 use crate::{
-    constants::{CUBES, Sha256Chain},
+    constants::{SHA256_ROUND_CONSTANTS, Sha256Chain},
     lanes::BLOCK_BYTES,
 };
 
@@ -66,7 +66,10 @@ fn schedule_together(blocks: &[MessageBlock], schedules: &mut Schedules<LANES>) 
     }
     for begin in [0, 16, 32, 48] {
         sixteen_times!(I {
-            let known = _mm256_add_epi32(words[I], _mm256_set1_epi32(CUBES[begin + I] as i32));
+            let known = _mm256_add_epi32(
+                words[I],
+                _mm256_set1_epi32(SHA256_ROUND_CONSTANTS[begin + I] as i32),
+            );
             // SAFETY: it is 32 bytes, and the store needs no alignment.
             unsafe { _mm256_storeu_si256(schedules[begin + I].as_mut_ptr().cast(), known) };
             let (first, ninth, fourteenth) =
@@ -118,7 +121,7 @@ fn schedule_alone(block: &MessageBlock) -> Schedules<1> {
         let sum = words[round - 16].wrapping_add(words[round - 7]);
         words[round] = sum.wrapping_add(low).wrapping_add(high);
     }
-    std::array::from_fn(|round| [words[round].wrapping_add(CUBES[round])])
+    std::array::from_fn(|round| [words[round].wrapping_add(SHA256_ROUND_CONSTANTS[round])])
 }
 
 /// The 64 rounds of the block whose schedule is in `lane` (FIPS 180-4, section 6.2.2, steps 2 to

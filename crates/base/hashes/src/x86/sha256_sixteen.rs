@@ -8,8 +8,8 @@ use std::arch::x86_64::{
 
 use super::transpose::transposed;
 use crate::{
-    constants::{CUBES, Sha256Chain},
-    lanes::{BLOCK_BYTES, columns, filled, put_back},
+    constants::{SHA256_ROUND_CONSTANTS, Sha256Chain},
+    lanes::{BLOCK_BYTES, columns, filled, store_columns},
 };
 
 /// The truth tables of logic functions with three inputs, for `_mm512_ternarylogic_epi32`.
@@ -41,7 +41,7 @@ pub fn sixteen(chains: &mut [Sha256Chain], lanes: &[&[u8]], blocks: usize) {
     }
     // SAFETY: both are 64 bytes of integers.
     let columns = state.map(|word| unsafe { std::mem::transmute::<__m512i, [u32; 16]>(word) });
-    put_back(&columns, chains);
+    store_columns(&columns, chains);
 }
 
 /// Reverses the bytes of each word.
@@ -89,7 +89,7 @@ fn schedule(words: &mut [__m512i; 16]) {
 fn round(state: &mut [__m512i; 8], words: &[__m512i; 16], begin: usize) {
     let [mut a, mut b, mut c, mut d, mut e, mut f, mut g, mut h] = *state;
     sixteen_times!(I {
-        let cube = _mm512_set1_epi32(CUBES[begin + I] as i32);
+        let cube = _mm512_set1_epi32(SHA256_ROUND_CONSTANTS[begin + I] as i32);
         let known = _mm512_add_epi32(_mm512_add_epi32(h, cube), words[I]);
         let turned = _mm512_ternarylogic_epi32::<XOR>(
             _mm512_ror_epi32::<6>(e),

@@ -12,15 +12,15 @@ thread_local! {
 }
 
 /// The system allocator, with a count of the bytes that each thread allocates. A test installs it
-/// with `#[global_allocator] static ALLOCATOR: Counting = Counting;`.
+/// with `#[global_allocator] static ALLOCATOR: CountingAllocator = CountingAllocator;`.
 #[derive(Debug)]
-pub struct Counting;
+pub struct CountingAllocator;
 
 /// The peak of this thread's allocated bytes during `run`, not counting earlier allocations.
 ///
 /// # Panics
-/// When [`Counting`] is not the allocator.
-pub fn most_taken(run: impl FnOnce()) -> usize {
+/// When [`CountingAllocator`] is not the allocator.
+pub fn peak_allocated_bytes(run: impl FnOnce()) -> usize {
     TAKEN.set(0);
     MOST.set(0);
     drop(std::hint::black_box(Box::new(1_u8)));
@@ -42,7 +42,7 @@ fn went(bytes: usize) {
 }
 
 // SAFETY: every call is forwarded unchanged to the system allocator.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         came(layout.size());
         // SAFETY: the caller upholds this method's contract.

@@ -13,7 +13,7 @@ pub const ACCEPT_COMMAND: &str = "`adminctl drive accept`";
 /// The part of the command that each node carries out on its own drives.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum AcceptOrder {
+pub enum AcceptNodeCommand {
     /// Report the drives, and change nothing.
     Inspect,
     /// Record on the drives of a set that the command has begun.

@@ -25,14 +25,14 @@ pub struct DriveSpace {
 impl DriveSpace {
     /// The total space for shards, used or free. It excludes the reserve and other files.
     #[must_use]
-    pub const fn room_bytes(&self) -> u64 {
+    pub const fn shard_space_bytes(&self) -> u64 {
         self.used_bytes.saturating_add(self.free_bytes)
     }
 
     /// How full the drive is; 0 when unknown.
     #[must_use]
     pub fn percent(&self) -> u64 {
-        percent(self.used_bytes, self.room_bytes(), self.capacity_bytes)
+        percent(self.used_bytes, self.shard_space_bytes(), self.capacity_bytes)
     }
 }
 
@@ -116,7 +116,7 @@ impl ClusterView {
             }
             // A drive that is being healed or rebuilt will get as much as the fullest one has.
             let used = drives.iter().map(|drive| drive.used_bytes).max().unwrap_or_default();
-            let room = drives.iter().map(DriveSpace::room_bytes).min().unwrap_or_default();
+            let room = drives.iter().map(DriveSpace::shard_space_bytes).min().unwrap_or_default();
             let data = u64::from(Quorum::of(set.drives.clamp(1, 16) as u8).data());
             sum.usable_used_bytes = sum.usable_used_bytes.saturating_add(used.saturating_mul(data));
             let free = room.saturating_sub(used).saturating_mul(data);

@@ -33,7 +33,7 @@ pub struct RequestFilter {
 impl RequestFilter {
     /// Whether the node with this URL matches.
     #[must_use]
-    pub fn takes_node(&self, url: &str) -> bool {
+    pub fn matches_node(&self, url: &str) -> bool {
         let host = host_of(url);
         let label = host.split('.').next().unwrap_or(host);
         let is_address = host.parse::<IpAddr>().is_ok() || host.starts_with('[');
@@ -41,7 +41,8 @@ impl RequestFilter {
         self.node.is_empty() || names.iter().any(|name| fits(self.node.trim_end_matches('/'), name))
     }
 
-    /// Whether a request matches. The caller checks its node separately, with [`Self::takes_node`].
+    /// Whether a request matches. The caller checks its node separately, with
+    /// [`Self::matches_node`].
     #[must_use]
     pub fn takes(&self, request: &RequestView) -> bool {
         let (operations, statuses) = (&self.operations, &self.statuses);
@@ -159,7 +160,7 @@ mod tests {
     #[test]
     fn nodes_by_any_of_their_names() {
         let takes = |node: &str, url: &str| {
-            RequestFilter { node: node.to_owned(), ..RequestFilter::default() }.takes_node(url)
+            RequestFilter { node: node.to_owned(), ..RequestFilter::default() }.matches_node(url)
         };
         let url = "http://node1.rack.example:9000";
         for name in ["", url, "http://node1.rack.example:9000/", "node1", "node1.rack.example"] {

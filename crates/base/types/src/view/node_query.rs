@@ -2,15 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{AcceptOrder, ProcessOrder, RequestFilter, TestBounds};
+use super::{AcceptNodeCommand, ProcessCommand, RequestFilter, SpeedTestLimits};
 
 /// A query about the node that receives it. The reply is one JSON document, or a stream of them.
 /// Each variant describes its reply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum NodeQuestion {
+pub enum NodeQuery {
     /// A [`RequestView`](super::RequestView) for each client request that ends from now on and
-    /// matches the filter, mixed with [`FeedNotice`](super::FeedNotice)s.
+    /// matches the filter, mixed with [`RequestStreamNotice`](super::RequestStreamNotice)s.
     Requests(RequestFilter),
     /// A [`RequestView`](super::RequestView) for each recent slow or failed request, newest first,
     /// or only for the request with this ID.
@@ -26,7 +26,7 @@ pub enum NodeQuestion {
     /// Its [`ProcessView`](super::ProcessView).
     Process,
     /// The same, after the process has accepted this command but before it has carried it out.
-    Order(ProcessOrder),
+    Order(ProcessCommand),
     /// Its [`HealView`](super::HealView).
     Healing,
     /// The same, after it has healed everything that can be healed now.
@@ -56,18 +56,18 @@ pub enum NodeQuestion {
     /// The facts about its machine that `holdfast-preflight` checks.
     Machine,
     /// A [`DriveSpeedView`](super::DriveSpeedView) for each of its drives, tested one at a time.
-    DriveSpeed(TestBounds),
+    DriveSpeed(SpeedTestLimits),
     /// A `NodeLink` of `holdfast-preflight` for each other node, tested one at a time, with the
     /// speed at which that node sends to it.
-    LinkSpeed(TestBounds),
+    LinkSpeed(SpeedTestLimits),
     /// Its [`ObjectSpeedView`](super::ObjectSpeedView), after it has written and read test objects.
-    ObjectSpeed(TestBounds),
+    ObjectSpeed(SpeedTestLimits),
     /// The generation of the layout, after it has read the stored one.
     LayoutGeneration,
     /// The IDs of the cluster's drives that serve and that it reaches.
     ServingDrives,
     /// A step of `adminctl drive accept`: any number of [`InspectedDrive`](super::InspectedDrive)s.
-    Accept(AcceptOrder),
+    Accept(AcceptNodeCommand),
     /// The time on its clock, in microseconds since 1970. Nodes request this from each other.
     Time,
     /// This many raw bytes instead of JSON. Nodes request this from each other to test a link.

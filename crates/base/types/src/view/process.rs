@@ -23,7 +23,7 @@ pub struct ProcessView {
 /// An operator's command to a node's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum ProcessOrder {
+pub enum ProcessCommand {
     /// Only check that the process could restart.
     CheckRestart,
     /// Shut down gracefully and start again.

@@ -112,7 +112,7 @@ pub struct RefusalSummary {
 /// A notice about a node in a live stream of requests. Only one field besides `node` is set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct FeedNotice {
+pub struct RequestStreamNotice {
     /// The node's URL.
     pub node: String,
     /// The number of requests that were dropped from the stream because the reader is too slow.

@@ -4,14 +4,14 @@ use serde::{Deserialize, Serialize};
 
 /// The limits of a speed test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TestBounds {
+pub struct SpeedTestLimits {
     /// Bytes of the test file, or of each test object.
     pub bytes: u64,
     /// The time limit of each step, in milliseconds.
     pub millis: u64,
 }
 
-impl TestBounds {
+impl SpeedTestLimits {
     /// The largest test file or object. It exceeds the caches of drives.
     pub const BYTES_MAX: u64 = 64 << 30;
 

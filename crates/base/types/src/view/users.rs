@@ -1,7 +1,7 @@
 //! The views of users, groups, policies and access keys, and the admin requests about them.
 //!
 //! Times are in seconds since 1970, and 0 means never. The only view with a secret is
-//! [`MadeKeyView`], which is returned just once.
+//! [`CreatedKeyView`], which is returned just once.
 
 use std::fmt;
 
@@ -88,7 +88,7 @@ pub struct AccessKeyView {
 /// A new access key with its secret.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct MadeKeyView {
+pub struct CreatedKeyView {
     /// The user that owns it.
     pub user: String,
     /// The key.
@@ -116,7 +116,7 @@ pub struct ImportedView {
     pub is_left_out: Option<bool>,
 }
 
-/// The response to a [`DecisionQuestion`].
+/// The response to a [`DecisionQuery`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DecisionView {
@@ -137,7 +137,7 @@ pub struct DecisionView {
 /// A query whether a user would be allowed an action on a resource.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct DecisionQuestion {
+pub struct DecisionQuery {
     /// A user or an access key; empty for the caller.
     pub user: String,
     /// Whether to evaluate an anonymous client instead of `user`.
@@ -157,7 +157,7 @@ pub struct DecisionQuestion {
 /// A change of users, groups, policies or access keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum UserOrder {
+pub enum UserAdminCommand {
     /// Creates a user.
     AddUser {
         /// The user's name.

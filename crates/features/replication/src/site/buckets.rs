@@ -8,7 +8,7 @@ use holdfast_engine_api::{
     ObjectStore, StoreError,
     meta::ObjectMeta,
     replication::SiteSetting,
-    settings::{BucketSettings, SITE, Terms},
+    settings::{AuthorizationHook, BucketSettings, SITE},
     shared_settings::{SITE_BUCKET, SITE_LOCAL, local_bucket_settings},
 };
 use holdfast_macros::dyn_async;
@@ -128,7 +128,7 @@ pub(super) fn while_unchanged(site: &LocalSite, settings: &BucketSettings) -> Ar
 struct UnchangedSettings(OperationId);
 
 #[dyn_async]
-impl Terms for UnchangedSettings {
+impl AuthorizationHook for UnchangedSettings {
     async fn check(&self, bucket: &str, settings: &Arc<BucketSettings>) -> Result<(), StoreError> {
         if settings.id == self.0 {
             return Ok(());

@@ -9,7 +9,7 @@ use holdfast_services::{
     site::{SiteState, link_access_key},
     users::fill,
 };
-use holdfast_types::view::NodeQuestion;
+use holdfast_types::view::NodeQuery;
 
 use super::{buckets::unless_deleted, local::LocalSite, refused};
 use crate::removal::discard_destination;
@@ -90,7 +90,7 @@ pub(super) async fn discard_old(site: &LocalSite, state: &SiteState) -> Result<(
     let mut old = site.services.destinations.all();
     old.retain(is_old);
     for destination in old {
-        let announce = (site.config.ask_nodes)(NodeQuestion::Destinations).map(drop).boxed();
+        let announce = (site.config.ask_nodes)(NodeQuery::Destinations).map(drop).boxed();
         discard_destination(&site.services, site.changes(), &destination, announce).await?;
     }
     Ok(())

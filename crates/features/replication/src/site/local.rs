@@ -11,13 +11,13 @@ use holdfast_macros::dyn_async;
 use holdfast_services::{Services, destinations::DestinationKind, site::SiteDocument};
 use holdfast_types::{
     seam::{Clock, Random},
-    view::{NodeQuestion, SiteView},
+    view::{NodeQuery, SiteView},
 };
 
-use super::{history::SiteHistory, progress::ProgressDocument};
+use super::{history::SiteHistory, term_status::ProgressDocument};
 use crate::verify::Verifier;
 
-type NodeBroadcast = Box<dyn Fn(NodeQuestion) -> BoxFuture<'static, Vec<Bytes>> + Send + Sync>;
+type NodeBroadcast = Box<dyn Fn(NodeQuery) -> BoxFuture<'static, Vec<Bytes>> + Send + Sync>;
 
 /// What the daemon gives the site.
 pub struct SiteConfig {

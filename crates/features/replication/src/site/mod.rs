@@ -13,7 +13,7 @@
 //! | `wakeup` | the immediate start of a first copy, for any destination |
 //! | `switch_check` | the comparison before a switch |
 //! | `history` | the counters by which two sites notice a loss of data |
-//! | `progress` | the stored recovery point, problem and notes |
+//! | `term_status` | the stored recovery point, problem and notes |
 //! | `losses` | the consequences of a restore or of lost drives |
 //! | `lost_buckets` | recreating a primary's buckets from the standby |
 //! | `sending`, `receiving` | users, buckets and the recovery point on their way to the standby |
@@ -36,7 +36,6 @@ mod local;
 mod losses;
 mod lost_buckets;
 pub mod pairing;
-mod progress;
 pub mod receiving;
 mod removals;
 mod rescue;
@@ -46,6 +45,7 @@ mod sending;
 mod standby_buckets;
 mod startup;
 mod switch_check;
+mod term_status;
 mod wakeup;
 mod watch;
 mod worker;

@@ -21,9 +21,9 @@ use super::{
         to_json,
     },
     local::LocalSite,
-    losses, message_of,
-    progress::SiteProgress,
-    refused, rescue, standby_buckets, switch_check, worker,
+    losses, message_of, refused, rescue, standby_buckets, switch_check,
+    term_status::SiteProgress,
+    worker,
 };
 
 /// The reply to a request that was signed with the link key.
@@ -31,7 +31,7 @@ use super::{
 /// # Errors
 /// When the request is not valid for this role and term, or cannot be carried out.
 #[dyn_async]
-pub async fn answer(site: &LocalSite, body: &[u8]) -> Result<Vec<u8>, StoreError> {
+pub async fn handle_link_request(site: &LocalSite, body: &[u8]) -> Result<Vec<u8>, StoreError> {
     let paired = site.state().read().await?;
     let keys = SealingKeys::of_secret(destination::secret(site, &paired).await?.as_bytes());
     let message = link::decrypt(&keys, link::REQUEST_CONTEXT, body)?;

@@ -59,8 +59,8 @@ pub(super) async fn find_due(
     }
     // The writes to a recreated bucket wait for the old bucket's deletion, so that deletion must
     // not wait for them. They delay only later deletions. An unsent write whose version is gone
-    // counts as unsent until later writes have arrived (see `DeleteFence`). Those may be writes to
-    // a recreated bucket, so gone writes are ignored too if there is such a bucket.
+    // counts as unsent until later writes have arrived (see `DeleteBarrier`). Those may be writes
+    // to a recreated bucket, so gone writes are ignored too if there is such a bucket.
     let buckets = deleted.iter().map(|&(_, name)| name.clone()).collect::<BTreeSet<_>>();
     let has_recreated = buckets.iter().any(|name| here.contains_key(name));
     let mut ignored = IgnoredWrites { buckets, gone: has_recreated };

@@ -11,7 +11,7 @@ use super::{
     compare::SettingsCheck,
     history,
     local::{LocalSite, SiteConfig},
-    progress::ProgressDocument,
+    term_status::ProgressDocument,
     wakeup, watch, worker,
 };
 use crate::{send::Replicator, verify::Verifier};

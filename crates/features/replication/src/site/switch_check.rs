@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use holdfast_engine_api::StoreError;
 use holdfast_services::site::SiteState;
-use holdfast_types::view::{ClusterRole, JobProgress, JobState, NodeConditionView, NodeQuestion};
+use holdfast_types::view::{ClusterRole, JobProgress, JobState, NodeConditionView, NodeQuery};
 
 use super::{
     buckets::unless_deleted,
@@ -40,7 +40,7 @@ pub(super) async fn check_readable(site: &LocalSite, peer: &SitePeer) -> Result<
 
 /// The bucket, key and ID of the versions that this cluster's nodes have quarantined.
 pub(super) async fn list_quarantined(site: &LocalSite) -> Vec<(String, String, String)> {
-    let replies = (site.config.ask_nodes)(NodeQuestion::Condition).await;
+    let replies = (site.config.ask_nodes)(NodeQuery::Condition).await;
     let nodes =
         replies.iter().filter_map(|json| serde_json::from_slice::<NodeConditionView>(json).ok());
     let rows = nodes.flat_map(|node| node.quarantine.entries).take(QUARANTINED_MAX);

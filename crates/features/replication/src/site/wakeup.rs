@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use holdfast_jobs::{Worker, WorkerError};
 use holdfast_macros::dyn_async;
-use holdfast_types::view::NodeQuestion;
+use holdfast_types::view::NodeQuery;
 use tokio::time::{sleep, timeout};
 
 use super::local::LocalSite;
@@ -56,7 +56,7 @@ impl Worker for RepairWakeup {
             Some(WakeupTrigger::RulesChanged) => self.site.verifier.start_due_repairs().await?,
             Some(WakeupTrigger::RepairQueued) => {
                 let pause = sleep(MESSAGE_EVERY);
-                let asking = (self.site.config.ask_nodes)(NodeQuestion::SendRepairs);
+                let asking = (self.site.config.ask_nodes)(NodeQuery::SendRepairs);
                 drop(timeout(MESSAGE_EVERY, asking).await);
                 pause.await;
             }

@@ -39,7 +39,7 @@ const TRIAL_VERSION: &str = "00000000-0000-4000-8000-000000000001";
 /// Lifecycle's day divided by this is the longest time between the write of an entry and that of
 /// its record in the feed. It exceeds a request's duration plus the clock skew. `DELAY_MIN` applies
 /// if the day is shortened.
-const DELAYS_A_DAY: u32 = 1000;
+const FEED_DELAY_DIVISOR: u32 = 1000;
 const DELAY_MIN: Duration = Duration::from_secs(2);
 
 /// What a destination last said about its bucket.
@@ -199,7 +199,7 @@ impl Verifier {
 #[dyn_async]
 impl ReplicaProgress for Verifier {
     async fn complete_before(&self, destination: &str) -> Option<u64> {
-        let delay = (self.context.day / DELAYS_A_DAY).max(DELAY_MIN);
+        let delay = (self.context.day / FEED_DELAY_DIVISOR).max(DELAY_MIN);
         self.check_identity(destination, delay.min(IDENTITY_CHECK_EVERY)).await.ok()?;
         let point = self.recovery_point(destination).await.micros()?;
         Some(point.saturating_sub(delay.as_micros() as u64))

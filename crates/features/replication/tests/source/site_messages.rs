@@ -14,14 +14,14 @@ use holdfast_s3_gateway::{bucket_names, is_bucket_name};
 use holdfast_services::{RootCredentials, Services, ServicesConfig};
 use holdfast_types::{
     NodeIndex, OperationId,
-    mutant::{Counting, Mutants, most_taken, rounds},
+    mutant::{CountingAllocator, Mutants, peak_allocated_bytes, rounds},
     seam::SeededRandom,
 };
 use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 const SECRET: &str = "the secret of the link";
 
@@ -71,7 +71,7 @@ impl StandbySite {
         let buckets_before = buckets().await;
         let term_before = term().await;
         let body = link_keys().seal_value("site request", text, &mut |nonce| nonce.fill(1));
-        let reply = receiving::answer(&self.site, &body).await;
+        let reply = receiving::handle_link_request(&self.site, &body).await;
         // A promotion adds up to two.
         assert!((term_before..u64::MAX - 2).contains(&term().await));
         let buckets_after = buckets().await;
@@ -165,7 +165,7 @@ fn mutated_site_messages_leave_a_valid_standby() {
             let text = message.to_string().into_bytes();
             let text = if kind == 6 { mutants.next(&[text]) } else { text };
             println!("round {round}: {:.300}", String::from_utf8_lossy(&text));
-            let peak = most_taken(|| _ = runtime.block_on(standby.receive(&text)));
+            let peak = peak_allocated_bytes(|| _ = runtime.block_on(standby.receive(&text)));
             assert!(peak < 4 << 20, "it took {peak} bytes");
         }
     }

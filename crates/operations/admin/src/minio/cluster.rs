@@ -8,7 +8,7 @@ use holdfast_types::{
     DriveState,
     node_url::authority_of,
     quorum::Quorum,
-    view::{ClusterView, DriveSpace, DriveView, NodeQuestion, ProcessView, SetView},
+    view::{ClusterView, DriveSpace, DriveView, NodeQuery, ProcessView, SetView},
 };
 use serde_json::{Map, Value, json};
 
@@ -27,7 +27,7 @@ const fn state(state: DriveState) -> &'static str {
 }
 
 /// The pool of a set, and the set's index within that pool.
-pub(super) fn place_of_set(view: &ClusterView, set: u32) -> (u32, usize) {
+pub(super) fn pool_and_index_of_set(view: &ClusterView, set: u32) -> (u32, usize) {
     let pool = view.sets.iter().find(|one| one.set == set).map_or(0, |one| one.pool);
     let mut of_pool = view.sets.iter().filter(|one| one.pool == pool);
     (pool, of_pool.position(|one| one.set == set).unwrap_or_default())
@@ -71,7 +71,7 @@ fn drives_with_space(
         (drive, *next - 1)
     });
     let shown = numbered.filter(|(drive, _)| wanted(drive)).map(|(drive, index)| {
-        let (pool, set) = place_of_set(view, drive.set);
+        let (pool, set) = pool_and_index_of_set(view, drive.set);
         let space = space_of(drive);
         json!({
             "endpoint": format!("{}{}", drive.node, drive.path),
@@ -123,14 +123,14 @@ fn server(
     let online = |answers: bool| if answers { "online" } else { "offline" };
     let of_node = |drive: &DriveView| drive.node == node.node;
     let pool = view.drives.iter().find(|drive| of_node(drive));
-    let pool = pool.map_or(0, |drive| place_of_set(view, drive.set).0);
+    let pool = pool.map_or(0, |drive| pool_and_index_of_set(view, drive.set).0);
     let mut server = Map::new();
     server.insert("endpoint".to_owned(), json!(authority_of(&node.node)));
     server.insert("scheme".to_owned(), json!(scheme));
     server.insert("state".to_owned(), json!(online(node.answers)));
     server.insert("poolNumber".to_owned(), json!(pool + 1));
     let space = |drive: &DriveView| {
-        usable.get(&place_of_set(view, drive.set).0).copied().unwrap_or_default()
+        usable.get(&pool_and_index_of_set(view, drive.set).0).copied().unwrap_or_default()
     };
     server.insert("drives".to_owned(), json!(drives_with_space(view, of_node, space)));
     if let Some(process) = process {
@@ -154,7 +154,7 @@ fn server(
 fn pools_with_sets(view: &ClusterView) -> Value {
     let mut pools = BTreeMap::<String, Map<String, Value>>::new();
     for set in &view.sets {
-        let (pool, index) = place_of_set(view, set.set);
+        let (pool, index) = pool_and_index_of_set(view, set.set);
         let sum = view.capacity_of(|other| other.set == set.set);
         let shown = json!({
             "id": index,
@@ -178,8 +178,8 @@ pub fn uuid(id: &str) -> String {
 pub(crate) async fn info(admin: &Admin) -> AdminResult<Value> {
     let (view, usage, processes) = tokio::join!(
         admin.cluster(),
-        admin.usage.look(),
-        admin.said_by_all(&NodeQuestion::Process)
+        admin.usage.current_or_last(),
+        admin.query_all_nodes(&NodeQuery::Process)
     );
     let view = view?;
     let processes = processes.iter().filter_map(|said| serde_json::from_slice(said).ok());

@@ -38,7 +38,7 @@ pub(crate) async fn follow(
     let cluster = cluster::uuid(&admin.cluster().await?.cluster);
     let logs = answered.into_iter().filter_map(|one| one.report.ok());
     let words = LineContext { cluster, clock: admin.clock.clone() };
-    Ok(trace::as_they_come(logs.map(|log| words.clone().follow(log, last))))
+    Ok(trace::streaming_response(logs.map(|log| words.clone().follow(log, last))))
 }
 
 /// The values that are needed to turn a log line into MinIO's format.

@@ -30,7 +30,7 @@ pub(crate) async fn set(
     body: &[u8],
 ) -> AdminResult<ResponseForm> {
     let bucket = request.value("bucket");
-    admin.look_for(bucket).await?;
+    admin.require_bucket(bucket).await?;
     let bytes = parse(body)?;
     admin.replay_guard.admit_request(request).await?;
     set_quota(admin, bucket, bytes).await?;

@@ -17,8 +17,8 @@ pub(crate) const FREEZE: &str = "freezing requests is not supported; stop the cl
 pub(crate) const SPEED: &str = "use adminctl perf to measure drives, network and objects";
 pub(crate) const FACTS: &str =
     "use adminctl support bundle to collect the state of all nodes in an archive";
-pub(crate) const FIGURES: &str = "use adminctl top for request, drive and network activity, and \
-                                  adminctl scrub status for scrub progress";
+pub(crate) const METRICS_ALTERNATIVE: &str = "use adminctl top for request, drive and network \
+    activity, and adminctl scrub status for scrub progress";
 /// MinIO's clients query the SUBNET subscription before they run any diagnostic command.
 pub(crate) const SUBSCRIPTION: &str =
     "MinIO SUBNET is not supported; use adminctl top, perf, trace and support bundle";

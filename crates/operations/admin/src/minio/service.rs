@@ -8,7 +8,7 @@ use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
     error::{AdminResult, coded, invalid},
 };
-use holdfast_types::{node_url::authority_of, view::ProcessOrder};
+use holdfast_types::{node_url::authority_of, view::ProcessCommand};
 use http::{Response, StatusCode};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
@@ -33,7 +33,7 @@ pub(crate) async fn order(
     let is_restart = action == "restart";
     let is_dry = request.is_true("dry-run");
     let nodes = Nodes { reports: admin.nodes()?.clone(), view: admin.view()?.clone() };
-    let Ok(turn) = admin.restart_turn.clone().try_lock_owned() else {
+    let Ok(turn) = admin.restart_lock.clone().try_lock_owned() else {
         let message = "a restart is already in progress; wait until it finishes";
         return Err(coded("OperationAborted", StatusCode::CONFLICT, message));
     };
@@ -45,7 +45,7 @@ pub(crate) async fn order(
         let outcomes = match (is_restart, is_dry) {
             (_, true) => nodes.look(is_restart).await,
             (true, false) => nodes.restart().await,
-            (false, false) => nodes.order_all(ProcessOrder::Stop).await,
+            (false, false) => nodes.order_all(ProcessCommand::Stop).await,
         };
         let results = outcomes.iter().map(|(node, outcome)| {
             let error = outcome.as_ref().err().map_or("", String::as_str);

@@ -10,7 +10,7 @@ use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
     error::{AdminError, AdminResult, invalid},
 };
-use holdfast_types::view::NodeQuestion;
+use holdfast_types::view::NodeQuery;
 use http::{HeaderValue, Method, Response};
 use serde_json::{Value, json};
 
@@ -143,7 +143,7 @@ async fn openid_providers(
 /// This node's variables, without secrets.
 async fn node_settings(admin: &Admin) -> AdminResult<BTreeMap<String, String>> {
     let Some(reports) = &admin.reports else { return Ok(BTreeMap::new()) };
-    let said = match reports.ask_here(&NodeQuestion::Settings).await.report {
+    let said = match reports.ask_here(&NodeQuery::Settings).await.report {
         Ok(mut documents) => documents.next().await.unwrap_or_else(|| Err("nothing".to_owned())),
         Err(why) => Err(why),
     };

@@ -57,12 +57,12 @@ pub(crate) async fn follow(
         let shown = requests.map(|document| line(&document.ok()?));
         shown.filter_map(std::future::ready).boxed()
     });
-    Ok(as_they_come(lines))
+    Ok(streaming_response(lines))
 }
 
 /// A streaming response that merges the lines of all nodes. It ends when their streams end, because
 /// a stopping node would otherwise wait for the client.
-pub(super) fn as_they_come(
+pub(super) fn streaming_response(
     lines: impl IntoIterator<Item = BoxStream<'static, Bytes>>,
 ) -> Response<AdminBody> {
     Response::new(response::streamed(stream::select_all(lines), SPACE_EVERY, b" "))

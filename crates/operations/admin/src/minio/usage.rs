@@ -29,7 +29,7 @@ pub(super) fn add_totals(info: &mut Value, usage: Option<&Usage>) {
 
 /// `datausageinfo`: the usage of each bucket, and the capacity of the drives.
 pub(crate) async fn answer(admin: &Admin) -> AdminResult<Value> {
-    let (view, usage) = tokio::join!(admin.cluster(), admin.usage.look());
+    let (view, usage) = tokio::join!(admin.cluster(), admin.usage.current_or_last());
     let sum = view?.capacity();
     let mut answer = json!({
         "capacity": sum.capacity_bytes,

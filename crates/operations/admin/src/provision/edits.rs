@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use holdfast_iam::{
     Policy,
-    directory::{Directory, Holder, SortedNames},
+    directory::{Directory, SortedNames, UserOrGroup},
 };
 use holdfast_provision::{
     AccessKeySpec, AnonymousAccess, BucketSpec, EntryEdits, FileSection, GroupSpec, Located,
@@ -78,7 +78,9 @@ impl FileEdits<'_> {
 
     fn reduce_user(&self, spec: &mut UserSpec, directory: &Directory) -> bool {
         let edits = self.compare(FileSection::Users, &spec.name.value);
-        if let Some(attached) = ldap_policies(directory, &Holder::User(spec.name.value.clone())) {
+        if let Some(attached) =
+            ldap_policies(directory, &UserOrGroup::User(spec.name.value.clone()))
+        {
             merge_policies(&edits, spec.policies.as_mut(), &attached, directory);
             return true;
         }
@@ -91,7 +93,9 @@ impl FileEdits<'_> {
 
     fn reduce_group(&self, spec: &mut GroupSpec, directory: &Directory, members: &[&str]) -> bool {
         let edits = self.compare(FileSection::Groups, &spec.name.value);
-        if let Some(attached) = ldap_policies(directory, &Holder::Group(spec.name.value.clone())) {
+        if let Some(attached) =
+            ldap_policies(directory, &UserOrGroup::Group(spec.name.value.clone()))
+        {
             merge_policies(&edits, spec.policies.as_mut(), &attached, directory);
             return true;
         }
@@ -148,7 +152,7 @@ fn merge_policies(
 }
 
 /// The policies of an LDAP user or group; `None` if the name is not a DN.
-fn ldap_policies(directory: &Directory, holder: &Holder) -> Option<SortedNames> {
+fn ldap_policies(directory: &Directory, holder: &UserOrGroup) -> Option<SortedNames> {
     holder.dn()?;
     Some(directory.external().attached(holder).map(|it| it.policies.clone()).unwrap_or_default())
 }

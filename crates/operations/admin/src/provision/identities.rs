@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_iam::{
     Dialect, Policy,
-    directory::{Change, ChangeError, Directory, Holder, KeyUpdate, NewKey, Secret, SortedNames},
+    directory::{
+        Change, ChangeError, Directory, KeyUpdate, NewKey, Secret, SortedNames, UserOrGroup,
+    },
 };
 use holdfast_provision::{
     AccessKeySpec, Difference, GroupSpec, LineError, Located, Manifest, PolicySpec, PolicyText,
@@ -39,11 +41,11 @@ pub(super) fn edit(
         now_micros,
         subject: Located { line: 0, value: String::new() },
         differences: Vec::new(),
-        takes_rights: false,
+        removes_permissions: false,
         needs_space: false,
     };
     match editor.match_all(manifest) {
-        Ok(()) => Ok((editor.differences, editor.takes_rights)),
+        Ok(()) => Ok((editor.differences, editor.removes_permissions)),
         Err(error) => Err(RefusedEntry { subject: editor.subject, error }),
     }
 }
@@ -54,7 +56,7 @@ struct IdentityEditor<'d> {
     /// The entry that is being compared.
     subject: Located<String>,
     differences: Vec<Difference>,
-    takes_rights: bool,
+    removes_permissions: bool,
     /// False while all changes are revocations, which must work even in a full directory.
     needs_space: bool,
 }
@@ -84,7 +86,7 @@ impl IdentityEditor<'_> {
 
     fn match_user(&mut self, spec: &UserSpec) -> Result<(), ChangeError> {
         let name = self.start("user", &spec.name);
-        let holder = Holder::User(name.to_owned());
+        let holder = UserOrGroup::User(name.to_owned());
         if holder.dn().is_some() {
             let has_other_fields = spec.secret.is_some() || spec.is_enabled.is_some();
             return self.match_ldap(holder, spec.policies.as_ref(), has_other_fields);
@@ -108,7 +110,7 @@ impl IdentityEditor<'_> {
         members: BTreeSet<String>,
     ) -> Result<(), ChangeError> {
         let name = self.start("group", &spec.name);
-        let holder = Holder::Group(name.to_owned());
+        let holder = UserOrGroup::Group(name.to_owned());
         if holder.dn().is_some() {
             let has_other_fields = spec.members.is_some() || spec.is_enabled.is_some();
             return self.match_ldap(holder, spec.policies.as_ref(), has_other_fields);
@@ -132,12 +134,12 @@ impl IdentityEditor<'_> {
 
     fn match_ldap(
         &mut self,
-        holder: Holder,
+        holder: UserOrGroup,
         wanted: Option<&Located<BTreeSet<String>>>,
         has_other_fields: bool,
     ) -> Result<(), ChangeError> {
         if has_other_fields {
-            let (Holder::User(name) | Holder::Group(name)) = holder;
+            let (UserOrGroup::User(name) | UserOrGroup::Group(name)) = holder;
             let why = "it is an LDAP DN, for which only policy can be set";
             return Err(ChangeError::InvalidName { name, why });
         }
@@ -197,7 +199,7 @@ impl IdentityEditor<'_> {
 
     fn match_attached(
         &mut self,
-        holder: &Holder,
+        holder: &UserOrGroup,
         attached: &SortedNames,
         wanted: Option<&Located<BTreeSet<String>>>,
     ) -> Result<(), ChangeError> {
@@ -249,7 +251,7 @@ impl IdentityEditor<'_> {
             return Ok(());
         }
         let changed = self.directory.change_in_batch(dialect, change, self.now_micros)?;
-        self.takes_rights |= changed.takes_rights;
+        self.removes_permissions |= changed.removes_permissions;
         self.needs_space |= old.is_none_or(|old| old.text().len() < new.json.len());
         self.report(action, old.map(|old| old.text().to_owned()), Some(new.json.clone()));
         Ok(())
@@ -257,8 +259,8 @@ impl IdentityEditor<'_> {
 
     fn change(&mut self, action: &str, change: Change) -> Result<(), ChangeError> {
         let changed = self.directory.change_in_batch(Dialect::Aws, change, self.now_micros)?;
-        self.takes_rights |= changed.takes_rights;
-        self.needs_space |= !changed.takes_rights;
+        self.removes_permissions |= changed.removes_permissions;
+        self.needs_space |= !changed.removes_permissions;
         self.report(action, None, None);
         Ok(())
     }

@@ -8,7 +8,7 @@ use holdfast_engine_api::{
 };
 use holdfast_s3_gateway::admin::error::AdminResult;
 use holdfast_services::destinations::{DestinationKind, RemoteDestination};
-use holdfast_types::{ClusterLevel, view::NodeQuestion};
+use holdfast_types::{ClusterLevel, view::NodeQuery};
 use serde::Deserialize;
 
 use super::{bucket_id, overlap, probe::probe, unusable};
@@ -87,7 +87,7 @@ pub(crate) async fn add(
         admin.verifier()?.resync(&new.id).await?;
     }
     admin.destinations.insert(&new).await?;
-    admin.said_by_all(&NodeQuestion::Destinations).await;
+    admin.query_all_nodes(&NodeQuery::Destinations).await;
     if has_moved {
         admin.verifier()?.resync(&new.id).await?;
     }

@@ -5,7 +5,7 @@ use holdfast_s3_gateway::admin::error::{AdminResult, invalid};
 use holdfast_services::destinations::RemoteDestination;
 use holdfast_types::{
     ClusterLevel,
-    view::{DestinationView, NodeQuestion},
+    view::{DestinationView, NodeQuery},
 };
 
 use super::changes;
@@ -59,12 +59,12 @@ pub(crate) async fn unblock(admin: &Admin, id: &str, path: &str) -> AdminResult<
     let bucket = bucket.ok_or_else(|| {
         wrong(format!("{path} is not sent to {url}; name the source as BUCKET/PREFIX"))
     })?;
-    admin.look_for(bucket).await?;
+    admin.require_bucket(bucket).await?;
     let mut destination = RemoteDestination::clone(&stored);
     destination.unblocked.retain(|other, _| !other.starts_with(path));
     destination.unblocked.insert(path.to_owned(), admin.clock.wall_micros());
     admin.destinations.insert(&destination).await?;
-    admin.said_by_all(&NodeQuestion::Destinations).await;
+    admin.query_all_nodes(&NodeQuery::Destinations).await;
     tracing::warn!(%url, path, "deletes no longer wait for failing writes");
     Ok(format!(
         "deletes for {url} no longer wait for the present versions under {path} that fail; these \

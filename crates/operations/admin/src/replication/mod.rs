@@ -30,7 +30,7 @@ use holdfast_macros::dyn_async;
 use holdfast_replication::{discard_destination, verify::IDENTITY_CHECK_EVERY};
 use holdfast_s3_gateway::admin::error::{AdminError, AdminResult, coded, invalid, not_implemented};
 use holdfast_services::destinations::{DestinationKind, RemoteDestination};
-use holdfast_types::view::{DestinationView, NodeQuestion};
+use holdfast_types::view::{DestinationView, NodeQuery};
 use http::StatusCode;
 
 pub(crate) use self::status::status;
@@ -79,7 +79,7 @@ pub(crate) async fn select(
 /// Removes a destination with its rules, and returns how many waiting changes were discarded.
 pub(crate) async fn discard(admin: &Admin, destination: &RemoteDestination) -> AdminResult<u64> {
     let announce = Box::pin(async {
-        admin.said_by_all(&NodeQuestion::Destinations).await;
+        admin.query_all_nodes(&NodeQuery::Destinations).await;
     });
     Ok(discard_destination(&admin.services, changes(admin)?, destination, announce).await?)
 }

@@ -10,7 +10,7 @@ use holdfast_engine_api::{
 use holdfast_replication::verify::RecoveryPoint;
 use holdfast_s3_gateway::admin::error::AdminResult;
 use holdfast_services::destinations::{DestinationKind, RemoteDestination};
-use holdfast_types::view::{DestinationView, JobState, JobView, NodeQuestion};
+use holdfast_types::view::{DestinationView, JobState, JobView, NodeQuery};
 
 use super::{blocking, changes, is_bucket_deleted};
 use crate::operations::Admin;
@@ -39,7 +39,7 @@ pub(super) async fn status_within(
     destinations.retain(|it| bucket.is_none_or(|name| it.bucket == name));
     if destinations.is_empty() {
         if let Some(bucket) = bucket {
-            admin.look_for(bucket).await?;
+            admin.require_bucket(bucket).await?;
         }
         return Ok(Vec::new());
     }
@@ -61,7 +61,7 @@ pub(super) async fn status_within(
             view.unknown_reason = error.to_string();
         }
     }
-    for document in admin.said_by_all(&NodeQuestion::Destinations).await {
+    for document in admin.query_all_nodes(&NodeQuery::Destinations).await {
         for part in serde_json::from_slice::<Vec<DestinationView>>(&document).unwrap_or_default() {
             if let Some(sum) = views.iter_mut().find(|view| view.id == part.id) {
                 add_counters(sum, part);

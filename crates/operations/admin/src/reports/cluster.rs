@@ -6,7 +6,7 @@ use futures::{StreamExt, future::join_all};
 use holdfast_drive_api::{DriveError, node::Node as _};
 use holdfast_fabric::{PeerList, RemoteNode};
 use holdfast_macros::dyn_async;
-use holdfast_types::view::NodeQuestion;
+use holdfast_types::view::NodeQuery;
 use tokio_util::sync::CancellationToken;
 
 use super::{NodeReport, NodeReports, ReportStream, requests};
@@ -20,7 +20,7 @@ pub trait ReportSource: Send + Sync + 'static {
     ///
     /// # Errors
     /// The reason why there is no report.
-    fn answer(&self, question: &NodeQuestion) -> Result<ReportStream, String>;
+    fn answer(&self, query: &NodeQuery) -> Result<ReportStream, String>;
 }
 
 /// This node's reports and those of its peers.
@@ -35,10 +35,10 @@ pub struct ClusterReports {
 
 impl ClusterReports {
     /// Streams the reports of all nodes from now on, including nodes that come online later.
-    fn follow_all(&self, question: &NodeQuestion, text: &str) -> Vec<NodeReport> {
+    fn follow_all(&self, query: &NodeQuery, text: &str) -> Vec<NodeReport> {
         let here = [&self.here]
             .into_iter()
-            .map(|here| NodeReport { node: here.node().to_owned(), report: here.answer(question) });
+            .map(|here| NodeReport { node: here.node().to_owned(), report: here.answer(query) });
         let peers = self.peers.now().into_iter().map(|peer| {
             let report = requests::follow_peer(peer.clone(), text.to_owned());
             let report = report.take_until(self.ending.clone().cancelled_owned()).boxed();
@@ -58,31 +58,31 @@ impl ClusterReports {
 
 #[dyn_async]
 impl NodeReports for ClusterReports {
-    async fn ask_here(&self, question: &NodeQuestion) -> NodeReport {
-        NodeReport { node: self.here.node().to_owned(), report: self.here.answer(question) }
+    async fn ask_here(&self, query: &NodeQuery) -> NodeReport {
+        NodeReport { node: self.here.node().to_owned(), report: self.here.answer(query) }
     }
 
-    async fn ask(&self, node: &str, question: &NodeQuestion) -> NodeReport {
+    async fn ask(&self, node: &str, query: &NodeQuery) -> NodeReport {
         match self.peers.now().into_iter().find(|peer| peer.name() == node) {
-            Some(peer) => Self::ask_peer(&peer, text_of(question)).await,
-            None => self.ask_here(question).await,
+            Some(peer) => Self::ask_peer(&peer, text_of(query)).await,
+            None => self.ask_here(query).await,
         }
     }
 
-    async fn ask_all(&self, question: &NodeQuestion) -> Vec<NodeReport> {
-        let text = text_of(question);
-        match question {
-            NodeQuestion::Requests(filter) => {
-                let mut followed = self.follow_all(question, &text);
-                followed.retain(|one| filter.takes_node(&one.node));
+    async fn ask_all(&self, query: &NodeQuery) -> Vec<NodeReport> {
+        let text = text_of(query);
+        match query {
+            NodeQuery::Requests(filter) => {
+                let mut followed = self.follow_all(query, &text);
+                followed.retain(|one| filter.matches_node(&one.node));
                 return followed;
             }
-            NodeQuestion::LogFeed | NodeQuestion::Events(_) => {
-                return self.follow_all(question, &text);
+            NodeQuery::LogFeed | NodeQuery::Events(_) => {
+                return self.follow_all(query, &text);
             }
             _ => {}
         }
-        let mut reports = vec![self.ask_here(question).await];
+        let mut reports = vec![self.ask_here(query).await];
         let peers = self.peers.now();
         let asked = peers.iter().map(|peer| Self::ask_peer(peer, text.clone()));
         reports.extend(join_all(asked).await);
@@ -90,6 +90,6 @@ impl NodeReports for ClusterReports {
     }
 }
 
-fn text_of(question: &NodeQuestion) -> String {
-    serde_json::to_string(question).expect("questions are plain values")
+fn text_of(query: &NodeQuery) -> String {
+    serde_json::to_string(query).expect("questions are plain values")
 }

@@ -40,7 +40,7 @@ impl Secrets {
 
     /// Returns the report with these secrets redacted.
     #[must_use]
-    pub fn hidden_in(&self, report: ReportStream) -> ReportStream {
+    pub fn redact_report(&self, report: ReportStream) -> ReportStream {
         let secrets = self.clone();
         let hide = move |part: Result<Bytes, String>| {
             ready(match part {
@@ -84,7 +84,7 @@ mod tests {
         let secrets = Secrets::new(vec!["pass".into(), "pass\"word\\".into(), String::new()]);
         let said = serde_json::json!({ "a": ["x pass\"word\\ y", 1], "b": { "c": "passing" } });
         let parts = [document(&said), Err("the pass".to_owned())];
-        let reported: Vec<_> = secrets.hidden_in(stream::iter(parts).boxed()).collect().await;
+        let reported: Vec<_> = secrets.redact_report(stream::iter(parts).boxed()).collect().await;
         let value: Value =
             serde_json::from_slice(reported[0].as_ref().expect("JSON")).expect("JSON");
         let hidden = serde_json::json!({ "a": ["x [secret] y", 1], "b": { "c": "[secret]ing" } });

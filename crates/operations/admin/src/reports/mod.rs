@@ -29,7 +29,7 @@ use futures::{
 };
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::admin::AdminBody;
-use holdfast_types::view::NodeQuestion;
+use holdfast_types::view::NodeQuery;
 use serde::de::DeserializeOwned;
 
 use crate::response::streamed;
@@ -79,9 +79,9 @@ pub(crate) fn body(reports: Vec<NodeReport>) -> AdminBody {
 }
 
 /// The first document of each node that has one.
-pub async fn first_documents(nodes: &dyn NodeReports, question: &NodeQuestion) -> Vec<Bytes> {
+pub async fn first_documents(nodes: &dyn NodeReports, query: &NodeQuery) -> Vec<Bytes> {
     let first = |node: NodeReport| async move { node.report.ok()?.next().await?.ok() };
-    let said = join_all(nodes.ask_all(question).await.into_iter().map(first)).await;
+    let said = join_all(nodes.ask_all(query).await.into_iter().map(first)).await;
     said.into_iter().flatten().collect()
 }
 
@@ -89,12 +89,12 @@ pub async fn first_documents(nodes: &dyn NodeReports, question: &NodeQuestion) -
 #[dyn_async]
 pub trait NodeReports: Send + Sync + 'static {
     /// Returns this node's report.
-    async fn ask_here(&self, question: &NodeQuestion) -> NodeReport;
+    async fn ask_here(&self, query: &NodeQuery) -> NodeReport;
 
     /// Returns the report of the peer with this URL or, if there is no such peer, of this node.
-    async fn ask(&self, node: &str, question: &NodeQuestion) -> NodeReport;
+    async fn ask(&self, node: &str, query: &NodeQuery) -> NodeReport;
 
     /// Returns the reports of all nodes that the query concerns, this node's first. The report of
     /// an unreachable node contains the error.
-    async fn ask_all(&self, question: &NodeQuestion) -> Vec<NodeReport>;
+    async fn ask_all(&self, query: &NodeQuery) -> Vec<NodeReport>;
 }

@@ -8,7 +8,7 @@ use futures::{StreamExt as _, stream};
 use holdfast_drive_api::{DriveError, node::Node as _};
 use holdfast_fabric::RemoteNode;
 use holdfast_s3_gateway::activity::Activity;
-use holdfast_types::view::{FeedNotice, RequestFilter, RequestView};
+use holdfast_types::view::{RequestFilter, RequestStreamNotice, RequestView};
 use serde::Serialize;
 use tokio::sync::{
     broadcast::{self, error::RecvError},
@@ -28,7 +28,7 @@ const AGAIN: Duration = Duration::from_secs(1);
 /// is too slow misses some, and gets a notice with their number.
 pub fn follow(activity: &Activity, node: &str, filter: RequestFilter) -> ReportStream {
     let (reader, documents) = mpsc::channel(WAITING_MAX);
-    tokio::spawn(tell(activity.listen(), node.to_owned(), filter, reader));
+    tokio::spawn(forward_requests(activity.listen(), node.to_owned(), filter, reader));
     let next = |mut documents: mpsc::Receiver<Bytes>| async move {
         Some((Ok(documents.recv().await?), documents))
     };
@@ -37,7 +37,7 @@ pub fn follow(activity: &Activity, node: &str, filter: RequestFilter) -> ReportS
 
 /// Filters the requests without ever waiting for the reader, so that requests that the filter
 /// rejects neither fill the queue nor count as missed. Ends when the reader is dropped.
-async fn tell(
+async fn forward_requests(
     mut requests: broadcast::Receiver<Arc<RequestView>>,
     node: String,
     filter: RequestFilter,
@@ -50,7 +50,8 @@ async fn tell(
             () = reader.closed() => return,
             place = reader.reserve(), if missed > 0 => {
                 let Ok(place) = place else { return };
-                let notice = FeedNotice { node: node.clone(), missed, ..FeedNotice::default() };
+                let notice =
+                    RequestStreamNotice { node: node.clone(), missed, ..Default::default() };
                 place.send(document(&notice));
                 missed = 0;
                 continue;
@@ -82,15 +83,15 @@ pub fn remembered(activity: &Activity, id: Option<&str>) -> ReportStream {
 
 /// Streams a live report of another node: its requests, log lines or events. The reader gets one
 /// notice when the node becomes unreachable, and another when it is back.
-pub(crate) fn follow_peer(peer: Arc<RemoteNode>, question: String) -> ReportStream {
-    let feed = PeerFeed { peer, question, documents: None, is_away: false };
+pub(crate) fn follow_peer(peer: Arc<RemoteNode>, query: String) -> ReportStream {
+    let feed = PeerFeed { peer, query, documents: None, is_away: false };
     stream::unfold(feed, |mut feed| async move { Some((Ok(feed.next().await), feed)) }).boxed()
 }
 
 /// A live report of another node, which reconnects after the node was unreachable.
 struct PeerFeed {
     peer: Arc<RemoteNode>,
-    question: String,
+    query: String,
     /// The open stream; `None` while there is no connection.
     documents: Option<ReportStream>,
     is_away: bool,
@@ -114,7 +115,7 @@ impl PeerFeed {
             if self.is_away {
                 tokio::time::sleep(AGAIN).await;
             }
-            match self.peer.report(self.question.clone()).await {
+            match self.peer.report(self.query.clone()).await {
                 Ok(documents) => {
                     let documents = documents.map(|part| part.map_err(DriveError::into_message));
                     self.documents = Some(documents.boxed());
@@ -133,7 +134,7 @@ impl PeerFeed {
 
     fn notice(&self, error: String, is_back: bool) -> Bytes {
         let node = self.peer.name().to_owned();
-        document(&FeedNotice { node, error, is_back, missed: 0 })
+        document(&RequestStreamNotice { node, error, is_back, missed: 0 })
     }
 }
 
@@ -153,7 +154,8 @@ mod tests {
         let all = broadcast::Sender::new(4 * WAITING_MAX);
         let (reader, mut documents) = mpsc::channel(WAITING_MAX);
         let filter = RequestFilter { errors_only: true, ..RequestFilter::default() };
-        let telling = tokio::spawn(tell(all.subscribe(), "n1".to_owned(), filter, reader));
+        let telling =
+            tokio::spawn(forward_requests(all.subscribe(), "n1".to_owned(), filter, reader));
         for _ in 0..WAITING_MAX + 7 {
             all.send(request("/bad", 404)).expect("heard");
             all.send(request("/good", 200)).expect("heard");

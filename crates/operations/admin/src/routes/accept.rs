@@ -22,7 +22,7 @@ use holdfast_s3_gateway::admin::{
 };
 use holdfast_types::{
     SetEpoch, SetIndex,
-    view::{AcceptOrder, AcceptPlan, AcceptProgress, InspectedDrive, NodeQuestion},
+    view::{AcceptNodeCommand, AcceptPlan, AcceptProgress, InspectedDrive, NodeQuery},
 };
 
 use crate::{operations::Admin, reports::NodeReport};
@@ -33,7 +33,7 @@ fn acceptance(admin: &Admin) -> AdminResult<Acceptance> {
 
 pub(crate) async fn plan(admin: &Admin, is_restored: bool) -> AdminResult<AcceptPlan> {
     let acceptance = acceptance(admin)?;
-    let reports = admin.nodes()?.ask_all(&NodeQuestion::Accept(AcceptOrder::Inspect)).await;
+    let reports = admin.nodes()?.ask_all(&NodeQuery::Accept(AcceptNodeCommand::Inspect)).await;
     let mut found = Vec::new();
     let mut silent = BTreeMap::new();
     for (node, drives) in join_all(reports.into_iter().map(read_report)).await {
@@ -55,10 +55,10 @@ pub(crate) async fn step(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
     let from = request.parameter("from").map(hex::decode).transpose();
     let from = from.map_err(|_| invalid("InvalidArgument", "from is not hexadecimal"))?;
     let step = match name {
-        "mark" => return order(admin, set, AcceptOrder::Mark(set)).await,
+        "mark" => return order(admin, set, AcceptNodeCommand::Mark(set)).await,
         "open" => {
             let drives = request.parameter("drives").unwrap_or_default().split_terminator(',');
-            let open = AcceptOrder::Open(drives.map(parse).collect::<AdminResult<_>>()?);
+            let open = AcceptNodeCommand::Open(drives.map(parse).collect::<AdminResult<_>>()?);
             return order(admin, set, open).await;
         }
         "begin" => AcceptStep::Begin { has_lost_ranges: parse(request.required("ranges")?)? },
@@ -70,17 +70,17 @@ pub(crate) async fn step(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
     };
     let progress = acceptance.step(SetIndex(set), parse(request.required("empty")?)?, step).await;
     if name == "finish" && progress.error.is_empty() {
-        return order(admin, set, AcceptOrder::Unmark(set)).await;
+        return order(admin, set, AcceptNodeCommand::Unmark(set)).await;
     }
     Ok(progress)
 }
 
 /// Sends a command to all nodes. Reports the errors of this node and of nodes with a drive of
 /// `set`.
-async fn order(admin: &Admin, set: u16, order: AcceptOrder) -> AdminResult<AcceptProgress> {
+async fn order(admin: &Admin, set: u16, order: AcceptNodeCommand) -> AdminResult<AcceptProgress> {
     let mut drives = admin.view()?.cluster().await.drives;
     drives.retain(|drive| drive.set == u32::from(set));
-    let reports = admin.nodes()?.ask_all(&NodeQuestion::Accept(order)).await;
+    let reports = admin.nodes()?.ask_all(&NodeQuery::Accept(order)).await;
     let mut results = join_all(reports.into_iter().map(read_report)).await;
     // The first result is this node's. It always counts, because the URL of a single node may be
     // outdated in the layout.

@@ -13,7 +13,7 @@ use crate::{
     operations::Admin,
     provision::{self, ProvisionError},
     response,
-    users::{parsed, rights},
+    users::{change_authorization, parsed},
 };
 
 /// Applies a manifest. Only root may do so, because a manifest can set any user's secret key and is
@@ -24,7 +24,9 @@ pub(crate) async fn answer(
     body: &[u8],
 ) -> AdminResult<Response<AdminBody>> {
     let directory = admin.users.directory().await?;
-    if rights::own(&request.permissions, &directory) != Some((Parent::Root, true)) {
+    if change_authorization::caller_key_owner(&request.permissions, &directory)
+        != Some((Parent::Root, true))
+    {
         let why = "only root, or an unrestricted access key of root, can apply a file";
         request.permissions.record("admin:ImportIAM", false, why);
         return Err(denied(why));

@@ -4,28 +4,25 @@ use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
     error::{AdminResult, invalid},
 };
-use holdfast_types::view::{NodeQuestion, RequestFilter, TestBounds};
+use holdfast_types::view::{NodeQuery, RequestFilter, SpeedTestLimits};
 use http::{HeaderValue, Response};
 
 use crate::{operations::Admin, reports, response};
 
 /// The replies of all nodes, as they arrive.
-pub(crate) async fn ask_all(
-    admin: &Admin,
-    question: NodeQuestion,
-) -> AdminResult<Response<AdminBody>> {
-    Ok(Response::new(reports::body(admin.nodes()?.ask_all(&question).await)))
+pub(crate) async fn ask_all(admin: &Admin, query: NodeQuery) -> AdminResult<Response<AdminBody>> {
+    Ok(Response::new(reports::body(admin.nodes()?.ask_all(&query).await)))
 }
 
 /// Runs a speed test on all nodes.
 pub(crate) async fn measure(
     admin: &Admin,
     request: &AdminRequest<'_>,
-    test: fn(TestBounds) -> NodeQuestion,
+    test: fn(SpeedTestLimits) -> NodeQuery,
 ) -> AdminResult<Response<AdminBody>> {
-    let question = test(bounds(request)?);
+    let query = test(bounds(request)?);
     admin.replay_guard.admit_request(request).await?;
-    ask_all(admin, question).await
+    ask_all(admin, query).await
 }
 
 /// The requests of all nodes' clients as they finish.
@@ -43,7 +40,7 @@ pub(crate) async fn trace(
 }
 
 /// The size of a speed test's file or object, and the time limit of each step.
-fn bounds(request: &AdminRequest<'_>) -> AdminResult<TestBounds> {
+fn bounds(request: &AdminRequest<'_>) -> AdminResult<SpeedTestLimits> {
     let number = |name: &str, most: u64| {
         let text = request.required(name)?;
         let number = text.parse::<u64>().ok().filter(|number| (1..=most).contains(number));
@@ -52,7 +49,7 @@ fn bounds(request: &AdminRequest<'_>) -> AdminResult<TestBounds> {
         };
         number.ok_or_else(wrong)
     };
-    let bytes = number("bytes", TestBounds::BYTES_MAX)?;
-    let millis = number("millis", TestBounds::MILLIS_MAX)?;
-    Ok(TestBounds { bytes, millis })
+    let bytes = number("bytes", SpeedTestLimits::BYTES_MAX)?;
+    let millis = number("millis", SpeedTestLimits::MILLIS_MAX)?;
+    Ok(SpeedTestLimits { bytes, millis })
 }

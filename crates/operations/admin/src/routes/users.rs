@@ -1,34 +1,36 @@
-//! Users, groups, policies and access keys. A change is a [`UserOrder`] as JSON, and returns one
-//! line of text or a new secret.
+//! Users, groups, policies and access keys. A change is a [`UserAdminCommand`] as JSON, and returns
+//! one line of text or a new secret.
 
 use bytes::Bytes;
 use holdfast_iam::{
     Dialect,
-    directory::{Change, Holder, KeyUpdate, Secret, exchange::ImportUpdate},
+    directory::{Change, KeyUpdate, Secret, UserOrGroup, export_import::ImportUpdate},
 };
 use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
     error::{AdminResult, invalid},
 };
-use holdfast_types::view::{MadeKeyView, NewAccessKey, PolicyHolder, SecretText, UserOrder};
+use holdfast_types::view::{
+    CreatedKeyView, NewAccessKey, PolicyHolder, SecretText, UserAdminCommand,
+};
 use http::Response;
 
 use crate::{
     response::{self, json},
     users::{
         KeyRequest, UserAdmin,
+        change_authorization::{self, KeyAccessKind},
         external::{NameScope, end_sessions_of, resolve_holder, resolve_user},
         import::ImportOptions,
-        order::{DirectoryOrder, OrderPrecondition},
+        order::{DirectoryTransaction, TransactionPrecondition},
         reach,
-        rights::{self, Touch},
         source_ldap::SourceReport,
         views,
     },
 };
 
 /// The changes to make, and the credentials to return if they were generated.
-type WithSecret = (DirectoryOrder, Option<MadeKeyView>);
+type WithSecret = (DirectoryTransaction, Option<CreatedKeyView>);
 
 pub(crate) async fn own_prefixes(
     users: &UserAdmin,
@@ -74,12 +76,20 @@ pub(crate) async fn access_keys(
         }
         None => None,
     };
-    let sees_all = rights::sees_all(permissions, action).await;
-    let own = || rights::own(permissions, &directory).map(|(own, _)| own);
+    let sees_all = change_authorization::sees_all(permissions, action).await;
+    let own =
+        || change_authorization::caller_key_owner(permissions, &directory).map(|(own, _)| own);
     let keys = match named.or_else(|| if sees_all { None } else { own() }) {
         None => directory.keys(),
         Some(parent) => {
-            rights::check_keys_of(permissions, &directory, &parent, action, Touch::Look).await?;
+            change_authorization::check_keys_of(
+                permissions,
+                &directory,
+                &parent,
+                action,
+                KeyAccessKind::Look,
+            )
+            .await?;
             directory.keys_of(&parent)
         }
     };
@@ -89,17 +99,17 @@ pub(crate) async fn access_keys(
 pub(crate) async fn order(
     users: &UserAdmin,
     request: &AdminRequest<'_>,
-    asked: UserOrder,
+    asked: UserAdminCommand,
 ) -> AdminResult<Response<AdminBody>> {
     let removed = match &asked {
-        UserOrder::RemoveUser { user } => Some(user.clone()),
+        UserAdminCommand::RemoveUser { user } => Some(user.clone()),
         _ => None,
     };
     let (order, made) = order_of(users, request, asked).await?;
     let mut message = order.to_string();
-    users.carry_out(request, order).await?;
+    users.authorize_and_apply(request, order).await?;
     if let Some(user) = removed {
-        message.push_str(&left_by(users, request, &user).await);
+        message.push_str(&leftover_policy_note(users, request, &user).await);
     }
     Ok(made.map_or_else(|| response::text(message), |made| json(&made)))
 }
@@ -108,62 +118,67 @@ pub(crate) async fn order(
 async fn order_of(
     users: &UserAdmin,
     request: &AdminRequest<'_>,
-    asked: UserOrder,
+    asked: UserAdminCommand,
 ) -> AdminResult<WithSecret> {
     let change = match asked {
-        UserOrder::AddUser { user, secret_key, policies, groups } => {
+        UserAdminCommand::AddUser { user, secret_key, policies, groups } => {
             let (secret, made) = secret_of(users, &user, secret_key);
             let mut changes = vec![put_user(&user, secret)];
             if !policies.is_empty() {
-                changes.push(Change::Attach { holder: Holder::User(user.clone()), policies });
+                changes.push(Change::Attach { holder: UserOrGroup::User(user.clone()), policies });
             }
             let join = |group| Change::AddMembers { group, users: vec![user.clone()] };
             changes.extend(groups.into_iter().map(join));
             return Ok((
-                DirectoryOrder::new(changes, vec![OrderPrecondition::NoAccount(user)]),
+                DirectoryTransaction::new(changes, vec![TransactionPrecondition::NoAccount(user)]),
                 made,
             ));
         }
-        UserOrder::SetSecretKey { user, secret_key } => {
+        UserAdminCommand::SetSecretKey { user, secret_key } => {
             let (secret, made) = secret_of(users, &user, secret_key);
             let changes = vec![put_user(&user, secret)];
-            return Ok((DirectoryOrder::new(changes, vec![OrderPrecondition::User(user)]), made));
+            return Ok((
+                DirectoryTransaction::new(changes, vec![TransactionPrecondition::User(user)]),
+                made,
+            ));
         }
-        UserOrder::AddAccessKey(key) => return new_key(users, request, key).await,
-        UserOrder::EnableUser { user, is_enabled } => {
+        UserAdminCommand::AddAccessKey(key) => return new_key(users, request, key).await,
+        UserAdminCommand::EnableUser { user, is_enabled } => {
             let user = resolve_user(users, request, &user, "admin:EnableUser").await?;
             Change::EnableUser { user, is_enabled }
         }
-        UserOrder::RemoveUser { user } => {
+        UserAdminCommand::RemoveUser { user } => {
             let user = resolve_user(users, request, &user, "admin:DeleteUser").await?;
             Change::RemoveUser { user }
         }
-        UserOrder::EndSessions { user } => {
+        UserAdminCommand::EndSessions { user } => {
             return Ok((end_sessions_of(users, request, &user, NameScope::Any).await?, None));
         }
-        UserOrder::AddMembers { group, users } => Change::AddMembers { group, users },
-        UserOrder::RemoveMembers { group, users } => Change::RemoveMembers { group, users },
-        UserOrder::EnableGroup { group, is_enabled } => Change::EnableGroup { group, is_enabled },
-        UserOrder::RemoveGroup { group } => Change::RemoveGroup { group },
-        UserOrder::SetPolicy { policy, document } => {
+        UserAdminCommand::AddMembers { group, users } => Change::AddMembers { group, users },
+        UserAdminCommand::RemoveMembers { group, users } => Change::RemoveMembers { group, users },
+        UserAdminCommand::EnableGroup { group, is_enabled } => {
+            Change::EnableGroup { group, is_enabled }
+        }
+        UserAdminCommand::RemoveGroup { group } => Change::RemoveGroup { group },
+        UserAdminCommand::SetPolicy { policy, document } => {
             return Ok((set_policy(users, request, policy, document).await?, None));
         }
-        UserOrder::SetMinioPolicy { policy, document } => {
+        UserAdminCommand::SetMinioPolicy { policy, document } => {
             let change = Change::PutPolicy { policy, text: document };
-            return Ok((DirectoryOrder::of_minio(change), None));
+            return Ok((DirectoryTransaction::of_minio(change), None));
         }
-        UserOrder::RemovePolicy { policy } => Change::RemovePolicy { policy },
-        UserOrder::Attach { policies, holder } => {
+        UserAdminCommand::RemovePolicy { policy } => Change::RemovePolicy { policy },
+        UserAdminCommand::Attach { policies, holder } => {
             Change::Attach { holder: holder_of(users, request, holder).await?, policies }
         }
-        UserOrder::Detach { policies, holder } => {
+        UserAdminCommand::Detach { policies, holder } => {
             Change::Detach { holder: holder_of(users, request, holder).await?, policies }
         }
-        UserOrder::EnableAccessKey { access_key, is_enabled } => {
+        UserAdminCommand::EnableAccessKey { access_key, is_enabled } => {
             let update = KeyUpdate { is_enabled: Some(is_enabled), ..KeyUpdate::default() };
             Change::UpdateKey { access_key, update }
         }
-        UserOrder::RemoveAccessKey { access_key } => Change::RemoveKey { access_key },
+        UserAdminCommand::RemoveAccessKey { access_key } => Change::RemoveKey { access_key },
     };
     Ok((change.into(), None))
 }
@@ -174,7 +189,7 @@ async fn set_policy(
     request: &AdminRequest<'_>,
     policy: String,
     text: String,
-) -> AdminResult<DirectoryOrder> {
+) -> AdminResult<DirectoryTransaction> {
     let directory = users.directory().await?;
     let dialect = match directory.policy(&policy) {
         Some(old) if request.value("rules") != "aws" && old.policy.has_document(&text) => {
@@ -182,17 +197,17 @@ async fn set_policy(
         }
         _ => Dialect::Aws,
     };
-    Ok(DirectoryOrder::in_dialect(Change::PutPolicy { policy, text }, dialect))
+    Ok(DirectoryTransaction::in_dialect(Change::PutPolicy { policy, text }, dialect))
 }
 
 /// Returns the given secret key or, if that is empty, a generated one with the view that shows it
 /// to the caller.
-fn secret_of(users: &UserAdmin, user: &str, asked: SecretText) -> (Secret, Option<MadeKeyView>) {
+fn secret_of(users: &UserAdmin, user: &str, asked: SecretText) -> (Secret, Option<CreatedKeyView>) {
     if !asked.0.is_empty() {
         return (Secret::new(asked.0), None);
     }
     let (_, secret) = users.new_keys();
-    let made = MadeKeyView {
+    let made = CreatedKeyView {
         user: user.to_owned(),
         access_key: user.to_owned(),
         secret_key: SecretText(secret.reveal().to_owned()),
@@ -220,7 +235,7 @@ async fn new_key(
 
 /// A clause for the response that lists the buckets whose policies still name a removed user; empty
 /// if there are none.
-async fn left_by(users: &UserAdmin, request: &AdminRequest<'_>, user: &str) -> String {
+async fn leftover_policy_note(users: &UserAdmin, request: &AdminRequest<'_>, user: &str) -> String {
     match users.buckets_naming(&request.permissions, user).await {
         Ok(buckets) if buckets.is_empty() => String::new(),
         Ok(buckets) => format!(
@@ -242,10 +257,10 @@ async fn holder_of(
     users: &UserAdmin,
     request: &AdminRequest<'_>,
     holder: PolicyHolder,
-) -> AdminResult<Holder> {
+) -> AdminResult<UserOrGroup> {
     let holder = match holder {
-        PolicyHolder::User(user) => Holder::User(user),
-        PolicyHolder::Group(group) => Holder::Group(group),
+        PolicyHolder::User(user) => UserOrGroup::User(user),
+        PolicyHolder::Group(group) => UserOrGroup::Group(group),
     };
     let scope = if request.is_true("ldap") { NameScope::Ldap } else { NameScope::Any };
     resolve_holder(users, request, holder, scope, "admin:UpdatePolicyAssociation").await

@@ -24,13 +24,13 @@ use holdfast_s3_gateway::{
 use holdfast_services::{openid::WebClaims, users::UsersError};
 
 use super::{
-    order::{DirectoryOrder, OrderPrecondition},
+    order::{DirectoryTransaction, TransactionPrecondition},
     refusal,
 };
 
 /// The kind of access to access keys that a request needs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Touch {
+pub(crate) enum KeyAccessKind {
     Look,
     Change,
 }
@@ -84,7 +84,7 @@ fn permissions_for(permissions: &Permissions, change: &Change) -> Permissions {
 
 /// Whether a change cannot grant anything. Removing a policy or a group membership can, because the
 /// policies that are lost may contain a Deny.
-const fn only_takes(change: &Change) -> bool {
+const fn only_revokes(change: &Change) -> bool {
     matches!(
         change,
         Change::EnableUser { is_enabled: false, .. }
@@ -99,31 +99,33 @@ const fn only_takes(change: &Change) -> bool {
 pub(super) async fn check_order(
     permissions: &Permissions,
     directory: &Directory,
-    mut order: DirectoryOrder,
-) -> AdminResult<DirectoryOrder> {
+    mut order: DirectoryTransaction,
+) -> AdminResult<DirectoryTransaction> {
     for change in &order.changes {
         let action = action_of(change);
         let permissions = &permissions_for(permissions, change);
-        if !only_takes(change) {
-            check_unlimited(permissions, directory, action)?;
+        if !only_revokes(change) {
+            check_unrestricted(permissions, directory, action)?;
         }
         match change {
             Change::AddKey(NewKey { parent, .. }) | Change::EndSessions { parent, .. } => {
-                check_keys_of(permissions, directory, parent, action, Touch::Change).await?;
+                check_keys_of(permissions, directory, parent, action, KeyAccessKind::Change)
+                    .await?;
                 order.expected.extend(same_client(permissions, directory, parent, change)?);
             }
             Change::UpdateKey { access_key, .. } | Change::RemoveKey { access_key } => {
                 let parent =
-                    parent_of(permissions, directory, access_key, action, Touch::Change).await?;
+                    parent_of(permissions, directory, access_key, action, KeyAccessKind::Change)
+                        .await?;
                 order.expected.extend(same_client(permissions, directory, &parent, change)?);
-                order.expected.push(OrderPrecondition::KeyOf(access_key.clone(), parent));
+                order.expected.push(TransactionPrecondition::KeyOf(access_key.clone(), parent));
             }
             Change::PutUser { user, secret: Some(_), is_enabled: None | Some(true) }
                 if is_user(permissions, user) =>
             {
                 let own = Parent::user(user);
-                check_keys_of(permissions, directory, &own, action, Touch::Change).await?;
-                order.expected.push(OrderPrecondition::User(user.clone()));
+                check_keys_of(permissions, directory, &own, action, KeyAccessKind::Change).await?;
+                order.expected.push(TransactionPrecondition::User(user.clone()));
             }
             _ => check(permissions, action).await?,
         }
@@ -139,9 +141,9 @@ fn same_client(
     directory: &Directory,
     owner: &Parent,
     change: &Change,
-) -> AdminResult<Option<OrderPrecondition>> {
+) -> AdminResult<Option<TransactionPrecondition>> {
     let Caller::Session(session) = permissions.caller() else { return Ok(None) };
-    if session.parent != *owner || !owner.is_openid() || only_takes(change) {
+    if session.parent != *owner || !owner.is_openid() || only_revokes(change) {
         return Ok(None);
     }
     let client = session.claims.get(ExternalUser::CLIENT_CLAIM).ok_or_else(|| {
@@ -154,11 +156,11 @@ fn same_client(
         let why = "a newer token of this user has other policies or claims; sign in again";
         return Err(refused(permissions, action_of(change), why));
     }
-    Ok(Some(OrderPrecondition::KeysFromClient(owner.clone(), client.clone())))
+    Ok(Some(TransactionPrecondition::KeysFromClient(owner.clone(), client.clone())))
 }
 
 /// Fails if the request is signed with restricted credentials.
-pub(super) fn check_unlimited(
+pub(super) fn check_unrestricted(
     permissions: &Permissions,
     directory: &Directory,
     action: &'static str,
@@ -167,7 +169,8 @@ pub(super) fn check_unlimited(
     let is_sso_key = matches!(permissions.caller(), Caller::Key(name)
         if directory.key(name).is_some_and(|key| key.parent.is_openid() && key.policy.is_none()));
     let is_limited = !is_sso_key
-        && own(permissions, directory).is_some_and(|(_, may_change_keys)| !may_change_keys);
+        && caller_key_owner(permissions, directory)
+            .is_some_and(|(_, may_change_keys)| !may_change_keys);
     let why = "a restricted access key or temporary credentials cannot create keys or grant \
          permissions; use the user's own credentials";
     if is_limited { Err(refused(permissions, action, why)) } else { Ok(()) }
@@ -194,14 +197,14 @@ pub(crate) async fn parent_of(
     directory: &Directory,
     access_key: &str,
     action: &'static str,
-    touch: Touch,
+    touch: KeyAccessKind,
 ) -> AdminResult<Parent> {
     let missing = || {
         let error = ChangeError::NoSuchKey { access_key: access_key.to_owned() };
         refusal(UsersError::Refused(error))
     };
     let parent = &directory.key(access_key).ok_or_else(missing)?.parent;
-    let is_own = own(permissions, directory).is_some_and(|(own, _)| own == *parent);
+    let is_own = caller_key_owner(permissions, directory).is_some_and(|(own, _)| own == *parent);
     if !is_own && !allows(permissions, action).await? {
         return Err(missing());
     }
@@ -215,18 +218,18 @@ pub(crate) async fn check_keys_of(
     directory: &Directory,
     parent: &Parent,
     action: &'static str,
-    touch: Touch,
+    touch: KeyAccessKind,
 ) -> AdminResult<()> {
     let refused = |why: &str| refused(permissions, action, why);
-    let (own, may_change_keys) =
-        own(permissions, directory).ok_or_else(|| refused("the access key is no longer valid"))?;
+    let (own, may_change_keys) = caller_key_owner(permissions, directory)
+        .ok_or_else(|| refused("the access key is no longer valid"))?;
     if own != *parent {
-        if *parent == Parent::Root && touch == Touch::Change {
+        if *parent == Parent::Root && touch == KeyAccessKind::Change {
             return Err(refused("only root can change root's access keys"));
         }
         return check(permissions, action).await;
     }
-    if touch == Touch::Change && !may_change_keys {
+    if touch == KeyAccessKind::Change && !may_change_keys {
         let why = "a restricted or expiring access key or temporary credentials cannot change the \
                    user's keys; use the user's own credentials";
         return Err(refused(why));
@@ -235,7 +238,7 @@ pub(crate) async fn check_keys_of(
     // provider issues tokens to anyone.
     let is_workload = matches!(permissions.caller(), Caller::Session(session)
         if session.claims.contains_key(WebClaims::WORKLOAD_CLAIM));
-    if touch == Touch::Change && is_workload {
+    if touch == KeyAccessKind::Change && is_workload {
         return check(permissions, action).await;
     }
     let AdminDecision { effect, why, .. } = evaluate(permissions, action).await?;
@@ -252,7 +255,10 @@ pub(crate) async fn check_keys_of(
 
 /// The owner of the caller's credentials, and whether these credentials may change the owner's
 /// keys. Returns `None` for invalid credentials, anonymous callers and the other site.
-pub(crate) fn own(permissions: &Permissions, directory: &Directory) -> Option<(Parent, bool)> {
+pub(crate) fn caller_key_owner(
+    permissions: &Permissions,
+    directory: &Directory,
+) -> Option<(Parent, bool)> {
     let now = permissions.now_micros();
     match permissions.caller() {
         Caller::Root => Some((Parent::Root, true)),
@@ -290,7 +296,7 @@ fn refused(permissions: &Permissions, action: &'static str, why: &str) -> AdminE
 
 #[cfg(test)]
 mod tests {
-    use holdfast_iam::directory::Holder;
+    use holdfast_iam::directory::UserOrGroup;
 
     use super::*;
 
@@ -298,7 +304,7 @@ mod tests {
     #[test]
     fn changes_need_known_actions() {
         let (access_key, user, policies) = ("k".to_owned(), "u".to_owned(), Vec::new());
-        let holder = Holder::User(user.clone());
+        let holder = UserOrGroup::User(user.clone());
         for change in [
             Change::RemoveUser { user: user.clone() },
             Change::EnableUser { user: user.clone(), is_enabled: false },

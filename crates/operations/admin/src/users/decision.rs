@@ -13,9 +13,9 @@ use holdfast_s3_gateway::{
 };
 use holdfast_services::users::UsersError;
 use holdfast_sigv4::text;
-use holdfast_types::view::{DecisionQuestion, DecisionView};
+use holdfast_types::view::{DecisionQuery, DecisionView};
 
-use super::{UserAdmin, refusal, rights, settings_of};
+use super::{UserAdmin, change_authorization, refusal, settings_of};
 
 /// The prefix of bucket and object resources in policies.
 const ARN: &str = "arn:aws:s3:::";
@@ -25,37 +25,37 @@ const ARN: &str = "arn:aws:s3:::";
 pub(crate) async fn decide(
     admin: &UserAdmin,
     request: &AdminRequest<'_>,
-    question: &DecisionQuestion,
+    decision_query: &DecisionQuery,
 ) -> AdminResult<DecisionView> {
     let asker = &request.permissions;
-    let caller = match question.user.as_str() {
-        _ if question.is_anonymous => Caller::Anonymous,
+    let caller = match decision_query.user.as_str() {
+        _ if decision_query.is_anonymous => Caller::Anonymous,
         "" => asker.caller().clone(),
         root if root == admin.users.root() => Caller::Root,
         other => Caller::Key(other.into()),
     };
-    if question.is_anonymous || !question.user.is_empty() {
-        rights::check(asker, "admin:GetPolicy").await?;
+    if decision_query.is_anonymous || !decision_query.user.is_empty() {
+        change_authorization::check(asker, "admin:GetPolicy").await?;
     }
     let directory = admin.directory().await?;
     let is_known = |name: &str| directory.user(name).is_some() || directory.key(name).is_some();
-    if matches!(&caller, Caller::Key(name) if !question.user.is_empty() && !is_known(name)) {
-        let missing = ChangeError::NoSuchUser { user: question.user.clone() };
+    if matches!(&caller, Caller::Key(name) if !decision_query.user.is_empty() && !is_known(name)) {
+        let missing = ChangeError::NoSuchUser { user: decision_query.user.clone() };
         return Err(refusal(UsersError::Refused(missing)));
     }
-    let (action, bucket, key) = asked(question)?;
-    let simulated = simulate(asker, caller, question, action)?;
+    let (action, bucket, key) = asked(decision_query)?;
+    let simulated = simulate(asker, caller, decision_query, action)?;
     let (settings, has_bucket) = settings_of(&*admin.store, bucket).await?;
     let decision = simulated.evaluate(action, (bucket, key), &settings).await?;
     // GET reveals that an object is missing only to users who may list it.
     let reveals_missing = decision.is_object_missing
-        && (rights::sees_all(asker, "admin:GetPolicy").await
+        && (change_authorization::sees_all(asker, "admin:GetPolicy").await
             || asker.may_list((bucket, key), &settings).await?);
     let allows_some_name = || {
         let reach = UserReach::new(&simulated, &directory);
         match key.strip_suffix('*') {
             Some(prefix) => reach.may_below(action, (bucket, prefix), &settings),
-            None => question.resource == "*" && reach.may_in_some_bucket(action),
+            None => decision_query.resource == "*" && reach.may_in_some_bucket(action),
         }
     };
     let note = match bucket {
@@ -75,15 +75,15 @@ pub(crate) async fn decide(
 }
 
 /// Parses the action, bucket and key of a query.
-fn asked(question: &DecisionQuestion) -> AdminResult<(&'static str, &str, &str)> {
-    let name = &question.action;
+fn asked(decision_query: &DecisionQuery) -> AdminResult<(&'static str, &str, &str)> {
+    let name = &decision_query.action;
     let action = actions::find(name).ok_or_else(|| {
         invalid(
             "InvalidArgument",
             format!("{name} is not a known policy action; use an action such as s3:GetObject"),
         )
     })?;
-    let resource = question.resource.strip_prefix(ARN).unwrap_or(&question.resource);
+    let resource = decision_query.resource.strip_prefix(ARN).unwrap_or(&decision_query.resource);
     let (bucket, key) = resource.split_once('/').unwrap_or((resource, ""));
     let wrong = match action.scope {
         ResourceKind::Object if bucket.is_empty() || key.is_empty() => {
@@ -107,16 +107,16 @@ fn asked(question: &DecisionQuestion) -> AdminResult<(&'static str, &str, &str)>
 fn simulate(
     asker: &Permissions,
     caller: Caller,
-    question: &DecisionQuestion,
+    decision_query: &DecisionQuery,
     action: &str,
 ) -> AdminResult<Permissions> {
-    let client = match question.source_ip.as_str() {
+    let client = match decision_query.source_ip.as_str() {
         "" => None,
         address => Some(address.parse().map_err(|_| {
             invalid("InvalidArgument", format!("{address} is not an IP address such as 10.0.0.7"))
         })?),
     };
-    let query = match (question.prefix.as_str(), question.delimiter.as_str()) {
+    let query = match (decision_query.prefix.as_str(), decision_query.delimiter.as_str()) {
         ("", "") => String::new(),
         (prefix, "") => text::query(&[("prefix", prefix)]),
         (prefix, delimiter) => text::query(&[("prefix", prefix), ("delimiter", delimiter)]),

@@ -4,7 +4,7 @@
 //! which names exist.
 
 use holdfast_iam::directory::{
-    ChangeError, Directory, DistinguishedName, ExternalUser, Holder, LdapUser, Parent,
+    ChangeError, Directory, DistinguishedName, ExternalUser, LdapUser, Parent, UserOrGroup,
 };
 use holdfast_s3_gateway::{
     admin::{
@@ -15,7 +15,7 @@ use holdfast_s3_gateway::{
 };
 use http::StatusCode;
 
-use super::{UserAdmin, order::DirectoryOrder, refusal, rights};
+use super::{UserAdmin, change_authorization, order::DirectoryTransaction, refusal};
 
 /// The users that a name can refer to.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -77,7 +77,7 @@ impl UserLookup<'_> {
             Ok(_) => return found,
             Err(_) => {}
         }
-        rights::check(&self.request.permissions, self.action).await?;
+        change_authorization::check(&self.request.permissions, self.action).await?;
         let mut stored = external.users().filter(|(_, user)| {
             user.login_name().is_some_and(|login| login.eq_ignore_ascii_case(name))
         });
@@ -116,13 +116,13 @@ impl UserLookup<'_> {
 
     /// The user with this login name or DN.
     pub(crate) async fn ldap_user(&self, name: &str) -> AdminResult<LdapUser> {
-        rights::check(&self.request.permissions, self.action).await?;
+        change_authorization::check(&self.request.permissions, self.action).await?;
         let found = self.server()?.find_user(name).await.map_err(unavailable)?;
         found.ok_or_else(|| refusal(ChangeError::NoSuchUser { user: name.to_owned() }.into()))
     }
 
     async fn ldap_group(&self, name: &str) -> AdminResult<DistinguishedName> {
-        rights::check(&self.request.permissions, self.action).await?;
+        change_authorization::check(&self.request.permissions, self.action).await?;
         let server = self.server()?;
         let found = match DistinguishedName::parse(name) {
             Some(dn) => server.find_group(&dn).await.map_err(unavailable)?,
@@ -178,18 +178,18 @@ pub(crate) async fn end_sessions_of(
     request: &AdminRequest<'_>,
     name: &str,
     scope: NameScope,
-) -> AdminResult<DirectoryOrder> {
+) -> AdminResult<DirectoryTransaction> {
     let directory = admin.directory().await?;
     let parent = admin.lookup(request, &directory, scope, "admin:EnableUser").subject(name).await?;
     let is_unknown = directory.parent(name).is_openid()
         && admin.users.has_extended_records()
         && directory.external().user(directory.name_of(&parent)).is_none();
-    let order = DirectoryOrder::from(admin.end_sessions(parent));
+    let order = DirectoryTransaction::from(admin.end_sessions(parent));
     if !is_unknown {
         return Ok(order);
     }
     // Sessions from before cluster level 5 have no record, and must be revocable too.
-    admin.carry_out(request, order).await?;
+    admin.authorize_and_apply(request, order).await?;
     let message = format!(
         "user `{name}` does not exist; check the name, which is ISSUER/SUBJECT without https://. \
          Any sessions that this name got before cluster level 5 were ended"
@@ -203,10 +203,10 @@ pub(crate) async fn end_sessions_of(
 pub(crate) async fn resolve_holder(
     admin: &UserAdmin,
     request: &AdminRequest<'_>,
-    holder: Holder,
+    holder: UserOrGroup,
     scope: NameScope,
     action: &'static str,
-) -> AdminResult<Holder> {
+) -> AdminResult<UserOrGroup> {
     let is_of_ldap = scope == NameScope::Ldap || holder.dn().is_some();
     if !is_of_ldap && admin.ldap.is_none() {
         return Ok(holder);
@@ -215,11 +215,11 @@ pub(crate) async fn resolve_holder(
     let lookup = admin.lookup(request, &directory, scope, action);
     Ok(match &holder {
         _ if directory.external().attached(&holder).is_some() => holder,
-        Holder::User(name) if is_of_ldap || lookup.is_login_name(name) => {
-            Holder::User(lookup.ldap_user(name).await?.dn.to_string())
+        UserOrGroup::User(name) if is_of_ldap || lookup.is_login_name(name) => {
+            UserOrGroup::User(lookup.ldap_user(name).await?.dn.to_string())
         }
-        Holder::Group(name) if is_of_ldap => {
-            Holder::Group(lookup.ldap_group(name).await?.to_string())
+        UserOrGroup::Group(name) if is_of_ldap => {
+            UserOrGroup::Group(lookup.ldap_group(name).await?.to_string())
         }
         _ => holder,
     })

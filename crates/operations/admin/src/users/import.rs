@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use holdfast_iam::directory::{
-    ChangeError, Directory, Import, Imported, Parent,
-    exchange::{self, EntryOutcome, ExportFiles, ImportUpdate, ImportedKind},
+    ChangeError, Directory, Import, ImportedEntry, Parent,
+    export_import::{self, EntryOutcome, ExportFiles, ImportUpdate, ImportedKind},
 };
 use holdfast_s3_gateway::admin::{
     AdminRequest,
@@ -11,7 +11,7 @@ use holdfast_s3_gateway::admin::{
 };
 
 use super::{
-    UserAdmin, refusal, rights,
+    UserAdmin, change_authorization, refusal,
     source_ldap::{self, SourceReport},
 };
 use crate::archive;
@@ -38,10 +38,11 @@ impl UserAdmin {
         let permissions = &request.permissions;
         let directory = self.directory().await?;
         // The archive allows signing as any user in it, so a restricted key must not get it.
-        rights::check_unlimited(permissions, &directory, "admin:ExportIAM")?;
-        let is_root = rights::own(permissions, &directory) == Some((Parent::Root, true));
+        change_authorization::check_unrestricted(permissions, &directory, "admin:ExportIAM")?;
+        let is_root = change_authorization::caller_key_owner(permissions, &directory)
+            == Some((Parent::Root, true));
         let make = move || {
-            let mut files = exchange::export(&directory);
+            let mut files = export_import::export(&directory);
             files.keys.retain(|_, key| is_root || directory.parent(&key.parent) != Parent::Root);
             archive::write(&files.write())
         };
@@ -54,14 +55,15 @@ impl UserAdmin {
         request: &AdminRequest<'_>,
         archive: Bytes,
         ImportOptions { roots, update, is_dry_run, source }: ImportOptions,
-    ) -> AdminResult<Vec<Imported>> {
+    ) -> AdminResult<Vec<ImportedEntry>> {
         let permissions = &request.permissions;
         let directory = self.directory().await?;
-        rights::check(permissions, "admin:ImportIAM").await?;
-        rights::check_unlimited(permissions, &directory, "admin:ImportIAM")?;
+        change_authorization::check(permissions, "admin:ImportIAM").await?;
+        change_authorization::check_unrestricted(permissions, &directory, "admin:ImportIAM")?;
         let mut import =
             Import { files: archive::in_background(move || read(&archive)).await??, roots };
-        let is_root = rights::own(permissions, &directory) == Some((Parent::Root, true));
+        let is_root = change_authorization::caller_key_owner(permissions, &directory)
+            == Some((Parent::Root, true));
         if !is_root && !import.roots.is_empty() {
             let why = "only root can assign imported access keys to root";
             return Err(denied(why));
@@ -71,9 +73,10 @@ impl UserAdmin {
         }
         if import.files.is_of_minio() {
             let server = self.ldap.as_deref();
-            import.files.ldap = source_ldap::find_out(&import.files, source, server).await?;
+            import.files.ldap =
+                source_ldap::detect_source_ldap(&import.files, source, server).await?;
         }
-        let left_out = if is_root { Vec::new() } else { take_roots(&mut import, &directory) };
+        let left_out = if is_root { Vec::new() } else { remove_root_keys(&mut import, &directory) };
         let change = |directory: &mut Directory, now: u64| -> Result<_, ChangeError> {
             // An import always counts as removing permissions, because its policies may deny
             // something to existing users.
@@ -94,7 +97,7 @@ impl UserAdmin {
         let by = self.name_of(permissions, &directory);
         tracing::info!(by, "users imported: {} entries", imported.len());
         // Older MinIO clients show no report.
-        for Imported { kind, name, outcome } in &imported {
+        for ImportedEntry { kind, name, outcome } in &imported {
             if let (ImportedKind::Policy, EntryOutcome::Failed(why)) = (kind, outcome) {
                 tracing::warn!(policy = name, "a policy was not carried over: {why}");
             } else if let EntryOutcome::Withheld(why) = outcome {
@@ -107,14 +110,14 @@ impl UserAdmin {
 }
 
 /// Removes the access keys that would belong to this cluster's root, and returns them as failures.
-fn take_roots(import: &mut Import, directory: &Directory) -> Vec<Imported> {
+fn remove_root_keys(import: &mut Import, directory: &Directory) -> Vec<ImportedEntry> {
     let keys = std::mem::take(&mut import.files.keys);
     let (of_root, others) =
         keys.into_iter().partition(|(_, key)| directory.parent(&key.parent) == Parent::Root);
     import.files.keys = others;
     let left_out = |(name, _)| {
         let outcome = EntryOutcome::Failed("only root can import root's access keys".to_owned());
-        Imported { kind: ImportedKind::AccessKey, name, outcome }
+        ImportedEntry { kind: ImportedKind::AccessKey, name, outcome }
     };
     std::collections::BTreeMap::into_iter(of_root).map(left_out).collect()
 }

@@ -4,7 +4,7 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | [`rights`] | the authorization of changes, and of access to keys |
+//! | [`change_authorization`] | the authorization of changes, and of access to keys |
 //! | [`order`] | changes that belong together |
 //! | [`external`] | the LDAP and OpenID users that requests name |
 //! | [`import`] | users that a cluster has exported |
@@ -14,13 +14,13 @@
 //! | [`reach`] | the buckets and prefixes that the caller may use |
 //! | [`decision`] | why a request would be allowed or denied |
 
+pub(crate) mod change_authorization;
 pub(crate) mod decision;
 pub(crate) mod external;
 pub(crate) mod import;
 pub(crate) mod order;
 pub(crate) mod reach;
 mod reset;
-pub(crate) mod rights;
 pub(crate) mod source_ldap;
 pub(crate) mod views;
 
@@ -47,14 +47,14 @@ use holdfast_services::users::UsersError;
 use holdfast_types::{
     limits::PAGE_KEYS_MAX,
     seam::{Clock, Random},
-    view::{MadeKeyView, SecretText},
+    view::{CreatedKeyView, SecretText},
 };
 use http::StatusCode;
 use serde::de::DeserializeOwned;
 
 use self::{
     external::{NameScope, UserLookup},
-    order::DirectoryOrder,
+    order::DirectoryTransaction,
 };
 use crate::replay_guard::ReplayGuard;
 
@@ -96,20 +96,20 @@ impl UserAdmin {
 
     /// Authorizes and applies a list of changes. A change that removes permissions returns only
     /// when it has taken effect on every node.
-    pub(crate) async fn carry_out(
+    pub(crate) async fn authorize_and_apply(
         &self,
         request: &AdminRequest<'_>,
-        order: DirectoryOrder,
+        order: DirectoryTransaction,
     ) -> AdminResult<Changed> {
         let directory = self.directory().await?;
         let permissions = &request.permissions.about(&order);
-        let order = rights::check_order(permissions, &directory, order).await?;
+        let order = change_authorization::check_order(permissions, &directory, order).await?;
         self.replay_guard.admit_request(request).await?;
         let users = &self.users;
         let changed = users.change(|directory, now| {
             let changed = order.apply(directory, now)?;
-            let takes_rights = changed.takes_rights;
-            Ok((changed, takes_rights))
+            let removes_permissions = changed.removes_permissions;
+            Ok((changed, removes_permissions))
         });
         let changed = changed.await.map_err(refusal)?;
         let by = self.name_of(permissions, &directory);
@@ -132,7 +132,7 @@ impl UserAdmin {
         if !user.is_empty() {
             return Ok(directory.parent(user));
         }
-        let own = rights::own(&request.permissions, directory);
+        let own = change_authorization::caller_key_owner(&request.permissions, directory);
         own.map(|(parent, _)| parent).ok_or_else(|| denied("the access key is no longer valid"))
     }
 
@@ -154,7 +154,7 @@ impl UserAdmin {
         request: &AdminRequest<'_>,
         asked: KeyRequest,
         dialect: Dialect,
-    ) -> AdminResult<(DirectoryOrder, MadeKeyView)> {
+    ) -> AdminResult<(DirectoryTransaction, CreatedKeyView)> {
         let directory = self.directory().await?;
         let lookup = self.lookup(request, &directory, asked.scope, "admin:CreateServiceAccount");
         let (parent, record) = lookup.key_owner(&asked.user).await?;
@@ -174,13 +174,13 @@ impl UserAdmin {
             expires_micros,
             is_enabled: true,
         };
-        let made = MadeKeyView {
+        let made = CreatedKeyView {
             user: directory.name_of(&key.parent).to_owned(),
             access_key: key.access_key.clone(),
             secret_key: SecretText(key.secret.reveal().to_owned()),
             expires_at: key.expires_micros / 1_000_000,
         };
-        let mut order = DirectoryOrder::in_dialect(Change::AddKey(key), dialect);
+        let mut order = DirectoryTransaction::in_dialect(Change::AddKey(key), dialect);
         order.external_owner = record.map(|record| (made.user.clone(), record));
         Ok((order, made))
     }

@@ -1,16 +1,16 @@
-//! [`DirectoryOrder`]: a list of changes of the user directory that is applied atomically.
+//! [`DirectoryTransaction`]: a list of changes of the user directory that is applied atomically.
 
 use std::fmt;
 
 use holdfast_iam::{
     Dialect,
-    directory::{Change, ChangeError, Changed, Directory, ExternalUser, Holder, Parent},
+    directory::{Change, ChangeError, Changed, Directory, ExternalUser, Parent, UserOrGroup},
 };
 
 /// Changes, and the preconditions that must be true when they are applied.
-pub(crate) struct DirectoryOrder {
+pub(crate) struct DirectoryTransaction {
     pub(super) changes: Vec<Change>,
-    pub(super) expected: Vec<OrderPrecondition>,
+    pub(super) expected: Vec<TransactionPrecondition>,
     /// The name and the record of the external user who gets a new access key.
     pub(super) external_owner: Option<(String, ExternalUser)>,
     /// The dialect of the policy documents in the changes.
@@ -19,7 +19,7 @@ pub(crate) struct DirectoryOrder {
 
 /// A condition that is checked again when the changes are applied, because the directory may change
 /// after the request was authorized.
-pub(crate) enum OrderPrecondition {
+pub(crate) enum TransactionPrecondition {
     /// No user or access key has this name.
     NoAccount(String),
     /// There is a user with this name.
@@ -30,8 +30,8 @@ pub(crate) enum OrderPrecondition {
     KeysFromClient(Parent, String),
 }
 
-impl DirectoryOrder {
-    pub(crate) fn new(changes: Vec<Change>, expected: Vec<OrderPrecondition>) -> Self {
+impl DirectoryTransaction {
+    pub(crate) fn new(changes: Vec<Change>, expected: Vec<TransactionPrecondition>) -> Self {
         Self { changes, expected, external_owner: None, dialect: Dialect::Aws }
     }
 
@@ -61,20 +61,20 @@ impl DirectoryOrder {
         let mut all = Changed::default();
         for change in &self.changes {
             let changed = directory.change_as(self.dialect, change.clone(), now)?;
-            all.takes_rights |= changed.takes_rights;
+            all.removes_permissions |= changed.removes_permissions;
             all.policies.extend(changed.policies);
         }
         Ok(all)
     }
 }
 
-impl From<Change> for DirectoryOrder {
+impl From<Change> for DirectoryTransaction {
     fn from(change: Change) -> Self {
         Self::new(vec![change], Vec::new())
     }
 }
 
-impl OrderPrecondition {
+impl TransactionPrecondition {
     fn check(&self, directory: &Directory) -> Result<(), ChangeError> {
         match self {
             Self::NoAccount(name) => {
@@ -104,7 +104,7 @@ impl OrderPrecondition {
 }
 
 /// Describes the changes as a sentence without secrets.
-impl fmt::Display for DirectoryOrder {
+impl fmt::Display for DirectoryTransaction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, change) in self.changes.iter().enumerate() {
             f.write_str(if at == 0 { "" } else { "; " })?;
@@ -168,6 +168,8 @@ fn names(names: &[String]) -> String {
 fn of(parent: &Parent) -> String {
     match parent {
         Parent::Root => "root".to_owned(),
-        Parent::User(name) | Parent::Federated(name) => Holder::User(name.to_string()).to_string(),
+        Parent::User(name) | Parent::Federated(name) => {
+            UserOrGroup::User(name.to_string()).to_string()
+        }
     }
 }

@@ -9,7 +9,7 @@ use holdfast_s3_gateway::admin::{
 use holdfast_services::users::{DOCUMENT, fill};
 use holdfast_types::{
     OperationId,
-    view::{MadeKeyView, SecretText},
+    view::{CreatedKeyView, SecretText},
 };
 
 use super::UserAdmin;
@@ -17,7 +17,10 @@ use super::UserAdmin;
 impl UserAdmin {
     /// Replaces the secret keys that cannot be decrypted, and returns the new ones. Without
     /// `confirm=true` it changes nothing, and returns the same list without secret keys.
-    pub(crate) async fn reset(&self, request: &AdminRequest<'_>) -> AdminResult<Vec<MadeKeyView>> {
+    pub(crate) async fn reset(
+        &self,
+        request: &AdminRequest<'_>,
+    ) -> AdminResult<Vec<CreatedKeyView>> {
         let keys = self.users.keys().await?;
         let roots = [self.users.root()];
         let needless = || {
@@ -56,9 +59,9 @@ impl UserAdmin {
     }
 }
 
-fn describe(directory: &Directory, access_key: String, secret_key: SecretText) -> MadeKeyView {
+fn describe(directory: &Directory, access_key: String, secret_key: SecretText) -> CreatedKeyView {
     let key = directory.key(&access_key);
-    MadeKeyView {
+    CreatedKeyView {
         user: key.map_or(&access_key[..], |key| directory.name_of(&key.parent)).to_owned(),
         expires_at: key.map_or(0, |key| key.expires_micros / 1_000_000),
         access_key,

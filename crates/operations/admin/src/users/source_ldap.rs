@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use futures::future::try_join_all;
 use holdfast_iam::directory::{
     DistinguishedName,
-    exchange::{ExportFiles, SourceLdap},
+    export_import::{ExportFiles, SourceLdap},
 };
 use holdfast_s3_gateway::{
     admin::error::{AdminResult, invalid},
@@ -24,7 +24,7 @@ pub(crate) struct SourceReport {
 
 /// Determines how the source used LDAP. If `report` does not say, any sign of LDAP counts: a DN in
 /// the archive, or an LDAP server in this cluster's settings.
-pub(super) async fn find_out(
+pub(super) async fn detect_source_ldap(
     files: &ExportFiles,
     report: SourceReport,
     server: Option<&dyn LdapDirectory>,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use holdfast_iam::directory::{
     AccessKey, Directory, LdapPolicies, Parent, SortedNames,
-    exchange::{EntryOutcome, Imported, ImportedKind},
+    export_import::{EntryOutcome, ImportedEntry, ImportedKind},
 };
 use holdfast_types::view::{AccessKeyView, GroupView, ImportedView, PolicyView, UserView};
 
@@ -95,7 +95,7 @@ pub(crate) fn access_keys(
     keys.collect()
 }
 
-pub(crate) fn imported(entry: Imported) -> ImportedView {
+pub(crate) fn imported(entry: ImportedEntry) -> ImportedView {
     let kind = match entry.kind {
         ImportedKind::Policy => "policy",
         ImportedKind::User => "user",

@@ -15,7 +15,7 @@ use holdfast_macros::dyn_async;
 use holdfast_types::{
     DriveState, VersionId,
     view::{
-        ClusterView, DriveView, LogView, NodeQuestion, NodeView, ObjectView, PoolView, ProcessView,
+        ClusterView, DriveView, LogView, NodeQuery, NodeView, ObjectView, PoolView, ProcessView,
         SetView, ShardState, ShardView,
     },
 };
@@ -101,9 +101,9 @@ struct OneAnswers;
 
 #[dyn_async]
 impl NodeReports for OneAnswers {
-    async fn ask_here(&self, question: &NodeQuestion) -> NodeReport {
+    async fn ask_here(&self, query: &NodeQuery) -> NodeReport {
         let (node, version) = (NODES[0].to_owned(), "7.1".to_owned());
-        if *question == NodeQuestion::LogFeed {
+        if *query == NodeQuery::LogFeed {
             let view = |lines: &[&str]| {
                 let lines = lines.iter().map(|line| (*line).to_owned()).collect();
                 let view = LogView { node: NODES[0].to_owned(), lines, ..LogView::default() };
@@ -122,13 +122,13 @@ impl NodeReports for OneAnswers {
         NodeReport { node, report: Ok(stream::iter([Ok(document)]).boxed()) }
     }
 
-    async fn ask(&self, _: &str, question: &NodeQuestion) -> NodeReport {
-        self.ask_here(question).await
+    async fn ask(&self, _: &str, query: &NodeQuery) -> NodeReport {
+        self.ask_here(query).await
     }
 
-    async fn ask_all(&self, question: &NodeQuestion) -> Vec<NodeReport> {
+    async fn ask_all(&self, query: &NodeQuery) -> Vec<NodeReport> {
         let away = NodeReport { node: NODES[1].to_owned(), report: Err("away".to_owned()) };
-        vec![self.ask_here(question).await, away]
+        vec![self.ask_here(query).await, away]
     }
 }
 
@@ -262,7 +262,8 @@ async fn usage_is_current() {
     put(&harness, "/bkt", b"").await.ok();
     for (path, objects) in [("/bkt/a", 1), ("/bkt/b", 2)] {
         put(&harness, path, b"1234").await.ok();
-        let total = harness.service.services().usage.look().await.expect("known").total();
+        let total =
+            harness.service.services().usage.current_or_last().await.expect("known").total();
         assert_eq!((total.objects, total.bytes), (objects, 4 * objects));
     }
 }

@@ -13,7 +13,7 @@ use holdfast_admin::{
 use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_types::view::{
-    ClusterView, DriveView, NodeQuestion, NodeView, ObjectView, ProcessOrder, ProcessView,
+    ClusterView, DriveView, NodeQuery, NodeView, ObjectView, ProcessCommand, ProcessView,
     RedundancyView, SetView,
 };
 use serde_json::{Value, json};
@@ -38,7 +38,7 @@ impl Three {
         self.happened.lock().unwrap().push(format!("{what} n{}", node + 1));
     }
 
-    fn carry_out(&self, node: usize, question: &NodeQuestion) -> Result<ProcessView, String> {
+    fn carry_out(&self, node: usize, query: &NodeQuery) -> Result<ProcessView, String> {
         let mut nodes = self.nodes.lock().unwrap();
         let (starts, waits) = &mut nodes[node];
         if *waits > 0 && self.lost != Some(node) {
@@ -48,13 +48,13 @@ impl Three {
             }
         }
         let (began_at, is_ready) = (*starts, *waits == 0);
-        match question {
-            NodeQuestion::Order(ProcessOrder::Restart) => {
+        match query {
+            NodeQuery::Order(ProcessCommand::Restart) => {
                 self.note("restart", node);
                 (*starts, *waits) = (*starts + 1, 3);
             }
-            NodeQuestion::Order(ProcessOrder::Stop) => self.note("stop", node),
-            NodeQuestion::Order(ProcessOrder::CheckRestart) if node == 2 => {
+            NodeQuery::Order(ProcessCommand::Stop) => self.note("stop", node),
+            NodeQuery::Order(ProcessCommand::CheckRestart) if node == 2 => {
                 return Err("its settings are gone".to_owned());
             }
             _ => {}
@@ -65,21 +65,21 @@ impl Three {
 
 #[dyn_async]
 impl NodeReports for Three {
-    async fn ask_here(&self, question: &NodeQuestion) -> NodeReport {
-        self.ask(NODES[0], question).await
+    async fn ask_here(&self, query: &NodeQuery) -> NodeReport {
+        self.ask(NODES[0], query).await
     }
 
-    async fn ask(&self, node: &str, question: &NodeQuestion) -> NodeReport {
+    async fn ask(&self, node: &str, query: &NodeQuery) -> NodeReport {
         let index = NODES.iter().position(|known| *known == node).expect("a node");
-        let said = self.carry_out(index, question);
+        let said = self.carry_out(index, query);
         let said = said.map(|view| Bytes::from(serde_json::to_vec(&view).unwrap()));
         NodeReport { node: node.to_owned(), report: Ok(stream::iter([said]).boxed()) }
     }
 
-    async fn ask_all(&self, question: &NodeQuestion) -> Vec<NodeReport> {
+    async fn ask_all(&self, query: &NodeQuery) -> Vec<NodeReport> {
         let mut all = Vec::new();
         for node in NODES {
-            all.push(self.ask(node, question).await);
+            all.push(self.ask(node, query).await);
         }
         all
     }

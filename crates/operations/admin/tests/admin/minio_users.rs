@@ -14,7 +14,7 @@ use aes_gcm::{
 use futures::{StreamExt as _, stream};
 use holdfast_admin::reports::{NodeReport, NodeReports};
 use holdfast_macros::dyn_async;
-use holdfast_types::view::NodeQuestion;
+use holdfast_types::view::NodeQuery;
 use serde_json::{Value, json};
 use sha2::Sha256;
 
@@ -316,8 +316,8 @@ struct Trusting;
 
 #[dyn_async]
 impl NodeReports for Trusting {
-    async fn ask_here(&self, question: &NodeQuestion) -> NodeReport {
-        assert_eq!(*question, NodeQuestion::Settings);
+    async fn ask_here(&self, query: &NodeQuery) -> NodeReport {
+        assert_eq!(*query, NodeQuery::Settings);
         let settings = json!({
             "HOLDFAST_VOLUMES": "/d1",
             "HOLDFAST_OPENID_CONFIG_URL": "https://idp.example/",
@@ -327,12 +327,12 @@ impl NodeReports for Trusting {
         NodeReport { node: String::new(), report: Ok(stream::iter([document]).boxed()) }
     }
 
-    async fn ask(&self, _: &str, question: &NodeQuestion) -> NodeReport {
-        self.ask_here(question).await
+    async fn ask(&self, _: &str, query: &NodeQuery) -> NodeReport {
+        self.ask_here(query).await
     }
 
-    async fn ask_all(&self, question: &NodeQuestion) -> Vec<NodeReport> {
-        vec![self.ask_here(question).await]
+    async fn ask_all(&self, query: &NodeQuery) -> Vec<NodeReport> {
+        vec![self.ask_here(query).await]
     }
 }
 

@@ -162,7 +162,7 @@ async fn orders_are_carried_out_once() {
 }
 
 #[tokio::test]
-async fn strangers_and_writers_are_refused() {
+async fn anonymous_clients_and_writers_are_refused() {
     let harness = harness();
     let mut forged = Call::new("GET", "/_admin/v1/cluster");
     forged.secret_key = "guessed-wrong".to_owned();

@@ -14,8 +14,8 @@ use holdfast_types::{
     ClusterLevel, VersionId,
     seam::{Clock, ManualClock, SeededRandom},
     view::{
-        AccessKeyView, ClusterView, DecisionQuestion, DecisionView, ImportedView, MadeKeyView,
-        NewAccessKey, ObjectView, PolicyHolder, SecretText, TicketView, UserOrder, UserView,
+        AccessKeyView, ClusterView, CreatedKeyView, DecisionQuery, DecisionView, ImportedView,
+        NewAccessKey, ObjectView, PolicyHolder, SecretText, TicketView, UserAdminCommand, UserView,
     },
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -76,7 +76,7 @@ async fn post<T: Serialize>(on: &Harness, keys: &Keys, path: &str, body: &T) -> 
 }
 
 /// With a ticket, as adminctl sends orders: two of them may be the same.
-async fn order(on: &Harness, keys: &Keys, order: &UserOrder) -> Answer {
+async fn order(on: &Harness, keys: &Keys, order: &UserAdminCommand) -> Answer {
     let given: TicketView = view(&call(keys, "GET", "/_admin/v1/ticket").send(on).await);
     post(on, keys, &format!("users?ticket={}", given.ticket), order).await
 }
@@ -88,7 +88,7 @@ fn view<T: DeserializeOwned>(answer: &Answer) -> T {
 /// Makes a user whose secret key is chosen here.
 async fn add_user(on: &Harness, name: &str, policies: &[&str]) -> Keys {
     let secret = format!("secret-of-{name}");
-    let added = UserOrder::AddUser {
+    let added = UserAdminCommand::AddUser {
         user: name.to_owned(),
         secret_key: SecretText(secret.clone()),
         policies: policies.iter().map(|&policy| policy.to_owned()).collect(),
@@ -98,13 +98,13 @@ async fn add_user(on: &Harness, name: &str, policies: &[&str]) -> Keys {
     Keys(name.to_owned(), secret)
 }
 
-fn new_key(user: &str, policy: &str) -> UserOrder {
+fn new_key(user: &str, policy: &str) -> UserAdminCommand {
     let (user, policy) = (user.to_owned(), policy.to_owned());
-    UserOrder::AddAccessKey(NewAccessKey { user, policy, ..NewAccessKey::default() })
+    UserAdminCommand::AddAccessKey(NewAccessKey { user, policy, ..NewAccessKey::default() })
 }
 
 async fn add_key(on: &Harness, user: &str, policy: &str) -> Keys {
-    let made: MadeKeyView = view(&order(on, &root(), &new_key(user, policy)).await);
+    let made: CreatedKeyView = view(&order(on, &root(), &new_key(user, policy)).await);
     Keys(made.access_key, made.secret_key.0)
 }
 
@@ -127,8 +127,9 @@ async fn keys_are_changed_by_those_whose_they_are() {
     ];
     let Keys(spare, _) = add_key(&on, "alice", "").await;
     for (at, (who, keys, expected)) in callers.iter().enumerate() {
-        let change = UserOrder::EnableAccessKey { access_key: spare.clone(), is_enabled: true };
-        let user = UserOrder::AddUser {
+        let change =
+            UserAdminCommand::EnableAccessKey { access_key: spare.clone(), is_enabled: true };
+        let user = UserAdminCommand::AddUser {
             user: format!("user-{at}"),
             secret_key: SecretText::default(),
             policies: Vec::new(),
@@ -199,19 +200,19 @@ async fn limited_keys_give_nobody_anything() {
         let (holder, secret_key) =
             (PolicyHolder::User(user.clone()), SecretText("another-secret".to_owned()));
         let document = ALL.to_owned();
-        let sent = async |order: &UserOrder| {
+        let sent = async |order: &UserAdminCommand| {
             let body = serde_json::to_vec(order).expect("JSON");
             call("POST", &format!("{CALLS}/users")).body(body).send(&on).await
         };
         for order in [
-            UserOrder::SetSecretKey { user: user.clone(), secret_key },
-            UserOrder::EnableAccessKey { access_key: access_key.clone(), is_enabled: true },
-            UserOrder::EnableUser { user: user.clone(), is_enabled: true },
-            UserOrder::AddMembers { group: group.clone(), users: users.clone() },
-            UserOrder::RemoveMembers { group, users },
-            UserOrder::SetPolicy { policy, document },
-            UserOrder::Attach { policies: policies.clone(), holder: holder.clone() },
-            UserOrder::Detach { policies, holder },
+            UserAdminCommand::SetSecretKey { user: user.clone(), secret_key },
+            UserAdminCommand::EnableAccessKey { access_key: access_key.clone(), is_enabled: true },
+            UserAdminCommand::EnableUser { user: user.clone(), is_enabled: true },
+            UserAdminCommand::AddMembers { group: group.clone(), users: users.clone() },
+            UserAdminCommand::RemoveMembers { group, users },
+            UserAdminCommand::SetPolicy { policy, document },
+            UserAdminCommand::Attach { policies: policies.clone(), holder: holder.clone() },
+            UserAdminCommand::Detach { policies, holder },
         ] {
             let answer = sent(&order).await;
             assert_eq!(answer.status == 200, may, "{who}: {order:?}: {}", answer.text());
@@ -227,9 +228,9 @@ async fn limited_keys_give_nobody_anything() {
         assert_eq!([exported.status, imported.status], if may { [200, 400] } else { [403; 2] });
         // What only takes away helps nobody.
         for order in [
-            UserOrder::RemoveAccessKey { access_key },
-            UserOrder::EnableUser { user: user.clone(), is_enabled: false },
-            UserOrder::RemoveUser { user },
+            UserAdminCommand::RemoveAccessKey { access_key },
+            UserAdminCommand::EnableUser { user: user.clone(), is_enabled: false },
+            UserAdminCommand::RemoveUser { user },
         ] {
             sent(&order).await.ok();
         }
@@ -243,7 +244,7 @@ async fn a_policy_can_keep_users_from_making_keys() {
     let document = r#"{"Version": "2012-10-17", "Statement": {
         "Effect": "Deny", "Action": "admin:CreateServiceAccount"}}"#;
     let (policy, document) = ("no-keys".to_owned(), document.to_owned());
-    order(&on, &root(), &UserOrder::SetPolicy { policy, document }).await.ok();
+    order(&on, &root(), &UserAdminCommand::SetPolicy { policy, document }).await.ok();
     let alice = add_user(&on, "alice", &["no-keys"]).await;
     let refused = order(&on, &alice, &new_key("", "")).await;
     assert_eq!(refused.status, 403, "{}", refused.text());
@@ -261,13 +262,13 @@ async fn rights_begin_and_end_with_the_answer() {
     let holder = PolicyHolder::Group(group.clone());
     let policies = vec!["readwrite".to_owned()];
     for (asked, expected) in [
-        (UserOrder::AddMembers { group: group.clone(), users }, 403),
-        (UserOrder::Attach { policies, holder }, 200),
-        (UserOrder::EnableGroup { group: group.clone(), is_enabled: false }, 403),
-        (UserOrder::EnableGroup { group, is_enabled: true }, 200),
-        (UserOrder::EnableUser { user: "alice".to_owned(), is_enabled: false }, 403),
-        (UserOrder::EnableUser { user: "alice".to_owned(), is_enabled: true }, 200),
-        (UserOrder::RemoveUser { user: "alice".to_owned() }, 403),
+        (UserAdminCommand::AddMembers { group: group.clone(), users }, 403),
+        (UserAdminCommand::Attach { policies, holder }, 200),
+        (UserAdminCommand::EnableGroup { group: group.clone(), is_enabled: false }, 403),
+        (UserAdminCommand::EnableGroup { group, is_enabled: true }, 200),
+        (UserAdminCommand::EnableUser { user: "alice".to_owned(), is_enabled: false }, 403),
+        (UserAdminCommand::EnableUser { user: "alice".to_owned(), is_enabled: true }, 200),
+        (UserAdminCommand::RemoveUser { user: "alice".to_owned() }, 403),
     ] {
         order(&on, &root(), &asked).await.ok();
         assert_eq!(lists().await, expected, "{asked:?}");
@@ -311,7 +312,7 @@ async fn a_suspended_node_forgets_who_may_sign() {
         let change = Change::PutUser { user, secret, is_enabled: Some(is_enabled) };
         let change = |directory: &mut Directory, now| {
             let changed = directory.change(change.clone(), now)?;
-            Ok(((), changed.takes_rights))
+            Ok(((), changed.removes_permissions))
         };
         awake.change(change).await.expect("the store answers");
     };
@@ -342,7 +343,7 @@ async fn temporary_keys_end_with_an_order() {
     let body = serde_json::to_vec(&new_key("", "")).expect("JSON");
     let made = first("POST", &format!("{CALLS}/users")).body(body).send(&on).await;
     assert_eq!(made.status, 403, "{}", made.text());
-    order(&on, &root(), &UserOrder::EndSessions { user: "alice".to_owned() }).await.ok();
+    order(&on, &root(), &UserAdminCommand::EndSessions { user: "alice".to_owned() }).await.ok();
     assert!(first("GET", "/photos").send(&on).await.status >= 400);
     assert_eq!(session(&on, &alice).await("GET", "/photos").send(&on).await.status, 200);
 }
@@ -358,7 +359,7 @@ async fn orders_do_what_they_say_once() {
     twice.clone().send(&on).await.ok();
     assert_eq!(twice.send(&on).await.status, 403);
     let secret_key = SecretText("another-secret".to_owned());
-    let again = UserOrder::AddUser {
+    let again = UserAdminCommand::AddUser {
         user: "alice".to_owned(),
         secret_key: secret_key.clone(),
         policies: Vec::new(),
@@ -366,7 +367,7 @@ async fn orders_do_what_they_say_once() {
     };
     let again = order(&on, &root(), &again).await;
     assert!(again.status == 400 && again.text().contains("already exists"), "{}", again.text());
-    let unknown = UserOrder::SetSecretKey { user: "alcie".to_owned(), secret_key };
+    let unknown = UserAdminCommand::SetSecretKey { user: "alcie".to_owned(), secret_key };
     assert_eq!(order(&on, &root(), &unknown).await.status, 404);
     let users = call(&root(), "GET", &format!("{CALLS}/users")).send(&on).await;
     let users: Vec<UserView> = view(&users);
@@ -386,27 +387,26 @@ async fn decisions_are_explained() {
         "Action": "s3:*", "Resource": "arn:aws:s3:::photos/*",
         "Condition": {"IpAddress": {"aws:SourceIp": "10.0.0.0/8"}}}}"#;
     let (policy, document) = ("office".to_owned(), document.to_owned());
-    order(&on, &root(), &UserOrder::SetPolicy { policy, document }).await.ok();
+    order(&on, &root(), &UserAdminCommand::SetPolicy { policy, document }).await.ok();
     let alice = add_user(&on, "alice", &["office"]).await;
-    let get = |user: &str, resource: &str, source_ip: &str| DecisionQuestion {
+    let get = |user: &str, resource: &str, source_ip: &str| DecisionQuery {
         user: user.to_owned(),
         action: "s3:GetObject".to_owned(),
         resource: resource.to_owned(),
         source_ip: source_ip.to_owned(),
-        ..DecisionQuestion::default()
+        ..DecisionQuery::default()
     };
-    let strangers =
-        |resource: &str| DecisionQuestion { is_anonymous: true, ..get("", resource, "") };
-    for (question, is_allowed, why, note) in [
+    let anonymous = |resource: &str| DecisionQuery { is_anonymous: true, ..get("", resource, "") };
+    for (query, is_allowed, why, note) in [
         (get("alice", "photos/a.jpg", "10.1.2.3"), true, "\"Office\" of office allows it", ""),
         (get("alice", "photos/a.jpg", "192.168.0.1"), false, "nothing allows it", ""),
         (get("alice", "photos/b.jpg", "192.168.0.1"), false, "nothing", "no such object"),
         (get("alice", "films/b", "10.1.2.3"), false, "nothing", "no such bucket"),
         (get(ACCESS_KEY, "arn:aws:s3:::photos/a.jpg", ""), true, "root needs no policy", ""),
-        (strangers("photos/a.jpg"), false, "nothing allows it", ""),
-        (strangers("photos/public"), true, "the object's ACL is public-read", ""),
+        (anonymous("photos/a.jpg"), false, "nothing allows it", ""),
+        (anonymous("photos/public"), true, "the object's ACL is public-read", ""),
     ] {
-        let decision: DecisionView = view(&post(&on, &root(), "decision", &question).await);
+        let decision: DecisionView = view(&post(&on, &root(), "decision", &query).await);
         assert_eq!(decision.is_allowed, is_allowed, "{decision:?}");
         assert!(decision.why.contains(why) && decision.note.contains(note), "{decision:?}");
     }
@@ -420,14 +420,14 @@ async fn decisions_are_explained() {
     let document = r#"{"Version": "2012-10-17", "Statement": {"Effect": "Allow",
         "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::photos"}}"#;
     let (policy, document) = ("lists".to_owned(), document.to_owned());
-    order(&on, &root(), &UserOrder::SetPolicy { policy, document }).await.ok();
+    order(&on, &root(), &UserAdminCommand::SetPolicy { policy, document }).await.ok();
     let bob = add_user(&on, "bob", &["lists"]).await;
     for (keys, note) in [(&alice, ""), (&bob, "there is no such object")] {
         let reported = post(&on, keys, "decision", &get("", "photos/none", "")).await;
         let decision: DecisionView = view(&reported);
         assert_eq!((decision.is_allowed, decision.note.as_str()), (false, note), "{}", keys.0);
     }
-    let disable = UserOrder::EnableUser { user: "alice".to_owned(), is_enabled: false };
+    let disable = UserAdminCommand::EnableUser { user: "alice".to_owned(), is_enabled: false };
     order(&on, &root(), &disable).await.ok();
     let reported = post(&on, &root(), "decision", &get("alice", "photos/a.jpg", "")).await;
     assert_eq!(view::<DecisionView>(&reported).why, "the user is disabled");

@@ -18,7 +18,7 @@ use crate::{
         peers::Peers,
     },
     drives::{
-        folder_contents::{FolderContents, SurveyedFolder},
+        directory_contents::{DirectoryContents, SurveyedDirectory},
         layout_document::LayoutDocument,
     },
     failure::FatalError,
@@ -48,7 +48,7 @@ pub async fn enter_own(
     };
     // A single node has no peers that could run an older release or have a copy of its drives.
     if layout.nodes.len() > 1 {
-        startup.level.read_drives(startup.folders.paths().to_vec(), layout.cluster).await;
+        startup.level.read_drives(startup.directories.paths().to_vec(), layout.cluster).await;
         if startup.level.level.get() < ClusterLevel::POOLS {
             return Err(refused(
                 "the cluster level is too low",
@@ -57,10 +57,11 @@ pub async fn enter_own(
         }
         // If this machine also has the old address, this node itself responds, under its new URL.
         let there = StartupNode::Peer(peers.probe(old)).inventory().await;
-        let has_copy = |folder: &SurveyedFolder| {
-            drive_of(folder, layout).is_some_and(|drive| own_drives(layout, own).contains(&drive))
+        let has_copy = |directory: &SurveyedDirectory| {
+            drive_of(directory, layout)
+                .is_some_and(|drive| own_drives(layout, own).contains(&drive))
         };
-        if there.is_ok_and(|there| there.url != *new && there.folders.iter().any(has_copy)) {
+        if there.is_ok_and(|there| there.url != *new && there.directories.iter().any(has_copy)) {
             return Err(refused(
                 "a node with the same drives still runs there",
                 "never use a copy of a drive; stop one of the two nodes",
@@ -83,9 +84,9 @@ pub(crate) async fn enter_empty_nodes(
         let node = StartupNode::Peer(peers.reach(url));
         async move { node.inventory().await.ok() }
     };
-    let is_empty = |folder: &SurveyedFolder| folder.found == FolderContents::Blank;
+    let is_empty = |directory: &SurveyedDirectory| directory.found == DirectoryContents::Blank;
     let new = join_all(replacements.iter().map(|(_, url)| inventory(url))).await;
-    if !new.iter().all(|node| node.as_ref().is_some_and(|it| it.folders.iter().all(is_empty))) {
+    if !new.iter().all(|node| node.as_ref().is_some_and(|it| it.directories.iter().all(is_empty))) {
         return None;
     }
     let old_url = |node: &NodeIndex| &layout.nodes[node.get()].url;
@@ -142,12 +143,12 @@ fn moved_node(layout: &Layout, named: &[String], own: &NodeSurvey) -> Option<Nod
 }
 
 fn own_drives(layout: &Layout, own: &NodeSurvey) -> Vec<DriveId> {
-    drives(std::slice::from_ref(own)).filter_map(|folder| drive_of(folder, layout)).collect()
+    drives(std::slice::from_ref(own)).filter_map(|directory| drive_of(directory, layout)).collect()
 }
 
-fn drive_of(folder: &SurveyedFolder, layout: &Layout) -> Option<DriveId> {
-    match folder.found {
-        FolderContents::Formatted { drive, cluster, .. } if cluster == layout.cluster => {
+fn drive_of(directory: &SurveyedDirectory, layout: &Layout) -> Option<DriveId> {
+    match directory.found {
+        DirectoryContents::Formatted { drive, cluster, .. } if cluster == layout.cluster => {
             Some(drive)
         }
         _ => None,
@@ -167,16 +168,16 @@ mod tests {
         let layout = Layout::plan(ClusterId(7), &pools, "", &SeededRandom::new(1)).expect("fits");
         let moved = |hosts: [&str; 2], drives: usize| {
             let slots = layout.pools[0].slots().filter(|slot| slot.node == NodeIndex(1));
-            let folders = slots.take(drives).map(|slot| SurveyedFolder {
+            let directories = slots.take(drives).map(|slot| SurveyedDirectory {
                 path: slot.path.clone(),
-                found: FolderContents::Formatted {
+                found: DirectoryContents::Formatted {
                     drive: slot.drive,
                     cluster: layout.cluster,
                     document: None,
                 },
             });
             let named = hosts.map(|host| format!("http://{host}:9000"));
-            let own = NodeSurvey { url: named[1].clone(), drives: Ok(folders.collect()) };
+            let own = NodeSurvey { url: named[1].clone(), drives: Ok(directories.collect()) };
             moved_node(&layout, &named, &own)
         };
         assert_eq!(moved(["m1", "m2"], 4), Some(NodeIndex(1)));

@@ -19,25 +19,25 @@ use holdfast_placement::{DriveSlot, Layout, PlacementError, PoolState, weighted_
 use holdfast_proto::{v1, value};
 use holdfast_types::{
     ClusterId, ClusterLevel, DriveId, ErrorClass, NodeIndex, error::limit_message, seam::Clock,
-    view::NodeQuestion,
+    view::NodeQuery,
 };
 use serde::de::DeserializeOwned;
 
 use crate::{
     cluster::{
         bootstrap::{
-            BEGIN_ANEW, BootstrapStep, NodeSurvey, existing_cluster, next_step, proposals,
-            tell_new, with_news,
+            BootstrapStep, NodeSurvey, START_OVER_HINT, existing_cluster, merge_surveyed_layouts,
+            new_cluster_message, next_step, proposals,
         },
         level::LevelNodes,
         node_level::NodeLevel,
     },
     drives::{
-        folder_contents::{FolderContents, REMAINS, SurveyedFolder},
-        folders::Folders,
+        directories::DriveDirectories,
+        directory_contents::{DirectoryContents, REMAINS, SurveyedDirectory},
         incarnations::Incarnations,
         layout_document::LayoutDocument,
-        progress::ProgressWatch,
+        stale_drives::ProgressWatch,
     },
     failure::FatalError,
     node_sizes::NodeSizes,
@@ -57,7 +57,7 @@ pub(crate) const REPORT_MICROS: u64 = 10_000_000;
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the JSON documents of one of this node's reports, or why there are none.
-pub type Reporter = Box<dyn Fn(&NodeQuestion) -> Result<ReportParts, String> + Send + Sync>;
+pub type Reporter = Box<dyn Fn(&NodeQuery) -> Result<ReportParts, String> + Send + Sync>;
 
 type ReportParts = BoxStream<'static, Result<Bytes, String>>;
 
@@ -68,7 +68,7 @@ pub struct LocalStartup {
     /// The volume arguments that it was started with.
     pub arguments: Vec<String>,
     /// The directories of its drives.
-    pub folders: Arc<Folders>,
+    pub directories: Arc<DriveDirectories>,
     /// The incarnations of all drives.
     pub incarnations: Arc<Incarnations>,
     /// The progress of all drives.
@@ -91,10 +91,10 @@ impl LocalStartup {
 
     async fn blocking<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Folders) -> T + Send + 'static,
+        work: impl FnOnce(&DriveDirectories) -> T + Send + 'static,
     ) -> T {
-        let folders = self.folders.clone();
-        let done = holdfast_blocking::spawn(move || work(&folders)).await;
+        let directories = self.directories.clone();
+        let done = holdfast_blocking::spawn(move || work(&directories)).await;
         done.expect("looking at folders does not panic")
     }
 
@@ -114,7 +114,7 @@ pub fn my_index(layout: &Layout, url: &str) -> Result<NodeIndex, FatalError> {
             format!("cannot find node {url} in the cluster's layout"),
             format!(
                 "start the node at its old address, or give it a new one by replacing the old one \
-                 in the volumes, with most of its drives mounted; {BEGIN_ANEW}"
+                 in the volumes, with most of its drives mounted; {START_OVER_HINT}"
             ),
         )
         .in_setting("HOLDFAST_VOLUMES")
@@ -140,12 +140,14 @@ impl Startup for LocalStartup {
     ) -> Result<v1::SurveyReply, DriveError> {
         let known = self.incarnations.clone();
         known.learn_wire(incarnations);
-        let work = move |folders: &Folders| known.keep(folders).map(|()| folders.survey());
-        let drives = self.blocking(work).await.map_err(conflict)?;
-        let is_unformatted = |folder: &SurveyedFolder| {
-            matches!(folder.found, FolderContents::Blank | FolderContents::Proposed(_))
+        let work = move |directories: &DriveDirectories| {
+            known.keep(directories).map(|()| directories.survey())
         };
-        let needs_sizes = !self.folders.has_cluster() || drives.iter().any(is_unformatted);
+        let drives = self.blocking(work).await.map_err(conflict)?;
+        let is_unformatted = |directory: &SurveyedDirectory| {
+            matches!(directory.found, DirectoryContents::Blank | DirectoryContents::Proposed(_))
+        };
+        let needs_sizes = !self.directories.has_cluster() || drives.iter().any(is_unformatted);
         let mut drives = to_wire(&drives);
         if needs_sizes {
             // Disks may have been mounted since the process started.
@@ -166,9 +168,9 @@ impl Startup for LocalStartup {
         let me = self.node_of(&document)?;
         let is_joining = |pool: &usize| document.layout.pools[*pool].state == PoolState::Joining;
         let pool = document.layout.adding().filter(is_joining);
-        let propose = move |folders: &Folders| match pool {
-            Some(pool) => folders.propose_pool(&document, pool, me),
-            None => folders.propose(&document),
+        let propose = move |directories: &DriveDirectories| match pool {
+            Some(pool) => directories.propose_pool(&document, pool, me),
+            None => directories.propose(&document),
         };
         self.blocking(propose).await.map_err(conflict)
     }
@@ -176,11 +178,11 @@ impl Startup for LocalStartup {
     async fn commit(&self, document: Bytes) -> Result<(), DriveError> {
         let document = read_document(document)?;
         let me = self.node_of(&document)?;
-        self.blocking(move |folders| folders.commit(&document, me)).await.map_err(conflict)
+        self.blocking(move |directories| directories.commit(&document, me)).await.map_err(conflict)
     }
 
     async fn mark_level(&self, request: &v1::LevelRequest) -> Result<(), DriveError> {
-        if self.folders.cluster().is_some_and(|ours| request.cluster != ours.to_bytes()[..]) {
+        if self.directories.cluster().is_some_and(|ours| request.cluster != ours.to_bytes()[..]) {
             return Err(conflict("it belongs to another cluster"));
         }
         let level = ClusterLevel(u8::try_from(request.mark).unwrap_or(u8::MAX));
@@ -207,23 +209,23 @@ impl Startup for LocalStartup {
 
 /// Encodes a survey. A layout that equals the previous one is sent as empty bytes, so that the
 /// usual survey contains it only once.
-fn to_wire(drives: &[SurveyedFolder]) -> Vec<v1::SurveyedDrive> {
+fn to_wire(drives: &[SurveyedDirectory]) -> Vec<v1::SurveyedDrive> {
     let mut last = Bytes::new();
     let mut carried = |document: &LayoutDocument| {
         let same = document.bytes == last;
         last = document.bytes.clone();
         if same { Bytes::new() } else { last.clone() }
     };
-    let one = |surveyed: &SurveyedFolder| {
+    let one = |surveyed: &SurveyedDirectory| {
         let mut message =
             v1::SurveyedDrive { path: surveyed.path.clone(), ..v1::SurveyedDrive::default() };
         message.state = match &surveyed.found {
-            FolderContents::Blank => "blank",
-            FolderContents::Proposed(document) => {
+            DirectoryContents::Blank => "blank",
+            DirectoryContents::Proposed(document) => {
                 message.layout = carried(document);
                 "proposed"
             }
-            FolderContents::Formatted { drive, cluster, document } => {
+            DirectoryContents::Formatted { drive, cluster, document } => {
                 message.drive = value::id(drive.to_bytes());
                 message.cluster = value::id(cluster.to_bytes());
                 match document {
@@ -234,11 +236,11 @@ fn to_wire(drives: &[SurveyedFolder]) -> Vec<v1::SurveyedDrive> {
                     None => "formatted without layout",
                 }
             }
-            FolderContents::Remains => {
+            DirectoryContents::Remains => {
                 REMAINS.clone_into(&mut message.reason);
                 "unusable"
             }
-            FolderContents::Unusable(why) | FolderContents::Missing(why) => {
+            DirectoryContents::Unusable(why) | DirectoryContents::Missing(why) => {
                 message.reason = limit_message(why.as_str());
                 "unusable"
             }
@@ -251,36 +253,38 @@ fn to_wire(drives: &[SurveyedFolder]) -> Vec<v1::SurveyedDrive> {
 
 /// The inverse of [`to_wire`]. A malformed entry becomes an unusable directory, as do missing
 /// directories and remains.
-fn from_wire(drives: Vec<v1::SurveyedDrive>) -> Vec<SurveyedFolder> {
+fn from_wire(drives: Vec<v1::SurveyedDrive>) -> Vec<SurveyedDirectory> {
     let mut last: Option<LayoutDocument> = None;
-    let mut found = |message: &v1::SurveyedDrive| -> Result<FolderContents, String> {
+    let mut found = |message: &v1::SurveyedDrive| -> Result<DirectoryContents, String> {
         if !message.layout.is_empty() {
             last = Some(LayoutDocument::read(message.layout.clone()).map_err(|e| e.to_string())?);
         }
-        let formatted = |document| -> Result<FolderContents, String> {
+        let formatted = |document| -> Result<DirectoryContents, String> {
             let id = |bytes: &[u8], field| value::read_id(bytes, field).map_err(|e| e.to_string());
-            Ok(FolderContents::Formatted {
+            Ok(DirectoryContents::Formatted {
                 drive: DriveId::from_bytes(id(&message.drive, "drive")?),
                 cluster: ClusterId::from_bytes(id(&message.cluster, "cluster")?),
                 document,
             })
         };
         match message.state.as_str() {
-            "blank" => Ok(FolderContents::Blank),
-            "proposed" => last.clone().map(FolderContents::Proposed).ok_or("no layout".to_owned()),
+            "blank" => Ok(DirectoryContents::Blank),
+            "proposed" => {
+                last.clone().map(DirectoryContents::Proposed).ok_or("no layout".to_owned())
+            }
             "formatted" => formatted(last.clone()),
             "formatted without layout" => formatted(None),
-            "unusable" => Ok(FolderContents::Unusable(limit_message(message.reason.as_str()))),
+            "unusable" => Ok(DirectoryContents::Unusable(limit_message(message.reason.as_str()))),
             other => Err(format!("unknown state {other}")),
         }
     };
     let one = |message: v1::SurveyedDrive| {
         let found = found(&message).unwrap_or_else(|why| {
-            FolderContents::Unusable(format!(
+            DirectoryContents::Unusable(format!(
                 "its node reported a state that this release does not understand: {why}"
             ))
         });
-        SurveyedFolder { path: message.path, found }
+        SurveyedDirectory { path: message.path, found }
     };
     drives.into_iter().map(one).collect()
 }
@@ -290,7 +294,7 @@ pub(crate) struct NodeInventory {
     /// The URL by which the node knows itself.
     pub url: String,
     /// The contents of its directories.
-    pub folders: Vec<SurveyedFolder>,
+    pub directories: Vec<SurveyedDirectory>,
     /// The usable bytes of its drives by path, without those whose size it does not report.
     pub usable_bytes: HashMap<String, u64>,
     /// The volume arguments that it was started with.
@@ -312,7 +316,7 @@ impl StartupNode {
     pub async fn survey(&self) -> NodeSurvey {
         match self {
             Self::Me(local) => {
-                let drives = local.blocking(Folders::survey).await;
+                let drives = local.blocking(DriveDirectories::survey).await;
                 NodeSurvey { url: local.url.clone(), drives: Ok(drives) }
             }
             Self::Peer(peer) => {
@@ -342,8 +346,8 @@ impl StartupNode {
         };
         let known = reply.drives.iter().filter(|drive| drive.usable_bytes > 0);
         let usable_bytes = known.map(|drive| (drive.path.clone(), drive.usable_bytes)).collect();
-        let folders = from_wire(reply.drives);
-        Ok(NodeInventory { url: reply.node, folders, usable_bytes, arguments: reply.arguments })
+        let directories = from_wire(reply.drives);
+        Ok(NodeInventory { url: reply.node, directories, usable_bytes, arguments: reply.arguments })
     }
 
     /// The first document of one of the node's reports.
@@ -352,7 +356,7 @@ impl StartupNode {
     /// Why the node has sent none within `timeout`.
     pub async fn report<T: DeserializeOwned>(
         &self,
-        question: &NodeQuestion,
+        question: &NodeQuery,
         timeout: Duration,
     ) -> Result<T, String> {
         let question = serde_json::to_string(question).expect("questions are plain values");
@@ -405,7 +409,7 @@ pub async fn find_layout(
     fresh: &Result<Layout, PlacementError>,
     clock: &dyn Clock,
 ) -> Result<LayoutDocument, FatalError> {
-    let mut reports = Reports::new(clock);
+    let mut reports = WaitLogger::new(clock);
     loop {
         let nodes = join_all(members.iter().map(StartupNode::survey)).await;
         check_clocks(members.iter().filter_map(|member| match member {
@@ -417,10 +421,10 @@ pub async fn find_layout(
             Err(error) => existing_cluster(me, &nodes).ok_or_else(|| error.clone())?,
         };
         match step {
-            BootstrapStep::Open(document) => return Ok(with_news(document, &nodes)),
+            BootstrapStep::Open(document) => return Ok(merge_surveyed_layouts(document, &nodes)),
             BootstrapStep::Refuse(failure) => return Err(failure),
             BootstrapStep::Wait(why) => reports.waiting(&why),
-            BootstrapStep::Call(why) => {
+            BootstrapStep::WaitForOperator(why) => {
                 reports.calling(&why);
                 tokio::time::sleep(CALL_AGAIN).await;
             }
@@ -477,7 +481,7 @@ async fn form(
         return Err(format!("cannot propose the layout: {}", refused.join("; ")));
     }
     let cluster = document.layout.cluster;
-    tracing::info!(%cluster, "{}", tell_new(&document.layout));
+    tracing::info!(%cluster, "{}", new_cluster_message(&document.layout));
     // The level is marked before any drive can open, so each node stores it before it is ready.
     if let Err(why) = levels.mark_new_cluster(cluster).await {
         tracing::warn!("the new cluster does not start at the newest level: {why}");
@@ -533,7 +537,7 @@ pub async fn fetch_layout(
     peers: &[Arc<RemoteNode>],
     clock: &dyn Clock,
 ) -> Result<LayoutDocument, FatalError> {
-    let mut reports = Reports::new(clock);
+    let mut reports = WaitLogger::new(clock);
     loop {
         let members = peers.iter().cloned().map(StartupNode::Peer).collect::<Vec<_>>();
         let nodes = join_all(members.iter().map(StartupNode::survey)).await;
@@ -541,7 +545,7 @@ pub async fn fetch_layout(
         let answers = nodes.iter().any(|node| node.drives.is_ok());
         let carried = nodes.iter().filter_map(|node| node.drives.as_ref().ok()).flatten();
         let documents = carried.filter_map(|surveyed| match &surveyed.found {
-            FolderContents::Formatted { cluster, document: Some(document), .. } => {
+            DirectoryContents::Formatted { cluster, document: Some(document), .. } => {
                 (document.layout.cluster == *cluster).then_some(document)
             }
             _ => None,
@@ -561,14 +565,14 @@ pub async fn fetch_layout(
 
 /// Logs what a starting node is waiting for, every 10 s. A new problem that needs an operator is
 /// logged at once.
-pub struct Reports<'a> {
+pub struct WaitLogger<'a> {
     clock: &'a dyn Clock,
     next_micros: u64,
     /// The last message of [`Self::calling`].
     called: String,
 }
 
-impl<'a> Reports<'a> {
+impl<'a> WaitLogger<'a> {
     /// Delays the first message by a second, because peers that start together are not worth a log
     /// line.
     #[must_use]
@@ -616,34 +620,33 @@ mod tests {
     #[test]
     fn surveys_survive_the_wire() {
         let (one, other) = (document(1), document(2));
-        let formatted = |n, document: Option<&LayoutDocument>| FolderContents::Formatted {
+        let formatted = |n, document: Option<&LayoutDocument>| DirectoryContents::Formatted {
             drive: DriveId(n),
             cluster: ClusterId(7),
             document: document.cloned(),
         };
         let found = [
-            FolderContents::Blank,
+            DirectoryContents::Blank,
             formatted(1, Some(&one)),
             formatted(2, Some(&one)),
             formatted(3, None),
             formatted(4, Some(&one)),
-            FolderContents::Unusable("rotten".to_owned()),
-            FolderContents::Proposed(other.clone()),
-            FolderContents::Proposed(other),
+            DirectoryContents::Unusable("rotten".to_owned()),
+            DirectoryContents::Proposed(other.clone()),
+            DirectoryContents::Proposed(other),
         ];
         let drives: Vec<_> = found
             .into_iter()
             .enumerate()
-            .map(|(n, found)| SurveyedFolder { path: format!("/d{n}"), found })
+            .map(|(n, found)| SurveyedDirectory { path: format!("/d{n}"), found })
             .collect();
         let messages = to_wire(&drives);
         let documents = messages.iter().filter(|message| !message.layout.is_empty()).count();
         assert_eq!(documents, 2, "a document travels once");
         assert_eq!(from_wire(messages), drives);
         let odd = v1::SurveyedDrive { state: "haunted".to_owned(), ..Default::default() };
-        assert!(
-            matches!(&from_wire(vec![odd])[0].found, FolderContents::Unusable(why) if why.contains("haunted"))
-        );
+        let found = &from_wire(vec![odd])[0].found;
+        assert!(matches!(found, DirectoryContents::Unusable(why) if why.contains("haunted")));
     }
 
     /// Goal: a wrong clock stops its own node and no other, whichever answers first. Method: surveys of other nodes as

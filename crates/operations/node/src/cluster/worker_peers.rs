@@ -5,7 +5,7 @@ use holdfast_drive_api::node::Node as _;
 use holdfast_fabric::PeerList;
 use holdfast_jobs::{PeerWorkers, WorkerPeers};
 use holdfast_macros::dyn_async;
-use holdfast_types::{ErrorClass, node_url::authority_of, view::NodeQuestion};
+use holdfast_types::{ErrorClass, node_url::authority_of, view::NodeQuery};
 
 /// Asks the other nodes about their workers, over the fabric.
 pub struct FabricWorkerPeers {
@@ -36,8 +36,8 @@ impl WorkerPeers for FabricWorkerPeers {
         let Some(peer) = self.others.now().into_iter().find(|peer| peer.name() == node) else {
             return PeerWorkers::NoReply;
         };
-        let question = serde_json::to_string(&NodeQuestion::Workers).expect("a plain value");
-        let parts: Vec<_> = match peer.report(question).await {
+        let query = serde_json::to_string(&NodeQuery::Workers).expect("a plain value");
+        let parts: Vec<_> = match peer.report(query).await {
             // Dropping a stream before its end would reset it.
             Ok(report) => report.collect().await,
             Err(error) if error.class() == ErrorClass::Invalid => return PeerWorkers::Unsupported,

@@ -34,7 +34,7 @@ const REQUESTED_MAX: usize = 1000;
 /// Whether a directory contains bucket requests and otherwise counts as empty, so that a drive can
 /// be created there.
 #[must_use]
-pub fn is_all(path: &str) -> bool {
+pub(crate) fn has_only_bucket_requests(path: &str) -> bool {
     let Ok(names) = names_in(Path::new(path)) else { return false };
     let mut others = names.iter().filter(|name| !is_harmless(name)).peekable();
     others.peek().is_some() && others.all(|name| asks(&Path::new(path).join(name), name))
@@ -74,8 +74,8 @@ pub fn requested(path: &str) -> Vec<String> {
 pub fn settle(path: &str, name: &str) {
     let (requests, aside) = (requests(path), Path::new(path).join(ASIDE));
     // The parent directories are removed too, unless they contain something else.
-    for folder in [requests.join(name), requests, aside] {
-        if fs::remove_dir(&folder).is_err() {
+    for directory in [requests.join(name), requests, aside] {
+        if fs::remove_dir(&directory).is_err() {
             return;
         }
     }
@@ -85,22 +85,22 @@ fn requests(path: &str) -> PathBuf {
     Path::new(path).join(ASIDE).join(REQUESTED)
 }
 
-fn names_in(folder: &Path) -> io::Result<Vec<String>> {
+fn names_in(directory: &Path) -> io::Result<Vec<String>> {
     let name =
         |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
-    fs::read_dir(folder)?.map(name).collect()
+    fs::read_dir(directory)?.map(name).collect()
 }
 
 /// Whether a directory requests a bucket: it is empty and has a valid bucket name. A mount point is
 /// never a request, even while its disk is not mounted.
-fn asks(folder: &Path, name: &str) -> bool {
-    let is_folder = || fs::symlink_metadata(folder).is_ok_and(|found| found.is_dir());
-    let is_empty = || fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_none());
+fn asks(directory: &Path, name: &str) -> bool {
+    let is_directory = || fs::symlink_metadata(directory).is_ok_and(|found| found.is_dir());
+    let is_empty = || fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_none());
     let is_point = || {
-        let Some(at) = Mounts::read().locate(folder) else { return true };
+        let Some(at) = Mounts::read().locate(directory) else { return true };
         at.place == at.point || expected_mounts::awaited(&at, &expected_mounts::planned()).is_some()
     };
-    !is_ours(name) && is_new_bucket_name(name) && is_folder() && is_empty() && !is_point()
+    !is_ours(name) && is_new_bucket_name(name) && is_directory() && is_empty() && !is_point()
 }
 
 #[cfg(test)]
@@ -110,14 +110,14 @@ mod tests {
     /// Goal: only empty directories with a bucket's name become buckets, and nothing else is
     /// touched. Method: a root with only those, then with each other kind of file beside them.
     #[test]
-    fn empty_folders_ask_for_buckets() {
+    fn empty_directories_ask_for_buckets() {
         let dir = tempfile::tempdir().expect("a folder");
         let (root, path) = (dir.path(), dir.path().display().to_string());
-        assert!(!is_all(&path), "nobody asks");
+        assert!(!has_only_bucket_requests(&path), "nobody asks");
         for name in ["uploads", "media", "lost+found"] {
             fs::create_dir(root.join(name)).expect("made");
         }
-        assert!(is_all(&path));
+        assert!(has_only_bucket_requests(&path));
         take(&path).expect("taken");
         take(&path).expect("nothing to do");
         let mut requests = requested(&path);
@@ -132,7 +132,7 @@ mod tests {
         fs::write(root.join(".holdfast-disk"), "a drive was mounted there").expect("written");
         fs::write(root.join("full/thesis.tex"), "precious").expect("written");
         std::os::unix::fs::symlink(root.join("media"), root.join("link")).expect("linked");
-        assert!(!is_all(&path));
+        assert!(!has_only_bucket_requests(&path));
         take(&path).expect("one more wish, which is known");
         assert_eq!(requested(&path).len(), 2);
         for name in ["full/thesis.tex", "log", "Capital", "minio", ".minio.sys", "disk", "link"] {

@@ -15,7 +15,7 @@ use std::{
 use crate::{
     drives::{
         disk_locations::DiskLocation,
-        mounts::{FolderLocation, Mounts, is_memory},
+        mounts::{DirectoryLocation, Mounts, is_memory},
     },
     failure::FatalError,
 };
@@ -45,7 +45,7 @@ pub(crate) fn check(path: &str, known: Option<&KnownLocations>) -> Option<FatalE
 }
 
 /// Refuses a file system in memory that is mounted over a disk, which may hold an existing cluster.
-fn check_new_cluster(now: &FolderLocation, hidden: &[DiskLocation]) -> Option<FatalError> {
+fn check_new_cluster(now: &DirectoryLocation, hidden: &[DiskLocation]) -> Option<FatalError> {
     let is_disk = |under: &&DiskLocation| !under.disk.contains(':') && !is_memory(&under.disk);
     let under = hidden.iter().find(is_disk).filter(|_| is_memory(&now.disk))?;
     let point = now.point.display();
@@ -57,7 +57,7 @@ fn check_new_cluster(now: &FolderLocation, hidden: &[DiskLocation]) -> Option<Fa
 
 fn check_replacement(
     path: &str,
-    now: &FolderLocation,
+    now: &DirectoryLocation,
     hidden: &[DiskLocation],
     known: &KnownLocations,
 ) -> Option<FatalError> {
@@ -95,8 +95,8 @@ mod tests {
     const PATH: &str = "/srv/d1";
     const TMPFS: &str = "tmpfs:0:50";
 
-    fn mounted(disk: &str) -> FolderLocation {
-        FolderLocation {
+    fn mounted(disk: &str) -> DirectoryLocation {
+        DirectoryLocation {
             place: PATH.into(),
             point: PATH.into(),
             within: "/".to_owned(),

@@ -21,10 +21,12 @@ use holdfast_types::{ClusterId, DriveId, NodeIndex, SetIndex, SharedLevel, seam:
 use crate::{
     drives::{
         covering_mounts::KnownLocations,
+        directory_contents::{
+            DirectoryContents, SurveyedDirectory, may_format, read_layout, survey_directory,
+        },
         file_names::{LAYOUT, LAYOUT_COPY, PROPOSED},
-        folder_contents::{FolderContents, SurveyedFolder, may_format, read_layout, survey_folder},
         layout_document::LayoutDocument,
-        path_checks::{FolderRules, MissingDisk, PreviousDrive},
+        path_checks::{DirectoryRules, MissingDisk, PreviousDrive},
         storage::Storage,
     },
     failure::FatalError,
@@ -36,14 +38,14 @@ use crate::{
 const FREE_WITHIN: Duration = Duration::from_secs(5);
 
 /// The drive directories of this node.
-pub struct Folders {
+pub struct DriveDirectories {
     storage: Arc<dyn Storage>,
     paths: Vec<String>,
     /// The directories that this process created at startup. They cannot be mount points whose
     /// disks are missing.
     made: BTreeSet<String>,
     clock: Arc<dyn Clock>,
-    rules: FolderRules,
+    rules: DirectoryRules,
     options: DriveOptions,
     /// Held while directories are changed. A call from the first node and this node's own startup
     /// may both complete a formatting, and a drive must not be formatted while it is open.
@@ -69,7 +71,7 @@ pub async fn wait_free(storage: &dyn Storage, paths: Vec<String>) -> Vec<String>
     paths
 }
 
-impl Folders {
+impl DriveDirectories {
     /// Locks the directories at `paths`. A node that has no drive yet also creates the missing
     /// ones.
     ///
@@ -81,7 +83,7 @@ impl Folders {
     pub fn prepare(
         storage: Arc<dyn Storage>,
         paths: Vec<String>,
-        rules: FolderRules,
+        rules: DirectoryRules,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, FatalError> {
         let made = storage.prepare(&paths, rules)?;
@@ -103,7 +105,7 @@ impl Folders {
 
     /// Records the cluster that this node serves. From now on, drives of other clusters are not
     /// written to.
-    pub fn belong(&self, cluster: ClusterId) {
+    pub fn set_cluster(&self, cluster: ClusterId) {
         assert_eq!(*self.cluster.get_or_init(|| cluster), cluster, "a node serves one cluster");
     }
 
@@ -138,8 +140,8 @@ impl Folders {
     }
 
     /// Surveys one directory, without checking its mount.
-    pub(crate) fn contents(&self, path: &str) -> FolderContents {
-        survey_folder(self.storage(), path)
+    pub(crate) fn contents(&self, path: &str) -> DirectoryContents {
+        survey_directory(self.storage(), path)
     }
 
     /// Whether `adminctl drive accept` has begun on a drive and has not finished. Blocks.
@@ -153,7 +155,7 @@ impl Folders {
         &self.paths
     }
 
-    /// The directories that may contain bucket requests ([`crate::drives::bucket_folders`]).
+    /// The directories that may contain bucket requests ([`crate::drives::bucket_directories`]).
     #[must_use]
     pub fn asking(&self) -> Vec<String> {
         if self.rules.takes_buckets { self.paths.clone() } else { Vec::new() }
@@ -161,21 +163,22 @@ impl Folders {
 
     /// Surveys every directory, and reports those that fail the mount checks as missing.
     #[must_use]
-    pub fn survey(&self) -> Vec<SurveyedFolder> {
-        let one = |path: &String| SurveyedFolder { path: path.clone(), found: self.contents(path) };
-        let mut surveyed: Vec<SurveyedFolder> = self.paths.iter().map(one).collect();
-        let is_drive = |one: &&SurveyedFolder| {
-            !matches!(one.found, FolderContents::Blank | FolderContents::Remains)
+    pub fn survey(&self) -> Vec<SurveyedDirectory> {
+        let one =
+            |path: &String| SurveyedDirectory { path: path.clone(), found: self.contents(path) };
+        let mut surveyed: Vec<SurveyedDirectory> = self.paths.iter().map(one).collect();
+        let is_drive = |one: &&SurveyedDirectory| {
+            !matches!(one.found, DirectoryContents::Blank | DirectoryContents::Remains)
         };
         let drives: Vec<_> = surveyed.iter().filter(is_drive).map(|one| &one.path).collect();
         let mut missing = self.missing(|path| drives.iter().any(|drive| *drive == path), false);
         for one in &mut surveyed {
             if let Some(MissingDisk { why, .. }) = missing.remove(&one.path) {
-                one.found = FolderContents::Missing(why.line());
-            } else if matches!(one.found, FolderContents::Blank | FolderContents::Remains)
+                one.found = DirectoryContents::Missing(why.line());
+            } else if matches!(one.found, DirectoryContents::Blank | DirectoryContents::Remains)
                 && let Some(why) = self.storage.mount_obstacle(&one.path, self.past().as_ref())
             {
-                one.found = FolderContents::Missing(why.line());
+                one.found = DirectoryContents::Missing(why.line());
             }
         }
         surveyed
@@ -184,12 +187,14 @@ impl Folders {
     /// As [`Self::survey`], and also returns the permission error of each directory whose files
     /// this user cannot use.
     #[must_use]
-    pub(crate) fn survey_rights(&self) -> (Vec<SurveyedFolder>, BTreeMap<String, String>) {
+    pub(crate) fn survey_with_permissions(
+        &self,
+    ) -> (Vec<SurveyedDirectory>, BTreeMap<String, String>) {
         let closed =
             |path: &String| Some((path.clone(), self.storage.permission_obstacle(path)?.line()));
         let surveyed = self.survey();
-        let has_files = |one: &&SurveyedFolder| {
-            !matches!(one.found, FolderContents::Blank | FolderContents::Missing(_))
+        let has_files = |one: &&SurveyedDirectory| {
+            !matches!(one.found, DirectoryContents::Blank | DirectoryContents::Missing(_))
         };
         let paths = surveyed.iter().filter(has_files).map(|one| &one.path);
         let closed = paths.filter_map(closed).collect();
@@ -224,8 +229,8 @@ impl Folders {
         }
         let surveyed = self.survey();
         // A late message must not give a wiped drive its old identity after the pool has joined.
-        let is_newer = |folder: &SurveyedFolder| match &folder.found {
-            FolderContents::Formatted { document: Some(known), .. } => {
+        let is_newer = |directory: &SurveyedDirectory| match &directory.found {
+            DirectoryContents::Formatted { document: Some(known), .. } => {
                 known.layout.cluster == layout.cluster
                     && known.layout.generation > layout.generation
             }
@@ -236,11 +241,12 @@ impl Folders {
         }
         let mut unformatted = Vec::new();
         for slot in layout.pools[pool].slots().filter(|slot| slot.node == me) {
-            let folder = surveyed.iter().find(|folder| folder.path == slot.path);
-            let folder = folder.ok_or_else(|| format!("{} is not in its volumes", slot.path))?;
-            match folder.found {
-                FolderContents::Formatted { drive, .. } if drive == slot.drive => {}
-                _ => unformatted.push(folder.clone()),
+            let directory = surveyed.iter().find(|directory| directory.path == slot.path);
+            let directory =
+                directory.ok_or_else(|| format!("{} is not in its volumes", slot.path))?;
+            match directory.found {
+                DirectoryContents::Formatted { drive, .. } if drive == slot.drive => {}
+                _ => unformatted.push(directory.clone()),
             }
         }
         keep_proposal(self.storage(), &unformatted, document)
@@ -258,7 +264,7 @@ impl Folders {
         for surveyed in self.survey() {
             let done = match &surveyed.found {
                 found if may_format(found, document) => self.format(&surveyed.path, document, me),
-                FolderContents::Formatted { cluster, .. }
+                DirectoryContents::Formatted { cluster, .. }
                     if *cluster == document.layout.cluster =>
                 {
                     settle_layout(self.storage(), &surveyed.path)
@@ -272,7 +278,7 @@ impl Folders {
 
     /// Formats a blank directory as the drive `fresh`, which joins an existing set. The layout is
     /// written first and the identity last, so a crash in between leaves
-    /// [`FolderContents::Remains`], which the reconciler sets aside.
+    /// [`DirectoryContents::Remains`], which the reconciler sets aside.
     ///
     /// # Errors
     /// When the directory is not blank, or its file system fails.
@@ -284,7 +290,7 @@ impl Folders {
         document: &LayoutDocument,
     ) -> Result<(), String> {
         let _alone = self.alone();
-        if self.contents(path) != FolderContents::Blank {
+        if self.contents(path) != DirectoryContents::Blank {
             return Err(format!("cannot format drive {path}: it is not empty"));
         }
         let disk = self.storage.open(path).map_err(|error| error.to_string())?;
@@ -305,10 +311,10 @@ impl Folders {
     ///
     /// # Errors
     /// The cause and the fix, in one line.
-    pub(crate) fn try_place(&self, path: &str, is_ordered: bool) -> Result<(), String> {
+    pub(crate) fn check_new_drive_path(&self, path: &str, is_ordered: bool) -> Result<(), String> {
         let _alone = self.alone();
         let has_drive = |path: &str| {
-            !matches!(self.contents(path), FolderContents::Blank | FolderContents::Remains)
+            !matches!(self.contents(path), DirectoryContents::Blank | DirectoryContents::Remains)
         };
         if let Some(MissingDisk { why, .. }) = self.missing(has_drive, is_ordered).get(path) {
             return Err(why.line());
@@ -331,10 +337,10 @@ impl Folders {
         let past = self.past();
         let past = |path: &str| match past.as_ref().filter(|_| !is_ordered) {
             None if is_ordered => PreviousDrive::Ordered,
-            None if self.made.contains(path) => PreviousDrive::NoFolder,
+            None if self.made.contains(path) => PreviousDrive::NoDirectory,
             None => PreviousDrive::NoCluster,
             Some(known) => match known.last.get(path) {
-                Some(last) => PreviousDrive::LayAt(last.within.clone()),
+                Some(last) => PreviousDrive::LastPath(last.within.clone()),
                 None => PreviousDrive::Unknown,
             },
         };
@@ -356,7 +362,7 @@ impl Folders {
     pub(crate) fn rewrite_layout(&self, document: &LayoutDocument) {
         let _alone = self.alone();
         for surveyed in self.survey() {
-            let FolderContents::Formatted { cluster, .. } = &surveyed.found else { continue };
+            let DirectoryContents::Formatted { cluster, .. } = &surveyed.found else { continue };
             if *cluster != document.layout.cluster {
                 continue;
             }
@@ -379,8 +385,8 @@ impl Folders {
     pub fn keep(&self, name: &str, bytes: &[u8]) -> (usize, Option<String>) {
         let _alone = self.alone();
         let (mut kept, mut why) = (0, None);
-        let is_ours = |found: &FolderContents| match found {
-            FolderContents::Formatted { cluster, .. } => {
+        let is_ours = |found: &DirectoryContents| match found {
+            DirectoryContents::Formatted { cluster, .. } => {
                 self.cluster.get().is_none_or(|ours| ours == cluster)
             }
             _ => false,
@@ -429,13 +435,13 @@ impl Folders {
 /// Stores `document` as proposed in all of these directories, if all can be formatted.
 fn keep_proposal(
     storage: &dyn Storage,
-    folders: &[SurveyedFolder],
+    directories: &[SurveyedDirectory],
     document: &LayoutDocument,
 ) -> Result<(), String> {
-    if let Some(obstacle) = folders.iter().find_map(SurveyedFolder::formatting_obstacle) {
+    if let Some(obstacle) = directories.iter().find_map(SurveyedDirectory::formatting_obstacle) {
         return Err(obstacle);
     }
-    for SurveyedFolder { path, .. } in folders {
+    for SurveyedDirectory { path, .. } in directories {
         storage.create(path).map_err(|error| format!("cannot create {path}: {error}"))?;
         let disk = storage.open(path).map_err(|error| error.to_string())?;
         replace_file(&*disk, PROPOSED, &document.bytes).map_err(|error| error.to_string())?;

@@ -15,7 +15,7 @@ use crate::drives::{
     storage::Storage,
 };
 
-/// The message for [`FolderContents::Remains`].
+/// The message for [`DirectoryContents::Remains`].
 pub(crate) const REMAINS: &str = "it contains drive files but no identity file";
 
 /// The directory that every MinIO drive contains.
@@ -23,7 +23,7 @@ const MINIO: &str = ".minio.sys";
 
 /// The contents of a drive's directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum FolderContents {
+pub enum DirectoryContents {
     /// No drive: the directory was never used, was wiped, or does not exist.
     Blank,
     /// Only a proposed layout.
@@ -48,24 +48,24 @@ pub enum FolderContents {
 
 /// A drive's directory and its contents.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SurveyedFolder {
+pub struct SurveyedDirectory {
     /// The directory's path.
     pub path: String,
     /// Its contents.
-    pub found: FolderContents,
+    pub found: DirectoryContents,
 }
 
-impl SurveyedFolder {
+impl SurveyedDirectory {
     /// Why the directory cannot be formatted, beginning with its path.
     pub(crate) fn formatting_obstacle(&self) -> Option<String> {
         let path = &self.path;
         match &self.found {
-            FolderContents::Blank | FolderContents::Proposed(_) => None,
-            FolderContents::Unusable(why) | FolderContents::Missing(why) => {
+            DirectoryContents::Blank | DirectoryContents::Proposed(_) => None,
+            DirectoryContents::Unusable(why) | DirectoryContents::Missing(why) => {
                 Some(format!("{path}: {why}"))
             }
-            FolderContents::Remains => Some(format!("{path}: {REMAINS}")),
-            FolderContents::Formatted { drive, .. } => {
+            DirectoryContents::Remains => Some(format!("{path}: {REMAINS}")),
+            DirectoryContents::Formatted { drive, .. } => {
                 Some(format!("{path} is already formatted as drive {drive}"))
             }
         }
@@ -74,33 +74,33 @@ impl SurveyedFolder {
 
 /// Whether step 2 of formatting may format a directory: it must hold `document` as its proposal.
 #[must_use]
-pub(crate) fn may_format(found: &FolderContents, document: &LayoutDocument) -> bool {
-    matches!(found, FolderContents::Proposed(proposed) if proposed.bytes == document.bytes)
+pub(crate) fn may_format(found: &DirectoryContents, document: &LayoutDocument) -> bool {
+    matches!(found, DirectoryContents::Proposed(proposed) if proposed.bytes == document.bytes)
 }
 
 /// Surveys a directory, which another thread may be formatting at the same time.
 #[must_use]
-pub(crate) fn survey_folder(storage: &dyn Storage, path: &str) -> FolderContents {
+pub(crate) fn survey_directory(storage: &dyn Storage, path: &str) -> DirectoryContents {
     match look(storage, path) {
         // Formatting writes the identity and then renames the layout. A survey that overlaps with
         // either step can miss that file, and a second survey finds it.
-        FolderContents::Remains | FolderContents::Formatted { document: None, .. } => {
+        DirectoryContents::Remains | DirectoryContents::Formatted { document: None, .. } => {
             look(storage, path)
         }
         found => found,
     }
 }
 
-fn look(storage: &dyn Storage, path: &str) -> FolderContents {
+fn look(storage: &dyn Storage, path: &str) -> DirectoryContents {
     // A directory that this user cannot read may be full of data. It is never reported as blank.
     let unusable = |error: &dyn std::fmt::Display| {
         let obstacle = storage.permission_obstacle(path).map(|failure| failure.line());
-        FolderContents::Unusable(obstacle.unwrap_or_else(|| error.to_string()))
+        DirectoryContents::Unusable(obstacle.unwrap_or_else(|| error.to_string()))
     };
     let disk = match storage.open(path) {
         Ok(disk) => disk,
         // The directory is created together with its drive.
-        Err(error) if error.is_not_found() => return FolderContents::Blank,
+        Err(error) if error.is_not_found() => return DirectoryContents::Blank,
         Err(error) => return unusable(&error),
     };
     match Identity::load(&*disk) {
@@ -108,26 +108,30 @@ fn look(storage: &dyn Storage, path: &str) -> FolderContents {
         Ok(Some(Identity { drive, cluster, .. })) => {
             let intact = |name| read_layout(&*disk, name).ok().flatten();
             let document = [LAYOUT, PROPOSED, LAYOUT_COPY].into_iter().find_map(intact);
-            FolderContents::Formatted { drive, cluster, document }
+            DirectoryContents::Formatted { drive, cluster, document }
         }
         Ok(None) => match read_layout(&*disk, PROPOSED) {
-            Ok(Some(document)) => FolderContents::Proposed(document),
+            Ok(Some(document)) => DirectoryContents::Proposed(document),
             // A corrupt proposal was never acknowledged, so it is ignored.
-            Err(_) if storage.permission_obstacle(path).is_none() => FolderContents::Blank,
+            Err(_) if storage.permission_obstacle(path).is_none() => DirectoryContents::Blank,
             Err(error) => unusable(&error),
             Ok(None) => match disk.list("") {
                 Err(error) => unusable(&error),
                 Ok(names) => match names.iter().find(|name| !is_harmless(name)) {
-                    None => FolderContents::Blank,
-                    Some(_) if names.iter().all(|name| is_remains(name)) => FolderContents::Remains,
-                    Some(_) if names.iter().any(|name| name == MINIO) => FolderContents::Unusable(
-                        "it contains MinIO data (.minio.sys), which Holdfast does not serve or \
-                         change; give this drive an empty directory or volume, and set \
-                         HOLDFAST_IMPORT_FROM to the path of the old one, or use \
-                         `adminctl import` for a cluster (docs/import-drives.md)"
-                            .to_owned(),
-                    ),
-                    Some(name) => FolderContents::Unusable(format!(
+                    None => DirectoryContents::Blank,
+                    Some(_) if names.iter().all(|name| is_remains(name)) => {
+                        DirectoryContents::Remains
+                    }
+                    Some(_) if names.iter().any(|name| name == MINIO) => {
+                        DirectoryContents::Unusable(
+                            "it contains MinIO data (.minio.sys), which Holdfast does not serve \
+                             or change; give this drive an empty directory or volume, and set \
+                             HOLDFAST_IMPORT_FROM to the path of the old one, or use \
+                             `adminctl import` for a cluster (docs/import-drives.md)"
+                                .to_owned(),
+                        )
+                    }
+                    Some(name) => DirectoryContents::Unusable(format!(
                         "it is not a Holdfast drive and is not empty (it contains {name}); give \
                          the drive a dedicated directory"
                     )),
@@ -171,13 +175,14 @@ mod tests {
     #[test]
     fn a_drive_that_is_being_formatted_is_never_taken_for_remains() {
         let dir = tempfile::tempdir().expect("a folder");
-        let (folder, ready) = (dir.path().join("d1"), dir.path().join("ready"));
-        fs::create_dir_all(folder.join("log")).expect("made");
-        let path = folder.display().to_string();
+        let directory = dir.path().join("d1");
+        let ready = dir.path().join("ready");
+        fs::create_dir_all(directory.join("log")).expect("made");
+        let path = directory.display().to_string();
         let pools = parse_volumes(std::slice::from_ref(&path)).expect("valid");
         let layout = Layout::plan(ClusterId(7), &pools, "http://me:1", &SeededRandom::new(1));
         let document = LayoutDocument::of(layout.expect("planned"));
-        let drive = document.layout.first_set().drives[0].drive;
+        let drive = document.layout.registry_set().drives[0].drive;
         let identity = Identity { drive, cluster: ClusterId(7), set: None, formatted_at: 1 };
         identity
             .store(
@@ -185,7 +190,8 @@ mod tests {
                 holdfast_types::ClusterLevel::FIRST,
             )
             .expect("stored");
-        let [whole, proposed, named] = ["identity", PROPOSED, LAYOUT].map(|name| folder.join(name));
+        let [whole, proposed, named] =
+            ["identity", PROPOSED, LAYOUT].map(|name| directory.join(name));
         fs::write(&proposed, &document.bytes).expect("written");
         fs::rename(&whole, &ready).expect("not yet");
         let (looks, done) = (AtomicUsize::new(0), AtomicBool::new(false));
@@ -209,11 +215,12 @@ mod tests {
             });
             let mut odd = None;
             while !done.load(Ordering::SeqCst) {
-                let found = survey_folder(&LocalStorage, &path);
+                let found = survey_directory(&LocalStorage, &path);
                 looks.fetch_add(1, Ordering::SeqCst);
                 if matches!(
                     found,
-                    FolderContents::Remains | FolderContents::Formatted { document: None, .. }
+                    DirectoryContents::Remains
+                        | DirectoryContents::Formatted { document: None, .. }
                 ) {
                     odd = Some(found);
                     done.store(true, Ordering::SeqCst);

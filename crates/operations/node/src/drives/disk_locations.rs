@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, fmt::Write as _, path::Path};
 
 use holdfast_types::DriveId;
 
-use crate::drives::mounts::FolderLocation;
+use crate::drives::mounts::DirectoryLocation;
 
 /// The first word of a location's line in the `opens` file. Lines with open counts begin with a
 /// drive ID.
@@ -25,8 +25,8 @@ pub(crate) struct DiskLocation {
     pub disk: String,
 }
 
-impl From<FolderLocation> for DiskLocation {
-    fn from(ground: FolderLocation) -> Self {
+impl From<DirectoryLocation> for DiskLocation {
+    fn from(ground: DirectoryLocation) -> Self {
         Self { within: ground.within, disk: ground.disk }
     }
 }
@@ -36,7 +36,7 @@ impl DiskLocation {
     /// parents. That is the case if the mount point is `now` deeper than the one that `within`
     /// implies.
     #[must_use]
-    pub(crate) fn is_covered(&self, now: &FolderLocation) -> bool {
+    pub(crate) fn is_covered(&self, now: &DirectoryLocation) -> bool {
         let within = Path::new(self.within.trim_start_matches('/'));
         let point = now.place.ancestors().nth(within.components().count());
         let point = point.filter(|point| now.place.strip_prefix(point) == Ok(within));
@@ -118,7 +118,7 @@ mod tests {
         ];
         for (place, was, point, is_covered) in table {
             let site = DiskLocation { within: was.to_owned(), disk: "sda".to_owned() };
-            let now = FolderLocation {
+            let now = DirectoryLocation {
                 place: place.into(),
                 point: point.into(),
                 within: "/".to_owned(),

@@ -17,10 +17,10 @@ use std::{
 
 use holdfast_preflight::gather::{
     Planned,
-    mounts::{notes_of, parse_fstab},
+    mounts::{marker_paths, parse_fstab},
 };
 
-use crate::drives::mounts::FolderLocation;
+use crate::drives::mounts::DirectoryLocation;
 
 /// The file systems that the machine mounts when it starts.
 const FSTAB: &str = "/etc/fstab";
@@ -47,10 +47,10 @@ pub fn planned() -> Vec<Planned> {
 
 /// The nearest mount point at or above a directory whose disk is expected but not mounted.
 #[must_use]
-pub fn awaited(ground: &FolderLocation, planned: &[Planned]) -> Option<ExpectedMount> {
+pub fn awaited(ground: &DirectoryLocation, planned: &[Planned]) -> Option<ExpectedMount> {
     let mut unmounted = ground.place.ancestors().take_while(|above| *above != ground.point);
     unmounted.find_map(|above| {
-        let note = notes_of(above).into_iter().find(|note| note.exists());
+        let note = marker_paths(above).into_iter().find(|note| note.exists());
         // If several lines name the mount point, the last one applies.
         let entry = planned.iter().rfind(|entry| Path::new(&entry.point) == above);
         let (line, point) = (entry.map(|entry| entry.line), above.to_owned());
@@ -63,7 +63,7 @@ pub fn awaited(ground: &FolderLocation, planned: &[Planned]) -> Option<ExpectedM
 /// # Errors
 /// When the marker cannot be written in any of its locations. Only fstab can then reveal a missing
 /// disk.
-pub(crate) fn leave_note(ground: &FolderLocation) -> io::Result<()> {
+pub(crate) fn write_mount_marker(ground: &DirectoryLocation) -> io::Result<()> {
     let text = format!(
         "A drive of Holdfast is mounted at {}. When nothing is mounted there, the node waits for it and makes no new drive in its \
          place. Remove this file when no drive belongs there any more.\n{MOUNTED}{}\n",
@@ -71,7 +71,7 @@ pub(crate) fn leave_note(ground: &FolderLocation) -> io::Result<()> {
         ground.mounted().display()
     );
     let mut kept = Ok(());
-    for note in notes_of(&ground.point) {
+    for note in marker_paths(&ground.point) {
         match keep(&note, &text) {
             Ok(()) => return Ok(()),
             Err(error) => kept = kept.and(Err(error)),
@@ -94,8 +94,8 @@ fn keep(note: &Path, text: &str) -> io::Result<()> {
 /// The directory of the file system that was mounted here when a drive last served, if a different
 /// one is mounted now.
 #[must_use]
-pub(crate) fn was_lent(ground: &FolderLocation) -> Option<String> {
-    let notes = notes_of(&ground.point);
+pub(crate) fn previous_host_directory(ground: &DirectoryLocation) -> Option<String> {
+    let notes = marker_paths(&ground.point);
     let texts = notes.iter().filter_map(|note| fs::read_to_string(note).ok());
     let lent =
         |text: String| text.lines().find_map(|line| Some(line.strip_prefix(MOUNTED)?.to_owned()));
@@ -114,7 +114,7 @@ mod tests {
     fn a_missing_disk_is_known_by_fstab_and_by_its_note() {
         let dir = tempfile::tempdir().expect("a folder");
         let at = |name: &str| dir.path().join(name);
-        let ground = |place: &str, point: PathBuf| FolderLocation {
+        let ground = |place: &str, point: PathBuf| DirectoryLocation {
             place: at(place),
             point,
             within: String::new(),
@@ -137,11 +137,11 @@ mod tests {
 
         for place in ["c", "d/holdfast", "e/deep/down"] {
             let point = at(place.split('/').next().expect("a name"));
-            leave_note(&ground(place, point.clone())).expect("kept");
+            write_mount_marker(&ground(place, point.clone())).expect("kept");
             let awaits = awaited(&unmounted(place), &[]).map(|awaited| awaited.point);
             assert_eq!(awaits, Some(point), "{place}");
         }
-        leave_note(&ground("", PathBuf::from("/"))).expect("the root is always there");
+        write_mount_marker(&ground("", PathBuf::from("/"))).expect("the root is always there");
     }
 
     /// Goal: a container that restarts without its disk notices that. Method: a marker, seen from
@@ -150,7 +150,7 @@ mod tests {
     #[test]
     fn a_container_knows_what_it_was_lent() {
         let dir = tempfile::tempdir().expect("a folder");
-        let at = |within: &str, below: &str| FolderLocation {
+        let at = |within: &str, below: &str| DirectoryLocation {
             place: dir.path().join("data").join(below),
             point: dir.path().join("data"),
             within: Path::new(within).join(below).display().to_string(),
@@ -158,13 +158,16 @@ mod tests {
             device: 1,
             disk: String::new(),
         };
-        assert_eq!(was_lent(&at("/minio", "")), None, "no drive was there");
-        leave_note(&at("/minio", "d1")).expect("kept");
+        assert_eq!(previous_host_directory(&at("/minio", "")), None, "no drive was there");
+        write_mount_marker(&at("/minio", "d1")).expect("kept");
         for below in ["", "d2"] {
-            assert_eq!(was_lent(&at("/minio", below)), None);
-            assert_eq!(was_lent(&at("/data/minio", below)).as_deref(), Some("/minio"));
+            assert_eq!(previous_host_directory(&at("/minio", below)), None);
+            assert_eq!(
+                previous_host_directory(&at("/data/minio", below)).as_deref(),
+                Some("/minio")
+            );
         }
-        leave_note(&at("/data/minio", "")).expect("kept");
-        assert_eq!(was_lent(&at("/data/minio", "")), None, "it is there now");
+        write_mount_marker(&at("/data/minio", "")).expect("kept");
+        assert_eq!(previous_host_directory(&at("/data/minio", "")), None, "it is there now");
     }
 }

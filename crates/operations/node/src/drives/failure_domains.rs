@@ -38,7 +38,8 @@ fn disks(
     let mut disks = SharedDisks::new();
     for slot in layout.active_sets().flat_map(|set| &set.drives) {
         let place = incarnations.place_of(layout, slot.drive).filter(|(node, _)| counts(*node));
-        if let (Some((node, path)), Some(site)) = (place, incarnations.site_of(slot.drive)) {
+        if let (Some((node, path)), Some(site)) = (place, incarnations.disk_location_of(slot.drive))
+        {
             let host = host_of(&layout.nodes[node.get()].url).to_owned();
             disks.entry((host, site.disk)).or_default().push((node, path));
         }
@@ -118,7 +119,7 @@ mod tests {
                 within: "/".to_owned(),
                 disk: disk(&slot.path),
             };
-            incarnations.learn_site(slot.drive, 1, site);
+            incarnations.learn_disk_location(slot.drive, 1, site);
         }
         incarnations
     }

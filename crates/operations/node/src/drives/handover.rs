@@ -7,7 +7,7 @@
 //! 1. It makes the image's user the owner of each drive's directory, the contents first and the
 //!    directory itself last. A directory that the user owns already can therefore be skipped, and
 //!    an interrupted change is repeated at the next start.
-//! 2. It permanently switches to that user (`SystemUser::become_for_good`).
+//! 2. It permanently switches to that user (`SystemUser::switch_permanently`).
 //!
 //! File modes do not change. If an owner cannot be changed, the later checks of the drive report
 //! the missing permission.
@@ -31,11 +31,11 @@ use rustix::fs::{
 
 use crate::{
     drives::{
-        folder_contents::{FolderContents, survey_folder},
-        folders::Folders,
+        directories::DriveDirectories,
+        directory_contents::{DirectoryContents, survey_directory},
         local_storage::LocalStorage,
         mounts::Mounts,
-        path_checks::FolderRules,
+        path_checks::DirectoryRules,
     },
     failure::FatalError,
     system::user::SystemUser,
@@ -48,7 +48,7 @@ pub struct HandoverVolumes<'a> {
     /// The directory with the default volumes and the generated keys, if the node uses it.
     pub store: Option<&'a Path>,
     /// Where new drives may be created.
-    pub rules: FolderRules,
+    pub rules: DirectoryRules,
 }
 
 /// Gives the drives to the image's user and switches to that user, if this container started as
@@ -74,7 +74,7 @@ pub fn leave_root(
         drives.iter().for_each(|path| reserve_note(Path::new(path), user));
         log_lines = hand_over(drives, store, rules, user, clock)?;
     }
-    user.become_for_good()?;
+    user.switch_permanently()?;
     Ok(log_lines)
 }
 
@@ -86,37 +86,38 @@ fn paths(pools: &[PoolSpec]) -> Vec<String> {
 fn hand_over(
     drives: Vec<String>,
     store: Option<&Path>,
-    rules: FolderRules,
+    rules: DirectoryRules,
     user: SystemUser,
     clock: Arc<dyn Clock>,
 ) -> Result<Vec<String>, FatalError> {
     let of_drives = || drives.iter().map(PathBuf::from).collect();
-    let folders: Vec<PathBuf> = store.map_or_else(of_drives, |store| vec![store.to_owned()]);
-    let is_others = |folder: &PathBuf| {
+    let directories: Vec<PathBuf> = store.map_or_else(of_drives, |store| vec![store.to_owned()]);
+    let is_others = |directory: &PathBuf| {
         // Root without capabilities may have created a drive in the user's directory.
-        SystemUser::owner(folder).is_none_or(|one| one.uid != user.uid)
-            || SystemUser::owner(&folder.join("identity")).is_some_and(|one| one.uid.is_root())
+        SystemUser::owner(directory).is_none_or(|one| one.uid != user.uid)
+            || SystemUser::owner(&directory.join("identity")).is_some_and(|one| one.uid.is_root())
     };
     // Root creates the missing directories, but only on a single node. In a cluster, drives are
     // mounted, and some of the paths may belong to other nodes.
-    if rules.is_single && folders.iter().any(is_others) {
-        drop(Folders::prepare(Arc::new(LocalStorage), drives, rules, clock)?);
+    if rules.is_single && directories.iter().any(is_others) {
+        drop(DriveDirectories::prepare(Arc::new(LocalStorage), drives, rules, clock)?);
     }
     let (mut log_lines, mut strange) = (Vec::new(), Vec::new());
-    for folder in folders.iter().filter(|folder| folder.exists()) {
-        let is_others = is_others(folder);
+    for directory in directories.iter().filter(|directory| directory.exists()) {
+        let is_others = is_others(directory);
         if is_others
             && store.is_none()
-            && let FolderContents::Unusable(why) =
-                survey_folder(&LocalStorage, &folder.to_string_lossy())
+            && let DirectoryContents::Unusable(why) =
+                survey_directory(&LocalStorage, &directory.to_string_lossy())
         {
-            strange.push(format!("cannot use drive {}: {why}", folder.display()));
+            strange.push(format!("cannot use drive {}: {why}", directory.display()));
             continue;
         }
-        open_way(folder, user);
+        open_way(directory, user);
         if is_others {
-            let (path, id) = (folder.display(), user.uid.as_raw());
-            log_lines.push(match give(folder, user) {
+            let path = directory.display();
+            let id = user.uid.as_raw();
+            log_lines.push(match give(directory, user) {
                 Ok(()) => format!("{path} and its contents are now owned by user {id}"),
                 Err(error) => format!("cannot change the owner of {path} to user {id}: {error}"),
             });
@@ -124,15 +125,15 @@ fn hand_over(
     }
     // The node cannot start without a drive. The reason is reported now, because the user may be
     // unable to read the directories.
-    match strange.first().filter(|_| strange.len() == folders.len()) {
+    match strange.first().filter(|_| strange.len() == directories.len()) {
         Some(line) => Err(FatalError::of_line(line, "give the drive a dedicated directory")),
         None => Ok(log_lines),
     }
 }
 
 /// Gives the user each parent directory that it could not traverse, without that parent's contents.
-fn open_way(folder: &Path, user: SystemUser) {
-    for above in folder.ancestors().skip(1) {
+fn open_way(directory: &Path, user: SystemUser) {
+    for above in directory.ancestors().skip(1) {
         let found = fs::metadata(above);
         if found.is_ok_and(|found| found.uid() != user.uid.as_raw() && found.mode() & 0o001 == 0) {
             // A failure is reported when the drive is opened.
@@ -143,8 +144,8 @@ fn open_way(folder: &Path, user: SystemUser) {
 
 /// Creates an empty mount marker ([`crate::drives::expected_mounts`]) that the user can write
 /// later. Most markers are in the container's `/`, where only root can create files.
-fn reserve_note(folder: &Path, user: SystemUser) {
-    let ground = Mounts::read().locate(folder);
+fn reserve_note(directory: &Path, user: SystemUser) {
+    let ground = Mounts::read().locate(directory);
     let Some(note) = ground.and_then(|ground| note_of(&ground.point)) else { return };
     if File::create_new(&note).is_ok() {
         let _ = chown(note, Some(user.uid.as_raw()), Some(user.gid.as_raw()));
@@ -157,8 +158,8 @@ fn note_of(point: &Path) -> Option<PathBuf> {
 }
 
 /// Changes the owner of a directory and its contents, except for other file systems mounted in it.
-fn give(folder: &Path, user: SystemUser) -> io::Result<()> {
-    let top = open(folder, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
+fn give(directory: &Path, user: SystemUser) -> io::Result<()> {
+    let top = open(directory, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
     if fstat(&top)?.st_uid == user.uid.as_raw() {
         // The directory must not look finished if this is interrupted.
         fchown(&top, Some(Uid::ROOT), None)?;
@@ -168,19 +169,19 @@ fn give(folder: &Path, user: SystemUser) -> io::Result<()> {
 }
 
 /// Does not follow symlinks, because anyone who can write to the volume may have created them.
-fn give_inside(folder: &OwnedFd, device: u64, user: SystemUser) -> io::Result<()> {
-    for entry in Dir::read_from(folder)? {
+fn give_inside(directory: &OwnedFd, device: u64, user: SystemUser) -> io::Result<()> {
+    for entry in Dir::read_from(directory)? {
         let entry = entry?;
         let name = entry.file_name();
-        let found = statat(folder, name, AtFlags::SYMLINK_NOFOLLOW)?;
+        let found = statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?;
         if [&b"."[..], b".."].contains(&name.to_bytes()) || found.st_dev != device {
             continue;
         }
         if FileType::from_raw_mode(found.st_mode).is_dir() {
             let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-            give_inside(&openat(folder, name, flags, Mode::empty())?, device, user)?;
+            give_inside(&openat(directory, name, flags, Mode::empty())?, device, user)?;
         }
-        chownat(folder, name, Some(user.uid), Some(user.gid), AtFlags::SYMLINK_NOFOLLOW)?;
+        chownat(directory, name, Some(user.uid), Some(user.gid), AtFlags::SYMLINK_NOFOLLOW)?;
     }
     Ok(())
 }
@@ -196,11 +197,11 @@ mod tests {
     };
 
     use super::*;
-    use crate::drives::{expected_mounts, mounts::FolderLocation};
+    use crate::drives::{expected_mounts, mounts::DirectoryLocation};
 
     fn start(path: &Path) -> Result<Vec<String>, FatalError> {
         let user = SystemUser { uid: Uid::from_raw(65532), gid: Gid::from_raw(65532) };
-        let rules = FolderRules { allows_system: true, is_single: true, takes_buckets: false };
+        let rules = DirectoryRules { allows_system: true, is_single: true, takes_buckets: false };
         let drives = vec![path.display().to_string()];
         hand_over(drives, None, rules, user, Arc::new(ManualClock::at(0)))
     }
@@ -209,7 +210,7 @@ mod tests {
     /// Method: a directory of root's below a private one, with a link out of it; then a second
     /// start, before which a file inside is root's again; then a directory with foreign files.
     #[test]
-    fn a_folder_is_given_once_and_whole() {
+    fn a_directory_is_given_once_and_whole() {
         if !geteuid().is_root() {
             eprintln!("not root: nobody can give files away");
             return;
@@ -251,7 +252,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a folder");
         let point = dir.path().join("data");
         let note = note_of(&point).expect("it has a name");
-        let ground = FolderLocation {
+        let ground = DirectoryLocation {
             place: point.clone(),
             point,
             within: "/".to_owned(),
@@ -259,7 +260,7 @@ mod tests {
             device: 1,
             disk: String::new(),
         };
-        expected_mounts::leave_note(&ground).expect("kept");
+        expected_mounts::write_mount_marker(&ground).expect("kept");
         assert!(note.exists(), "{}", note.display());
     }
 }

@@ -26,7 +26,7 @@ use std::{
 use futures::future::join_all;
 use holdfast_drive::device::{Disk, read_file};
 use holdfast_drive_api::DriveFacts;
-use holdfast_engine::{Engine, Places};
+use holdfast_engine::{DriveLocations, Engine};
 use holdfast_fabric::{PeerList, RemoteNode};
 use holdfast_jobs::{Worker, WorkerError};
 use holdfast_macros::dyn_async;
@@ -36,11 +36,11 @@ use holdfast_types::{DriveId, NodeIndex};
 use ring::digest::{SHA256, digest};
 
 use crate::drives::{
+    directories::DriveDirectories,
+    directory_contents::{DirectoryContents, survey_directory},
     disk_locations::{DiskLocation, DiskLocations},
-    expected_mounts::leave_note,
+    expected_mounts::write_mount_marker,
     file_names::INCARNATIONS,
-    folder_contents::{FolderContents, survey_folder},
-    folders::Folders,
     mounts::is_memory,
     path_checks::needs_note,
     storage::Storage,
@@ -180,7 +180,7 @@ impl Incarnations {
 
     /// The node and path where each drive was last opened, for the drives where that is known.
     #[must_use]
-    pub fn places(&self, layout: &Layout) -> Places {
+    pub fn locations(&self, layout: &Layout) -> DriveLocations {
         let known = self.known();
         let place = |(drive, open): (&DriveId, &Incarnation)| {
             let DriveLocation { node, path } = open.place.as_ref()?;
@@ -218,8 +218,8 @@ impl Incarnations {
             let ground = mounts.locate(Path::new(path))?;
             // Something may have been mounted over the drive since it was opened.
             let is_there = matches!(
-                survey_folder(storage, path),
-                FolderContents::Formatted { drive: found, .. } if found == *drive
+                survey_directory(storage, path),
+                DirectoryContents::Formatted { drive: found, .. } if found == *drive
             );
             is_there.then_some((*drive, open.count, ground))
         };
@@ -228,12 +228,12 @@ impl Incarnations {
             // A file system with several drives gets no warning: that setup was allowed, and all of
             // its drives go missing together.
             let is_alone = found.iter().filter(|(.., it)| it.point == ground.point).count() == 1;
-            if let Err(error) = leave_note(ground)
+            if let Err(error) = write_mount_marker(ground)
                 && is_alone
             {
                 self.tell_unnoted(&ground.point, &error);
             }
-            self.learn_site(*drive, *count, DiskLocation::from(ground.clone()));
+            self.learn_disk_location(*drive, *count, DiskLocation::from(ground.clone()));
         }
     }
 
@@ -251,7 +251,7 @@ impl Incarnations {
     }
 
     /// Records the disk that a drive was on under the open count `count`.
-    pub(crate) fn learn_site(&self, drive: DriveId, count: u64, site: DiskLocation) {
+    pub(crate) fn learn_disk_location(&self, drive: DriveId, count: u64, site: DiskLocation) {
         let mut known = self.known();
         let is_news = known.sites.learn(drive, count, site);
         known.is_dirty |= is_news;
@@ -259,7 +259,7 @@ impl Incarnations {
 
     /// The disk that a drive was on when it was last opened; `None` if no node has reported it.
     #[must_use]
-    pub(crate) fn site_of(&self, drive: DriveId) -> Option<DiskLocation> {
+    pub(crate) fn disk_location_of(&self, drive: DriveId) -> Option<DiskLocation> {
         self.known().sites.of(drive).cloned()
     }
 
@@ -274,7 +274,7 @@ impl Incarnations {
         let mut locations: BTreeMap<String, DiskLocation> = BTreeMap::new();
         for drive in layout.active_sets().flat_map(|set| &set.drives).map(|slot| slot.drive) {
             let last = self.place_of(layout, drive).filter(|(last, _)| *last == node);
-            if let (Some((_, path)), Some(site)) = (last, self.site_of(drive)) {
+            if let (Some((_, path)), Some(site)) = (last, self.disk_location_of(drive)) {
                 let known = locations.entry(path).or_insert_with(|| site.clone());
                 if site.within.len() < known.within.len() {
                     *known = site;
@@ -287,7 +287,8 @@ impl Incarnations {
     /// The drives of the cluster that were in memory when they were opened last.
     pub(crate) fn drives_in_memory(&self, layout: &Layout) -> impl Iterator<Item = DriveId> {
         let drives = layout.active_sets().flat_map(|set| &set.drives).map(|slot| slot.drive);
-        drives.filter(|drive| self.site_of(*drive).is_some_and(|site| is_memory(&site.disk)))
+        drives
+            .filter(|drive| self.disk_location_of(*drive).is_some_and(|site| is_memory(&site.disk)))
     }
 
     /// Merges the incarnations in a peer's message, and ignores malformed ones.
@@ -295,7 +296,7 @@ impl Incarnations {
         let read = |one: v1::DriveIncarnation| {
             let id = value::read_id(&one.drive, "drive").ok()?;
             let site = DiskLocation { within: one.within, disk: one.disk };
-            self.learn_site(DriveId::from_bytes(id), one.open_count, site);
+            self.learn_disk_location(DriveId::from_bytes(id), one.open_count, site);
             let place = DriveLocation { node: one.node, path: one.path };
             let place = Some(place).filter(|place| !place.node.is_empty());
             Some((DriveId::from_bytes(id), Incarnation { count: one.open_count, place }))
@@ -325,13 +326,13 @@ impl Incarnations {
     ///
     /// # Errors
     /// When the write failed on every drive. The node that reported the counts must learn of that.
-    pub fn keep(&self, folders: &Folders) -> Result<(), String> {
+    pub fn keep(&self, directories: &DriveDirectories) -> Result<(), String> {
         // A caller that finds nothing to write must not return while another is still writing.
         let _alone = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        if !folders.has_cluster() {
+        if !directories.has_cluster() {
             // A disk that was mounted since the start may have higher counts, which the write below
             // would overwrite.
-            self.read(folders.storage(), folders.paths());
+            self.read(directories.storage(), directories.paths());
         }
         let text = {
             let mut known = self.known();
@@ -341,7 +342,7 @@ impl Incarnations {
             text(&known.last) + &known.sites.text()
         };
         let text = format!("sum {}\n{text}", checksum(&text));
-        let (kept, why) = folders.keep(INCARNATIONS, text.as_bytes());
+        let (kept, why) = directories.keep(INCARNATIONS, text.as_bytes());
         if kept > 0 {
             return Ok(());
         }
@@ -381,7 +382,7 @@ pub async fn exchange(
     timeout: Duration,
 ) {
     let tell = |(drive, open): &(DriveId, Incarnation)| {
-        wire(*drive, open, incarnations.site_of(*drive).as_ref())
+        wire(*drive, open, incarnations.disk_location_of(*drive).as_ref())
     };
     let reported: Vec<_> = own.iter().map(tell).collect();
     let each = peers.iter().map(|peer| async {
@@ -426,7 +427,7 @@ impl Worker for DriveLocator {
 
     async fn round(&mut self) -> Result<(), WorkerError> {
         exchange(&self.incarnations, &self.peers.now(), &[], TIMEOUT).await;
-        let places = self.incarnations.places(&self.engine.membership.current_layout());
+        let places = self.incarnations.locations(&self.engine.membership.current_layout());
         self.engine.membership.locate_drives(places).await;
         Ok(())
     }
@@ -478,7 +479,7 @@ fn parse(bytes: &[u8]) -> Vec<(DriveId, Incarnation)> {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_types::mutant::torment;
+    use holdfast_types::mutant::fuzz_parser;
 
     use super::*;
     use crate::drives::local_storage::LocalStorage;
@@ -546,7 +547,7 @@ mod tests {
         let most = ["http://a:1", "http://b:1"].map(|node| (DriveId(1), open(COUNT_MAX, node)));
         let lines = most.into_iter().chain([(DriveId(2), open(3, ""))]);
         let lines = lines.map(|(drive, open)| text(&[(drive, open)].into()));
-        torment("opens", 5_000, &[lines.collect::<String>().into_bytes()], |bytes| {
+        fuzz_parser("opens", 5_000, &[lines.collect::<String>().into_bytes()], |bytes| {
             let incarnations = Incarnations::default();
             incarnations.learn(parse(bytes));
             let known = incarnations.known().last.clone();

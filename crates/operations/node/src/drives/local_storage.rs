@@ -9,16 +9,18 @@ use std::{
     sync::Arc,
 };
 
-use holdfast_drive::device::{Disk, DiskError, claim::is_taken, real::RealDisk};
+use holdfast_drive::device::{Disk, DiskError, directory_lock::is_taken, real::RealDisk};
 
 use crate::{
     drives::{
-        bucket_folders,
+        bucket_directories,
         covering_mounts::{self, KnownLocations},
+        directory_contents::{DirectoryContents, survey_directory},
         file_names::{ASIDE, SPEED_TEST, is_harmless, is_ours},
-        folder_contents::{FolderContents, survey_folder},
         mounts::Mounts,
-        path_checks::{self, FolderRules, MissingDisk, PreviousDrive, check_distinct, is_on_root},
+        path_checks::{
+            self, DirectoryRules, MissingDisk, PreviousDrive, check_distinct, is_on_root,
+        },
         permissions,
         storage::Storage,
     },
@@ -99,16 +101,18 @@ impl Storage for LocalStorage {
     fn prepare(
         &self,
         paths: &[String],
-        rules: FolderRules,
+        rules: DirectoryRules,
     ) -> Result<BTreeSet<String>, FatalError> {
         // A new node needs all its mounts. An existing one serves without a missing drive.
-        let has_requests = |path: &str| rules.takes_buckets && bucket_folders::is_all(path);
-        let has_files =
-            |path: &str| survey_folder(self, path) != FolderContents::Blank && !has_requests(path);
+        let has_requests =
+            |path: &str| rules.takes_buckets && bucket_directories::has_only_bucket_requests(path);
+        let has_files = |path: &str| {
+            survey_directory(self, path) != DirectoryContents::Blank && !has_requests(path)
+        };
         let past = |path: &str| PreviousDrive::of_new(path, paths);
         let missing = path_checks::missing(paths, rules, past, has_files);
         let made =
-            paths.iter().filter(|path| past(path) == PreviousDrive::NoFolder).cloned().collect();
+            paths.iter().filter(|path| past(path) == PreviousDrive::NoDirectory).cloned().collect();
         if !paths.iter().any(|path| self.has_drive(path) && !missing.contains_key(path)) {
             let lost = |path: &&String| missing.get(*path).is_some_and(|why| !why.may_come);
             if let Some(path) = paths.iter().find(lost) {
@@ -157,7 +161,7 @@ impl Storage for LocalStorage {
     }
 
     fn permission_obstacle(&self, path: &str) -> Option<FatalError> {
-        permissions::to_using(path)
+        permissions::access_obstacle(path)
     }
 
     fn mounts(&self) -> Option<Mounts> {
@@ -167,7 +171,7 @@ impl Storage for LocalStorage {
     fn missing_disks(
         &self,
         paths: &[String],
-        rules: FolderRules,
+        rules: DirectoryRules,
         past: &dyn Fn(&str) -> PreviousDrive,
         has_files: &dyn Fn(&str) -> bool,
     ) -> HashMap<String, MissingDisk> {
@@ -182,10 +186,10 @@ impl Storage for LocalStorage {
 /// Records the empty directories in a drive, or in an otherwise blank directory, as new buckets.
 fn take_buckets(path: &str) -> Result<(), FatalError> {
     let is_drive = LocalStorage.has_drive(path);
-    if !is_drive && !bucket_folders::is_all(path) {
+    if !is_drive && !bucket_directories::has_only_bucket_requests(path) {
         return Ok(());
     }
-    match bucket_folders::take(path) {
+    match bucket_directories::take(path) {
         Ok(()) => Ok(()),
         // A full disk may refuse the record. The directories do no harm to its drive.
         Err(error) if is_drive => {

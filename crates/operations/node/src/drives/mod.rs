@@ -4,9 +4,9 @@
 //! | module | holds |
 //! |---|---|
 //! | [`storage`], [`local_storage`] | the interface to directories, and its real implementation |
-//! | [`folders`] | this node's directories: formatting, and files that every drive stores |
-//! | [`folder_contents`], [`file_names`] | finding out what one directory contains |
-//! | [`bucket_folders`] | empty directories that request buckets, as with MinIO |
+//! | [`directories`] | this node's directories: formatting, and files that every drive stores |
+//! | [`directory_contents`], [`file_names`] | finding out what one directory contains |
+//! | [`bucket_directories`] | empty directories that request buckets, as with MinIO |
 //! | [`path_checks`] | whether a new drive may be created in an empty directory |
 //! | [`covering_mounts`] | file systems that hide a drive or are in memory |
 //! | [`permissions`] | why this user cannot access a drive's files |
@@ -15,19 +15,19 @@
 //! | [`expected_mounts`] | mount points whose disks are not mounted |
 //! | [`layout_document`] | the layout together with its encoded bytes |
 //! | [`incarnations`] | how often each drive of the cluster was opened, and where last |
-//! | [`progress`] | how far each drive has written, which reveals a rollback |
+//! | [`stale_drives`] | how far each drive has written, which reveals a rollback |
 //! | [`disk_locations`] | the disk that each drive was on, and its path in that file system |
 //! | [`failure_domains`] | warnings about drives that would fail together |
 //! | [`quarantine_file`] | the stored list of object versions that cannot be restored |
 
-pub mod bucket_folders;
+pub mod bucket_directories;
 pub mod covering_mounts;
+pub mod directories;
+pub mod directory_contents;
 pub mod disk_locations;
 pub mod expected_mounts;
 pub mod failure_domains;
 pub mod file_names;
-pub mod folder_contents;
-pub mod folders;
 pub mod handover;
 pub mod incarnations;
 pub mod layout_document;
@@ -35,6 +35,6 @@ pub mod local_storage;
 pub mod mounts;
 pub mod path_checks;
 pub mod permissions;
-pub mod progress;
 pub mod quarantine_file;
+pub mod stale_drives;
 pub mod storage;

@@ -42,7 +42,7 @@ struct Mount {
 }
 
 impl Mount {
-    /// The name of its disk, see [`FolderLocation::disk`].
+    /// The name of its disk, see [`DirectoryLocation::disk`].
     fn disk(&self, device: u64) -> String {
         if MEMORY_KINDS.contains(&self.kind.as_str()) {
             return format!("{}:{}", self.kind, self.device);
@@ -51,7 +51,8 @@ impl Mount {
     }
 }
 
-/// Whether the disk of this name ([`FolderLocation::disk`]) loses its data when the machine stops.
+/// Whether the disk of this name ([`DirectoryLocation::disk`]) loses its data when the machine
+/// stops.
 #[must_use]
 pub(crate) fn is_memory(disk: &str) -> bool {
     match disk.split_once(':') {
@@ -66,7 +67,7 @@ pub struct Mounts(Vec<Mount>);
 
 /// The mount and disk that a directory is on, or would be on once it is created.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct FolderLocation {
+pub struct DirectoryLocation {
     /// The directory's path with symlinks resolved.
     pub place: PathBuf,
     /// Where its file system is mounted.
@@ -82,7 +83,7 @@ pub struct FolderLocation {
     pub disk: String,
 }
 
-impl FolderLocation {
+impl DirectoryLocation {
     /// Whether the directory has a whole file system to itself.
     #[must_use]
     pub fn is_own(&self) -> bool {
@@ -126,7 +127,7 @@ impl Mounts {
     /// The location of a directory. A missing one is located where it would be created. `None` if
     /// no part of the path can be read.
     #[must_use]
-    pub fn locate(&self, path: &Path) -> Option<FolderLocation> {
+    pub fn locate(&self, path: &Path) -> Option<DirectoryLocation> {
         let is_there = |above: &&Path| above.canonicalize().is_ok();
         let above = path.ancestors().find(is_there)?;
         let real = above.canonicalize().ok()?;
@@ -143,7 +144,7 @@ impl Mounts {
         let is_subvolume = mount.is_some_and(|mount| mount.kind == "btrfs")
             && fs::metadata(&point).is_ok_and(|top| top.ino() == SUBVOLUME_ROOT);
         let root = if is_subvolume { "/" } else { root };
-        Some(FolderLocation {
+        Some(DirectoryLocation {
             within: within(root, &point, &place),
             is_bound: root != "/",
             disk: mount.map_or_else(|| disk_of(found.dev(), ""), |mount| mount.disk(found.dev())),
@@ -155,14 +156,14 @@ impl Mounts {
 
     /// Where a directory would be on each of the mounts that its own mount hides.
     #[must_use]
-    pub(crate) fn hidden_under(&self, top: &FolderLocation) -> Vec<FolderLocation> {
+    pub(crate) fn hidden_under(&self, top: &DirectoryLocation) -> Vec<DirectoryLocation> {
         let is_under = |mount: &&Mount| {
             top.place.starts_with(&mount.point) && mount.point.starts_with(&top.point)
         };
         let locate = |mount: &Mount| {
             let (major, minor) = mount.device.split_once(':')?;
             let device = makedev(major.parse().ok()?, minor.parse().ok()?);
-            Some(FolderLocation {
+            Some(DirectoryLocation {
                 place: top.place.clone(),
                 point: mount.point.clone(),
                 within: within(&mount.root, &mount.point, &top.place),
@@ -247,7 +248,7 @@ a line that is none
     /// Goal: directories and file systems at the same path are distinguished. Method: a table with
     /// partitions, a bind mount, two file systems at one mount point, and one that another hides.
     #[test]
-    fn a_folder_is_on_the_mount_above_it() {
+    fn a_directory_is_on_the_mount_above_it() {
         let mounts = Mounts::parse(HOST);
         let at = |path: &str, major: u32, minor: u32| {
             let path = Path::new(path);
@@ -279,7 +280,7 @@ a line that is none
         let hidden = |path: &str, minor: u32| {
             let device = makedev(0, minor);
             let mount = mounts.of(Path::new(path), device).expect("mounted");
-            let top = FolderLocation {
+            let top = DirectoryLocation {
                 place: path.into(),
                 point: mount.point.clone(),
                 within: within(&mount.root, &mount.point, Path::new(path)),

@@ -37,7 +37,7 @@ use std::{collections::HashMap, fs, os::unix::fs::MetadataExt, path::Path};
 use crate::{
     drives::{
         expected_mounts::{self, ExpectedMount},
-        mounts::{FolderLocation, Mounts},
+        mounts::{DirectoryLocation, Mounts},
         permissions,
     },
     failure::FatalError,
@@ -46,7 +46,7 @@ use crate::{
 
 /// Files that an engine mounts into a container from its own directory, which is usually on the
 /// host's system disk.
-const LENT: [&str; 3] = ["/etc/hosts", "/etc/hostname", "/etc/resolv.conf"];
+const ENGINE_MOUNTED_FILES: [&str; 3] = ["/etc/hosts", "/etc/hostname", "/etc/resolv.conf"];
 
 /// Host directories in which people keep data, for example a Compose file's `./data`. A cluster
 /// node with several drives is expected to have disks even there.
@@ -57,20 +57,20 @@ const HOMES: [&str; 4] = ["/home", "/root", "/opt", "/var/lib"];
 const MOUNTS: [&str; 3] = ["/mnt", "/media", "/run/media"];
 
 /// Part of the path of every `emptyDir` volume, which Kubernetes deletes with its pod.
-const PASSING: &str = "kubernetes.io~empty-dir";
+const EMPTY_DIR_MARKER: &str = "kubernetes.io~empty-dir";
 
 /// A directory that exists if systemd is the init process, as sd_booted(3) checks.
 const SYSTEMD: &str = "/run/systemd/system";
 
 /// The settings that apply to the directories of drives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct FolderRules {
+pub struct DirectoryRules {
     /// Whether drives may be on the system's file system (`--allow-root-disk`).
     pub allows_system: bool,
     /// Whether the node is the whole cluster.
     pub is_single: bool,
     /// Whether empty directories in a drive's root request buckets
-    /// ([`crate::drives::bucket_folders`]).
+    /// ([`crate::drives::bucket_directories`]).
     pub takes_buckets: bool,
 }
 
@@ -81,38 +81,39 @@ pub enum PreviousDrive {
     NoCluster,
     /// As `NoCluster`, and the directory did not exist, so this node creates it. It cannot be a
     /// mount point, which exists even without its disk.
-    NoFolder,
+    NoDirectory,
     /// The cluster has a drive for the directory, but its last location is unknown.
     Unknown,
-    /// The drive was at this path of its file system ([`FolderLocation::within`]).
-    LayAt(String),
+    /// The drive was at this path of its file system ([`DirectoryLocation::within`]).
+    LastPath(String),
     /// An operator asked for a new drive, so the location of the previous one does not matter.
     Ordered,
 }
 
 impl PreviousDrive {
     const fn is_there(&self) -> bool {
-        !matches!(self, Self::NoCluster | Self::NoFolder)
+        !matches!(self, Self::NoCluster | Self::NoDirectory)
     }
 
-    /// The value for one of `paths` while no cluster is known. It is `NoFolder` only if the nearest
-    /// existing ancestor of `path` also contains another of `paths`.
+    /// The value for one of `paths` while no cluster is known. It is `NoDirectory` only if the
+    /// nearest existing ancestor of `path` also contains another of `paths`.
     #[must_use]
     pub fn of_new(path: &str, paths: &[String]) -> Self {
         let own = Path::new(path).ancestors().find(|above| above.exists());
         let has_others = |above: &Path| {
             paths.iter().any(|other| other != path && Path::new(other).starts_with(above))
         };
-        if own.is_some_and(has_others) { Self::NoFolder } else { Self::NoCluster }
+        if own.is_some_and(has_others) { Self::NoDirectory } else { Self::NoCluster }
     }
 }
 
 /// The kind of machine or container that this process runs in, and the file systems of its system.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct SystemDisks {
+pub(crate) struct MachineEnvironment {
     /// The device number of the file system of `/`.
     pub root: Option<u64>,
-    /// The device numbers of the system's file systems: those of `/` and of the [`LENT`] files.
+    /// The device numbers of the system's file systems: those of `/` and of the
+    /// [`ENGINE_MOUNTED_FILES`] files.
     pub system: Vec<u64>,
     /// Whether the system looks like a container. So does a machine that was built from a container
     /// image.
@@ -123,12 +124,12 @@ pub(crate) struct SystemDisks {
     /// like a container, because its root persists and disks are mounted inside it.
     pub has_systemd: bool,
     /// The settings for drive directories.
-    pub rules: FolderRules,
+    pub rules: DirectoryRules,
 }
 
-impl SystemDisks {
-    /// Whether an engine created this container and all its mounts. Outside a pod, the [`LENT`]
-    /// files show that.
+impl MachineEnvironment {
+    /// Whether an engine created this container and all its mounts. Outside a pod, the
+    /// [`ENGINE_MOUNTED_FILES`] files show that.
     fn has_engine(&self) -> bool {
         let is_lent = self.system.iter().any(|device| Some(*device) != self.root);
         !self.has_systemd && (self.is_pod || (self.is_container && is_lent))
@@ -136,12 +137,15 @@ impl SystemDisks {
 
     /// Inspects this machine.
     #[must_use]
-    pub fn look(rules: FolderRules) -> Self {
+    pub fn look(rules: DirectoryRules) -> Self {
         let device = |path: &&str| fs::metadata(path).map(|found| found.dev()).ok();
         let root = device(&"/");
         Self {
             root,
-            system: root.into_iter().chain(LENT.iter().filter_map(device)).collect(),
+            system: root
+                .into_iter()
+                .chain(ENGINE_MOUNTED_FILES.iter().filter_map(device))
+                .collect(),
             is_container: container::is_container(),
             is_pod: container::is_pod(),
             has_systemd: Path::new(SYSTEMD).is_dir(),
@@ -156,7 +160,7 @@ pub(crate) struct DrivePath<'a> {
     /// The path in the volumes.
     pub path: &'a str,
     /// The mount and disk that it is on.
-    pub ground: &'a FolderLocation,
+    pub ground: &'a DirectoryLocation,
     /// Whether it holds files of a drive.
     pub has_files: bool,
     /// The mount point at or above it whose disk is expected but not mounted.
@@ -191,11 +195,11 @@ enum Objection {
     /// Other drives' directories are around it on its file system, as when no disk is mounted.
     Shared,
     /// It is a host directory that is bind-mounted into the container.
-    Lent,
+    HostBindMount,
     /// The container had a drive here, in a different host directory.
-    Exchanged,
+    HostDirectoryChanged,
     /// It is in the container's writable layer.
-    Passing,
+    ContainerLayer,
     /// This user cannot write there.
     Closed(FatalError),
 }
@@ -203,12 +207,14 @@ enum Objection {
 impl DrivePath<'_> {
     /// Why no drive may be created or opened here without an operator's command.
     #[must_use]
-    pub fn missing(&self, machine: &SystemDisks) -> Option<MissingDisk> {
+    pub fn missing(&self, machine: &MachineEnvironment) -> Option<MissingDisk> {
         let why = self.objection(machine).filter(|why| !self.is_tolerated(why, machine))?;
         // A container gets its volumes before it starts, and sees no disk that its host mounts
         // later.
-        let is_given = matches!(why, Objection::Passing | Objection::Lent | Objection::Exchanged)
-            && machine.is_container;
+        let is_given = matches!(
+            why,
+            Objection::ContainerLayer | Objection::HostBindMount | Objection::HostDirectoryChanged
+        ) && machine.is_container;
         let is_closed = matches!(why, Objection::Closed(_)) && machine.has_engine();
         let is_final = self.ground.is_own() || is_given || is_closed || machine.is_pod;
         // The directory itself may be on the missing disk, so the mount point is checked instead.
@@ -223,21 +229,22 @@ impl DrivePath<'_> {
     /// Whether an objection is only a warning, because the directory is the whole store and nothing
     /// suggests that it had a disk. A new container has no mount markers, so the path on the host
     /// is checked there.
-    fn is_tolerated(&self, why: &Objection, machine: &SystemDisks) -> bool {
+    fn is_tolerated(&self, why: &Objection, machine: &MachineEnvironment) -> bool {
         let within = &self.ground.within;
-        let is_for_disk = self.ground.is_bound && awaits_disk(within) && !within.contains(PASSING);
+        let is_for_disk =
+            self.ground.is_bound && awaits_disk(within) && !within.contains(EMPTY_DIR_MARKER);
         let was_elsewhere = match &self.past {
-            PreviousDrive::LayAt(last) => last != within,
+            PreviousDrive::LastPath(last) => last != within,
             past => *past == PreviousDrive::Unknown,
         };
-        matches!(why, Objection::System | Objection::Lent | Objection::Passing)
+        matches!(why, Objection::System | Objection::HostBindMount | Objection::ContainerLayer)
             && machine.rules.is_single
             && self.is_alone
             && !is_for_disk
             && (self.has_files || !was_elsewhere)
     }
 
-    fn warning(&self, machine: &SystemDisks) -> Option<String> {
+    fn warning(&self, machine: &MachineEnvironment) -> Option<String> {
         let why = self.objection(machine).filter(|why| self.is_tolerated(why, machine))?;
         let fix = match (machine.is_pod, machine.has_engine()) {
             (true, _) => "a PersistentVolume with its own disk".to_owned(),
@@ -248,15 +255,15 @@ impl DrivePath<'_> {
     }
 
     /// Whether a directory that never had a drive may be the mount point of a missing disk.
-    fn may_await(&self, machine: &SystemDisks) -> bool {
+    fn may_await(&self, machine: &MachineEnvironment) -> bool {
         // From inside a container, the host's system disk looks like any other disk.
         let is_lent = machine.is_container && self.ground.is_bound;
         let is_in_volume = machine.has_engine() && machine.rules.is_single;
-        let is_point = self.has_others_around && self.past != PreviousDrive::NoFolder;
+        let is_point = self.has_others_around && self.past != PreviousDrive::NoDirectory;
         is_lent || (is_point && !self.has_neighbour && !is_in_volume)
     }
 
-    fn objection(&self, machine: &SystemDisks) -> Option<Objection> {
+    fn objection(&self, machine: &MachineEnvironment) -> Option<Objection> {
         let ground = self.ground;
         let (allows_system, is_single) = (machine.rules.allows_system, machine.rules.is_single);
         let is_lent = machine.is_container && ground.is_bound;
@@ -265,8 +272,8 @@ impl DrivePath<'_> {
         let is_kept = is_lent && (is_volume || is_for_data);
         let is_on_root = !allows_system && !is_kept && machine.root == Some(ground.device);
         let on_system = match (machine.is_container, ground.is_bound) {
-            (true, true) => Objection::Lent,
-            (true, false) if is_on_root && machine.has_engine() => Objection::Passing,
+            (true, true) => Objection::HostBindMount,
+            (true, false) if is_on_root && machine.has_engine() => Objection::ContainerLayer,
             _ => Objection::System,
         };
         if self.has_files {
@@ -284,17 +291,17 @@ impl DrivePath<'_> {
             return Some(Objection::ExpectedMount(awaited.clone()));
         }
         if self.was_lent.is_some() && !allows_system {
-            return Some(Objection::Exchanged);
+            return Some(Objection::HostDirectoryChanged);
         }
         // A container's drive may be on the host's system disk. If the previous drive was there,
         // the next one may be too.
         let is_right = match &self.past {
             // Each new pod has its emptyDir at another path, and the previous one is deleted.
-            PreviousDrive::LayAt(within) if within.contains(PASSING) => {
-                ground.within.contains(PASSING)
+            PreviousDrive::LastPath(within) if within.contains(EMPTY_DIR_MARKER) => {
+                ground.within.contains(EMPTY_DIR_MARKER)
             }
-            PreviousDrive::LayAt(within) => *within == ground.within,
-            PreviousDrive::NoCluster | PreviousDrive::NoFolder => {
+            PreviousDrive::LastPath(within) => *within == ground.within,
+            PreviousDrive::NoCluster | PreviousDrive::NoDirectory => {
                 is_kept && (is_volume || self.is_alone || (is_single && self.is_together))
             }
             past => *past == PreviousDrive::Ordered,
@@ -305,11 +312,12 @@ impl DrivePath<'_> {
             return closed.filter(|_| is_tolerated).or(Some(on_system));
         }
         let may_lie_so = match &self.past {
-            PreviousDrive::LayAt(_) | PreviousDrive::Ordered => is_right,
+            PreviousDrive::LastPath(_) | PreviousDrive::Ordered => is_right,
             PreviousDrive::Unknown => allows_system || self.has_neighbour,
-            PreviousDrive::NoCluster | PreviousDrive::NoFolder => {
+            PreviousDrive::NoCluster | PreviousDrive::NoDirectory => {
                 if self.may_await(machine) && !is_right && !allows_system {
-                    let why = if ground.is_bound { Objection::Lent } else { Objection::Shared };
+                    let why =
+                        if ground.is_bound { Objection::HostBindMount } else { Objection::Shared };
                     return closed.filter(|_| self.is_tolerated(&why, machine)).or(Some(why));
                 }
                 true
@@ -338,7 +346,10 @@ impl DrivePath<'_> {
              disk on its host and delete the pod"
         );
         match why {
-            Objection::System | Objection::Shared | Objection::Lent | Objection::Passing => {
+            Objection::System
+            | Objection::Shared
+            | Objection::HostBindMount
+            | Objection::ContainerLayer => {
                 format!(
                     "{fix}; for tests, set the chart's `drives.allowRootDisk=true`, or add \
                  --allow-root-disk to the container's args"
@@ -348,7 +359,7 @@ impl DrivePath<'_> {
         }
     }
 
-    fn tell(&self, why: Objection, machine: &SystemDisks) -> FatalError {
+    fn tell(&self, why: Objection, machine: &MachineEnvironment) -> FatalError {
         let has_engine = machine.has_engine();
         let fix_in_pod = machine.is_pod.then(|| self.fix_in_pod(&why));
         let is_mounted = self.ground.is_own() || self.ground.is_bound;
@@ -356,7 +367,7 @@ impl DrivePath<'_> {
         let unplanned = if has_engine { "" } else { " (/etc/fstab has no entry for it)" };
         let (what, mut cure) = match why {
             Objection::Closed(failure) if is_mounted => return failure,
-            Objection::Exchanged => return self.tell_exchange(),
+            Objection::HostDirectoryChanged => return self.tell_exchange(),
             Objection::Closed(failure) => (
                 format!("nothing is mounted there{unplanned}, and this user cannot write there"),
                 format!("mount a drive there; to use the directory itself, {}", failure.cure),
@@ -381,11 +392,11 @@ impl DrivePath<'_> {
                     "drives on one file system are lost together: mount a disk for each (`adminctl drive prepare`)",
                 ),
             ),
-            Objection::Lent => (
+            Objection::HostBindMount => (
                 format!("it is the host directory {}, not a disk", self.ground.within),
                 allowed("mount a drive there"),
             ),
-            Objection::Passing => (
+            Objection::ContainerLayer => (
                 "no volume is mounted there, and data in a container's writable layer is lost \
                  when the container is removed"
                     .to_owned(),
@@ -435,7 +446,7 @@ fn tell_expected(expected: &ExpectedMount, unplanned: &str) -> (String, String) 
 /// Whether a host directory is in one of [`MOUNTS`], or is deleted with its pod.
 fn awaits_disk(within: &str) -> bool {
     let is_mount = MOUNTS.iter().any(|mounts| Path::new(within).starts_with(mounts));
-    is_mount || within.contains(PASSING)
+    is_mount || within.contains(EMPTY_DIR_MARKER)
 }
 
 /// Whether a host directory is, or is in, a named volume of the engine: `volumes/NAME/_data`.
@@ -449,7 +460,8 @@ fn is_volume(within: &str) -> bool {
 
 /// Whether a host directory is in one of [`HOMES`].
 fn is_home(within: &str) -> bool {
-    !within.contains(PASSING) && HOMES.iter().any(|home| Path::new(within).starts_with(home))
+    !within.contains(EMPTY_DIR_MARKER)
+        && HOMES.iter().any(|home| Path::new(within).starts_with(home))
 }
 
 fn allowed(cure: &str) -> String {
@@ -473,7 +485,7 @@ pub struct MissingDisk {
 #[expect(clippy::redundant_closure_for_method_calls, reason = "the method has a fixed lifetime")]
 pub fn missing(
     paths: &[String],
-    rules: FolderRules,
+    rules: DirectoryRules,
     past: impl Fn(&str) -> PreviousDrive,
     has_files: impl Fn(&str) -> bool,
 ) -> HashMap<String, MissingDisk> {
@@ -484,7 +496,7 @@ pub fn missing(
 #[expect(clippy::redundant_closure_for_method_calls, reason = "the method has a fixed lifetime")]
 pub(crate) fn warnings(
     paths: &[String],
-    rules: FolderRules,
+    rules: DirectoryRules,
     past: impl Fn(&str) -> PreviousDrive,
     has_files: impl Fn(&str) -> bool,
 ) -> HashMap<String, String> {
@@ -493,22 +505,22 @@ pub(crate) fn warnings(
 
 fn check_each<T>(
     paths: &[String],
-    rules: FolderRules,
+    rules: DirectoryRules,
     past: impl Fn(&str) -> PreviousDrive,
     has_files: impl Fn(&str) -> bool,
-    check: impl Fn(&DrivePath<'_>, &SystemDisks) -> Option<T>,
+    check: impl Fn(&DrivePath<'_>, &MachineEnvironment) -> Option<T>,
 ) -> HashMap<String, T> {
     let (mounts, planned) = (Mounts::read(), expected_mounts::planned());
-    let mut machine = SystemDisks::look(rules);
+    let mut machine = MachineEnvironment::look(rules);
     let grounds = paths.iter().filter_map(|path| Some((path, mounts.locate(Path::new(path))?)));
-    let grounds: Vec<(&String, FolderLocation)> = grounds.collect();
+    let grounds: Vec<(&String, DirectoryLocation)> = grounds.collect();
     // An engine's volume shows that this is a container, even one without any marker.
     let has_volume = grounds.iter().any(|(_, at)| at.is_bound && is_volume(&at.within));
     machine.is_container |= has_volume && !machine.has_systemd && !machine.is_pod;
-    let one = |(path, ground): &(&String, FolderLocation)| {
+    let one = |(path, ground): &(&String, DirectoryLocation)| {
         let past = past(path);
         let others = || grounds.iter().filter(|(other, _)| other != path);
-        let is_beside = |at: &FolderLocation| at.device == ground.device && !at.is_own();
+        let is_beside = |at: &DirectoryLocation| at.device == ground.device && !at.is_own();
         let has_neighbour = others().any(|(other, at)| is_beside(at) && has_files(other));
         let has_files = has_files(path);
         // A container's writable layer survives a restart, and holds the mount markers of its
@@ -524,8 +536,8 @@ fn check_each<T>(
                 .any(|(_, at)| is_beside(at) || at.place.starts_with(&ground.point)),
             is_alone: paths.len() == 1,
             is_together: grounds.iter().all(|(_, at)| at.device == ground.device),
-            was_lent: has_notes.then(|| expected_mounts::was_lent(ground)).flatten(),
-            obstacle: if has_files { None } else { permissions::to_writing(path) },
+            was_lent: has_notes.then(|| expected_mounts::previous_host_directory(ground)).flatten(),
+            obstacle: if has_files { None } else { permissions::write_obstacle(path) },
             past,
         };
         Some(((*path).clone(), check(&place, &machine)?))
@@ -538,7 +550,7 @@ fn check_each<T>(
 #[must_use]
 pub(crate) fn needs_note(point: &Path) -> bool {
     let is_planned = expected_mounts::planned().iter().any(|it| Path::new(&it.point) == point);
-    !is_planned && !SystemDisks::look(FolderRules::default()).has_engine()
+    !is_planned && !MachineEnvironment::look(DirectoryRules::default()).has_engine()
 }
 
 /// Whether a directory is, or would be, on the file system of `/`.

@@ -49,26 +49,26 @@ enum Obstacle {
 
 /// Why this process cannot read and write the directory or the drive's files in it.
 #[must_use]
-pub(crate) fn to_using(path: &str) -> Option<FatalError> {
-    let folder = Path::new(path);
+pub(crate) fn access_obstacle(path: &str) -> Option<FatalError> {
+    let directory = Path::new(path);
     // Only a drive's own files are checked, because `lost+found` and the like stay root's.
-    let inside = fs::read_dir(folder).into_iter().flatten().flatten();
+    let inside = fs::read_dir(directory).into_iter().flatten().flatten();
     let mut ours = inside.filter(|entry| is_ours(&entry.file_name().to_string_lossy()));
-    let obstacle = to(folder).or_else(|| ours.find_map(|entry| to(&entry.path())));
-    obstacle.map(|obstacle| tell_here(folder, &obstacle))
+    let obstacle = to(directory).or_else(|| ours.find_map(|entry| to(&entry.path())));
+    obstacle.map(|obstacle| tell_here(directory, &obstacle))
 }
 
 /// Why this process cannot create the directory, or files in it.
 #[must_use]
-pub(crate) fn to_writing(path: &str) -> Option<FatalError> {
-    let folder = Path::new(path);
+pub(crate) fn write_obstacle(path: &str) -> Option<FatalError> {
+    let directory = Path::new(path);
     let is_there = |above: &&Path| fs::symlink_metadata(above).is_ok();
-    let nearest = folder.ancestors().find(is_there).unwrap_or(folder);
+    let nearest = directory.ancestors().find(is_there).unwrap_or(directory);
     let obstacle = match to(nearest)? {
-        Obstacle::Owner(_) | Obstacle::Mode if nearest != folder => Obstacle::Absent,
+        Obstacle::Owner(_) | Obstacle::Mode if nearest != directory => Obstacle::Absent,
         obstacle => obstacle,
     };
-    Some(tell_here(folder, &obstacle))
+    Some(tell_here(directory, &obstacle))
 }
 
 fn ids() -> (u32, u32) {
@@ -97,9 +97,9 @@ fn to(path: &Path) -> Option<Obstacle> {
 }
 
 /// As [`tell`], with a fix that is possible in a pod or container if the process runs in one.
-fn tell_here(folder: &Path, obstacle: &Obstacle) -> FatalError {
+fn tell_here(directory: &Path, obstacle: &Obstacle) -> FatalError {
     let (user, group) = ids();
-    let FatalError { cause, cure, .. } = tell(folder, obstacle, (user, group));
+    let FatalError { cause, cure, .. } = tell(directory, obstacle, (user, group));
     let cure = match obstacle {
         Obstacle::ReadOnly if container::is_pod() => {
             "mount a volume there without `readOnly`; if there is one, check its disk for errors"
@@ -118,8 +118,8 @@ fn tell_here(folder: &Path, obstacle: &Obstacle) -> FatalError {
 }
 
 /// The cause and the fix. The caller adds the drive's path to the cause.
-fn tell(folder: &Path, obstacle: &Obstacle, (user, group): (u32, u32)) -> FatalError {
-    let path = folder.display();
+fn tell(directory: &Path, obstacle: &Obstacle, (user, group): (u32, u32)) -> FatalError {
+    let path = directory.display();
     let users = SystemUsers::gather(&Computer::here());
     let name = users.name_of(user);
     let (cause, mut cure) = match obstacle {
@@ -151,7 +151,7 @@ fn tell(folder: &Path, obstacle: &Obstacle, (user, group): (u32, u32)) -> FatalE
             ),
         ),
     };
-    if let Some(hint) = hidden_from_services(folder) {
+    if let Some(hint) = hidden_from_services(directory) {
         cure = format!("{hint}; otherwise {cure}");
     }
     FatalError::new(cause, cure)
@@ -205,10 +205,10 @@ mod tests {
     /// Goal: this user's own directories have no obstacles. Method: one with a file, and one that
     /// is missing.
     #[test]
-    fn own_folders_have_no_obstacles() {
+    fn own_directories_have_no_obstacles() {
         let dir = tempfile::tempdir().expect("a folder");
         fs::write(dir.path().join("a"), "").expect("written");
         let path = dir.path().display().to_string();
-        assert_eq!((to_using(&path), to_writing(&format!("{path}/b/c"))), (None, None));
+        assert_eq!((access_obstacle(&path), write_obstacle(&format!("{path}/b/c"))), (None, None));
     }
 }

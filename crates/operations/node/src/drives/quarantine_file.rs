@@ -4,7 +4,7 @@
 use holdfast_drive::device::read_file;
 use holdfast_types::view::QuarantineRow;
 
-use crate::drives::{file_names::QUARANTINE, folders::Folders};
+use crate::drives::{directories::DriveDirectories, file_names::QUARANTINE};
 
 /// The size limit of the file: a thousand rows with the longest keys and reasons.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -12,23 +12,23 @@ const FILE_BYTES_MAX: u64 = 16 << 20;
 /// The rows in the files of all drives. The engine retries these versions, and drops those that
 /// have been restored or deleted. Blocks.
 #[must_use]
-pub fn load(folders: &Folders) -> Vec<QuarantineRow> {
+pub fn load(directories: &DriveDirectories) -> Vec<QuarantineRow> {
     let read = |path: &String| {
-        let disk = folders.storage().open(path).ok()?;
+        let disk = directories.storage().open(path).ok()?;
         let bytes = read_file(&*disk, QUARANTINE, FILE_BYTES_MAX).ok()?;
         // A corrupt file is ignored, because other drives have copies.
         serde_json::from_slice::<Vec<QuarantineRow>>(&bytes).ok()
     };
-    folders.paths().iter().filter_map(read).flatten().collect()
+    directories.paths().iter().filter_map(read).flatten().collect()
 }
 
 /// Writes the rows to every drive of this node. Blocks.
 ///
 /// # Errors
 /// When the write failed on every drive.
-pub fn keep(folders: &Folders, rows: &[QuarantineRow]) -> Result<(), String> {
+pub fn keep(directories: &DriveDirectories, rows: &[QuarantineRow]) -> Result<(), String> {
     let bytes = serde_json::to_vec(rows).map_err(|error| error.to_string())?;
-    match folders.keep(QUARANTINE, &bytes) {
+    match directories.keep(QUARANTINE, &bytes) {
         (0, Some(why)) => Err(format!("cannot save the quarantine list: {why}")),
         _ => Ok(()),
     }

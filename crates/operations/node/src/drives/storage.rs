@@ -12,7 +12,7 @@ use crate::{
     drives::{
         covering_mounts::KnownLocations,
         mounts::Mounts,
-        path_checks::{FolderRules, MissingDisk, PreviousDrive},
+        path_checks::{DirectoryRules, MissingDisk, PreviousDrive},
     },
     failure::FatalError,
 };
@@ -47,11 +47,15 @@ pub trait Storage: Send + Sync {
     fn set_aside(&self, path: &str) -> Result<(), String>;
 
     /// Checks the directories when a node starts. A node without a drive also creates the missing
-    /// ones. Returns those that count as [`PreviousDrive::NoFolder`].
+    /// ones. Returns those that count as [`PreviousDrive::NoDirectory`].
     ///
     /// # Errors
     /// [`FatalError`] when the node cannot start on these directories.
-    fn prepare(&self, _paths: &[String], _: FolderRules) -> Result<BTreeSet<String>, FatalError> {
+    fn prepare(
+        &self,
+        _paths: &[String],
+        _: DirectoryRules,
+    ) -> Result<BTreeSet<String>, FatalError> {
         Ok(BTreeSet::new())
     }
 
@@ -85,7 +89,7 @@ pub trait Storage: Send + Sync {
     fn missing_disks(
         &self,
         _paths: &[String],
-        _rules: FolderRules,
+        _rules: DirectoryRules,
         _past: &dyn Fn(&str) -> PreviousDrive,
         _has_files: &dyn Fn(&str) -> bool,
     ) -> HashMap<String, MissingDisk> {

@@ -13,20 +13,20 @@ use std::{
 use holdfast_drive::{
     acceptance::{is_marked, lost_keys, lost_tail, set_marked},
     device::Disk,
-    host::supervisor::{NodeHandle, SeatReport, Trouble},
+    host::supervisor::{NodeHandle, SeatProblem, SeatReport},
 };
 use holdfast_engine::Engine;
 use holdfast_fabric::PeerList;
 use holdfast_types::{
     DriveId, NodeIndex, RegisterKey,
-    view::{ACCEPT_COMMAND, AcceptOrder, InspectedDrive, LossKind, LossView},
+    view::{ACCEPT_COMMAND, AcceptNodeCommand, InspectedDrive, LossKind, LossView},
 };
 use parking_lot::Mutex;
 
 use crate::{
     drives::{
-        folder_contents::FolderContents,
-        folders::Folders,
+        directories::DriveDirectories,
+        directory_contents::DirectoryContents,
         incarnations::{self, Incarnations},
     },
     reconciler::Reconciler,
@@ -47,7 +47,7 @@ pub(crate) struct DriveAcceptance {
     engine: Arc<Engine>,
     me: NodeIndex,
     drives: NodeHandle,
-    folders: Arc<Folders>,
+    directories: Arc<DriveDirectories>,
     incarnations: Arc<Incarnations>,
     peers: PeerList,
     /// The directories that have a mark, so that a status query never waits for a disk.
@@ -69,16 +69,16 @@ struct OwnDrive {
 impl DriveAcceptance {
     /// Reads which of the node's drives have a mark. Blocks.
     pub(crate) fn new(reconciler: &Reconciler) -> Self {
-        let Reconciler { engine, me, drives, folders, incarnations, peers, .. } = reconciler;
+        let Reconciler { engine, me, drives, directories, incarnations, peers, .. } = reconciler;
         // The disk of a drive that is still being opened may hang.
         let paths = drives.seats().into_iter().filter(|seat| !seat.is_busy).map(|seat| seat.path);
-        let marked: BTreeSet<_> = paths.filter(|it| folders.is_being_accepted(it)).collect();
+        let marked: BTreeSet<_> = paths.filter(|it| directories.is_being_accepted(it)).collect();
         engine.comparisons.set_suspended(!marked.is_empty());
         Self {
             engine: engine.clone(),
             me: *me,
             drives: drives.clone(),
-            folders: folders.clone(),
+            directories: directories.clone(),
             incarnations: incarnations.clone(),
             peers: peers.clone(),
             marked: Arc::new(Mutex::new(marked)),
@@ -99,7 +99,7 @@ impl DriveAcceptance {
     /// Carries out an order. Only an inspection returns drives.
     pub(crate) async fn carry_out(
         &self,
-        order: AcceptOrder,
+        order: AcceptNodeCommand,
     ) -> Result<Vec<InspectedDrive>, String> {
         let _turn = self.turn.lock().await;
         let result = self.apply(order).await;
@@ -107,15 +107,15 @@ impl DriveAcceptance {
         result
     }
 
-    async fn apply(&self, order: AcceptOrder) -> Result<Vec<InspectedDrive>, String> {
+    async fn apply(&self, order: AcceptNodeCommand) -> Result<Vec<InspectedDrive>, String> {
         let mut own = self.own_drives().await;
         match order {
-            AcceptOrder::Inspect => return self.inspect(own).await,
-            AcceptOrder::Mark(set) | AcceptOrder::Unmark(set) => {
+            AcceptNodeCommand::Inspect => return self.inspect(own).await,
+            AcceptNodeCommand::Mark(set) | AcceptNodeCommand::Unmark(set) => {
                 own.retain(|it| it.set == set);
-                self.mark(own, order == AcceptOrder::Mark(set)).await?;
+                self.mark(own, order == AcceptNodeCommand::Mark(set)).await?;
             }
-            AcceptOrder::Open(drives) => {
+            AcceptNodeCommand::Open(drives) => {
                 own.retain(|it| drives.contains(&it.drive) && it.is_refused());
                 self.open(&own).await?;
             }
@@ -147,20 +147,20 @@ impl DriveAcceptance {
 
     async fn inspect(&self, own: Vec<OwnDrive>) -> Result<Vec<InspectedDrive>, String> {
         let node = self.engine.membership.current_layout().nodes[self.me.get()].url.clone();
-        let folders = self.folders.clone();
+        let directories = self.directories.clone();
         let marked = self.marked.clone();
         let inspect = move || {
             let deadline = Instant::now() + SEARCH_TIME;
             let mut reports = Vec::new();
             for drive in own {
-                let mut report = drive.inspect(&folders, &node)?;
+                let mut report = drive.inspect(&directories, &node)?;
                 if !report.is_marked {
                     // The marked drive may have been replaced.
                     marked.lock().remove(&drive.seat.path);
                 }
                 let mut changes = std::mem::take(&mut report.changes);
                 if drive.is_only_drive && drive.seat.serves {
-                    let disk = folders.storage().open(&drive.seat.path);
+                    let disk = directories.storage().open(&drive.seat.path);
                     let disk = disk.map_err(|error| error.to_string())?;
                     changes = list_lost_keys(&disk, drive.drive, deadline);
                 }
@@ -175,14 +175,14 @@ impl DriveAcceptance {
     }
 
     async fn mark(&self, own: Vec<OwnDrive>, has_begun: bool) -> Result<(), String> {
-        let folders = self.folders.clone();
+        let directories = self.directories.clone();
         let marked = self.marked.clone();
         let write = move || {
             for drive in own {
                 let path = &drive.seat.path;
                 // An empty drive gets no mark, because that would keep it from being replaced.
-                if drive.seat.serves || !drive.inspect(&folders, "")?.loss.is_empty() {
-                    let disk = folders.storage().open(path);
+                if drive.seat.serves || !drive.inspect(&directories, "")?.loss.is_empty() {
+                    let disk = directories.storage().open(path);
                     disk.and_then(|disk| set_marked(&*disk, has_begun))
                         .map_err(|error| format!("cannot write to drive {path}: {error}"))?;
                 }
@@ -229,24 +229,28 @@ fn list_lost_keys(disk: &Arc<dyn Disk>, drive: DriveId, deadline: Instant) -> Ve
 
 impl OwnDrive {
     const fn is_refused(&self) -> bool {
-        !self.seat.serves && matches!(self.seat.trouble, Trouble::Amnesic | Trouble::Unread)
+        !self.seat.serves && matches!(self.seat.trouble, SeatProblem::Amnesic | SeatProblem::Unread)
     }
 
     /// Blocks.
-    fn inspect(&self, folders: &Folders, node: &str) -> Result<InspectedDrive, String> {
+    fn inspect(
+        &self,
+        directories: &DriveDirectories,
+        node: &str,
+    ) -> Result<InspectedDrive, String> {
         let path = &self.seat.path;
         let place = format!("{node}{path}");
         let mut report = InspectedDrive { drive: self.drive, place, ..InspectedDrive::default() };
         if !self.seat.serves {
             // Only a survey distinguishes an empty disk from one that is not mounted.
-            let mut surveyed = folders.survey().into_iter();
+            let mut surveyed = directories.survey().into_iter();
             report.is_empty =
-                surveyed.any(|it| it.path == *path && it.found == FolderContents::Blank);
+                surveyed.any(|it| it.path == *path && it.found == DirectoryContents::Blank);
         }
         if report.is_empty || !(self.seat.serves || self.is_refused()) {
             return Ok(report);
         }
-        let disk = folders.storage().open(path).map_err(|error| error.to_string())?;
+        let disk = directories.storage().open(path).map_err(|error| error.to_string())?;
         report.is_marked = is_marked(&*disk);
         if self.seat.serves {
             return Ok(report);
@@ -255,7 +259,9 @@ impl OwnDrive {
             return Ok(InspectedDrive { is_empty: true, ..report });
         };
         report.loss = match (tail.batches, self.seat.trouble) {
-            (0, Trouble::Unread) => "bad sectors may hide the last writes in its log".to_owned(),
+            (0, SeatProblem::Unread) => {
+                "bad sectors may hide the last writes in its log".to_owned()
+            }
             (0, _) => "it is an older copy, and lacks all later changes".to_owned(),
             (batches, _) => format!("its log is damaged, and loses its last {batches} batches"),
         };

@@ -7,14 +7,14 @@ use std::{sync::Arc, time::Duration};
 use self::acceptance::DriveAcceptance;
 use holdfast_drive::host::supervisor::{NodeHandle, SeatReport};
 use holdfast_drive_api::node::Node as _;
-use holdfast_engine::{Engine, Holdings};
+use holdfast_engine::{Engine, ReplacedDriveData};
 use holdfast_engine_api::StoreError;
 use holdfast_fabric::PeerList;
 use holdfast_macros::dyn_async;
 use holdfast_services::control::DriveControl;
 use holdfast_types::{
     DriveId, NodeIndex,
-    view::{AcceptOrder, ClusterView, InspectedDrive},
+    view::{AcceptNodeCommand, ClusterView, InspectedDrive},
 };
 
 use crate::{
@@ -145,7 +145,8 @@ impl DriveControl for NodeAdmin {
     }
 
     async fn replace(&self, drive: DriveId) -> Result<String, StoreError> {
-        let holdings = if self.serves(drive) { Holdings::Served } else { Holdings::Lost };
+        let holdings =
+            if self.serves(drive) { ReplacedDriveData::Served } else { ReplacedDriveData::Lost };
         if let Some((set, _)) = self.engine.membership.current_layout().slot_of(drive) {
             self.engine.membership.check_replaceable(set.index, drive, holdings).await?;
         }
@@ -153,7 +154,7 @@ impl DriveControl for NodeAdmin {
         self.desired(drive, DesiredState::Replace, what)
     }
 
-    async fn accept_drives(&self, order: AcceptOrder) -> Result<Vec<InspectedDrive>, String> {
+    async fn accept_drives(&self, order: AcceptNodeCommand) -> Result<Vec<InspectedDrive>, String> {
         self.acceptance.carry_out(order).await
     }
 

@@ -11,13 +11,13 @@ use holdfast_services::control::{CommandOptions, LevelControl as _};
 use holdfast_types::{
     ClusterLevel, DriveId, Quorum, SetIndex,
     limits::SET_SILENCE_MIN,
-    view::{BucketLoss, NodeQuestion, PoolPlanView},
+    view::{BucketLoss, NodeQuery, PoolPlanView},
 };
 
 use super::{PoolManager, find_pool, invalid, refused, retiring::announce, view::pools_to_retire};
 use crate::{
     cluster::layout_discovery::StartupNode,
-    drives::folder_contents::{FolderContents, SurveyedFolder},
+    drives::directory_contents::{DirectoryContents, SurveyedDirectory},
 };
 
 /// A node has this long to report the drives that it reaches. Its timeout for a drive is shorter.
@@ -190,9 +190,9 @@ impl AbandonCommand<'_> {
 /// older release, all drives in its directories count, since they may be about to serve.
 async fn drives_seen_by(peer: StartupNode) -> Vec<DriveId> {
     let (reached, survey) =
-        tokio::join!(peer.report(&NodeQuestion::ServingDrives, REPORT_TIMEOUT), peer.survey());
-    let drive_of = |folder: &SurveyedFolder| match folder.found {
-        FolderContents::Formatted { drive, .. } => Some(drive),
+        tokio::join!(peer.report(&NodeQuery::ServingDrives, REPORT_TIMEOUT), peer.survey());
+    let drive_of = |directory: &SurveyedDirectory| match directory.found {
+        DirectoryContents::Formatted { drive, .. } => Some(drive),
         _ => None,
     };
     reached.unwrap_or_else(|_| survey.drives.iter().flatten().filter_map(drive_of).collect())

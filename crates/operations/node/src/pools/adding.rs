@@ -23,7 +23,7 @@ use holdfast_types::{NodeIndex, Quorum, amount::show_bytes, view::PoolPlanView};
 use super::{PoolManager, invalid, refused, shorten, view::plan_view};
 use crate::{
     cluster::layout_discovery::{NodeInventory, StartupNode},
-    drives::{folder_contents::FolderContents, layout_document::LayoutDocument},
+    drives::{directory_contents::DirectoryContents, layout_document::LayoutDocument},
 };
 
 /// A new drive has this long to show that it is open.
@@ -211,11 +211,11 @@ fn formatting_obstacle(url: &str, slots: &[DriveSlot], node: &NodeInventory) -> 
         return Some(format!("{url} calls itself {}; use the same name everywhere", node.url));
     }
     slots.iter().find_map(|DriveSlot { path, .. }| {
-        match node.folders.iter().find(|folder| folder.path == *path) {
-            Some(folder) => {
-                let is_formatted = matches!(folder.found, FolderContents::Formatted { .. });
+        match node.directories.iter().find(|directory| directory.path == *path) {
+            Some(directory) => {
+                let is_formatted = matches!(directory.found, DirectoryContents::Formatted { .. });
                 let hint = if is_formatted { REUSE_HINT } else { "" };
-                Some(format!("{url}{}{hint}", folder.formatting_obstacle()?))
+                Some(format!("{url}{}{hint}", directory.formatting_obstacle()?))
             }
             None => Some(format!(
                 "{url}{path} is not in that node's volumes; correct the argument, or restart the \

@@ -7,13 +7,13 @@ use futures::future::join_all;
 use holdfast_placement::{Layout, PoolState, SetLayout};
 use holdfast_types::{
     DriveId, NodeIndex, Quorum,
-    view::{NodeKmsView, NodeQuestion},
+    view::{NodeKmsView, NodeQuery},
 };
 
 use super::{PoolManager, shorten};
 use crate::{
     cluster::layout_discovery::StartupNode,
-    drives::folder_contents::{FolderContents, SurveyedFolder},
+    drives::directory_contents::{DirectoryContents, SurveyedDirectory},
 };
 
 /// A node has this long to unwrap the key ring. It gives up on the KMS sooner.
@@ -73,7 +73,7 @@ pub(super) async fn announce(manager: &PoolManager, layout: &Layout) {
     }
     let peers = manager.nodes.peers.connected().into_iter().map(StartupNode::Peer);
     let notify = |peer: StartupNode| async move {
-        peer.report::<u32>(&NodeQuestion::LayoutGeneration, ANNOUNCE_TIMEOUT).await
+        peer.report::<u32>(&NodeQuery::LayoutGeneration, ANNOUNCE_TIMEOUT).await
     };
     join_all(peers.map(notify)).await;
     manager.announced.fetch_max(layout.generation, Relaxed);
@@ -83,16 +83,16 @@ pub(super) async fn announce(manager: &PoolManager, layout: &Layout) {
 async fn confirmed_drives(node: &StartupNode, layout: &Layout) -> Result<Vec<DriveId>, String> {
     let survey = node.survey().await;
     let url = &survey.url;
-    let Ok(folders) = &survey.drives else { return Ok(Vec::new()) };
-    let stored = |folder: &SurveyedFolder| match &folder.found {
-        FolderContents::Formatted { drive, cluster, document: Some(document) }
+    let Ok(directories) = &survey.drives else { return Ok(Vec::new()) };
+    let stored = |directory: &SurveyedDirectory| match &directory.found {
+        DirectoryContents::Formatted { drive, cluster, document: Some(document) }
             if *cluster == layout.cluster =>
         {
             Some((*drive, document.layout.generation))
         }
         _ => None,
     };
-    let mut drives: Vec<(DriveId, u32)> = folders.iter().filter_map(stored).collect();
+    let mut drives: Vec<(DriveId, u32)> = directories.iter().filter_map(stored).collect();
     if drives.is_empty() {
         return Ok(Vec::new());
     }
@@ -100,7 +100,7 @@ async fn confirmed_drives(node: &StartupNode, layout: &Layout) -> Result<Vec<Dri
     if drives.is_empty() {
         return Err(format!("{url} has not stored the new layout yet; if this lasts, see its log"));
     }
-    let keys = node.report::<NodeKmsView>(&NodeQuestion::Keys, KEYS_TIMEOUT).await;
+    let keys = node.report::<NodeKmsView>(&NodeQuery::Keys, KEYS_TIMEOUT).await;
     match keys.as_ref().map_or_else(Some, NodeKmsView::unwrap_failure) {
         Some(why) => Err(format!(
             "{url} cannot unwrap the key ring ({why}); restart it with the KMS settings of the old \

@@ -18,7 +18,10 @@ use super::{
     view::{has_moved, pools_to_retire},
 };
 use crate::{
-    cluster::{addresses::enter_empty_nodes, bootstrap::with_news, layout_discovery::StartupNode},
+    cluster::{
+        addresses::enter_empty_nodes, bootstrap::merge_surveyed_layouts,
+        layout_discovery::StartupNode,
+    },
     drives::layout_document::LayoutDocument,
 };
 
@@ -150,9 +153,9 @@ impl PoolUpkeep {
         peers.sort_by_cached_key(|_| self.manager.random.next_u64());
         let peers: Vec<_> = peers.into_iter().take(PEERS_SURVEYED).map(StartupNode::Peer).collect();
         let surveys = join_all(peers.iter().map(StartupNode::survey)).await;
-        self.manager
-            .engine
-            .adopt_layout(&with_news(LayoutDocument::of(self.manager.layout()), &surveys).layout);
+        self.manager.engine.adopt_layout(
+            &merge_surveyed_layouts(LayoutDocument::of(self.manager.layout()), &surveys).layout,
+        );
     }
 
     async fn add_appended(&self, known: &Layout) -> Result<(), StoreError> {

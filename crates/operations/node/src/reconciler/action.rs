@@ -20,14 +20,14 @@
 
 use holdfast_drive::{
     DriveFault,
-    host::supervisor::{SeatReport, Trouble},
+    host::supervisor::{SeatProblem, SeatReport},
 };
 use holdfast_drive_api::Standing;
 use holdfast_placement::Layout;
 use holdfast_types::{ClusterId, DriveId, DriveState, NodeIndex, SetIndex};
 
 use crate::{
-    drives::{folder_contents::FolderContents, incarnations::Incarnations},
+    drives::{directory_contents::DirectoryContents, incarnations::Incarnations},
     reconciler::{
         desired_state::{DesiredState, TAKEN_OFFLINE},
         drive_inventory::DriveInventory,
@@ -45,7 +45,7 @@ pub enum SeatAction {
     /// Leave the seat as it is.
     Nothing,
     /// Survey the directories of all nodes, and decide again.
-    LookAround,
+    SurveyAllNodes,
     /// Only report a problem, because this node cannot fix it. The text has the cause and the fix.
     Explain(String),
     /// As `Explain`, for a drive that has lost writes and has the only copy of its data.
@@ -74,7 +74,7 @@ pub enum SeatAction {
     /// Retry a drive that failed to open for a reason that may be temporary, after a pause.
     OpenAgain(DriveId),
     /// Have the other drives of the set admit this joining drive.
-    TakeIn(SetIndex, DriveId),
+    AdmitToSet(SetIndex, DriveId),
     /// Open a drive here that was last opened on the given node.
     TakeOver(DriveId, NodeIndex),
 }
@@ -87,7 +87,8 @@ pub(crate) struct ObservedState<'a> {
     pub me: NodeIndex,
     /// Where each drive was last opened.
     pub incarnations: &'a Incarnations,
-    /// The directories of all nodes; `None` until [`SeatAction::LookAround`] has requested them.
+    /// The directories of all nodes; `None` until [`SeatAction::SurveyAllNodes`] has requested
+    /// them.
     pub inventory: Option<&'a DriveInventory>,
     /// Whether something was mounted over the seat's directory since its drive was opened there.
     pub is_covered: bool,
@@ -100,7 +101,7 @@ impl ObservedState<'_> {
     pub(crate) fn next_action(
         &self,
         seat: &SeatReport,
-        found: &FolderContents,
+        found: &DirectoryContents,
         standing: Option<Standing>,
         desired: Option<DesiredState>,
     ) -> SeatAction {
@@ -124,7 +125,7 @@ impl ObservedState<'_> {
                 match self.layout.slot_of(gone) {
                     Some((set, _)) => SeatAction::Replace { set: set.index, gone, set_aside: true },
                     // The drive was given up meanwhile, and its files are still there.
-                    None => self.vacant(&seat.path, *found != FolderContents::Blank),
+                    None => self.vacant(&seat.path, *found != DirectoryContents::Blank),
                 }
             }
             _ => self.silent(seat, found),
@@ -135,34 +136,36 @@ impl ObservedState<'_> {
     fn serving(
         &self,
         drive: DriveId,
-        found: &FolderContents,
+        found: &DirectoryContents,
         standing: Option<Standing>,
     ) -> SeatAction {
         let fail = |reason: String| SeatAction::Fail { drive, state: DriveState::Faulty, reason };
         match found {
-            FolderContents::Formatted { drive: there, .. } if *there == drive => {
+            DirectoryContents::Formatted { drive: there, .. } if *there == drive => {
                 match self.layout.slot_of(drive) {
                     Some((set, _)) if standing == Some(Standing::Joining) => {
-                        SeatAction::TakeIn(set.index, drive)
+                        SeatAction::AdmitToSet(set.index, drive)
                     }
                     Some(_) => SeatAction::Nothing,
                     None => fail(REPLACED.to_owned()),
                 }
             }
-            FolderContents::Formatted { cluster, .. } if self.is_late(*cluster) => {
+            DirectoryContents::Formatted { cluster, .. } if self.is_late(*cluster) => {
                 fail(late_disks::tell(*cluster))
             }
-            FolderContents::Formatted { drive: there, .. } => fail(format!(
+            DirectoryContents::Formatted { drive: there, .. } => fail(format!(
                 "its directory now contains drive {there}; mount the correct file system"
             )),
-            FolderContents::Blank | FolderContents::Proposed(_) | FolderContents::Remains => {
+            DirectoryContents::Blank
+            | DirectoryContents::Proposed(_)
+            | DirectoryContents::Remains => {
                 let reason =
                     "it was wiped while it was online; it is being replaced with a new drive";
                 fail(reason.to_owned())
             }
-            FolderContents::Missing(why) => fail(format!("it has disappeared: {why}")),
+            DirectoryContents::Missing(why) => fail(format!("it has disappeared: {why}")),
             // If the device is failing, the drive's own reads and writes report that.
-            FolderContents::Unusable(_) => SeatAction::Nothing,
+            DirectoryContents::Unusable(_) => SeatAction::Nothing,
         }
     }
 
@@ -172,43 +175,45 @@ impl ObservedState<'_> {
     }
 
     /// Decides about a seat in which no drive serves.
-    fn silent(&self, seat: &SeatReport, found: &FolderContents) -> SeatAction {
+    fn silent(&self, seat: &SeatReport, found: &DirectoryContents) -> SeatAction {
         match found {
-            FolderContents::Blank => self.vacant(&seat.path, false),
-            FolderContents::Remains => self.vacant(&seat.path, true),
-            FolderContents::Formatted { drive, cluster, .. } if *cluster == self.layout.cluster => {
+            DirectoryContents::Blank => self.vacant(&seat.path, false),
+            DirectoryContents::Remains => self.vacant(&seat.path, true),
+            DirectoryContents::Formatted { drive, cluster, .. }
+                if *cluster == self.layout.cluster =>
+            {
                 match self.incarnations.place_of(self.layout, *drive) {
                     Some((last, _)) => self.member(seat, *drive, last),
                     None => self.former_member(&seat.path),
                 }
             }
-            FolderContents::Formatted { cluster, .. } if self.is_late(*cluster) => {
+            DirectoryContents::Formatted { cluster, .. } if self.is_late(*cluster) => {
                 SeatAction::Explain(late_disks::tell(*cluster))
             }
-            FolderContents::Formatted { cluster, .. } => {
+            DirectoryContents::Formatted { cluster, .. } => {
                 let (path, expected) = (seat.path.clone(), self.layout.cluster);
                 let foreign = DriveFault::Foreign { path, found: *cluster, expected };
                 SeatAction::Explain(foreign.to_string())
             }
-            FolderContents::Missing(why) | FolderContents::Unusable(why) => {
+            DirectoryContents::Missing(why) | DirectoryContents::Unusable(why) => {
                 SeatAction::Explain(why.clone())
             }
-            FolderContents::Proposed(_) => SeatAction::Nothing,
+            DirectoryContents::Proposed(_) => SeatAction::Nothing,
         }
     }
 
     /// Decides about a drive of the layout that is in this seat but does not serve. It was last
     /// opened on the node `last`.
     fn member(&self, seat: &SeatReport, drive: DriveId, last: NodeIndex) -> SeatAction {
-        let is_amnesic = seat.trouble == Trouble::Amnesic && seat.drive == Some(drive);
+        let is_amnesic = seat.trouble == SeatProblem::Amnesic && seat.drive == Some(drive);
         match last == self.me {
             true if is_amnesic => {}
             true if seat.drive == Some(drive) => {
                 return match seat.trouble {
                     // The directory was blank before, and its file system has been mounted since.
-                    Trouble::Blank => SeatAction::Reseat(drive),
-                    Trouble::Lasting => SeatAction::Nothing,
-                    Trouble::Other | Trouble::Amnesic | Trouble::Unread => {
+                    SeatProblem::Blank => SeatAction::Reseat(drive),
+                    SeatProblem::Lasting => SeatAction::Nothing,
+                    SeatProblem::Other | SeatProblem::Amnesic | SeatProblem::Unread => {
                         SeatAction::OpenAgain(drive)
                     }
                 };
@@ -216,9 +221,9 @@ impl ObservedState<'_> {
             true => return SeatAction::Reseat(drive),
             false => {}
         }
-        let Some(inventory) = self.inventory else { return SeatAction::LookAround };
+        let Some(inventory) = self.inventory else { return SeatAction::SurveyAllNodes };
         let before = &self.layout.nodes[last.get()].url;
-        if let Some((node, path)) = inventory.folder_of(drive, (self.me, &seat.path)) {
+        if let Some((node, path)) = inventory.directory_of(drive, (self.me, &seat.path)) {
             let node = &self.layout.nodes[node.get()].url;
             return SeatAction::Explain(format!(
                 "drive {drive} is both in this directory and in {node}{path}; a copy of a drive \
@@ -263,7 +268,7 @@ impl ObservedState<'_> {
         let has_peers =
             |drive| self.layout.slot_of(drive).is_some_and(|(set, _)| set.drives.len() > 1);
         match self.vacant(path, true) {
-            SeatAction::LookAround => SeatAction::LookAround,
+            SeatAction::SurveyAllNodes => SeatAction::SurveyAllNodes,
             action @ SeatAction::Replace { gone, .. } if was_here(gone) && has_peers(gone) => {
                 action
             }
@@ -273,7 +278,7 @@ impl ObservedState<'_> {
 
     /// Decides about a directory without a drive.
     fn vacant(&self, path: &str, set_aside: bool) -> SeatAction {
-        let Some(inventory) = self.inventory else { return SeatAction::LookAround };
+        let Some(inventory) = self.inventory else { return SeatAction::SurveyAllNodes };
         let missing = inventory.missing_for((self.me, path), self.layout, self.incarnations);
         let Some((set, at)) = missing else {
             let free = "the directory is empty, but no drive is missing: every drive is in another \

@@ -2,13 +2,16 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast_drive::host::supervisor::{SeatReport, Trouble};
-use holdfast_engine::Holdings;
+use holdfast_drive::host::supervisor::{SeatProblem, SeatReport};
+use holdfast_engine::ReplacedDriveData;
 use holdfast_engine_api::StoreError;
 use holdfast_types::{DriveCause, DriveId, DriveState, SetIndex};
 
 use crate::{
-    drives::{folder_contents::FolderContents, folders::Folders, layout_document::LayoutDocument},
+    drives::{
+        directories::DriveDirectories, directory_contents::DirectoryContents,
+        layout_document::LayoutDocument,
+    },
     reconciler::{
         Reconciler,
         action::SeatAction,
@@ -55,7 +58,7 @@ impl Reconciler {
         is_ordered: bool,
     ) -> Result<(), SeatFailure> {
         match action {
-            SeatAction::Nothing | SeatAction::LookAround => Ok(()),
+            SeatAction::Nothing | SeatAction::SurveyAllNodes => Ok(()),
             SeatAction::Explain(reason) => {
                 self.explain(at, seat, &reason, DriveCause::Other);
                 Ok(())
@@ -79,8 +82,8 @@ impl Reconciler {
                 self.open(at, seat, drive).await;
                 Ok(())
             }
-            SeatAction::TakeIn(set, drive) => {
-                let admitted = self.engine.membership.take_in(set, drive).await;
+            SeatAction::AdmitToSet(set, drive) => {
+                let admitted = self.engine.membership.admit_drive(set, drive).await;
                 admitted.map_err(|error| replacement_failure(&error))?;
                 tracing::info!(path = seat.path, %drive, "a new drive was admitted to its \
                      erasure set");
@@ -110,15 +113,15 @@ impl Reconciler {
     ) -> Result<(), SeatFailure> {
         // Nothing is moved before the engine agrees to the replacement.
         let holdings = self.holdings(at, seat, is_ordered, set_aside);
-        if holdings == Holdings::Lost && set_aside && !is_ordered {
+        if holdings == ReplacedDriveData::Lost && set_aside && !is_ordered {
             self.check_spare(seat, set, gone).await?;
         }
         let can = self.engine.membership.check_replaceable(set, gone, holdings).await;
         can.map_err(|error| match (holdings, &error) {
-            (Holdings::Unread, StoreError::BelowQuorum { .. }) => UNREAD_KEPT.to_owned(),
+            (ReplacedDriveData::Unread, StoreError::BelowQuorum { .. }) => UNREAD_KEPT.to_owned(),
             _ => replacement_failure(&error),
         })?;
-        if holdings == Holdings::Unread {
+        if holdings == ReplacedDriveData::Unread {
             tracing::warn!(%gone, "a drive cannot be opened because of bad sectors; \
                                    replacing it with a new drive");
         }
@@ -129,8 +132,8 @@ impl Reconciler {
             Err(failure) => Err(failure),
         };
         match &made {
-            Ok(()) => self.history.makings.end(at),
-            Err(_) => self.history.makings.begin(at, MAKING_PAUSE_MAX),
+            Ok(()) => self.history.creation_backoff.end(at),
+            Err(_) => self.history.creation_backoff.begin(at, MAKING_PAUSE_MAX),
         }
         made
     }
@@ -142,14 +145,15 @@ impl Reconciler {
         set: SetIndex,
         gone: DriveId,
     ) -> Result<(), SeatFailure> {
-        if seat.trouble != Trouble::Amnesic {
+        if seat.trouble != SeatProblem::Amnesic {
             return Ok(());
         }
         let membership = &self.engine.membership;
         let damage = seat.reason.split(UNTOUCHED).next().unwrap_or_default();
         let describe =
             |obstacle| format!("{damage}{UNTOUCHED}, and it cannot be rebuilt yet: {obstacle}");
-        let obstacle = match membership.check_replaceable(set, gone, Holdings::Lost).await {
+        let obstacle = match membership.check_replaceable(set, gone, ReplacedDriveData::Lost).await
+        {
             Ok(()) if membership.check_restorable(set).await.is_ok() => return Ok(()),
             Ok(()) => format!(
                 "some objects may need its shards; unless healing ends that, use it as it is with \
@@ -175,27 +179,29 @@ impl Reconciler {
         if !is_ordered {
             self.check_not_unlisted(&seat.path, gone).await?;
             let path = seat.path.clone();
-            if self.blocking(move |folders| folders.is_being_accepted(&path)).await {
+            if self.blocking(move |directories| directories.is_being_accepted(&path)).await {
                 let why = "`adminctl drive accept` has not finished; run it again".to_owned();
                 return Err(SeatFailure { why, cause: DriveCause::LostWrites });
             }
         }
         let path = seat.path.clone();
-        Ok(self.blocking(move |folders| folders.try_place(&path, is_ordered)).await?)
+        Ok(self
+            .blocking(move |directories| directories.check_new_drive_path(&path, is_ordered))
+            .await?)
     }
 
     /// Fails if a drive is missing only because the volumes no longer name its directory. A
     /// mistyped path must not make the cluster give up an intact drive (INV-MEMBER-5).
     async fn check_not_unlisted(&self, path: &str, gone: DriveId) -> Result<(), String> {
         let last = self.incarnations.place_of(&self.engine.membership.current_layout(), gone);
-        let last =
-            last.filter(|(node, last)| *node == self.me && !self.folders.paths().contains(last));
+        let last = last
+            .filter(|(node, last)| *node == self.me && !self.directories.paths().contains(last));
         let Some((_, last)) = last else { return Ok(()) };
         let directory = last.clone();
-        let survey = self.blocking(move |folders| folders.contents(&directory));
+        let survey = self.blocking(move |directories| directories.contents(&directory));
         let verb = match tokio::time::timeout(UNLISTED_WAIT, survey).await {
-            Ok(FolderContents::Formatted { drive, .. }) if drive == gone => "is still",
-            Ok(FolderContents::Unusable(_)) | Err(_) => "may still be",
+            Ok(DirectoryContents::Formatted { drive, .. }) if drive == gone => "is still",
+            Ok(DirectoryContents::Unusable(_)) | Err(_) => "may still be",
             Ok(_) => return Ok(()),
         };
         Err(format!(
@@ -213,12 +219,13 @@ impl Reconciler {
         seat: &SeatReport,
         is_ordered: bool,
         has_files: bool,
-    ) -> Holdings {
+    ) -> ReplacedDriveData {
         if seat.serves || (is_ordered && has_files) {
-            return Holdings::Served;
+            return ReplacedDriveData::Served;
         }
-        let is_unread = seat.trouble == Trouble::Amnesic && self.history.unread.contains_key(&at);
-        if is_unread && !is_ordered { Holdings::Unread } else { Holdings::Lost }
+        let is_unread =
+            seat.trouble == SeatProblem::Amnesic && self.history.unread.contains_key(&at);
+        if is_unread && !is_ordered { ReplacedDriveData::Unread } else { ReplacedDriveData::Lost }
     }
 
     /// Opens a drive in a seat. Its disk may have just been mounted, so the open counts, progress
@@ -226,9 +233,9 @@ impl Reconciler {
     async fn open(&self, at: usize, seat: &SeatReport, drive: DriveId) {
         let (known, path) = (self.incarnations.clone(), seat.path.clone());
         let progress = self.progress.clone();
-        self.blocking(move |folders| {
+        self.blocking(move |directories| {
             let paths = [path];
-            known.read(folders.storage(), &paths);
+            known.read(directories.storage(), &paths);
             progress.read(&paths);
         })
         .await;
@@ -245,18 +252,17 @@ impl Reconciler {
         seat: &SeatReport,
         (set, gone): (SetIndex, DriveId),
         set_aside: bool,
-        holdings: Holdings,
+        holdings: ReplacedDriveData,
     ) -> Result<(), String> {
         if !seat.serves {
             self.clear(&seat.path, set_aside).await?;
         }
-        let fresh = match self.history.unborn.contains(&gone) {
+        let fresh = match self.history.unformatted_drives.contains(&gone) {
             true => gone,
             false => DriveId::draw(self.random.as_ref()),
         };
         if fresh != gone
-            && let Err(error) =
-                self.engine.membership.replace_holding(set, gone, fresh, holdings).await
+            && let Err(error) = self.engine.membership.assign_slot(set, gone, fresh, holdings).await
             && self.engine.membership.current_layout().slot_of(fresh).is_none()
         {
             return Err(replacement_failure(&error));
@@ -269,13 +275,15 @@ impl Reconciler {
         }
         let document = LayoutDocument::of(self.engine.membership.current_layout());
         let path = seat.path.clone();
-        let format = move |folders: &Folders| folders.format_joining(&path, fresh, set, &document);
+        let format = move |directories: &DriveDirectories| {
+            directories.format_joining(&path, fresh, set, &document)
+        };
         let formatted = self.blocking(format).await;
         if formatted.is_ok() {
             tracing::info!(path = seat.path, %gone, %fresh, "a new drive replaces a lost drive");
-            self.history.unborn.remove(&fresh);
+            self.history.unformatted_drives.remove(&fresh);
         } else {
-            self.history.unborn.insert(fresh);
+            self.history.unformatted_drives.insert(fresh);
         }
         seat.drive.iter().chain([&gone]).for_each(|drive| self.desired_states.set(*drive, None));
         // The seat gets the new drive even if formatting failed. That drive has the slot, so
@@ -292,7 +300,7 @@ impl Reconciler {
             return Ok(());
         }
         let path = path.to_owned();
-        self.blocking(move |folders| folders.set_aside(&path)).await
+        self.blocking(move |directories| directories.set_aside(&path)).await
     }
 
     /// Waits until the drive of a seat is closed.

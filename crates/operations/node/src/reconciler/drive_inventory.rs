@@ -8,13 +8,13 @@ use holdfast_types::{DriveId, NodeIndex};
 use crate::{
     cluster::bootstrap::NodeSurvey,
     drives::{
-        folder_contents::{FolderContents, SurveyedFolder},
+        directory_contents::{DirectoryContents, SurveyedDirectory},
         incarnations::Incarnations,
     },
 };
 
 /// A directory on a node.
-type FolderPath<'a> = (NodeIndex, &'a str);
+type DirectoryPath<'a> = (NodeIndex, &'a str);
 
 /// A drive's slot: its set, and its index in that set.
 type SetSlot<'a> = (&'a SetLayout, usize);
@@ -22,7 +22,7 @@ type SetSlot<'a> = (&'a SetLayout, usize);
 /// The contents of the directories of all nodes that respond.
 pub(crate) struct DriveInventory {
     /// The directories by node; `None` for a node that does not respond.
-    folders: Vec<Option<Vec<SurveyedFolder>>>,
+    directories: Vec<Option<Vec<SurveyedDirectory>>>,
     /// Whether the nodes that do not respond have been waited for long enough. They may be gone for
     /// good.
     pub is_timed_out: bool,
@@ -33,29 +33,38 @@ impl DriveInventory {
     #[must_use]
     pub fn new(layout: &Layout, surveys: Vec<NodeSurvey>, is_timed_out: bool) -> Self {
         // Nodes of retired pools are not waited for.
-        let mut folders = vec![Some(Vec::new()); layout.nodes.len()];
+        let mut directories = vec![Some(Vec::new()); layout.nodes.len()];
         for slot in layout.active_sets().flat_map(|set| &set.drives) {
-            folders[slot.node.get()] = None;
+            directories[slot.node.get()] = None;
         }
         for NodeSurvey { url, drives } in surveys {
             if let Some(node) = layout.node(&url) {
-                folders[node.get()] = drives.ok();
+                directories[node.get()] = drives.ok();
             }
         }
-        Self { folders, is_timed_out }
+        Self { directories, is_timed_out }
     }
 
     /// The first directory other than `except` that contains `drive`.
     #[must_use]
-    pub fn folder_of(&self, drive: DriveId, except: FolderPath<'_>) -> Option<FolderPath<'_>> {
-        let holds = |found: &FolderContents| matches!(found, FolderContents::Formatted { drive: d, .. } if *d == drive);
-        self.folders_where(holds).find(|place| *place != except)
+    pub fn directory_of(
+        &self,
+        drive: DriveId,
+        except: DirectoryPath<'_>,
+    ) -> Option<DirectoryPath<'_>> {
+        let holds = |found: &DirectoryContents| match found {
+            DirectoryContents::Formatted { drive: formatted, .. } => *formatted == drive,
+            _ => false,
+        };
+        self.directories_where(holds).find(|place| *place != except)
     }
 
     /// The nodes that did not respond.
     pub fn silent(&self) -> impl Iterator<Item = NodeIndex> {
-        let nodes = self.folders.iter().enumerate();
-        nodes.filter(|(_, folders)| folders.is_none()).map(|(node, _)| NodeIndex(node as u16))
+        let nodes = self.directories.iter().enumerate();
+        nodes
+            .filter(|(_, directories)| directories.is_none())
+            .map(|(node, _)| NodeIndex(node as u16))
     }
 
     /// The slot for a new drive in the empty directory `free`.
@@ -70,7 +79,7 @@ impl DriveInventory {
     #[must_use]
     pub(crate) fn missing_for<'a>(
         &self,
-        free: FolderPath<'_>,
+        free: DirectoryPath<'_>,
         layout: &'a Layout,
         incarnations: &Incarnations,
     ) -> Option<SetSlot<'a>> {
@@ -80,12 +89,12 @@ impl DriveInventory {
         }
     }
 
-    fn missing_at<'a>(&self, free: FolderPath<'_>, layout: &'a Layout) -> Option<SetSlot<'a>> {
+    fn missing_at<'a>(&self, free: DirectoryPath<'_>, layout: &'a Layout) -> Option<SetSlot<'a>> {
         let mut place = free;
         // The loop is bounded, because copies of drives could form a cycle.
         for _ in layout.sets().flat_map(|set| &set.drives) {
             let (set, at) = layout.slot_at(place.0, place.1)?;
-            match self.folder_of(set.drives[at].drive, free) {
+            match self.directory_of(set.drives[at].drive, free) {
                 Some(other) => place = other,
                 None => return Some((set, at)),
             }
@@ -98,12 +107,14 @@ impl DriveInventory {
     /// empty unknown directories get them in the order of their paths.
     fn missing_beside<'a>(
         &self,
-        free: FolderPath<'_>,
+        free: DirectoryPath<'_>,
         layout: &'a Layout,
         incarnations: &Incarnations,
     ) -> Option<SetSlot<'a>> {
-        let (known, mut strange): (Vec<FolderPath<'_>>, Vec<_>) = self
-            .folders_where(|found| matches!(found, FolderContents::Blank | FolderContents::Remains))
+        let (known, mut strange): (Vec<DirectoryPath<'_>>, Vec<_>) = self
+            .directories_where(|found| {
+                matches!(found, DirectoryContents::Blank | DirectoryContents::Remains)
+            })
             .partition(|(node, path)| layout.slot_at(*node, path).is_some());
         let led_to: Vec<DriveId> = known
             .into_iter()
@@ -117,22 +128,22 @@ impl DriveInventory {
             let drive = set.drives[*at].drive;
             let was_here =
                 incarnations.place_of(layout, drive).is_some_and(|(last, _)| last == free.0);
-            was_here && self.folder_of(drive, free).is_none() && !led_to.contains(&drive)
+            was_here && self.directory_of(drive, free).is_none() && !led_to.contains(&drive)
         };
         let sets = layout.active_sets();
         let slots = sets.flat_map(|set| (0..set.drives.len()).map(move |at| (set, at)));
         slots.filter(is_missing).nth(rank)
     }
 
-    fn folders_where(
+    fn directories_where(
         &self,
-        is_so: impl Fn(&FolderContents) -> bool,
-    ) -> impl Iterator<Item = FolderPath<'_>> {
-        let nodes = self.folders.iter().enumerate();
-        let all = nodes.flat_map(|(node, folders)| {
-            folders.iter().flatten().map(move |folder| (NodeIndex(node as u16), folder))
+        is_so: impl Fn(&DirectoryContents) -> bool,
+    ) -> impl Iterator<Item = DirectoryPath<'_>> {
+        let nodes = self.directories.iter().enumerate();
+        let all = nodes.flat_map(|(node, directories)| {
+            directories.iter().flatten().map(move |directory| (NodeIndex(node as u16), directory))
         });
-        let some = all.filter(move |(_, folder)| is_so(&folder.found));
-        some.map(|(node, folder)| (node, folder.path.as_str()))
+        let some = all.filter(move |(_, directory)| is_so(&directory.found));
+        some.map(|(node, directory)| (node, directory.path.as_str()))
     }
 }

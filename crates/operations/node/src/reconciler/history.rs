@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use holdfast_drive::host::supervisor::Trouble;
+use holdfast_drive::host::supervisor::SeatProblem;
 use holdfast_placement::Layout;
 use holdfast_types::DriveId;
 
@@ -21,9 +21,9 @@ pub(crate) const OPENING_PAUSE_MAX: Duration = Duration::from_secs(120);
 
 /// Exponential backoff for each seat: the number of attempts, and the time of the next one.
 #[derive(Default)]
-pub(crate) struct Pauses(BTreeMap<usize, (u32, Instant)>);
+pub(crate) struct SeatBackoff(BTreeMap<usize, (u32, Instant)>);
 
-impl Pauses {
+impl SeatBackoff {
     /// Starts the pause after an attempt. It doubles each time, up to `longest`.
     pub(crate) fn begin(&mut self, at: usize, longest: Duration) {
         let times = self.0.get(&at).map_or(0, |(times, _)| *times);
@@ -67,9 +67,9 @@ pub struct History {
     /// back.
     pub(crate) absent: BTreeSet<usize>,
     /// The backoff of seats in which creating a drive failed.
-    pub(crate) makings: Pauses,
+    pub(crate) creation_backoff: SeatBackoff,
     /// The backoff of seats whose drive failed to open.
-    pub(crate) openings: Pauses,
+    pub(crate) openings: SeatBackoff,
     /// Since when bad sectors have kept each seat's drive from opening.
     pub(crate) unread: BTreeMap<usize, Instant>,
     /// The last logged failure of each seat.
@@ -78,14 +78,14 @@ pub struct History {
     pub(crate) advice: Vec<String>,
     /// New drives that have a slot but could not be formatted. They never existed, so a retry can
     /// reuse the ID and needs no new set epoch.
-    pub(crate) unborn: BTreeSet<DriveId>,
+    pub(crate) unformatted_drives: BTreeSet<DriveId>,
 }
 
 impl History {
     /// Records a seat's current `trouble`. Returns how long bad sectors have kept its drive closed,
     /// over all attempts to open it.
-    pub(crate) fn unread_for(&mut self, at: usize, trouble: Trouble, now: Instant) -> Duration {
-        if trouble != Trouble::Unread {
+    pub(crate) fn unread_for(&mut self, at: usize, trouble: SeatProblem, now: Instant) -> Duration {
+        if trouble != SeatProblem::Unread {
             self.unread.remove(&at);
             return Duration::ZERO;
         }
@@ -101,7 +101,7 @@ mod tests {
     /// after the other.
     #[test]
     fn each_failure_is_waited_for_longer() {
-        let mut pauses = Pauses::default();
+        let mut pauses = SeatBackoff::default();
         assert!(!pauses.is_paused(1));
         let mut last = Instant::now();
         for _ in 0..40 {
@@ -124,8 +124,8 @@ mod tests {
         let mut after = |seconds, trouble| {
             history.unread_for(1, trouble, begun + Duration::from_secs(seconds)).as_secs()
         };
-        assert_eq!((after(0, Trouble::Unread), after(500, Trouble::Unread)), (0, 500));
-        assert_eq!((after(501, Trouble::Other), after(502, Trouble::Unread)), (0, 0));
-        assert_eq!(after(1102, Trouble::Unread), 600);
+        assert_eq!((after(0, SeatProblem::Unread), after(500, SeatProblem::Unread)), (0, 500));
+        assert_eq!((after(501, SeatProblem::Other), after(502, SeatProblem::Unread)), (0, 0));
+        assert_eq!(after(1102, SeatProblem::Unread), 600);
     }
 }

@@ -12,8 +12,8 @@ use holdfast_placement::Layout;
 use holdfast_types::ClusterId;
 
 use crate::drives::{
+    directory_contents::{DirectoryContents, SurveyedDirectory},
     disk_locations::DiskLocation,
-    folder_contents::{FolderContents, SurveyedFolder},
     storage::Storage,
 };
 
@@ -33,11 +33,11 @@ pub fn covered(storage: &dyn Storage, were: BTreeMap<String, DiskLocation>) -> B
 #[must_use]
 pub fn successor(
     layout: &Layout,
-    surveyed: &[SurveyedFolder],
+    surveyed: &[SurveyedDirectory],
     covered: &BTreeSet<String>,
 ) -> Option<ClusterId> {
-    let late = |folder: &SurveyedFolder| match &folder.found {
-        FolderContents::Formatted { cluster, .. } if covered.contains(&folder.path) => {
+    let late = |directory: &SurveyedDirectory| match &directory.found {
+        DirectoryContents::Formatted { cluster, .. } if covered.contains(&directory.path) => {
             Some(*cluster)
         }
         _ => None,
@@ -60,7 +60,7 @@ pub fn tell(found: ClusterId) -> String {
 
 /// The message that the node logs before it restarts to serve the cluster `next`.
 #[must_use]
-pub(crate) fn farewell(served: ClusterId, next: ClusterId) -> String {
+pub(crate) fn restart_message(served: ClusterId, next: ClusterId) -> String {
     format!(
         "the disks of all drives were mounted late, over the directories in which this node had \
          created cluster {served}; restarting to serve cluster {next}, which is on the disks; \
@@ -85,11 +85,11 @@ mod tests {
             let random = SeededRandom::new(1);
             Layout::plan(ClusterId(7), &pools, "http://me:1", &random).expect("planned")
         };
-        let folder = |(n, cluster): (usize, u128)| SurveyedFolder {
+        let directory = |(n, cluster): (usize, u128)| SurveyedDirectory {
             path: format!("/d{}", n + 1),
             found: match cluster {
-                0 => FolderContents::Blank,
-                cluster => FolderContents::Formatted {
+                0 => DirectoryContents::Blank,
+                cluster => DirectoryContents::Formatted {
                     drive: DriveId(n as u128),
                     cluster: ClusterId(cluster),
                     document: None,
@@ -97,7 +97,7 @@ mod tests {
             },
         };
         let next = |volumes, clusters: [u128; 2], covered: &[&str]| {
-            let surveyed: Vec<_> = clusters.into_iter().enumerate().map(folder).collect();
+            let surveyed: Vec<_> = clusters.into_iter().enumerate().map(directory).collect();
             let covered = covered.iter().map(|&path| path.to_owned()).collect();
             successor(&planned(volumes), &surveyed, &covered)
         };

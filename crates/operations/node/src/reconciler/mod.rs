@@ -1,8 +1,8 @@
 //! The worker that opens, closes and replaces this node's drives while the node runs.
 //!
 //! Every few seconds it surveys the directory of each seat, and [`action`] decides what to do.
-//! `carry_out` then has the engine change the membership, [`Folders`] format the directory,
-//! or the supervisor open or close the drive.
+//! `carry_out` then has the engine change the membership, [`DriveDirectories`] format the
+//! directory, or the supervisor open or close the drive.
 //!
 //! The same rounds store the layout, the open counts and the quarantine list on the drives.
 
@@ -21,9 +21,9 @@ use std::{
 };
 
 use futures::future::join_all;
-use holdfast_drive::host::supervisor::{NodeHandle, SeatReport, Trouble};
+use holdfast_drive::host::supervisor::{NodeHandle, SeatProblem, SeatReport};
 use holdfast_drive_api::{DriveReply, DriveRequest, MemberReply, MemberRequest, Standing};
-use holdfast_engine::{Engine, Holdings};
+use holdfast_engine::{Engine, ReplacedDriveData};
 use holdfast_fabric::PeerList;
 use holdfast_jobs::{Worker, WorkerError};
 use holdfast_macros::dyn_async;
@@ -37,13 +37,13 @@ use crate::{
     cluster::{bootstrap::NodeSurvey, layout_discovery::StartupNode},
     drives::{
         covering_mounts::KnownLocations,
+        directories::DriveDirectories,
+        directory_contents::{DirectoryContents, SurveyedDirectory},
         failure_domains,
-        folder_contents::{FolderContents, SurveyedFolder},
-        folders::Folders,
         incarnations::{self, Incarnations},
         layout_document::LayoutDocument,
-        progress::{ProgressWatch, WENT_BACK},
         quarantine_file,
+        stale_drives::{ProgressWatch, WENT_BACK},
     },
     node_sizes::NodeSizes,
     reconciler::{
@@ -52,7 +52,7 @@ use crate::{
         drive_inventory::DriveInventory,
         history::History,
     },
-    system::ending::{EndOrders, Ending},
+    system::ending::{ExitReason, ExitRequests},
 };
 
 /// The time between two rounds.
@@ -86,7 +86,7 @@ const TRIED_AGAIN: &str =
 /// Reconciles the drives of a node.
 pub struct Reconciler {
     /// The node's drive directories.
-    pub folders: Arc<Folders>,
+    pub directories: Arc<DriveDirectories>,
     /// The supervisor of the node's drives.
     pub drives: NodeHandle,
     /// The engine, which owns the sets' memberships.
@@ -110,7 +110,7 @@ pub struct Reconciler {
     /// Whether enough nodes are connected for every set to work.
     pub is_ready: Box<dyn Fn() -> bool + Send + Sync>,
     /// Restarts the process when the disks of another cluster are mounted late.
-    pub end_orders: EndOrders,
+    pub end_orders: ExitRequests,
     /// Starts a round as soon as the layout changes, because the next start of the node reads the
     /// layout from the drives' files.
     pub layout_changes: watch::Receiver<u64>,
@@ -140,7 +140,7 @@ impl Worker for Reconciler {
         let is_retry_due = self.history.looks.is_multiple_of(REWRITE_EVERY);
         if self.history.written.as_ref() != Some(&layout) || is_retry_due {
             let document = LayoutDocument::of(layout.clone());
-            self.blocking(move |folders| folders.rewrite_layout(&document)).await;
+            self.blocking(move |directories| directories.rewrite_layout(&document)).await;
             self.history.written = Some(layout.clone());
         }
         let unsaved_quarantine = self.keep_quarantine().await.err();
@@ -150,10 +150,10 @@ impl Worker for Reconciler {
             self.engine.membership.hear().await;
         }
         if is_due || self.history.announced != self.serving() {
-            self.compare_opens(&layout).await;
+            self.exchange_open_counts(&layout).await;
         }
         // This includes the locations that peers have reported since the last round.
-        self.engine.membership.locate_drives(self.incarnations.places(&layout)).await;
+        self.engine.membership.locate_drives(self.incarnations.locations(&layout)).await;
         self.remember_locations(&layout);
         self.advise(&layout);
         self.look(&layout).await;
@@ -172,7 +172,7 @@ impl Reconciler {
     /// stored before the start.
     async fn load(&mut self) {
         self.incarnations.report_to(&self.engine);
-        let places = self.incarnations.places(&self.engine.membership.current_layout());
+        let places = self.incarnations.locations(&self.engine.membership.current_layout());
         self.engine.membership.locate_drives(places).await;
         self.engine.membership.hear().await;
         self.engine.quarantine.load(self.blocking(quarantine_file::load).await);
@@ -190,7 +190,7 @@ impl Reconciler {
     fn remember_locations(&mut self, layout: &Layout) {
         let serving = self.serving().into_iter().map(|(_, path)| path);
         self.history.served.extend(serving);
-        self.folders.remember(KnownLocations {
+        self.directories.remember(KnownLocations {
             last: self.incarnations.last_locations(layout, self.me),
             served: self.history.served.clone(),
             has_drive_in_memory: self.incarnations.drives_in_memory(layout).next().is_some(),
@@ -207,35 +207,36 @@ impl Reconciler {
     }
 
     /// Tracks whether a seat's drive is missing or inaccessible. When the drive comes back, the
-    /// seat gets `Trouble::Blank`, so that it is opened at once. `closed` is the permission error,
-    /// if any.
+    /// seat gets `SeatProblem::Blank`, so that it is opened at once. `closed` is the permission
+    /// error, if any.
     fn note(
         &mut self,
         at: usize,
         seat: &mut SeatReport,
-        there: &SurveyedFolder,
+        there: &SurveyedDirectory,
         closed: Option<&String>,
     ) {
         if seat.serves {
             self.history.absent.remove(&at);
             self.history.openings.end(at);
         } else if !seat.is_busy {
-            let has_drive = matches!(there.found, FolderContents::Formatted { .. });
+            let has_drive = matches!(there.found, DirectoryContents::Formatted { .. });
             if closed.is_some()
-                || matches!(there.found, FolderContents::Blank | FolderContents::Missing(_))
+                || matches!(there.found, DirectoryContents::Blank | DirectoryContents::Missing(_))
             {
                 self.history.absent.insert(at);
             } else if has_drive && self.history.absent.contains(&at) {
-                seat.trouble = Trouble::Blank;
+                seat.trouble = SeatProblem::Blank;
             }
         }
     }
 
     /// The directories over which a disk was mounted since their drives were opened.
     async fn covered(&self) -> BTreeSet<String> {
-        let was = |seat: SeatReport| Some((seat.path, self.incarnations.site_of(seat.drive?)?));
+        let was =
+            |seat: SeatReport| Some((seat.path, self.incarnations.disk_location_of(seat.drive?)?));
         let were = self.drives.seats().into_iter().filter_map(was).collect();
-        self.blocking(move |folders| late_disks::covered(folders.storage(), were)).await
+        self.blocking(move |directories| late_disks::covered(directories.storage(), were)).await
     }
 
     /// Whether a directory belongs to no pool in service. If so, its seat shows the reason.
@@ -244,9 +245,9 @@ impl Reconciler {
         at: usize,
         seat: &SeatReport,
         layout: &Layout,
-        folder: &SurveyedFolder,
+        directory: &SurveyedDirectory,
     ) -> bool {
-        let reason = outside::reason(layout, self.me, &self.volumes, folder);
+        let reason = outside::reason(layout, self.me, &self.volumes, directory);
         if let Some(why) = reason.as_ref().filter(|_| !seat.serves) {
             self.explain(at, seat, why, DriveCause::Other);
         }
@@ -264,11 +265,11 @@ impl Reconciler {
 
     /// Surveys the directories, and decides and carries out an action for each seat.
     async fn look(&mut self, layout: &Layout) {
-        let (surveyed, closed) = self.blocking(Folders::survey_rights).await;
+        let (surveyed, closed) = self.blocking(DriveDirectories::survey_with_permissions).await;
         let covered = self.covered().await;
         if let Some(next) = late_disks::successor(layout, &surveyed, &covered) {
-            tracing::error!("{}", late_disks::farewell(layout.cluster, next));
-            self.end_orders.give(Ending::Restart);
+            tracing::error!("{}", late_disks::restart_message(layout.cluster, next));
+            self.end_orders.give(ExitReason::Restart);
             // The process is restarting, and must not touch the drives any more.
             return std::future::pending().await;
         }
@@ -287,7 +288,7 @@ impl Reconciler {
                 continue;
             }
             if !seat.is_busy {
-                self.judge_unread(at, &mut seat, layout).await;
+                self.expire_unreadable_drive(at, &mut seat, layout).await;
             }
             mark_replaced(&mut seat, there, layout);
             let standing = match seat.drive.filter(|_| seat.serves) {
@@ -308,7 +309,7 @@ impl Reconciler {
                 observed.next_action(&seat, &there.found, standing, desired)
             };
             let mut action = decide(None);
-            if action == SeatAction::LookAround {
+            if action == SeatAction::SurveyAllNodes {
                 let waited = self.history.since.entry(at).or_insert_with(Instant::now).elapsed();
                 let is_over = waited >= SILENCE_MAX;
                 if is_over && !self.history.looks.is_multiple_of(HEAR_EVERY) {
@@ -336,7 +337,7 @@ impl Reconciler {
 
     /// Treats a drive as amnesic if bad sectors have kept it closed for long and its set can spare
     /// it.
-    async fn judge_unread(&mut self, at: usize, seat: &mut SeatReport, layout: &Layout) {
+    async fn expire_unreadable_drive(&mut self, at: usize, seat: &mut SeatReport, layout: &Layout) {
         let timeout = UNREAD_MAX / self.sizes.current().machine.scale.clamp(1, 60);
         if self.history.unread_for(at, seat.trouble, Instant::now()) < timeout {
             return;
@@ -346,15 +347,15 @@ impl Reconciler {
             return;
         };
         let membership = &self.engine.membership;
-        if membership.check_replaceable(set.index, drive, Holdings::Unread).await.is_ok() {
-            seat.trouble = Trouble::Amnesic;
+        if membership.check_replaceable(set.index, drive, ReplacedDriveData::Unread).await.is_ok() {
+            seat.trouble = SeatProblem::Amnesic;
         }
     }
 
     /// Whether an action has to wait because an earlier attempt at this seat failed.
     fn is_paused(&self, at: usize, seat: &SeatReport, action: &SeatAction) -> bool {
         match action {
-            SeatAction::Replace { .. } => self.history.makings.is_paused(at),
+            SeatAction::Replace { .. } => self.history.creation_backoff.is_paused(at),
             SeatAction::OpenAgain(_) if self.history.openings.is_paused(at) => {
                 if !seat.reason.ends_with(TRIED_AGAIN) {
                     self.drives.explain(
@@ -394,8 +395,11 @@ impl Reconciler {
     async fn is_dispensable(&self, layout: &Layout, seat: &SeatReport) -> bool {
         let Some(drive) = seat.drive.filter(|_| seat.serves && !seat.is_busy) else { return true };
         let Some((set, _)) = layout.slot_of(drive) else { return true };
-        let can =
-            self.engine.membership.check_replaceable(set.index, drive, Holdings::Served).await;
+        let can = self
+            .engine
+            .membership
+            .check_replaceable(set.index, drive, ReplacedDriveData::Served)
+            .await;
         if let Err(error) = &can {
             tracing::info!(%drive, %error, "a drive is due for replacement but is still needed");
         }
@@ -403,7 +407,7 @@ impl Reconciler {
     }
 
     /// Surveys the directories of all nodes.
-    async fn survey_all(&self, layout: &Layout, own: &[SurveyedFolder]) -> Vec<NodeSurvey> {
+    async fn survey_all(&self, layout: &Layout, own: &[SurveyedDirectory]) -> Vec<NodeSurvey> {
         let peers = self.peers.now().into_iter().map(StartupNode::Peer);
         let ask = peers.map(|peer| async move { peer.survey().await });
         let mut all = join_all(ask).await;
@@ -417,7 +421,7 @@ impl Reconciler {
         let changes = Some(self.engine.quarantine.changes());
         if changes != self.history.saved_quarantine {
             let rows = self.engine.quarantine.rows();
-            self.blocking(move |folders| quarantine_file::keep(folders, &rows)).await?;
+            self.blocking(move |directories| quarantine_file::keep(directories, &rows)).await?;
             self.history.saved_quarantine = changes;
         }
         Ok(())
@@ -425,18 +429,19 @@ impl Reconciler {
 
     /// Exchanges open counts with the peers, including those that were unreachable when the drives
     /// were opened. Closes any drive of this node for which a higher count is known.
-    async fn compare_opens(&mut self, layout: &Layout) {
+    async fn exchange_open_counts(&mut self, layout: &Layout) {
         let announced = self.serving();
         let url = &layout.nodes[self.me.get()].url;
         let own = incarnations::of_facts(url, &self.drives.drives(ASK_WAIT).await);
         self.incarnations.learn(own.iter().cloned());
         let (known, seen) = (self.incarnations.clone(), own.clone());
-        self.blocking(move |folders| known.see(folders.storage(), &seen)).await;
+        self.blocking(move |directories| known.see(directories.storage(), &seen)).await;
         incarnations::exchange(&self.incarnations, &self.peers.now(), &own, COMPARE_WAIT).await;
         self.incarnations.retain(layout);
         self.progress.retain(layout);
         let known = self.incarnations.clone();
-        self.history.unsaved_counts = self.blocking(move |folders| known.keep(folders)).await.err();
+        self.history.unsaved_counts =
+            self.blocking(move |directories| known.keep(directories)).await.err();
         for (drive, open) in own {
             let (count, last) = (open.count, self.incarnations.of(drive));
             if last.count <= count {
@@ -475,20 +480,20 @@ impl Reconciler {
 
     async fn blocking<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Folders) -> T + Send + 'static,
+        work: impl FnOnce(&DriveDirectories) -> T + Send + 'static,
     ) -> T {
-        let folders = self.folders.clone();
-        let done = holdfast_blocking::spawn(move || work(&folders)).await;
+        let directories = self.directories.clone();
+        let done = holdfast_blocking::spawn(move || work(&directories)).await;
         done.expect("looking at folders does not panic")
     }
 }
 
 /// Treats a drive that the layout has replaced like one that lost writes, because an object may
 /// still need its shards.
-fn mark_replaced(seat: &mut SeatReport, there: &SurveyedFolder, layout: &Layout) {
-    if let FolderContents::Formatted { drive, .. } = there.found
+fn mark_replaced(seat: &mut SeatReport, there: &SurveyedDirectory, layout: &Layout) {
+    if let DirectoryContents::Formatted { drive, .. } = there.found
         && layout.slot_of(drive).is_none()
     {
-        seat.trouble = Trouble::Amnesic;
+        seat.trouble = SeatProblem::Amnesic;
     }
 }

@@ -3,14 +3,14 @@
 use holdfast_placement::{Layout, NamedVolumes, PoolSpec, PoolState, SetLayout};
 use holdfast_types::NodeIndex;
 
-use crate::drives::folder_contents::{FolderContents, SurveyedFolder};
+use crate::drives::directory_contents::{DirectoryContents, SurveyedDirectory};
 
 /// Why a directory of node `me` is left alone; `None` if it is reconciled as usual.
 pub(super) fn reason(
     layout: &Layout,
     me: NodeIndex,
     volumes: &[PoolSpec],
-    folder: &SurveyedFolder,
+    directory: &SurveyedDirectory,
 ) -> Option<String> {
     let retired = |set: &SetLayout| {
         let pool = layout.pool_of(set.index)?;
@@ -20,14 +20,14 @@ pub(super) fn reason(
         let is_retired = layout.pools[pool].state == PoolState::Retired;
         is_retired.then(|| format!("pool {pool} is retired; remove it from the volumes"))
     };
-    if let FolderContents::Formatted { drive, .. } = folder.found {
+    if let DirectoryContents::Formatted { drive, .. } = directory.found {
         return retired(layout.slot_of(drive)?.0);
     }
-    if let Some((set, _)) = layout.slot_at(me, &folder.path) {
+    if let Some((set, _)) = layout.slot_at(me, &directory.path) {
         let is_joining = layout.state_of(set.index) == Some(PoolState::Joining);
         return is_joining.then(|| "its pool is being formatted".to_owned());
     }
-    let is_here = |node: NodeIndex, path: &str| node == me && path == folder.path;
+    let is_here = |node: NodeIndex, path: &str| node == me && path == directory.path;
     let mut sets = layout.sets();
     if let Some(set) = sets.find(|it| it.drives.iter().any(|slot| is_here(slot.node, &slot.path))) {
         return retired(set);
@@ -53,7 +53,8 @@ mod tests {
         let first =
             Layout::plan(ClusterId(7), &volumes[..1], "http://me:1", &random).expect("fits");
         let why = |layout: &Layout, path: &str| {
-            let blank = SurveyedFolder { path: path.to_owned(), found: FolderContents::Blank };
+            let blank =
+                SurveyedDirectory { path: path.to_owned(), found: DirectoryContents::Blank };
             reason(layout, NodeIndex(0), &volumes, &blank).unwrap_or_default()
         };
         let joining = first.with_pool(&volumes[1], &random).expect("fits");

@@ -12,7 +12,7 @@ pub const STOPPED: u8 = 150;
 
 /// Why the process exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ending {
+pub enum ExitReason {
     /// A signal.
     Signal,
     /// A request to stop, and to stay stopped until an operator starts it.
@@ -26,12 +26,12 @@ pub type StartCheck = Arc<dyn Fn() -> Result<(), FatalError> + Send + Sync>;
 
 /// Passes a request to stop or restart to the task that shuts the process down.
 #[derive(Clone)]
-pub struct EndOrders {
-    given: watch::Sender<Option<Ending>>,
+pub struct ExitRequests {
+    given: watch::Sender<Option<ExitReason>>,
     check: StartCheck,
 }
 
-impl EndOrders {
+impl ExitRequests {
     /// Starts without a request.
     #[must_use]
     pub fn new(check: StartCheck) -> Self {
@@ -47,7 +47,7 @@ impl EndOrders {
     }
 
     /// Requests the exit. Only the first request has an effect.
-    pub fn give(&self, ending: Ending) {
+    pub fn give(&self, ending: ExitReason) {
         self.given.send_if_modified(|given| {
             let is_first = given.is_none();
             *given = given.or(Some(ending));
@@ -56,7 +56,7 @@ impl EndOrders {
     }
 
     /// Waits for a request.
-    pub async fn given(&self) -> Ending {
+    pub async fn given(&self) -> ExitReason {
         let mut given = self.given.subscribe();
         let ending = given.wait_for(Option::is_some).await.ok().and_then(|ending| *ending);
         ending.expect("this holds the other end, and waited for an order")
@@ -80,9 +80,9 @@ mod tests {
     /// Goal: an order reaches who comes for it later, and stays what it was. Method: two orders before anybody waits.
     #[tokio::test]
     async fn the_first_order_counts() {
-        let orders = EndOrders::new(Arc::new(|| Ok(())));
-        orders.give(Ending::Restart);
-        orders.clone().give(Ending::Stop);
-        assert_eq!(orders.given().await, Ending::Restart);
+        let orders = ExitRequests::new(Arc::new(|| Ok(())));
+        orders.give(ExitReason::Restart);
+        orders.clone().give(ExitReason::Stop);
+        assert_eq!(orders.given().await, ExitReason::Restart);
     }
 }

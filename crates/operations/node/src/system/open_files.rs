@@ -39,7 +39,7 @@ pub fn connections(open_files: usize) -> usize {
 
 /// Raises the open file limit, warns if it is low, and returns the connection limit.
 #[must_use]
-pub fn take_all() -> usize {
+pub fn raise_connection_limit() -> usize {
     let files = raise_open_files();
     let connections = connections(files);
     if connections < CONNECTIONS_MAX {

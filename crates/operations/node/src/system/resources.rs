@@ -68,9 +68,9 @@ fn limit(groups: &str, read: &dyn Fn(&str) -> Option<String>) -> Option<u64> {
             _ => continue,
         };
         for around in Path::new(path).ancestors().filter(|path| !path.as_os_str().is_empty()) {
-            let folder = around.to_string_lossy();
-            let folder = folder.trim_end_matches('/');
-            let found = files.iter().filter_map(|file| read(&format!("{mount}{folder}/{file}")));
+            let directory = around.to_string_lossy();
+            let directory = directory.trim_end_matches('/');
+            let found = files.iter().filter_map(|file| read(&format!("{mount}{directory}/{file}")));
             limits.extend(found.filter_map(|text| text.trim().parse::<u64>().ok()));
         }
     }

@@ -58,7 +58,7 @@ impl SystemUser {
     ///
     /// # Errors
     /// [`FatalError`] when the process is not permitted to switch.
-    pub(crate) fn become_for_good(self) -> Result<(), FatalError> {
+    pub(crate) fn switch_permanently(self) -> Result<(), FatalError> {
         let Self { uid, gid } = self;
         let change = || {
             set_thread_groups(&[])?;
@@ -110,7 +110,7 @@ mod tests {
         }
         let left = thread::spawn(|| {
             let user = SystemUser { uid: Uid::from_raw(65532), gid: Gid::from_raw(65533) };
-            user.become_for_good().expect("root may");
+            user.switch_permanently().expect("root may");
             assert_eq!(getgroups().expect("read"), []);
             assert_eq!(capabilities(None).expect("read"), NO_CAPABILITIES);
             assert!(no_new_privs().expect("read"));

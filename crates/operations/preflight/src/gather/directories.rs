@@ -18,7 +18,7 @@ pub type Planned = FstabEntry;
 
 /// The directory of a drive.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Folder {
+pub struct InspectedDirectory {
     /// Its path.
     pub path: String,
     /// The file system that it is on.
@@ -75,7 +75,7 @@ pub(super) fn gather(
     disks: &[DiskFacts],
     users: &SystemUsers,
     paths: &BTreeSet<String>,
-) -> Vec<Folder> {
+) -> Vec<InspectedDirectory> {
     let look = |path: &String| {
         let mount = mounts.of(path).cloned();
         let disk = mount.as_ref().and_then(|mount| {
@@ -91,7 +91,7 @@ pub(super) fn gather(
         };
         let room = machine.live().room(path);
         let owner = room.as_ref().map(|room| users.name_of(room.owner)).unwrap_or_default();
-        Folder {
+        InspectedDirectory {
             path: path.clone(),
             is_on_system,
             disk: disk.map(|disk| disk.name.clone()),

@@ -209,10 +209,10 @@ fn of_nvme(log: &Value) -> Option<DiskHealth> {
 }
 
 fn of_smartctl(all: &Value) -> Option<DiskHealth> {
-    let is_passed = all["smart_status"]["passed"].as_bool()?;
+    let is_skipped = all["smart_status"]["passed"].as_bool()?;
     let log = &all["nvme_smart_health_information_log"];
     Some(DiskHealth {
-        is_critical: !is_passed || count(&log["critical_warning"]) != 0,
+        is_critical: !is_skipped || count(&log["critical_warning"]) != 0,
         used_percent: count(&log["percentage_used"]),
         media_errors: count(&log["media_errors"]),
     })

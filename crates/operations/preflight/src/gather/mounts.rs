@@ -77,8 +77,8 @@ impl MountTables {
 
     /// The file system that contains a directory.
     #[must_use]
-    pub fn of(&self, folder: &str) -> Option<&MountFacts> {
-        let above = self.mounted.iter().filter(|mount| is_below(folder, &mount.point));
+    pub fn of(&self, directory: &str) -> Option<&MountFacts> {
+        let above = self.mounted.iter().filter(|mount| is_below(directory, &mount.point));
         above.max_by_key(|mount| mount.point.len())
     }
 
@@ -99,7 +99,7 @@ impl MountTables {
 /// (docs/internals/format/identity.md): beside the mount point, or in the node's state directory. A
 /// path that is on the mounted disk itself is left out.
 #[must_use]
-pub fn notes_of(point: &Path) -> Vec<PathBuf> {
+pub fn marker_paths(point: &Path) -> Vec<PathBuf> {
     let Some(name) = point.file_name() else { return Vec::new() };
     let beside = point.with_file_name(format!(".holdfast-{}", name.to_string_lossy()));
     // systemd sets the variable for `StateDirectory=`.
@@ -108,8 +108,8 @@ pub fn notes_of(point: &Path) -> Vec<PathBuf> {
     [beside, below].into_iter().filter(|note| !note.starts_with(point)).collect()
 }
 
-pub(crate) fn is_below(folder: &str, point: &str) -> bool {
-    let rest = folder.strip_prefix(point.trim_end_matches('/'));
+pub(crate) fn is_below(directory: &str, point: &str) -> bool {
+    let rest = directory.strip_prefix(point.trim_end_matches('/'));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
@@ -178,14 +178,14 @@ mod tests {
     /// Goal: a directory's file system is found even among malformed lines. Method: nested mounts,
     /// names with spaces, and truncated lines.
     #[test]
-    fn a_folder_is_on_the_nearest_mount() {
+    fn a_directory_is_on_the_nearest_mount() {
         let mounted = parse_mounts(
             "22 1 259:1 / / rw,relatime shared:1 - ext4 /dev/nvme0n1p2 rw\n\
              torn\n30 22\n31 22 0:5 / /x rw - \n\
              40 22 259:3 / /mnt/a\\040b rw,noatime shared:9 master:2 - xfs /dev/nvme1n1 rw,noquota\n",
         );
         let mounts = MountTables { mounted, ..MountTables::default() };
-        let point = |folder: &str| mounts.of(folder).map(|mount| mount.point.as_str());
+        let point = |directory: &str| mounts.of(directory).map(|mount| mount.point.as_str());
         assert_eq!(point("/mnt/a b"), Some("/mnt/a b"));
         assert_eq!(point("/mnt/a b/c"), Some("/mnt/a b"));
         assert_eq!(point("/mnt/a bc"), Some("/"));

@@ -8,7 +8,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{NamedNode, pci::PciDevice};
-use crate::machine::{Computer, Contact, Known};
+use crate::machine::{Computer, Known, PortStatus};
 
 const INTERFACES: &str = "/sys/class/net";
 
@@ -61,7 +61,7 @@ pub struct Peer {
     /// The MTU of that interface.
     pub mtu: Option<u64>,
     /// The result of connecting to its port. `None` for this machine, or if it has no address.
-    pub contact: Option<Contact>,
+    pub contact: Option<PortStatus>,
     /// Whether full-size packets reach it. `None` for this machine, or if it has no address.
     pub packets: Option<FullPackets>,
 }

@@ -59,19 +59,19 @@ impl PciDevice {
     pub(super) fn of_path(machine: &Computer, path: &str) -> Option<Self> {
         let parts: Vec<&str> = path.split('/').collect();
         let place = parts.iter().rposition(|part| is_address(part))?;
-        let folder = parts[..=place].join("/");
+        let directory = parts[..=place].join("/");
         let port = parts[..place].join("/");
-        let link = |folder: &str, which: &str| link(machine, folder, which);
-        let transfers = |folder: &str| {
-            let bytes = machine.bytes(&format!("{folder}/config"))?;
+        let link = |directory: &str, which: &str| link(machine, directory, which);
+        let transfers = |directory: &str| {
+            let bytes = machine.bytes(&format!("{directory}/config"))?;
             transfers(&bytes)
         };
         Some(Self {
             address: parts[place].to_owned(),
-            link: link(&folder, "current"),
-            link_max: link(&folder, "max"),
+            link: link(&directory, "current"),
+            link_max: link(&directory, "max"),
             port_max: link(&port, "max").ok(),
-            transfers: transfers(&folder),
+            transfers: transfers(&directory),
             port_payload_max: transfers(&port).ok().map(|port| port.payload_max),
         })
     }
@@ -86,9 +86,9 @@ fn is_address(part: &str) -> bool {
         && fields.iter().all(is_hex)
 }
 
-fn link(machine: &Computer, folder: &str, which: &str) -> Known<PciLink> {
-    let speed = machine.text(&format!("{folder}/{which}_link_speed"))?;
-    let width = machine.text(&format!("{folder}/{which}_link_width"))?;
+fn link(machine: &Computer, directory: &str, which: &str) -> Known<PciLink> {
+    let speed = machine.text(&format!("{directory}/{which}_link_speed"))?;
+    let width = machine.text(&format!("{directory}/{which}_link_width"))?;
     parse_link(&speed, &width).ok_or_else(|| format!("unrecognized PCIe link: {speed:?} x{width}"))
 }
 

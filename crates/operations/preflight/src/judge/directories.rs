@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{Finding, check, fstab, idle, on_own};
+use super::{Finding, check, check_dedicated_mount, fstab, idle};
 use crate::{
-    gather::{Folder, MachineFacts},
+    gather::{InspectedDirectory, MachineFacts},
     report::{Check, CheckVerdict},
     text::{counted, decimal, word},
 };
@@ -15,20 +15,24 @@ const FREE_PARTS: u64 = 10;
 /// A drive needs a file for each volume, log segment and sorted run, which is several thousand.
 const INODES_FREE_MIN: u64 = 100_000;
 
-type FolderCheck<'a> = &'a dyn Fn(&Folder) -> Finding;
+type DirectoryCheck<'a> = &'a dyn Fn(&InspectedDirectory) -> Finding;
 
 pub(super) fn all(facts: &MachineFacts, owner: &str) -> Vec<Check> {
-    let (has_owner, folders) = (facts.has_owner, &facts.folders);
-    let (count, new_labels) = (folders.len(), fstab::new_labels(facts));
-    let smallest =
-        folders.iter().filter_map(|folder| Some(folder.room.as_ref().ok()?.bytes_free)).min();
-    let checks: [(&str, &str, String, FolderCheck<'_>); 6] = [
+    let has_owner = facts.has_owner;
+    let directories = &facts.folders;
+    let count = directories.len();
+    let new_labels = fstab::new_labels(facts);
+    let smallest = directories
+        .iter()
+        .filter_map(|directory| Some(directory.room.as_ref().ok()?.bytes_free))
+        .min();
+    let checks: [(&str, &str, String, DirectoryCheck<'_>); 6] = [
         (
             "drives-mounted",
             "without a dedicated disk, a drive fills the system disk and fails together with \
              other drives",
             format!("{}, each on a dedicated disk", counted(count, "drive")),
-            &|folder| mounted(folder, folders, &facts.left_out),
+            &|directory| mounted(directory, directories, &facts.left_out),
         ),
         (
             "file-system",
@@ -41,7 +45,7 @@ pub(super) fn all(facts: &MachineFacts, owner: &str) -> Vec<Check> {
             "a drive must be mounted after a reboot even if its device name changes, and a dead \
              drive must not block the boot",
             format!("{count} mounted by label"),
-            &|folder| fstab::planned(folder, &new_labels),
+            &|directory| fstab::planned(directory, &new_labels),
         ),
         (
             "noatime",
@@ -53,7 +57,7 @@ pub(super) fn all(facts: &MachineFacts, owner: &str) -> Vec<Check> {
             "drive-owner",
             "the service runs as its own user, which needs write access to the drives",
             format!("{count} owned by {owner}"),
-            &|folder| owned(folder, owner, has_owner),
+            &|directory| owned(directory, owner, has_owner),
         ),
         (
             "drive-room",
@@ -62,12 +66,13 @@ pub(super) fn all(facts: &MachineFacts, owner: &str) -> Vec<Check> {
             &room,
         ),
     ];
-    let make = |(name, why, fine, look): (&'static str, &'static str, String, FolderCheck<'_>)| {
-        match folders.is_empty() {
-            true => idle(name, why, "no drive directories are known; pass --volumes"),
-            false => check(name, why, fine, folders.iter().map(look).collect()),
-        }
-    };
+    let make =
+        |(name, why, fine, look): (&'static str, &'static str, String, DirectoryCheck<'_>)| {
+            match directories.is_empty() {
+                true => idle(name, why, "no drive directories are known; pass --volumes"),
+                false => check(name, why, fine, directories.iter().map(look).collect()),
+            }
+        };
     let mut checks: Vec<Check> = checks.into_iter().map(make).collect();
     checks.insert(1, named(facts));
     checks
@@ -95,10 +100,14 @@ fn named(facts: &MachineFacts) -> Check {
     check(name, why, "all prepared drives are in the volumes".to_owned(), findings)
 }
 
-fn mounted(folder: &Folder, all: &[Folder], left_out: &BTreeSet<String>) -> Finding {
-    let path = &folder.path;
-    if folder.is_on_system {
-        let (text, cure) = match (&folder.planned, &folder.room, left_out.first()) {
+fn mounted(
+    directory: &InspectedDirectory,
+    all: &[InspectedDirectory],
+    left_out: &BTreeSet<String>,
+) -> Finding {
+    let path = &directory.path;
+    if directory.is_on_system {
+        let (text, cure) = match (&directory.planned, &directory.room, left_out.first()) {
             (Some(entry), ..) => {
                 ("nothing is mounted there", format!("mount {}", word(&entry.point)))
             }
@@ -110,14 +119,15 @@ fn mounted(folder: &Folder, all: &[Folder], left_out: &BTreeSet<String>) -> Find
         };
         return Finding::new(CheckVerdict::Fail, format!("{path}: {text}"), cure);
     }
-    if let Err(reason) = &folder.room {
+    if let Err(reason) = &directory.room {
         return Finding::new(CheckVerdict::Fail, reason, format!("mkdir -p {}", word(path)));
     }
     // Virtual devices such as zram or ZFS have no disk name, so device numbers are compared too.
-    let number = |folder: &Folder| Some(folder.mount.as_ref()?.number.clone());
-    let shares = |other: &Folder| {
+    let number = |directory: &InspectedDirectory| Some(directory.mount.as_ref()?.number.clone());
+    let shares = |other: &InspectedDirectory| {
         let is_same = |one: Option<String>, two: Option<String>| one.is_some() && one == two;
-        is_same(other.disk.clone(), folder.disk.clone()) || is_same(number(other), number(folder))
+        is_same(other.disk.clone(), directory.disk.clone())
+            || is_same(number(other), number(directory))
     };
     match all.iter().find(|other| other.path != *path && shares(other)) {
         Some(other) => {
@@ -132,55 +142,57 @@ fn mounted(folder: &Folder, all: &[Folder], left_out: &BTreeSet<String>) -> Find
     }
 }
 
-fn kind(folder: &Folder) -> Finding {
-    on_own(folder, |mount| match mount.kind.as_str() {
+fn kind(directory: &InspectedDirectory) -> Finding {
+    check_dedicated_mount(directory, |mount| match mount.kind.as_str() {
         "xfs" => Finding::pass(),
         other => {
             let cure = "# this works, but for the benchmarked speed format new disks with adminctl \
                  drive prepare";
-            Finding::new(CheckVerdict::Warn, format!("{}: {other}", folder.path), cure)
+            Finding::new(CheckVerdict::Warn, format!("{}: {other}", directory.path), cure)
         }
     })
 }
 
-fn noatime(folder: &Folder) -> Finding {
+fn noatime(directory: &InspectedDirectory) -> Finding {
     let has_it = |options: &[String]| options.iter().any(|option| option == "noatime");
-    on_own(folder, |mount| {
+    check_dedicated_mount(directory, |mount| {
         if has_it(&mount.options) {
             // The option survives a reboot only if fstab has it too.
-            if folder.planned.as_ref().is_none_or(|entry| has_it(&entry.options)) {
+            if directory.planned.as_ref().is_none_or(|entry| has_it(&entry.options)) {
                 return Finding::pass();
             }
-            let text = format!("{}: noatime will be lost at the next reboot", folder.path);
-            let cure = format!("# add noatime to the line of {} in /etc/fstab", folder.path);
+            let text = format!("{}: noatime will be lost at the next reboot", directory.path);
+            let cure = format!("# add noatime to the line of {} in /etc/fstab", directory.path);
             return Finding::new(CheckVerdict::Warn, text, cure);
         }
         let point = word(&mount.point);
         let cure =
             format!("mount -o remount,noatime {point}\n# add noatime to its line in /etc/fstab");
-        Finding::new(CheckVerdict::Warn, format!("{}: without noatime", folder.path), cure)
+        Finding::new(CheckVerdict::Warn, format!("{}: without noatime", directory.path), cure)
     })
 }
 
-fn owned(folder: &Folder, owner: &str, has_owner: bool) -> Finding {
-    let path = &folder.path;
-    if folder.room.is_err() || folder.is_on_system {
+fn owned(directory: &InspectedDirectory, owner: &str, has_owner: bool) -> Finding {
+    let path = &directory.path;
+    if directory.room.is_err() || directory.is_on_system {
         return Finding::unknown(format!("{path}: nothing is mounted there"));
     }
-    if folder.owner == owner {
+    if directory.owner == owner {
         return Finding::pass();
     }
     let make =
         format!("useradd --system --no-create-home --shell /usr/sbin/nologin {}\n", word(owner));
     let make = if has_owner { "" } else { &make };
     let cure = format!("{make}chown {}: {}", word(owner), word(path));
-    Finding::new(CheckVerdict::Fail, format!("{path} is owned by {}", folder.owner), cure)
+    Finding::new(CheckVerdict::Fail, format!("{path} is owned by {}", directory.owner), cure)
 }
 
-fn room(folder: &Folder) -> Finding {
-    let path = &folder.path;
-    match &folder.room {
-        _ if folder.is_on_system => Finding::unknown(format!("{path}: nothing is mounted there")),
+fn room(directory: &InspectedDirectory) -> Finding {
+    let path = &directory.path;
+    match &directory.room {
+        _ if directory.is_on_system => {
+            Finding::unknown(format!("{path}: nothing is mounted there"))
+        }
         Err(reason) => Finding::unknown(reason),
         Ok(room) if room.bytes_free < room.bytes / FREE_PARTS => {
             let (free, all) = (decimal(room.bytes_free), decimal(room.bytes));

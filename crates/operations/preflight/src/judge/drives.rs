@@ -2,29 +2,29 @@
 
 use std::collections::BTreeMap;
 
-use super::{Finding, as_root_read, check, idle, pcie};
+use super::{Finding, check, idle, pcie, with_hardware_file_age};
 use crate::{
     gather::DiskFacts,
     report::{Check, CheckVerdict},
     text::{counted, decimal},
 };
 
-/// `has_folders` is whether any drive directories are known.
+/// `has_directories` is whether any drive directories are known.
 pub(super) fn all(
     data: &[&DiskFacts],
-    has_folders: bool,
+    has_directories: bool,
     root_read_ago: Option<u64>,
 ) -> Vec<Check> {
-    let nothing = match has_folders {
+    let nothing = match has_directories {
         true => "the drive directories are not on a disk that can be queried",
         false => "no data drives are known; pass --volumes",
     };
-    let transfers = as_root_read(transfers(data), root_read_ago);
+    let transfers = with_hardware_file_age(transfers(data), root_read_ago);
     vec![
         links(data),
         transfers,
         alike(data, nothing),
-        as_root_read(health(data, nothing), root_read_ago),
+        with_hardware_file_age(health(data, nothing), root_read_ago),
     ]
 }
 

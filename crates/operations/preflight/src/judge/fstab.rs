@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Finding, on_own};
+use super::{Finding, check_dedicated_mount};
 use crate::{
     fstab::escape,
-    gather::{Folder, MachineFacts, mounts::MountFacts},
+    gather::{InspectedDirectory, MachineFacts, mounts::MountFacts},
     report::CheckVerdict,
     text::word,
 };
@@ -22,17 +22,17 @@ pub(super) type NewLabels = BTreeMap<String, String>;
 /// expects, then the one with the mount point's number, then the lowest free number.
 pub(super) fn new_labels(facts: &MachineFacts) -> NewLabels {
     let MachineFacts { folders, labels, .. } = facts;
-    let waits = |folder: &Folder| {
-        let entry = folder.planned.as_ref()?;
+    let waits = |directory: &InspectedDirectory| {
+        let entry = directory.planned.as_ref()?;
         let label = entry.source.strip_prefix("LABEL=").filter(|label| !label.is_empty())?;
         Some((entry.point.clone(), label.to_owned()))
     };
     let waited_for: Vec<(String, String)> = folders.iter().filter_map(waits).collect();
-    let has = folders.iter().filter_map(|folder| folder.label.clone());
+    let has = folders.iter().filter_map(|directory| directory.label.clone());
     let mut taken: BTreeSet<String> = labels.iter().cloned().chain(has).collect();
     let mut new = NewLabels::new();
-    for folder in folders.iter().filter(|folder| folder.label.as_deref() == Some("")) {
-        let Some(MountFacts { point, .. }) = &folder.mount else { continue };
+    for directory in folders.iter().filter(|directory| directory.label.as_deref() == Some("")) {
+        let Some(MountFacts { point, .. }) = &directory.mount else { continue };
         let is_others = |label: &String| {
             taken.contains(label)
                 || waited_for.iter().any(|(other, theirs)| other != point && theirs == label)
@@ -58,11 +58,11 @@ fn number_of(point: &str) -> Option<u32> {
 }
 
 /// Checks the fstab line of a drive directory.
-pub(super) fn planned(folder: &Folder, new: &NewLabels) -> Finding {
-    let path = &folder.path;
-    let finding = |verdict, text: String| Finding::new(verdict, text, cure(folder, new));
-    let Some(entry) = &folder.planned else {
-        return on_own(folder, |mount| match mount.kind.as_str() {
+pub(super) fn planned(directory: &InspectedDirectory, new: &NewLabels) -> Finding {
+    let path = &directory.path;
+    let finding = |verdict, text: String| Finding::new(verdict, text, cure(directory, new));
+    let Some(entry) = &directory.planned else {
+        return check_dedicated_mount(directory, |mount| match mount.kind.as_str() {
             "zfs" => Finding::unknown(format!("{path}: mounted by ZFS, not by /etc/fstab")),
             _ => finding(CheckVerdict::Fail, format!("{path}: not in /etc/fstab")),
         });
@@ -70,7 +70,7 @@ pub(super) fn planned(folder: &Folder, new: &NewLabels) -> Finding {
     let source = &entry.source;
     let is_named = |kinds: &[&str]| kinds.iter().any(|kind| source.starts_with(kind));
     let named = source.strip_prefix("LABEL=");
-    let other = folder.label.as_deref().filter(|has| named.is_some_and(|named| named != *has));
+    let other = directory.label.as_deref().filter(|has| named.is_some_and(|named| named != *has));
     if source.ends_with(['=', '/']) {
         finding(
             CheckVerdict::Fail,
@@ -102,9 +102,9 @@ pub(super) fn planned(folder: &Folder, new: &NewLabels) -> Finding {
 
 /// The commands that make fstab mount a directory's file system by label. They first set a label if
 /// it has none.
-fn cure(folder: &Folder, new: &NewLabels) -> String {
-    let path = &folder.path;
-    let Some((mount, label)) = folder.mount.as_ref().zip(folder.label.as_ref()) else {
+fn cure(directory: &InspectedDirectory, new: &NewLabels) -> String {
+    let path = &directory.path;
+    let Some((mount, label)) = directory.mount.as_ref().zip(directory.label.as_ref()) else {
         return format!(
             "# mount {path} by LABEL=... in /etc/fstab, using the label of its file \
              system:\nlsblk --output NAME,LABEL,MOUNTPOINT"
@@ -115,7 +115,7 @@ fn cure(folder: &Folder, new: &NewLabels) -> String {
         None => (label, String::new()),
     };
     let source = format!("LABEL={}", escape(label));
-    let write_it = match &folder.planned {
+    let write_it = match &directory.planned {
         Some(entry) if entry.source == format!("LABEL={label}") => String::new(),
         Some(entry) => {
             let (line, old) = (entry.line, &entry.source);

@@ -60,10 +60,12 @@ fn at_start(name: &str, path: &str, value: &str) -> String {
 /// cluster must then be rebooted one at a time.
 pub(super) fn boot_with(parameter: &str) -> String {
     let name = parameter.split('=').next().unwrap_or_default();
-    let (folder, variable) = ("/etc/default/grub.d", "GRUB_CMDLINE_LINUX");
+    let directory = "/etc/default/grub.d";
+    let variable = "GRUB_CMDLINE_LINUX";
     format!(
-        "mkdir -p {folder}\n\
-         echo '{variable}=\"${variable} {parameter}\"' > {folder}/holdfast-{name}.cfg && update-grub\n\
+        "mkdir -p {directory}\n\
+         echo '{variable}=\"${variable} {parameter}\"' > {directory}/holdfast-{name}.cfg \
+         && update-grub\n\
          # then restart the machines one at a time"
     )
 }

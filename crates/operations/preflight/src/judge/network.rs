@@ -3,13 +3,13 @@
 use std::net::IpAddr;
 
 use super::{
-    Finding, as_root_read, check, idle,
+    Finding, check, idle,
     pcie::{self, READ_REQUEST},
-    single,
+    single, with_hardware_file_age,
 };
 use crate::{
     gather::{FullPackets, Interface, NetworkFacts, PciDevice, Peer},
-    machine::Contact,
+    machine::PortStatus,
     report::{Check, CheckVerdict},
     text::{counted, word},
 };
@@ -17,7 +17,7 @@ use crate::{
 const NO_NODES: &str = "no nodes are specified; pass --volumes";
 
 pub(super) fn all(network: &NetworkFacts, root_read_ago: Option<u64>) -> Vec<Check> {
-    let card = as_root_read(card(network), root_read_ago);
+    let card = with_hardware_file_age(card(network), root_read_ago);
     vec![card, names(network), data_network(network), ports(network), packets(network)]
 }
 
@@ -141,16 +141,16 @@ fn data_network(network: &NetworkFacts) -> Check {
 
 fn ports(network: &NetworkFacts) -> Check {
     let why = "nodes connect to each other on the same port that clients use";
-    let asked: Vec<(&Peer, &Contact)> =
+    let asked: Vec<(&Peer, &PortStatus)> =
         network.peers.iter().filter_map(|peer| Some((peer, peer.contact.as_ref()?))).collect();
     if asked.is_empty() {
         return idle("ports", why, "no other node is specified");
     }
-    let look = |(peer, contact): &(&Peer, &Contact)| {
+    let look = |(peer, contact): &(&Peer, &PortStatus)| {
         let (host, port) = (&peer.host, peer.port);
         match contact {
-            Contact::Answers | Contact::Refuses => Finding::pass(),
-            Contact::Silent(reason) => {
+            PortStatus::Answers | PortStatus::Refuses => Finding::pass(),
+            PortStatus::Silent(reason) => {
                 let address =
                     peer.addresses.iter().flatten().next().filter(|_| peer.interface.is_none());
                 let cure = match address {
@@ -169,7 +169,7 @@ fn ports(network: &NetworkFacts) -> Check {
             }
         }
     };
-    let up = asked.iter().filter(|(_, contact)| **contact == Contact::Answers).count();
+    let up = asked.iter().filter(|(_, contact)| **contact == PortStatus::Answers).count();
     let fine = format!("{} reached, a daemon listens on {up}", counted(asked.len(), "other node"));
     check("ports", why, fine, asked.iter().map(look).collect())
 }

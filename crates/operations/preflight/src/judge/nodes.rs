@@ -55,12 +55,12 @@ pub fn judge_nodes(nodes: &[NodeFacts], links: &[NodeLink]) -> Report {
     let mut checks = between(nodes, links, &names);
     let drives: Vec<_> =
         nodes.iter().map(|node| (&*names[&node.node], data_disks(&node.facts))).collect();
-    checks.extend(side_by_side(&reports, &drives::differences(&drives)));
+    checks.extend(merge_reports(&reports, &drives::differences(&drives)));
     Report { checks }
 }
 
 /// Merges the reports of all machines, check by check. `drives` lists how their drives differ.
-fn side_by_side(reports: &[(&str, Report)], drives: &[String]) -> Vec<Check> {
+fn merge_reports(reports: &[(&str, Report)], drives: &[String]) -> Vec<Check> {
     // Only machines that run firewalld have its check.
     let longest = reports.iter().min_by_key(|(_, report)| std::cmp::Reverse(report.checks.len()));
     let Some((_, first)) = longest else { return Vec::new() };

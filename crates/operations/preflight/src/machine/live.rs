@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use super::{Contact, FreeSpace, Known, ProgramOutput, Surroundings};
+use super::{FreeSpace, Known, LiveProbes, PortStatus, ProgramOutput};
 use crate::text::first_line;
 
 /// Within a data centre, a connection takes a millisecond. This also allows for one retransmission.
@@ -25,9 +25,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 const PROGRAMS: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// This machine.
-pub struct Here;
+pub struct LocalProbes;
 
-impl Surroundings for Here {
+impl LiveProbes for LocalProbes {
     fn run(&self, command: &[&str]) -> Known<ProgramOutput> {
         let (program, arguments) = command.split_first().expect("a command has a name");
         let mut child = Command::new(program)
@@ -61,18 +61,18 @@ impl Surroundings for Here {
         Ok(addresses)
     }
 
-    fn contact(&self, address: SocketAddr) -> Contact {
+    fn contact(&self, address: SocketAddr) -> PortStatus {
         match TcpStream::connect_timeout(&address, CONTACT_TIME_MAX) {
-            Ok(_) => Contact::Answers,
-            Err(error) if error.kind() == ErrorKind::ConnectionRefused => Contact::Refuses,
-            Err(error) => Contact::Silent(error.to_string()),
+            Ok(_) => PortStatus::Answers,
+            Err(error) if error.kind() == ErrorKind::ConnectionRefused => PortStatus::Refuses,
+            Err(error) => PortStatus::Silent(error.to_string()),
         }
     }
 
-    fn room(&self, folder: &str) -> Known<FreeSpace> {
-        let strange = |error: std::io::Error| format!("cannot inspect {folder}: {error}");
-        let owner = std::fs::metadata(folder).map_err(strange)?.uid();
-        let found = rustix::fs::statvfs(folder).map_err(|error| strange(error.into()))?;
+    fn room(&self, directory: &str) -> Known<FreeSpace> {
+        let strange = |error: std::io::Error| format!("cannot inspect {directory}: {error}");
+        let owner = std::fs::metadata(directory).map_err(strange)?.uid();
+        let found = rustix::fs::statvfs(directory).map_err(|error| strange(error.into()))?;
         Ok(FreeSpace {
             owner,
             bytes: found.f_blocks.saturating_mul(found.f_frsize),

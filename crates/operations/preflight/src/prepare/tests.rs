@@ -6,7 +6,7 @@ const OWNER: u32 = 998;
 struct Scene {
     disks: Vec<(DiskFacts, Known<DiskContents>)>,
     mounts: MountTables,
-    points: Vec<(String, Point)>,
+    points: Vec<(String, MountPointState)>,
 }
 
 fn disk(name: &str, contents: DiskContents) -> (DiskFacts, Known<DiskContents>) {
@@ -87,7 +87,7 @@ impl Scene {
             disk.mounts = vec![job.point.clone()];
             self.points.push((
                 job.point.clone(),
-                Point { owner: OWNER, has_files: true, has_failed: false },
+                MountPointState { owner: OWNER, has_files: true, has_failed: false },
             ));
             self.mounts.mounted.push(MountFacts {
                 number: String::new(),
@@ -237,7 +237,7 @@ fn places_that_are_taken_are_refused() {
     let mut scene = Scene::new(empty());
     scene.points.push((
         "/mnt/holdfast1".to_owned(),
-        Point { owner: 0, has_files: true, has_failed: false },
+        MountPointState { owner: 0, has_files: true, has_failed: false },
     ));
     assert!(scene.plan(&request(&[], &[])).expect_err("files").contains("contains files"));
     let mut scene = Scene::new(empty());

@@ -10,7 +10,7 @@ use std::{
 
 use holdfast_preflight::{
     CheckVerdict, Computer, MachineFacts, NamedNode, Report, judge,
-    machine::{Contact, FreeSpace, Known, ProgramOutput, Surroundings},
+    machine::{FreeSpace, Known, LiveProbes, PortStatus, ProgramOutput},
 };
 
 pub const OWNER: &str = "holdfast";
@@ -24,7 +24,7 @@ impl Answers {
     }
 }
 
-impl Surroundings for Answers {
+impl LiveProbes for Answers {
     fn run(&self, command: &[&str]) -> Known<ProgramOutput> {
         let missing = format!("{} is not installed", command[0]);
         let output = self.to(&format!("run {}", command.join(" "))).map_err(|_| missing)?;
@@ -40,16 +40,16 @@ impl Surroundings for Answers {
         Ok(text.split_whitespace().map(|word| word.parse().expect("an address")).collect())
     }
 
-    fn contact(&self, address: SocketAddr) -> Contact {
+    fn contact(&self, address: SocketAddr) -> PortStatus {
         match self.to(&format!("port {address}")) {
-            Ok("answers") => Contact::Answers,
-            Ok("refuses") => Contact::Refuses,
-            other => Contact::Silent(format!("{other:?}")),
+            Ok("answers") => PortStatus::Answers,
+            Ok("refuses") => PortStatus::Refuses,
+            other => PortStatus::Silent(format!("{other:?}")),
         }
     }
 
-    fn room(&self, folder: &str) -> Known<FreeSpace> {
-        let text = self.to(&format!("room {folder}"))?;
+    fn room(&self, directory: &str) -> Known<FreeSpace> {
+        let text = self.to(&format!("room {directory}"))?;
         let numbers: Vec<u64> =
             text.split_whitespace().map(|word| word.parse().expect("a number")).collect();
         let [owner, bytes, bytes_free, inodes_free] = numbers[..] else { panic!("{text}") };

@@ -6,8 +6,8 @@ use std::{
 };
 
 use holdfast_iam::{
-    Ask, ConditionFacts, Effect, ExplainedPolicy, Policies, decide,
-    directory::{Change, Directory, Holder, Secret},
+    ConditionFacts, Effect, ExplainedPolicy, PermissionQuery, Policies, decide,
+    directory::{Change, Directory, Secret, UserOrGroup},
 };
 
 /// What the requests are about. The last of the policies allows it.
@@ -49,7 +49,7 @@ pub fn directory() -> Directory {
         .enumerate()
         .map(|(number, name)| Change::PutPolicy { policy: name.clone(), text: usual(number) });
     let alice = Change::PutUser { user: user.clone(), secret, is_enabled: Some(true) };
-    let attached = Change::Attach { holder: Holder::User(user), policies: names.clone() };
+    let attached = Change::Attach { holder: UserOrGroup::User(user), policies: names.clone() };
     for change in policies.chain([alice, attached]) {
         directory.change(change, 1).expect("it is allowed");
     }
@@ -63,7 +63,8 @@ pub fn request(directory: &Directory, action: &str) {
     let caller = directory.caller("alice", 1).expect("she is there");
     let identity: Vec<ExplainedPolicy<'_>> = caller.policies.iter().collect();
     let policies = Policies { identity: &identity, ..Policies::default() };
-    let ask = Ask { principal: caller.principal(), action, resource: HOME, facts: &Request };
+    let ask =
+        PermissionQuery { principal: caller.principal(), action, resource: HOME, facts: &Request };
     assert_eq!(black_box(decide(&ask, &policies)).effect, Effect::Allowed);
 }
 

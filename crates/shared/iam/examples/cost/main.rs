@@ -6,8 +6,8 @@ mod load;
 use std::{process::ExitCode, time::Duration};
 
 use holdfast_iam::{
-    Ask, ExplainedPolicy, IDENTITY_POLICY_BYTES_MAX, Policies, Policy, PolicyKind, Principal,
-    decide,
+    ExplainedPolicy, IDENTITY_POLICY_BYTES_MAX, PermissionQuery, Policies, Policy, PolicyKind,
+    Principal, decide,
 };
 use load::{HOME, Request, directory, quickest, request, usual};
 
@@ -31,7 +31,10 @@ fn main() -> ExitCode {
             policies.iter().map(|policy| ExplainedPolicy { name: "policy", policy }).collect();
         let policies = Policies { identity: &named, ..Policies::default() };
         let principal = Principal::User("alice");
-        decide(&Ask { principal, action: "s3:GetObject", resource, facts: &Request }, &policies)
+        decide(
+            &PermissionQuery { principal, action: "s3:GetObject", resource, facts: &Request },
+            &policies,
+        )
     };
     let rounds = 500;
     print("allowed by the last of ten policies", rounds, || ask(&ten, HOME));

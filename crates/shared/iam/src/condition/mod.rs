@@ -9,7 +9,7 @@ mod values;
 
 use crate::{Dialect, context::PolicyContext, error::PolicyError, json::Json, keys};
 
-pub(crate) use operator::{Operator, Quantity};
+pub(crate) use operator::{Operator, SetQualifier};
 pub(crate) use values::ConditionValues;
 pub use values::IpNetwork;
 
@@ -66,16 +66,16 @@ impl Condition {
         // Whether every value of the request must pass, rather than one. MinIO negates the result
         // of the whole set, and AWS the result for each value.
         let needs_all = match quantity {
-            Quantity::One => is_negated,
-            Quantity::All => !(is_minio && is_negated),
-            Quantity::Any => is_minio && is_negated,
+            SetQualifier::One => is_negated,
+            SetQualifier::All => !(is_minio && is_negated),
+            SetQualifier::Any => is_minio && is_negated,
         };
         let Some(found) = found else {
             let is_ordered =
                 matches!(self.values, ConditionValues::Numbers(..) | ConditionValues::Dates(..));
             return if_exists || (needs_all && !(is_minio && is_ordered));
         };
-        if is_negated && !denies && !self.values.are_clear(context) {
+        if is_negated && !denies && !self.values.have_variable_values(context) {
             return false;
         }
         let mut passes = found.iter().map(|value| self.values.cover(value, context) != is_negated);

@@ -7,7 +7,7 @@ use crate::error::{PolicyError, PolicyFlaw, hint};
 /// How an operator combines the comparisons of a request's values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Operator {
-    pub quantity: Quantity,
+    pub quantity: SetQualifier,
     /// `...Not...`: a value passes if it matches none of the policy's values.
     pub is_negated: bool,
     /// `...IfExists`: true for a request without the key.
@@ -17,7 +17,7 @@ pub(crate) struct Operator {
 /// How many of a request's values must pass, in AWS's dialect. `Condition::is_met` has MinIO's
 /// differences.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Quantity {
+pub(crate) enum SetQualifier {
     /// No prefix: one value is expected. If there are several, one must pass, or all of them for a
     /// negated operator.
     One,
@@ -79,14 +79,14 @@ impl Operator {
     /// Parses an operator's name, including its prefix and suffix.
     pub fn new(name: &str) -> Result<(Self, ValueTest), PolicyError> {
         let (quantity, rest) = match name.split_once(':') {
-            Some(("ForAllValues", rest)) => (Quantity::All, rest),
-            Some(("ForAnyValue", rest)) => (Quantity::Any, rest),
-            _ => (Quantity::One, name),
+            Some(("ForAllValues", rest)) => (SetQualifier::All, rest),
+            Some(("ForAnyValue", rest)) => (SetQualifier::Any, rest),
+            _ => (SetQualifier::One, name),
         };
         let (rest, if_exists) =
             rest.strip_suffix("IfExists").map_or((rest, false), |rest| (rest, true));
         let row = OPERATORS.iter().find(|(known, ..)| *known == rest);
-        let is_plain = quantity == Quantity::One && !if_exists;
+        let is_plain = quantity == SetQualifier::One && !if_exists;
         // `Null` tests only whether the key is present, so it takes no prefix or suffix.
         let row = row.filter(|(.., form)| is_plain || !matches!(form, ValueTest::Absent));
         let Some(&(_, is_negated, form)) = row else {

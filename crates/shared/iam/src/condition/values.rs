@@ -11,7 +11,7 @@ use crate::{
     error::{PolicyError, PolicyFlaw},
     json::Json,
     keys,
-    pattern::{Pattern, Signs},
+    pattern::{Pattern, PatternSyntax},
 };
 
 /// The values of one condition. A request's value has to match only one of them.
@@ -44,7 +44,8 @@ impl ConditionValues {
         let texts = values.texts().filter(|texts| !texts.is_empty());
         let texts = texts
             .ok_or_else(|| wrong("the value must be a string or a non-empty list of strings"))?;
-        let all = |wild| texts.iter().map(move |text| pattern(text, Signs { wild, variables }));
+        let all =
+            |wild| texts.iter().map(move |text| pattern(text, PatternSyntax { wild, variables }));
         Ok(match form {
             ValueTest::Text { wild } => Self::Texts(all(wild).collect::<Result<_, _>>()?),
             ValueTest::TextOfAnyCase => Self::TextsOfAnyCase(all(false).collect::<Result<_, _>>()?),
@@ -129,12 +130,12 @@ impl ConditionValues {
     }
 
     /// Whether all variables have values in this request.
-    pub(crate) fn are_clear(&self, context: PolicyContext<'_>) -> bool {
+    pub(crate) fn have_variable_values(&self, context: PolicyContext<'_>) -> bool {
         match self {
             Self::Texts(all) | Self::TextsOfAnyCase(all) => {
-                all.iter().all(|text| text.is_clear(context))
+                all.iter().all(|text| text.has_variable_values(context))
             }
-            Self::Arns(all) => all.iter().flatten().all(|field| field.is_clear(context)),
+            Self::Arns(all) => all.iter().flatten().all(|field| field.has_variable_values(context)),
             _ => true,
         }
     }
@@ -188,7 +189,7 @@ impl fmt::Display for IpNetwork {
 }
 
 /// Parses a pattern, and rejects variables with unknown keys.
-pub(crate) fn pattern(text: &str, signs: Signs) -> Result<Pattern, PolicyError> {
+pub(crate) fn pattern(text: &str, signs: PatternSyntax) -> Result<Pattern, PolicyError> {
     let pattern = Pattern::new(text, signs);
     pattern
         .variables()
@@ -249,7 +250,7 @@ fn date(text: &str) -> Option<i128> {
 fn arn(text: &str, variables: bool) -> Result<[Pattern; ARN_FIELDS], PolicyError> {
     let is_all = text == "*";
     let fields: Vec<&str> = text.splitn(ARN_FIELDS, ':').collect();
-    let signs = Signs { wild: true, variables };
+    let signs = PatternSyntax { wild: true, variables };
     let field = |at: usize| match fields.get(at) {
         _ if is_all => pattern("*", signs),
         Some(field) => pattern(field, signs),

@@ -7,7 +7,9 @@ use super::{
     Account, Directory, ExternalUsers, LdapPolicies,
     change::{Change, ChangeError, Changed, KeyUpdate, NewKey},
     external_changes, limits,
-    records::{AccessKey, Group, Holder, KeptSecret, NamedPolicy, Parent, SortedNames, User},
+    records::{
+        AccessKey, Group, NamedPolicy, Parent, SortedNames, StoredSecret, User, UserOrGroup,
+    },
     sealing::Secret,
 };
 use crate::{Dialect, Policy, PolicyKind};
@@ -19,7 +21,7 @@ pub(super) struct DirectoryEdit<'a> {
     pub(super) directory: &'a mut Directory,
     pub(super) now: u64,
     /// Whether policies are imported from another cluster, and are therefore read leniently.
-    pub(super) takes_stored: bool,
+    pub(super) reads_leniently: bool,
     /// The dialect of the policies in the next change.
     pub(super) dialect: Dialect,
 }
@@ -35,7 +37,7 @@ impl DirectoryEdit<'_> {
                     }
                     _ => self.edit_user(&user, |user| user.is_enabled = is_enabled)?,
                 }
-                Ok(taking(!is_enabled))
+                Ok(change_result(!is_enabled))
             }
             Change::RemoveUser { user } => self.remove_user(user),
             Change::EndSessions { parent, before_micros } => {
@@ -45,7 +47,7 @@ impl DirectoryEdit<'_> {
             Change::RemoveMembers { group, users } => self.remove_members(&group, &users),
             Change::EnableGroup { group, is_enabled } => {
                 self.edit_group(&group, |group| group.is_enabled = is_enabled)?;
-                Ok(taking(!is_enabled || self.group_denies(&group)))
+                Ok(change_result(!is_enabled || self.group_denies(&group)))
             }
             Change::RemoveGroup { group } => self.remove_group(group),
             Change::PutPolicy { policy, text } => self.put_policy(policy, &text),
@@ -56,7 +58,7 @@ impl DirectoryEdit<'_> {
                 match self.attach(holder, &policies, |_, named| named.clone()) {
                     // The same change may have been made a moment ago and not have reached all
                     // gateways yet, so the response must still wait for them.
-                    Err(ChangeError::AlreadyApplied { .. }) => Ok(taking(true)),
+                    Err(ChangeError::AlreadyApplied { .. }) => Ok(change_result(true)),
                     changed => changed,
                 }
             }
@@ -78,16 +80,16 @@ impl DirectoryEdit<'_> {
             let secret = secret.ok_or(ChangeError::InvalidSecretKey { why })?;
             return self.add_user(name, secret, is_enabled.unwrap_or(true));
         }
-        let takes_rights = secret.is_some() || is_enabled == Some(false);
+        let removes_permissions = secret.is_some() || is_enabled == Some(false);
         if secret.is_some() {
             // Anyone who knew the old secret may have created sessions with it.
             self.end_sessions(Parent::user(&name), self.now)?;
         }
         self.edit_user(&name, |user| {
-            user.secret = secret.map_or_else(|| user.secret.clone(), KeptSecret::new);
+            user.secret = secret.map_or_else(|| user.secret.clone(), StoredSecret::new);
             user.is_enabled = is_enabled.unwrap_or(user.is_enabled);
         })?;
-        Ok(taking(takes_rights))
+        Ok(change_result(removes_permissions))
     }
 
     fn add_user(&mut self, name: String, secret: Secret, is_enabled: bool) -> Result {
@@ -98,16 +100,16 @@ impl DirectoryEdit<'_> {
             groups: SortedNames::new(),
             created_micros: self.now,
             updated_micros: self.now,
-            secret: KeptSecret::new(secret),
+            secret: StoredSecret::new(secret),
         };
         self.accounts().insert(name.into(), Account::User(Arc::new(user)));
-        Ok(taking(false))
+        Ok(change_result(false))
     }
 
     fn remove_user(&mut self, user: String) -> Result {
         if let Parent::Federated(name) = self.directory.parent(&user) {
             external_changes::remove(self.directory, &name, self.now)?;
-            return Ok(taking(true));
+            return Ok(change_result(true));
         }
         self.directory.user(&user).ok_or_else(|| no_user(&user))?;
         let parent = Parent::user(&user);
@@ -116,7 +118,7 @@ impl DirectoryEdit<'_> {
             Account::Key(key) => key.parent != parent,
         });
         self.directory.sessions_since.remove(&parent);
-        Ok(taking(true))
+        Ok(change_result(true))
     }
 
     fn end_sessions(&mut self, parent: Parent, before_micros: u64) -> Result {
@@ -128,7 +130,7 @@ impl DirectoryEdit<'_> {
         }
         let since = self.directory.sessions_since.entry(parent).or_default();
         *since = before_micros.max(*since);
-        Ok(taking(true))
+        Ok(change_result(true))
     }
 
     fn add_members(&mut self, name: String, users: &[String]) -> Result {
@@ -146,7 +148,7 @@ impl DirectoryEdit<'_> {
         for user in users {
             self.edit_user(user, |user| user.groups.extend([group.clone()]))?;
         }
-        Ok(taking(self.group_denies(&name)))
+        Ok(change_result(self.group_denies(&name)))
     }
 
     fn remove_members(&mut self, group: &str, users: &[String]) -> Result {
@@ -155,7 +157,7 @@ impl DirectoryEdit<'_> {
         for user in users {
             self.edit_user(user, |user| user.groups.retain(|known| **known != *group))?;
         }
-        Ok(taking(true))
+        Ok(change_result(true))
     }
 
     fn remove_group(&mut self, group: String) -> Result {
@@ -166,7 +168,7 @@ impl DirectoryEdit<'_> {
             return Err(ChangeError::GroupNotEmpty { group, members });
         }
         self.directory.groups.remove(&*group);
-        Ok(taking(false))
+        Ok(change_result(false))
     }
 
     fn put_policy(&mut self, name: String, text: &str) -> Result {
@@ -181,7 +183,7 @@ impl DirectoryEdit<'_> {
         let policy = self.parse(text)?;
         // Sessions of federated users may name a policy before it exists, so a new Deny can remove
         // permissions.
-        let takes_rights = !is_new || may_deny(&policy);
+        let removes_permissions = !is_new || may_deny(&policy);
         let policy = NamedPolicy {
             policy,
             is_built_in: false,
@@ -189,7 +191,7 @@ impl DirectoryEdit<'_> {
             updated_micros: self.now,
         };
         self.directory.policies.insert(name.into(), policy);
-        Ok(taking(takes_rights))
+        Ok(change_result(removes_permissions))
     }
 
     fn remove_policy(&mut self, policy: String) -> Result {
@@ -202,13 +204,13 @@ impl DirectoryEdit<'_> {
         }
         self.directory.policies.remove(&*policy);
         // Sessions of federated users may still name the policy.
-        Ok(taking(true))
+        Ok(change_result(true))
     }
 
     /// Sets the policies of `holder` to `wanted(current, named)`.
     fn attach(
         &mut self,
-        holder: Holder,
+        holder: UserOrGroup,
         named: &[String],
         wanted: impl FnOnce(&SortedNames, &SortedNames) -> SortedNames,
     ) -> Result {
@@ -224,12 +226,12 @@ impl DirectoryEdit<'_> {
             _ if dn.is_some() => {
                 Some(self.directory.external.attached(&holder).map_or(&none, |it| &it.policies))
             }
-            Holder::User(user) => self.directory.user(user).map(|user| &user.policies),
-            Holder::Group(group) => self.directory.group(group).map(|group| &group.policies),
+            UserOrGroup::User(user) => self.directory.user(user).map(|user| &user.policies),
+            UserOrGroup::Group(group) => self.directory.group(group).map(|group| &group.policies),
         };
         let held = held.ok_or_else(|| match &holder {
-            Holder::User(user) => no_user(user),
-            Holder::Group(group) => no_group(group),
+            UserOrGroup::User(user) => no_user(user),
+            UserOrGroup::Group(group) => no_group(group),
         })?;
         let wanted = wanted(held, &named);
         let policies: Vec<_> =
@@ -237,18 +239,21 @@ impl DirectoryEdit<'_> {
         if policies.is_empty() {
             return Err(ChangeError::AlreadyApplied { holder });
         }
-        let takes_rights = !held.is_subset(&wanted) || policies.iter().any(|p| self.denies(p));
+        let removes_permissions =
+            !held.is_subset(&wanted) || policies.iter().any(|p| self.denies(p));
         match (&holder, dn) {
             (_, Some(dn)) => {
                 let attached = LdapPolicies { dn, policies: wanted, created_micros: self.now };
                 self.external().set_policies(&holder, attached);
             }
-            (Holder::User(user), None) => self.edit_user(user, |user| user.policies = wanted)?,
-            (Holder::Group(group), None) => {
+            (UserOrGroup::User(user), None) => {
+                self.edit_user(user, |user| user.policies = wanted)?;
+            }
+            (UserOrGroup::Group(group), None) => {
                 self.edit_group(group, |group| group.policies = wanted)?;
             }
         }
-        Ok(Changed { takes_rights, policies })
+        Ok(Changed { removes_permissions, policies })
     }
 
     fn add_key(&mut self, key: NewKey) -> Result {
@@ -272,10 +277,10 @@ impl DirectoryEdit<'_> {
             policy: policy.as_deref().map(|text| self.parse(text)).transpose()?,
             created_micros: self.now,
             updated_micros: self.now,
-            secret: KeptSecret::new(secret),
+            secret: StoredSecret::new(secret),
         };
         self.accounts().insert(access_key.into(), Account::Key(Arc::new(made)));
-        Ok(taking(false))
+        Ok(change_result(false))
     }
 
     fn update_key(&mut self, access_key: &str, update: KeyUpdate) -> Result {
@@ -295,18 +300,18 @@ impl DirectoryEdit<'_> {
             Some(text) => key.policy = Some(self.parse(text)?),
         }
         key.is_enabled = update.is_enabled.unwrap_or(key.is_enabled);
-        key.secret = update.secret.map_or(key.secret, KeptSecret::new);
+        key.secret = update.secret.map_or(key.secret, StoredSecret::new);
         key.updated_micros = self.now;
         if let Some(account) = self.accounts().get_mut(access_key) {
             *account = Account::Key(Arc::new(key));
         }
-        Ok(taking(true))
+        Ok(change_result(true))
     }
 
     fn remove_key(&mut self, access_key: String) -> Result {
         self.directory.key(&access_key).ok_or_else(|| no_key(&access_key))?;
         self.accounts().remove(&*access_key);
-        Ok(taking(true))
+        Ok(change_result(true))
     }
 }
 
@@ -344,7 +349,7 @@ impl DirectoryEdit<'_> {
     }
 
     fn parse(&self, text: &str) -> Result<Arc<Policy>> {
-        let policy = if self.takes_stored {
+        let policy = if self.reads_leniently {
             Policy::imported(self.dialect, text)
         } else {
             Policy::parse_as(self.dialect, text, PolicyKind::Identity)
@@ -393,8 +398,8 @@ fn may_deny(policy: &Policy) -> bool {
 }
 
 /// The result of a change that attaches and detaches no policies.
-fn taking(takes_rights: bool) -> Changed {
-    Changed { takes_rights, policies: Vec::new() }
+fn change_result(removes_permissions: bool) -> Changed {
+    Changed { removes_permissions, policies: Vec::new() }
 }
 
 fn check_secret(secret: &Secret) -> Result<()> {

@@ -25,7 +25,7 @@ pub struct DirectoryCaller<'a> {
     /// Whether the key or session is root's.
     pub is_root_child: bool,
     /// The policies of the user and of the user's groups. Empty for root.
-    pub policies: Rights<'a>,
+    pub policies: IdentityPolicies<'a>,
     /// The policy of the key or session, which must also allow a request.
     pub limit: Option<&'a Policy>,
     /// Whether the credentials have an expiry time.
@@ -96,7 +96,8 @@ impl<'a> DirectoryCaller<'a> {
     pub fn by_own_token(&self, session: Option<&'a Session>) -> Option<Self> {
         let session = session.filter(|session| session.parent.is_openid())?;
         let (_, record) = self.policies.external?;
-        let policies = Rights { named: &session.policies, external: None, ..self.policies };
+        let policies =
+            IdentityPolicies { named: &session.policies, external: None, ..self.policies };
         let [own, recorded] = [policies, self.policies]
             .map(|rights| rights.iter().map(|named| named.name).collect::<BTreeSet<_>>());
         let newest = record.all_claims();
@@ -130,7 +131,7 @@ impl fmt::Debug for DirectoryCaller<'_> {
 /// The identity policies of a caller. They are looked up in the directory on each iteration, so
 /// there is no cache that a change could leave stale.
 #[derive(Clone, Copy)]
-pub struct Rights<'a> {
+pub struct IdentityPolicies<'a> {
     directory: &'a Directory,
     user: Option<&'a User>,
     /// The policies that a session token names.
@@ -139,7 +140,7 @@ pub struct Rights<'a> {
     external: Option<(&'a str, &'a ExternalUser)>,
 }
 
-impl<'a> Rights<'a> {
+impl<'a> IdentityPolicies<'a> {
     fn claims(self, session: Option<&'a BTreeMap<String, String>>) -> ProviderClaims<'a> {
         ProviderClaims { record: self.external.map(|(_, user)| user), session }
     }
@@ -162,7 +163,7 @@ impl<'a> Rights<'a> {
     }
 }
 
-impl fmt::Debug for Rights<'_> {
+impl fmt::Debug for IdentityPolicies<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.iter().map(|named| named.name)).finish()
     }
@@ -195,7 +196,7 @@ impl Directory {
             Account::Key(key) => key,
         };
         let has_expired = key.expires_micros != 0 && key.expires_micros <= now_micros;
-        let policies = self.rights_of(&key.parent)?;
+        let policies = self.policies_of_parent(&key.parent)?;
         let child = DirectoryCaller {
             user: self.name_of(&key.parent),
             secret: key.secret.reveal(),
@@ -220,7 +221,7 @@ impl Directory {
     ) -> Option<DirectoryCaller<'a>> {
         let policies = match session.parent.is_openid() {
             true => self.rights_of_openid(session)?,
-            false => self.rights_of(&session.parent)?,
+            false => self.policies_of_parent(&session.parent)?,
         };
         let is_current = session.expires_micros > now_micros
             && session.issued_micros >= self.sessions_since(&session.parent)
@@ -241,32 +242,32 @@ impl Directory {
     /// A session takes its permissions from the newest token of its OpenID client. If the directory
     /// has no record of that token, as for sessions from older releases, the session uses its own
     /// policies. See also [`DirectoryCaller::by_own_token`].
-    fn rights_of_openid<'a>(&'a self, session: &'a Session) -> Option<Rights<'a>> {
+    fn rights_of_openid<'a>(&'a self, session: &'a Session) -> Option<IdentityPolicies<'a>> {
         let name = self.name_of(&session.parent);
         let record = match session.claims.get(ExternalUser::CLIENT_CLAIM) {
             Some(client) => self.external.of_client(name, Some(client.as_str())),
             None => self.external.user(name),
         };
         let rights = match record {
-            Some(user) => Rights { external: Some((name, user)), ..self.no_rights() },
-            None => Rights { named: &session.policies, ..self.no_rights() },
+            Some(user) => IdentityPolicies { external: Some((name, user)), ..self.no_rights() },
+            None => IdentityPolicies { named: &session.policies, ..self.no_rights() },
         };
         (!self.external.is_disabled(name)).then_some(rights)
     }
 
     /// The policies of a user and of the user's groups, even if the user is disabled.
     #[must_use]
-    pub fn policies_of<'a>(&'a self, user: &'a User) -> Rights<'a> {
-        Rights { user: Some(user), ..self.no_rights() }
+    pub fn policies_of<'a>(&'a self, user: &'a User) -> IdentityPolicies<'a> {
+        IdentityPolicies { user: Some(user), ..self.no_rights() }
     }
 
-    const fn no_rights(&self) -> Rights<'_> {
-        Rights { directory: self, user: None, named: &[], external: None }
+    const fn no_rights(&self) -> IdentityPolicies<'_> {
+        IdentityPolicies { directory: self, user: None, named: &[], external: None }
     }
 
     /// The policies for the keys and sessions of `parent`. `None` if it was removed or disabled.
     #[must_use]
-    pub fn rights_of<'a>(&'a self, parent: &'a Parent) -> Option<Rights<'a>> {
+    pub fn policies_of_parent<'a>(&'a self, parent: &'a Parent) -> Option<IdentityPolicies<'a>> {
         match parent {
             Parent::Root => Some(self.no_rights()),
             Parent::User(name) => {
@@ -276,7 +277,7 @@ impl Directory {
             Parent::Federated(name) if self.external.is_disabled(name) => None,
             Parent::Federated(name) => {
                 let user = self.external.user(name).filter(|user| user.is_active)?;
-                Some(Rights { external: Some((name, user)), ..self.no_rights() })
+                Some(IdentityPolicies { external: Some((name, user)), ..self.no_rights() })
             }
         }
     }

@@ -1,7 +1,7 @@
 //! The changes that can be made to the directory, and their errors.
 
 use super::{
-    records::{Holder, Parent},
+    records::{Parent, UserOrGroup},
     sealing::Secret,
 };
 use crate::PolicyError;
@@ -81,21 +81,21 @@ pub enum Change {
     /// Attaches policies. Those that are already attached are skipped.
     Attach {
         /// The user or group.
-        holder: Holder,
+        holder: UserOrGroup,
         /// The policies' names.
         policies: Vec<String>,
     },
     /// Detaches policies. Those that are not attached are skipped.
     Detach {
         /// The user or group.
-        holder: Holder,
+        holder: UserOrGroup,
         /// The policies' names.
         policies: Vec<String>,
     },
     /// Attaches these policies, and detaches all others.
     SetPolicies {
         /// The user or group.
-        holder: Holder,
+        holder: UserOrGroup,
         /// The policies' names.
         policies: Vec<String>,
     },
@@ -158,7 +158,7 @@ pub struct KeyUpdate {
 pub struct Changed {
     /// Whether somebody may have lost permissions. The response to such a change must wait until no
     /// gateway uses the old directory.
-    pub takes_rights: bool,
+    pub removes_permissions: bool,
     /// Policies that were attached or detached.
     pub policies: Vec<String>,
 }
@@ -194,7 +194,7 @@ pub enum ChangeError {
     #[error("the policies of {holder} are already as requested; nothing changed")]
     AlreadyApplied {
         /// The user or group.
-        holder: Holder,
+        holder: UserOrGroup,
     },
     /// The group has members.
     #[error("remove group `{group}`: it still has members ({members}); remove them first")]
@@ -210,7 +210,7 @@ pub enum ChangeError {
         /// The policy.
         policy: String,
         /// One of the users or groups that it is attached to.
-        holder: Holder,
+        holder: UserOrGroup,
     },
     /// The policy is built in.
     #[error("change policy `{policy}`: it is built in; create a policy with another name")]

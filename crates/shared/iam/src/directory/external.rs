@@ -14,7 +14,7 @@ use std::{
 
 use super::{
     dn::{DistinguishedName, fold_case},
-    records::{Holder, SortedNames},
+    records::{SortedNames, UserOrGroup},
 };
 
 const USER: &str = "ldap:user";
@@ -294,10 +294,10 @@ impl ExternalUsers {
 
     /// The policies of the LDAP user or group that `holder` names by its DN.
     #[must_use]
-    pub fn attached(&self, holder: &Holder) -> Option<&LdapPolicies> {
+    pub fn attached(&self, holder: &UserOrGroup) -> Option<&LdapPolicies> {
         let all = match holder {
-            Holder::User(_) => &self.user_policies,
-            Holder::Group(_) => &self.group_policies,
+            UserOrGroup::User(_) => &self.user_policies,
+            UserOrGroup::Group(_) => &self.group_policies,
         };
         all.get(&holder.dn()?.key())
     }
@@ -317,9 +317,12 @@ impl ExternalUsers {
     }
 
     /// All LDAP users and groups that have policies.
-    pub(super) fn holders(&self) -> impl Iterator<Item = (Holder, &LdapPolicies)> {
-        let users = self.user_policies.values().map(|it| (Holder::User(it.dn.to_string()), it));
-        users.chain(self.group_policies.values().map(|it| (Holder::Group(it.dn.to_string()), it)))
+    pub(super) fn holders(&self) -> impl Iterator<Item = (UserOrGroup, &LdapPolicies)> {
+        let users =
+            self.user_policies.values().map(|it| (UserOrGroup::User(it.dn.to_string()), it));
+        users.chain(
+            self.group_policies.values().map(|it| (UserOrGroup::Group(it.dn.to_string()), it)),
+        )
     }
 
     /// Sets the information that the user's access keys follow, and keeps the rest of the record.
@@ -351,10 +354,10 @@ impl ExternalUsers {
         group.or_insert_with(|| ExternalGroup::new(name, index)).clone()
     }
 
-    pub(super) fn set_policies(&mut self, holder: &Holder, attached: LdapPolicies) {
+    pub(super) fn set_policies(&mut self, holder: &UserOrGroup, attached: LdapPolicies) {
         let all = match holder {
-            Holder::User(_) => &mut self.user_policies,
-            Holder::Group(_) => &mut self.group_policies,
+            UserOrGroup::User(_) => &mut self.user_policies,
+            UserOrGroup::Group(_) => &mut self.group_policies,
         };
         let key = attached.dn.key();
         if attached.policies.is_empty() {

@@ -19,7 +19,7 @@ pub(super) fn update(directory: &mut Directory, name: &str, user: &ExternalUser,
     };
     let is_namesake = user.is_namesake_of(&known);
     // A rebuilt LDAP server has new IDs too, so an administrator decides what is deleted.
-    let needs_decision = is_namesake && has_belongings(directory, name);
+    let needs_decision = is_namesake && has_keys_or_settings(directory, name);
     if is_namesake {
         end_sessions(directory, name, now);
     }
@@ -39,7 +39,7 @@ pub(super) fn update(directory: &mut Directory, name: &str, user: &ExternalUser,
     }
 }
 
-fn has_belongings(directory: &Directory, name: &str) -> bool {
+fn has_keys_or_settings(directory: &Directory, name: &str) -> bool {
     directory.external.is_disabled(name)
         || directory.external.user_policies.contains_key(name)
         || !directory.keys_of(&Parent::Federated(name.into())).is_empty()
@@ -77,7 +77,7 @@ pub(super) fn enable(
 /// Removes a user's keys, sessions and attached policies. A disabled user stays disabled, because
 /// their provider may still accept them, unless a namesake has taken their DN.
 pub(super) fn remove(directory: &mut Directory, name: &str, now: u64) -> Result<(), ChangeError> {
-    if directory.external.user(name).is_none() && !has_belongings(directory, name) {
+    if directory.external.user(name).is_none() && !has_keys_or_settings(directory, name) {
         return Err(ChangeError::NoSuchUser { user: name.to_owned() });
     }
     end_sessions(directory, name, now);

@@ -27,28 +27,28 @@
 //! | `external_changes`, `external_stored` | Changing and storing the records of external users |
 //! | [`caller`] | The signer of a request, and their policies |
 //! | [`change`] | The possible changes and their errors |
-//! | `apply`, `room` | Applying changes, and checking the size limits |
+//! | `apply`, `size_checks` | Applying changes, and checking the size limits |
 //! | `views` | Lists and lookups for administrators |
 //! | [`sealing`] | Secrets, and the keys that encrypt them |
 //! | `stored`, `fields` | The stored form: docs/internals/format/directory.md |
 //! | [`sessions`] | Temporary credentials, which are not stored |
-//! | [`exchange`] | Export and import in MinIO's format |
+//! | [`export_import`] | Export and import in MinIO's format |
 //! | [`limits`] | Size limits, and the rules for names |
 
 mod apply;
 pub mod caller;
 pub mod change;
 mod dn;
-pub mod exchange;
+pub mod export_import;
 mod external;
 mod external_changes;
 mod external_stored;
 mod fields;
 pub mod limits;
 pub mod records;
-mod room;
 pub mod sealing;
 pub mod sessions;
+mod size_checks;
 mod stored;
 mod views;
 
@@ -58,12 +58,12 @@ use std::{
     sync::Arc,
 };
 
-pub use caller::{CallerKind, DirectoryCaller, ProviderClaims, Rights};
+pub use caller::{CallerKind, DirectoryCaller, IdentityPolicies, ProviderClaims};
 pub use change::{Change, ChangeError, Changed, KeyUpdate, NewKey};
 pub use dn::DistinguishedName;
-pub use exchange::{Import, Imported};
+pub use export_import::{Import, ImportedEntry};
 pub use external::{ExternalUser, ExternalUsers, LdapPolicies, LdapUser};
-pub use records::{AccessKey, Group, Holder, NamedPolicy, Parent, SortedNames, User};
+pub use records::{AccessKey, Group, NamedPolicy, Parent, SortedNames, User, UserOrGroup};
 pub use sealing::{SealingKey, SealingKeys, Secret};
 pub use stored::DirectoryError;
 
@@ -170,16 +170,16 @@ impl Directory {
         let mut edit = apply::DirectoryEdit {
             directory: &mut next,
             now: now_micros,
-            takes_stored: false,
+            reads_leniently: false,
             dialect,
         };
         let changed = edit.apply(change)?;
-        if changed.takes_rights {
+        if changed.removes_permissions {
             // Drop the revocations that are older than the longest possible session.
             let oldest = now_micros.saturating_sub(limits::SESSION_SECONDS.end() * 1_000_000);
             next.sessions_since.retain(|_, since| *since >= oldest);
         }
-        room::check_change(self, &next, changed.takes_rights && !edits_key)?;
+        size_checks::check_change(self, &next, changed.removes_permissions && !edits_key)?;
         *self = next;
         Ok(changed)
     }
@@ -193,8 +193,8 @@ impl Directory {
         &mut self,
         import: &Import,
         now_micros: u64,
-    ) -> Result<Vec<Imported>, ChangeError> {
-        self.edit(now_micros, true, |edit| Ok(exchange::import(edit, import, None)))
+    ) -> Result<Vec<ImportedEntry>, ChangeError> {
+        self.edit(now_micros, true, |edit| Ok(export_import::import(edit, import, None)))
     }
 
     /// Like [`Self::import`], for a repeated import. Entries from earlier passes are updated to
@@ -205,10 +205,10 @@ impl Directory {
     pub fn import_again(
         &mut self,
         import: &Import,
-        update: exchange::ImportUpdate,
+        update: export_import::ImportUpdate,
         now_micros: u64,
-    ) -> Result<Vec<Imported>, ChangeError> {
-        self.edit(now_micros, true, |edit| Ok(exchange::import(edit, import, Some(update))))
+    ) -> Result<Vec<ImportedEntry>, ChangeError> {
+        self.edit(now_micros, true, |edit| Ok(export_import::import(edit, import, Some(update))))
     }
 
     /// Stores the records of external users, and keeps them at least until `sessions_end_micros`.
@@ -231,7 +231,7 @@ impl Directory {
                 record.sessions_end_micros = record.sessions_end_micros.max(sessions_end_micros);
             }
         }
-        room::check_change(self, &next, are_known)?;
+        size_checks::check_change(self, &next, are_known)?;
         *self = next;
         Ok(())
     }
@@ -269,14 +269,18 @@ impl Directory {
     fn edit<T>(
         &mut self,
         now: u64,
-        takes_stored: bool,
+        reads_leniently: bool,
         edit: impl FnOnce(&mut apply::DirectoryEdit<'_>) -> Result<T, ChangeError>,
     ) -> Result<T, ChangeError> {
         let mut next = self.clone();
         let dialect = Dialect::Aws;
-        let changed =
-            edit(&mut apply::DirectoryEdit { directory: &mut next, now, takes_stored, dialect })?;
-        room::check(&next)?;
+        let changed = edit(&mut apply::DirectoryEdit {
+            directory: &mut next,
+            now,
+            reads_leniently,
+            dialect,
+        })?;
+        size_checks::check(&next)?;
         *self = next;
         Ok(changed)
     }
@@ -292,7 +296,7 @@ impl Directory {
         change: Change,
         now: u64,
     ) -> Result<Changed, ChangeError> {
-        apply::DirectoryEdit { directory: self, now, takes_stored: false, dialect }.apply(change)
+        apply::DirectoryEdit { directory: self, now, reads_leniently: false, dialect }.apply(change)
     }
 
     /// Checks that the directory can be stored.
@@ -300,7 +304,7 @@ impl Directory {
     /// # Errors
     /// When the directory, or one user's share of it, is too large.
     pub fn check_size(&self) -> Result<(), ChangeError> {
-        room::check(self)
+        size_checks::check(self)
     }
 
     /// The parent that `name` refers to. Any of root's access keys refers to root.

@@ -26,7 +26,7 @@ pub struct User {
     pub created_micros: u64,
     /// When the user was last changed.
     pub updated_micros: u64,
-    pub(super) secret: KeptSecret,
+    pub(super) secret: StoredSecret,
 }
 
 /// Users who share policies.
@@ -72,7 +72,7 @@ pub struct AccessKey {
     pub created_micros: u64,
     /// When it was last changed.
     pub updated_micros: u64,
-    pub(super) secret: KeptSecret,
+    pub(super) secret: StoredSecret,
 }
 
 /// The owner of an access key or a session.
@@ -108,14 +108,14 @@ impl Parent {
 
 /// A user or group that policies are attached to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Holder {
+pub enum UserOrGroup {
     /// The user with this name.
     User(String),
     /// The group with this name.
     Group(String),
 }
 
-impl Holder {
+impl UserOrGroup {
     /// The DN, if this is an LDAP user or group.
     #[must_use]
     pub fn dn(&self) -> Option<DistinguishedName> {
@@ -124,7 +124,7 @@ impl Holder {
     }
 }
 
-impl fmt::Display for Holder {
+impl fmt::Display for UserOrGroup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::User(name) => write!(f, "user `{name}`"),
@@ -136,13 +136,13 @@ impl fmt::Display for Holder {
 /// A secret key, with the ciphertext that it was read from. Writing the directory reuses that
 /// ciphertext, so only new secrets have to be encrypted.
 #[derive(Clone)]
-pub(super) struct KeptSecret {
+pub(super) struct StoredSecret {
     secret: Secret,
     /// The ID of the encryption key, and the ciphertext.
     sealed: Option<(u64, Vec<u8>)>,
 }
 
-impl KeptSecret {
+impl StoredSecret {
     pub(super) const fn new(secret: Secret) -> Self {
         Self { secret, sealed: None }
     }
@@ -171,7 +171,7 @@ impl KeptSecret {
     }
 }
 
-impl fmt::Debug for KeptSecret {
+impl fmt::Debug for StoredSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.secret.fmt(f)
     }

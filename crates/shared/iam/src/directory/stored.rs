@@ -6,13 +6,13 @@ use holdfast_types::codec::{CodecError, Reader, Writer};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
-    Account, Directory, DistinguishedName, ExternalUser, ExternalUsers, Holder, LdapPolicies,
+    Account, Directory, DistinguishedName, ExternalUser, ExternalUsers, LdapPolicies, UserOrGroup,
     external_stored,
     fields::{
         read_all, read_claims, read_flag, read_parent, read_text, write_all, write_claims,
         write_parent, write_text,
     },
-    records::{AccessKey, Group, KeptSecret, NamedPolicy, Parent, SortedNames, User},
+    records::{AccessKey, Group, NamedPolicy, Parent, SortedNames, StoredSecret, User},
     sealing::{FillRandom, SealingKeys, Secret},
 };
 use crate::Policy;
@@ -221,9 +221,9 @@ pub(super) fn read(bytes: &[u8], secrets: SecretOrigin<'_>, roots: &[&str]) -> R
     let open_secret: OpenSecret<'_> = match secrets {
         SecretOrigin::Stored(keys) => {
             let key = keys.find(number).ok_or(DirectoryError::OtherSecret)?;
-            Box::new(move |name, sealed| KeptSecret::open(name, key, sealed))
+            Box::new(move |name, sealed| StoredSecret::open(name, key, sealed))
         }
-        SecretOrigin::New(create) => Box::new(move |name, _| Some(KeptSecret::new(create(name)))),
+        SecretOrigin::New(create) => Box::new(move |name, _| Some(StoredSecret::new(create(name)))),
     };
 
     let mut reading =
@@ -237,8 +237,8 @@ pub(super) fn read(bytes: &[u8], secrets: SecretOrigin<'_>, roots: &[&str]) -> R
         } else {
             reading.directory.external = Arc::new(external_stored::read(&mut reading.from)?);
         }
-        reading.each(|reading| reading.ldap_policies(Holder::User))?;
-        reading.each(|reading| reading.ldap_policies(Holder::Group))?;
+        reading.each(|reading| reading.ldap_policies(UserOrGroup::User))?;
+        reading.each(|reading| reading.ldap_policies(UserOrGroup::Group))?;
     }
     reading.each(Reading::key)?;
     reading.each(Reading::sessions_since)?;
@@ -247,7 +247,7 @@ pub(super) fn read(bytes: &[u8], secrets: SecretOrigin<'_>, roots: &[&str]) -> R
 }
 
 /// Returns the secret key for an access key and its stored bytes.
-type OpenSecret<'a> = Box<dyn FnMut(&str, &[u8]) -> Option<KeptSecret> + 'a>;
+type OpenSecret<'a> = Box<dyn FnMut(&str, &[u8]) -> Option<StoredSecret> + 'a>;
 
 /// A directory that is being read.
 struct Reading<'a> {
@@ -315,7 +315,7 @@ impl<'a> Reading<'a> {
         Ok(())
     }
 
-    fn ldap_policies(&mut self, kind: fn(String) -> Holder) -> Result<()> {
+    fn ldap_policies(&mut self, kind: fn(String) -> UserOrGroup) -> Result<()> {
         let name = self.text()?;
         let attached = LdapPolicies {
             dn: DistinguishedName::parse(name).ok_or(CodecError::Unknown("DN"))?,
@@ -368,7 +368,7 @@ impl<'a> Reading<'a> {
         (0..count).map(name).collect()
     }
 
-    fn secret(&mut self, access_key: &str) -> Result<KeptSecret> {
+    fn secret(&mut self, access_key: &str) -> Result<StoredSecret> {
         let secret = (self.open_secret)(access_key, self.from.blob()?);
         secret.ok_or_else(|| malformed(format!("cannot decrypt the secret key of `{access_key}`")))
     }

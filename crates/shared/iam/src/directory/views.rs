@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use super::{
     Account, Directory, ExternalUser, ExternalUsers,
-    records::{AccessKey, Group, Holder, NamedPolicy, Parent, User},
+    records::{AccessKey, Group, NamedPolicy, Parent, User, UserOrGroup},
 };
 
 impl Directory {
@@ -121,11 +121,11 @@ impl Directory {
 
     /// Users and groups that a policy is attached to.
     #[must_use]
-    pub fn holders(&self, policy: &str) -> Vec<Holder> {
+    pub fn holders(&self, policy: &str) -> Vec<UserOrGroup> {
         let users = self.users().into_iter().filter(|(_, user)| user.policies.contains(policy));
         let groups = self.groups().filter(|(_, group)| group.policies.contains(policy));
-        let users = users.map(|(name, _)| Holder::User(name.to_owned()));
-        let groups = groups.map(|(name, _)| Holder::Group(name.to_owned()));
+        let users = users.map(|(name, _)| UserOrGroup::User(name.to_owned()));
+        let groups = groups.map(|(name, _)| UserOrGroup::Group(name.to_owned()));
         let of_ldap = self.external.holders().filter(|(_, it)| it.policies.contains(policy));
         users.chain(groups).chain(of_ldap.map(|(holder, _)| holder)).collect()
     }

@@ -4,7 +4,7 @@
 
 use crate::{
     actions::{self, Action},
-    ask::Ask,
+    ask::PermissionQuery,
     dialect::writes_object,
 };
 
@@ -28,7 +28,7 @@ const SPECIFIC: [(&str, &str); 6] = [
 ];
 
 /// The specific action of a request's operation, if it has one.
-pub(crate) fn specific_action(ask: &Ask<'_>) -> Option<&'static Action> {
+pub(crate) fn specific_action(ask: &PermissionQuery<'_>) -> Option<&'static Action> {
     let operation = ask.facts.operation();
     let (_, name) = SPECIFIC.iter().find(|(known, _)| *known == operation)?;
     actions::find(name)

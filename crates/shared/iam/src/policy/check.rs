@@ -3,7 +3,7 @@
 
 use super::{
     PolicyKind,
-    reading::{Element, has_prefix, is_elsewhere, is_of_keys},
+    reading::{Element, has_prefix, is_foreign_arn, is_kms_arn},
 };
 use crate::{
     Dialect,
@@ -12,7 +12,7 @@ use crate::{
     error::{PolicyError, PolicyFlaw, hint},
     json::Json,
     keys,
-    pattern::{Pattern, Signs},
+    pattern::{Pattern, PatternSyntax},
 };
 
 /// Actions such as `s3:*Object` in one policy. Each is compared with hundreds of names whenever a
@@ -25,7 +25,7 @@ pub(super) fn check_wildcard_count(statements: &[Json]) -> Result<(), PolicyErro
         Json::Object(members) => members.get("Action").or(members.get("NotAction"))?.texts(),
         _ => None,
     });
-    let searching = |text: &&str| actions::needs_search(text) && !actions::are_elsewhere(text);
+    let searching = |text: &&str| actions::needs_search(text) && !actions::is_foreign_action(text);
     let count = texts.flatten().filter(searching).count();
     if count <= SEARCHING_ACTIONS_MAX {
         return Ok(());
@@ -50,17 +50,17 @@ pub(super) fn check(
     let names = |is_it: fn(&str) -> bool| {
         kind == PolicyKind::Identity && action.texts.iter().any(|text| is_it(text))
     };
-    let has_others = names(|text| actions::are_elsewhere(text) || has_prefix(text, "sts:"));
+    let has_others = names(|text| actions::is_foreign_action(text) || has_prefix(text, "sts:"));
     let has_control_actions =
-        names(|text| actions::meant_by(text).any(|row| row.scope == ResourceKind::Service));
+        names(|text| actions::matching_actions(text).any(|row| row.scope == ResourceKind::Service));
     for text in &resource.texts {
         // A statement with actions that Holdfast does not serve may name their resources.
-        let is_foreign = (has_others && is_elsewhere(text))
+        let is_foreign = (has_others && is_foreign_arn(text))
             || (has_control_actions && is_control_resource(text));
         if !is_foreign {
             check_resource(kind, text)?;
         }
-        let pattern = Pattern::new(text, Signs { wild: true, variables });
+        let pattern = Pattern::new(text, PatternSyntax { wild: true, variables });
         let checked = pattern.variables().try_for_each(|key| keys::check_new(key, dialect));
         checked.map_err(|error| error.at(text))?;
     }
@@ -94,11 +94,11 @@ pub(super) fn check_conditions(
 /// Rejects unknown actions. An identity policy may name actions of other services, as AWS's managed
 /// policies do, but they allow nothing here.
 fn check_action(kind: PolicyKind<'_>, text: &str) -> Result<(), PolicyError> {
-    if kind == PolicyKind::Identity && actions::are_elsewhere(text) {
+    if kind == PolicyKind::Identity && actions::is_foreign_action(text) {
         return Ok(());
     }
     let is_right = |name: &str| matches!(kind, PolicyKind::Identity) || name.starts_with("s3:");
-    if actions::meant_by(text).any(|action| is_right(&action.name)) {
+    if actions::matching_actions(text).any(|action| is_right(&action.name)) {
         return Ok(());
     }
     let names = actions::all().iter().map(|action| action.name.as_str());
@@ -120,7 +120,8 @@ fn check_resource(kind: PolicyKind<'_>, text: &str) -> Result<(), PolicyError> {
             // A wildcard that also matches other buckets is accepted.
             let name = text.strip_prefix("arn:aws:s3:::").map(|rest| rest.split('/').next());
             let covers = |name: &str| {
-                Pattern::new(name, Signs { wild: true, variables: false }).covers_plain(bucket)
+                Pattern::new(name, PatternSyntax { wild: true, variables: false })
+                    .covers_plain(bucket)
             };
             if name.flatten().is_some_and(covers) {
                 return Ok(());
@@ -158,13 +159,13 @@ fn check_fit(
     action: &Element,
     resource: &Element,
 ) -> Result<(), PolicyError> {
-    let of_s3 = resource.texts.iter().filter(|text| !is_of_keys(text));
+    let of_s3 = resource.texts.iter().filter(|text| !is_kms_arn(text));
     let names: Vec<&str> = of_s3.map(|text| text.splitn(6, ':').nth(5).unwrap_or(text)).collect();
     let has_bucket = names.iter().any(|name| !name.contains('/'));
     let has_object = names.iter().any(|name| name.contains(['/', '*', '?', '$']));
     let fits = |text: &&String| {
-        actions::are_elsewhere(text)
-            || actions::meant_by(text).any(|action| match action.scope {
+        actions::is_foreign_action(text)
+            || actions::matching_actions(text).any(|action| match action.scope {
                 ResourceKind::Object => has_object,
                 ResourceKind::Bucket => has_bucket,
                 ResourceKind::Service | ResourceKind::Key | ResourceKind::Cluster => true,

@@ -30,12 +30,12 @@ use crate::{
     error::{PolicyError, PolicyFlaw},
     json::Json,
 };
-use reading::{Doubt, take_text, wrong};
-use statement::Language;
+use reading::{UnsupportedParts, take_text, wrong};
+use statement::ReadOptions;
 use stored::PolicyRevision;
 
 pub(crate) use statement::Statement;
-pub(crate) use targets::PolicyQuestion;
+pub(crate) use targets::ResolvedQuery;
 
 /// The size limit of a bucket policy, which is the same as in S3.
 pub const BUCKET_POLICY_BYTES_MAX: usize = 20 << 10;
@@ -177,13 +177,12 @@ impl Policy {
     }
 
     /// The first Deny that applies to the request if `denies` is set, otherwise the first Allow.
-    pub(crate) fn find(&self, question: &PolicyQuestion<'_>, denies: bool) -> Option<&Statement> {
-        if question.meter.exceeds(1 + 2 * self.statements.len()) {
+    pub(crate) fn find(&self, query: &ResolvedQuery<'_>, denies: bool) -> Option<&Statement> {
+        if query.meter.exceeds(1 + 2 * self.statements.len()) {
             return None;
         }
         let mut statements = self.statements.iter().filter(|statement| statement.denies == denies);
-        statements
-            .find(|one| one.applies(question, self.dialect()) || question.meter.is_exhausted())
+        statements.find(|one| one.applies(query, self.dialect()) || query.meter.is_exhausted())
     }
 
     fn read_new(
@@ -224,7 +223,7 @@ impl Policy {
         let Json::Object(mut members) = document else {
             return Err(wrong("a policy must be a JSON object"));
         };
-        let mut doubt = Doubt { is_strict: kind.is_some(), first: None };
+        let mut doubt = UnsupportedParts { is_strict: kind.is_some(), first: None };
         let version = take_text(&mut members, "Version")?;
         let variables = match version.as_deref() {
             // MinIO has only one version of the language.
@@ -249,11 +248,11 @@ impl Policy {
         if statements.is_empty() && kind.is_some() {
             return Err(PolicyError::new(PolicyFlaw::Missing("Statement"), "the list is empty"));
         }
-        doubt.clear_rest(&members)?;
+        doubt.check_unknown_members(&members)?;
         if kind.is_some() {
             check::check_wildcard_count(&statements)?;
         }
-        let language = Language { kind, revision, variables: variables.unwrap_or(true), doubt };
+        let language = ReadOptions { kind, revision, variables: variables.unwrap_or(true), doubt };
         let numbered = statements.into_iter().zip(1..);
         let statements = numbered.map(|(from, number)| Statement::new(number, from, &language));
         let statements = statements.collect::<Result<_, _>>()?;

@@ -2,7 +2,9 @@
 //! and grant nothing: each must still be authorized.
 
 use super::{Policy, Statement};
-use crate::{ask::Ask, budget::Budget, condition::ConditionValues, context::PolicyContext};
+use crate::{
+    ask::PermissionQuery, budget::Budget, condition::ConditionValues, context::PolicyContext,
+};
 
 /// The most patterns from one policy. Resources times prefixes could be millions.
 const PATTERNS_MAX: usize = 1_000;
@@ -11,7 +13,7 @@ impl Policy {
     /// Patterns such as `team-*` or `photos/ann/*.jpg`, from resources and `s3:prefix` conditions.
     /// The principal and facts of `ask` select the statements and fill in the variables.
     #[must_use]
-    pub fn allowed_patterns(&self, ask: &Ask<'_>, budget: &Budget) -> Vec<String> {
+    pub fn allowed_patterns(&self, ask: &PermissionQuery<'_>, budget: &Budget) -> Vec<String> {
         let meter = budget.meter();
         let context = PolicyContext { ask, dialect: self.dialect(), meter: &meter };
         let allows = self.statements.iter().filter(|it| !it.denies && it.covers_principal(context));

@@ -62,7 +62,7 @@ impl Principals {
     }
 
     /// Whether the element names only AWS services, and so matches no caller.
-    pub(crate) fn are_nobody(&self) -> bool {
+    pub(crate) fn names_only_services(&self) -> bool {
         !self.is_negated
             && !self.is_everyone
             && !self.is_account

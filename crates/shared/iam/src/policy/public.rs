@@ -5,7 +5,7 @@
 //! fixed values (without wildcards or variables) for a key that a client cannot choose freely.
 
 use super::statement::Statement;
-use crate::condition::{Condition, ConditionValues, IpNetwork, Quantity};
+use crate::condition::{Condition, ConditionValues, IpNetwork, SetQualifier};
 
 /// Keys whose values identify a particular owner. A condition on another key, except
 /// `aws:SourceIp`, does not make a policy private.
@@ -43,7 +43,7 @@ pub(super) fn is_public(statement: &Statement) -> bool {
 fn is_fixed(condition: &Condition) -> bool {
     let operator = condition.operator;
     // These operators can be true for a request without the key.
-    if operator.is_negated || operator.if_exists || operator.quantity == Quantity::All {
+    if operator.is_negated || operator.if_exists || operator.quantity == SetQualifier::All {
         return false;
     }
     let is_owned = OWNED.contains(&condition.key.as_str());

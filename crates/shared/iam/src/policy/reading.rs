@@ -10,7 +10,7 @@ use crate::{
 
 /// Handles the parts of a document that this release does not understand.
 #[derive(Debug, Clone)]
-pub(super) struct Doubt {
+pub(super) struct UnsupportedParts {
     /// Whether such a part is an error. Otherwise the part is recorded and skipped. A Deny with a
     /// skipped part applies to more requests than intended, and an Allow with one never applies.
     pub is_strict: bool,
@@ -18,7 +18,7 @@ pub(super) struct Doubt {
     pub first: Option<Arc<str>>,
 }
 
-impl Doubt {
+impl UnsupportedParts {
     /// Returns the parsed part. An error is returned in strict mode, and otherwise recorded and
     /// replaced by `None`.
     pub fn clear<T>(&mut self, part: Result<T, PolicyError>) -> Result<Option<T>, PolicyError> {
@@ -33,7 +33,7 @@ impl Doubt {
     }
 
     /// Handles the unknown members that remain in an object after the known ones were removed.
-    pub(crate) fn clear_rest(&mut self, rest: &JsonMembers) -> Result<(), PolicyError> {
+    pub(crate) fn check_unknown_members(&mut self, rest: &JsonMembers) -> Result<(), PolicyError> {
         let Some(name) = rest.keys().next() else { return Ok(()) };
         let unknown = PolicyError::new(
             PolicyFlaw::Syntax,
@@ -71,7 +71,8 @@ impl Element {
 
     /// Whether all of these actions belong to services that Holdfast does not have.
     pub(crate) fn is_unserved(&self) -> bool {
-        let is_unserved = |text: &String| actions::are_elsewhere(text) || has_prefix(text, "kms:");
+        let is_unserved =
+            |text: &String| actions::is_foreign_action(text) || has_prefix(text, "kms:");
         !self.is_negated && self.texts.iter().all(is_unserved)
     }
 
@@ -81,7 +82,8 @@ impl Element {
             matches!(scope, ResourceKind::Object | ResourceKind::Bucket | ResourceKind::Service)
         };
         let mut texts = self.texts.iter();
-        self.is_negated || texts.any(|text| actions::meant_by(text).any(|row| is_named(row.scope)))
+        self.is_negated
+            || texts.any(|text| actions::matching_actions(text).any(|row| is_named(row.scope)))
     }
 }
 
@@ -91,12 +93,12 @@ pub(super) fn has_prefix(action: &str, prefix: &str) -> bool {
 }
 
 /// Whether an ARN names KMS keys.
-pub(super) fn is_of_keys(arn: &str) -> bool {
+pub(super) fn is_kms_arn(arn: &str) -> bool {
     arn.split(':').nth(2) == Some("kms")
 }
 
 /// Whether an ARN belongs to a service that Holdfast does not know.
-pub(super) fn is_elsewhere(arn: &str) -> bool {
+pub(super) fn is_foreign_arn(arn: &str) -> bool {
     let service = arn.strip_prefix("arn:").and_then(|rest| rest.split(':').nth(1));
     service.is_some_and(|name| !name.is_empty() && name != "*" && !actions::has_service(name))
 }

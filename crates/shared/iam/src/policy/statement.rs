@@ -6,9 +6,9 @@ use super::{
     PolicyKind,
     check::{check, check_conditions},
     principals::Principals,
-    reading::{Doubt, Element, take_text, wrong},
+    reading::{Element, UnsupportedParts, take_text, wrong},
     stored::PolicyRevision,
-    targets::{PolicyQuestion, Targets},
+    targets::{ResolvedQuery, Targets},
 };
 use crate::{
     Dialect,
@@ -33,13 +33,13 @@ pub(crate) struct Statement {
 }
 
 /// The settings with which the statements of one document are read.
-pub(super) struct Language<'a> {
+pub(super) struct ReadOptions<'a> {
     /// `None` for a stored or imported document, which is read leniently.
     pub kind: Option<PolicyKind<'a>>,
     pub revision: PolicyRevision,
     /// Whether `${...}` is a variable.
     pub variables: bool,
-    pub doubt: Doubt,
+    pub doubt: UnsupportedParts,
 }
 
 impl Statement {
@@ -47,7 +47,7 @@ impl Statement {
     pub(super) fn new(
         number: usize,
         from: Json,
-        language: &Language<'_>,
+        language: &ReadOptions<'_>,
     ) -> Result<Self, PolicyError> {
         let mut name = format!("statement {number}");
         let Json::Object(mut members) = from else {
@@ -62,9 +62,9 @@ impl Statement {
     fn read(
         name: &str,
         mut from: JsonMembers,
-        language: &Language<'_>,
+        language: &ReadOptions<'_>,
     ) -> Result<Self, PolicyError> {
-        let Language { kind, revision, variables, .. } = *language;
+        let ReadOptions { kind, revision, variables, .. } = *language;
         let dialect = revision.dialect();
         let mut doubt = language.doubt.clone();
         let denies = match take_text(&mut from, "Effect")?.as_deref() {
@@ -87,7 +87,7 @@ impl Statement {
             check(kind, action, resource.as_ref(), variables, dialect)?;
         }
         // Holdfast never evaluates these statements, so their condition keys need not be known.
-        let is_foreign = principals.as_ref().is_some_and(Principals::are_nobody);
+        let is_foreign = principals.as_ref().is_some_and(Principals::names_only_services);
         let is_unserved = action.as_ref().is_some_and(Element::is_unserved);
         let conditions = if is_unserved {
             doubt.is_strict = false;
@@ -100,7 +100,7 @@ impl Statement {
         if kind.is_some() && !is_foreign && !is_unserved {
             check_conditions(&conditions, dialect)?;
         }
-        doubt.clear_rest(&from)?;
+        doubt.check_unknown_members(&from)?;
         Ok(Self {
             name: name.to_owned(),
             denies,
@@ -112,13 +112,13 @@ impl Statement {
     }
 
     /// Whether the statement applies to a request.
-    pub fn applies(&self, question: &PolicyQuestion<'_>, dialect: Dialect) -> bool {
-        let context = PolicyContext { ask: question.ask, dialect, meter: question.meter };
+    pub fn applies(&self, query: &ResolvedQuery<'_>, dialect: Dialect) -> bool {
+        let context = PolicyContext { ask: query.ask, dialect, meter: query.meter };
         let is_met = |condition: &Condition| {
             !context.meter.is_exhausted() && condition.is_met(context, self.denies)
         };
         (self.denies || self.doubt.is_none())
-            && self.targets.cover(question, context, self.principals.is_some())
+            && self.targets.cover(query, context, self.principals.is_some())
             && self.covers_principal(context)
             && self.conditions.iter().all(is_met)
     }
@@ -137,10 +137,10 @@ impl Statement {
 
 fn take_principals(
     from: &mut JsonMembers,
-    language: &Language<'_>,
+    language: &ReadOptions<'_>,
     denies: bool,
 ) -> Result<Option<Principals>, PolicyError> {
-    let Language { kind, revision, .. } = *language;
+    let ReadOptions { kind, revision, .. } = *language;
     let found = match (from.remove("Principal"), from.remove("NotPrincipal")) {
         (None, None) if matches!(kind, Some(PolicyKind::Bucket(_))) => {
             return Err(PolicyError::new(PolicyFlaw::Missing("Principal"), ""));
@@ -159,7 +159,7 @@ fn take_principals(
 fn take_conditions(
     from: &mut JsonMembers,
     variables: bool,
-    doubt: &mut Doubt,
+    doubt: &mut UnsupportedParts,
 ) -> Result<Vec<Condition>, PolicyError> {
     let object = |json, what: &str| match json {
         Json::Object(members) => Ok(members),

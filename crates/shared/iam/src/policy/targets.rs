@@ -4,23 +4,23 @@ use std::cell::OnceCell;
 
 use super::{
     action_rules::{self, MinioRule},
-    reading::{Element, is_of_keys},
+    reading::{Element, is_kms_arn},
 };
 use crate::{
     Dialect,
     actions::{self, Action, ActionSet, ResourceKind},
-    ask::Ask,
+    ask::PermissionQuery,
     budget::StepMeter,
     context::PolicyContext,
-    pattern::{Pattern, Signs},
+    pattern::{Pattern, PatternSyntax},
 };
 
 /// What MinIO compares resources with when a request has no bucket.
 const NO_BUCKET: &str = "arn:aws:s3:::/";
 
-/// An [`Ask`] whose action has been looked up, with the state of its evaluation.
-pub(crate) struct PolicyQuestion<'a> {
-    pub ask: &'a Ask<'a>,
+/// An [`PermissionQuery`] whose action has been looked up, with the state of its evaluation.
+pub(crate) struct ResolvedQuery<'a> {
+    pub ask: &'a PermissionQuery<'a>,
     pub action: &'static Action,
     pub meter: &'a StepMeter,
     /// What patterns are compared with. Only `*` matches the resource of an action that has none.
@@ -34,13 +34,13 @@ pub(crate) struct PolicyQuestion<'a> {
     bucket_directory: OnceCell<String>,
 }
 
-impl<'a> PolicyQuestion<'a> {
+impl<'a> ResolvedQuery<'a> {
     /// `None` when there is no such action.
-    pub fn new(ask: &'a Ask<'a>, meter: &'a StepMeter) -> Option<Self> {
+    pub fn new(ask: &'a PermissionQuery<'a>, meter: &'a StepMeter) -> Option<Self> {
         let action = actions::find(ask.action)?;
         let has_resource = match action.scope {
             ResourceKind::Object | ResourceKind::Bucket | ResourceKind::Service => true,
-            ResourceKind::Key => is_of_keys(ask.resource),
+            ResourceKind::Key => is_kms_arn(ask.resource),
             ResourceKind::Cluster => false,
         };
         Some(Self {
@@ -121,35 +121,35 @@ impl Targets {
     /// Whether the statement covers the request's action and resource.
     pub fn cover(
         &self,
-        question: &PolicyQuestion<'_>,
+        query: &ResolvedQuery<'_>,
         context: PolicyContext<'_>,
         is_bucket_policy: bool,
     ) -> bool {
         let covers_resource = |scope| {
             let resource = match context.dialect {
-                Dialect::Aws => question.resource,
-                Dialect::Minio => question.minio_resource(scope, is_bucket_policy),
+                Dialect::Aws => query.resource,
+                Dialect::Minio => query.minio_resource(scope, is_bucket_policy),
             };
             self.resources.as_ref().is_none_or(|all| all.cover(resource, context, self.denies))
         };
-        let own = question.action;
+        let own = query.action;
         let Some(actions) = &self.actions else { return covers_resource(own.scope) };
         let covers = |action: &Action| {
             actions.anywhere.has(action)
                 || (actions.here.has(action) && covers_resource(action.scope))
         };
         let spells = |action: &Action| actions.spelled.has(action) && covers(action);
-        if self.denies && question.specific.is_some_and(spells) {
+        if self.denies && query.specific.is_some_and(spells) {
             return true;
         }
-        let rule = question.minio_rule.as_ref().filter(|_| context.dialect == Dialect::Minio);
+        let rule = query.minio_rule.as_ref().filter(|_| context.dialect == Dialect::Minio);
         let Some(rule) = rule else { return covers(own) };
         if covers(rule.deciding) {
-            return self.denies || !question.needs_own_action || covers(own);
+            return self.denies || !query.needs_own_action || covers(own);
         }
         match self.denies {
             true => !actions.is_negated && covers(own),
-            false => rule.own_name_allows && spells(question.specific.unwrap_or(own)),
+            false => rule.own_name_allows && spells(query.specific.unwrap_or(own)),
         }
     }
 }
@@ -168,14 +168,14 @@ struct Actions {
 
 impl Actions {
     fn new(action: &Element, resource: Option<&Element>, denies: bool, dialect: Dialect) -> Self {
-        let names_keys = resource.is_some_and(|all| all.texts.iter().any(|text| is_of_keys(text)));
+        let names_keys = resource.is_some_and(|all| all.texts.iter().any(|text| is_kms_arn(text)));
         let is_negated = action.is_negated;
         let mut found = Self { is_negated, ..Self::default() };
         for text in &action.texts {
             let service = text.split(':').next().unwrap_or_default().to_ascii_lowercase();
             if service == "iam" && is_negated && !denies {
                 // A user who may do everything but manage users at AWS must not manage them here.
-                actions::meant_by("admin:*").for_each(|action| found.here.insert(action));
+                actions::matching_actions("admin:*").for_each(|action| found.here.insert(action));
             }
             let has_no_resource = match service.as_str() {
                 "admin" | "sts" => true,
@@ -184,9 +184,9 @@ impl Actions {
             };
             let set =
                 if has_no_resource && !is_negated { &mut found.anywhere } else { &mut found.here };
-            actions::meant_by(text).for_each(|action| set.insert(action));
+            actions::matching_actions(text).for_each(|action| set.insert(action));
             if dialect == Dialect::Minio && text.eq_ignore_ascii_case("s3:GetObjectVersion") {
-                actions::meant_by("s3:GetObject").for_each(|action| set.insert(action));
+                actions::matching_actions("s3:GetObject").for_each(|action| set.insert(action));
             }
             if let Some(action) = actions::find(text).filter(|_| !is_negated) {
                 found.spelled.insert(action);
@@ -204,7 +204,7 @@ struct Resources {
 
 impl Resources {
     fn new(resource: &Element, variables: bool) -> Self {
-        let signs = Signs { wild: true, variables };
+        let signs = PatternSyntax { wild: true, variables };
         let pattern = |text: &String| Pattern::new(key_arn(text).as_ref().unwrap_or(text), signs);
         Self {
             patterns: resource.texts.iter().map(pattern).collect(),
@@ -214,7 +214,7 @@ impl Resources {
 
     fn cover(&self, resource: &str, context: PolicyContext<'_>, denies: bool) -> bool {
         // "All but the user's own directory" allows nothing to a caller who has none.
-        let is_clear = |pattern: &Pattern| pattern.is_clear(context);
+        let is_clear = |pattern: &Pattern| pattern.has_variable_values(context);
         if self.is_negated && !denies && !self.patterns.iter().all(is_clear) {
             return false;
         }
@@ -234,6 +234,6 @@ impl Resources {
 /// The ARN of KMS keys as requests spell it. AWS writes `arn:aws:kms:REGION:ACCOUNT:key/NAME`, and
 /// a cluster has only one region and one set of keys.
 fn key_arn(text: &str) -> Option<String> {
-    let name = text.splitn(6, ':').nth(5).filter(|_| is_of_keys(text))?;
+    let name = text.splitn(6, ':').nth(5).filter(|_| is_kms_arn(text))?;
     Some(format!("{}{}", actions::KEY_ARN_PREFIX, name.strip_prefix("key/").unwrap_or(name)))
 }

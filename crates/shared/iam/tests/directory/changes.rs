@@ -1,8 +1,8 @@
 //! Each change and each refusal once.
 
 use holdfast_iam::directory::{
-    Change, ChangeError, Directory, Holder, KeyUpdate, NewKey, Parent, Secret,
-    exchange::export,
+    Change, ChangeError, Directory, KeyUpdate, NewKey, Parent, Secret, UserOrGroup,
+    export_import::export,
     limits::{DOCUMENT_BYTES_MAX, KEYS_OF_A_USER_BYTES_MAX},
 };
 
@@ -19,7 +19,7 @@ fn check(rows: Vec<Row>) {
         let reported = format!("{change:?}");
         let done = directory.change(change, NOW + 1);
         let done = done.map(|changed| {
-            let takes = if changed.takes_rights { "-" } else { "" };
+            let takes = if changed.removes_permissions { "-" } else { "" };
             format!("{takes}{}", changed.policies.join(" "))
         });
         if done.is_err() {
@@ -138,9 +138,11 @@ fn policies() {
 
 #[test]
 fn attachments() {
-    let detach =
-        |holder: Holder, policies: &[&str]| Change::Detach { holder, policies: strings(policies) };
-    let set = |holder: Holder, policies: &[&str]| Change::SetPolicies {
+    let detach = |holder: UserOrGroup, policies: &[&str]| Change::Detach {
+        holder,
+        policies: strings(policies),
+    };
+    let set = |holder: UserOrGroup, policies: &[&str]| Change::SetPolicies {
         holder,
         policies: strings(policies),
     };

@@ -6,7 +6,7 @@ use holdfast_iam::{
     Dialect,
     directory::{
         Change, Directory, KeyUpdate, Parent,
-        exchange::{EntryOutcome, ExportFiles, Import, ImportUpdate, ImportedKind, export},
+        export_import::{EntryOutcome, ExportFiles, Import, ImportUpdate, ImportedKind, export},
     },
 };
 

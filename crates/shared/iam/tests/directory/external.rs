@@ -3,7 +3,7 @@
 use holdfast_iam::directory::{
     Change, ChangeError, Directory, DistinguishedName, ExternalUser, Import, KeyUpdate, LdapUser,
     NewKey,
-    exchange::{ImportUpdate, export},
+    export_import::{ImportUpdate, export},
     limits::{DOCUMENT_BYTES_MAX, OPENID_KEY_MICROS_MAX},
 };
 

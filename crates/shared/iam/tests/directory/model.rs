@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_iam::directory::{
-    Change, Directory, Holder, KeyUpdate, NewKey, Parent, Secret, exchange::export,
+    Change, Directory, KeyUpdate, NewKey, Parent, Secret, UserOrGroup, export_import::export,
 };
 use holdfast_types::seam::{Random as _, SeededRandom};
 
@@ -123,8 +123,10 @@ impl Model {
             return false;
         }
         let held = match holder {
-            Holder::User(user) => self.people.get_mut(&user).map(|person| &mut person.policies),
-            Holder::Group(group) => self.groups.get_mut(&group).map(|group| &mut group.2),
+            UserOrGroup::User(user) => {
+                self.people.get_mut(&user).map(|person| &mut person.policies)
+            }
+            UserOrGroup::Group(group) => self.groups.get_mut(&group).map(|group| &mut group.2),
         };
         let Some(held) = held else { return false };
         let before = held.clone();
@@ -241,11 +243,11 @@ impl Draw {
         (self.below(2) == 0).then_some(value)
     }
 
-    fn holder(&self) -> Holder {
+    fn holder(&self) -> UserOrGroup {
         if self.below(2) == 0 {
-            Holder::User(self.one(&USERS))
+            UserOrGroup::User(self.one(&USERS))
         } else {
-            Holder::Group(self.one(&GROUPS))
+            UserOrGroup::Group(self.one(&GROUPS))
         }
     }
 

@@ -2,7 +2,7 @@
 
 use holdfast_iam::directory::{
     Directory, ExternalUser,
-    exchange::{EntryOutcome, ExportFiles, Import, ImportUpdate},
+    export_import::{EntryOutcome, ExportFiles, Import, ImportUpdate},
 };
 use serde_json::{Value, json};
 

@@ -4,7 +4,9 @@ use std::time::Instant;
 
 use holdfast_iam::directory::{
     Change, Directory, DirectoryError, SealingKey, SealingKeys, Secret,
-    exchange::{ExportFiles, ExportedGroup, ExportedKey, ExportedUser, Import, Mapping, export},
+    export_import::{
+        ExportFiles, ExportedGroup, ExportedKey, ExportedUser, Import, Mapping, export,
+    },
 };
 use xxhash_rust::xxh3::xxh3_128;
 

@@ -1,7 +1,7 @@
 //! A small cluster, and short ways to change it.
 
 use holdfast_iam::directory::{
-    Change, Directory, Holder, KeyUpdate, NewKey, Parent, SealingKeys, Secret,
+    Change, Directory, KeyUpdate, NewKey, Parent, SealingKeys, Secret, UserOrGroup,
 };
 use holdfast_types::seam::{Random as _, SeededRandom};
 
@@ -42,7 +42,7 @@ pub fn put_policy(policy: &str, text: &str) -> Change {
     Change::PutPolicy { policy: policy.into(), text: text.into() }
 }
 
-pub fn attach(holder: Holder, policies: &[&str]) -> Change {
+pub fn attach(holder: UserOrGroup, policies: &[&str]) -> Change {
     Change::Attach { holder, policies: strings(policies) }
 }
 
@@ -63,12 +63,12 @@ pub fn update(access_key: &str, update: KeyUpdate) -> Change {
     Change::UpdateKey { access_key: access_key.into(), update }
 }
 
-pub fn user(name: &str) -> Holder {
-    Holder::User(name.into())
+pub fn user(name: &str) -> UserOrGroup {
+    UserOrGroup::User(name.into())
 }
 
-pub fn group(name: &str) -> Holder {
-    Holder::Group(name.into())
+pub fn group(name: &str) -> UserOrGroup {
+    UserOrGroup::Group(name.into())
 }
 
 pub fn strings(texts: &[&str]) -> Vec<String> {

@@ -4,8 +4,8 @@
 use std::cell::Cell;
 
 use holdfast_iam::{
-    Ask, Budget, ConditionFacts, DECISION_STEPS_MAX, Effect, ExplainedPolicy, Policies, Policy,
-    PolicyDecision, PolicyKind, Principal, REQUEST_STEPS_MAX, decide_within,
+    Budget, ConditionFacts, DECISION_STEPS_MAX, Effect, ExplainedPolicy, PermissionQuery, Policies,
+    Policy, PolicyDecision, PolicyKind, Principal, REQUEST_STEPS_MAX, decide_within,
 };
 use serde_json::{Value, json};
 
@@ -36,7 +36,12 @@ fn denying(operator: &str, values: Value) -> Policy {
 
 fn decide(policy: &Policy, key: &str, facts: &LongHeaders, budget: &Budget) -> PolicyDecision {
     let resource = &format!("arn:aws:s3:::b/{key}");
-    let ask = Ask { principal: Principal::User("ann"), action: "s3:DeleteObject", resource, facts };
+    let ask = PermissionQuery {
+        principal: Principal::User("ann"),
+        action: "s3:DeleteObject",
+        resource,
+        facts,
+    };
     let identity = &[ExplainedPolicy { name: "the policy", policy }];
     decide_within(&ask, &Policies { identity, ..Policies::default() }, budget)
 }

@@ -4,8 +4,8 @@
 
 use crate::support::{Known, rows};
 use holdfast_iam::{
-    Ask, ConditionFacts, Dialect, Effect, ExplainedPolicy, IDENTITY_POLICY_BYTES_MAX, Policies,
-    Policy, PolicyKind, Principal, decide,
+    ConditionFacts, Dialect, Effect, ExplainedPolicy, IDENTITY_POLICY_BYTES_MAX, PermissionQuery,
+    Policies, Policy, PolicyKind, Principal, decide,
 };
 use serde_json::{Value, json};
 
@@ -118,7 +118,7 @@ fn document(statements: &[Value]) -> String {
 }
 
 /// The outcome in each dialect, after the policy was stored and read again.
-fn outcomes(text: &str, kind: PolicyKind<'_>, ask: &Ask<'_>) -> [&'static str; 2] {
+fn outcomes(text: &str, kind: PolicyKind<'_>, ask: &PermissionQuery<'_>) -> [&'static str; 2] {
     [Dialect::Aws, Dialect::Minio].map(|dialect| {
         let Ok(policy) = Policy::parse_as(dialect, text, kind) else { return "-" };
         let stored = Policy::stored(&policy.to_stored()).expect("it was valid");
@@ -127,7 +127,7 @@ fn outcomes(text: &str, kind: PolicyKind<'_>, ask: &Ask<'_>) -> [&'static str; 2
     })
 }
 
-fn is_allowed(policy: &Policy, kind: PolicyKind<'_>, ask: &Ask<'_>) -> bool {
+fn is_allowed(policy: &Policy, kind: PolicyKind<'_>, ask: &PermissionQuery<'_>) -> bool {
     let named = [ExplainedPolicy { name: "policy", policy }];
     let policies = match kind {
         PolicyKind::Identity => Policies { identity: &named, ..Policies::default() },
@@ -148,7 +148,7 @@ fn actions_and_resources_follow_the_dialect() {
             statements.push(json!({"Effect": "Allow", "Action": "*", "Resource": "*"}));
         }
         let words: Vec<&str> = asked.split(' ').collect();
-        let ask = Ask {
+        let ask = PermissionQuery {
             principal: Principal::User("alice"),
             action: words[0],
             resource: &format!("arn:aws:s3:::{}", words[1]),
@@ -163,7 +163,8 @@ fn actions_and_resources_follow_the_dialect() {
 fn conditions_follow_the_dialect() {
     let facts = &request("ListObjects");
     let principal = Principal::User("alice");
-    let ask = Ask { principal, action: "s3:ListBucket", resource: "arn:aws:s3:::b", facts };
+    let ask =
+        PermissionQuery { principal, action: "s3:ListBucket", resource: "arn:aws:s3:::b", facts };
     for [operator, key, value, aws, minio] in rows::<5>(CONDITIONS) {
         let value: Value = serde_json::from_str(value).expect("JSON");
         let text = document(&[json!({"Effect": "Allow", "Action": "s3:*", "Resource": "*",
@@ -186,7 +187,7 @@ fn bucket_policy_of_minio_applies_to_anonymous_requests_only() {
         (Principal::Anonymous, "s3:ListBucket", "arn:aws:s3:::b", ["no", "no"]),
         (Principal::User("alice"), "s3:GetObject", "arn:aws:s3:::b/k", ["yes", "no"]),
     ] {
-        let ask = Ask { principal, action, resource, facts };
+        let ask = PermissionQuery { principal, action, resource, facts };
         let found = outcomes(&bucket_policy("Allow", "*"), PolicyKind::Bucket("b"), &ask);
         assert_eq!(found, expected, "{principal:?} {action}");
     }
@@ -206,7 +207,12 @@ fn named_account_is_that_user_in_new_policies() {
     ] {
         let text = bucket_policy(effect, &format!("arn:aws:iam::{account}:root"));
         let new = Policy::parse(&text, kind).expect("valid").to_stored();
-        let ask = Ask { principal, action: "s3:GetObject", resource: "arn:aws:s3:::b/k", facts };
+        let ask = PermissionQuery {
+            principal,
+            action: "s3:GetObject",
+            resource: "arn:aws:s3:::b/k",
+            facts,
+        };
         let found = [new, text.clone()]
             .map(|stored| is_allowed(&Policy::stored(&stored).expect("valid"), kind, &ask));
         assert_eq!(found, [is_new_allowed, is_old_allowed], "{principal:?} {text}");
@@ -256,8 +262,12 @@ fn a_denied_action_allows_no_other_through_minios_rules() {
         let (action, resource) = asked.split_once(' ').expect("two words");
         let resource = format!("arn:aws:s3:::{resource}");
         let facts = request("");
-        let ask =
-            Ask { principal: Principal::User("alice"), action, resource: &resource, facts: &facts };
+        let ask = PermissionQuery {
+            principal: Principal::User("alice"),
+            action,
+            resource: &resource,
+            facts: &facts,
+        };
         let decision = decide(&ask, &Policies { identity: &identity, ..Policies::default() });
         assert_eq!(decision.effect == Effect::Allowed, expected == "yes", "{asked}, {allowed}");
     }

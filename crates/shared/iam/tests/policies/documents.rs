@@ -3,8 +3,8 @@
 
 use crate::support::{Known, rows};
 use holdfast_iam::{
-    Ask, BUCKET_POLICY_BYTES_MAX, Effect, ExplainedPolicy, Policies, Policy, PolicyKind, Principal,
-    canned, decide,
+    BUCKET_POLICY_BYTES_MAX, Effect, ExplainedPolicy, PermissionQuery, Policies, Policy,
+    PolicyKind, Principal, canned, decide,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde_json::{Value, json};
@@ -175,7 +175,7 @@ fn judge(policies: &[&Policy], action: &str) -> Effect {
     let identity: Vec<ExplainedPolicy<'_>> = named.collect();
     let facts = Known::default();
     let (principal, resource) = (Principal::User("alice"), "arn:aws:s3:::b/k");
-    let ask = Ask { principal, action, resource, facts: &facts };
+    let ask = PermissionQuery { principal, action, resource, facts: &facts };
     decide(&ask, &Policies { identity: &identity, ..Policies::default() }).effect
 }
 

@@ -4,7 +4,9 @@
 //! "Principal", and the S3 User Guide's "The meaning of public".
 
 use crate::support::{Known, rows};
-use holdfast_iam::{Ask, Effect, ExplainedPolicy, Policies, Policy, PolicyKind, Principal, decide};
+use holdfast_iam::{
+    Effect, ExplainedPolicy, PermissionQuery, Policies, Policy, PolicyKind, Principal, decide,
+};
 
 /// An Allow under this condition, by what the request says: values separated by commas, `-` for none, `""` for an empty
 /// one.
@@ -265,7 +267,7 @@ fn conditions_are_met_as_iam_says() {
         let identity = [ExplainedPolicy { name: "policy", policy: &policy }];
         let policies = Policies { identity: &identity, ..Policies::default() };
         let (principal, resource) = (Principal::User("alice"), "arn:aws:s3:::b");
-        let ask = Ask { principal, action: "s3:ListBucket", resource, facts: &facts };
+        let ask = PermissionQuery { principal, action: "s3:ListBucket", resource, facts: &facts };
         let is_met = decide(&ask, &policies).effect == Effect::Allowed;
         assert_eq!(is_met, *met == "yes", "{operator} {policy} {request}", policy = policy.text());
     }
@@ -301,7 +303,8 @@ fn requests_are_judged_as_iam_says() {
         };
         let (action, resource) = asked.split_once(' ').expect("an action and a resource");
         let resource = format!("arn:aws:s3:::{resource}");
-        let ask = Ask { principal, action, resource: &resource, facts: &Known::default() };
+        let ask =
+            PermissionQuery { principal, action, resource: &resource, facts: &Known::default() };
         let found = decide(&ask, &policies);
         assert_eq!(format!("{:?}", found.effect), effect, "{who} {asked}, {written}: {found:?}");
     }

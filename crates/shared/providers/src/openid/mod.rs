@@ -28,7 +28,7 @@ use http::Uri;
 
 use self::{
     claims::ExpectedClaims,
-    provider::{Away, Provider},
+    provider::{Provider, ProviderUnreachable},
     token::{IdToken, SignatureCheck},
 };
 pub use self::{selection::OpenIdProviders, settings::OpenIdSettings};
@@ -121,7 +121,7 @@ fn invalid(why: &str) -> WebIdentityError {
 }
 
 /// The error omits the provider's address and response, because the client is not authenticated.
-fn unreachable_now(_: Away) -> WebIdentityError {
+fn unreachable_now(_: ProviderUnreachable) -> WebIdentityError {
     let why = "cannot fetch the identity provider's keys; see the node's log for the cause";
     WebIdentityError::Unreachable(why.to_owned())
 }

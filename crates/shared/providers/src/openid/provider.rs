@@ -59,7 +59,7 @@ pub(super) struct Published {
 
 /// The provider's document or keys could not be fetched. The log has the cause.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Away;
+pub(super) struct ProviderUnreachable;
 
 /// The HTTP client for one provider, and the cache of its document and keys.
 pub(super) struct Provider {
@@ -119,11 +119,11 @@ impl Provider {
     ///
     /// # Errors
     /// When there is no copy younger than [`KEPT_MICROS`].
-    pub async fn published(self: &Arc<Self>) -> Result<Arc<Published>, Away> {
+    pub async fn published(self: &Arc<Self>) -> Result<Arc<Published>, ProviderUnreachable> {
         if self.younger_than(FRESH_MICROS).is_none() {
             self.ask().await;
         }
-        self.younger_than(KEPT_MICROS).ok_or(Away)
+        self.younger_than(KEPT_MICROS).ok_or(ProviderUnreachable)
     }
 
     /// As [`Self::published`], but fetches even if the cache is fresh, because it lacks a token's
@@ -131,10 +131,12 @@ impl Provider {
     ///
     /// # Errors
     /// When the last fetch failed, so that the provider may have further keys.
-    pub(crate) async fn published_now(self: &Arc<Self>) -> Result<Arc<Published>, Away> {
+    pub(crate) async fn published_now(
+        self: &Arc<Self>,
+    ) -> Result<Arc<Published>, ProviderUnreachable> {
         self.ask().await;
         let memory = self.memory.lock();
-        memory.published.clone().filter(|_| memory.failure.is_none()).ok_or(Away)
+        memory.published.clone().filter(|_| memory.failure.is_none()).ok_or(ProviderUnreachable)
     }
 
     /// The cached documents, however old they are.

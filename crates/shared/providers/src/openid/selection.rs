@@ -10,8 +10,8 @@ use holdfast_types::seam::Clock;
 use serde_json::Value;
 
 use super::{
-    OpenId, claims::ClientMatch, invalid, kubernetes, provider::Away, token::IdToken,
-    unreachable_now,
+    OpenId, claims::ClientMatch, invalid, kubernetes, provider::ProviderUnreachable,
+    token::IdToken, unreachable_now,
 };
 use crate::openid::settings::OpenIdSettings;
 
@@ -66,7 +66,7 @@ impl OpenIdProviders {
         let are_all_known = join_all(fetches).await.iter().all(Result::is_ok);
         find().ok_or_else(|| match are_all_known {
             true => invalid("its issuer (iss) is none of the configured providers"),
-            false => unreachable_now(Away),
+            false => unreachable_now(ProviderUnreachable),
         })
     }
 }

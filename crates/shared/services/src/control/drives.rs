@@ -4,7 +4,7 @@ use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_types::{
     DriveId,
-    view::{AcceptOrder, ClusterView, InspectedDrive},
+    view::{AcceptNodeCommand, ClusterView, InspectedDrive},
 };
 
 /// The part of the administration that only a node with drives has. Each command for one drive
@@ -24,7 +24,7 @@ pub trait DriveControl: Send + Sync + 'static {
     async fn replace(&self, drive: DriveId) -> Result<String, StoreError>;
 
     /// Carries out a step of `adminctl drive accept` on this node's drives.
-    async fn accept_drives(&self, order: AcceptOrder) -> Result<Vec<InspectedDrive>, String>;
+    async fn accept_drives(&self, order: AcceptNodeCommand) -> Result<Vec<InspectedDrive>, String>;
 
     /// The problem to report if that command has not finished on this node's drives.
     fn unfinished_acceptance(&self) -> Option<String>;

@@ -12,7 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_drive_api::RotRange;
+use holdfast_drive_api::CorruptRange;
 use holdfast_types::{DriveId, EntryKind, Lsn, RegisterKey, VersionId};
 
 use crate::{
@@ -25,7 +25,7 @@ use crate::{
             filter::{Filter, FilterBuilder, Probe},
         },
     },
-    value::{Extent, PLACE_SPACE, Place, PlaceRecord, REPAIR_SPACE, RegisterRecord},
+    value::{Extent, LOCATION_SPACE, LocationRecord, REPAIR_SPACE, RegisterRecord, ShardLocation},
     volume::{extent::ExtentHeader, volume_path},
 };
 
@@ -90,7 +90,7 @@ impl From<RunError> for SearchEnd {
 fn open_runs(disk: &Arc<dyn Disk>, drive: DriveId) -> Result<RunSet, SearchEnd> {
     loop {
         let manifest = newest_readable(&**disk, Some(drive));
-        let Some(manifest) = manifest.filter(|it| it.rot.all().iter().any(is_lost)) else {
+        let Some(manifest) = manifest.filter(|it| it.corruption.all().iter().any(is_lost)) else {
             return Ok(RunSet::default());
         };
         let cache = BlockCache::new(CACHE_BYTES);
@@ -102,12 +102,12 @@ fn open_runs(disk: &Arc<dyn Disk>, drive: DriveId) -> Result<RunSet, SearchEnd> 
         if runs.iter().all(|run| run.is_readable())
             || newest_readable(&**disk, Some(drive)).is_none_or(|it| is_newest(it.sequence))
         {
-            return Ok(RunSet::new(runs).beside(Arc::new(manifest.rot)));
+            return Ok(RunSet::new(runs).with_corrupt_ranges(Arc::new(manifest.corruption)));
         }
     }
 }
 
-fn is_lost(range: &RotRange) -> bool {
+fn is_lost(range: &CorruptRange) -> bool {
     range.is_of_registers() && range.is_unfilled()
 }
 
@@ -116,7 +116,7 @@ struct KeySearch<'a> {
     drive: DriveId,
     set: RunSet,
     /// The lost ranges, each with the log position up to which all its items are given up.
-    ranges: Vec<(RotRange, Lsn)>,
+    ranges: Vec<(CorruptRange, Lsn)>,
     /// The newest trace of each register that is given up.
     traces: &'a mut BTreeMap<Bytes, (Lsn, EntryKind)>,
     is_late: &'a dyn Fn() -> bool,
@@ -124,7 +124,7 @@ struct KeySearch<'a> {
 
 impl KeySearch<'_> {
     fn run(&mut self) -> Result<(), SearchEnd> {
-        for range in self.set.rot().all().iter().filter(|range| is_lost(range)) {
+        for range in self.set.corruption().all().iter().filter(|range| is_lost(range)) {
             let upto = match range.standing.since() {
                 Some(since) => Lsn(since.0.saturating_sub(1)),
                 None => self.set.unproven_upto(range, true)?,
@@ -151,7 +151,7 @@ impl KeySearch<'_> {
     /// Notes the older values that the corrupt blocks may have replaced.
     fn search_runs(&mut self) -> Result<(), SearchEnd> {
         for (range, upto) in self.ranges.clone() {
-            for item in self.set.readable_items(&range.start, range.behind().as_deref()) {
+            for item in self.set.readable_items(&range.start, range.end_key().as_deref()) {
                 self.check_limits()?;
                 let item = item?;
                 if item.lsn <= upto || self.set.confirm(item.clone())?.is_none() {
@@ -171,7 +171,7 @@ impl KeySearch<'_> {
             return Ok(());
         };
         let is_given_up = match self.set.get(&register, ReadMode::Waits) {
-            Err(RunError::Rotten(_)) => true,
+            Err(RunError::Corrupt(_)) => true,
             found => found?.is_some_and(|item| item.lsn <= *upto),
         };
         if is_given_up && self.traces.get(&register).is_none_or(|(known, _)| *known <= at) {
@@ -190,7 +190,7 @@ impl KeySearch<'_> {
             }
         });
         // The drive may have recycled the segment meanwhile.
-        if let Some(error) = read.err().filter(|error| !error.means_rot()) {
+        if let Some(error) = read.err().filter(|error| !error.means_corruption()) {
             return Err(RunError::from(error).into());
         }
         Ok(writes.into_iter().try_for_each(|(register, at, kind)| self.note(register, at, kind))?)
@@ -200,18 +200,18 @@ impl KeySearch<'_> {
     /// their log records or extent headers. `searched` has the segments that were already read.
     fn search_locations(&mut self, mut searched: BTreeSet<u32>) -> Result<(), SearchEnd> {
         let named = self.named_operations()?;
-        for item in self.set.readable_items(&[PLACE_SPACE], Some(&[REPAIR_SPACE])) {
+        for item in self.set.readable_items(&[LOCATION_SPACE], Some(&[REPAIR_SPACE])) {
             self.check_limits()?;
             let item = item?;
             if named.as_ref().is_some_and(|named| named.may_hold(Probe::of(&item.key))) {
                 continue;
             }
-            let record = item.into_value().and_then(|bytes| PlaceRecord::decode(&bytes).ok());
-            match record.map(|record| record.place) {
-                Some(Place::Inline { segment, .. }) if searched.insert(segment) => {
+            let record = item.into_value().and_then(|bytes| LocationRecord::decode(&bytes).ok());
+            match record.map(|record| record.location) {
+                Some(ShardLocation::Inline { segment, .. }) if searched.insert(segment) => {
                     self.search_segment(segment)?;
                 }
-                Some(Place::Extents { extents, .. }) => {
+                Some(ShardLocation::Extents { extents, .. }) => {
                     if let Some(header) = extents.first().and_then(|it| self.header_of(*it)) {
                         self.note_owner(&header.key)?;
                     }
@@ -226,11 +226,11 @@ impl KeySearch<'_> {
     fn named_operations(&self) -> Result<Option<Filter>, SearchEnd> {
         let items: u64 = self.set.runs().iter().map(|run| run.meta().items).sum();
         let mut named = FilterBuilder::precise_for_keys(items.min(OPERATIONS_MAX));
-        for item in self.set.readable_items(&[], Some(&[PLACE_SPACE])) {
+        for item in self.set.readable_items(&[], Some(&[LOCATION_SPACE])) {
             self.check_limits()?;
             let Some(record) = register_of(&item?) else { continue };
             let operations = record.state.entries.iter().flat_map(|it| it.entry.data_operations());
-            operations.for_each(|operation| named.add(&PlaceRecord::key(operation)));
+            operations.for_each(|operation| named.add(&LocationRecord::key(operation)));
         }
         Ok(Filter::from_bytes(named.into_bytes()))
     }

@@ -10,7 +10,7 @@ use holdfast_types::DriveId;
 pub use self::lost_keys::{LostKeys, lost_keys};
 pub use crate::log::tail::LostTail;
 use crate::{
-    device::{Access, Disk, DiskError, folder_of, replace_file},
+    device::{Access, Disk, DiskError, directory_of, replace_file},
     error::DriveFault,
     lsm::manifest::{ManifestError, ManifestStore},
 };
@@ -48,7 +48,7 @@ pub fn is_marked(disk: &dyn Disk) -> bool {
 pub fn set_marked(disk: &dyn Disk, marked: bool) -> Result<(), DiskError> {
     match (is_marked(disk), marked) {
         (false, true) => replace_file(disk, MARK, &[]),
-        (true, false) => disk.remove(MARK).and_then(|()| disk.sync_dir(folder_of(MARK))),
+        (true, false) => disk.remove(MARK).and_then(|()| disk.sync_dir(directory_of(MARK))),
         _ => Ok(()),
     }
 }

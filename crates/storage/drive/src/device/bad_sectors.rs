@@ -116,13 +116,13 @@ impl Sectors {
     pub(crate) fn not_opened(
         &self,
         error: DiskError,
-        device_reads: impl FnOnce() -> bool,
+        is_device_readable: impl FnOnce() -> bool,
     ) -> DiskError {
         self.count(&error);
         if error.kind != DiskErrorKind::Unreadable {
             return error;
         }
-        if !device_reads() {
+        if !is_device_readable() {
             return self.fail(&error);
         }
         self.lose(&error, 0);
@@ -171,7 +171,7 @@ pub(crate) trait RawFile: DiskFile {
     fn traffic(&self) -> &Traffic;
 
     /// Whether the device can read anything at all, judged by probing other data. Blocks.
-    fn device_reads(&self) -> bool;
+    fn is_device_readable(&self) -> bool;
 }
 
 /// A file that returns bad sectors as corrupt bytes instead of errors.
@@ -206,7 +206,7 @@ impl<F: RawFile> Salvaged<F> {
     fn read_block(&self, at: u64, buf: &mut [u8]) -> Result<bool, DiskError> {
         let file = &self.0;
         let Some(error) = refused(file.read_medium(at, buf))? else { return Ok(true) };
-        if !file.device_reads() {
+        if !file.is_device_readable() {
             return Err(file.sectors().fail(&error));
         }
         // Retry through the cache. A system that reads more than was requested also fails the
@@ -241,7 +241,7 @@ fn refused(read: Result<(), DiskError>) -> Result<Option<DiskError>, DiskError> 
 
 impl<F: RawFile> DiskFile for Salvaged<F> {
     fn len(&self) -> Result<u64, DiskError> {
-        let unreadable = |error| self.0.sectors().not_opened(error, || self.0.device_reads());
+        let unreadable = |error| self.0.sectors().not_opened(error, || self.0.is_device_readable());
         self.0.len().map_err(unreadable)
     }
 
@@ -290,8 +290,8 @@ impl<F: RawFile> DiskFile for Salvaged<F> {
         self.noted(offset, len, self.0.write_zeros(offset, len))
     }
 
-    fn set_aside(&self, offset: u64, len: u64) -> Result<(), DiskError> {
-        self.noted(offset, len, self.0.set_aside(offset, len))
+    fn preallocate(&self, offset: u64, len: u64) -> Result<(), DiskError> {
+        self.noted(offset, len, self.0.preallocate(offset, len))
     }
 
     fn punch_hole(&self, offset: u64, len: u64) -> Result<bool, DiskError> {
@@ -299,7 +299,7 @@ impl<F: RawFile> DiskFile for Salvaged<F> {
     }
 
     fn allocated_bytes(&self) -> Result<u64, DiskError> {
-        let unreadable = |error| self.0.sectors().not_opened(error, || self.0.device_reads());
+        let unreadable = |error| self.0.sectors().not_opened(error, || self.0.is_device_readable());
         self.0.allocated_bytes().map_err(unreadable)
     }
 
@@ -326,7 +326,7 @@ mod tests {
         let file = disk.create("f", Access::Cached).unwrap();
         let right = vec![7; 64 * BLOCK];
         file.write_at(0, &right).unwrap();
-        disk.spoil("f", 5 * BLOCK_U64 + 100);
+        disk.make_sector_unreadable("f", 5 * BLOCK_U64 + 100);
         let mut read = vec![0; 64 * BLOCK - 200];
         let lost = |bytes: &[u8]| bytes.iter().filter(|byte| **byte == LOST).count();
         file.read_at(100, &mut read).unwrap();
@@ -345,7 +345,7 @@ mod tests {
             DeviceHealth { errors: 4, ..DeviceHealth::default() },
             "errors stay counted"
         );
-        (0..40).for_each(|block| disk.spoil("f", block * BLOCK_U64));
+        (0..40).for_each(|block| disk.make_sector_unreadable("f", block * BLOCK_U64));
         assert_eq!(lost(&file.read_new(0, right.len()).unwrap()), 64 * BLOCK, "given up");
         assert_eq!(disk.health().bad_sectors, LOST_MAX);
         disk.refuse_reads(true);

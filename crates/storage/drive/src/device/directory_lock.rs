@@ -18,22 +18,22 @@ use rustix::fs::FlockOperation;
 
 /// This process's exclusive lock on a directory. All code that reads or writes there holds it.
 #[derive(Debug)]
-pub(crate) struct FolderLock {
-    folder: File,
+pub(crate) struct DirectoryLock {
+    directory: File,
 }
 
 /// This process's locks, by device and inode. Sharing them lets a drive be reopened while threads
 /// of its previous opening are still ending.
-static HELD: Mutex<BTreeMap<(u64, u64), Weak<FolderLock>>> = Mutex::new(BTreeMap::new());
+static HELD: Mutex<BTreeMap<(u64, u64), Weak<DirectoryLock>>> = Mutex::new(BTreeMap::new());
 
-impl FolderLock {
+impl DirectoryLock {
     /// Locks a directory, or shares the lock that this process already has on it.
     ///
     /// # Errors
     /// [`io::ErrorKind::ResourceBusy`] if another process has the lock, or any other system error.
-    pub(crate) fn of(folder: &Path) -> io::Result<Arc<Self>> {
+    pub(crate) fn of(directory: &Path) -> io::Result<Arc<Self>> {
         let mut held = HELD.lock();
-        let file = File::open(folder)?;
+        let file = File::open(directory)?;
         let found = file.metadata()?;
         let id = (found.dev(), found.ino());
         if let Some(claim) = held.get(&id).and_then(Weak::upgrade) {
@@ -45,7 +45,7 @@ impl FolderLock {
                 error => error.into(),
             });
         }
-        let claim = Arc::new(Self { folder: file });
+        let claim = Arc::new(Self { directory: file });
         held.retain(|_, claim| claim.strong_count() > 0);
         held.insert(id, Arc::downgrade(&claim));
         Ok(claim)
@@ -54,20 +54,20 @@ impl FolderLock {
     /// A path to the directory through its file descriptor. It still leads to the same directory if
     /// the file system is detached, or another is mounted over it. `None` if there is no `/proc`.
     pub(crate) fn path(&self) -> Option<PathBuf> {
-        let path = PathBuf::from(format!("/proc/self/fd/{}", self.folder.as_raw_fd()));
+        let path = PathBuf::from(format!("/proc/self/fd/{}", self.directory.as_raw_fd()));
         path.exists().then_some(path)
     }
 
     /// Syncs the directory's whole file system. This needs no new file descriptor.
     pub(crate) fn sync_file_system(&self) -> io::Result<()> {
-        rustix::fs::syncfs(&self.folder).map_err(io::Error::from)
+        rustix::fs::syncfs(&self.directory).map_err(io::Error::from)
     }
 }
 
 /// Whether another process has locked the directory.
 #[must_use]
-pub fn is_taken(folder: &str) -> bool {
-    FolderLock::of(Path::new(folder)).is_err_and(|e| e.kind() == io::ErrorKind::ResourceBusy)
+pub fn is_taken(directory: &str) -> bool {
+    DirectoryLock::of(Path::new(directory)).is_err_and(|e| e.kind() == io::ErrorKind::ResourceBusy)
 }
 
 #[cfg(test)]
@@ -77,17 +77,17 @@ mod tests {
     /// Goal: only one process can lock a directory, but it can do so repeatedly; the lock ends with
     /// its last holder. Method: a lock on a separate descriptor stands for the other process.
     #[test]
-    fn a_folder_belongs_to_one_process() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let one = FolderLock::of(folder.path()).expect("free");
-        let two = FolderLock::of(folder.path()).expect("ours");
-        let other = File::open(folder.path()).expect("a folder");
+    fn a_directory_belongs_to_one_process() {
+        let directory = tempfile::tempdir().expect("a folder");
+        let one = DirectoryLock::of(directory.path()).expect("free");
+        let two = DirectoryLock::of(directory.path()).expect("ours");
+        let other = File::open(directory.path()).expect("a folder");
         let lock = || rustix::fs::flock(&other, FlockOperation::NonBlockingLockExclusive);
         drop(one);
         lock().expect_err("held");
         drop(two);
         lock().expect("free again");
-        let path = folder.path().display().to_string();
+        let path = directory.path().display().to_string();
         assert!(is_taken(&path));
         drop(other);
         assert!(!is_taken(&path) && !is_taken("/no/such/folder"));

@@ -19,7 +19,7 @@ use holdfast_types::{
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
-    device::{Disk, folder_of, read_file, replace_file},
+    device::{Disk, directory_of, read_file, replace_file},
     error::DriveFault,
 };
 
@@ -99,7 +99,7 @@ impl Identity {
     pub fn load_with_level(disk: &dyn Disk) -> Result<Option<(Self, ClusterLevel)>, DriveFault> {
         let bytes = match read_file(disk, IDENTITY_FILE, IDENTITY_BYTES) {
             Err(error) if error.is_not_found() => return Ok(None),
-            Err(error) if error.means_rot() => Vec::new(),
+            Err(error) if error.means_corruption() => Vec::new(),
             other => other?,
         };
         let unreadable = |cause| DriveFault::unreadable(disk.name(), "the identity", cause);
@@ -136,7 +136,7 @@ impl Identity {
     /// # Errors
     /// When the device fails.
     pub fn store(&self, disk: &dyn Disk, level: ClusterLevel) -> Result<(), DriveFault> {
-        disk.create_dir(folder_of(IDENTITY_COPY))?;
+        disk.create_dir(directory_of(IDENTITY_COPY))?;
         replace_file(disk, IDENTITY_COPY, &self.encode(level))?;
         Ok(replace_file(disk, IDENTITY_FILE, &self.encode(level))?)
     }
@@ -191,16 +191,16 @@ mod tests {
         disk.crash(&holdfast_types::seam::SeededRandom::new(1));
         assert_eq!(Identity::load(&disk), Ok(Some(identity)));
         for at in 0..IDENTITY_BYTES {
-            disk.rot(IDENTITY_FILE, at, 0x10);
+            disk.flip_bits(IDENTITY_FILE, at, 0x10);
             assert_eq!(Identity::load(&disk), Ok(Some(identity)), "byte {at}");
-            disk.rot(IDENTITY_COPY, at, 0x10);
+            disk.flip_bits(IDENTITY_COPY, at, 0x10);
             assert!(Identity::load(&disk).is_err(), "byte {at}");
             identity.keep(&disk, ClusterLevel::NEWEST).unwrap();
         }
-        disk.spoil(IDENTITY_FILE, 0);
+        disk.make_sector_unreadable(IDENTITY_FILE, 0);
         assert_eq!(Identity::load(&disk), Ok(Some(identity)));
         identity.keep(&disk, ClusterLevel::NEWEST).unwrap();
-        disk.spoil(IDENTITY_COPY, 0);
+        disk.make_sector_unreadable(IDENTITY_COPY, 0);
         assert_eq!(Identity::load(&disk), Ok(Some(identity)), "it was written anew");
         identity.keep(&disk, ClusterLevel::NEWEST).unwrap();
         let newer = identity.encode(ClusterLevel(ClusterLevel::NEWEST.0 + 1));

@@ -14,18 +14,18 @@
 //! - After a failed sync the content of the medium is unknown, even if a later sync succeeds. The
 //!   caller must fence the drive (INV-DRIVE-FENCE).
 //! - A read may return corrupt bytes, so every reader verifies checksums. An unreadable sector is
-//!   also returned as corrupt bytes ([`crate::device::salvage`], INV-DISK-2).
+//!   also returned as corrupt bytes ([`crate::device::bad_sectors`], INV-DISK-2).
 //!
 //! Paths are relative to the drive's root, and use `/` as the separator. Calls block, so they
 //! belong on I/O threads.
 
-pub mod claim;
+pub(crate) mod bad_sectors;
 pub mod delay;
+pub mod directory_lock;
 pub(crate) mod identity;
 pub mod io_pool;
 pub mod open_files;
 pub mod real;
-pub(crate) mod salvage;
 #[cfg(any(debug_assertions, feature = "testing"))]
 pub mod sim;
 pub(crate) mod suspect;
@@ -60,8 +60,9 @@ pub enum DiskErrorKind {
     Full,
     /// The requested bytes are beyond the end of the file.
     Short,
-    /// The medium cannot read the data. For reads, only [`crate::device::salvage`] sees this error,
-    /// and turns it into corrupt bytes. When a file is opened, it means that the file is lost.
+    /// The medium cannot read the data. For reads, only [`crate::device::bad_sectors`] sees this
+    /// error, and turns it into corrupt bytes. When a file is opened, it means that the file is
+    /// lost.
     Unreadable,
     /// The process has no file descriptor left to open or create the file. The call had no effect,
     /// and the device is not at fault.
@@ -104,7 +105,7 @@ impl DiskError {
     /// Whether the error means corruption: a file or a part of it is lost, but the device still
     /// works.
     #[must_use]
-    pub(crate) const fn means_rot(&self) -> bool {
+    pub(crate) const fn means_corruption(&self) -> bool {
         matches!(
             self.kind,
             DiskErrorKind::NotFound | DiskErrorKind::Short | DiskErrorKind::Unreadable
@@ -115,7 +116,7 @@ impl DiskError {
     /// other failure leaves the content of the medium unknown.
     #[must_use]
     pub(crate) const fn did_nothing(&self) -> bool {
-        matches!(self.kind, DiskErrorKind::Exhausted) || self.means_rot()
+        matches!(self.kind, DiskErrorKind::Exhausted) || self.means_corruption()
     }
 }
 
@@ -230,7 +231,7 @@ pub trait DiskFile: Send + Sync {
     ///
     /// # Errors
     /// As [`Self::write_at`].
-    fn set_aside(&self, offset: u64, len: u64) -> Result<(), DiskError>;
+    fn preallocate(&self, offset: u64, len: u64) -> Result<(), DiskError>;
 
     /// Returns a range of whole blocks to the file system. It then reads as zeros, and the length
     /// stays. Returns `false`, and changes nothing, if the file system has no holes.
@@ -296,19 +297,19 @@ pub trait Disk: Send + Sync + 'static {
     ///
     /// # Errors
     /// [`DiskErrorKind::NotFound`], [`DiskErrorKind::Failed`].
-    fn list(&self, folder: &str) -> Result<Vec<String>, DiskError>;
+    fn list(&self, directory: &str) -> Result<Vec<String>, DiskError>;
 
     /// Creates a directory and its parents. It is not an error if they exist.
     ///
     /// # Errors
     /// [`DiskErrorKind::Full`], [`DiskErrorKind::Failed`].
-    fn create_dir(&self, folder: &str) -> Result<(), DiskError>;
+    fn create_dir(&self, directory: &str) -> Result<(), DiskError>;
 
     /// Calls fsync on a directory, which makes the names in it durable.
     ///
     /// # Errors
     /// Any error is final for the drive.
-    fn sync_dir(&self, folder: &str) -> Result<(), DiskError>;
+    fn sync_dir(&self, directory: &str) -> Result<(), DiskError>;
 
     /// Space of the file system.
     ///
@@ -346,7 +347,7 @@ pub fn read_file(disk: &dyn Disk, path: &str, limit: u64) -> Result<Vec<u8>, Dis
 /// As [`Disk::remove`], except if the file is lost or does not exist.
 pub(crate) fn discard(disk: &dyn Disk, path: &str) -> Result<(), DiskError> {
     match disk.remove(path) {
-        Err(error) if error.means_rot() => Ok(()),
+        Err(error) if error.means_corruption() => Ok(()),
         removed => removed,
     }
 }
@@ -367,13 +368,13 @@ pub fn replace_file(disk: &dyn Disk, path: &str, bytes: &[u8]) -> Result<(), Dis
     file.write_at(0, bytes)?;
     file.sync()?;
     disk.rename(&temporary, path)?;
-    disk.sync_dir(folder_of(path))
+    disk.sync_dir(directory_of(path))
 }
 
 /// The directory that contains `path`; `""` for the root.
 #[must_use]
-pub fn folder_of(path: &str) -> &str {
-    path.rsplit_once('/').map_or("", |(folder, _)| folder)
+pub fn directory_of(path: &str) -> &str {
+    path.rsplit_once('/').map_or("", |(directory, _)| directory)
 }
 
 /// `len` rounded up to whole blocks.

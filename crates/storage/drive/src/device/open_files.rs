@@ -49,7 +49,7 @@ struct OpenFilesState {
     open: HashMap<Arc<str>, Arc<Open>>,
     /// The names in `open`, each once, in the order in which they are considered for closing.
     line: VecDeque<Arc<str>>,
-    /// Counts the calls of `let_go`. If it changed while a file was being opened, the name may
+    /// Counts the calls of `close_file`. If it changed while a file was being opened, the name may
     /// refer to another file by now.
     let_go: u64,
 }
@@ -86,7 +86,7 @@ impl OpenFiles {
 
     /// Closes a file, if it is open, because its name is being removed or given to another file.
     /// The file must not be in use.
-    pub(crate) fn let_go(&self, path: &str) {
+    pub(crate) fn close_file(&self, path: &str) {
         let mut inner = self.inner.lock();
         inner.let_go += 1;
         let closed = inner.open.remove(path);
@@ -236,8 +236,8 @@ impl DiskFile for Handle {
         self.change(|file| file.write_zeros(offset, len))
     }
 
-    fn set_aside(&self, offset: u64, len: u64) -> Result<(), DiskError> {
-        self.change(|file| file.set_aside(offset, len))
+    fn preallocate(&self, offset: u64, len: u64) -> Result<(), DiskError> {
+        self.change(|file| file.preallocate(offset, len))
     }
 
     fn punch_hole(&self, offset: u64, len: u64) -> Result<bool, DiskError> {
@@ -311,9 +311,9 @@ mod tests {
         let file = files.file("f0", Access::Direct);
         assert_eq!(first_byte(&*file), Ok(0));
         disk.rename("f1", "f0").unwrap();
-        files.let_go("f0");
+        files.close_file("f0");
         assert_eq!(first_byte(&*file), Ok(1));
-        files.let_go("f0");
+        files.close_file("f0");
         disk.remove("f0").unwrap();
         assert!(first_byte(&*file).unwrap_err().is_not_found());
     }

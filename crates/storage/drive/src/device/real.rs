@@ -33,9 +33,9 @@ use rustix::{
 use crate::device::{
     Access, AlignedBuf, BLOCK, BLOCK_U64, DeviceHealth, Disk, DiskError, DiskErrorKind, DiskFile,
     Space,
-    claim::FolderLock,
+    bad_sectors::{RawFile, Salvaged, Sectors},
     delay::Delay,
-    salvage::{RawFile, Salvaged, Sectors},
+    directory_lock::DirectoryLock,
     traffic::Traffic,
 };
 
@@ -77,7 +77,7 @@ struct Device {
     /// drive therefore cannot acknowledge writes that went to the bare mount point.
     held: PathBuf,
     /// Owns the descriptor that `held` goes through, and so must live as long as `held` is used.
-    claim: Arc<FolderLock>,
+    claim: Arc<DirectoryLock>,
     sectors: Sectors,
     traffic: Traffic,
     expected: ExpectedFiles,
@@ -107,7 +107,7 @@ impl RealDisk {
             let message = "not a directory";
             return Err(DiskError::new(DiskErrorKind::Failed, "open", &name, message));
         }
-        let claim = FolderLock::of(&root).map_err(|e| match e.kind() {
+        let claim = DirectoryLock::of(&root).map_err(|e| match e.kind() {
             ErrorKind::ResourceBusy => {
                 let message =
                     "another process is using it; find it with `fuser -v` and stop one of them";
@@ -191,9 +191,9 @@ impl Device {
 }
 
 /// The sorted names in a directory.
-fn names_in(folder: &Path) -> io::Result<Vec<String>> {
+fn names_in(directory: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
-    for item in fs::read_dir(folder)? {
+    for item in fs::read_dir(directory)? {
         names.push(item?.file_name().to_string_lossy().into_owned());
     }
     names.sort_unstable();
@@ -278,23 +278,24 @@ impl Disk for RealDisk {
         Ok(())
     }
 
-    fn list(&self, folder: &str) -> Result<Vec<String>, DiskError> {
-        names_in(&self.at(folder)).map_err(|e| failed("list", folder, &e))
+    fn list(&self, directory: &str) -> Result<Vec<String>, DiskError> {
+        names_in(&self.at(directory)).map_err(|e| failed("list", directory, &e))
     }
 
-    fn create_dir(&self, folder: &str) -> Result<(), DiskError> {
-        fs::create_dir_all(self.at(folder)).map_err(|e| failed("create directory", folder, &e))
+    fn create_dir(&self, directory: &str) -> Result<(), DiskError> {
+        fs::create_dir_all(self.at(directory))
+            .map_err(|e| failed("create directory", directory, &e))
     }
 
-    fn sync_dir(&self, folder: &str) -> Result<(), DiskError> {
-        let synced = match File::open(self.at(folder)) {
+    fn sync_dir(&self, directory: &str) -> Result<(), DiskError> {
+        let synced = match File::open(self.at(directory)) {
             Ok(dir) => dir.sync_all(),
             // Renames must still become durable, so sync the file system through the lock's
             // descriptor.
             Err(error) if is_exhausted(&error) => self.device.claim.sync_file_system(),
             Err(error) => Err(error),
         };
-        synced.map_err(|e| failed("sync directory", folder, &e))
+        synced.map_err(|e| failed("sync directory", directory, &e))
     }
 
     /// An open drive calls this every second on an I/O thread, so it also looks for deleted files.
@@ -372,7 +373,7 @@ impl RawFile for RealFile {
         &self.device.traffic
     }
 
-    fn device_reads(&self) -> bool {
+    fn is_device_readable(&self) -> bool {
         self.device.reads()
     }
 }
@@ -471,7 +472,7 @@ impl DiskFile for RealFile {
         Ok(())
     }
 
-    fn set_aside(&self, offset: u64, len: u64) -> Result<(), DiskError> {
+    fn preallocate(&self, offset: u64, len: u64) -> Result<(), DiskError> {
         let is_done = self.allocate(WRITE_ZEROES, offset, len)?
             || self.allocate(FallocateFlags::empty(), offset, len)?;
         if is_done { Ok(()) } else { self.write_zeros(offset, len) }

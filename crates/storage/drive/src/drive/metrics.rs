@@ -7,7 +7,7 @@ use crate::{maintenance::scrub, state::core::Core};
 
 /// The metrics of a drive.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct DriveFigures {
+pub struct DriveMetrics {
     /// Its status, as operators see it.
     pub facts: DriveFacts,
     /// The cluster level that it is durably marked with.
@@ -25,14 +25,14 @@ pub struct DriveFigures {
     /// Requests that wait for a lookup or for space.
     pub waiting: u64,
     /// Its log.
-    pub log: LogFigures,
+    pub log: LogMetrics,
     /// Its memtable and sorted runs.
-    pub index: IndexFigures,
+    pub index: LsmMetrics,
 }
 
 /// The metrics of a drive's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct LogFigures {
+pub struct LogMetrics {
     /// Batches written since the drive was formatted; each took one flush.
     pub batches: u64,
     /// Bytes of records that wait to be written.
@@ -45,7 +45,7 @@ pub struct LogFigures {
 
 /// The metrics of a drive's memtable and sorted runs. They do not cover the sled index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct IndexFigures {
+pub struct LsmMetrics {
     /// Bytes of records that are in no run yet.
     pub memtable_bytes: u64,
     /// Sorted runs.
@@ -56,7 +56,7 @@ pub struct IndexFigures {
     pub cached_bytes: u64,
 }
 
-impl DriveFigures {
+impl DriveMetrics {
     pub(super) fn new(core: &Core, facts: DriveFacts, waiting: usize) -> Self {
         let (segments, device) = (&core.table.usage.segments, core.disk.health());
         let runs = &core.saved.store.runs;
@@ -69,13 +69,13 @@ impl DriveFigures {
             free_inodes: core.room.device.free_inodes,
             stranded_bytes: core.stranded_bytes(),
             waiting: waiting as u64,
-            log: LogFigures {
+            log: LogMetrics {
                 batches: core.commits.durable(),
                 waiting_bytes: core.log.pending_bytes() as u64,
                 segments: segments.len() as u64,
                 free_segments: segments.free() as u64,
             },
-            index: IndexFigures {
+            index: LsmMetrics {
                 memtable_bytes: core.table.layers.weight(),
                 runs: runs.set().runs().len() as u64,
                 run_bytes: core.saved.run_bytes(),

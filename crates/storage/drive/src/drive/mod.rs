@@ -14,7 +14,7 @@
 //! - INV-DRIVE-REPLAY: replay rebuilds the state with the same code that first produced it.
 //! - INV-DRIVE-FENCE: after a failed sync, the drive serves only `Facts` requests.
 
-mod figures;
+mod metrics;
 mod open;
 mod parts;
 mod replies;
@@ -28,7 +28,7 @@ use holdfast_drive_api::{DriveFacts, DriveRequest, ShardRead, scrub::ScrubStatus
 use holdfast_types::limits;
 
 pub use self::{
-    figures::{DriveFigures, IndexFigures, LogFigures},
+    metrics::{DriveMetrics, LogMetrics, LsmMetrics},
     tick::{BackgroundJob, JobOutcome, run_jobs},
 };
 pub use crate::{
@@ -69,7 +69,7 @@ pub struct Drive {
 
 /// Counts the work of returning space to the file system since the drive was opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct GivenBack {
+pub struct ReclaimStats {
     /// Log segments removed.
     pub segments: u64,
     /// Volumes removed.
@@ -209,7 +209,7 @@ impl Drive {
 
     /// Sets the sources from which the drive's facts report whether it is suspect, and how many
     /// jobs wait for its device.
-    pub(crate) fn judged_by(&mut self, meter: Arc<Meter>, threads: Vec<IoPool>) {
+    pub(crate) fn set_meter_and_pools(&mut self, meter: Arc<Meter>, threads: Vec<IoPool>) {
         self.parts.meter = Some(meter);
         self.parts.threads = threads;
     }
@@ -222,8 +222,8 @@ impl Drive {
 
     /// The drive's metrics.
     #[must_use]
-    pub fn figures(&self) -> DriveFigures {
-        DriveFigures::new(&self.parts.core, self.facts(), self.waiting())
+    pub fn figures(&self) -> DriveMetrics {
+        DriveMetrics::new(&self.parts.core, self.facts(), self.waiting())
     }
 
     /// The status of the scrub.
@@ -234,9 +234,9 @@ impl Drive {
 
     /// The work of returning space to the file system since the drive was opened.
     #[must_use]
-    pub const fn given_back(&self) -> GivenBack {
+    pub const fn given_back(&self) -> ReclaimStats {
         let Parts { log_segments, space, defragmentation, .. } = &self.parts;
-        GivenBack {
+        ReclaimStats {
             segments: log_segments.given_back,
             volumes: space.volumes_given_back,
             shards: defragmentation.moved,

@@ -18,7 +18,7 @@ use crate::{
         inventory::{SegmentInventory, SegmentMap},
         record::{NewShard, Record},
         replay::{Replay, Replayed, replay},
-        segment::{LOG_FOLDER, create_segment, segment_path},
+        segment::{LOG_DIRECTORY, create_segment, segment_path},
         tail::LostTail,
         writer::{LogWriter, Segment},
     },
@@ -27,25 +27,25 @@ use crate::{
         checkpoint::{Checkpoint, DurableFacts, LogPosition},
         layers::BaseError,
         manifest::{ManifestError, ManifestStore},
-        runs::{RUNS_FOLDER, RunSizes, RunStore},
+        runs::{RUNS_DIRECTORY, RunSizes, RunStore},
     },
     options::DriveOptions,
-    progress::DriveProgress,
+    progress_mark::DriveProgress,
     requests::parked::Parked,
     state::{
-        account,
         bounds::BallotBounds,
-        core::{Core, DeviceRoom},
+        core::{Core, DeviceSpaceState},
         pins::Pins,
         promises::Promises,
-        rot_met,
+        run_corruption,
         saved::Saved,
+        space_usage,
         table::Table,
         unsynced::Unsynced,
     },
-    value::Place,
+    value::ShardLocation,
     volume::{
-        VOLUME_FOLDER, VolumeSet,
+        VOLUME_DIRECTORY, VolumeSet,
         blocks::RecordedBlocks,
         upload::{PortShared, UploadPort},
     },
@@ -89,11 +89,11 @@ impl Drive {
             let path = disk.name().to_owned();
             return Err(DriveFault::Formatted { path, drive: found.drive });
         }
-        for folder in [LOG_FOLDER, VOLUME_FOLDER, RUNS_FOLDER] {
-            disk.create_dir(folder)?;
+        for directory in [LOG_DIRECTORY, VOLUME_DIRECTORY, RUNS_DIRECTORY] {
+            disk.create_dir(directory)?;
         }
-        for name in disk.list(LOG_FOLDER)? {
-            disk.remove(&format!("{LOG_FOLDER}/{name}"))?;
+        for name in disk.list(LOG_DIRECTORY)? {
+            disk.remove(&format!("{LOG_DIRECTORY}/{name}"))?;
         }
         for segment in 1..=options.segments_first.max(1) {
             create_segment(&**disk, segment, options.segment_bytes)?;
@@ -110,8 +110,8 @@ impl Drive {
             volumes: RecordedBlocks::default(),
             segments: SegmentMap::default(),
             runs: Vec::new(),
-            rot: crate::lsm::rot::RotRanges::default(),
-            scrub: crate::value::scrub_book::Book::default(),
+            corruption: crate::lsm::corruption::CorruptRanges::default(),
+            scrub: crate::value::scrub_state::ScrubState::default(),
             usage: None,
             footprints: None,
         };
@@ -137,7 +137,7 @@ impl Drive {
         if drive.parts.core.options.accepts_loss {
             drive.cover_loss()?;
         }
-        drive.record_rot();
+        drive.record_corruption();
         drive.flush();
         Ok(drive)
     }
@@ -196,9 +196,9 @@ fn recover(
     let replayed = replay(files, identity.drive, start, |item| apply(&mut table, &*disk, item))?;
     let sizes = (options.volumes, options.open_files_max);
     let volumes = VolumeSet::open(disk.clone(), sizes, syncs.clone())?;
-    rot_met::disown(&mut table, &volumes, &saved.store.runs.set())
+    run_corruption::disown(&mut table, &volumes, &saved.store.runs.set())
         .map_err(|e| runs_fault(&*disk, &e))?;
-    if table.layers.is_rotten() {
+    if table.layers.is_corrupt() {
         // Replay has taken corrupt registers for empty ones.
         table.bucket_usage.reset();
         table.footprints.reset();
@@ -206,7 +206,7 @@ fn recover(
     table.layers.set_base(saved.base());
     // Block and segment usage come from the manifest, so any recount after corruption has to start
     // again.
-    (table.tallied, table.is_named_right) = (None, false);
+    (table.tallied, table.are_references_verified) = (None, false);
     syncs.fetch_add(replayed.visited.len() as u64, Ordering::Relaxed);
     let has_lost_volumes = adopt_volumes(&volumes, &table, &identity, level);
     let volumes = Arc::new(volumes);
@@ -217,14 +217,14 @@ fn recover(
     let (batch_bytes, highest) =
         (options.batch_bytes_max, replayed.there.last().copied().unwrap_or(0));
     let mut log = LogWriter::new(identity.drive, open_count, batch_bytes, highest, replayed.end);
-    sort_segments(files, &mut log, &mut table.usage.segments, start, &replayed)?;
+    classify_segments(files, &mut log, &mut table.usage.segments, start, &replayed)?;
     let now = HybridTime::from_micros(clock.wall_micros());
-    let wants_scrub = has_lost_volumes || table.usage.segments.lacks_live();
+    let wants_scrub = has_lost_volumes || table.usage.segments.has_missing_segments();
     Ok(Core {
         uploads: port(&identity, open_count, &volumes, &commits, &clock),
         promises: memory(&table.facts, open_count, now).remembering(options.accepts_max),
         bounds: BallotBounds::new(table.highest),
-        room: DeviceRoom {
+        room: DeviceSpaceState {
             device: disk.space()?,
             measured_volume_bytes: volumes.total_bytes(),
             no_segment: None,
@@ -284,7 +284,7 @@ fn next_open_count(last: u64, options: &DriveOptions) -> u64 {
 fn memory(facts: &DurableFacts, open_count: u64, now: HybridTime) -> Promises {
     let memory = Promises::new(facts.floor.max(facts.ceiling), now);
     let is_new = open_count == 1 && facts.standing == Standing::Counting;
-    if is_new { memory.since_ever() } else { memory }
+    if is_new { memory.with_complete_memory() } else { memory }
 }
 
 /// Refuses a drive that is behind the progress mark that the nodes store for it. This must come
@@ -350,7 +350,7 @@ fn load(
     let runs = RunStore::open_sized(disk.clone(), identity.drive, &checkpoint.runs, named, sizes)
         .map_err(|e| runs_fault(&**disk, &e.into()))?;
     let runs = Arc::new(runs);
-    account::complete(&mut checkpoint, &manifests, &runs, &**disk)?;
+    space_usage::complete(&mut checkpoint, &manifests, &runs, &**disk)?;
     if options.accepts_loss {
         LostTail::find(disk, identity.drive, checkpoint.log)?.erase(&**disk)?;
     }
@@ -364,12 +364,12 @@ fn load(
 fn apply(table: &mut Table, disk: &dyn Disk, item: Replay<'_>) -> Result<(), DriveFault> {
     let inline = match item.record {
         Record::Accept { shard: NewShard::Inline(bytes), .. }
-        | Record::Move { new: NewShard::Inline(bytes), .. } => Place::Inline {
+        | Record::Move { new: NewShard::Inline(bytes), .. } => ShardLocation::Inline {
             segment: item.segment,
             offset: item.inline_end - bytes.len() as u64,
             len: bytes.len() as u32,
         },
-        _ => Place::None,
+        _ => ShardLocation::None,
     };
     let applied = table.apply(item.batch, item.record, &inline);
     applied.map(|_| ()).map_err(|e| runs_fault(disk, &e))
@@ -403,7 +403,7 @@ fn manifest_fault(disk: &dyn Disk, error: ManifestError) -> DriveFault {
 
 /// Classifies the segment files as written, free or ready. The ready ones had been prepared when
 /// the last opening ended, and the log continues in them.
-fn sort_segments(
+fn classify_segments(
     (disk, files): (&dyn Disk, &Arc<OpenFiles>),
     log: &mut LogWriter,
     segments: &mut SegmentInventory,
@@ -421,7 +421,7 @@ fn sort_segments(
         let bytes = match looked_at.map_or_else(|| files.file(&path, Access::Direct).len(), Ok) {
             // A lost segment never becomes free.
             Ok(0) => continue,
-            Err(error) if error.means_rot() => continue,
+            Err(error) if error.means_corruption() => continue,
             length => length?,
         };
         let is_written = segments.has(*id) || *id == start.segment || replayed.visited.contains(id);

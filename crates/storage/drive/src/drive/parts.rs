@@ -242,11 +242,11 @@ impl Decider for Parts {
         }
         let mut basis = BasisBatch::default();
         match self.decide(request, &mut basis) {
-            Err(stop) if stop.is_for_now() => return Some((done, stop)),
+            Err(stop) if stop.must_retry() => return Some((done, stop)),
             Err(stop) => self.core.answer(basis, Err(stop), done),
             Ok(DecisionReply::Now(reply)) => done(Ok(reply)),
             Ok(DecisionReply::Durable(body)) => self.reply(body, basis, done),
-            Ok(DecisionReply::Suspected(suspect)) => self.verification.look_at(suspect, done),
+            Ok(DecisionReply::Suspected(suspect)) => self.verification.queue_check(suspect, done),
         }
         None
     }
@@ -254,7 +254,7 @@ impl Decider for Parts {
     fn shard(&mut self, read: &ShardRead, done: ShardDone) -> Option<(ShardDone, Rejection)> {
         let mut basis = BasisBatch::default();
         match read.decide(&mut self.core, &mut basis) {
-            Err(stop) if stop.is_for_now() => return Some((done, stop)),
+            Err(stop) if stop.must_retry() => return Some((done, stop)),
             opened => {
                 let opened = self.core.named(opened);
                 let answer = move |durable: Result<(), DriveError>| done(durable.and(opened));

@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use holdfast_drive_api::{
-    DriveError, DriveRequest, DriveResult, RotRange, RotStanding, ShardRead, Standing,
+    CorruptRange, DriveError, DriveRequest, DriveResult, RepairStage, ShardRead, Standing,
     UploadHandle, UploadTarget,
 };
 use holdfast_register::KeyState;
@@ -23,7 +23,7 @@ use crate::{
     lsm::key_range::prefix_end,
     options::DriveOptions,
     state::core::Core,
-    value::{PLACE_SPACE, Place, PlaceRecord, Value},
+    value::{LOCATION_SPACE, LocationRecord, ShardLocation, Value},
     volume::{read::ShardReader, volume_path},
 };
 
@@ -152,8 +152,8 @@ impl SimDrive {
 
     /// The corrupt ranges of keys that are not filled yet.
     #[must_use]
-    pub fn ranges(&self) -> Vec<RotRange> {
-        let all = self.core().table.layers.rot().all().iter();
+    pub fn ranges(&self) -> Vec<CorruptRange> {
+        let all = self.core().table.layers.corruption().all().iter();
         all.filter(|range| range.is_of_registers() && range.is_unfilled()).cloned().collect()
     }
 
@@ -170,7 +170,7 @@ impl SimDrive {
     /// The keys that have a register, in all keyspaces.
     #[must_use]
     pub fn keys_held(&self) -> Vec<RegisterKey> {
-        self.keys(&[1], &[PLACE_SPACE]).into_keys().collect()
+        self.keys(&[1], &[LOCATION_SPACE]).into_keys().collect()
     }
 
     /// The number of [`Self::keys_held`].
@@ -182,21 +182,21 @@ impl SimDrive {
     /// The number of a bucket's registers, in all keyspaces.
     #[must_use]
     pub fn registers_of(&self, bucket: BucketId) -> usize {
-        let keys = self.keys(&[1], &[PLACE_SPACE]).into_iter();
+        let keys = self.keys(&[1], &[LOCATION_SPACE]).into_iter();
         keys.filter(|(key, _)| key.bucket == bucket).map(|(_, state)| state.registers.len()).sum()
     }
 
     /// The number of shards that entries name or readers have pinned.
     #[must_use]
     pub fn shard_count(&self) -> usize {
-        let named = self.places(&[PLACE_SPACE]).filter(|record| !record.place.is_none());
+        let named = self.locations(&[LOCATION_SPACE]).filter(|record| !record.location.is_none());
         named.count() + self.core().pins.lingering_count()
     }
 
     /// The number of shards that it has found corrupt and that are not healed yet.
     #[must_use]
-    pub fn rotten_count(&self) -> usize {
-        self.places(&[PLACE_SPACE]).filter(|record| record.rotten).count()
+    pub fn corrupt_count(&self) -> usize {
+        self.locations(&[LOCATION_SPACE]).filter(|record| record.corrupt).count()
     }
 
     /// Whether it stores the operation's shard.
@@ -249,18 +249,18 @@ impl SimDrive {
         keys
     }
 
-    fn places(&self, prefix: &[u8]) -> impl Iterator<Item = PlaceRecord> + use<> {
+    fn locations(&self, prefix: &[u8]) -> impl Iterator<Item = LocationRecord> + use<> {
         let end = prefix_end(prefix).expect("other keyspaces follow");
         self.records(prefix, &end).into_iter().filter_map(|(_, value)| match &*value {
-            Value::Place(record) => Some(record.clone()),
+            Value::Location(record) => Some(record.clone()),
             _ => None,
         })
     }
 
     fn spans(&self, operation: OperationId) -> Vec<ShardSpan> {
-        let named = self.places(&PlaceRecord::key(operation)).next();
+        let named = self.locations(&LocationRecord::key(operation)).next();
         let record = named.or_else(|| self.core().pins.lingering(operation).cloned());
-        ShardSpan::of(record.unwrap_or_default().place)
+        ShardSpan::of(record.unwrap_or_default().location)
     }
 
     fn file(&self, span: &ShardSpan) -> Arc<dyn DiskFile> {
@@ -302,28 +302,28 @@ impl SimDrive {
     pub fn hide(&mut self, first: RegisterKey, end: RegisterKey) {
         self.drive.begin_checkpoint();
         run_jobs(&mut self.drive);
-        self.record(&Record::Rot(RotRange {
+        self.record(&Record::Corruption(CorruptRange {
             start: first.encode().into(),
             end: end.encode().into(),
             upto: Lsn(self.core().commits.durable()),
             highest: self.core().table.highest,
             epoch: self.set_epoch(),
-            standing: RotStanding::Hidden,
+            standing: RepairStage::Hidden,
         }));
     }
 
     /// Flips a bit in the middle of the operation's shard. Returns whether there is one.
-    pub fn rot(&mut self, operation: OperationId) -> bool {
+    pub fn corrupt_shard(&mut self, operation: OperationId) -> bool {
         let len: u64 = self.spans(operation).iter().map(|span| span.len).sum();
-        self.rot_at(operation, len as usize / 2)
+        self.corrupt_at(operation, len as usize / 2)
     }
 
     /// Flips a bit of the operation's shard at `offset`. Returns whether there is one.
-    pub fn rot_at(&mut self, operation: OperationId, offset: usize) -> bool {
+    pub fn corrupt_at(&mut self, operation: OperationId, offset: usize) -> bool {
         let mut offset = offset as u64;
         for span in self.spans(operation) {
             if offset < span.len {
-                self.disk.rot(&span.path, span.offset + offset, 0x40);
+                self.disk.flip_bits(&span.path, span.offset + offset, 0x40);
                 return true;
             }
             offset -= span.len;
@@ -355,13 +355,13 @@ struct ShardSpan {
 }
 
 impl ShardSpan {
-    fn of(place: Place) -> Vec<Self> {
-        match place {
-            Place::None => Vec::new(),
-            Place::Inline { segment, offset, len } => {
+    fn of(location: ShardLocation) -> Vec<Self> {
+        match location {
+            ShardLocation::None => Vec::new(),
+            ShardLocation::Inline { segment, offset, len } => {
                 vec![Self { path: segment_path(segment), offset, len: len.into() }]
             }
-            Place::Extents { len: mut left, extents } => {
+            ShardLocation::Extents { len: mut left, extents } => {
                 // The first block of an extent is its header.
                 let spans = extents.iter().map(|extent| {
                     let offset = u64::from(extent.block + 1) * BLOCK_U64;

@@ -14,7 +14,7 @@ use crate::{
         space,
         verification::{self, LostShard},
     },
-    state::{decision::Rejection, rot_met},
+    state::{decision::Rejection, run_corruption},
 };
 
 use super::{Drive, parts::Parts};
@@ -58,7 +58,7 @@ impl Drive {
         core.uploads.expire(core.micros());
         self.parked.expire(&mut self.parts);
         let Parts { core, space, .. } = &mut self.parts;
-        core.heed_device();
+        core.fence_if_device_failed();
         let mut jobs: Vec<_> = named(space.ask(core), ComponentOutcome::Space).collect();
         if core.commits.fenced().is_none() {
             self.maintain(&mut jobs);
@@ -69,7 +69,7 @@ impl Drive {
     fn maintain(&mut self, jobs: &mut Vec<BackgroundJob>) {
         let mark = self.parts.level_mark.job(&self.parts.core);
         jobs.extend(named(mark, ComponentOutcome::LevelMark));
-        self.record_rot();
+        self.record_corruption();
         self.recount();
         self.parts.log_segments.recycle(&mut self.parts.core);
         self.erase();
@@ -79,7 +79,7 @@ impl Drive {
         core.log.append_idle(core.clock.monotonic_micros());
         core.note_begun();
         jobs.extend(named(lsm.jobs(core), ComponentOutcome::Lsm));
-        self.retire_rot();
+        self.retire_corruption();
         let Parts { core, log_segments, space, defragmentation, log_compaction, .. } =
             &mut self.parts;
         core.share_space();
@@ -92,11 +92,11 @@ impl Drive {
         let was_compacting = core.room.is_compacting;
         core.room.is_compacting = log_compaction.is_busy();
         if was_compacting && !core.room.is_compacting {
-            self.parked.room_may_be(&mut self.parts);
+            self.parked.retry_waiting_for_log(&mut self.parts);
         }
         let looks = self.parts.verification.jobs(&mut self.parts.core);
         jobs.extend(named(looks, ComponentOutcome::Verification));
-        self.accuse();
+        self.verify_scrub_findings();
         let owners = self.parts.scrub.owners.job(&self.parts.core);
         jobs.extend(named(owners, ComponentOutcome::Owners));
         jobs.extend(named(self.scrub_step(), ComponentOutcome::Scrub));
@@ -106,7 +106,7 @@ impl Drive {
     /// The next job that cannot wait for a tick. That is a new segment, because a fast writer fills
     /// one between two ticks, or the release of space, or the next step of emptying a segment or
     /// volume.
-    pub fn log_jobs(&mut self) -> Option<BackgroundJob> {
+    pub fn urgent_job_for_log(&mut self) -> Option<BackgroundJob> {
         let Parts { core, log_segments, log_compaction, defragmentation, space, .. } =
             &mut self.parts;
         if core.commits.fenced().is_some() {
@@ -131,7 +131,7 @@ impl Drive {
             ComponentOutcome::LevelMark(outcome) => self.parts.level_mark.done(core, outcome),
             ComponentOutcome::LogSegment(outcome) => {
                 self.parts.log_segments.done(core, outcome);
-                self.parked.room_may_be(&mut self.parts);
+                self.parked.retry_waiting_for_log(&mut self.parts);
             }
             ComponentOutcome::LogCompaction(step) => {
                 if let Some(token) = self.parts.log_compaction.done(core, step) {
@@ -192,21 +192,21 @@ impl Drive {
     }
 
     /// Writes log records for the corrupt ranges that were found since the last call.
-    pub(super) fn record_rot(&mut self) {
-        for met in self.parts.core.table.layers.take_met() {
-            if let Some(record) = rot_met::record_of(&self.parts.core, &met) {
-                self.work(move |parts| parts.core.record_or_leave(&record));
+    pub(super) fn record_corruption(&mut self) {
+        for met in self.parts.core.table.layers.take_found_corruption() {
+            if let Some(record) = run_corruption::record_of(&self.parts.core, &met) {
+                self.work(move |parts| parts.core.record_best_effort(&record));
             }
         }
     }
 
     /// Writes a log record that removes the healed ranges from the list of corrupt ones.
-    fn retire_rot(&mut self) {
+    fn retire_corruption(&mut self) {
         let Some(ranges) = self.parts.lsm.take_retired() else { return };
         tracing::info!(drive = %self.parts.core.id(), ranges = ranges.len(), "corrupt key ranges \
              are healed");
         let record = Record::Healed(ranges);
-        self.work(move |parts| parts.core.record_or_leave(&record));
+        self.work(move |parts| parts.core.record_best_effort(&record));
     }
 
     /// Continues rebuilding the records and counts that corruption has made unreliable.
@@ -249,14 +249,19 @@ impl Drive {
 
     /// Starts the verification of shards that the scrub found corrupt, once their registers are
     /// known.
-    fn accuse(&mut self) {
+    fn verify_scrub_findings(&mut self) {
         for _ in 0..self.parts.scrub.owners.named() {
             let Parts { scrub, verification, .. } = &mut self.parts;
             let Some(((register, operation), look)) = scrub.owners.next_named(verification) else {
                 continue;
             };
             let work = move |parts: &mut Parts| {
-                parts.verification.accuse(&mut parts.core, &register, operation, &look)
+                parts.verification.verify_scrub_finding(
+                    &mut parts.core,
+                    &register,
+                    operation,
+                    &look,
+                )
             };
             let retry = move |parts: &mut Parts, _| parts.scrub.owners.want(operation);
             self.parked.work(&mut self.parts, work, retry);
@@ -284,7 +289,7 @@ pub fn run_jobs(drive: &mut Drive) {
     loop {
         let mut jobs = drive.tick();
         drive.flush();
-        jobs.extend(drive.log_jobs());
+        jobs.extend(drive.urgent_job_for_log());
         let loads = drive.take_load_jobs();
         if jobs.is_empty() && loads.is_empty() {
             return;

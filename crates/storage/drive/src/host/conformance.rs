@@ -30,7 +30,7 @@ use crate::{
 const DEADLINE: Duration = Duration::from_secs(10);
 
 /// A drive that no cluster has.
-const STRANGER: DriveId = DriveId(0xdead_0000_dead);
+const UNKNOWN_DRIVE: DriveId = DriveId(0xdead_0000_dead);
 
 /// The node under test, and the set and bucket that its drives belong to.
 pub struct Rig {
@@ -168,18 +168,18 @@ impl Rig {
         for (shard, drive) in self.drives.iter().enumerate() {
             batch.push((*drive, DriveRequest::Facts));
             batch.push((*drive, self.accept(&sample, shard, ShardSource::NoData)));
-            batch.push((STRANGER, DriveRequest::Facts));
+            batch.push((UNKNOWN_DRIVE, DriveRequest::Facts));
             batch.push((*drive, self.read(&sample)));
         }
         let answers = self.node.call(DEADLINE, batch).await;
         assert_eq!(answers.len(), self.drives.len() * 4, "one answer a request");
         for (four, drive) in answers.chunks(4).zip(&self.drives) {
-            let [Ok(DriveReply::Facts(facts)), accepted, stranger, Ok(read)] = four else {
+            let [Ok(DriveReply::Facts(facts)), accepted, unknown, Ok(read)] = four else {
                 panic!("answers come in the order of their requests: {four:?}");
             };
             assert_eq!(facts.drive, *drive, "facts of the drive asked");
             assert_eq!(accepted, &Ok(DriveReply::Accepted(ShardStatus::NoData)));
-            let class = stranger.as_ref().map_err(DriveError::class).expect_err("a stranger");
+            let class = unknown.as_ref().map_err(DriveError::class).expect_err("a stranger");
             assert_eq!(class, ErrorClass::Unavailable, "a drive that is not there");
             assert_eq!(entries_of(read), [&sample.entry], "requests to one drive in order");
         }
@@ -419,8 +419,8 @@ impl Rig {
 
     async fn a_lost_target_disturbs_nobody(&self) {
         let sample = self.sample("half lost", 60, 1_000_000);
-        let stranger = UploadTarget { drive: STRANGER, ..self.target(&sample, 1) };
-        let ended = self.upload(&sample, vec![self.target(&sample, 0), stranger]).await;
+        let unknown = UploadTarget { drive: UNKNOWN_DRIVE, ..self.target(&sample, 1) };
+        let ended = self.upload(&sample, vec![self.target(&sample, 0), unknown]).await;
         let [Ok(handle), Err(error)] = &ended[..] else { panic!("one is lost: {ended:?}") };
         assert_eq!(error.class(), ErrorClass::Unavailable, "a drive that is not there");
         let accept = self.accept(&sample, 0, ShardSource::Upload(*handle));
@@ -444,7 +444,7 @@ impl Rig {
         assert!(self.stream(&sample, 0, 0, 1).await.is_err(), "a shard that is not there");
         let read = self.one(drive, self.read(&sample)).await.expect("read");
         assert_eq!(entries_of(&read), [] as [&Entry; 0], "nothing was accepted");
-        let strange = ShardRead { drive: STRANGER, ..self.shard_read(&sample, 0, 0, 1) };
+        let strange = ShardRead { drive: UNKNOWN_DRIVE, ..self.shard_read(&sample, 0, 0, 1) };
         let error = self.node.read_shard(strange).await.map(drop).expect_err("a stranger");
         assert_eq!(error.class(), ErrorClass::Unavailable, "a drive that is not there");
     }

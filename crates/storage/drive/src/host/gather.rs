@@ -71,7 +71,7 @@ impl Drop for SharePermit {
 }
 
 /// The replies to one batch, shared between the caller and the drives.
-pub struct Gather {
+pub struct ReplyCollector {
     state: Mutex<GatherState>,
 }
 
@@ -82,7 +82,7 @@ struct GatherState {
     complete: Option<oneshot::Sender<()>>,
 }
 
-impl Gather {
+impl ReplyCollector {
     /// Creates the state for `count` replies, and a receiver that resolves when all have arrived.
     fn new(count: usize) -> (Arc<Self>, oneshot::Receiver<()>) {
         let (complete, receiver) = oneshot::channel();
@@ -92,8 +92,8 @@ impl Gather {
     }
 
     /// The slot for the reply to the request at `index`.
-    pub fn reply(self: &Arc<Self>, index: usize, drive: DriveId) -> AnswerSlot {
-        AnswerSlot { gather: Some(Arc::clone(self)), index, drive, under_way: None }
+    pub fn reply(self: &Arc<Self>, index: usize, drive: DriveId) -> ReplySlot {
+        ReplySlot { gather: Some(Arc::clone(self)), index, drive, under_way: None }
     }
 
     /// Takes the replies that have arrived since the last call.
@@ -125,9 +125,9 @@ impl Gather {
     }
 }
 
-/// The caller's end of a [`Gather`]. Dropping it early releases the batch's permits.
-pub struct Gathering {
-    gather: Arc<Gather>,
+/// The caller's end of a [`ReplyCollector`]. Dropping it early releases the batch's permits.
+pub struct PendingReplies {
+    gather: Arc<ReplyCollector>,
     complete: oneshot::Receiver<()>,
     /// The drive of each request; `None` once the caller has its reply.
     waiting: Vec<Option<DriveId>>,
@@ -141,16 +141,16 @@ pub struct Gathering {
     look_again: Duration,
 }
 
-impl Gathering {
+impl PendingReplies {
     /// Expects one reply from each of `drives` by `until`. Also returns the end that the drives
     /// reply to.
     pub fn new(
         drives: impl IntoIterator<Item = DriveId>,
         permits: Option<BatchPermits>,
         until: Instant,
-    ) -> (Self, Arc<Gather>) {
+    ) -> (Self, Arc<ReplyCollector>) {
         let waiting: Vec<_> = drives.into_iter().map(Some).collect();
-        let (gather, complete) = Gather::new(waiting.len());
+        let (gather, complete) = ReplyCollector::new(waiting.len());
         let has_siblings = waiting.iter().any(|drive| *drive != waiting[0]);
         let look_at =
             if has_siblings { tokio::time::sleep(SIBLINGS_WAIT).deadline() } else { until };
@@ -196,7 +196,7 @@ impl Gathering {
     }
 }
 
-impl Drop for Gathering {
+impl Drop for PendingReplies {
     fn drop(&mut self) {
         self.gather.close();
     }
@@ -204,15 +204,15 @@ impl Drop for Gathering {
 
 /// The slot for one reply. If it is dropped empty, for example because the drive died or a queue
 /// was full, it replies with an error.
-pub struct AnswerSlot {
-    gather: Option<Arc<Gather>>,
+pub struct ReplySlot {
+    gather: Option<Arc<ReplyCollector>>,
     index: usize,
     drive: DriveId,
     /// The request's permit of the drive's share, which is released with the slot.
     under_way: Option<SharePermit>,
 }
 
-impl AnswerSlot {
+impl ReplySlot {
     /// Delivers the reply.
     pub fn answer(mut self, result: DriveResult) {
         if let Some(gather) = self.gather.take() {
@@ -227,7 +227,7 @@ impl AnswerSlot {
     }
 }
 
-impl Drop for AnswerSlot {
+impl Drop for ReplySlot {
     fn drop(&mut self) {
         if let Some(gather) = self.gather.take() {
             let message = "the request was dropped (it was late, a queue was full, or the drive \
@@ -262,7 +262,7 @@ mod tests {
     /// is tokio's.
     #[tokio::test(start_paused = true)]
     async fn answers_do_not_wait_for_a_late_one() {
-        let (gathering, gather) = Gathering::new(DRIVES, None, within(1_000));
+        let (gathering, gather) = PendingReplies::new(DRIVES, None, within(1_000));
         let [first, second, third] = [0, 1, 2].map(|n| gather.reply(n, DRIVES[n]));
         let begun = within(0);
         first.answer(Ok(DriveReply::Done));
@@ -305,7 +305,8 @@ mod tests {
             Some(BatchPermits { operations, log_bytes })
         };
         let share = DriveShare::new(1);
-        let (gathering, gather) = Gathering::new([DRIVES[0], DRIVES[1]], permits(), within(1_000));
+        let (gathering, gather) =
+            PendingReplies::new([DRIVES[0], DRIVES[1]], permits(), within(1_000));
         let completion = gather.reply(1, DRIVES[1]).completion(share.try_acquire());
         assert!(share.try_acquire().is_none());
         completion(Ok(DriveReply::Done));
@@ -316,7 +317,8 @@ mod tests {
         assert_eq!(part, [(0, Ok(DriveReply::Done)), (1, Ok(DriveReply::Done))]);
         assert_eq!(room.available_permits(), 3);
         assert!(rest.next().await.is_none());
-        let (gathering, gather) = Gathering::new([DRIVES[0], DRIVES[1]], permits(), within(1_000));
+        let (gathering, gather) =
+            PendingReplies::new([DRIVES[0], DRIVES[1]], permits(), within(1_000));
         let hung = gather.reply(0, DRIVES[0]);
         gather.reply(1, DRIVES[1]).answer(Ok(DriveReply::Done));
         let (_, rest) = gathering.next().await.expect("the one that does not hang");
@@ -326,7 +328,7 @@ mod tests {
         assert_eq!(bytes.available_permits(), 30);
         assert_eq!(room.available_permits(), 3, "though the drive hangs on to it");
         hung.answer(Ok(DriveReply::Done));
-        let (none, _) = Gathering::new(Vec::new(), None, within(1_000));
+        let (none, _) = PendingReplies::new(Vec::new(), None, within(1_000));
         assert!(none.next().await.is_none());
     }
 }

@@ -26,7 +26,7 @@ use holdfast_types::Lsn;
 use parking_lot::{Mutex, RwLock};
 
 use crate::lsm::{
-    rot::RotRanges,
+    corruption::CorruptRanges,
     runs::{
         Merge, MergeIter, ReadMode, Run, RunContent, RunCursor, RunError, RunItem, RunSet, RunStore,
     },
@@ -212,7 +212,7 @@ impl IndexKeeper {
 
     /// Discards the index because it may contain void records, and requests a rebuild. Returns
     /// `false` if no index was trusted.
-    pub(crate) fn begin_anew(&self) -> bool {
+    pub(crate) fn discard_for_rebuild(&self) -> bool {
         let Some(index) = self.trusted.write().take() else { return false };
         self.wants_rebuild.store(true, Ordering::Release);
         self.close(index);
@@ -299,7 +299,7 @@ impl IndexKeeper {
     /// Compares the next sample of the index with the runs, and discards the index if they differ.
     /// It skips key ranges that overlap the corrupt ranges in `hidden`. Checkpoints and merges call
     /// this on their I/O thread.
-    pub fn sample(&self, store: &RunStore, hidden: &RotRanges) {
+    pub fn sample(&self, store: &RunStore, hidden: &CorruptRanges) {
         let mut sampler = self.feeding.lock();
         let Some(index) = self.trusted() else { return };
         let set = store.set();
@@ -329,10 +329,11 @@ impl IndexKeeper {
         index: &Arc<dyn MetaIndex>,
         set: &RunSet,
         stretch: &Stretch,
-        hidden: &RotRanges,
+        hidden: &CorruptRanges,
     ) -> Result<Option<Bytes>, IndexError> {
-        let passed = |rot: &RotRanges| rot.touches(&stretch.start, Some(stretch.end));
-        if passed(hidden) || passed(set.rot()) {
+        let passed =
+            |corruption: &CorruptRanges| corruption.touches(&stretch.start, Some(stretch.end));
+        if passed(hidden) || passed(set.corruption()) {
             return Ok(None);
         }
         let shown = Arc::new(Mutex::new(IndexScanPage::default()));
@@ -369,7 +370,7 @@ impl IndexKeeper {
         limit: usize,
     ) -> Result<Option<Listed>, RunError> {
         // In a corrupt range, the index may contain void records.
-        let holds = span::holds_range(start, end) && !runs.rot().touches(start, end);
+        let holds = span::holds_range(start, end) && !runs.corruption().touches(start, end);
         let Some(index) = self.trusted().filter(|_| holds) else { return Ok(None) };
         let page = match index.scan(start, end, limit) {
             Ok(page) => page,
@@ -408,11 +409,11 @@ fn reach(set: &RunSet) -> Lsn {
 /// Feeds the merged content of all runs to the index. It skips the recorded corrupt ranges, which
 /// is safe: the index is not used for them, and is rebuilt before they are retired.
 fn feed_all(index: &dyn MetaIndex, set: &RunSet, progress: &AtomicU64) -> Result<(), IndexError> {
-    let rot = Arc::new(set.rot().clone());
+    let corruption = Arc::new(set.corruption().clone());
     for span in SPANS {
         let (runs, merge) = (set.runs().to_vec(), Merge::DropRemovals);
         let items = MergeIter::new(runs, span.start, Some(span.end), merge, ReadMode::Waits);
-        let mut items = items.around(Arc::clone(&rot));
+        let mut items = items.skipping_corrupt(Arc::clone(&corruption));
         feed(index, || items.next_item(), progress)?;
     }
     Ok(())

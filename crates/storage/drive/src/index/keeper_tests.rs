@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use holdfast_drive_api::{RotRange, RotStanding};
+use holdfast_drive_api::{CorruptRange, RepairStage};
 use holdfast_types::{
     Ballot, BucketId, DriveId, RegisterKey, VersionId,
     seam::{Random, SeededRandom},
@@ -11,7 +11,7 @@ use holdfast_types::{
 use crate::{
     device::sim::SimDisk,
     lsm::{
-        rot::RotRanges,
+        corruption::CorruptRanges,
         runs::{Run, RunContent, RunItem, RunStore, set::page},
     },
 };
@@ -96,8 +96,8 @@ impl Rig {
                 None => self.model.remove(&key),
             };
         }
-        while let Some((inputs, oldest)) = self.store.next_merge(&RotRanges::default()) {
-            let merged = self.store.merge(&inputs, oldest, &RotRanges::default()).unwrap();
+        while let Some((inputs, oldest)) = self.store.next_merge(&CorruptRanges::default()) {
+            let merged = self.store.merge(&inputs, oldest, &CorruptRanges::default()).unwrap();
             assert!(self.store.install_merged(&inputs, merged));
         }
     }
@@ -138,26 +138,26 @@ fn index_and_runs_answer_alike_whatever_happens_to_the_index() {
     let mut lies = 0;
     for seed in 0..20 {
         let medium = MemoryMedium::new();
-        let mut rotten = false;
+        let mut corrupt = false;
         let mut rig = Rig::new(seed);
         let mut keeper = memory(&medium);
         assert!(!keeper.open(Lsn(0)) && keeper.rebuild(&rig.store));
         for step in 0..30 {
             rig.checkpoint(&keeper);
             let faults = keeper.faults();
-            keeper.sample(&rig.store, &RotRanges::default());
-            if !rotten {
+            keeper.sample(&rig.store, &CorruptRanges::default());
+            if !corrupt {
                 assert_eq!(keeper.faults(), faults, "seed {seed} step {step}");
             }
             rig.check(&keeper);
             match rig.random.next_u64() % 7 {
                 0 => {
                     medium.flip_bit(rig.random.next_u64());
-                    rotten = true;
+                    corrupt = true;
                 }
-                3 if keeper.trusted().is_some() && !rotten => {
+                3 if keeper.trusted().is_some() && !corrupt => {
                     medium.falsify(rig.random.next_u64()).expect("there are records");
-                    keeper.sample(&rig.store, &RotRanges::default());
+                    keeper.sample(&rig.store, &CorruptRanges::default());
                     assert!(keeper.wants_rebuild(), "seed {seed} step {step}: it lies unnoticed");
                     lies += 1;
                 }
@@ -170,12 +170,12 @@ fn index_and_runs_answer_alike_whatever_happens_to_the_index() {
                     medium.crash(|| keep);
                     keeper = memory(&medium);
                     let opened = keeper.open(Lsn(rig.lsn));
-                    rotten &= !opened;
+                    corrupt &= !opened;
                     assert_eq!(opened, keeper.trusted().is_some(), "step {step}");
                 }
                 2 if keeper.wants_rebuild() => {
                     assert!(keeper.rebuild(&rig.store));
-                    rotten = false;
+                    corrupt = false;
                 }
                 _ => {}
             }
@@ -200,14 +200,14 @@ fn checkpoints_go_on_beside_an_index_that_is_built() {
         (0..5).for_each(|_| rig.checkpoint(&keeper));
         assert!(opening.join().unwrap());
         rig.check(&keeper);
-        assert!(keeper.begin_anew());
+        assert!(keeper.discard_for_rebuild());
         let (run, changes) = rig.write();
         keeper.apply(&run, Lsn(rig.lsn));
         assert!(keeper.rebuild(&rig.store));
         rig.install(run, changes);
         rig.check(&keeper);
         rig.checkpoint(&keeper);
-        keeper.sample(&rig.store, &RotRanges::default());
+        keeper.sample(&rig.store, &CorruptRanges::default());
         assert_eq!(keeper.faults(), 0);
         rig.check(&keeper);
     }
@@ -243,13 +243,13 @@ fn an_index_ahead_of_the_runs_is_not_accused() {
     let item = RunItem { key: key(1).into(), lsn: Lsn(2), content };
     let run = rig.store.write([item], 1).unwrap().unwrap();
     keeper.apply(&run, Lsn(2));
-    keeper.sample(&rig.store, &RotRanges::default());
+    keeper.sample(&rig.store, &CorruptRanges::default());
     assert_eq!(keeper.faults(), 0, "it is ahead, not wrong");
     rig.store.install_newest(run);
-    keeper.sample(&rig.store, &RotRanges::default());
+    keeper.sample(&rig.store, &CorruptRanges::default());
     assert_eq!(keeper.faults(), 0);
     medium.falsify(3).unwrap();
-    keeper.sample(&rig.store, &RotRanges::default());
+    keeper.sample(&rig.store, &CorruptRanges::default());
     assert_eq!(keeper.faults(), 1);
 }
 
@@ -263,26 +263,28 @@ fn what_is_void_is_not_answered() {
     let keeper = memory(&medium);
     assert!(keeper.rebuild(&rig.store));
     (0..3).for_each(|_| rig.checkpoint(&keeper));
-    let mut rot = RotRanges::default();
-    rot.add(RotRange {
+    let mut corruption = CorruptRanges::default();
+    corruption.add(CorruptRange {
         start: Bytes::from_static(&[1]),
         end: Bytes::from_static(&[6]),
         upto: Lsn(rig.lsn),
         highest: Ballot::ZERO,
         epoch: holdfast_types::SetEpoch(1),
-        standing: RotStanding::Hidden,
+        standing: RepairStage::Hidden,
     });
-    assert_eq!(rot.open(holdfast_types::SetEpoch(2), Lsn(rig.lsn + 1)).len(), 1);
-    rig.store.pass_by(&rot);
+    assert_eq!(corruption.open(holdfast_types::SetEpoch(2), Lsn(rig.lsn + 1)).len(), 1);
+    rig.store.set_corrupt_ranges(&corruption);
     rig.model.clear();
     rig.check(&keeper);
     for _ in 0..3 {
         rig.checkpoint(&keeper);
         rig.check(&keeper);
-        keeper.sample(&rig.store, &RotRanges::default());
+        keeper.sample(&rig.store, &CorruptRanges::default());
     }
     assert_eq!(keeper.faults(), 0);
-    assert!(keeper.begin_anew() && keeper.wants_rebuild() && !keeper.begin_anew());
+    assert!(
+        keeper.discard_for_rebuild() && keeper.wants_rebuild() && !keeper.discard_for_rebuild()
+    );
     rig.check(&keeper);
     assert!(keeper.rebuild(&rig.store));
     rig.check(&keeper);
@@ -291,9 +293,9 @@ fn what_is_void_is_not_answered() {
 /// Goal: the same with sled on a real folder: fed, deleted under it, rebuilt, opened again.
 #[test]
 fn sled_is_fed_and_rebuilt() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let timeout = Duration::from_secs(10);
-    let backend = IndexBackend::Sled { root: folder.path().to_owned(), timeout };
+    let backend = IndexBackend::Sled { root: directory.path().to_owned(), timeout };
     let mut rig = Rig::new(2);
     let keeper = IndexKeeper::new(backend.clone());
     assert!(!keeper.open(Lsn(0)) && keeper.rebuild(&rig.store));
@@ -307,7 +309,7 @@ fn sled_is_fed_and_rebuilt() {
     assert!(keeper.open(Lsn(6)));
     rig.check(&keeper);
     drop(keeper);
-    IndexDir::new(folder.path()).set_aside().unwrap();
+    IndexDir::new(directory.path()).set_aside().unwrap();
     let keeper = IndexKeeper::new(backend);
     assert!(!keeper.open(Lsn(6)));
     rig.check(&keeper);

@@ -185,9 +185,9 @@ mod tests {
             assert!(open(b"key", &record[..cut]).is_err(), "cut at {cut}");
         }
         for bit in 0..record.len() * 8 {
-            let mut rotten = record.clone();
-            rotten[bit / 8] ^= 1 << (bit % 8);
-            assert!(open(b"key", &rotten).is_err(), "bit {bit}");
+            let mut corrupt = record.clone();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            assert!(open(b"key", &corrupt).is_err(), "bit {bit}");
         }
     }
 
@@ -203,7 +203,7 @@ mod tests {
 
     /// Goal: a certificate is read back whole or not at all. Method: round trip, every cut and bit.
     #[test]
-    fn certificates_round_trip_and_refuse_rot() {
+    fn certificates_round_trip_and_refuse_corruption() {
         let digest = Digest { count: 5, sum: 1 << 100 };
         let certificate = Certificate { lsn: Lsn(44), digest };
         let bytes = certificate.to_bytes();
@@ -212,9 +212,9 @@ mod tests {
             assert!(Certificate::from_bytes(&bytes[..cut]).is_err());
         }
         for bit in 0..bytes.len() * 8 {
-            let mut rotten = bytes.clone();
-            rotten[bit / 8] ^= 1 << (bit % 8);
-            assert!(Certificate::from_bytes(&rotten).is_err());
+            let mut corrupt = bytes.clone();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            assert!(Certificate::from_bytes(&corrupt).is_err());
         }
     }
 }

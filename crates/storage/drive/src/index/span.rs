@@ -40,7 +40,7 @@ mod tests {
     use holdfast_types::Keyspace;
 
     use super::*;
-    use crate::value::{PLACE_SPACE, TOMBSTONE_SPACE, UNSETTLED_SPACE};
+    use crate::value::{LOCATION_SPACE, TOMBSTONE_SPACE, UNSETTLED_SPACE};
 
     /// Goal: held is every keyspace but that of objects, and of a drive's own records the repairs alone.
     /// Method: every first byte.
@@ -51,7 +51,7 @@ mod tests {
             let held = space.is_ok_and(|space| space != Keyspace::Object) || byte == REPAIR_SPACE;
             assert_eq!(holds(&[byte, 7]), held, "{byte}");
         }
-        for other in [PLACE_SPACE, UNSETTLED_SPACE, TOMBSTONE_SPACE] {
+        for other in [LOCATION_SPACE, UNSETTLED_SPACE, TOMBSTONE_SPACE] {
             assert!(!holds_range(&[other], Some(&[other + 1])));
         }
     }

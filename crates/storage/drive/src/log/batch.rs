@@ -114,9 +114,9 @@ mod tests {
         let (bytes, chain) = header.encode();
         assert_eq!(BatchHeader::decode(&bytes), Ok((header, chain)));
         for bit in 0..HEADER_BYTES * 8 {
-            let mut rotten = bytes;
-            rotten[bit / 8] ^= 1 << (bit % 8);
-            assert!(BatchHeader::decode(&rotten).is_err(), "bit {bit}");
+            let mut corrupt = bytes;
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            assert!(BatchHeader::decode(&corrupt).is_err(), "bit {bit}");
         }
     }
 }

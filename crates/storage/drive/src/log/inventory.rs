@@ -144,13 +144,13 @@ pub(crate) struct SegmentInventory {
     count: usize,
     /// Empty segments that are not free yet, each with the batch that dropped its last shard.
     empty: BTreeMap<u32, u64>,
-    /// Share and number of the segments with live shards, except those in `read_out`.
+    /// Share and number of the segments with live shards, except those in `compacted`.
     live: BTreeSet<(u16, u32)>,
     /// Segments that were started since the drive was opened, and have not lost a shard.
     intact: BTreeSet<u32>,
     /// Segments that compaction has already read. Any shard left in them is corrupt, or its
     /// location is in a corrupt range, so reading them again would gain nothing.
-    read_out: BTreeSet<u32>,
+    compacted: BTreeSet<u32>,
     /// Segments with live shards whose files are gone. They are never read, compacted or reused.
     missing: BTreeSet<u32>,
     /// Length and number of the free segments.
@@ -197,7 +197,7 @@ impl SegmentInventory {
 
     /// Whether the file of a segment with live shards is missing.
     #[must_use]
-    pub(crate) fn lacks_live(&self) -> bool {
+    pub(crate) fn has_missing_segments(&self) -> bool {
         !self.missing.is_empty()
     }
 
@@ -210,7 +210,7 @@ impl SegmentInventory {
     fn sort_in(&mut self, id: u32, used: &SegmentUse, dropped_at: u64) {
         if used.live_shards == 0 {
             self.empty.insert(id, dropped_at);
-        } else if !self.read_out.contains(&id) {
+        } else if !self.compacted.contains(&id) {
             self.live.insert((self.rank(id, used), id));
         }
     }
@@ -311,7 +311,7 @@ impl SegmentInventory {
     pub(crate) fn recycle(&mut self, id: u32) {
         let was_empty = self.empty.remove(&id);
         debug_assert!(was_empty.is_some(), "what lives stays");
-        self.read_out.remove(&id);
+        self.compacted.remove(&id);
         if self.missing.remove(&id) {
             return self.forget(id);
         }
@@ -379,12 +379,12 @@ impl SegmentInventory {
 
     /// Excludes a segment from compaction because all its readable shards are being moved. `false`
     /// makes it a candidate again, after the move was given up.
-    pub(crate) fn set_read_out(&mut self, id: u32, is_read_out: bool) {
+    pub(crate) fn set_compacted(&mut self, id: u32, is_read_out: bool) {
         let Some(used) = self.map.get(id).copied() else { return };
         if is_read_out {
-            self.read_out.insert(id);
+            self.compacted.insert(id);
             self.live.remove(&(self.rank(id, &used), id));
-        } else if self.read_out.remove(&id) && used.live_shards > 0 {
+        } else if self.compacted.remove(&id) && used.live_shards > 0 {
             self.live.insert((self.rank(id, &used), id));
         }
     }
@@ -400,7 +400,7 @@ impl SegmentInventory {
                 self.empty.remove(&id);
                 self.forget(id);
             } else {
-                self.set_read_out(id, true);
+                self.set_compacted(id, true);
                 self.missing.insert(id);
             }
         }
@@ -521,12 +521,12 @@ mod tests {
         inventory.begin(1, 1 << 20);
         inventory.count(1, 100, true, 1);
         inventory.count(1, 200, true, 1);
-        inventory.set_read_out(1, true);
+        inventory.set_compacted(1, true);
         inventory.count(1, 200, false, 2);
         assert_eq!(inventory.sparsest_below(9, WHOLE, u64::MAX), None);
-        inventory.set_read_out(1, false);
+        inventory.set_compacted(1, false);
         assert_eq!(inventory.sparsest_below(9, WHOLE, u64::MAX), Some(1));
-        inventory.set_read_out(1, true);
+        inventory.set_compacted(1, true);
         inventory.count(1, 100, false, 3);
         assert_eq!(inventory.empty_below(9).collect::<Vec<_>>(), [(1, 3)]);
     }

@@ -1,5 +1,5 @@
 //! The records of the log, from which all of a drive's state is derived
-//! (docs/internals/format/log.md). `lsm::rot` defines the states of corrupt ranges.
+//! (docs/internals/format/log.md). `lsm::corruption` defines the states of corrupt ranges.
 //!
 //! ```text
 //! record   type u8 | length varint | payload
@@ -15,8 +15,8 @@
 //! 9 Member   set epoch varint | membership blob, empty if unchanged
 //! 10 Stand   standing u8 | floor 28 | purge floor 28
 //! 11 Erase   register key blob
-//! 12 `Rot`   first key blob | end blob | log position varint | highest ballot 28
-//! 13 Scrub   scrub state, as in `value::scrub_book`
+//! 12 `Corruption`   first key blob | end blob | log position varint | highest ballot 28
+//! 13 Scrub   scrub state, as in `value::scrub_state`
 //! 14 Fill    set epoch varint | floor 28
 //! 15 Filled  count varint, each: range, as in the manifest
 //! 16 Healed  count varint, each: range, as in the manifest
@@ -27,7 +27,7 @@
 //! ```
 
 use bytes::Bytes;
-use holdfast_drive_api::{RotRange, member::Standing, rot::RANGES_MAX};
+use holdfast_drive_api::{CorruptRange, corruption::RANGES_MAX, member::Standing};
 use holdfast_register::{Held, HolderMask};
 use holdfast_types::{
     Ballot, BucketStamp, OperationId, SetEpoch,
@@ -35,8 +35,8 @@ use holdfast_types::{
 };
 
 use crate::{
-    lsm::checkpoint::Recounted,
-    value::{Note, Place, decode_held, encode_held, scrub_book::Book},
+    lsm::checkpoint::RecomputedCounters,
+    value::{EntryLocalData, ShardLocation, decode_held, encode_held, scrub_state::ScrubState},
 };
 
 const ACCEPT: u8 = 1;
@@ -50,7 +50,7 @@ const LOST: u8 = 8;
 const MEMBER: u8 = 9;
 const STAND: u8 = 10;
 const ERASE: u8 = 11;
-const ROT: u8 = 12;
+const CORRUPTION: u8 = 12;
 const SCRUB: u8 = 13;
 const FILL: u8 = 14;
 const FILLED: u8 = 15;
@@ -73,7 +73,7 @@ pub enum Record {
         /// The entry.
         held: Held,
         /// The drive's local data about the entry.
-        note: Note,
+        note: EntryLocalData,
         /// The shard that came with it.
         shard: NewShard,
     },
@@ -113,7 +113,7 @@ pub enum Record {
         /// The operation.
         operation: OperationId,
         /// The old location.
-        old: Place,
+        old: ShardLocation,
         /// The new location, or the bytes if they stay in the log.
         new: NewShard,
     },
@@ -124,7 +124,7 @@ pub enum Record {
         /// The operation.
         operation: OperationId,
         /// The location at which it was found corrupt.
-        place: Place,
+        location: ShardLocation,
     },
     /// The drive adopted a set epoch.
     Member {
@@ -148,9 +148,9 @@ pub enum Record {
         register: Bytes,
     },
     /// A corrupt block of a run hides a range of keys.
-    Rot(RotRange),
+    Corruption(CorruptRange),
     /// The scrub's progress, exact as of this record.
-    Scrub(Box<Book>),
+    Scrub(Box<ScrubState>),
     /// Opens the hidden ranges of registers that were recorded under an older epoch. All earlier
     /// records of their keys become void.
     Fill {
@@ -160,10 +160,10 @@ pub enum Record {
         floor: Ballot,
     },
     /// These open ranges are complete again. It also opens a hidden range with its intact keys: see
-    /// `RotRanges::fill`.
-    Filled(Vec<RotRange>),
+    /// `CorruptRanges::fill`.
+    Filled(Vec<CorruptRange>),
     /// These filled ranges have no void item left in the runs or the index, and are forgotten.
-    Healed(Vec<RotRange>),
+    Healed(Vec<CorruptRange>),
     /// Starts the recount of the ranges of shard locations and pending items that are hidden, or
     /// whose last recount did not finish. All earlier records of their keys become void.
     Recount {
@@ -177,7 +177,7 @@ pub enum Record {
         register: Bytes,
     },
     /// The drive's counters as the tally has recomputed them, exact as of this record.
-    Tally(Recounted),
+    Tally(RecomputedCounters),
     /// Sets the number of entries that refer to an operation.
     References {
         /// The operation.
@@ -195,7 +195,7 @@ pub enum NewShard {
     /// The bytes are in the record.
     Inline(Bytes),
     /// The bytes are in volumes, and were synced before the record was written.
-    At(Place),
+    At(ShardLocation),
 }
 
 impl Record {
@@ -213,8 +213,11 @@ impl Record {
 
     /// Whether the record changes which keys are hidden, void or being recounted.
     #[must_use]
-    pub(crate) const fn changes_rot(&self) -> bool {
-        matches!(self, Self::Rot(_) | Self::Fill { .. } | Self::Filled(_) | Self::Recount { .. })
+    pub(crate) const fn changes_corruption(&self) -> bool {
+        matches!(
+            self,
+            Self::Corruption(_) | Self::Fill { .. } | Self::Filled(_) | Self::Recount { .. }
+        )
     }
 
     /// The record's length in a batch.
@@ -272,10 +275,10 @@ impl Record {
                 old.encode(out);
                 (MOVE, new.encode_head(out))
             }
-            Self::Lost { register, operation, place } => {
+            Self::Lost { register, operation, location } => {
                 out.blob(register);
                 out.id(operation.to_bytes());
-                place.encode(out);
+                location.encode(out);
                 (LOST, &[])
             }
             Self::Member { epoch, membership } => {
@@ -300,9 +303,9 @@ impl Record {
     /// Encodes the record types that concern corruption and the scrub.
     fn encode_rare(&self, out: &mut Writer) -> u8 {
         match self {
-            Self::Rot(range) => {
-                range.encode_met(out);
-                ROT
+            Self::Corruption(range) => {
+                range.encode_finding(out);
+                CORRUPTION
             }
             Self::Fill { epoch, floor } => {
                 out.varint(epoch.0);
@@ -378,13 +381,13 @@ impl Record {
             OPEN => Self::Open { open_count: body.varint()?, at: body.varint()? },
             MOVE => Self::Move {
                 operation: OperationId::from_bytes(body.array()?),
-                old: Place::decode(body)?,
+                old: ShardLocation::decode(body)?,
                 new: NewShard::decode(body)?,
             },
             LOST => Self::Lost {
                 register: body.blob_bytes()?,
                 operation: OperationId::from_bytes(body.array()?),
-                place: Place::decode(body)?,
+                location: ShardLocation::decode(body)?,
             },
             MEMBER => {
                 Self::Member { epoch: SetEpoch(body.varint()?), membership: body.blob_bytes()? }
@@ -395,14 +398,14 @@ impl Record {
                 purge_floor: Ballot::decode(body)?,
             },
             ERASE => Self::Erase { register: body.blob_bytes()? },
-            ROT => Self::Rot(RotRange::decode_met(body)?),
+            CORRUPTION => Self::Corruption(CorruptRange::decode_finding(body)?),
             FILL => Self::Fill { epoch: SetEpoch(body.varint()?), floor: Ballot::decode(body)? },
             FILLED => Self::Filled(decode_ranges(body)?),
             HEALED => Self::Healed(decode_ranges(body)?),
-            SCRUB => Self::Scrub(Box::new(Book::decode(body)?)),
+            SCRUB => Self::Scrub(Box::new(ScrubState::decode(body)?)),
             RECOUNT => Self::Recount { pending: body.u8()? != 0 },
             NAMED => Self::Named { register: body.blob_bytes()? },
-            TALLY => Self::Tally(Recounted::decode(body)?),
+            TALLY => Self::Tally(RecomputedCounters::decode(body)?),
             REFERENCES => Self::References {
                 operation: OperationId::from_bytes(body.array()?),
                 count: body.varint()?,
@@ -412,31 +415,34 @@ impl Record {
     }
 }
 
-fn encode_ranges(ranges: &[RotRange], out: &mut Writer) {
+fn encode_ranges(ranges: &[CorruptRange], out: &mut Writer) {
     out.varint(ranges.len() as u64);
     ranges.iter().for_each(|range| range.encode(out));
 }
 
-fn decode_ranges(input: &mut Reader<'_>) -> Result<Vec<RotRange>, CodecError> {
+fn decode_ranges(input: &mut Reader<'_>) -> Result<Vec<CorruptRange>, CodecError> {
     let count = input.narrow::<usize>()?;
     if count > RANGES_MAX {
         return Err(CodecError::TooLong("ranges"));
     }
-    (0..count).map(|_| RotRange::decode(input)).collect()
+    (0..count).map(|_| CorruptRange::decode(input)).collect()
 }
 
 impl NewShard {
     fn encode_head<'a>(&'a self, out: &mut Writer) -> &'a [u8] {
         match self {
-            Self::None => Place::None.encode(out),
+            Self::None => ShardLocation::None.encode(out),
             Self::Inline(bytes) => {
                 out.u8(INLINE);
                 out.varint(bytes.len() as u64);
                 return bytes;
             }
-            Self::At(place) => {
-                debug_assert!(!matches!(place, Place::Inline { .. }), "inline bytes ride along");
-                place.encode(out);
+            Self::At(location) => {
+                debug_assert!(
+                    !matches!(location, ShardLocation::Inline { .. }),
+                    "inline bytes ride along"
+                );
+                location.encode(out);
             }
         }
         &[]
@@ -449,9 +455,9 @@ impl NewShard {
             *input = ahead;
             return Ok(Self::Inline(bytes));
         }
-        Ok(match Place::decode(input)? {
-            Place::None => Self::None,
-            place => Self::At(place),
+        Ok(match ShardLocation::decode(input)? {
+            ShardLocation::None => Self::None,
+            location => Self::At(location),
         })
     }
 }

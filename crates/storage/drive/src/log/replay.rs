@@ -11,8 +11,8 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
     device::{
-        Access, AlignedBuf, BLOCK, BLOCK_U64, Disk, DiskError, DiskFile, open_files::OpenFiles,
-        salvage::tried, whole_blocks,
+        Access, AlignedBuf, BLOCK, BLOCK_U64, Disk, DiskError, DiskFile, bad_sectors::tried,
+        open_files::OpenFiles, whole_blocks,
     },
     error::DriveFault,
     log::{
@@ -204,7 +204,7 @@ impl ReplayWalk {
     }
 
     /// Searches for a batch with a higher number than the next one. Returns its segment and number.
-    fn found_behind(&mut self) -> Result<Option<(u32, u64)>, DiskError> {
+    fn find_later_batch(&mut self) -> Result<Option<(u32, u64)>, DiskError> {
         let end = self.at;
         let mut begins = self.first.iter().map(|(id, header)| (*id, header.number));
         if let Some(found) = begins.find(|(_, number)| *number > end.batch) {
@@ -258,7 +258,7 @@ impl ReplayWalk {
     /// Checks that nothing follows the end of the chain (INV-LOG-4), and syncs what was replayed.
     fn finish(mut self, disk: &dyn Disk) -> Result<Replayed, DriveFault> {
         let end = self.at;
-        if let Some((segment, number)) = self.found_behind()? {
+        if let Some((segment, number)) = self.find_later_batch()? {
             let path = disk.name().to_owned();
             let cause = format!(
                 "the log ends before batch {}, but segment {segment} holds batch {number}",
@@ -309,7 +309,7 @@ pub(super) struct SegmentReader {
 impl SegmentReader {
     pub(super) fn new(file: Arc<dyn DiskFile>) -> Result<Self, DiskError> {
         let (len, has_lost) = match file.len() {
-            Err(error) if error.means_rot() => (0, true),
+            Err(error) if error.means_corruption() => (0, true),
             len => (len? / BLOCK_U64 * BLOCK_U64, false),
         };
         Ok(Self { file, len, window: AlignedBuf::zeroed(0), window_at: 0, has_lost })

@@ -4,17 +4,17 @@
 use std::sync::Arc;
 
 use crate::device::{
-    Access, BLOCK, BLOCK_U64, Disk, DiskError, DiskErrorKind, DiskFile, discard, salvage::tried,
+    Access, BLOCK, BLOCK_U64, Disk, DiskError, DiskErrorKind, DiskFile, bad_sectors::tried, discard,
 };
 
 /// The directory of the log.
-pub(crate) const LOG_FOLDER: &str = "log";
+pub(crate) const LOG_DIRECTORY: &str = "log";
 
 const SUFFIX: &str = ".seg";
 
 #[must_use]
 pub(crate) fn segment_path(segment: u32) -> String {
-    format!("{LOG_FOLDER}/{segment:08}{SUFFIX}")
+    format!("{LOG_DIRECTORY}/{segment:08}{SUFFIX}")
 }
 
 /// Creates a segment of `bytes` zeros.
@@ -38,7 +38,7 @@ pub(crate) fn create_segment(
 pub(crate) enum Zeros {
     /// The zeros are written. For files with many small, synced writes.
     Written,
-    /// The space is allocated with [`DiskFile::set_aside`]. For files with large writes.
+    /// The space is allocated with [`DiskFile::preallocate`]. For files with large writes.
     SetAside,
 }
 
@@ -58,7 +58,7 @@ pub(crate) fn create_zeroed(
     let file = disk.create(&temporary, Access::Direct)?;
     let made = match zeros {
         Zeros::Written => file.write_zeros(0, bytes),
-        Zeros::SetAside => file.set_aside(0, bytes),
+        Zeros::SetAside => file.preallocate(0, bytes),
     };
     let named = made.and_then(|()| file.sync()).and_then(|()| disk.rename(&temporary, path));
     if let Err(error) = named {
@@ -66,15 +66,15 @@ pub(crate) fn create_zeroed(
         let _ = disk.remove(&temporary);
         return Err(error);
     }
-    sync_names(disk, crate::device::folder_of(path))?;
+    sync_names(disk, crate::device::directory_of(path))?;
     Ok(file)
 }
 
 /// Syncs a directory after a rename. If that fails, even for lack of space, it is unknown which
 /// name survives a crash. The error is therefore final, and must not be retried with another
 /// number.
-fn sync_names(disk: &dyn Disk, folder: &str) -> Result<(), DiskError> {
-    disk.sync_dir(folder).map_err(|error| DiskError { kind: DiskErrorKind::Failed, ..error })
+fn sync_names(disk: &dyn Disk, directory: &str) -> Result<(), DiskError> {
+    disk.sync_dir(directory).map_err(|error| DiskError { kind: DiskErrorKind::Failed, ..error })
 }
 
 /// Prepares a free segment for reuse by renaming it to a number above all others, because segment
@@ -88,7 +88,7 @@ fn sync_names(disk: &dyn Disk, folder: &str) -> Result<(), DiskError> {
 /// # Errors
 /// - The device fails, or has no space for the new name. The segment keeps its number.
 /// - No file descriptor is left ([`DiskErrorKind::Exhausted`]). The segment has the new number.
-/// - The file is lost ([`DiskError::means_rot`]).
+/// - The file is lost ([`DiskError::means_corruption`]).
 pub(crate) fn renumber_segment(
     disk: &dyn Disk,
     segment: u32,
@@ -97,11 +97,11 @@ pub(crate) fn renumber_segment(
     debug_assert!(number > segment, "numbers rise with the log");
     let (free, path) = (segment_path(segment), segment_path(number));
     let looked_at = disk.open(&free, Access::Cached).and_then(|file| file.len());
-    if let Some(error) = looked_at.err().filter(DiskError::means_rot) {
+    if let Some(error) = looked_at.err().filter(DiskError::means_corruption) {
         return Err(error);
     }
     disk.rename(&free, &path)?;
-    sync_names(disk, LOG_FOLDER)?;
+    sync_names(disk, LOG_DIRECTORY)?;
     let file = disk.open(&path, Access::Direct)?;
     let first = file.read_new(0, BLOCK)?;
     if tried(0, &first).1 > 0 {
@@ -111,7 +111,7 @@ pub(crate) fn renumber_segment(
     Ok(file)
 }
 
-/// Finds every numbered file with `suffix` in `folder`, and removes unfinished ones.
+/// Finds every numbered file with `suffix` in `directory`, and removes unfinished ones.
 ///
 /// The names are made durable before they are returned. A process that died between a rename and
 /// the directory sync leaves a visible file whose name a power cut can still undo. Any data that
@@ -121,19 +121,19 @@ pub(crate) fn renumber_segment(
 /// When the device fails.
 pub(crate) fn list_numbered(
     disk: &dyn Disk,
-    folder: &str,
+    directory: &str,
     suffix: &str,
 ) -> Result<Vec<(u32, String)>, DiskError> {
     let mut files = Vec::new();
-    for name in disk.list(folder)? {
-        let path = format!("{folder}/{name}");
+    for name in disk.list(directory)? {
+        let path = format!("{directory}/{name}");
         if name.ends_with(".tmp") {
             discard(disk, &path)?;
         } else if let Some(number) = name.strip_suffix(suffix).and_then(|n| n.parse().ok()) {
             files.push((number, path));
         }
     }
-    disk.sync_dir(folder)?;
+    disk.sync_dir(directory)?;
     Ok(files)
 }
 
@@ -143,7 +143,7 @@ pub(crate) fn list_numbered(
 /// # Errors
 /// When the device fails.
 pub(crate) fn list_segments(disk: &dyn Disk) -> Result<Vec<u32>, DiskError> {
-    let files = list_numbered(disk, LOG_FOLDER, SUFFIX)?;
+    let files = list_numbered(disk, LOG_DIRECTORY, SUFFIX)?;
     let mut numbers: Vec<u32> = files.into_iter().map(|(number, _)| number).collect();
     numbers.sort_unstable();
     Ok(numbers)
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
     use crate::device::{
         BLOCK_U64,
-        sim::{Mishap, SimDisk},
+        sim::{InjectedFault, SimDisk},
     };
 
     /// Goal: a file that an open finds is safe before anything relies on it. The crash test found a
@@ -176,7 +176,7 @@ mod tests {
                 let disk = SimDisk::new(1 << 20);
                 disk.create_dir("volumes").unwrap();
                 disk.sync_dir("").unwrap();
-                disk.plan(call, Mishap::Fail);
+                disk.plan(call, InjectedFault::Fail);
                 let _ = create_zeroed(&disk, "volumes/1.vol", BLOCK_U64, Zeros::Written);
                 disk.plan_nothing();
                 let Some((_, path)) = list_numbered(&disk, "volumes", ".vol").unwrap().pop() else {

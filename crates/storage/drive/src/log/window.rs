@@ -6,12 +6,12 @@ use holdfast_types::{DriveId, OperationId, codec::Reader};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
-    device::{BLOCK, BLOCK_U64, DiskError, DiskFile, salvage::tried},
+    device::{BLOCK, BLOCK_U64, DiskError, DiskFile, bad_sectors::tried},
     log::{
         batch::{BatchHeader, HEADER_BYTES},
         record::Record,
     },
-    value::Place,
+    value::ShardLocation,
 };
 
 /// Bytes read at once, unless a single batch is longer.
@@ -23,7 +23,7 @@ pub struct WindowShard {
     /// The operation that wrote the shard.
     pub operation: OperationId,
     /// The shard's location.
-    pub place: Place,
+    pub location: ShardLocation,
     /// Its bytes.
     pub bytes: Bytes,
 }
@@ -52,7 +52,7 @@ pub(crate) fn read_window(
     from: u64,
 ) -> Result<Window, DiskError> {
     match read_shards(file, drive, segment, from) {
-        Err(error) if error.means_rot() => {
+        Err(error) if error.means_corruption() => {
             tracing::error!(%drive, segment, %error, "a segment of the log is lost: its shards are missing");
             Ok(Window { is_lost: true, ..Window::default() })
         }
@@ -109,7 +109,7 @@ fn find_shards(body: &[u8], records: u32, segment: u32, offset: u64, found: &mut
         let Ok((record, inline_end)) = Record::decode(&mut input, end) else { return };
         let Some((operation, bytes)) = record.inline() else { continue };
         let len = bytes.len() as u32;
-        let place = Place::Inline { segment, offset: inline_end - u64::from(len), len };
-        found.push(WindowShard { operation, place, bytes: bytes.clone() });
+        let location = ShardLocation::Inline { segment, offset: inline_end - u64::from(len), len };
+        found.push(WindowShard { operation, location, bytes: bytes.clone() });
     }
 }

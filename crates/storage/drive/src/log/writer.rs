@@ -20,7 +20,7 @@ use crate::{
         record::Record,
     },
     lsm::checkpoint::LogPosition,
-    value::Place,
+    value::ShardLocation,
 };
 
 /// The initial size of a batch's buffer. It grows for a longer batch.
@@ -41,8 +41,8 @@ pub(crate) struct LogFull;
 pub(crate) struct Appended {
     /// The record's batch, which replies that depend on the record must wait for.
     pub batch: u64,
-    /// The location of the record's inline shard, or [`Place::None`].
-    pub inline: Place,
+    /// The location of the record's inline shard, or [`ShardLocation::None`].
+    pub inline: ShardLocation,
 }
 
 /// A segment that is ready to be written.
@@ -57,13 +57,13 @@ pub(crate) struct Segment {
 
 /// A segment that the writer has taken from its queue of ready segments.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Begun {
+pub struct StartedSegment {
     /// Its number.
     pub id: u32,
     /// Its length.
     pub bytes: u64,
     /// Whether it was skipped as too short for a record. It is then free again.
-    pub is_passed: bool,
+    pub is_skipped: bool,
 }
 
 /// A batch that is being filled, or is waiting to be written.
@@ -95,7 +95,7 @@ pub(crate) struct LogWriter {
     current: Option<Segment>,
     /// The segments to write next, in ascending order, because numbers increase along the log.
     ready: VecDeque<Segment>,
-    begun: Vec<Begun>,
+    begun: Vec<StartedSegment>,
     /// The highest segment number that has been used since the drive was opened.
     highest: u32,
     next: LogPosition,
@@ -173,9 +173,9 @@ impl LogWriter {
         pending.urgent |= urgent;
         self.pending_bytes += bytes;
         let inline = if tail.is_empty() {
-            Place::None
+            ShardLocation::None
         } else {
-            Place::Inline { segment: pending.segment, offset, len: tail.len() as u32 }
+            ShardLocation::Inline { segment: pending.segment, offset, len: tail.len() as u32 }
         };
         Ok(Appended { batch: pending.number, inline })
     }
@@ -202,7 +202,7 @@ impl LogWriter {
             let at = self.ready.iter().position(|ready| fits(ready, 0)).ok_or(LogFull)?;
             for (passed, segment) in self.ready.drain(..=at).enumerate() {
                 let (id, bytes) = (segment.id, segment.bytes);
-                self.begun.push(Begun { id, bytes, is_passed: passed < at });
+                self.begun.push(StartedSegment { id, bytes, is_skipped: passed < at });
                 left.extend(self.current.replace(segment));
             }
             next.offset = 0;
@@ -271,7 +271,7 @@ impl LogWriter {
     }
 
     /// Makes the last pending batch due at once, if there is one.
-    pub fn hurry(&mut self) {
+    pub(crate) fn hurry(&mut self) {
         if let Some(last) = self.pending.back_mut() {
             last.urgent = true;
         }
@@ -320,7 +320,7 @@ impl LogWriter {
     }
 
     /// Returns the segments that were started or skipped since the last call.
-    pub(crate) fn take_begun(&mut self) -> Vec<Begun> {
+    pub(crate) fn take_begun(&mut self) -> Vec<StartedSegment> {
         std::mem::take(&mut self.begun)
     }
 

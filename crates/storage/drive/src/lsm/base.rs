@@ -9,9 +9,9 @@ use holdfast_types::{Keyspace, VersionId, codec::CodecError};
 use crate::{
     index::keeper::IndexKeeper,
     lsm::{
-        front::{FrontEnds, behind_key, key_of, version_of},
-        rot::RotRanges,
-        runs::{ReadMode, RottenRange, RunContent, RunError, RunItem, RunStore, set},
+        corruption::CorruptRanges,
+        front::{FrontEnds, after_key, key_of, version_of},
+        runs::{CorruptBlockRange, ReadMode, RunContent, RunError, RunItem, RunStore, set},
     },
     value::Value,
 };
@@ -57,7 +57,7 @@ pub enum BaseError {
     },
     /// The key is in a corrupt range (INV-RUN-1).
     #[error("record lookup failed: its metadata is corrupt")]
-    Rotten(RottenRange),
+    Corrupt(CorruptBlockRange),
     /// Not a failure: the data is not in memory, and an I/O thread has to load it first.
     #[error("record lookup failed: it is not in memory")]
     Waits(Missing),
@@ -262,13 +262,13 @@ pub trait Base: Send + Sync {
 
     /// Sets the corrupt ranges, so that the base returns no void item from now on (INV-FILL-1). The
     /// default does nothing, because a base without runs has no such items.
-    fn pass_by(&self, _rot: &RotRanges) {}
+    fn set_corrupt_ranges(&self, _corruption: &CorruptRanges) {}
 }
 
 impl From<RunError> for BaseError {
     fn from(error: RunError) -> Self {
         match error {
-            RunError::Rotten(met) => Self::Rotten(met),
+            RunError::Corrupt(met) => Self::Corrupt(met),
             other => Self::Failed { cause: other.to_string() },
         }
     }
@@ -378,7 +378,7 @@ impl Base for RunsBase {
         while let Some((item, is_held)) = items.next_key()? {
             let is_old = |cut: &Bytes| key_of(cut) == key_of(&item.key);
             match passed.filter(|_| page.cuts.last().is_some_and(is_old)) {
-                Some(PASSED_MAX..) => items = set.iter(&behind_key(&item.key), end),
+                Some(PASSED_MAX..) => items = set.iter(&after_key(&item.key), end),
                 Some(count) => passed = Some(count + 1),
                 None if page.items.len() == limit => {
                     page.more = true;
@@ -420,8 +420,8 @@ impl Base for RunsBase {
         self.runs.set().runs().is_empty()
     }
 
-    fn pass_by(&self, rot: &RotRanges) {
-        self.runs.pass_by(rot);
+    fn set_corrupt_ranges(&self, corruption: &CorruptRanges) {
+        self.runs.set_corrupt_ranges(corruption);
     }
 }
 

@@ -28,8 +28,8 @@ use holdfast_types::{
 
 use crate::{
     log::inventory::SegmentMap,
-    lsm::{rot::RotRanges, runs::RunMeta},
-    value::scrub_book::Book,
+    lsm::{corruption::CorruptRanges, runs::RunMeta},
+    value::scrub_state::ScrubState,
     volume::blocks::RecordedBlocks,
 };
 
@@ -108,9 +108,9 @@ pub struct Checkpoint {
     /// The runs, newest first.
     pub runs: Vec<RunMeta>,
     /// The recorded corrupt ranges.
-    pub rot: RotRanges,
+    pub corruption: CorruptRanges,
     /// The state of the scrub.
-    pub scrub: Book,
+    pub scrub: ScrubState,
     /// The usage of the buckets that are not empty. `None` if it is unknown, and below the cluster
     /// level that allows a manifest to contain it.
     pub usage: Option<Vec<(BucketId, CountedBucket)>>,
@@ -129,7 +129,7 @@ pub struct CountedBucket {
 
 /// The counters that a tally recomputes after corruption.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Recounted {
+pub struct RecomputedCounters {
     /// Registers.
     pub registers: u64,
     /// Repair records.
@@ -140,9 +140,9 @@ pub struct Recounted {
     pub used_bytes: u64,
 }
 
-impl Recounted {
+impl RecomputedCounters {
     /// Overwrites the counters in `facts` with these.
-    pub fn tell(&self, facts: &mut DurableFacts) {
+    pub fn apply_to(&self, facts: &mut DurableFacts) {
         let Self { registers, repairs, shards, used_bytes } = *self;
         *facts = DurableFacts { registers, repairs, shards, used_bytes, ..*facts };
     }

@@ -75,7 +75,7 @@ pub(crate) fn version_of(register: &[u8]) -> VersionId {
 }
 
 /// The version that follows a register's in key order, if there can be one.
-pub(crate) fn version_behind(register: &[u8]) -> Option<VersionId> {
+pub(crate) fn next_version(register: &[u8]) -> Option<VersionId> {
     version_of(register).0.checked_add(1).map(VersionId)
 }
 
@@ -85,6 +85,6 @@ pub(crate) fn register_of(key: &[u8], version: VersionId) -> Vec<u8> {
 }
 
 /// A position after all registers of this register's key, and before the next key.
-pub(crate) fn behind_key(register: &[u8]) -> Vec<u8> {
+pub(crate) fn after_key(register: &[u8]) -> Vec<u8> {
     [key_of(register), &[u8::MAX; VERSION_BYTES + 1]].concat()
 }

@@ -18,6 +18,7 @@
 
 pub mod base;
 pub mod checkpoint;
+pub mod corruption;
 pub(crate) mod digested;
 pub(crate) mod front;
 pub mod key_range;
@@ -25,5 +26,4 @@ pub(crate) mod layers;
 pub mod manifest;
 pub(crate) mod prefetched;
 pub(crate) mod published;
-pub mod rot;
 pub mod runs;

@@ -191,10 +191,10 @@ mod tests {
     use holdfast_types::VersionId;
 
     use super::*;
-    use crate::{lsm::layers::Layers, value::PlaceRecord};
+    use crate::{lsm::layers::Layers, value::LocationRecord};
 
-    fn place() -> Arc<Value> {
-        Arc::new(Value::Place(PlaceRecord::default()))
+    fn location() -> Arc<Value> {
+        Arc::new(Value::Location(LocationRecord::default()))
     }
 
     /// A base that counts its questions. Once it is cold, nothing of it is in memory.
@@ -245,14 +245,14 @@ mod tests {
                 assert!(read.registers.iter().all(|(_, found)| found.value.is_none()));
                 for key in keys {
                     (0..3).for_each(|_| assert!(layers.get(key).unwrap().value.is_none()));
-                    layers.put(Bytes::from_static(key), Some((*place()).clone()), 7, true);
+                    layers.put(Bytes::from_static(key), Some((*location()).clone()), 7, true);
                     let found = layers.get(key).unwrap();
-                    assert_eq!((found.value, found.basis), (Some(place()), 7));
+                    assert_eq!((found.value, found.basis), (Some(location()), 7));
                     layers.put(Bytes::from_static(key), None, 8, false);
                     assert!(layers.get(key).unwrap().value.is_none());
                 }
                 assert_eq!(base.0.load(Ordering::Relaxed), asked);
-                layers.lend(Prefetched::default());
+                layers.swap_prefetched(Prefetched::default());
             }
         }
     }
@@ -270,8 +270,8 @@ mod tests {
         base.1.store(true, Ordering::Relaxed);
         for key in keys {
             assert!(layers.get(&key).unwrap().value.is_none());
-            layers.put(key.clone(), Some((*place()).clone()), 7, true);
-            assert_eq!(layers.get(&key).unwrap().value, Some(place()));
+            layers.put(key.clone(), Some((*location()).clone()), 7, true);
+            assert_eq!(layers.get(&key).unwrap().value, Some(location()));
         }
         layers.forget_lookups();
         assert!(matches!(layers.get(b"untouched"), Err(BaseError::Waits(_))));

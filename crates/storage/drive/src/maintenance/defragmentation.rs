@@ -23,7 +23,7 @@ use crate::{
     device::{BLOCK, BLOCK_U64, DiskError, DiskFile},
     log::record::{NewShard, Record},
     state::{core::Core, decision::Rejection},
-    value::{Extent, Place},
+    value::{Extent, ShardLocation},
     volume::extent::ExtentHeader,
 };
 
@@ -157,7 +157,7 @@ impl Defragmentation {
     fn bar_victim(&mut self, core: &Core) {
         let Some(victim) = self.victim.take() else { return };
         self.barred.insert(victim.volume, core.micros() + BARRED_MICROS);
-        core.volumes.open_closed();
+        core.volumes.reopen_closed_volumes();
     }
 
     /// Continues the search at `block`. `skipped` says that allocated blocks were passed without
@@ -229,15 +229,15 @@ impl Defragmentation {
     ) -> Result<(), Rejection> {
         let Owner { block, header } = owner;
         let operation = header.operation;
-        let known = core.table.place(operation).map_err(Rejection::from);
-        if known.as_ref().is_err_and(|stop| !stop.is_for_now()) {
+        let known = core.table.location(operation).map_err(Rejection::from);
+        if known.as_ref().is_err_and(|stop| !stop.must_retry()) {
             // The lookup failed, for example because the location is in a corrupt range.
             self.pass(block + 1, true);
         }
         let (record, _) = known?;
         let here = |extent: &&Extent| extent.volume == run.volume && extent.block == *block;
-        let extent = match &record.place {
-            Place::Extents { extents, .. } => extents.iter().find(here).copied(),
+        let extent = match &record.location {
+            ShardLocation::Extents { extents, .. } => extents.iter().find(here).copied(),
             _ => None,
         };
         let Some(extent) = extent else {
@@ -247,8 +247,8 @@ impl Defragmentation {
             return Ok(());
         };
         let end = extent.block + extent.blocks;
-        let len = record.place.len();
-        if record.rotten || !is_worth_moving(core, len) || record.shard != header.shard {
+        let len = record.location.len();
+        if record.corrupt || !is_worth_moving(core, len) || record.shard != header.shard {
             self.pass(end, true);
             return Ok(());
         }
@@ -257,7 +257,7 @@ impl Defragmentation {
             return Ok(());
         };
         let upload = core.uploads.begin_copy(ExtentHeader { ordinal: 0, ..header.clone() }, len);
-        let shard = Shard { operation, key: header.key.clone(), place: record.place };
+        let shard = Shard { operation, key: header.key.clone(), location: record.location };
         let copy = Box::new(ShardCopy::new(core.uploads.clone(), source, len, upload));
         self.copying = Some(Copying { shard, copy, token: token.clone() });
         Ok(())
@@ -272,21 +272,22 @@ impl Defragmentation {
         handle: UploadHandle,
     ) -> Result<(), Rejection> {
         let operation = shard.operation;
-        let known = core.table.place(operation).map_err(Rejection::from);
-        if known.as_ref().is_err_and(|stop| !stop.is_for_now()) {
+        let known = core.table.location(operation).map_err(Rejection::from);
+        if known.as_ref().is_err_and(|stop| !stop.must_retry()) {
             core.uploads.discard(handle);
             self.bar_victim(core);
         }
         let (known, _) = known?;
         let Some(uploaded) = core.uploads.find(handle) else { return Ok(()) };
         // A shard that is marked as corrupt is left to the healer. A move would clear the mark.
-        if known.place != shard.place || known.rotten || known.references == 0 {
+        if known.location != shard.location || known.corrupt || known.references == 0 {
             core.uploads.discard(handle);
             return Ok(());
         }
-        assert_eq!(uploaded.len, shard.place.len(), "a copy is as long as what it is made of");
-        let new = Place::Extents { len: uploaded.len, extents: uploaded.extents };
-        let record = Record::Move { operation, old: shard.place.clone(), new: NewShard::At(new) };
+        assert_eq!(uploaded.len, shard.location.len(), "a copy is as long as what it is made of");
+        let new = ShardLocation::Extents { len: uploaded.len, extents: uploaded.extents };
+        let record =
+            Record::Move { operation, old: shard.location.clone(), new: NewShard::At(new) };
         match core.record(&record, false) {
             Ok(_) => {
                 let taken = core.uploads.take(handle);
@@ -294,7 +295,7 @@ impl Defragmentation {
                 self.moved += 1;
                 Ok(())
             }
-            Err(stop) if stop.is_for_now() => Err(stop),
+            Err(stop) if stop.must_retry() => Err(stop),
             Err(stop) => {
                 core.uploads.discard(handle);
                 self.bar_victim(core);
@@ -312,7 +313,7 @@ impl Defragmentation {
         shard: &Shard,
     ) -> Result<(), Rejection> {
         let volume = self.victim.as_ref().map(|victim| victim.volume);
-        if let Place::Extents { extents, .. } = &shard.place {
+        if let ShardLocation::Extents { extents, .. } = &shard.location {
             let here = extents.iter().filter(|extent| Some(extent.volume) == volume);
             let end = here.map(|extent| extent.block + extent.blocks).max();
             self.pass(end.unwrap_or(u32::MAX), true);
@@ -323,7 +324,7 @@ impl Defragmentation {
             keys.push(RegisterKey::object(shard.key.bucket, name));
         }
         match verification.suspect(core, &keys, shard.operation)? {
-            Some(suspect) => verification.look_at(suspect, Box::new(|_| ())),
+            Some(suspect) => verification.queue_check(suspect, Box::new(|_| ())),
             None => {
                 let operation = shard.operation;
                 self.unowned.push(operation);
@@ -404,7 +405,7 @@ pub(crate) struct Owner {
 pub(crate) struct Shard {
     operation: OperationId,
     key: RegisterKey,
-    place: Place,
+    location: ShardLocation,
 }
 
 /// Finds the first block of a run that decodes as an extent header of this drive.

@@ -17,7 +17,7 @@ use crate::{
         decision::Rejection,
         table::{KnownBucket, Table},
     },
-    value::{PlaceRecord, Value},
+    value::{LocationRecord, Value},
 };
 
 use super::job::{Turn, TurnToken};
@@ -61,7 +61,7 @@ impl Erasing {
     pub fn begin(&mut self, core: &mut Core) -> Option<TurnToken> {
         self.add(core.deleted_buckets.drain(..));
         let is_due = !self.scopes.is_empty() && !self.turn.is_taken();
-        (is_due && core.check_room().is_ok()).then(|| self.turn.token())
+        (is_due && core.check_write_backlog().is_ok()).then(|| self.turn.token())
     }
 
     /// Erases some registers.
@@ -132,6 +132,6 @@ fn deleted(table: &Table) -> impl Iterator<Item = BucketId> {
 fn looked_at(register: &Bytes, value: &Value) -> Vec<Bytes> {
     let Value::Register(record) = value else { return Vec::new() };
     let operations = record.state.entries.iter().flat_map(|held| held.entry.data_operations());
-    let places = operations.map(|operation| PlaceRecord::key(operation).to_vec().into());
-    [register.clone()].into_iter().chain(places).collect()
+    let locations = operations.map(|operation| LocationRecord::key(operation).to_vec().into());
+    [register.clone()].into_iter().chain(locations).collect()
 }

@@ -8,7 +8,7 @@ use crate::{error::DriveFault, state::core::Core};
 
 use super::{
     job::{Job, Turn},
-    setback::Setback,
+    setback::RetryBackoff,
 };
 
 /// The pause before a failed mark is retried.
@@ -21,7 +21,7 @@ pub(crate) type MarkOutcome = Result<ClusterLevel, DriveFault>;
 #[derive(Default)]
 pub(crate) struct LevelMark {
     turn: Turn,
-    setback: Setback,
+    setback: RetryBackoff,
 }
 
 impl LevelMark {

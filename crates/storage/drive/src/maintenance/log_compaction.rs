@@ -30,7 +30,7 @@ use crate::{
     },
     lsm::layers::Base,
     state::{core::Core, decision::Rejection},
-    value::{Place, PlaceRecord},
+    value::{LocationRecord, ShardLocation},
 };
 
 use super::{
@@ -96,7 +96,7 @@ impl LogCompaction {
             }
             let (files, copies) = (core.log_files.open_files().clone(), emptying.copies.clone());
             return Some(Job::new("read moved shards back", move || {
-                CompactionStep::Checked(wrong_of(&files, &copies), token)
+                CompactionStep::Checked(find_wrong_copies(&files, &copies), token)
             }));
         }
         if let Some(next) = emptying.next {
@@ -134,7 +134,7 @@ impl LogCompaction {
             is_given_up: false,
         });
         // It need not be chosen again: a shard that cannot be moved now cannot be read either.
-        core.table.usage.segments.set_read_out(segment, true);
+        core.table.usage.segments.set_compacted(segment, true);
         self.next_job(core)
     }
 
@@ -153,7 +153,7 @@ impl LogCompaction {
         let token = match step {
             CompactionStep::Rest(token) => token,
             CompactionStep::Window(window, token) => {
-                let window = core.noted(window);
+                let window = core.check_disk_result(window);
                 let emptying = self.emptying.as_mut()?;
                 match window {
                     Some(window) => {
@@ -180,7 +180,7 @@ impl LogCompaction {
     /// Queues the wrong copies to be moved again. Their correct bytes are still in memory.
     fn copies_checked(&mut self, core: &mut Core, wrong: Result<Vec<WindowShard>, DiskError>) {
         let again_at = core.micros() + AGAIN_MICROS;
-        let wrong = core.noted(wrong);
+        let wrong = core.check_disk_result(wrong);
         let Some(emptying) = &mut self.emptying else { return };
         let Some(wrong) = wrong else {
             emptying.not_before = again_at;
@@ -207,7 +207,7 @@ impl LogCompaction {
             "copies are read back first"
         );
         if emptying.is_given_up {
-            core.table.usage.segments.set_read_out(emptying.segment, false);
+            core.table.usage.segments.set_compacted(emptying.segment, false);
             self.after = core.micros() + AGAIN_MICROS;
         }
     }
@@ -222,7 +222,7 @@ impl LogCompaction {
         let part = &emptying.left[..emptying.left.len().min(MOVED_AT_ONCE)];
         let part = part.to_vec();
         let moved = self.move_shards(core, &part);
-        if moved.as_ref().is_err_and(Rejection::is_for_now) {
+        if moved.as_ref().is_err_and(Rejection::must_retry) {
             return moved;
         }
         let Some(emptying) = &mut self.emptying else { return Ok(()) };
@@ -237,23 +237,23 @@ impl LogCompaction {
     fn move_shards(&mut self, core: &mut Core, found: &[WindowShard]) -> Result<(), Rejection> {
         // A shard whose location is in a corrupt range cannot be moved. It may be live, so it keeps
         // the segment in use.
-        let hidden = |operation| core.table.layers.is_hidden(&PlaceRecord::key(operation));
+        let hidden = |operation| core.table.layers.is_hidden(&LocationRecord::key(operation));
         let shown: Vec<&WindowShard> =
             found.iter().filter(|found| !hidden(found.operation)).collect();
-        let keys = shown.iter().map(|found| PlaceRecord::key(found.operation));
+        let keys = shown.iter().map(|found| LocationRecord::key(found.operation));
         core.table.layers.ready(keys)?;
-        for WindowShard { operation, place, bytes } in shown {
-            let (known, _) = core.table.place(*operation)?;
+        for WindowShard { operation, location, bytes } in shown {
+            let (known, _) = core.table.location(*operation)?;
             // A shard that is marked as corrupt is left to the healer. A move would clear the mark.
-            if known.place != *place || known.rotten {
+            if known.location != *location || known.corrupt {
                 continue;
             }
             let new = NewShard::Inline(bytes.clone());
-            let record = Record::Move { operation: *operation, old: place.clone(), new };
+            let record = Record::Move { operation: *operation, old: location.clone(), new };
             let is_worth_it = core.log.pending_bytes() >= MOVED_BATCH_BYTES;
             let appended = core.record(&record, is_worth_it)?;
             self.pace.note(core.micros(), bytes.len() as u64, pace::rate(core));
-            if let (Place::Inline { segment, offset, .. }, Some(emptying)) =
+            if let (ShardLocation::Inline { segment, offset, .. }, Some(emptying)) =
                 (appended.inline, &mut self.emptying)
             {
                 let (operation, bytes, batch) = (*operation, bytes.clone(), appended.batch);
@@ -346,8 +346,8 @@ impl CopiedShard {
     /// Describes a wrong copy as a shard that has to be moved again, from the copy's location.
     fn lost(&self) -> WindowShard {
         let len = self.bytes.len() as u32;
-        let place = Place::Inline { segment: self.segment, offset: self.offset, len };
-        WindowShard { operation: self.operation, place, bytes: self.bytes.clone() }
+        let location = ShardLocation::Inline { segment: self.segment, offset: self.offset, len };
+        WindowShard { operation: self.operation, location, bytes: self.bytes.clone() }
     }
 }
 
@@ -373,10 +373,10 @@ impl Emptying {
 /// that result: the runs cover all records of a compacted segment, and a shard never returns to an
 /// old location.
 fn may_live(found: &WindowShard, base: &dyn Base) -> bool {
-    match base.get(&PlaceRecord::key(found.operation)) {
+    match base.get(&LocationRecord::key(found.operation)) {
         Ok(held) => held
-            .and_then(|bytes| PlaceRecord::decode(&bytes).ok())
-            .is_some_and(|record| record.place == found.place),
+            .and_then(|bytes| LocationRecord::decode(&bytes).ok())
+            .is_some_and(|record| record.location == found.location),
         // `move_shards` looks the shard up again.
         Err(_) => true,
     }
@@ -384,7 +384,10 @@ fn may_live(found: &WindowShard, base: &dyn Base) -> bool {
 
 /// Reads the copies from the medium, and returns those that differ or are unreadable. `copies` must
 /// be in log order, so that neighbours can be read together.
-fn wrong_of(files: &Arc<OpenFiles>, copies: &[CopiedShard]) -> Result<Vec<WindowShard>, DiskError> {
+fn find_wrong_copies(
+    files: &Arc<OpenFiles>,
+    copies: &[CopiedShard],
+) -> Result<Vec<WindowShard>, DiskError> {
     let (mut wrong, mut rest) = (Vec::new(), copies);
     while let Some(first) = rest.first() {
         let is_near = |copy: &&CopiedShard| {
@@ -396,7 +399,7 @@ fn wrong_of(files: &Arc<OpenFiles>, copies: &[CopiedShard]) -> Result<Vec<Window
         let mut bytes = vec![0; (end - first.offset) as usize];
         let file = files.file(&segment_path(first.segment), Access::Direct);
         let read = match file.read_medium(first.offset, &mut bytes) {
-            Err(error) if !error.means_rot() => return Err(error),
+            Err(error) if !error.means_corruption() => return Err(error),
             read => read.is_ok(),
         };
         let is_right = |copy: &&CopiedShard| {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::{
     device::{Disk, DiskError, DiskErrorKind, DiskFile, discard, open_files::OpenFiles},
     log::{
-        segment::{LOG_FOLDER, create_segment, renumber_segment, segment_path},
+        segment::{LOG_DIRECTORY, create_segment, renumber_segment, segment_path},
         writer::Segment,
     },
     state::core::Core,
@@ -35,13 +35,13 @@ pub(crate) struct LogSegments {
 
 /// The outcome of a job.
 pub(crate) enum SegmentOutcome {
-    Made(Made),
+    Made(PreparedSegment),
     /// The size of a surplus segment, and the result of deleting it.
     Removed(u64, Result<(), DiskError>),
 }
 
 /// The outcome of preparing a segment.
-pub(crate) struct Made {
+pub(crate) struct PreparedSegment {
     id: u32,
     bytes: u64,
     /// The previous number of a recycled segment; `None` for a new file.
@@ -49,15 +49,15 @@ pub(crate) struct Made {
     file: Result<Arc<dyn DiskFile>, DiskError>,
 }
 
-impl Made {
+impl PreparedSegment {
     /// Whether the free segment that was to be recycled is missing or unreadable.
     fn is_lost(&self) -> bool {
-        self.was.is_some() && self.file.as_ref().is_err_and(DiskError::means_rot)
+        self.was.is_some() && self.file.as_ref().is_err_and(DiskError::means_corruption)
     }
 }
 
 /// The work of preparing a segment.
-struct Making {
+struct SegmentPreparation {
     id: u32,
     /// The size of the file, if a new one is created.
     wanted: u64,
@@ -67,14 +67,19 @@ struct Making {
     files: Arc<OpenFiles>,
 }
 
-impl Making {
-    fn run(self) -> Made {
+impl SegmentPreparation {
+    fn run(self) -> PreparedSegment {
         let Self { id, wanted, free, disk, files } = self;
         let Some((free, bytes)) = free else {
-            return Made { id, bytes: wanted, was: None, file: create_segment(&*disk, id, wanted) };
+            return PreparedSegment {
+                id,
+                bytes: wanted,
+                was: None,
+                file: create_segment(&*disk, id, wanted),
+            };
         };
-        files.let_go(&segment_path(free));
-        Made { id, bytes, was: Some(free), file: renumber_segment(&*disk, free, id) }
+        files.close_file(&segment_path(free));
+        PreparedSegment { id, bytes, was: Some(free), file: renumber_segment(&*disk, free, id) }
     }
 }
 
@@ -104,7 +109,7 @@ impl LogSegments {
         Some(Job::new(name, move || SegmentOutcome::Made(making.run())))
     }
 
-    fn begin(&mut self, core: &mut Core) -> Option<Making> {
+    fn begin(&mut self, core: &mut Core) -> Option<SegmentPreparation> {
         let wanted = core.options.segment_bytes;
         // On a full disk, a segment that is shorter than the configured size is accepted too.
         let least = if core.room.is_refused() { 0 } else { wanted };
@@ -120,7 +125,7 @@ impl LogSegments {
         let id = core.log.next_number()?;
         self.is_coming = true;
         let (disk, files) = (core.disk.clone(), core.log_files.open_files().clone());
-        Some(Making { id, wanted, free, disk, files })
+        Some(SegmentPreparation { id, wanted, free, disk, files })
     }
 
     /// Like [`Self::job`], for use between ticks, because a fast writer fills a segment in less
@@ -150,8 +155,8 @@ impl LogSegments {
         Some(Job::new("give segment back", move || {
             let path = segment_path(id);
             drop(ready);
-            files.let_go(&path);
-            let removed = discard(&*disk, &path).and_then(|()| disk.sync_dir(LOG_FOLDER));
+            files.close_file(&path);
+            let removed = discard(&*disk, &path).and_then(|()| disk.sync_dir(LOG_DIRECTORY));
             SegmentOutcome::Removed(bytes, removed)
         }))
     }
@@ -163,7 +168,7 @@ impl LogSegments {
         match outcome {
             SegmentOutcome::Made(made) => self.made(core, made),
             SegmentOutcome::Removed(bytes, removed) => {
-                if core.noted(removed).is_some() {
+                if core.check_disk_result(removed).is_some() {
                     core.room.device.free_bytes += bytes;
                     self.given_back += 1;
                 }
@@ -171,20 +176,20 @@ impl LogSegments {
         }
     }
 
-    fn made(&mut self, core: &mut Core, made: Made) {
+    fn made(&mut self, core: &mut Core, made: PreparedSegment) {
         if made.is_lost() {
             // The segment is forgotten, and another one can be prepared immediately.
             tracing::warn!(drive = %core.id(), segment = made.was, "a free segment of the log is lost");
             return;
         }
-        let Made { id, bytes, was, file } = made;
+        let PreparedSegment { id, bytes, was, file } = made;
         core.room.no_segment = file.as_ref().err().map(|error| error.kind);
         if core.room.is_refused() {
             self.after = core.micros() + SPACE_MICROS;
         }
         // Running out of file descriptors does not prevent the rename, only the steps after it.
         let is_renamed = core.room.no_segment == Some(DiskErrorKind::Exhausted);
-        if let Some(file) = core.noted(file) {
+        if let Some(file) = core.check_disk_result(file) {
             if was.is_none() {
                 let device = &mut core.room.device;
                 device.free_bytes = device.free_bytes.saturating_sub(bytes);

@@ -1,5 +1,6 @@
 //! [`Recount`]: restores the state that a drive can derive from its own registers after corruption
-//! (INV-FILL-2). `crate::lsm::rot` defines the hidden, open and filled states of a corrupt range.
+//! (INV-FILL-2). `crate::lsm::corruption` defines the hidden, open and filled states of a corrupt
+//! range.
 //!
 //! It runs three scans, or *walks*, in this order:
 //!
@@ -29,12 +30,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_drive_api::{RotRange, RotStanding};
+use holdfast_drive_api::{CorruptRange, RepairStage};
 use holdfast_types::OperationId;
 
 use crate::{
     log::record::Record,
-    lsm::checkpoint::Recounted,
+    lsm::checkpoint::RecomputedCounters,
     state::{
         core::Core,
         decision::Rejection,
@@ -43,7 +44,7 @@ use crate::{
             tally::{END, TallyWalk},
         },
     },
-    value::{Extent, PLACE_SPACE, PlaceRecord, RegisterRecord, Value},
+    value::{Extent, LOCATION_SPACE, LocationRecord, RegisterRecord, Value},
 };
 
 use super::{
@@ -69,7 +70,7 @@ pub(crate) struct Recount {
     walk: Option<RecountWalk>,
     /// The ranges that were filled when the last recount began. Any other filled range of registers
     /// requires a recount of the pending items.
-    pending_of: Vec<RotRange>,
+    pending_of: Vec<CorruptRange>,
     /// The batch with the tally's record, and the leaked blocks to free once it is durable.
     leaked: Option<(u64, Vec<Extent>)>,
     unlocated: UnlocatedShards,
@@ -84,7 +85,7 @@ pub(crate) struct Recount {
 /// A recount in progress: its position in the registers, and the ranges that it recreates.
 struct RecountWalk {
     at: Bytes,
-    ranges: Vec<RotRange>,
+    ranges: Vec<CorruptRange>,
 }
 
 impl Recount {
@@ -92,8 +93,9 @@ impl Recount {
     /// the memtable allow it. Also frees the leaked blocks that are due.
     pub fn begin(&mut self, core: &Core) -> Option<TurnToken> {
         self.reclaim(core);
-        let is_due = !self.turn.is_taken() && !core.table.layers.rot().is_empty();
-        let may = is_due && !self.pace.is_ahead(core.micros()) && core.check_room().is_ok();
+        let is_due = !self.turn.is_taken() && !core.table.layers.corruption().is_empty();
+        let may =
+            is_due && !self.pace.is_ahead(core.micros()) && core.check_write_backlog().is_ok();
         may.then(|| {
             (self.left, self.goes_on) = (RECORDS_AT_ONCE, false);
             self.turn.token()
@@ -112,7 +114,7 @@ impl Recount {
     pub fn go_on(&mut self, core: &mut Core, erasing: &mut Erasing) -> Result<(), Rejection> {
         while self.left > 0 {
             let looked_at = if self.walk.is_some() {
-                self.ask_registers(core, erasing)?
+                self.recount_page(core, erasing)?
             } else if core.table.census.is_some() {
                 census_page(core)?
             } else if core.table.usage.tally.is_some() {
@@ -135,31 +137,33 @@ impl Recount {
         core: &mut Core,
         erasing: &mut Erasing,
     ) -> Result<Option<usize>, Rejection> {
-        let rot = core.table.layers.rot();
-        let places = || rot.of_data().filter(|it| it.is_hidden() && !it.is_of_registers());
-        if core.keeps_intact_keys() && places().next().is_some() {
+        let corruption = core.table.layers.corruption();
+        let locations =
+            || corruption.of_data().filter(|it| it.is_hidden() && !it.is_of_registers());
+        if core.keeps_intact_keys() && locations().next().is_some() {
             // A recount would void the intact locations too (INV-FILL-3).
-            let Some(opened) = core.saved.opened(places()) else { return Ok(None) };
+            let Some(opened) = core.saved.opened(locations()) else { return Ok(None) };
             core.record(&Record::Filled(opened), true)?;
             tracing::info!(drive = %core.id(), "some shard locations are lost to corruption; \
                  the others are kept, and the affected shards are handed to the healer");
             erasing.again(core);
             return Ok(Some(0));
         }
-        let filled = |range: &&RotRange| matches!(range.standing, RotStanding::Filled(_));
-        let filled: Vec<RotRange> = rot.all().iter().filter(filled).cloned().collect();
+        let filled = |range: &&CorruptRange| matches!(range.standing, RepairStage::Filled(_));
+        let filled: Vec<CorruptRange> = corruption.all().iter().filter(filled).cloned().collect();
         let mut of_registers = filled.iter().filter(|range| range.is_of_registers());
         // A void register that was not refilled leaves its pending items behind.
         let known = &self.pending_of;
-        let pending = of_registers.any(|range| !known.contains(range)) && rot.has_room();
-        if pending || rot.to_recount().next().is_some() {
+        let pending = of_registers.any(|range| !known.contains(range)) && corruption.has_room();
+        if pending || corruption.to_recount().next().is_some() {
             if core.table.layers.is_flushing() {
                 // The memtable that is being flushed has items without a log position, so the drive
                 // could not treat them as void.
                 return Ok(None);
             }
             core.record(&Record::Recount { pending }, true)?;
-            let ranges: Vec<RotRange> = core.table.layers.rot().to_recount().cloned().collect();
+            let ranges: Vec<CorruptRange> =
+                core.table.layers.corruption().to_recount().cloned().collect();
             let count = ranges.len();
             tracing::info!(drive = %core.id(), ranges = count, "recomputing shard locations and \
                  pending items that were lost to corruption");
@@ -177,13 +181,14 @@ impl Recount {
         }
         // Both walks need all registers. Until those are refilled, the extra references keep the
         // shards of the ones that may still return, and a tally would miss the hidden ones.
-        let mut ranges = core.table.layers.rot().all().iter();
+        let mut ranges = core.table.layers.corruption().all().iter();
         if ranges.any(|range| range.is_of_registers() && range.is_unfilled()) {
             return Ok(None);
         }
         // Void registers, replay over corrupt blocks and unlocated shards leave extra references.
-        let needs_census = core.table.layers.rot().of_data().any(|range| !range.is_unfilled());
-        if needs_census && !core.table.is_named_right {
+        let needs_census =
+            core.table.layers.corruption().of_data().any(|range| !range.is_unfilled());
+        if needs_census && !core.table.are_references_verified {
             core.table.census = Some(CensusWalk::new(core.table.facts.shards));
         } else {
             core.table.usage.tally = Some(TallyWalk::default());
@@ -192,7 +197,7 @@ impl Recount {
     }
 
     /// Recounts one page of registers.
-    fn ask_registers(
+    fn recount_page(
         &mut self,
         core: &mut Core,
         erasing: &mut Erasing,
@@ -200,20 +205,20 @@ impl Recount {
         let Some(at) = self.walk.as_ref().map(|walk| walk.at.clone()) else {
             return Ok(None);
         };
-        core.check_room()?;
+        core.check_write_backlog()?;
         // Hidden and void registers are skipped. They add their references if they are refilled.
-        let page = core.table.layers.scan(&at, Some(&[PLACE_SPACE]), PAGE)?;
+        let page = core.table.layers.scan(&at, Some(&[LOCATION_SPACE]), PAGE)?;
         let asked = |(key, value): &(Bytes, Arc<Value>)| match &**value {
-            Value::Register(record) if core.table.names_counted(key, record) => {
+            Value::Register(record) if core.table.has_recounted_keys(key, record) => {
                 Some((key.clone(), record.clone()))
             }
             _ => None,
         };
         let asked: Vec<(Bytes, RegisterRecord)> = page.items.iter().filter_map(asked).collect();
-        core.table.ready_to_name(asked.iter().map(|(_, record)| record))?;
+        core.table.ready_for_recount(asked.iter().map(|(_, record)| record))?;
         for (register, record) in asked {
-            for operation in core.table.loses_own(&record) {
-                core.forget_open(&register, operation)?;
+            for operation in core.table.own_shards_to_lose(&record) {
+                core.forget_unsettled_accept(&register, operation)?;
             }
             core.record(&Record::Named { register: register.clone() }, false)?;
             // A retry of this page must not count the register twice.
@@ -278,7 +283,7 @@ impl Recount {
         let batch = core.record(&Record::Tally(counted), true)?.batch;
         let leaked = core.table.end_tally();
         let blocks: u64 = leaked.iter().map(|run| u64::from(run.blocks)).sum();
-        let Recounted { registers, repairs, shards, used_bytes } = counted;
+        let RecomputedCounters { registers, repairs, shards, used_bytes } = counted;
         tracing::info!(
             drive = %core.id(), blocks, registers, repairs, shards, used_bytes, ?before,
             "space usage was recomputed; unreferenced blocks are freed"
@@ -302,20 +307,20 @@ impl Recount {
 /// Takes one step of the census: counts a page of registers, or corrects a page of shard locations.
 fn census_page(core: &mut Core) -> Result<Option<usize>, Rejection> {
     let Some(census) = core.table.census.as_ref() else { return Ok(None) };
-    if !census.is_asked() {
-        let page = core.table.layers.scan(census.at(), Some(&[PLACE_SPACE]), PAGE)?;
+    if !census.has_scanned_registers() {
+        let page = core.table.layers.scan(census.at(), Some(&[LOCATION_SPACE]), PAGE)?;
         let next = page.next.clone();
-        let next = next.unwrap_or_else(|| Bytes::from_static(&[PLACE_SPACE]));
+        let next = next.unwrap_or_else(|| Bytes::from_static(&[LOCATION_SPACE]));
         if let Some(census) = &mut core.table.census {
             census.take(&page, next);
         }
         return Ok(Some(page.cost()));
     }
-    core.check_room()?;
-    let (start, end) = census.places();
+    core.check_write_backlog()?;
+    let (start, end) = census.locations();
     let page = core.table.layers.scan(&start, Some(&end), PAGE)?;
     let wrong = census.miscounted(&page);
-    let key = |(operation, _): &(OperationId, u64)| PlaceRecord::key(*operation);
+    let key = |(operation, _): &(OperationId, u64)| LocationRecord::key(*operation);
     core.table.layers.ready(wrong.iter().map(key))?;
     for (operation, count) in wrong {
         core.record(&Record::References { operation, count }, false)?;
@@ -323,7 +328,7 @@ fn census_page(core: &mut Core) -> Result<Option<usize>, Rejection> {
     let looked_at = page.cost();
     let goes_on = core.table.census.as_mut().is_some_and(|census| census.go_on(page.next));
     if !goes_on {
-        (core.table.census, core.table.is_named_right) = (None, true);
+        (core.table.census, core.table.are_references_verified) = (None, true);
     }
     Ok(Some(looked_at))
 }

@@ -1,16 +1,16 @@
-//! [`Setback`]: exponential backoff for background work that fails.
+//! [`RetryBackoff`]: exponential backoff for background work that fails.
 
 use std::ops::RangeInclusive;
 
 /// The number of failures, the last cause, and the time of the next retry.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Setback {
+pub(crate) struct RetryBackoff {
     times: u32,
     until: u64,
     cause: String,
 }
 
-impl Setback {
+impl RetryBackoff {
     /// Records a failure. The delay begins at the start of `micros`, and doubles with each further
     /// failure up to its end.
     pub fn meet(&mut self, now: u64, micros: &RangeInclusive<u64>, cause: String) {

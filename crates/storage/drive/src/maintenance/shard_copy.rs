@@ -8,7 +8,7 @@ use holdfast_drive_api::{DriveError, UploadHandle};
 use holdfast_types::ErrorClass;
 
 use crate::volume::{
-    read::{HeldPlace, Medium, ShardReader, unread},
+    read::{HeldLocation, Medium, ShardReader, unread},
     upload::{UploadPort, VolumeUpload},
 };
 
@@ -67,8 +67,9 @@ impl ShardCopy {
                 let Some(uploaded) = port.find(handle) else {
                     return Ok(CopyProgress::Finished(handle));
                 };
-                let place = HeldPlace::hold_extents(port.volumes(), uploaded.len, uploaded.extents);
-                (source.elsewhere(place), handle, 0)
+                let location =
+                    HeldLocation::hold_extents(port.volumes(), uploaded.len, uploaded.extents);
+                (source.elsewhere(location), handle, 0)
             }
         };
         match read_back(&copy, block, bytes_max) {

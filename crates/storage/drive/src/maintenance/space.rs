@@ -131,7 +131,7 @@ impl SpaceUpkeep {
             SpaceOutcome::Volume(changed) => {
                 assert!(self.volume_coming, "one volume changes at a time");
                 self.volume_coming = false;
-                if core.noted(changed).is_none() {
+                if core.check_disk_result(changed).is_none() {
                     self.volume_after = core.micros() + SPACE_MICROS;
                 }
             }

@@ -84,7 +84,7 @@ impl Survey {
 
     /// Takes one step. Returns whether the survey goes on.
     fn step(&mut self, layers: &mut Layers) -> Result<bool, BaseError> {
-        if !layers.rot().is_empty() {
+        if !layers.corruption().is_empty() {
             return Ok(false);
         }
         let read_before = self.walk.deleted_read();

@@ -6,13 +6,13 @@
 //! deleted (INV-FILL-2).
 
 use bytes::Bytes;
-use holdfast_drive_api::RotRange;
+use holdfast_drive_api::CorruptRange;
 use holdfast_types::OperationId;
 
 use crate::{
     log::record::Record,
     state::{core::Core, decision::Rejection},
-    value::{PLACE_SPACE, Place, PlaceRecord, RegisterRecord, Value},
+    value::{LOCATION_SPACE, LocationRecord, RegisterRecord, ShardLocation, Value},
 };
 
 /// Registers that are checked at once.
@@ -26,7 +26,7 @@ const UNCOUNTED: u64 = 1 << 40;
 #[derive(Default)]
 pub(crate) struct UnlocatedShards {
     /// The drive's ranges when the pass began.
-    ranges: Vec<RotRange>,
+    ranges: Vec<CorruptRange>,
     /// Where the pass continues; `None` after its end.
     next: Option<Bytes>,
     /// The last register that lacks a shard. The next pass waits until that changes.
@@ -46,11 +46,11 @@ pub(crate) enum ShardNeed {
 impl UnlocatedShards {
     /// Takes one step. It is safe to repeat after an error.
     pub(crate) fn step(&mut self, core: &mut Core) -> Result<ShardNeed, Rejection> {
-        let rot = core.table.layers.rot();
-        if rot.of_data().all(RotRange::is_of_registers) {
+        let corruption = core.table.layers.corruption();
+        if corruption.of_data().all(CorruptRange::is_of_registers) {
             return Ok(ShardNeed::Unneeded);
         }
-        if self.ranges != rot.all() {
+        if self.ranges != corruption.all() {
             self.restart(core);
         }
         if let Some(start) = self.next.clone() {
@@ -58,7 +58,7 @@ impl UnlocatedShards {
         }
         let Some(register) = &self.lacking else {
             // The entries of a range that is not filled yet are unknown.
-            let is_open = self.ranges.iter().any(RotRange::is_unfilled);
+            let is_open = self.ranges.iter().any(CorruptRange::is_unfilled);
             return Ok(if is_open { ShardNeed::Needed } else { ShardNeed::Unneeded });
         };
         let durable = core.commits.durable();
@@ -76,20 +76,20 @@ impl UnlocatedShards {
     }
 
     fn restart(&mut self, core: &Core) {
-        let ranges = core.table.layers.rot().all().to_vec();
+        let ranges = core.table.layers.corruption().all().to_vec();
         *self = Self { ranges, next: Some(Bytes::from_static(&[1])), ..Self::default() };
     }
 
     fn check_page(&mut self, core: &mut Core, start: &[u8]) -> Result<usize, Rejection> {
-        core.check_room()?;
-        let page = core.table.layers.scan(start, Some(&[PLACE_SPACE]), PAGE)?;
+        core.check_write_backlog()?;
+        let page = core.table.layers.scan(start, Some(&[LOCATION_SPACE]), PAGE)?;
         let registers = page.items.iter().filter_map(|(key, value)| match &**value {
             Value::Register(record) => Some((key, record)),
             _ => None,
         });
         let registers: Vec<_> = registers.collect();
         let operations = registers.iter().flat_map(|(_, record)| affected(core, record));
-        core.table.layers.ready(operations.map(PlaceRecord::key))?;
+        core.table.layers.ready(operations.map(LocationRecord::key))?;
         let mut unmarked = Vec::new();
         for (register, record) in registers {
             for operation in unlocated(core, record)? {
@@ -114,26 +114,28 @@ fn affected(core: &Core, record: &RegisterRecord) -> Vec<OperationId> {
         let parts = held.entry.parts.iter().map(|part| (part.operation, part.geometry));
         parts.chain([(held.entry.operation, held.entry.geometry)])
     });
-    let ranges = core.table.layers.rot().all();
+    let ranges = core.table.layers.corruption().all();
     bodies
         .filter_map(|(operation, geometry)| geometry.has_data().then_some(operation))
-        .filter(|operation| ranges.iter().any(|range| range.holds(&PlaceRecord::key(*operation))))
+        .filter(|operation| {
+            ranges.iter().any(|range| range.holds(&LocationRecord::key(*operation)))
+        })
         .collect()
 }
 
 fn unlocated(core: &Core, record: &RegisterRecord) -> Result<Vec<OperationId>, Rejection> {
     let operations = affected(core, record);
-    core.table.layers.ready(operations.iter().copied().map(PlaceRecord::key))?;
+    core.table.layers.ready(operations.iter().copied().map(LocationRecord::key))?;
     let mut found = Vec::new();
     for operation in operations {
-        found.extend(core.table.place(operation)?.0.place.is_none().then_some(operation));
+        found.extend(core.table.location(operation)?.0.location.is_none().then_some(operation));
     }
     Ok(found)
 }
 
 /// Whether an unlocated shard still needs [`UNCOUNTED`]. Otherwise `Recount` has its references.
 fn is_uncounted(core: &Core, operation: OperationId) -> Result<bool, Rejection> {
-    Ok(core.keeps_intact_keys() && core.table.place(operation)?.0.references < UNCOUNTED / 2)
+    Ok(core.keeps_intact_keys() && core.table.location(operation)?.0.references < UNCOUNTED / 2)
 }
 
 /// Hands an entry to the healer, which restores its shard or quarantines it.
@@ -142,11 +144,12 @@ fn mark_missing(
     register: &Bytes,
     operation: OperationId,
 ) -> Result<(), Rejection> {
-    core.forget_open(register, operation)?;
+    core.forget_unsettled_accept(register, operation)?;
     if is_uncounted(core, operation)? {
         core.record(&Record::References { operation, count: UNCOUNTED }, false)?;
-        core.table.is_named_right = false;
+        core.table.are_references_verified = false;
     }
-    let lost = Record::Lost { register: register.clone(), operation, place: Place::None };
+    let lost =
+        Record::Lost { register: register.clone(), operation, location: ShardLocation::None };
     core.record(&lost, true).map(|_| ())
 }

@@ -8,7 +8,7 @@ use crate::{
     state::{
         core::Core,
         decision::Rejection,
-        table::{Table, latest::Unfound},
+        table::{Table, latest::LatestLookupError},
     },
 };
 
@@ -43,15 +43,17 @@ impl UsageCount {
             let phase = |bucket| buckets.get(&bucket).map(|known| known.stamp.phase);
             let is_deleted = |id| phase(id) == Some(BucketPhase::Deleted);
             let counted = if bucket_usage.is_complete() {
-                footprints.count_page(layers, is_deleted).map_err(Unfound::Base)
+                footprints.count_page(layers, is_deleted).map_err(LatestLookupError::Base)
             } else {
                 bucket_usage.count_page(layers, is_deleted)
             };
             match counted {
-                Ok(()) | Err(Unfound::TooFar) => self.pages_left -= 1,
-                Err(Unfound::Base(waits @ BaseError::Waits(_))) => return Err(waits.into()),
+                Ok(()) | Err(LatestLookupError::TooFar) => self.pages_left -= 1,
+                Err(LatestLookupError::Base(waits @ BaseError::Waits(_))) => {
+                    return Err(waits.into());
+                }
                 // The next tick tries again.
-                Err(Unfound::Base(_)) => break,
+                Err(LatestLookupError::Base(_)) => break,
             }
         }
         Ok(())
@@ -60,7 +62,7 @@ impl UsageCount {
 
 /// Corrupt ranges of registers must be refilled first.
 fn is_due(table: &Table) -> bool {
-    let mut ranges = table.layers.rot().all().iter();
+    let mut ranges = table.layers.corruption().all().iter();
     (!table.bucket_usage.is_complete() || table.footprints.total().is_none())
         && !ranges.any(|range| range.is_of_registers() && range.is_unfilled())
 }

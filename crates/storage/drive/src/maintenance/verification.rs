@@ -26,7 +26,7 @@ use crate::{
         core::Core,
         decision::{BasisBatch, DriveDecision, Rejection},
     },
-    value::{Place, PlaceRecord},
+    value::{LocationRecord, ShardLocation},
     volume::read::ShardReader,
 };
 
@@ -54,7 +54,7 @@ pub(crate) struct Suspect {
     register: Bytes,
     /// The geometry from the drive's own entry, not from the report.
     geometry: Geometry,
-    record: PlaceRecord,
+    record: LocationRecord,
     /// The shard can be read once this batch is durable.
     batch: u64,
 }
@@ -78,7 +78,7 @@ pub(crate) struct ShardVerdict {
 pub(crate) struct LostShard {
     register: Bytes,
     pub operation: OperationId,
-    place: Place,
+    location: ShardLocation,
 }
 
 impl Verification {
@@ -107,20 +107,20 @@ impl Verification {
         let register = Bytes::from(verify.key.encode_register(verify.version));
         let (held, register_basis) = core.table.register(&register)?;
         basis.add(register_basis);
-        let Some(geometry) = shape_of(&held.state.entries, operation) else {
+        let Some(geometry) = geometry_of_operation(&held.state.entries, operation) else {
             return Ok(ComplaintStatus::Answer(DriveReply::Done));
         };
-        let (record, place_basis) = core.table.place(operation)?;
-        basis.add(place_basis);
+        let (record, location_basis) = core.table.location(operation)?;
+        basis.add(location_basis);
         let missing = ComplaintStatus::Answer(DriveReply::Accepted(ShardStatus::Missing));
-        if !record.is_whole() && held.claims_shard(operation) {
+        if !record.is_intact() && held.claims_shard(operation) {
             // The loss was recorded while the entry was unsettled, or for another register.
-            core.forget_open(&register, operation)?;
-            let lost = Record::Lost { register, operation, place: record.place };
+            core.forget_unsettled_accept(&register, operation)?;
+            let lost = Record::Lost { register, operation, location: record.location };
             basis.add(core.record(&lost, true)?.batch);
             return Ok(missing);
         }
-        if !record.is_whole() || record.shard != verify.shard {
+        if !record.is_intact() || record.shard != verify.shard {
             return Ok(missing);
         }
         if self.is_full() {
@@ -146,7 +146,7 @@ impl Verification {
             let found = core.table.key(&key.encode().into(), KeyExtent::Front)?;
             for (version, state) in &found.state.registers {
                 let register = Bytes::from(key.encode_register(*version));
-                if shape_of(&state.entries, operation).is_some() {
+                if geometry_of_operation(&state.entries, operation).is_some() {
                     let named = (register, &state.entries[..], found.basis);
                     return self.suspect_in(core, named, operation);
                 }
@@ -161,10 +161,10 @@ impl Verification {
         (register, entries, batch): (Bytes, &[Held], u64),
         operation: OperationId,
     ) -> Result<Option<Suspect>, Rejection> {
-        let Some(geometry) = shape_of(entries, operation) else { return Ok(None) };
-        let (record, place_basis) = core.table.place(operation)?;
-        let batch = batch.max(place_basis);
-        let takes = record.is_whole() && !self.is_full();
+        let Some(geometry) = geometry_of_operation(entries, operation) else { return Ok(None) };
+        let (record, location_basis) = core.table.location(operation)?;
+        let batch = batch.max(location_basis);
+        let takes = record.is_intact() && !self.is_full();
         Ok(takes.then_some(Suspect { operation, register, geometry, record, batch }))
     }
 
@@ -173,7 +173,7 @@ impl Verification {
     ///
     /// # Errors
     /// If it fails or has to wait. In the second case, it is called again.
-    pub(crate) fn accuse(
+    pub(crate) fn verify_scrub_finding(
         &mut self,
         core: &mut Core,
         register: &Bytes,
@@ -181,25 +181,28 @@ impl Verification {
         look: &TurnToken,
     ) -> Result<(), Rejection> {
         let (held, batch) = core.table.register(register)?;
-        let (record, _) = core.table.place(operation)?;
-        if !record.is_whole() {
+        let (record, _) = core.table.location(operation)?;
+        if !record.is_intact() {
             if held.claims_shard(operation) {
-                core.forget_open(register, operation)?;
-                let place = record.place;
-                core.record(&Record::Lost { register: register.clone(), operation, place }, true)?;
+                core.forget_unsettled_accept(register, operation)?;
+                let location = record.location;
+                core.record(
+                    &Record::Lost { register: register.clone(), operation, location },
+                    true,
+                )?;
             }
             return Ok(());
         }
         let named = (register.clone(), &held.state.entries[..], batch);
         if let Some(suspect) = self.suspect_in(core, named, operation)? {
             let look = look.clone();
-            self.look_at(suspect, Box::new(move |_| drop(look)));
+            self.queue_check(suspect, Box::new(move |_| drop(look)));
         }
         Ok(())
     }
 
     /// Queues a shard to be checked, unless it is queued already. `done` gets the result.
-    pub(crate) fn look_at(&mut self, suspect: Suspect, done: Completion) {
+    pub(crate) fn queue_check(&mut self, suspect: Suspect, done: Completion) {
         let (_, waiting) = self.known.entry(suspect.operation).or_insert_with(|| {
             self.queue.push_back(suspect.operation);
             (suspect, Vec::new())
@@ -244,15 +247,16 @@ impl Verification {
         assert!(self.running > 0, "what was found was looked for");
         self.running -= 1;
         // If the whole device has failed, fence the drive instead of recording its shards as lost.
-        core.heed_device();
+        core.fence_if_device_failed();
         let ShardVerdict { operation, found } = verified;
         let verdict = match found {
             Err(error) if error.class() == ErrorClass::Damaged => {
                 let (suspect, _) = self.known.get(&operation)?;
                 tracing::warn!(drive = %core.id(), %operation, rot = error.to_string(), "a shard \
                      is corrupt and is now treated as missing");
-                let (register, place) = (suspect.register.clone(), suspect.record.place.clone());
-                return Some(LostShard { register, operation, place });
+                let (register, location) =
+                    (suspect.register.clone(), suspect.record.location.clone());
+                return Some(LostShard { register, operation, location });
             }
             Ok(()) => Ok(DriveReply::Accepted(ShardStatus::Present)),
             // The shard's state is still unknown. The process may be out of file descriptors.
@@ -273,12 +277,13 @@ impl Verification {
         core: &mut Core,
         lost: &LostShard,
     ) -> Result<(), Rejection> {
-        let LostShard { register, operation, place } = lost;
-        let (register, place) = (register.clone(), place.clone());
-        let forgotten = core.forget_open(&register, *operation);
-        let record = Record::Lost { register, operation: *operation, place };
+        let LostShard { register, operation, location } = lost;
+        let register = register.clone();
+        let location = location.clone();
+        let forgotten = core.forget_unsettled_accept(&register, *operation);
+        let record = Record::Lost { register, operation: *operation, location };
         match forgotten.and_then(|()| core.record(&record, true)) {
-            Err(stop) if stop.is_for_now() => return Err(stop),
+            Err(stop) if stop.must_retry() => return Err(stop),
             Err(stop) => self.fail_loss(core, *operation, stop),
             Ok(appended) => {
                 let mut basis = BasisBatch::default();
@@ -333,7 +338,7 @@ fn restore_headers(reader: &ShardReader, key: &RegisterKey) {
 }
 
 /// The geometry of an operation's data, from the entry or the part that has this operation ID.
-fn shape_of(entries: &[Held], operation: OperationId) -> Option<Geometry> {
+fn geometry_of_operation(entries: &[Held], operation: OperationId) -> Option<Geometry> {
     let of = |entry: &Entry| {
         if entry.operation == operation {
             return entry.geometry.has_data().then_some(entry.geometry);

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     log::record::{NewShard, Record},
-    value::{Place, PlaceRecord},
+    value::{LocationRecord, ShardLocation},
 };
 
 /// Takes the records of a log, in any order of batches.
@@ -57,18 +57,23 @@ impl ChangeCollector {
             _ => None,
         };
         if let Some((operation, index, shard)) = stored {
-            let place = match std::mem::replace(shard, NewShard::None) {
-                NewShard::None => Place::None,
-                NewShard::At(place) => place,
+            let location = match std::mem::replace(shard, NewShard::None) {
+                NewShard::None => ShardLocation::None,
+                NewShard::At(location) => location,
                 NewShard::Inline(bytes) => {
                     let len = bytes.len() as u32;
-                    Place::Inline { segment: batch.segment, offset: end - u64::from(len), len }
+                    ShardLocation::Inline {
+                        segment: batch.segment,
+                        offset: end - u64::from(len),
+                        len,
+                    }
                 }
             };
-            let key = PlaceRecord::key(operation);
-            if !place.is_none() && wanted(&key) {
-                let location = PlaceRecord { shard: index, place, ..PlaceRecord::default() };
-                self.0.add(key.to_vec(), location.encode());
+            let key = LocationRecord::key(operation);
+            if !location.is_none() && wanted(&key) {
+                let location_record =
+                    LocationRecord { shard: index, location, ..LocationRecord::default() };
+                self.0.add(key.to_vec(), location_record.encode());
             }
         }
         if let Record::Accept { register, .. }
@@ -106,11 +111,13 @@ impl LoggedChanges {
     }
 
     /// Every location at which an operation's shard was stored, in the order of collection.
-    pub fn places(
+    pub fn locations(
         &self,
         operation: OperationId,
-    ) -> impl DoubleEndedIterator<Item = (ShardIndex, Place)> {
-        let values = self.0.values(&PlaceRecord::key(operation)).into_iter();
-        values.filter_map(|value| PlaceRecord::decode(&value).ok()).map(|it| (it.shard, it.place))
+    ) -> impl DoubleEndedIterator<Item = (ShardIndex, ShardLocation)> {
+        let values = self.0.values(&LocationRecord::key(operation)).into_iter();
+        values
+            .filter_map(|value| LocationRecord::decode(&value).ok())
+            .map(|it| (it.shard, it.location))
     }
 }

@@ -13,9 +13,9 @@ use crate::{
     log::{
         batch::{BatchHeader, HEADER_BYTES},
         record::Record,
-        segment::{LOG_FOLDER, segment_path},
+        segment::{LOG_DIRECTORY, segment_path},
     },
-    volume::VOLUME_FOLDER,
+    volume::VOLUME_DIRECTORY,
 };
 
 /// Bytes that a search reads at once.
@@ -64,12 +64,12 @@ impl BatchLocation {
 
 /// The numbers of the log's segments, ascending.
 pub(super) fn segments(disk: &dyn Disk) -> Vec<u32> {
-    numbered(disk, LOG_FOLDER, ".seg")
+    numbered(disk, LOG_DIRECTORY, ".seg")
 }
 
 /// The numbers of the volumes, ascending.
 pub(super) fn volumes(disk: &dyn Disk) -> Vec<u32> {
-    numbered(disk, VOLUME_FOLDER, ".vol")
+    numbered(disk, VOLUME_DIRECTORY, ".vol")
 }
 
 fn numbered(disk: &dyn Disk, directory: &str, suffix: &str) -> Vec<u32> {

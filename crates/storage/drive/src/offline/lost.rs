@@ -1,22 +1,26 @@
 //! The key ranges that a drive's damage hides.
 
-use holdfast_drive_api::RotRange;
+use holdfast_drive_api::CorruptRange;
 
-use crate::lsm::rot::RotRanges;
+use crate::lsm::corruption::CorruptRanges;
 
 /// Beyond this many ranges, the closest two become one. That only makes results less certain.
 const LOST_RANGES_MAX: usize = 1_024;
 
 /// Adds a corrupt range, unless it is known or the drive has refilled it.
-pub(super) fn add_lost(lost: &mut Vec<RotRange>, recorded: &RotRanges, range: RotRange) {
+pub(super) fn add_lost(
+    lost: &mut Vec<CorruptRange>,
+    recorded: &CorruptRanges,
+    range: CorruptRange,
+) {
     let is_known = lost.iter().any(|known| range.is_within(known) && range.upto <= known.upto);
-    if !is_known && !recorded.voids_all(&range.start, range.behind().as_deref(), range.upto) {
+    if !is_known && !recorded.voids_all(&range.start, range.end_key().as_deref(), range.upto) {
         push_bounded(lost, range);
     }
 }
 
 /// Adds a range to a list of limited length.
-pub(super) fn push_bounded(ranges: &mut Vec<RotRange>, range: RotRange) {
+pub(super) fn push_bounded(ranges: &mut Vec<CorruptRange>, range: CorruptRange) {
     match ranges.last_mut() {
         Some(last) if last.end == range.start && last.upto == range.upto => widen(last, range),
         _ => ranges.push(range),
@@ -29,16 +33,16 @@ pub(super) fn push_bounded(ranges: &mut Vec<RotRange>, range: RotRange) {
         let first = &ranges[second - 1];
         let start = &ranges[*second].start;
         let shared = first.end.iter().zip(start).take_while(|(one, other)| one == other);
-        (first.is_behind(start), shared.count())
+        (first.ends_after(start), shared.count())
     };
     let second = (1..ranges.len()).max_by_key(closeness).expect("there are several ranges");
     let removed = ranges.remove(second);
     widen(&mut ranges[second - 1], removed);
 }
 
-fn widen(range: &mut RotRange, other: RotRange) {
+fn widen(range: &mut CorruptRange, other: CorruptRange) {
     range.upto = range.upto.max(other.upto);
-    if other.end.is_empty() || !range.is_behind(&other.end) {
+    if other.end.is_empty() || !range.ends_after(&other.end) {
         range.end = other.end;
     }
     if other.start < range.start {
@@ -60,14 +64,14 @@ mod tests {
                 |number: u16| [&[1 + number as u8 / 2 % 2 * 8][..], &number.to_be_bytes()].concat();
             let upto = Lsn(u64::from(number % 7));
             let first = number * 2;
-            RotRange {
+            CorruptRange {
                 start: key(first).into(),
                 end: key(first + 1).into(),
-                ..RotRange::of_all_pending(upto)
+                ..CorruptRange::of_all_pending(upto)
             }
         };
         let mut lost = Vec::new();
-        (0..1_500).for_each(|number| add_lost(&mut lost, &RotRanges::default(), range(number)));
+        (0..1_500).for_each(|number| add_lost(&mut lost, &CorruptRanges::default(), range(number)));
         assert_eq!(lost.len(), LOST_RANGES_MAX);
         for added in (0..1_500).map(range) {
             assert!(lost.iter().any(|it| added.is_within(it) && added.upto <= it.upto));

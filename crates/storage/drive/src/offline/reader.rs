@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use holdfast_drive_api::{RotRange, member::Standing};
+use holdfast_drive_api::{CorruptRange, member::Standing};
 use holdfast_types::{BucketStamp, DriveId, Lsn, OperationId, ShardIndex};
 
 use super::{
@@ -33,7 +33,7 @@ use crate::{
             filter::{Probe, filtered_part},
         },
     },
-    value::{Place, PlaceRecord},
+    value::{LocationRecord, ShardLocation},
     volume::{extent::ExtentHeader, volume_path},
 };
 
@@ -56,7 +56,7 @@ pub struct OfflineDrive {
     tail_start: u64,
     tail: OfflineTail,
     tail_changes: LoggedChanges,
-    lost: RefCell<Vec<RotRange>>,
+    lost: RefCell<Vec<CorruptRange>>,
     old_log: OnceCell<LoggedChanges>,
     extents: OnceCell<FoundExtents>,
 }
@@ -87,9 +87,9 @@ impl OfflineDrive {
         let mut changes = ChangeCollector::new(scratch);
         let tail = OfflineTail::read(&*disk, id, manifest, start, scratch, &mut changes);
         let mut lost: Vec<_> =
-            tail.rot.all().iter().filter(|it| it.is_unfilled()).cloned().collect();
+            tail.corruption.all().iter().filter(|it| it.is_unfilled()).cloned().collect();
         for range in checked.corrupt {
-            add_lost(&mut lost, &tail.rot, range);
+            add_lost(&mut lost, &tail.corruption, range);
         }
         Ok(Some(Self {
             id,
@@ -156,7 +156,8 @@ impl OfflineDrive {
     /// Whether every change to the keys from `start` to `end` after `position` could be read.
     #[must_use]
     pub fn knows(&self, start: &[u8], end: &[u8], position: Lsn) -> bool {
-        let hides = |range: &RotRange| range.upto >= position && range.meets(start, Some(end));
+        let hides =
+            |range: &CorruptRange| range.upto >= position && range.overlaps(start, Some(end));
         self.tail.facts.standing == Standing::Counting
             && self.last_unknown_batch().is_none_or(|batch| batch < position.0)
             && !self.lost.borrow().iter().any(hides)
@@ -173,20 +174,20 @@ impl OfflineDrive {
     #[must_use]
     pub fn registers(&self, start: &[u8], end: &[u8], search: bool) -> OfflineRegisters<'_> {
         let logs = search.then(|| self.old_log()).into_iter().chain([&self.tail_changes]);
-        OfflineRegisters::new((start, end), &self.runs, logs, &self.tail.rot, &self.lost)
+        OfflineRegisters::new((start, end), &self.runs, logs, &self.tail.corruption, &self.lost)
     }
 
     /// The locations of an operation's shard according to the log's tail and the runs, newest
     /// first.
     #[must_use]
     pub fn shards(&self, operation: OperationId) -> Vec<OfflineShard> {
-        let key = PlaceRecord::key(operation);
+        let key = LocationRecord::key(operation);
         let probe = Probe::of(filtered_part(&key));
         let in_runs = self.runs.iter().filter_map(|run| {
             let value = run.get(&key, probe, ReadMode::Waits).ok()??.into_value()?;
-            PlaceRecord::decode(&value).ok().map(|record| (record.shard, record.place))
+            LocationRecord::decode(&value).ok().map(|record| (record.shard, record.location))
         });
-        let logged = self.tail_changes.places(operation).rev();
+        let logged = self.tail_changes.locations(operation).rev();
         self.shards_at(logged.chain(in_runs))
     }
 
@@ -194,8 +195,8 @@ impl OfflineDrive {
     /// reads the whole log and all volumes.
     #[must_use]
     pub fn search_shards(&self, operation: OperationId) -> Vec<OfflineShard> {
-        let logged = self.old_log().places(operation);
-        self.shards_at(logged.chain(self.extents().places(operation)))
+        let logged = self.old_log().locations(operation);
+        self.shards_at(logged.chain(self.extents().locations(operation)))
     }
 
     /// One header for each shard in the volumes whose records may be lost, sorted by operation ID.
@@ -204,10 +205,17 @@ impl OfflineDrive {
         self.extents().headers()
     }
 
-    fn shards_at(&self, places: impl Iterator<Item = (ShardIndex, Place)>) -> Vec<OfflineShard> {
-        let shard =
-            |(index, place)| OfflineShard { drive: self.id, index, disk: self.disk.clone(), place };
-        places.filter(|(_, place)| !place.is_none()).map(shard).collect()
+    fn shards_at(
+        &self,
+        locations: impl Iterator<Item = (ShardIndex, ShardLocation)>,
+    ) -> Vec<OfflineShard> {
+        let shard = |(index, location)| OfflineShard {
+            drive: self.id,
+            index,
+            disk: self.disk.clone(),
+            location,
+        };
+        locations.filter(|(_, location)| !location.is_none()).map(shard).collect()
     }
 
     /// The last batch whose changes may be unreadable. Without a manifest, that includes all
@@ -219,13 +227,14 @@ impl OfflineDrive {
 
     fn is_lost(&self, prefix: &[u8]) -> bool {
         let end = prefix_end(prefix);
-        self.has_lost(|range| range.meets(prefix, end.as_deref()))
+        self.has_lost(|range| range.overlaps(prefix, end.as_deref()))
     }
 
     /// Whether `is_wanted` selects a lost range. Filled ranges of shard locations count as lost
     /// too, because a drive fills them without finding the shards again.
-    fn has_lost(&self, is_wanted: impl Fn(&RotRange) -> bool) -> bool {
-        let mut recounted = self.tail.rot.all().iter().filter(|range| !range.is_of_registers());
+    fn has_lost(&self, is_wanted: impl Fn(&CorruptRange) -> bool) -> bool {
+        let mut recounted =
+            self.tail.corruption.all().iter().filter(|range| !range.is_of_registers());
         recounted.any(&is_wanted) || self.lost.borrow().iter().any(is_wanted)
     }
 
@@ -263,7 +272,7 @@ impl OfflineDrive {
             let volumes = self.announced("volume", files::volumes(&*self.disk));
             FoundExtents::search(&*self.disk, volumes, &self.scratch, &|header| {
                 header.drive == self.id
-                    && (self.is_lost(&PlaceRecord::key(header.operation))
+                    && (self.is_lost(&LocationRecord::key(header.operation))
                         || self.is_lost(&header.key.encode())
                         || (has_gap && self.shards(header.operation).is_empty()))
             })

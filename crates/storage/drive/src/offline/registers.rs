@@ -3,7 +3,7 @@
 use std::{cell::RefCell, iter::Peekable, sync::Arc};
 
 use bytes::Bytes;
-use holdfast_drive_api::RotRange;
+use holdfast_drive_api::CorruptRange;
 use holdfast_types::{Lsn, OperationId};
 use itertools::Itertools;
 
@@ -14,7 +14,7 @@ use super::{
 use crate::{
     log::record::Record,
     lsm::{
-        rot::RotRanges,
+        corruption::CorruptRanges,
         runs::{ReadMode, Run, RunCursor, RunError, RunItem, set::behind},
     },
     value::RegisterRecord,
@@ -36,8 +36,8 @@ pub struct OfflineRegister {
 pub struct OfflineRegisters<'a> {
     runs: Vec<(RunCursor, Option<RunItem>)>,
     logs: Vec<Peekable<Box<dyn Iterator<Item = RegisterChange> + 'a>>>,
-    recorded: &'a RotRanges,
-    lost: &'a RefCell<Vec<RotRange>>,
+    recorded: &'a CorruptRanges,
+    lost: &'a RefCell<Vec<CorruptRange>>,
 }
 
 impl<'a> OfflineRegisters<'a> {
@@ -46,8 +46,8 @@ impl<'a> OfflineRegisters<'a> {
         (start, end): (&[u8], &[u8]),
         runs: &[Arc<Run>],
         logs: impl Iterator<Item = &'a LoggedChanges>,
-        recorded: &'a RotRanges,
-        lost: &'a RefCell<Vec<RotRange>>,
+        recorded: &'a CorruptRanges,
+        lost: &'a RefCell<Vec<CorruptRange>>,
     ) -> Self {
         let changes = |log: &'a LoggedChanges| -> Box<dyn Iterator<Item = _> + 'a> {
             Box::new(log.registers(start, end))
@@ -68,13 +68,13 @@ impl<'a> OfflineRegisters<'a> {
         loop {
             match self.runs[run].0.next_item() {
                 Ok(next) => return std::mem::replace(&mut self.runs[run].1, next),
-                Err(RunError::Rotten(range)) => self.lose((&range).into()),
+                Err(RunError::Corrupt(range)) => self.lose((&range).into()),
                 Err(_) => self.lose(unknown_range(Bytes::new(), Bytes::new())),
             }
         }
     }
 
-    fn lose(&self, range: RotRange) {
+    fn lose(&self, range: CorruptRange) {
         add_lost(&mut self.lost.borrow_mut(), self.recorded, range);
     }
 
@@ -149,6 +149,6 @@ fn decode_record(value: &[u8]) -> Option<RegisterRecord> {
     is_valid.then_some(record)
 }
 
-fn unknown_range(start: Bytes, end: Bytes) -> RotRange {
-    RotRange { start, end, ..RotRange::of_all_pending(Lsn(u64::MAX)) }
+fn unknown_range(start: Bytes, end: Bytes) -> CorruptRange {
+    CorruptRange { start, end, ..CorruptRange::of_all_pending(Lsn(u64::MAX)) }
 }

@@ -16,7 +16,7 @@ use super::{
 use crate::{
     device::{Access, BLOCK, BLOCK_U64, Disk},
     log::segment::segment_path,
-    value::{Extent, Place},
+    value::{Extent, ShardLocation},
     volume::{extent::ExtentHeader, upload::EXTENT_BLOCKS_MAX, volume_path},
 };
 
@@ -28,7 +28,7 @@ pub struct OfflineShard {
     /// The likely index of the shard. The checksums of its blocks decide.
     pub index: ShardIndex,
     pub(super) disk: Arc<dyn Disk>,
-    pub(super) place: Place,
+    pub(super) location: ShardLocation,
 }
 
 impl OfflineShard {
@@ -36,13 +36,13 @@ impl OfflineShard {
     #[must_use]
     pub fn read(&self, mut offset: u64, length: usize) -> Option<Vec<u8>> {
         let open = |path: String| self.disk.open(&path, Access::Cached).ok();
-        let extents = match &self.place {
-            Place::None => return None,
-            Place::Inline { segment, offset: start, .. } => {
+        let extents = match &self.location {
+            ShardLocation::None => return None,
+            ShardLocation::Inline { segment, offset: start, .. } => {
                 let start = start.checked_add(offset)?;
                 return open(segment_path(*segment))?.read_new(start, length).ok();
             }
-            Place::Extents { extents, .. } => extents,
+            ShardLocation::Extents { extents, .. } => extents,
         };
         let mut bytes = vec![0; length];
         let mut filled = 0;
@@ -106,19 +106,19 @@ impl FoundExtents {
     }
 
     /// The locations at which an operation's shard may be. A shard that was moved has several.
-    pub fn places(&self, operation: OperationId) -> Vec<(ShardIndex, Place)> {
+    pub fn locations(&self, operation: OperationId) -> Vec<(ShardIndex, ShardLocation)> {
         let values = self.0.values(&operation.to_bytes());
         let found: Vec<_> = values.iter().filter_map(|value| decode_extent(value)).collect();
         let mut copies: BTreeMap<u32, Vec<Extent>> = BTreeMap::new();
         for (extent, header) in &found {
             copies.entry(header.ordinal).or_default().push(*extent);
         }
-        let place = |copy: usize| {
+        let location = |copy: usize| {
             let header = &found[0].1;
             let extents = copies.values().map(|all| all[copy.min(all.len() - 1)]).collect();
-            (header.shard, Place::Extents { len: header.geometry.shard_len(), extents })
+            (header.shard, ShardLocation::Extents { len: header.geometry.shard_len(), extents })
         };
-        (0..copies.values().map(Vec::len).max().unwrap_or(0)).map(place).collect()
+        (0..copies.values().map(Vec::len).max().unwrap_or(0)).map(location).collect()
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_drive_api::RotRange;
+use holdfast_drive_api::CorruptRange;
 use holdfast_types::{
     Ballot, DriveId, Lsn,
     codec::{Reader, Writer},
@@ -13,10 +13,10 @@ use super::{lost::push_bounded, scratch::ScratchSpace, table::SortedTable};
 use crate::{
     device::{Access, Disk},
     lsm::runs::{
-        BlockCache, RUNS_FOLDER, ReadMode, Run, RunCursor, RunEnv, RunError, RunId, RunMeta,
+        BlockCache, RUNS_DIRECTORY, ReadMode, Run, RunCursor, RunEnv, RunError, RunId, RunMeta,
         RunSizes,
-        fences::{BlockAt, FenceIndex, FenceStore},
         format::{FOOTER_BYTES, Footer, RunSalt},
+        separators::{BlockAt, SeparatorIndex, SeparatorStore},
     },
 };
 
@@ -30,7 +30,7 @@ const READ_BYTES: usize = 256 << 10;
 #[derive(Default)]
 pub(super) struct CheckedRuns {
     pub runs: Vec<Arc<Run>>,
-    pub corrupt: Vec<RotRange>,
+    pub corrupt: Vec<CorruptRange>,
     /// The highest log position of an item.
     pub newest: Lsn,
 }
@@ -48,7 +48,7 @@ impl CheckedRuns {
         let env = Arc::new(RunEnv { disk: disk.clone(), drive, cache, sizes });
         let mut checked = Self::default();
         for meta in listed.unwrap_or_else(|| unlisted_runs(&**disk, drive)) {
-            let spilled = Box::new(SpilledFences { table: SortedTable::new(scratch), end: 0 });
+            let spilled = Box::new(SpilledSeparators { table: SortedTable::new(scratch), end: 0 });
             let run = Arc::new(Run::open_paged(env.clone(), meta, spilled)?);
             let mut cursor = RunCursor::new(run.clone(), &[], None, false, ReadMode::Waits);
             let mut previous = Bytes::new();
@@ -62,7 +62,7 @@ impl CheckedRuns {
                         }
                         previous = item.key;
                     }
-                    Err(RunError::Rotten(range)) => {
+                    Err(RunError::Corrupt(range)) => {
                         push_bounded(&mut checked.corrupt, (&range).into());
                     }
                     Err(error) => return Err(error),
@@ -76,12 +76,12 @@ impl CheckedRuns {
 
 /// A run's separators, rebuilt from its blocks and kept in a temporary table. Each key has the
 /// offset and length of its block.
-struct SpilledFences {
+struct SpilledSeparators {
     table: SortedTable,
     end: u64,
 }
 
-impl FenceStore for SpilledFences {
+impl SeparatorStore for SpilledSeparators {
     fn push(&mut self, len: u32, key: &[u8]) {
         let mut out = Writer::new();
         out.varint(self.end);
@@ -90,14 +90,14 @@ impl FenceStore for SpilledFences {
         self.end += u64::from(len);
     }
 
-    fn finish(self: Box<Self>) -> Box<dyn FenceIndex> {
+    fn finish(self: Box<Self>) -> Box<dyn SeparatorIndex> {
         Box::new(Self { table: self.table.finish(), end: self.end })
     }
 }
 
 /// If the temporary table cannot be read, this returns an invalid block position, so that the block
 /// is treated as corrupt.
-impl FenceIndex for SpilledFences {
+impl SeparatorIndex for SpilledSeparators {
     fn blocks(&self) -> usize {
         self.table.len()
     }
@@ -106,7 +106,7 @@ impl FenceIndex for SpilledFences {
         self.end
     }
 
-    fn place(&self, block: usize) -> Option<BlockAt> {
+    fn block_at(&self, block: usize) -> Option<BlockAt> {
         let stored = self.table.row(block).and_then(|(_, value)| {
             let mut input = Reader::new(&value);
             Some(BlockAt { offset: input.varint().ok()?, len: input.narrow().ok()? })
@@ -119,7 +119,7 @@ impl FenceIndex for SpilledFences {
     }
 
     fn upto(&self, key: &[u8]) -> usize {
-        self.table.partition_point(|fence| fence <= key)
+        self.table.partition_point(|separator| separator <= key)
     }
 
     fn memory_bytes(&self) -> usize {
@@ -149,5 +149,5 @@ fn unlisted_runs(disk: &dyn Disk, drive: DriveId) -> Vec<RunMeta> {
             highest: Ballot::ZERO,
         })
     };
-    disk.list(RUNS_FOLDER).unwrap_or_default().iter().rev().filter_map(describe).collect()
+    disk.list(RUNS_DIRECTORY).unwrap_or_default().iter().rev().filter_map(describe).collect()
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_drive_api::RotRange;
+use holdfast_drive_api::CorruptRange;
 use holdfast_types::{BucketStamp, DriveId, Lsn};
 use itertools::Itertools;
 
@@ -14,11 +14,11 @@ use super::{
     table::{SortedTable, TableSorter},
 };
 use crate::{
-    device::{Disk, salvage::tried},
+    device::{Disk, bad_sectors::tried},
     log::{batch::BatchHeader, record::Record},
     lsm::{
         checkpoint::{Checkpoint, DurableFacts, LogPosition},
-        rot::RotRanges,
+        corruption::CorruptRanges,
     },
 };
 
@@ -28,7 +28,7 @@ pub(super) struct OfflineTail {
     pub facts: DurableFacts,
     pub membership: Bytes,
     pub buckets: Vec<BucketStamp>,
-    pub rot: RotRanges,
+    pub corruption: CorruptRanges,
     /// The position after the last batch that was read.
     pub end: LogPosition,
     /// The number of the last missing batch, which is `u64::MAX` if the log's end is damaged.
@@ -46,8 +46,8 @@ impl OfflineTail {
         changes: &mut ChangeCollector,
     ) -> Self {
         let mut tail = Self { end: start, ..Self::default() };
-        if let Some(Checkpoint { facts, membership, buckets, rot, .. }) = manifest {
-            tail = Self { facts, membership, buckets, rot, ..tail };
+        if let Some(Checkpoint { facts, membership, buckets, corruption, .. }) = manifest {
+            tail = Self { facts, membership, buckets, corruption, ..tail };
         }
         let segments = files::segments(disk);
         let mut is_last_corrupt = false;
@@ -100,11 +100,11 @@ impl OfflineTail {
                 facts.standing = *standing;
                 facts.purge_floor = facts.purge_floor.max(*purge_floor);
             }
-            Record::Rot(range) => {
-                self.rot.add(RotRange { epoch: facts.set_epoch, ..range.clone() });
+            Record::Corruption(range) => {
+                self.corruption.add(CorruptRange { epoch: facts.set_epoch, ..range.clone() });
             }
-            Record::Fill { epoch, .. } => drop(self.rot.open(*epoch, Lsn(batch))),
-            Record::Filled(ranges) => self.rot.fill(ranges),
+            Record::Fill { epoch, .. } => drop(self.corruption.open(*epoch, Lsn(batch))),
+            Record::Filled(ranges) => self.corruption.fill(ranges),
             _ => {}
         }
     }

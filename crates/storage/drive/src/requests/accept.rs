@@ -22,7 +22,7 @@ use crate::{
         room::SpaceClass,
         table::status,
     },
-    value::Note,
+    value::EntryLocalData,
 };
 
 use super::{Decide, incoming::IncomingShard};
@@ -58,7 +58,7 @@ impl Decide for Accept {
         if verdict == AcceptVerdict::Already {
             return Ok(DriveReply::Accepted(held_status(&found.state, version, entry)));
         }
-        core.check_room()?;
+        core.check_write_backlog()?;
         // Completing a multipart upload only names parts that are stored already. If it were
         // refused, the upload would stay frozen and could not be aborted for a while.
         let is_completion = self.guard.is_some() && !entry.parts.is_empty();
@@ -72,7 +72,7 @@ impl Decide for Accept {
         };
         core.check_space(class)?;
         let at = view.now;
-        let note = Note { shard: self.shard, set_size: 0, at: at.micros() };
+        let note = EntryLocalData { shard: self.shard, set_size: 0, at: at.micros() };
         let held = Held {
             entry: entry.clone(),
             shard: incoming.status,
@@ -135,10 +135,10 @@ fn install_entry(install: &Install, core: &mut Core, basis: &mut BasisBatch) -> 
         core.rechecks.cancel(&encoded);
         return Ok(DriveReply::Accepted(held_status(&found.state, version, entry)));
     }
-    core.check_room()?;
+    core.check_write_backlog()?;
     core.check_space(SpaceClass::of(install.key.space, entry, register.is_some()).repaired())?;
     let set_size = entry.geometry.total_shards;
-    let note = Note { shard: install.shard, set_size, at: view.now.micros() };
+    let note = EntryLocalData { shard: install.shard, set_size, at: view.now.micros() };
     let held = Held {
         entry: entry.clone(),
         shard: incoming.status,
@@ -174,7 +174,7 @@ impl Decide for SettleBatch {
             match settle(core, quorum, item) {
                 Ok(()) => {}
                 Err(Rejection::Waits(Missing::Keys(keys))) => missing.extend(keys),
-                Err(stop) if stop.is_for_now() || core.commits.fenced().is_some() => {
+                Err(stop) if stop.must_retry() || core.commits.fenced().is_some() => {
                     return Err(stop);
                 }
                 Err(failed) => outcome = outcome.and(Err(failed)),

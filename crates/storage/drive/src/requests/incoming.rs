@@ -13,7 +13,7 @@ use crate::{
         decision::{BasisBatch, Rejection},
         table::status,
     },
-    value::{Note, Place, PlaceRecord},
+    value::{EntryLocalData, LocationRecord, ShardLocation},
     volume::upload::{UploadedShard, fits},
 };
 
@@ -40,10 +40,11 @@ impl IncomingShard {
         if !entry.geometry.has_data() {
             return Ok(Self::nothing(ShardStatus::NoData));
         }
-        let (record, _) = core.table.place(entry.operation)?;
-        if record.is_whole() {
+        let (record, _) = core.table.location(entry.operation)?;
+        if record.is_intact() {
             // Stored bytes with another index or length would never verify as this entry's shard.
-            let is_same = record.shard == shard && record.place.len() == entry.geometry.shard_len();
+            let is_same =
+                record.shard == shard && record.location.len() == entry.geometry.shard_len();
             let here = is_same.then_some(Self::nothing(ShardStatus::Present));
             return here.ok_or_else(|| Refusal::UploadLost.into());
         }
@@ -62,8 +63,9 @@ impl IncomingShard {
                 let is_right =
                     |up: &UploadedShard| fits(up, entry.operation, shard, &entry.geometry);
                 let uploaded = uploaded.filter(is_right).ok_or(Refusal::UploadLost)?;
-                let place = Place::Extents { len: uploaded.len, extents: uploaded.extents };
-                let shard = NewShard::At(place);
+                let location =
+                    ShardLocation::Extents { len: uploaded.len, extents: uploaded.extents };
+                let shard = NewShard::At(location);
                 Ok(Self { status: ShardStatus::Present, shard, upload: Some(*handle) })
             }
         }
@@ -86,10 +88,10 @@ impl IncomingShard {
             return Ok(self);
         }
         let parts = entry.parts.iter().filter(|part| part.geometry.has_data());
-        let keys = parts.clone().map(|part| PlaceRecord::key(part.operation));
+        let keys = parts.clone().map(|part| LocationRecord::key(part.operation));
         core.table.layers.ready(keys)?;
         for part in parts {
-            if !core.table.place(part.operation)?.0.is_whole() {
+            if !core.table.location(part.operation)?.0.is_intact() {
                 return Ok(Self { status: ShardStatus::Missing, ..self });
             }
         }
@@ -101,7 +103,7 @@ impl IncomingShard {
         self,
         core: &mut Core,
         register: Bytes,
-        (held, note): (Held, Note),
+        (held, note): (Held, EntryLocalData),
         basis: &mut BasisBatch,
     ) -> Result<ShardStatus, Rejection> {
         assert_eq!(held.shard, self.status, "an entry is held as its shard was found");

@@ -16,7 +16,7 @@ use crate::{
         room::SpaceClass,
         table::Table,
     },
-    value::{PLACE_SPACE, PlaceRecord, Value},
+    value::{LOCATION_SPACE, LocationRecord, Value},
 };
 
 use super::{Decide, incoming::IncomingShard};
@@ -32,13 +32,13 @@ impl Decide for ListIndex {
         core.admit(&self.scope, false, basis)?;
         let limit = self.limit.clamp(1, INDEX_LINES_MAX) as usize;
         // Only registers are listed. Their keys sort before shard locations and pending items.
-        let end = self.end.as_deref().unwrap_or(&[PLACE_SPACE]).min(&[PLACE_SPACE]);
+        let end = self.end.as_deref().unwrap_or(&[LOCATION_SPACE]).min(&[LOCATION_SPACE]);
         let page = core.table.layers.scan(&self.start, Some(end), limit)?;
         basis.add(page.basis);
         // An open range is a gap too: its listed registers are valid, but it may lack others.
         let mut gaps: Vec<Gap> = page.gap.into_iter().collect();
         let behind = page.next.as_deref().unwrap_or(end);
-        gaps.extend(core.table.layers.rot().open_in(&self.start, behind));
+        gaps.extend(core.table.layers.corruption().open_in(&self.start, behind));
         // Request all locations together, so that one I/O job loads them.
         let records = page.items.iter().filter_map(|(_, value)| match &**value {
             Value::Register(record) => Some(record),
@@ -47,7 +47,7 @@ impl Decide for ListIndex {
         let entries = records.flat_map(|record| &record.state.entries);
         let parts = entries.flat_map(|held| held.entry.parts.iter().take(PARTS_LOOKED_AT));
         let keys = parts.filter(|part| part.geometry.has_data());
-        let keys = keys.map(|part| PlaceRecord::key(part.operation));
+        let keys = keys.map(|part| LocationRecord::key(part.operation));
         core.table.layers.ready(keys.take(PARTS_LOOKED_MAX + PARTS_LOOKED_AT))?;
         let mut lines = Vec::with_capacity(page.items.len());
         let mut looked = 0;
@@ -113,11 +113,11 @@ impl Decide for RepairPart {
             // The drive already has the shard, or the request has none.
             return Ok(DriveReply::Accepted(status));
         }
-        core.check_room()?;
+        core.check_write_backlog()?;
         core.check_space(SpaceClass::Repair)?;
         // The shard is logged as a move, from an empty location or from the corrupt copy.
-        let (known, _) = core.table.place(self.operation)?;
-        let old = known.place;
+        let (known, _) = core.table.location(self.operation)?;
+        let old = known.location;
         if known.references == 0 || (old.is_none() && known.shard != self.shard) {
             // The drive would drop the shard or misread it, until it has found the part's entry.
             let message = "repair part: the drive is still checking lost shard locations; retry";
@@ -140,8 +140,8 @@ impl Decide for RepairPart {
 fn parts_missing(table: &Table, entry: &Entry) -> Result<u32, Rejection> {
     let mut missing = 0;
     for part in entry.parts.iter().take(PARTS_LOOKED_AT).filter(|p| p.geometry.has_data()) {
-        let (record, _) = table.place(part.operation)?;
-        missing += u32::from(!record.is_whole());
+        let (record, _) = table.location(part.operation)?;
+        missing += u32::from(!record.is_intact());
     }
     Ok(missing)
 }

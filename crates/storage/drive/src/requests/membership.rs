@@ -7,7 +7,8 @@
 //! ```
 
 use holdfast_drive_api::{
-    Begin, DriveReply, Filled, Issue, Issued, MemberReply, MemberRequest, Standing, rot::RANGES_MAX,
+    Begin, DriveReply, Filled, Issue, Issued, MemberReply, MemberRequest, Standing,
+    corruption::RANGES_MAX,
 };
 use holdfast_register::{Refusal, decide::newer_stamp};
 use holdfast_types::{Ballot, ErrorClass, SetEpoch};
@@ -55,7 +56,7 @@ impl DriveMembership {
             MemberRequest::Begin(begin) => self.begin_rebuild(core, begin, basis),
             MemberRequest::Rebuilt(epoch) => rebuilt(core, *epoch, basis),
             MemberRequest::Ranges => {
-                let ranges = core.table.layers.rot().all().to_vec();
+                let ranges = core.table.layers.corruption().all().to_vec();
                 Ok(DriveReply::Member(MemberReply::Ranges(ranges)))
             }
             MemberRequest::Fill(issue) => self.fill(core, issue, basis),
@@ -131,7 +132,7 @@ impl DriveMembership {
     /// promised.
     fn fill(&mut self, core: &mut Core, issue: &Issue, basis: &mut BasisBatch) -> DriveDecision {
         self.adopt(core, issue, basis)?;
-        if core.table.layers.rot().to_open(issue.epoch).next().is_none() {
+        if core.table.layers.corruption().to_open(issue.epoch).next().is_none() {
             return Ok(DriveReply::Done);
         }
         if core.table.layers.is_flushing() {
@@ -161,7 +162,7 @@ fn open_with_intact_keys(
     epoch: SetEpoch,
     floor: Ballot,
 ) -> Result<u64, Rejection> {
-    let Some(opened) = core.saved.opened(core.table.layers.rot().to_open(epoch)) else {
+    let Some(opened) = core.saved.opened(core.table.layers.corruption().to_open(epoch)) else {
         let message = "it is still copying the intact keys of its corrupt ranges; retry later";
         return Err(Rejection::Failed(ErrorClass::Overloaded, message.to_owned()));
     };
@@ -173,7 +174,7 @@ fn open_with_intact_keys(
 
 /// The number of corrupt ranges of registers that are hidden or open.
 fn unfilled(core: &Core) -> usize {
-    let ranges = core.table.layers.rot().all().iter();
+    let ranges = core.table.layers.corruption().all().iter();
     ranges.filter(|range| range.is_of_registers() && range.is_unfilled()).count()
 }
 

@@ -3,7 +3,7 @@
 //! | The decision returns | The task is parked until |
 //! |---|---|
 //! | `Rejection::Waits` | A [`LoadJob`] on an I/O thread has loaded the missing data |
-//! | `Rejection::NoRoom` | The attempt to prepare another log segment has ended |
+//! | `Rejection::WaitsForLogSegment` | The attempt to prepare another log segment has ended |
 //!
 //! The task is then decided again from the start, against the state at that time. Each such attempt
 //! is a *round*. This is safe because a decision that has to wait has logged only changes that can
@@ -189,7 +189,7 @@ impl<D: Decider> ParkedTask<D> {
                 (Task::Shard(read, done), stop)
             }
             Task::Work(mut work, cleanup) => {
-                let stop = work(decider).err().filter(Rejection::is_for_now)?;
+                let stop = work(decider).err().filter(Rejection::must_retry)?;
                 (Task::Work(work, cleanup), stop)
             }
         };
@@ -236,9 +236,9 @@ impl<D: Decider> Parked<D> {
             let task = Task::Request(Box::new(request), done);
             return self.begin_in_order(decider, ParkedTask::new(task, deadline, prefetched));
         }
-        let before = decider.core().table.layers.lend(prefetched);
+        let before = decider.core().table.layers.swap_prefetched(prefetched);
         let undecided = decider.request(&request, done);
-        let prefetched = decider.core().table.layers.lend(before);
+        let prefetched = decider.core().table.layers.swap_prefetched(before);
         let Some((done, stop)) = undecided else { return };
         let waiting = ParkedTask::new(Task::Request(Box::new(request), done), deadline, prefetched);
         self.wait(decider, None, waiting, stop);
@@ -281,9 +281,10 @@ impl<D: Decider> Parked<D> {
         number: Option<u64>,
         mut waiting: ParkedTask<D>,
     ) -> bool {
-        let before = decider.core().table.layers.lend(std::mem::take(&mut waiting.prefetched));
+        let before =
+            decider.core().table.layers.swap_prefetched(std::mem::take(&mut waiting.prefetched));
         let undecided = waiting.decide(decider);
-        let prefetched = decider.core().table.layers.lend(before);
+        let prefetched = decider.core().table.layers.swap_prefetched(before);
         let Some((mut waiting, stop)) = undecided else { return true };
         waiting.prefetched = prefetched;
         self.wait(decider, number, waiting, stop)
@@ -298,7 +299,7 @@ impl<D: Decider> Parked<D> {
         mut waiting: ParkedTask<D>,
         stop: Rejection,
     ) -> bool {
-        assert!(stop.is_for_now(), "what is decided is not parked");
+        assert!(stop.must_retry(), "what is decided is not parked");
         waiting.rounds += 1;
         if waiting.rounds > ROUNDS_MAX {
             let message = "the drive's state changed too often";
@@ -367,12 +368,12 @@ impl<D: Decider> Parked<D> {
                 self.resume(decider, number, waiting);
             }
             Err(error) => {
-                if let BaseError::Rotten(met) = &error {
-                    decider.core().table.layers.meet(met.clone());
+                if let BaseError::Corrupt(met) = &error {
+                    decider.core().table.layers.note_corrupt_range(met.clone());
                 }
                 self.forget(number, &waiting);
                 waiting.task.fail(decider, Rejection::from(error));
-                self.next_in_line(decider);
+                self.decide_due_tasks(decider);
             }
         }
     }
@@ -385,7 +386,7 @@ impl<D: Decider> Parked<D> {
 
     /// Retries the tasks that wait for a log segment, in order. Call this when one has become
     /// available, or could not be prepared.
-    pub(crate) fn room_may_be(&mut self, decider: &mut D) {
+    pub(crate) fn retry_waiting_for_log(&mut self, decider: &mut D) {
         for _ in 0..self.for_room.len() {
             let Some(number) = self.for_room.pop_front() else { break };
             if let Some(waiting) = self.waiting.remove(&number) {
@@ -404,7 +405,7 @@ impl<D: Decider> Parked<D> {
         } else if self.attempt(decider, Some(number), waiting) {
             self.leave(number, bytes, line);
         }
-        self.next_in_line(decider);
+        self.decide_due_tasks(decider);
     }
 
     /// Releases the bytes and the position in line of a task that was removed from `waiting`.
@@ -429,7 +430,7 @@ impl<D: Decider> Parked<D> {
     }
 
     /// Decides the tasks in `due`. It loops instead of recursing, because a line can be long.
-    fn next_in_line(&mut self, decider: &mut D) {
+    fn decide_due_tasks(&mut self, decider: &mut D) {
         if std::mem::replace(&mut self.is_advancing, true) {
             return;
         }
@@ -446,7 +447,7 @@ impl<D: Decider> Parked<D> {
         let Some(waiting) = self.waiting.remove(&number) else { return };
         self.forget(number, &waiting);
         waiting.task.give_up(decider, class, message);
-        self.next_in_line(decider);
+        self.decide_due_tasks(decider);
     }
 
     /// Fails the tasks whose deadline has passed.

@@ -47,12 +47,12 @@ impl Decide for ListPending {
             // Items in corrupt ranges are left out. The other drives list the same work.
             let page = core.table.layers.scan(&start, Some(&end), self.limit as usize)?;
             // Noted after each page, so that a retry after a wait does not read it again.
-            has_met_none = has_met_none && begins_behind(&mut core.table, space, &page);
+            has_met_none = has_met_none && advance_first_pending(&mut core.table, space, &page);
             let register_at = if space == REPAIR_SPACE { 1 } else { 9 };
             // Request all registers together, so that one I/O job loads them.
             let shown = |key: &Bytes| {
                 let register = (key.len() > register_at).then(|| key.slice(register_at..));
-                register.filter(|register| core.table.layers.rot().of(register).is_none())
+                register.filter(|register| core.table.layers.corruption().of(register).is_none())
             };
             core.table.layers.ready(page.items.iter().filter_map(|(key, _)| shown(key)))?;
             for (cursor, _) in &page.items {
@@ -90,7 +90,7 @@ fn narrow_versions(table: &mut Table, list: &ListPending) -> DriveDecision {
 /// Lists new repair records, and removes them from the list of new ones.
 fn take_new_repairs(table: &mut Table, limit: u32) -> DriveDecision {
     let taken = table.new_repairs.first(limit as usize);
-    let shown = || taken.iter().filter(|register| table.layers.rot().of(register).is_none());
+    let shown = || taken.iter().filter(|register| table.layers.corruption().of(register).is_none());
     table.layers.ready(shown().cloned())?;
     let mut pending = Vec::with_capacity(taken.len());
     for register in shown() {
@@ -107,7 +107,7 @@ fn take_new_repairs(table: &mut Table, limit: u32) -> DriveDecision {
 
 /// Advances the start for future listings of `space` to the first item of `page`, or past the page
 /// if it is empty. No item may precede the page. Returns whether the page is known to be empty.
-fn begins_behind(table: &mut Table, space: u8, page: &Page) -> bool {
+fn advance_first_pending(table: &mut Table, space: u8, page: &Page) -> bool {
     if page.gap.is_some() {
         return false;
     }

@@ -114,7 +114,7 @@ impl Decide<Box<ScanReply>> for Scan {
         let layers = &mut core.table.layers;
         let depth = if self.versions_from.is_some() { Depth::All } else { Depth::Fronts };
         let mut found = FoundKeys::new(self);
-        if self.skip_deleted && layers.rot().is_empty() {
+        if self.skip_deleted && layers.corruption().is_empty() {
             let walk = LiveWalk::new(depth, start, end.map(Bytes::from));
             found.read_live(layers, walk.skipping_markers(self.skip_markers), basis)?;
         } else {

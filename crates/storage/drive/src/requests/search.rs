@@ -18,7 +18,7 @@ use crate::{
         prefetched::Prefetched,
         published::PublishedBase,
     },
-    value::{PlaceRecord, Value},
+    value::{LocationRecord, Value},
 };
 
 /// Searches the runs of one drive without its lock.
@@ -74,20 +74,20 @@ impl<'a> WantedRecords<'a> {
         let last = page.items.last().filter(|_| page.more).map(|(last, _)| version_of(last));
         for (register, stored) in &page.items {
             let value = prefetched.add_key(base, register.clone(), Some(stored)).ok()?;
-            self.search_places(version_of(register), value.as_deref(), base, prefetched)?;
+            self.search_locations(version_of(register), value.as_deref(), base, prefetched)?;
         }
         prefetched.add_span(span, page);
         if let KeyExtent::Only(version) = self.extent
             && last.is_some_and(|last| last < version)
         {
             let value = prefetched.try_load_key(base, register_of(&key, version).into())?;
-            self.search_places(version, value.as_deref(), base, prefetched)?;
+            self.search_locations(version, value.as_deref(), base, prefetched)?;
         }
-        self.incoming.map_or(Some(()), |entry| search_place(entry, base, prefetched))
+        self.incoming.map_or(Some(()), |entry| search_location(entry, base, prefetched))
     }
 
     /// Searches for the locations of a register's shards, if the reply will include the shards.
-    fn search_places(
+    fn search_locations(
         &self,
         version: VersionId,
         value: Option<&Value>,
@@ -98,13 +98,17 @@ impl<'a> WantedRecords<'a> {
         let Some(Value::Register(record)) = value.filter(|_| self.inline && !is_other) else {
             return Some(());
         };
-        record.state.entries.iter().try_for_each(|held| search_place(&held.entry, base, prefetched))
+        record
+            .state
+            .entries
+            .iter()
+            .try_for_each(|held| search_location(&held.entry, base, prefetched))
     }
 }
 
-fn search_place(entry: &Entry, base: &dyn Base, prefetched: &mut Prefetched) -> Option<()> {
+fn search_location(entry: &Entry, base: &dyn Base, prefetched: &mut Prefetched) -> Option<()> {
     if entry.geometry.has_data() {
-        prefetched.try_load_key(base, PlaceRecord::key(entry.operation).to_vec().into())?;
+        prefetched.try_load_key(base, LocationRecord::key(entry.operation).to_vec().into())?;
     }
     Some(())
 }

@@ -19,7 +19,7 @@ use crate::{
         decision::{BasisBatch, DriveDecision, Rejection},
         table::KeyFound,
     },
-    value::{Place, PlaceRecord},
+    value::{LocationRecord, ShardLocation},
     volume::read::ShardReader,
 };
 
@@ -154,13 +154,14 @@ fn view_of(core: &Core, key: &[u8], found: KeyFound, extent: KeyExtent) -> KeyVi
 impl Decide<ShardReader> for ShardRead {
     fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision<ShardReader> {
         core.admit(&self.scope, false, basis)?;
-        let (mut record, batch) = core.table.place(self.operation)?;
+        let (mut record, batch) = core.table.location(self.operation)?;
         basis.add(batch);
-        if record.place.is_none() {
-            let dropped = core.dropped_place(self.operation).cloned();
-            record = dropped.or_else(|| core.uploads.place_of(self.operation)).unwrap_or_default();
+        if record.location.is_none() {
+            let dropped = core.dropped_location(self.operation).cloned();
+            record =
+                dropped.or_else(|| core.uploads.location_of(self.operation)).unwrap_or_default();
         }
-        let is_there = !record.place.is_none() && record.shard == self.shard;
+        let is_there = !record.location.is_none() && record.shard == self.shard;
         let reader =
             is_there.then(|| core.reader(self.operation, &record, self.geometry)).flatten();
         reader.ok_or_else(|| {
@@ -188,17 +189,19 @@ impl InlineShards {
         let mut missing = Vec::new();
         let mut shards = Self::default();
         for (operation, geometry) in shapes {
-            let (record, batch) = match core.table.place(operation) {
+            let (record, batch) = match core.table.location(operation) {
                 Ok(found) => found,
                 Err(BaseError::Waits(_)) => {
-                    missing.push(PlaceRecord::key(operation).to_vec().into());
+                    missing.push(LocationRecord::key(operation).to_vec().into());
                     continue;
                 }
                 Err(_) => continue,
             };
             // An inline shard is a single block, so a corrupt one has nothing to send. If a
             // location is missing, the request will be decided again, and only the lookups matter.
-            if !missing.is_empty() || record.rotten || !matches!(record.place, Place::Inline { .. })
+            if !missing.is_empty()
+                || record.corrupt
+                || !matches!(record.location, ShardLocation::Inline { .. })
             {
                 continue;
             }

@@ -97,9 +97,9 @@ impl Core {
     /// Whether the drive's replies about `key` count towards a read quorum. They do not while any
     /// register of the key is in a corrupt range that is not refilled yet (INV-FILL-1).
     pub(crate) fn counts_for(&self, key: &[u8]) -> bool {
-        let rot = self.table.layers.rot();
-        let hidden = || rot.first_unfilled_in(key, prefix_end(key).as_deref()).is_some();
-        self.counts() && (rot.is_empty() || !hidden())
+        let corruption = self.table.layers.corruption();
+        let hidden = || corruption.first_unfilled_in(key, prefix_end(key).as_deref()).is_some();
+        self.counts() && (corruption.is_empty() || !hidden())
     }
 
     /// Rejects the request if the drive is still joining its set, except for the requests that

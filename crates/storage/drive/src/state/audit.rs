@@ -13,7 +13,9 @@ use holdfast_types::{
 use crate::{
     device::BLOCK_U64,
     state::table::Table,
-    value::{Extent, PLACE_SPACE, Place, PlaceRecord, REPAIR_SPACE, TOMBSTONE_SPACE, Value},
+    value::{
+        Extent, LOCATION_SPACE, LocationRecord, REPAIR_SPACE, ShardLocation, TOMBSTONE_SPACE, Value,
+    },
     volume::VolumeSet,
 };
 
@@ -26,7 +28,7 @@ struct AuditCount {
     footprints: BTreeMap<BucketId, Footprint>,
     references: BTreeMap<OperationId, u64>,
     pending: BTreeSet<Vec<u8>>,
-    places: BTreeMap<OperationId, PlaceRecord>,
+    locations: BTreeMap<OperationId, LocationRecord>,
     used_bytes: u64,
     live: BTreeMap<u32, (u64, u64)>,
     blocks: BTreeSet<(u32, u32)>,
@@ -39,8 +41,8 @@ struct AuditCount {
 /// A description of the first mismatch.
 pub(crate) fn records(table: &Table) -> Result<(), String> {
     let mut count = AuditCount::default();
-    walk(table, &[1], &[PLACE_SPACE], |key, value| count.register(key, value))?;
-    walk(table, &[PLACE_SPACE], &[REPAIR_SPACE], |key, value| count.place(key, value))?;
+    walk(table, &[1], &[LOCATION_SPACE], |key, value| count.register(key, value))?;
+    walk(table, &[LOCATION_SPACE], &[REPAIR_SPACE], |key, value| count.location(key, value))?;
     let mut pending = BTreeSet::new();
     walk(table, &[REPAIR_SPACE], &[TOMBSTONE_SPACE + 1], |key, _| {
         pending.insert(key.to_vec());
@@ -48,10 +50,11 @@ pub(crate) fn records(table: &Table) -> Result<(), String> {
     })?;
     same("pending items", &pending, &count.pending)?;
     let named: BTreeMap<OperationId, u64> =
-        count.places.iter().map(|(op, record)| (*op, record.references)).collect();
+        count.locations.iter().map(|(op, record)| (*op, record.references)).collect();
     same("references", &named, &count.references)?;
     let facts = &table.facts;
-    let shards = count.places.values().filter(|record| !record.place.is_none()).count() as u64;
+    let shards =
+        count.locations.values().filter(|record| !record.location.is_none()).count() as u64;
     same("shards", &facts.shards, &shards)?;
     count.compare_ledger(table)?;
     count.compare_usage(table)?;
@@ -84,7 +87,7 @@ pub(crate) fn taken_blocks(table: &Table, volumes: &VolumeSet) -> Result<(), Str
 /// The first such block, or a corrupt block of a run that no merge has removed yet.
 pub(crate) fn claims(table: &Table) -> Result<(), String> {
     let mut count = AuditCount::default();
-    walk(table, &[PLACE_SPACE], &[REPAIR_SPACE], |key, value| count.place(key, value))
+    walk(table, &[LOCATION_SPACE], &[REPAIR_SPACE], |key, value| count.location(key, value))
 }
 
 fn walk(
@@ -139,10 +142,13 @@ impl AuditCount {
             return Ok(());
         }
         let ledger = &table.usage.scrub.ledger;
-        let ahead = |(op, _): &(&OperationId, _)| PlaceRecord::key(**op)[..] >= ledger.from()[..];
+        let ahead =
+            |(op, _): &(&OperationId, _)| LocationRecord::key(**op)[..] >= ledger.from()[..];
         let mut owed = holdfast_drive_api::scrub::ShardCount::default();
-        for (_, record) in self.places.iter().filter(ahead).filter(|(_, r)| !r.place.is_none()) {
-            owed.add(holdfast_drive_api::scrub::ShardCount::one(record.place.len()));
+        for (_, record) in
+            self.locations.iter().filter(ahead).filter(|(_, r)| !r.location.is_none())
+        {
+            owed.add(holdfast_drive_api::scrub::ShardCount::one(record.location.len()));
         }
         same("what the scrub owes", &ledger.owed(), &owed)
     }
@@ -165,20 +171,20 @@ impl AuditCount {
         Ok(())
     }
 
-    fn place(&mut self, key: &[u8], value: &Value) -> Result<(), String> {
-        let (Value::Place(record), Ok(operation)) = (value, key[1..].try_into()) else {
+    fn location(&mut self, key: &[u8], value: &Value) -> Result<(), String> {
+        let (Value::Location(record), Ok(operation)) = (value, key[1..].try_into()) else {
             return Err(format!("{key:?}: no place"));
         };
         let operation = OperationId::from_bytes(operation);
-        self.used_bytes += record.place.len();
-        match &record.place {
-            Place::None => {}
-            Place::Inline { segment, len, .. } => {
+        self.used_bytes += record.location.len();
+        match &record.location {
+            ShardLocation::None => {}
+            ShardLocation::Inline { segment, len, .. } => {
                 let live = self.live.entry(*segment).or_default();
                 live.0 += 1;
                 live.1 += u64::from(*len);
             }
-            Place::Extents { extents, .. } => {
+            ShardLocation::Extents { extents, .. } => {
                 for block in extents.iter().copied().flat_map(blocks) {
                     if !self.blocks.insert(block) {
                         return Err(format!("block {block:?} belongs to two shards"));
@@ -186,7 +192,7 @@ impl AuditCount {
                 }
             }
         }
-        self.places.insert(operation, record.clone());
+        self.locations.insert(operation, record.clone());
         Ok(())
     }
 }

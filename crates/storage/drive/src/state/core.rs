@@ -26,10 +26,10 @@ use crate::{
     },
     options::DriveOptions,
     state::table::{Dropped, Table},
-    value::{Place, PlaceRecord},
+    value::{LocationRecord, ShardLocation},
     volume::{
         VolumeSet,
-        read::{HeldPlace, ShardReader},
+        read::{HeldLocation, ShardReader},
         upload::UploadPort,
     },
 };
@@ -52,7 +52,7 @@ pub(crate) const NO_DESCRIPTOR: &str = "the process is out of file descriptors; 
                                         of open files (`ulimit -n`, LimitNOFILE)";
 
 /// The last known free space of the device, and whether the log can still get segments.
-pub(crate) struct DeviceRoom {
+pub(crate) struct DeviceSpaceState {
     /// The file system's capacity and free space.
     pub device: Space,
     /// The total size of the volumes at the time when `device` was measured.
@@ -64,7 +64,7 @@ pub(crate) struct DeviceRoom {
     pub is_compacting: bool,
 }
 
-impl DeviceRoom {
+impl DeviceSpaceState {
     /// Whether the last attempt to prepare a log segment found the device full.
     pub fn is_refused(&self) -> bool {
         self.no_segment == Some(DiskErrorKind::Full)
@@ -94,7 +94,7 @@ pub(crate) struct Core {
     pub pins: Pins,
     pub volumes: Arc<VolumeSet>,
     pub uploads: UploadPort,
-    pub room: DeviceRoom,
+    pub room: DeviceSpaceState,
     /// Newly deleted buckets, which `Erasing` has not queued yet.
     pub deleted_buckets: Vec<BucketId>,
     pub unsynced: Unsynced,
@@ -105,8 +105,8 @@ pub(crate) struct Core {
     /// at which the last batch was written.
     pub log_blocked_since: Option<u64>,
     /// How far the drive had got when its previous incarnation ended.
-    pub previous: crate::progress::DriveProgress,
-    /// The last failure that [`Self::noted`] logged, and when.
+    pub previous: crate::progress_mark::DriveProgress,
+    /// The last failure that [`Self::check_disk_result`] logged, and when.
     pub last_failure: Option<(String, u64)>,
 }
 
@@ -161,9 +161,9 @@ impl Core {
 
     /// Like [`Self::record`], for background work without a caller to report to. Ignores a failure,
     /// and returns an error only if the call has to be retried later.
-    pub(crate) fn record_or_leave(&mut self, record: &Record) -> Result<(), Rejection> {
+    pub(crate) fn record_best_effort(&mut self, record: &Record) -> Result<(), Rejection> {
         match self.record(record, true) {
-            Err(stop) if stop.is_for_now() => Err(stop),
+            Err(stop) if stop.must_retry() => Err(stop),
             _ => Ok(()),
         }
     }
@@ -183,7 +183,7 @@ impl Core {
             return Rejection::invalid("the record is longer than a log segment");
         }
         match self.room.no_segment {
-            None => Rejection::NoRoom,
+            None => Rejection::WaitsForLogSegment,
             Some(DiskErrorKind::Exhausted) => Rejection::Failed(
                 ErrorClass::Unavailable,
                 format!("cannot write to the log: {NO_DESCRIPTOR}"),
@@ -199,7 +199,7 @@ impl Core {
     pub(crate) fn note_begun(&mut self) {
         for begun in self.log.take_begun() {
             self.table.usage.segments.begin(begun.id, begun.bytes);
-            if begun.is_passed {
+            if begun.is_skipped {
                 self.table.usage.segments.recycle(begun.id);
             }
         }
@@ -232,7 +232,7 @@ impl Core {
         for dropped in dropped {
             if self.pins.holds(dropped.operation) {
                 self.pins.linger(dropped);
-            } else if let Place::Extents { extents, .. } = dropped.record.place {
+            } else if let ShardLocation::Extents { extents, .. } = dropped.record.location {
                 extents.into_iter().for_each(|extent| self.volumes.free(extent));
             }
         }
@@ -240,7 +240,7 @@ impl Core {
 
     /// The location of a dropped shard that can still be read, because the drop is not durable yet
     /// or the shard is pinned.
-    pub(crate) fn dropped_place(&self, operation: OperationId) -> Option<&PlaceRecord> {
+    pub(crate) fn dropped_location(&self, operation: OperationId) -> Option<&LocationRecord> {
         self.unsynced.dropped(operation).or_else(|| self.pins.lingering(operation))
     }
 
@@ -249,21 +249,23 @@ impl Core {
     pub fn reader(
         &mut self,
         operation: OperationId,
-        record: &PlaceRecord,
+        record: &LocationRecord,
         geometry: Geometry,
     ) -> Option<ShardReader> {
         if geometry.block_bytes <= 16 || geometry.data_shards == 0 {
             return None;
         }
-        let source = match &record.place {
-            Place::None => return None,
-            Place::Inline { segment, offset, len } => HeldPlace::Inline {
+        let source = match &record.location {
+            ShardLocation::None => return None,
+            ShardLocation::Inline { segment, offset, len } => HeldLocation::Inline {
                 // A lost segment causes an error only when it is read.
                 file: self.log_files.lease(*segment),
                 offset: *offset,
                 len: u64::from(*len),
             },
-            place @ Place::Extents { .. } => HeldPlace::hold(&self.volumes, place)?,
+            location @ ShardLocation::Extents { .. } => {
+                HeldLocation::hold(&self.volumes, location)?
+            }
         };
         let salt = Salt { operation, drive: self.id(), shard: record.shard };
         Some(ShardReader { drive: self.id(), salt, geometry, source })
@@ -272,7 +274,7 @@ impl Core {
     /// Forgets that the drive accepted `operation`, if its entry is not settled. Call this when the
     /// entry loses its shard. A coordinator may then declare the entry lost, so the drive must stop
     /// reporting that it accepted the entry (INV-REG-4).
-    pub(crate) fn forget_open(
+    pub(crate) fn forget_unsettled_accept(
         &mut self,
         register: &Bytes,
         operation: OperationId,
@@ -298,7 +300,7 @@ impl Core {
             Rejection::Refused(refusal) => DriveError::Refused { drive: self.id(), refusal },
             Rejection::Failed(class, message) => DriveError::failed(self.id(), class, message),
             // These requests should have been parked. If one was not, its sender retries.
-            Rejection::Waits(_) | Rejection::NoRoom => {
+            Rejection::Waits(_) | Rejection::WaitsForLogSegment => {
                 debug_assert!(false, "a decision that waits is not answered");
                 let message = "it is waiting for its device";
                 DriveError::failed(self.id(), ErrorClass::Overloaded, message)
@@ -308,7 +310,7 @@ impl Core {
 
     /// Returns the value of a background job's disk operation, or logs its error. An error also
     /// fences the drive, unless the disk is full or the process is out of file descriptors.
-    pub fn noted<T>(&mut self, result: Result<T, DiskError>) -> Option<T> {
+    pub(crate) fn check_disk_result<T>(&mut self, result: Result<T, DiskError>) -> Option<T> {
         let error = match result {
             Ok(value) => return Some(value),
             Err(error) => error,
@@ -326,7 +328,7 @@ impl Core {
     }
 
     /// Fences the drive if its device has failed completely, as opposed to having bad sectors.
-    pub(crate) fn heed_device(&self) {
+    pub(crate) fn fence_if_device_failed(&self) {
         if let Some(failure) = self.disk.health().failure {
             self.commits.fence(&failure);
         }

@@ -16,7 +16,7 @@ pub(crate) enum Rejection {
     /// The request must be retried after this data has been loaded into memory.
     Waits(Missing),
     /// The request must be retried after the log has got another segment.
-    NoRoom,
+    WaitsForLogSegment,
 }
 
 impl Rejection {
@@ -26,8 +26,8 @@ impl Rejection {
     }
 
     /// Whether the request is to be parked and retried, instead of getting a reply now.
-    pub(crate) const fn is_for_now(&self) -> bool {
-        matches!(self, Self::Waits(_) | Self::NoRoom)
+    pub(crate) const fn must_retry(&self) -> bool {
+        matches!(self, Self::Waits(_) | Self::WaitsForLogSegment)
     }
 }
 
@@ -41,7 +41,7 @@ impl From<BaseError> for Rejection {
     fn from(error: BaseError) -> Self {
         match error {
             BaseError::Waits(missing) => Self::Waits(missing),
-            failed @ (BaseError::Failed { .. } | BaseError::Rotten(_)) => {
+            failed @ (BaseError::Failed { .. } | BaseError::Corrupt(_)) => {
                 Self::Failed(ErrorClass::Damaged, failed.to_string())
             }
         }

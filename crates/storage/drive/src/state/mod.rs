@@ -4,7 +4,6 @@
 //! To *decide* a request is to evaluate it against this state and log its changes, synchronously.
 //! The *basis* of a value or a reply is the number of the newest log batch that it depends on.
 
-pub(crate) mod account;
 pub(crate) mod admission;
 pub(crate) mod audit;
 pub(crate) mod bounds;
@@ -16,7 +15,8 @@ pub(crate) mod pieces;
 pub(crate) mod pins;
 pub(crate) mod promises;
 pub(crate) mod room;
-pub(crate) mod rot_met;
+pub(crate) mod run_corruption;
 pub(crate) mod saved;
+pub(crate) mod space_usage;
 pub(crate) mod table;
 pub(crate) mod unsynced;

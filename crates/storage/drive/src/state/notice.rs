@@ -8,8 +8,14 @@ use super::core::{Core, NO_DESCRIPTOR};
 
 /// Joins all current warnings into one text. `of_runs` is the warning about the sorted runs.
 pub(crate) fn notice(core: &Core, of_runs: Option<String>) -> Option<String> {
-    let all =
-        [of_files(core), of_space(core), of_sectors(core), of_rot(core), of_runs, of_clocks(core)];
+    let all = [
+        of_files(core),
+        of_space(core),
+        of_sectors(core),
+        of_corruption(core),
+        of_runs,
+        of_clocks(core),
+    ];
     let all: Vec<String> = all.into_iter().flatten().collect();
     (!all.is_empty()).then(|| all.join("; "))
 }
@@ -49,8 +55,8 @@ fn of_sectors(core: &Core) -> Option<String> {
 }
 
 /// Warns of corrupt ranges in the drive's sorted runs.
-fn of_rot(core: &Core) -> Option<String> {
-    let ranges = core.table.layers.rot().all();
+fn of_corruption(core: &Core) -> Option<String> {
+    let ranges = core.table.layers.corruption().all();
     let count = ranges.iter().filter(|range| range.is_unfilled()).count();
     if count > 0 {
         return Some(format!(

@@ -1,5 +1,6 @@
-//! [`Pieces`]: a FIFO queue that allocates and frees memory in fixed-size chunks, called pieces.
-//! Unlike a `VecDeque`, it never copies its items to grow, so a long queue causes no long pause.
+//! [`ChunkedQueue`]: a FIFO queue that allocates and frees memory in fixed-size chunks, called
+//! pieces. Unlike a `VecDeque`, it never copies its items to grow, so a long queue causes no long
+//! pause.
 
 use std::collections::VecDeque;
 
@@ -7,7 +8,7 @@ use std::collections::VecDeque;
 const PIECE: usize = 1024;
 
 /// A FIFO queue with access by index.
-pub(crate) struct Pieces<T> {
+pub(crate) struct ChunkedQueue<T> {
     /// Only the first and the last piece can have fewer than [`PIECE`] items.
     pieces: VecDeque<VecDeque<T>>,
     /// The number of items that can still be pushed onto the last piece.
@@ -15,7 +16,7 @@ pub(crate) struct Pieces<T> {
     len: usize,
 }
 
-impl<T> Pieces<T> {
+impl<T> ChunkedQueue<T> {
     /// Creates an empty queue.
     pub const fn new() -> Self {
         Self { pieces: VecDeque::new(), room: 0, len: 0 }
@@ -77,7 +78,8 @@ mod tests {
     /// Goal: it is a queue, and gives its memory back. Method: beside a plain one, over the borders of pieces.
     #[test]
     fn pieces_are_a_queue() {
-        let (mut pieces, mut plain) = (Pieces::new(), VecDeque::new());
+        let mut pieces = ChunkedQueue::new();
+        let mut plain = VecDeque::new();
         for (pushed, popped) in
             [(1, 1), (3_000, 1_500), (10, 1_510), (2_048, 2_048), (5_000, 4_999)]
         {

@@ -9,7 +9,7 @@ use holdfast_types::OperationId;
 
 use crate::{
     state::table::Dropped,
-    value::{Place, PlaceRecord},
+    value::{LocationRecord, ShardLocation},
 };
 
 /// The temporary ID of the old lease during a renewal. No reader uses this ID.
@@ -20,7 +20,7 @@ const REPLACED: OperationId = OperationId::NIL;
 pub(crate) struct Pins {
     leases: HashMap<OperationId, Lease>,
     pinned: HashMap<OperationId, u32>,
-    lingering: HashMap<OperationId, Vec<PlaceRecord>>,
+    lingering: HashMap<OperationId, Vec<LocationRecord>>,
     /// The number of lingering shards in each log segment.
     in_segments: HashMap<u32, usize>,
 }
@@ -49,14 +49,14 @@ impl Pins {
     /// Keeps a dropped shard until its pins end. The shard must be pinned.
     pub(crate) fn linger(&mut self, dropped: Dropped) {
         assert!(self.holds(dropped.operation), "what nobody pins is free");
-        if let Place::Inline { segment, .. } = dropped.record.place {
+        if let ShardLocation::Inline { segment, .. } = dropped.record.location {
             *self.in_segments.entry(segment).or_default() += 1;
         }
         self.lingering.entry(dropped.operation).or_default().push(dropped.record);
     }
 
     /// The location of an operation's lingering shard.
-    pub fn lingering(&self, operation: OperationId) -> Option<&PlaceRecord> {
+    pub fn lingering(&self, operation: OperationId) -> Option<&LocationRecord> {
         self.lingering.get(&operation).and_then(|records| records.first())
     }
 
@@ -65,8 +65,8 @@ impl Pins {
         self.in_segments.contains_key(&segment)
     }
 
-    fn leaves(&mut self, place: &Place) {
-        let Place::Inline { segment, .. } = place else { return };
+    fn leaves(&mut self, location: &ShardLocation) {
+        let ShardLocation::Inline { segment, .. } = location else { return };
         let left = self.in_segments.get(segment).map_or(0, |count| count - 1);
         if left > 0 {
             self.in_segments.insert(*segment, left);
@@ -105,7 +105,7 @@ impl Pins {
             }
             self.pinned.remove(&operation);
             let kept = self.lingering.remove(&operation).unwrap_or_default();
-            kept.iter().for_each(|record| self.leaves(&record.place));
+            kept.iter().for_each(|record| self.leaves(&record.location));
             free.extend(kept.into_iter().map(|record| Dropped { operation, record }));
         }
         free
@@ -130,9 +130,9 @@ mod tests {
         let (first, second) = (OperationId(1), OperationId(2));
         assert!(pins.renew(first, vec![operation], 10).is_empty());
         assert!(pins.renew(second, vec![operation], 20).is_empty());
-        let place = Place::Inline { segment: 3, offset: 0, len: 5 };
+        let location = ShardLocation::Inline { segment: 3, offset: 0, len: 5 };
         let dropped =
-            Dropped { operation, record: PlaceRecord { place, ..PlaceRecord::default() } };
+            Dropped { operation, record: LocationRecord { location, ..LocationRecord::default() } };
         pins.linger(dropped.clone());
         assert!(pins.expire(10).is_empty(), "the other lease still names it");
         assert!(pins.renew(second, vec![operation], 30).is_empty());

@@ -10,7 +10,7 @@ use holdfast_register::{KeyState, Remembered, state::MEMORY_MAX};
 use holdfast_types::{Ballot, HybridTime, OperationId, limits};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use super::{id_map::IdMap, pieces::Pieces};
+use super::{id_map::IdMap, pieces::ChunkedQueue};
 
 /// The most promises that are kept per key, which limits their memory to about 20 MB. At the limit,
 /// they are replaced by one floor for the whole drive. An Accept removes its promise, so only
@@ -47,7 +47,7 @@ pub(crate) struct Promises {
     pub since: HybridTime,
     promises: HashMap<Bytes, Ballot>,
     /// The remembered accepts, oldest first. They are numbered consecutively from `first`.
-    accepts: Pieces<Accepted>,
+    accepts: ChunkedQueue<Accepted>,
     first: u64,
     /// The number of each key's latest accept, by the hash of the key.
     last: Vec<IdMap<u128, u64>>,
@@ -80,7 +80,7 @@ impl Accepted {
 impl Promises {
     /// Marks the memory as complete for all time. Only for a drive that has never accepted
     /// anything.
-    pub(crate) fn since_ever(mut self) -> Self {
+    pub(crate) fn with_complete_memory(mut self) -> Self {
         self.since = HybridTime::default();
         self
     }
@@ -90,7 +90,7 @@ impl Promises {
             floor,
             since,
             promises: HashMap::new(),
-            accepts: Pieces::new(),
+            accepts: ChunkedQueue::new(),
             first: 0,
             last: vec![IdMap::default(); PARTS],
             forgot: Vec::new(),
@@ -206,7 +206,7 @@ impl Promises {
     pub(crate) fn forget_all(&mut self, now: HybridTime) {
         self.since = self.since.max(now);
         self.first += self.accepts.len() as u64;
-        self.accepts = Pieces::new();
+        self.accepts = ChunkedQueue::new();
         self.last.iter_mut().for_each(HashMap::clear);
     }
 

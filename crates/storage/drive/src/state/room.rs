@@ -150,7 +150,7 @@ impl Core {
             return Err(Rejection::Failed(ErrorClass::Full, message.to_owned()));
         }
         if self.compaction_needs_the_log() {
-            return Err(Rejection::NoRoom);
+            return Err(Rejection::WaitsForLogSegment);
         }
         Ok(())
     }
@@ -169,7 +169,7 @@ impl Core {
 
     /// Rejects a write while too much data is waiting to be written to the log or to a run, or
     /// while a corrupt range is being opened.
-    pub(crate) fn check_room(&self) -> Result<(), Rejection> {
+    pub(crate) fn check_write_backlog(&self) -> Result<(), Rejection> {
         let is_crowded = self.log.pending_bytes() > self.options.pending_bytes_max
             || self.table.layers.memtable().weight() > 2 * self.options.memtable_bytes_max;
         if is_crowded {
@@ -186,10 +186,10 @@ impl Core {
     /// Whether a rollback would lose a write. The previous release ignores the log record that
     /// opens a range with its intact keys, so writes wait until a manifest has the open range.
     fn is_opening_range(&self) -> bool {
-        let mut hidden = self.saved.last.rot.of_data().filter(|range| range.is_hidden());
+        let mut hidden = self.saved.last.corruption.of_data().filter(|range| range.is_hidden());
         self.options.is_only_drive
             && self.level < ClusterLevel::INTEGRITY
-            && hidden.any(|range| !self.table.layers.rot().hides(&range.start))
+            && hidden.any(|range| !self.table.layers.corruption().hides(&range.start))
     }
 
     /// Passes the current space limits to the volumes, where the threads that write uploads read
@@ -212,7 +212,7 @@ impl Core {
 
     /// The bytes that are still available for clients' objects.
     pub(crate) fn puttable_bytes(&self) -> u64 {
-        if self.is_full() || self.volumes.is_cramped() {
+        if self.is_full() || self.volumes.has_refused_upload() {
             return 0;
         }
         self.growth_bytes() + self.volumes.free_blocks() * BLOCK_U64

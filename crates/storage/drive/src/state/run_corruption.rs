@@ -1,21 +1,21 @@
 //! Handles corrupt blocks that the drive has found in its sorted runs (INV-RUN-1).
 //!
 //! A lookup, scan, merge or replay that hits a corrupt block reports the block's key range. The
-//! next tick logs a `Record::Rot`, which hides that range. Nothing needs the block after that, and
-//! merges skip it once a manifest has the range. This module also removes the stale shard locations
-//! that a replay over a corrupt block can leave behind.
+//! next tick logs a `Record::Corruption`, which hides that range. Nothing needs the block after
+//! that, and merges skip it once a manifest has the range. This module also removes the stale shard
+//! locations that a replay over a corrupt block can leave behind.
 
-use holdfast_drive_api::{Gap, RotRange};
+use holdfast_drive_api::{CorruptRange, Gap};
 use holdfast_types::OperationId;
 
 use crate::{
     log::record::Record,
     lsm::{
         layers::BaseError,
-        runs::{RottenRange, RunSet},
+        runs::{CorruptBlockRange, RunSet},
     },
     state::table::Table,
-    value::{PLACE_SPACE, PlaceRecord, Value},
+    value::{LOCATION_SPACE, LocationRecord, Value},
     volume::VolumeSet,
 };
 
@@ -23,17 +23,17 @@ use super::core::Core;
 
 /// The log record that hides the key range of a corrupt block. `None` if the range is already
 /// recorded, or if the limit on recorded ranges is reached.
-pub(crate) fn record_of(core: &Core, met: &RottenRange) -> Option<Record> {
-    let range = RotRange::from(met);
-    let rot = core.table.layers.rot();
-    if rot.knows(&range) || !rot.has_room_for(&range) {
+pub(crate) fn record_of(core: &Core, met: &CorruptBlockRange) -> Option<Record> {
+    let range = CorruptRange::from(met);
+    let corruption = core.table.layers.corruption();
+    if corruption.knows(&range) || !corruption.has_room_for(&range) {
         return None;
     }
     tracing::error!(
         drive = %core.id(), run = met.run.0, keys = ?range.start,
         "a sorted run is corrupt; this drive has lost the metadata of a key range"
     );
-    Some(Record::Rot(range))
+    Some(Record::Corruption(range))
 }
 
 /// Removes stale shard locations after a replay over corrupt blocks.
@@ -47,9 +47,9 @@ pub(crate) fn disown(
     volumes: &VolumeSet,
     runs: &RunSet,
 ) -> Result<(), BaseError> {
-    if table.layers.is_rotten() {
+    if table.layers.is_corrupt() {
         let held = table.usage.recorded.volumes().map(|(volume, _)| volume);
-        for volume in held.filter(|volume| volumes.gave_back(*volume)) {
+        for volume in held.filter(|volume| volumes.was_removed(*volume)) {
             table.usage.contested.gone(volume);
         }
     }
@@ -58,14 +58,14 @@ pub(crate) fn disown(
     }
     let contested = std::mem::take(&mut table.usage.contested);
     contested.volumes_gone().for_each(|volume| table.usage.recorded.forget(volume));
-    let mut void: Vec<(OperationId, PlaceRecord)> = Vec::new();
-    let mut start = bytes::Bytes::from(vec![PLACE_SPACE]);
-    let end = [PLACE_SPACE + 1];
+    let mut void: Vec<(OperationId, LocationRecord)> = Vec::new();
+    let mut start = bytes::Bytes::from(vec![LOCATION_SPACE]);
+    let end = [LOCATION_SPACE + 1];
     let mut check = |key: &[u8], value: &Value| {
-        let Value::Place(record) = value else { return };
+        let Value::Location(record) = value else { return };
         let Some(id) = key.get(1..).and_then(|id| id.try_into().ok()) else { return };
         let operation = OperationId::from_bytes(id);
-        if contested.voids(operation, &record.place) {
+        if contested.voids(operation, &record.location) {
             void.push((operation, record.clone()));
         }
     };

@@ -11,8 +11,8 @@ use crate::{
     lsm::{
         base::RunsBase,
         checkpoint::Checkpoint,
+        corruption::{CorruptRange, with_intact_keys},
         manifest::{ManifestError, ManifestStore},
-        rot::{RotRange, with_intact_keys},
         runs::{RunError, RunStore},
     },
 };
@@ -108,7 +108,7 @@ pub(crate) struct Saved {
     /// A replay from either manifest needs no log segment below this number.
     pub first_segment: u32,
     /// The hidden ranges whose intact keys are in runs that both manifests name (INV-FILL-3).
-    pub copied: Vec<RotRange>,
+    pub copied: Vec<CorruptRange>,
     /// The total size of the newest manifest's runs.
     run_bytes: u64,
     /// How many more manifests must be stored after [`Self::renew`].
@@ -143,8 +143,8 @@ impl Saved {
     /// The state of hidden ranges once they are opened. `None` until their intact keys are copied.
     pub(crate) fn opened<'a>(
         &self,
-        hidden: impl Iterator<Item = &'a RotRange>,
-    ) -> Option<Vec<RotRange>> {
+        hidden: impl Iterator<Item = &'a CorruptRange>,
+    ) -> Option<Vec<CorruptRange>> {
         hidden.map(|range| self.copied.contains(range).then(|| with_intact_keys(range))).collect()
     }
 

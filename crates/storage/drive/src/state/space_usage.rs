@@ -21,7 +21,7 @@ use crate::{
         runs::RunStore,
     },
     state::table::Table,
-    value::{PLACE_SPACE, Place, Value},
+    value::{LOCATION_SPACE, ShardLocation, Value},
     volume::blocks::RecordedBlocks,
 };
 
@@ -54,7 +54,7 @@ pub(crate) fn complete(
     };
     let account = SpaceAccount::of(&layers).map_err(|error| uncounted(error.to_string()))?;
     // Ranges that are already recorded do no harm: their old locations are never used again.
-    if let Some(met) = layers.take_met().pop() {
+    if let Some(met) = layers.take_found_corruption().pop() {
         let cause = "neither its manifests nor its runs record which blocks are in use";
         return Err(uncounted(format!(
             "{cause}: run {} and pages that both manifests refer to are corrupt",
@@ -81,12 +81,12 @@ pub(crate) fn complete(
 impl SpaceAccount {
     fn of(layers: &Layers) -> Result<Self, BaseError> {
         let mut account = Self::default();
-        let mut start = Bytes::from_static(&[PLACE_SPACE]);
+        let mut start = Bytes::from_static(&[LOCATION_SPACE]);
         loop {
-            let page = layers.scan_blocking(&start, Some(&[PLACE_SPACE + 1]))?;
+            let page = layers.scan_blocking(&start, Some(&[LOCATION_SPACE + 1]))?;
             for (_, value) in &page.items {
-                if let Value::Place(record) = &**value {
-                    account.add(&record.place);
+                if let Value::Location(record) = &**value {
+                    account.add(&record.location);
                 }
             }
             match page.next {
@@ -96,14 +96,14 @@ impl SpaceAccount {
         }
     }
 
-    fn add(&mut self, place: &Place) {
-        match place {
-            Place::None => {}
-            Place::Inline { segment, len, .. } => {
+    fn add(&mut self, location: &ShardLocation) {
+        match location {
+            ShardLocation::None => {}
+            ShardLocation::Inline { segment, len, .. } => {
                 let live = self.segments.entry(*segment).or_default();
                 *live = (live.0 + 1, live.1 + u64::from(*len));
             }
-            Place::Extents { extents, .. } => {
+            ShardLocation::Extents { extents, .. } => {
                 for extent in extents {
                     // With recorded corrupt ranges, two locations may claim the same block.
                     let _is_free = self.blocks.take(*extent);

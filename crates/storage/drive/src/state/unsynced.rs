@@ -7,7 +7,7 @@ use holdfast_types::OperationId;
 
 use crate::{
     state::{id_map::IdMap, table::Dropped},
-    value::PlaceRecord,
+    value::LocationRecord,
 };
 
 /// The shards that are added or dropped by batches that are not durable yet.
@@ -40,7 +40,7 @@ impl Unsynced {
     }
 
     /// The location of a shard whose drop is not durable yet.
-    pub fn dropped(&self, operation: OperationId) -> Option<&PlaceRecord> {
+    pub fn dropped(&self, operation: OperationId) -> Option<&LocationRecord> {
         let mut all = self.dropped.values().flatten();
         all.find(|dropped| dropped.operation == operation).map(|dropped| &dropped.record)
     }

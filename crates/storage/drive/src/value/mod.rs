@@ -13,7 +13,7 @@
 //! pending item     no bytes, because its key has all the information
 //! ```
 
-pub mod scrub_book;
+pub mod scrub_state;
 
 use bytes::Bytes;
 use holdfast_register::{Held, HolderMask, RegisterState, ShardStatus};
@@ -26,9 +26,11 @@ use holdfast_types::{
 const FORMAT: u8 = 1;
 
 /// The format version of a shard location's value.
-const PLACE_FORMAT: u8 = 2;
+const LOCATION_FORMAT: u8 = 2;
 
-pub use holdfast_drive_api::rot::{PLACE_SPACE, REPAIR_SPACE, TOMBSTONE_SPACE, UNSETTLED_SPACE};
+pub use holdfast_drive_api::corruption::{
+    LOCATION_SPACE, REPAIR_SPACE, TOMBSTONE_SPACE, UNSETTLED_SPACE,
+};
 
 /// A register as the drive stores it: the protocol's state, and local data about each entry.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -36,12 +38,12 @@ pub struct RegisterRecord {
     /// The entries, by descending ballot.
     pub state: RegisterState,
     /// One for each entry, in the same order.
-    pub notes: Vec<Note>,
+    pub notes: Vec<EntryLocalData>,
 }
 
 /// The drive's local data about an entry. This is unrelated to the entry's event note.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Note {
+pub struct EntryLocalData {
     /// Which shard this drive holds.
     pub shard: ShardIndex,
     /// The number of drives in the set, as a Settle reported it; 0 before that.
@@ -112,7 +114,7 @@ impl RegisterRecord {
 
     /// The drive's local data about the entry of `operation`.
     #[must_use]
-    pub fn note_of(&self, operation: OperationId) -> Option<&Note> {
+    pub fn note_of(&self, operation: OperationId) -> Option<&EntryLocalData> {
         self.notes.get(self.at(operation)?)
     }
 
@@ -123,11 +125,13 @@ impl RegisterRecord {
     }
 
     /// Stores an accepted or installed entry; returns the entries it replaced.
-    pub fn accept(&mut self, held: Held, note: Note) -> Vec<Held> {
+    pub fn accept(&mut self, held: Held, note: EntryLocalData) -> Vec<Held> {
         let operation = held.entry.operation;
         let known = self.at(operation).map(|at| self.notes.remove(at));
-        let note =
-            Note { set_size: note.set_size.max(known.map_or(0, |known| known.set_size)), ..note };
+        let note = EntryLocalData {
+            set_size: note.set_size.max(known.map_or(0, |known| known.set_size)),
+            ..note
+        };
         let gone = self.state.accept(held);
         self.notes.reserve_exact(1);
         self.notes.insert(self.at(operation).expect("it was just accepted"), note);
@@ -254,7 +258,7 @@ impl PendingPrefix {
 }
 
 /// Appends one entry with the drive's local data about it.
-pub(crate) fn encode_held(held: &Held, note: &Note, out: &mut Writer) {
+pub(crate) fn encode_held(held: &Held, note: &EntryLocalData, out: &mut Writer) {
     out.u8(note.shard.0);
     out.u8(held.shard as u8);
     out.u8(u8::from(held.settled));
@@ -270,7 +274,7 @@ pub(crate) fn encode_held(held: &Held, note: &Note, out: &mut Writer) {
 ///
 /// # Errors
 /// [`CodecError`] if the bytes are malformed.
-pub(crate) fn decode_held(input: &mut Reader<'_>) -> Result<(Held, Note), CodecError> {
+pub(crate) fn decode_held(input: &mut Reader<'_>) -> Result<(Held, EntryLocalData), CodecError> {
     let shard_index = ShardIndex(input.u8()?);
     let shard = match input.u8()? {
         0 => ShardStatus::NoData,
@@ -290,7 +294,7 @@ pub(crate) fn decode_held(input: &mut Reader<'_>) -> Result<(Held, Note), CodecE
     let set_size = input.u8()?;
     let at = input.varint()?;
     let entry = Entry::from_bytes(input.blob()?)?;
-    let note = Note { shard: shard_index, set_size, at };
+    let note = EntryLocalData { shard: shard_index, set_size, at };
     Ok((Held { entry, shard, settled, holders }, note))
 }
 
@@ -307,7 +311,7 @@ pub struct Extent {
 
 /// The location of a shard's bytes on the drive.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub enum Place {
+pub enum ShardLocation {
     /// Nowhere: entries refer to the operation, but the drive does not have its shard.
     #[default]
     None,
@@ -329,7 +333,7 @@ pub enum Place {
     },
 }
 
-impl Place {
+impl ShardLocation {
     /// Bytes of the shard.
     #[must_use]
     #[expect(clippy::len_without_is_empty, reason = "a place without bytes is none: `is_none`")]
@@ -403,29 +407,29 @@ impl Place {
 /// The location of an operation's shard, and the number of entries on this drive that refer to the
 /// operation. The bytes are freed with the last such entry (INV-REF-1).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct PlaceRecord {
+pub struct LocationRecord {
     /// The number of entries that refer to the operation.
     pub references: u64,
     /// Which shard it is.
     pub shard: ShardIndex,
     /// Whether a block of the shard was found corrupt. The bytes are kept until another copy
     /// arrives, because the intact blocks may be needed to restore their stripes (INV-ROT-1).
-    pub rotten: bool,
+    pub corrupt: bool,
     /// The shard's location.
-    pub place: Place,
+    pub location: ShardLocation,
 }
 
-impl PlaceRecord {
+impl LocationRecord {
     /// Whether the drive has the shard, and has not found it corrupt.
     #[must_use]
-    pub const fn is_whole(&self) -> bool {
-        !self.place.is_none() && !self.rotten
+    pub const fn is_intact(&self) -> bool {
+        !self.location.is_none() && !self.corrupt
     }
 
     /// The key under which an operation's record is stored.
     #[must_use]
     pub fn key(operation: OperationId) -> [u8; 17] {
-        let mut key = [PLACE_SPACE; 17];
+        let mut key = [LOCATION_SPACE; 17];
         key[1..].copy_from_slice(&operation.to_bytes());
         key
     }
@@ -434,11 +438,11 @@ impl PlaceRecord {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Writer::with_capacity(40);
-        out.u8(PLACE_FORMAT);
+        out.u8(LOCATION_FORMAT);
         out.varint(self.references);
         out.u8(self.shard.0);
-        out.u8(u8::from(self.rotten));
-        self.place.encode(&mut out);
+        out.u8(u8::from(self.corrupt));
+        self.location.encode(&mut out);
         out.into_bytes()
     }
 
@@ -448,19 +452,19 @@ impl PlaceRecord {
     /// [`CodecError`] if the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut input = Reader::new(bytes);
-        if input.u8()? != PLACE_FORMAT {
+        if input.u8()? != LOCATION_FORMAT {
             return Err(CodecError::Unknown("place format"));
         }
         let references = input.varint()?;
         let shard = ShardIndex(input.u8()?);
-        let rotten = match input.u8()? {
+        let corrupt = match input.u8()? {
             0 => false,
             1 => true,
             _ => return Err(CodecError::Unknown("corruption flag")),
         };
-        let place = Place::decode(&mut input)?;
+        let location = ShardLocation::decode(&mut input)?;
         input.finish()?;
-        Ok(Self { references, shard, rotten, place })
+        Ok(Self { references, shard, corrupt, location })
     }
 }
 
@@ -470,7 +474,7 @@ pub enum Value {
     /// The value of a register key.
     Register(RegisterRecord),
     /// The value of an operation's key.
-    Place(PlaceRecord),
+    Location(LocationRecord),
     /// The empty value of a pending item's key.
     Pending,
 }
@@ -481,7 +485,7 @@ impl Value {
     pub fn encode(&self) -> Bytes {
         match self {
             Self::Register(record) => record.encode().into(),
-            Self::Place(place) => place.encode().into(),
+            Self::Location(location) => location.encode().into(),
             Self::Pending => Bytes::new(),
         }
     }
@@ -493,7 +497,7 @@ impl Value {
     pub fn decode(key: &[u8], bytes: &[u8]) -> Result<Self, CodecError> {
         match key.first() {
             Some(1..=6) => RegisterRecord::decode(bytes).map(Self::Register),
-            Some(&PLACE_SPACE) => PlaceRecord::decode(bytes).map(Self::Place),
+            Some(&LOCATION_SPACE) => LocationRecord::decode(bytes).map(Self::Location),
             Some(&REPAIR_SPACE | &UNSETTLED_SPACE | &TOMBSTONE_SPACE) => Ok(Self::Pending),
             _ => Err(CodecError::Unknown("key space")),
         }
@@ -515,7 +519,7 @@ impl Value {
                     .map(|h| 280 + h.entry.metadata.len() as u64 + h.entry.parts.len() as u64 * 56)
                     .sum()
             }
-            Self::Place(_) => 96,
+            Self::Location(_) => 96,
             Self::Pending => 16,
         }
     }

@@ -12,7 +12,7 @@ use crate::{
     log::segment::list_numbered,
 };
 
-use super::{SUFFIX, VOLUME_FOLDER, sync::SyncGroup, volume_path};
+use super::{SUFFIX, VOLUME_DIRECTORY, sync::SyncGroup, volume_path};
 
 #[derive(Clone)]
 struct VolumeFile {
@@ -37,10 +37,10 @@ impl VolumeFiles {
         disk: Arc<dyn Disk>,
         open_files_max: usize,
     ) -> Result<(Self, Vec<(u32, u32)>), DiskError> {
-        let found = match list_numbered(&*disk, VOLUME_FOLDER, SUFFIX) {
+        let found = match list_numbered(&*disk, VOLUME_DIRECTORY, SUFFIX) {
             Err(error) if error.is_not_found() => {
                 // The whole directory is lost. Recreate it for new volumes.
-                disk.create_dir(VOLUME_FOLDER)?;
+                disk.create_dir(VOLUME_DIRECTORY)?;
                 disk.sync_dir("")?;
                 Vec::new()
             }
@@ -54,7 +54,7 @@ impl VolumeFiles {
             let opened = disk.open(&path, Access::Direct);
             let (len, allocated) =
                 match opened.and_then(|file| Ok((file.len()?, file.allocated_bytes()?))) {
-                    Err(error) if error.means_rot() => continue,
+                    Err(error) if error.means_corruption() => continue,
                     sizes => sizes?,
                 };
             lengths.push((id, u32::try_from(len / BLOCK_U64).unwrap_or(u32::MAX)));
@@ -94,7 +94,7 @@ impl VolumeFiles {
 
     /// Closes the file of a volume that is being removed.
     pub fn close(&self, volume: u32) {
-        self.open.let_go(&volume_path(volume));
+        self.open.close_file(&volume_path(volume));
     }
 
     fn find(&self, volume: u32) -> Result<VolumeFile, DiskError> {

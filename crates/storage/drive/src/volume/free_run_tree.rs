@@ -1,5 +1,5 @@
-//! [`Rooms`]: a max segment tree that finds the first free run of a given length without scanning
-//! the volumes.
+//! [`FreeRunTree`]: a max segment tree that finds the first free run of a given length without
+//! scanning the volumes.
 //!
 //! The *room* of a volume's leaf is the length of its longest free run. The bottom row of the tree
 //! has one *slot* with the room of each leaf, in the order of the volumes.
@@ -14,7 +14,7 @@
 
 /// The longest run of free blocks of each leaf, in a tree.
 #[derive(Debug, Default)]
-pub(crate) struct Rooms {
+pub(crate) struct FreeRunTree {
     /// The children of node `n` are `2n` and `2n + 1`. Slot `s` is node `width + s`.
     nodes: Vec<u32>,
     width: usize,
@@ -24,7 +24,7 @@ pub(crate) struct Rooms {
     used: usize,
 }
 
-impl Rooms {
+impl FreeRunTree {
     /// Builds the tree from volumes in ascending order, each with the rooms of its leaves. It has
     /// spare slots for at least 50 % more leaves.
     #[must_use]
@@ -106,7 +106,7 @@ mod tests {
     #[test]
     fn the_first_with_enough_is_found() {
         let mut volumes: Vec<(u32, Vec<u32>)> = Vec::new();
-        let mut rooms = Rooms::default();
+        let mut rooms = FreeRunTree::default();
         let mut draw = 7_u64;
         let (mut anew, mut found_none) = (0, 0);
         for round in 0..6000_u32 {
@@ -115,7 +115,7 @@ mod tests {
                 let of_leaves = vec![(draw >> 50) as u32; 1 + (draw >> 40) as usize % 9];
                 volumes.push((round, of_leaves.clone()));
                 if rooms.nodes.is_empty() || !rooms.add(round, &of_leaves) {
-                    rooms = Rooms::new(volumes.iter().map(|(id, rooms)| (*id, &rooms[..])));
+                    rooms = FreeRunTree::new(volumes.iter().map(|(id, rooms)| (*id, &rooms[..])));
                     anew += 1;
                 }
             }

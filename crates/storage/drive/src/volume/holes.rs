@@ -89,7 +89,7 @@ impl VolumeSet {
             let Some(mut hole) = self.inner.lock().maps.find_long_hole() else { break };
             hole.blocks = u64::from(hole.blocks).min(left) as u32;
             let (offset, len) = byte_range(hole);
-            match self.file(hole.volume).and_then(|file| file.set_aside(offset, len)) {
+            match self.file(hole.volume).and_then(|file| file.preallocate(offset, len)) {
                 Ok(()) => {
                     self.inner.lock().maps.fill_hole(hole);
                     left -= u64::from(hole.blocks);
@@ -112,7 +112,7 @@ impl VolumeSet {
             }
             let wanted = (bytes - punched).div_ceil(BLOCK_U64).min(LEAF_BLOCKS.into()) as u32;
             let Some(run) = self.allocate(wanted, 1) else {
-                if self.open_closed() {
+                if self.reopen_closed_volumes() {
                     continue;
                 }
                 break;
@@ -169,11 +169,11 @@ impl VolumeSet {
     /// A call that failed may have been done in part, so the range is punched again later. A lost
     /// volume is not an error.
     fn note_failed_hole(&self, hole: Extent, error: DiskError) -> Result<(), DiskError> {
-        if error.means_rot() {
+        if error.means_corruption() {
             self.lose(hole.volume);
             return Ok(());
         }
-        self.inner.lock().maps.doubt_hole(hole);
+        self.inner.lock().maps.mark_hole_unpunched(hole);
         Err(error)
     }
 }

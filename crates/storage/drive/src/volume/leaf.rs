@@ -175,7 +175,7 @@ impl Leaf {
                 *runs = *runs + starts(words, around) - before;
             }
         }
-        self.settle();
+        self.switch_form();
         came
     }
 
@@ -202,12 +202,12 @@ impl Leaf {
                 *runs = *runs + starts(words, around) - before;
             }
         }
-        self.settle();
+        self.switch_form();
         went
     }
 
     /// Switches to the other form if the number of runs has crossed its threshold.
-    fn settle(&mut self) {
+    fn switch_form(&mut self) {
         match &self.form {
             LeafForm::Runs(runs) if runs.len() > RUNS_MAX => {
                 let count = runs.len() as u32;

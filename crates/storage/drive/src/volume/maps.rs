@@ -1,9 +1,9 @@
 //! [`VolumeMaps`]: the allocator for the blocks of volumes. It does no I/O.
 //!
-//! Allocation is first fit: [`Rooms`] finds the first leaf with a free run that is long enough, and
-//! that leaf finds its first such run. Blocks are therefore taken from the front, the last volumes
-//! tend to empty, and no allocation scans the whole drive. An allocated extent never crosses from
-//! one leaf to the next. A leaf is four times as long as the longest extent.
+//! Allocation is first fit: [`FreeRunTree`] finds the first leaf with a free run that is long
+//! enough, and that leaf finds its first such run. Blocks are therefore taken from the front, the
+//! last volumes tend to empty, and no allocation scans the whole drive. An allocated extent never
+//! crosses from one leaf to the next. A leaf is four times as long as the longest extent.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,9 +12,9 @@ use std::{
 
 use super::{
     blocks::{RecordedBlocks, VolumeBlocks, by_leaf},
+    free_run_tree::FreeRunTree,
     leaf::{LEAF_BLOCKS, Leaf},
     plan::{Fill, Fullness},
-    rooms::Rooms,
 };
 use crate::value::Extent;
 
@@ -71,7 +71,7 @@ impl Map {
 #[derive(Debug, Default)]
 pub struct VolumeMaps {
     maps: BTreeMap<u32, Map>,
-    rooms: Rooms,
+    rooms: FreeRunTree,
     fullness: Fullness,
     /// The volumes and leaves that may have a hole of [`USEFUL_RUN_BLOCKS`].
     long_holes: BTreeSet<(u32, usize)>,
@@ -90,7 +90,7 @@ impl VolumeMaps {
             let taken = recorded.volume(*volume).map_or(&nothing, |taken| taken);
             if taken.next_run(*blocks).is_none() {
                 all.maps.insert(*volume, Map::new(*blocks, taken));
-                all.tell(*volume);
+                all.update_fullness(*volume);
             }
         }
         all.make_rooms();
@@ -100,7 +100,7 @@ impl VolumeMaps {
     fn make_rooms(&mut self) {
         let open: Vec<(u32, Vec<u32>)> =
             self.maps.iter().map(|(id, map)| (*id, map.open_rooms())).collect();
-        self.rooms = Rooms::new(open.iter().map(|(id, rooms)| (*id, &rooms[..])));
+        self.rooms = FreeRunTree::new(open.iter().map(|(id, rooms)| (*id, &rooms[..])));
     }
 
     /// Adds an empty volume, whose number must be higher than any used before.
@@ -110,7 +110,7 @@ impl VolumeMaps {
         let map = Map::new(blocks, &VolumeBlocks::default());
         let has_place = self.rooms.add(volume, &map.rooms);
         self.maps.insert(volume, map);
-        self.tell(volume);
+        self.update_fullness(volume);
         if !has_place {
             self.make_rooms();
         }
@@ -158,7 +158,7 @@ impl VolumeMaps {
             map.rooms[leaf] = room;
             self.rooms.set(volume, leaf, room);
         }
-        self.tell(volume);
+        self.update_fullness(volume);
         Some(Extent { volume, block, blocks })
     }
 
@@ -175,7 +175,7 @@ impl VolumeMaps {
                 self.rooms.set(extent.volume, leaf, if map.closed { 0 } else { room });
             }
         }
-        self.tell(extent.volume);
+        self.update_fullness(extent.volume);
     }
 
     /// Closes a volume to allocations so that it can be emptied, or reopens it.
@@ -185,11 +185,11 @@ impl VolumeMaps {
         for (leaf, room) in map.open_rooms().into_iter().enumerate() {
             self.rooms.set(volume, leaf, room);
         }
-        self.tell(volume);
+        self.update_fullness(volume);
     }
 
     /// Updates `fullness` after a volume has changed.
-    fn tell(&mut self, volume: u32) {
+    fn update_fullness(&mut self, volume: u32) {
         let Some(map) = self.maps.get(&volume) else { return };
         let blocks = map.blocks - map.holes.taken();
         let taken = map.taken.taken() - map.holes.taken();
@@ -206,7 +206,7 @@ impl VolumeMaps {
         let Some(map) = self.maps.get_mut(&run.volume) else { return };
         map.holes.take(run.block..run.block + run.blocks);
         self.long_holes.insert((run.volume, (run.block / LEAF_BLOCKS) as usize));
-        self.tell(run.volume);
+        self.update_fullness(run.volume);
     }
 
     /// Turns a hole into free blocks.
@@ -250,11 +250,11 @@ impl VolumeMaps {
         }
         map.taken.take(0..map.blocks);
         self.assumed_holes.insert(volume, 0);
-        self.tell(volume);
+        self.update_fullness(volume);
     }
 
     /// Notes that a hole may occupy space.
-    pub(super) fn doubt_hole(&mut self, hole: Extent) {
+    pub(super) fn mark_hole_unpunched(&mut self, hole: Extent) {
         let first = self.assumed_holes.entry(hole.volume).or_insert(hole.block);
         *first = hole.block.min(*first);
     }

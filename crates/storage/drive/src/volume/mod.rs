@@ -18,7 +18,7 @@
 //! |---|---|
 //! | [`leaf`] | The taken blocks among 65,536, as a list of runs or a bitmap |
 //! | [`blocks`] | Copy-on-write maps of taken blocks, for one volume and for all |
-//! | [`rooms`] | A tree that finds the first free run of a given length |
+//! | [`free_run_tree`] | A tree that finds the first free run of a given length |
 //! | [`maps`] | The allocator |
 //! | [`plan`] | How full the volumes are, and which one to remove or to empty |
 //! | [`extent`] | The header at the start of each extent |
@@ -26,7 +26,7 @@
 //! | [`upload`] | Writing shards: [`upload::UploadPort`] |
 //! | `files`, `sync` | The files, and sharing one fdatasync among concurrent uploads |
 //! | `holes` | Returning free blocks to the file system |
-//! | `room` | Space limits, and closing and removing volumes |
+//! | `removal` | Space limits, and closing and removing volumes |
 //! | [`read`] | Reading shards: [`read::ShardReader`] |
 //! | `read_buffer` | Reused memory for reads |
 
@@ -34,14 +34,14 @@ pub(crate) mod assembler;
 pub mod blocks;
 pub mod extent;
 mod files;
+pub(crate) mod free_run_tree;
 mod holes;
 pub(crate) mod leaf;
 pub mod maps;
 pub(crate) mod plan;
 pub mod read;
 mod read_buffer;
-mod room;
-pub(crate) mod rooms;
+mod removal;
 mod sync;
 #[cfg(test)]
 mod tests;
@@ -68,7 +68,7 @@ use files::VolumeFiles;
 use maps::{USEFUL_RUN_BLOCKS, VolumeMaps};
 
 /// The directory of the volumes.
-pub(crate) const VOLUME_FOLDER: &str = "volumes";
+pub(crate) const VOLUME_DIRECTORY: &str = "volumes";
 
 /// The file name suffix of a volume.
 const SUFFIX: &str = ".vol";
@@ -76,7 +76,7 @@ const SUFFIX: &str = ".vol";
 /// The path of a volume.
 #[must_use]
 pub fn volume_path(volume: u32) -> String {
-    format!("{VOLUME_FOLDER}/{volume:08}{SUFFIX}")
+    format!("{VOLUME_DIRECTORY}/{volume:08}{SUFFIX}")
 }
 
 /// The readers of an extent.
@@ -148,7 +148,7 @@ pub(crate) struct VolumeSet {
     document_reserve: AtomicU64,
     /// See [`VolumeLimits::is_full`].
     full: AtomicBool,
-    /// See [`Self::is_cramped`].
+    /// See [`Self::has_refused_upload`].
     cramped: AtomicBool,
     /// The sequence number of the last manifest passed to [`Self::is_shared`].
     shared: AtomicU64,
@@ -207,7 +207,7 @@ impl VolumeSet {
 
     /// Whether a volume once existed and has been removed. The highest one never is (INV-VOL-3).
     #[must_use]
-    pub(crate) fn gave_back(&self, volume: u32) -> bool {
+    pub(crate) fn was_removed(&self, volume: u32) -> bool {
         !self.files.has(volume) && volume < self.inner.lock().highest
     }
 
@@ -366,7 +366,7 @@ impl VolumeSet {
 
     /// Calls `add`, unless a closed volume or another thread may supply the blocks.
     fn grow_by(&self, add: impl FnOnce() -> Result<(), DiskError>) -> Result<(), DiskError> {
-        if self.open_closed() {
+        if self.reopen_closed_volumes() {
             return Ok(());
         }
         let Some(_resizing) = self.resizing.try_lock() else {

@@ -10,7 +10,7 @@ use holdfast_types::{DriveId, ErrorClass, Geometry, RegisterKey, geometry::CHECK
 
 use crate::{
     device::{AlignedBuf, BLOCK, BLOCK_U64, DiskError, DiskFile},
-    value::{Extent, Place},
+    value::{Extent, ShardLocation},
     volume::{
         VolumeSet,
         extent::ExtentHeader,
@@ -26,7 +26,7 @@ pub struct ShardReader {
     pub(crate) drive: DriveId,
     pub(crate) salt: Salt,
     pub(crate) geometry: Geometry,
-    pub(crate) source: HeldPlace,
+    pub(crate) source: HeldLocation,
 }
 
 /// Where bytes are read from.
@@ -54,17 +54,17 @@ impl Medium {
 
 /// A shard's location, held against reuse. Extents are released by dropping the [`ShardReader`]
 /// that owns this value, not by dropping the value itself.
-pub(crate) enum HeldPlace {
+pub(crate) enum HeldLocation {
     /// In a segment of the log; `file` is a lease of that segment.
     Inline { file: Arc<dyn DiskFile>, offset: u64, len: u64 },
     /// In volumes.
     Extents { volumes: Arc<VolumeSet>, extents: Vec<Extent>, len: u64 },
 }
 
-impl HeldPlace {
+impl HeldLocation {
     /// Holds the extents of a location; `None` if it is not in volumes.
-    pub(crate) fn hold(volumes: &Arc<VolumeSet>, place: &Place) -> Option<Self> {
-        let Place::Extents { len, extents } = place else { return None };
+    pub(crate) fn hold(volumes: &Arc<VolumeSet>, location: &ShardLocation) -> Option<Self> {
+        let ShardLocation::Extents { len, extents } = location else { return None };
         Some(Self::hold_extents(volumes, *len, extents.clone()))
     }
 
@@ -119,7 +119,7 @@ impl HeldPlace {
             let file = volumes.file(extent.volume);
             let at = u64::from(extent.block) * BLOCK_U64;
             match file.and_then(|file| file.read_medium(at, &mut block)) {
-                Err(error) if !error.means_rot() => Err(error),
+                Err(error) if !error.means_corruption() => Err(error),
                 read => Ok(read.ok().and_then(|()| ExtentHeader::decode(&block).ok())),
             }
         };
@@ -136,7 +136,7 @@ impl HeldPlace {
     }
 }
 
-impl HeldPlace {
+impl HeldLocation {
     /// Fills `buf` from the start of an inline shard, if that needs no wait for the device. Returns
     /// whether it did.
     fn try_read(&self, buf: &mut [u8]) -> bool {
@@ -244,7 +244,7 @@ impl ShardReader {
     }
 
     /// A reader for a copy of the same shard at another location.
-    pub(crate) const fn elsewhere(&self, source: HeldPlace) -> Self {
+    pub(crate) const fn elsewhere(&self, source: HeldLocation) -> Self {
         Self { drive: self.drive, salt: self.salt, geometry: self.geometry, source }
     }
 
@@ -330,7 +330,7 @@ impl ShardReader {
     /// As [`Self::read_sealed`], if the page cache has the blocks. Never waits for the device.
     pub(crate) fn try_read_sealed(&self, first: u64, count: u64) -> Option<Bytes> {
         let (offset, len) = self.locate(first, count).ok()?;
-        let HeldPlace::Extents { volumes, extents, .. } = &self.source else { return None };
+        let HeldLocation::Extents { volumes, extents, .. } = &self.source else { return None };
         let (extent, at) = sole_extent(extents, offset, len as u64)?;
         let file = volumes.file(extent.volume).ok()?;
         let mut buffer = ReadBuffer::take(len);
@@ -368,15 +368,16 @@ impl ShardReader {
 /// Converts the error of a shard read. Only lost data counts as corruption. A lack of descriptors
 /// or a failed device says nothing about the stored bytes (INV-DISK-2).
 pub(crate) fn unread(drive: DriveId, error: &DiskError) -> DriveError {
-    let class = if error.means_rot() { ErrorClass::Damaged } else { ErrorClass::Unavailable };
+    let class =
+        if error.means_corruption() { ErrorClass::Damaged } else { ErrorClass::Unavailable };
     DriveError::failed(drive, class, error.to_string())
 }
 
 impl Drop for ShardReader {
     fn drop(&mut self) {
         match &self.source {
-            HeldPlace::Extents { volumes, extents, .. } => volumes.unhold(extents),
-            HeldPlace::Inline { .. } => {}
+            HeldLocation::Extents { volumes, extents, .. } => volumes.unhold(extents),
+            HeldLocation::Inline { .. } => {}
         }
     }
 }

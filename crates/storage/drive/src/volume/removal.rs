@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use crate::device::{DiskError, DiskErrorKind, discard};
 
-use super::{VOLUME_FOLDER, VolumeLimits, VolumeSet, plan::Fill, volume_path};
+use super::{VOLUME_DIRECTORY, VolumeLimits, VolumeSet, plan::Fill, volume_path};
 
 impl VolumeSet {
     /// Sets how much of the file system uploads may use.
@@ -31,7 +31,7 @@ impl VolumeSet {
     /// Whether an upload was refused for lack of space, and nothing was freed or added since. There
     /// may still be free blocks that are too scattered to use.
     #[must_use]
-    pub(crate) fn is_cramped(&self) -> bool {
+    pub(crate) fn has_refused_upload(&self) -> bool {
         self.cramped.load(Ordering::Relaxed)
     }
 
@@ -79,7 +79,7 @@ impl VolumeSet {
     }
 
     /// Reopens all closed volumes for allocations. Returns whether there were any.
-    pub(crate) fn open_closed(&self) -> bool {
+    pub(crate) fn reopen_closed_volumes(&self) -> bool {
         let mut inner = self.inner.lock();
         let closed: Vec<u32> = inner.maps.fullness().closed().collect();
         closed.iter().for_each(|volume| inner.maps.close(*volume, false));
@@ -91,7 +91,7 @@ impl VolumeSet {
     ///
     /// This is safe in a crash. The volume's blocks are free, so the records that dropped its
     /// shards are durable (INV-VOL-1), and a replay from either manifest includes those records.
-    pub fn take_out(&self, volume: u32) -> bool {
+    pub(crate) fn take_out(&self, volume: u32) -> bool {
         let mut inner = self.inner.lock();
         let fullness = inner.maps.fullness();
         let is_last = fullness.last() == Some(volume);
@@ -118,6 +118,6 @@ impl VolumeSet {
     pub fn remove_file(&self, volume: u32) -> Result<(), DiskError> {
         self.files.close(volume);
         discard(&*self.disk, &volume_path(volume))?;
-        self.disk.sync_dir(VOLUME_FOLDER)
+        self.disk.sync_dir(VOLUME_DIRECTORY)
     }
 }

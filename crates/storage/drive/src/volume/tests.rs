@@ -59,8 +59,8 @@ fn a_drive_filled_again_takes_shards_as_an_empty_one() {
 /// Method: a real folder without it; shards are on record in volume 3.
 #[test]
 fn volumes_come_back_where_all_are_gone() {
-    let folder = tempfile::tempdir().unwrap();
-    let disk = Arc::new(RealDisk::new(folder.path()).unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let disk = Arc::new(RealDisk::new(directory.path()).unwrap());
     let sizes = VolumeSizes { first: 1 << 20, max: 1 << 20, reserve: 0 };
     let volumes = VolumeSet::open(disk, (sizes, 8), Arc::default()).unwrap();
     let (mut recorded, lost) =

@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 use crate::{
     device::{BLOCK, BLOCK_U64, DiskError, DiskErrorKind, whole_blocks},
     log::commits::CommitWaiters,
-    value::{Extent, Place, PlaceRecord},
+    value::{Extent, LocationRecord, ShardLocation},
     volume::{
         VolumeSet,
         assembler::{BlockAssembler, VerifiedBlock},
@@ -103,7 +103,7 @@ impl PortShared {
     /// As [`Self::report`], for a call to one volume. If the volume is lost, allocations in it
     /// stop.
     fn report_of(&self, volume: u32, error: &DiskError, fence: bool) -> DriveError {
-        if error.means_rot() {
+        if error.means_corruption() {
             self.volumes.lose(volume);
         }
         self.report(error, fence)
@@ -181,11 +181,11 @@ impl UploadPort {
     }
 
     /// Where the finished upload of an operation is stored, for a writer that reads it back.
-    pub(crate) fn place_of(&self, operation: OperationId) -> Option<PlaceRecord> {
+    pub(crate) fn location_of(&self, operation: OperationId) -> Option<LocationRecord> {
         let finished = self.shared.finished.lock();
         let upload = finished.values().find(|upload| upload.operation == operation)?;
-        let place = Place::Extents { len: upload.len, extents: upload.extents.clone() };
-        Some(PlaceRecord { shard: upload.shard, place, ..PlaceRecord::default() })
+        let location = ShardLocation::Extents { len: upload.len, extents: upload.extents.clone() };
+        Some(LocationRecord { shard: upload.shard, location, ..LocationRecord::default() })
     }
 
     /// Looks a finished upload up.

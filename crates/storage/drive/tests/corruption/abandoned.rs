@@ -49,7 +49,7 @@ fn with_corrupt_shard() -> (Rig, Object) {
     let object = object(1, 9_000);
     rig.put(&object);
     rig.checkpoint_twice();
-    assert!(rig.rot(&object, 100));
+    assert!(rig.corrupt_shard(&object, 100));
     (rig, object)
 }
 
@@ -108,7 +108,7 @@ fn a_copy_whose_move_could_not_be_logged_is_freed() {
     let objects: Vec<Object> = (1..=60).map(|n| object(n, 180_000)).collect();
     objects.iter().for_each(|object| rig.put(object));
     for (n, object) in (1000..).zip(&objects).step_by(2) {
-        rig.put(&places::tombstone(object, n));
+        rig.put(&locations::tombstone(object, n));
     }
     rig.checkpoint_twice();
     rig.options = moving;

@@ -1,10 +1,10 @@
 //! How soon a drive knows again what rot hid.
 
-use holdfast_drive::value::PLACE_SPACE;
-use holdfast_drive_api::{MemberReply, RotRange};
+use holdfast_drive::value::LOCATION_SPACE;
+use holdfast_drive_api::{CorruptRange, MemberReply};
 use holdfast_register::KeyExtent;
 
-use super::{places::rot_block, *};
+use super::{locations::corrupt_block, *};
 
 /// Goal: a count goes on as soon as a part of it is done, not with the next tick: that made hours on a large drive. Method: sixty
 /// thousand registers and a rotten block of places; ticks until these are known again.
@@ -20,7 +20,7 @@ fn a_count_does_not_wait_for_ticks() {
         }
     }
     rig.checkpoint_twice();
-    rot_block(&rig.sim, PLACE_SPACE..=PLACE_SPACE, 1);
+    corrupt_block(&rig.sim, LOCATION_SPACE..=LOCATION_SPACE, 1);
     rig.reopen();
     for n in 1..=500 {
         let (scope, key) = (scope(), object(n, 100).key);
@@ -47,7 +47,7 @@ fn a_count_does_not_wait_for_ticks() {
         let Some(Ok(DriveReply::Member(MemberReply::Ranges(ranges)))) = answer else {
             panic!("{answer:?}")
         };
-        if !ranges.is_empty() && !ranges.iter().any(RotRange::is_silent) {
+        if !ranges.is_empty() && !ranges.iter().any(CorruptRange::is_silent) {
             assert!(ticks <= 2, "{ticks} ticks");
             break;
         }

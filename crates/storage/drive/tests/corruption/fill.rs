@@ -4,13 +4,13 @@
 use bytes::Bytes;
 use holdfast_drive::drive::run_jobs;
 use holdfast_drive_api::{
-    DriveError, DriveReply, DriveRequest, DriveResult, Filled, Gap, Issue, MemberReply,
-    MemberRequest, Prepare, Purge, Read, RotRange, RotStanding, ShardSource,
+    CorruptRange, DriveError, DriveReply, DriveRequest, DriveResult, Filled, Gap, Issue,
+    MemberReply, MemberRequest, Prepare, Purge, Read, RepairStage, ShardSource,
 };
 use holdfast_register::{KeyExtent, KeyView, Refusal};
 use holdfast_types::{Ballot, EntryKind, ErrorClass, Geometry, SetEpoch, SetIndex, VersionId};
 
-use super::{EPOCH, Object, Rig, accept, at_level_4, object, patient, places::indexed, scope};
+use super::{EPOCH, Object, Rig, accept, at_level_4, locations::indexed, object, patient, scope};
 
 /// Objects of a test: some ten blocks of registers.
 const OBJECTS: u64 = 1500;
@@ -34,7 +34,7 @@ fn tombstone(n: u64, by: u64) -> Object {
 }
 
 impl Rig {
-    pub(super) fn ranges(&mut self) -> Vec<RotRange> {
+    pub(super) fn ranges(&mut self) -> Vec<CorruptRange> {
         match self.call(DriveRequest::Member(MemberRequest::Ranges)) {
             Ok(DriveReply::Member(MemberReply::Ranges(ranges))) => ranges,
             other => panic!("{other:?}"),
@@ -67,7 +67,7 @@ impl Rig {
         self.call(DriveRequest::Member(MemberRequest::Fill(issue(epoch))))
     }
 
-    pub(super) fn filled(&mut self, epoch: u64, ranges: Vec<RotRange>) -> DriveResult {
+    pub(super) fn filled(&mut self, epoch: u64, ranges: Vec<CorruptRange>) -> DriveResult {
         let filled = Filled { epoch: SetEpoch(epoch), ranges };
         self.call(DriveRequest::Member(MemberRequest::Filled(filled)))
     }
@@ -128,7 +128,7 @@ impl Rig {
                 && rig.sim.len_of(path).unwrap() > 100_000
         });
         (1..=OBJECTS).filter(|n| n % 50 == 1).for_each(|n| rig.put(&newer(n, 200_000)));
-        rig.sim.rot(&fresh.expect("the second run"), 50_000, 0x10);
+        rig.sim.flip_bits(&fresh.expect("the second run"), 50_000, 0x10);
         rig.reopen();
         rig
     }
@@ -165,10 +165,10 @@ fn a_range_is_opened_filled_and_leaves_the_record() {
         border.extend(silent.extract_if(.., |n| keeps && *n % 50 == 1));
         assert!(silent.len() > 50 && silent.len() < 750, "{}", silent.len());
         assert_eq!(rig.fill(1), Ok(DriveReply::Done));
-        assert_eq!(rig.ranges()[0].standing, RotStanding::Hidden, "of the same epoch");
+        assert_eq!(rig.ranges()[0].standing, RepairStage::Hidden, "of the same epoch");
         assert_eq!(rig.fill(2), Ok(DriveReply::Done));
         let opened = rig.ranges();
-        assert!(matches!(opened[0].standing, RotStanding::Open(_)) && opened.len() == 1);
+        assert!(matches!(opened[0].standing, RepairStage::Open(_)) && opened.len() == 1);
         for _ in 0..2 {
             assert_eq!(rig.unfilled(), 1);
             shows_nothing(&mut rig, &silent);
@@ -301,7 +301,7 @@ fn check(
 /// is kept, its memory of before is unknown, and a second rotten block in a run written since hides its keys
 /// again without the others. Method: a promise and an acceptance; restarts; a checkpoint, and rot in it.
 #[test]
-fn what_came_since_is_kept_and_may_rot_again() {
+fn newer_records_are_kept_and_may_be_corrupted_again() {
     let mut rig = Rig::layered(patient());
     let (silent, _) = silent(&mut rig);
     // Long enough ago that a memory from before the range was opened would reach that far back.
@@ -341,7 +341,7 @@ fn what_came_since_is_kept_and_may_rot_again() {
     // The runs written since are rotten from their first block on.
     let files = rig.sim.files();
     let fresh = files.iter().filter(|path| path.ends_with(".run") && !before.contains(path));
-    fresh.for_each(|path| rig.sim.rot(path, 1000, 0x10));
+    fresh.for_each(|path| rig.sim.flip_bits(path, 1000, 0x10));
     rig.reopen();
     let hidden = silent.iter().filter(|n| rig.view(&object(**n, 100)).is_none()).count();
     assert!(hidden > 0, "what was written since rots like anything else");
@@ -358,8 +358,9 @@ fn what_came_since_is_kept_and_may_rot_again() {
 }
 
 /// Goal: INV-FILL-1 in memory: a range is not opened while a memtable with slots of before is being written, and
-/// what the memtable holds of it goes when it is. Method: rot is met and recorded, and the checkpoint that this
-/// asks for never ends; a restart, whose replay brings the third layer back, and the order before any tick.
+/// what the memtable holds of it goes when it is. Method: corruption is met and recorded, and the
+/// checkpoint that this asks for never ends; a restart, whose replay brings the third layer back,
+/// and the order before any tick.
 #[test]
 fn the_memtable_forgets_what_is_void() {
     let mut rig = Rig::layered(at_level_4(patient()));
@@ -407,7 +408,7 @@ fn shards_that_were_there_are_named_once() {
     let objects: Vec<Object> = (1..=OBJECTS).map(|n| object(n, 100)).collect();
     objects.iter().for_each(|object| rig.put(object));
     rig.checkpoint_twice();
-    rig.rot_run();
+    rig.corrupt_run();
     rig.reopen();
     let silent: Vec<&Object> = objects.iter().filter(|o| rig.view(o).is_none()).collect();
     run_jobs(&mut rig.drive);

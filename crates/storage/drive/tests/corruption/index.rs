@@ -5,8 +5,9 @@ use holdfast_drive_api::DriveReply;
 use holdfast_types::{DriveState, Keyspace, RegisterKey, VersionId};
 
 use super::{
-    Object, Rig, object,
-    places::{indexed, rot_block},
+    Object, Rig,
+    locations::{corrupt_block, indexed},
+    object,
 };
 
 /// The index holds uploads, not objects.
@@ -27,7 +28,7 @@ fn the_index_forgets_what_is_void_before_a_range_goes() {
         let objects: Vec<Object> = (1..=1500).map(upload).collect();
         objects.iter().for_each(|object| rig.put(object));
         rig.checkpoint_twice();
-        rot_block(&rig.sim, 2..=2, 3);
+        corrupt_block(&rig.sim, 2..=2, 3);
         if wiped {
             rig.options.index = indexed().index;
         }

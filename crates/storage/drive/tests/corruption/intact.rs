@@ -1,8 +1,8 @@
 //! A drive keeps the provably current keys of a corrupt range (INV-FILL-3).
 
 use holdfast_drive::{
-    lsm::{manifest::ManifestStore, rot::RotRanges, runs::RunStore},
-    value::{PLACE_SPACE, scrub_book::RATE_MAX},
+    lsm::{corruption::CorruptRanges, manifest::ManifestStore, runs::RunStore},
+    value::{LOCATION_SPACE, scrub_state::RATE_MAX},
 };
 use holdfast_drive_api::{Issue, Purge};
 use holdfast_types::{
@@ -12,7 +12,7 @@ use holdfast_types::{
 };
 
 use super::{
-    places::{LATER, Threads, blocks_of, tombstone},
+    locations::{LATER, Threads, blocks_of, tombstone},
     *,
 };
 
@@ -87,7 +87,7 @@ fn write_spanning_run(rig: &mut Rig) -> String {
 
 pub(super) fn corrupt_blocks(rig: &Rig, path: &str, is_wanted: impl Fn(u8) -> bool) {
     for (offset, _) in blocks_of(&rig.sim, path).iter().filter(|(_, key)| is_wanted(key[0])) {
-        rig.sim.rot(path, offset + 10, 0x10);
+        rig.sim.flip_bits(path, offset + 10, 0x10);
     }
 }
 
@@ -164,14 +164,14 @@ fn acceptance_keeps_current_keys_despite_a_crash_at_any_step() {
 fn a_second_damaged_run_revives_no_old_value() {
     let (mut rig, second) = three_layers();
     checkpoint(&mut rig);
-    corrupt_blocks(&rig, &second, |space| space < PLACE_SPACE);
+    corrupt_blocks(&rig, &second, |space| space < LOCATION_SPACE);
     rig.options.runs.fan_in = 2;
     rig.reopen();
     find_damage(&mut rig);
     rig.options.runs.fan_in = 20;
     rig.reopen();
     let path = write_spanning_run(&mut rig);
-    rig.sim.rot(&path, 10, 0x10);
+    rig.sim.flip_bits(&path, 10, 0x10);
     rig.reopen();
     accept_loss(&mut rig, 1);
     assert_recovered(&mut rig);
@@ -184,7 +184,7 @@ fn corrupt_locations_cost_only_their_own_shards() {
     let (mut rig, second) = three_layers();
     checkpoint(&mut rig);
     let used = rig.drive.facts().used_bytes;
-    corrupt_blocks(&rig, &second, |space| space == PLACE_SPACE);
+    corrupt_blocks(&rig, &second, |space| space == LOCATION_SPACE);
     rig.reopen();
     find_damage(&mut rig);
     assert_current(&mut rig);
@@ -202,7 +202,7 @@ fn a_bad_sector_spares_the_filter_of_its_blocks() {
     rig.reopen();
     checkpoint(&mut rig);
     let path = write_spanning_run(&mut rig);
-    (0..4096).step_by(16).for_each(|offset| rig.sim.rot(&path, offset, 0x10));
+    (0..4096).step_by(16).for_each(|offset| rig.sim.flip_bits(&path, offset, 0x10));
     rig.reopen();
     accept_loss(&mut rig, 1);
     assert_recovered(&mut rig);
@@ -214,10 +214,10 @@ fn a_bad_sector_spares_the_filter_of_its_blocks() {
 fn a_block_that_reads_again_revives_no_released_location() {
     let (mut rig, second) = three_layers();
     let mut blocks = blocks_of(&rig.sim, &second);
-    blocks.retain(|(_, key)| key[0] == PLACE_SPACE);
+    blocks.retain(|(_, key)| key[0] == LOCATION_SPACE);
     let flip_bits = |rig: &Rig| {
         for (offset, _) in &blocks {
-            rig.sim.rot(&second, offset + 10, 0x10);
+            rig.sim.flip_bits(&second, offset + 10, 0x10);
         }
     };
     flip_bits(&rig);
@@ -236,8 +236,8 @@ fn a_location_that_reads_again_without_its_register_frees_no_blocks() {
     let blocks = blocks_of(&rig.sim, &second);
     corrupt_blocks(&rig, &second, |_| true);
     rig.reopen();
-    for (offset, _) in blocks.iter().filter(|(_, key)| key[0] >= PLACE_SPACE) {
-        rig.sim.rot(&second, offset + 10, 0x10);
+    for (offset, _) in blocks.iter().filter(|(_, key)| key[0] >= LOCATION_SPACE) {
+        rig.sim.flip_bits(&second, offset + 10, 0x10);
     }
     accept_loss(&mut rig, 1);
     assert_recovered(&mut rig);
@@ -250,13 +250,13 @@ fn run_previous_release(rig: &Rig, path: Option<&str>) {
     let (mut manifests, mut last) = ManifestStore::open(disk.clone(), DRIVE).unwrap();
     let store = RunStore::open(disk, DRIVE, &last.runs, |_| true, 0).unwrap();
     if let Some(at) = last.runs.iter().position(|run| Some(&run.id.path()[..]) == path) {
-        let merged = store.merge(&store.set().runs()[at..=at], false, &last.rot).unwrap();
+        let merged = store.merge(&store.set().runs()[at..=at], false, &last.corruption).unwrap();
         last.runs.splice(at..=at, merged.map(|run| run.meta().clone()));
     }
     let mut out = Writer::new();
-    out.varint(last.rot.all().len() as u64);
-    last.rot.all().iter().for_each(|range| range.encode(&mut out));
-    last.rot = RotRanges::decode(&mut Reader::new(&out.into_bytes())).unwrap();
+    out.varint(last.corruption.all().len() as u64);
+    last.corruption.all().iter().for_each(|range| range.encode(&mut out));
+    last.corruption = CorruptRanges::decode(&mut Reader::new(&out.into_bytes())).unwrap();
     last.sequence = manifests.next_sequence();
     manifests.store(&last).unwrap();
 }
@@ -273,14 +273,14 @@ fn a_block_that_the_previous_release_merged_away_revives_no_old_value() {
         rig.reopen();
         checkpoint(&mut rig);
         let spanning = write_spanning_run(&mut rig);
-        corrupt_blocks(&rig, &second, |space| space < PLACE_SPACE);
+        corrupt_blocks(&rig, &second, |space| space < LOCATION_SPACE);
         // This records the ranges and copies no key, as the previous release does.
         rig.options.is_only_drive = false;
         rig.reopen();
         find_damage(&mut rig);
         run_previous_release(&rig, is_merged.then_some(&second));
         rig.options.is_only_drive = true;
-        rig.sim.rot(&spanning, 10, 0x10);
+        rig.sim.flip_bits(&spanning, 10, 0x10);
         rig.reopen();
         accept_loss(&mut rig, 1);
         for n in (5..=OBJECTS).step_by(5) {
@@ -300,7 +300,7 @@ fn a_block_that_the_previous_release_merged_away_revives_no_old_value() {
 fn below_level_5_writes_wait_until_a_manifest_has_the_open_range() {
     let (mut rig, second) =
         three_layers_with(at_level_4(DriveOptions { is_only_drive: true, ..options() }));
-    corrupt_blocks(&rig, &second, |space| space < PLACE_SPACE);
+    corrupt_blocks(&rig, &second, |space| space < LOCATION_SPACE);
     rig.reopen();
     find_damage(&mut rig);
     let issue = Issue { set: SetIndex(0), epoch: SetEpoch(1), membership: "members 1".into() };
@@ -318,7 +318,7 @@ fn below_level_5_writes_wait_until_a_manifest_has_the_open_range() {
     });
     assert!(is_accepted);
     let (_, stored) = ManifestStore::open(Arc::new(rig.sim.fork()), DRIVE).unwrap();
-    assert!(!stored.rot.hides(&new.key.encode_register(VersionId::NULL)));
+    assert!(!stored.corruption.hides(&new.key.encode_register(VersionId::NULL)));
 }
 
 /// Goal: a drive of a larger set keeps its current keys and shards too, because the other drives

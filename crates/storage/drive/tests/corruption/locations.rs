@@ -11,9 +11,9 @@ use holdfast_drive::{
     device::{Access, BLOCK, Disk, sim::SimDisk},
     drive::{LoadJob, LoadOutcome, run_jobs},
     index::{MemoryMedium, keeper::IndexBackend},
-    value::{PLACE_SPACE, PlaceRecord, REPAIR_SPACE},
+    value::{LOCATION_SPACE, LocationRecord, REPAIR_SPACE},
 };
-use holdfast_drive_api::{DriveReply, DriveRequest, ListPending, PendingKind, RotRange};
+use holdfast_drive_api::{CorruptRange, DriveReply, DriveRequest, ListPending, PendingKind};
 use holdfast_register::{Held, HolderMask, KeyExtent, ShardStatus};
 use holdfast_types::{Entry, EntryKind, Geometry, OperationId, codec::Reader};
 
@@ -61,20 +61,21 @@ pub(super) fn blocks_of(sim: &SimDisk, path: &str) -> Vec<(u64, Bytes)> {
     file.read_at(0, &mut bytes).unwrap();
     let footer = &bytes[bytes.len() - 160..];
     let number = |at: usize| u64::from_be_bytes(footer[at..at + 8].try_into().unwrap());
-    let (blocks, fences) = (number(48), number(72) as usize);
-    let mut input = Reader::new(&bytes[fences..]);
-    let fence = |_| {
+    let blocks = number(48);
+    let separators = number(72) as usize;
+    let mut input = Reader::new(&bytes[separators..]);
+    let separator = |_| {
         let (offset, _) = (input.varint().unwrap(), input.varint().unwrap());
         let key = input.blob_bytes().unwrap();
         input.array::<28>().unwrap();
         (offset, key)
     };
-    (0..blocks).map(fence).collect()
+    (0..blocks).map(separator).collect()
 }
 
 /// Flips a bit of a block that holds keys of one kind alone: the `nth` such block of the newest run that
 /// has so many.
-pub(super) fn rot_block(sim: &SimDisk, kinds: std::ops::RangeInclusive<u8>, nth: usize) {
+pub(super) fn corrupt_block(sim: &SimDisk, kinds: std::ops::RangeInclusive<u8>, nth: usize) {
     let files = sim.files();
     for path in files.iter().rev().filter(|path| path.ends_with(".run")) {
         let blocks = blocks_of(sim, path);
@@ -84,7 +85,7 @@ pub(super) fn rot_block(sim: &SimDisk, kinds: std::ops::RangeInclusive<u8>, nth:
         };
         let found: Vec<usize> = (0..blocks.len()).filter(of_kind).collect();
         if let Some(at) = found.get(nth) {
-            return sim.rot(path, blocks[*at].0 + 40, 0x10);
+            return sim.flip_bits(path, blocks[*at].0 + 40, 0x10);
         }
     }
     panic!("no block of {kinds:?}");
@@ -223,13 +224,13 @@ fn check_whole(rig: &mut Rig) {
 /// pending items and blocks are what there is, so that nothing leaks. Over restarts, with an index and without.
 /// Method: two layers of objects in log and volumes; a block of places rots, in the newer run or the older.
 #[test]
-fn a_range_of_places_is_known_again() {
+fn a_range_of_locations_is_known_again() {
     for (options, nth) in
         [(patient(), 1), (patient(), 4), (indexed(), 1), (at_level_4(patient()), 1)]
     {
         let mut rig = Rig::two_layers(options, MANY);
         let used = rig.drive.facts().used_bytes;
-        rot_block(&rig.sim, PLACE_SPACE..=PLACE_SPACE, nth);
+        corrupt_block(&rig.sim, LOCATION_SPACE..=LOCATION_SPACE, nth);
         rig.reopen();
         for object in all() {
             rig.whole(&object);
@@ -274,11 +275,11 @@ fn a_range_of_places_is_known_again() {
 #[test]
 fn a_healed_part_outlives_its_own_register() {
     let mut rig = Rig::two_layers(patient(), 500);
-    let location = PlaceRecord::key(parts_of(MADE / 2)[0].entry.operation);
+    let location = LocationRecord::key(parts_of(MADE / 2)[0].entry.operation);
     let oldest = super::intact::runs(&rig).remove(0);
     let blocks = blocks_of(&rig.sim, &oldest);
     let (offset, _) = blocks.iter().rfind(|(_, first)| first[..] <= location[..]).unwrap();
-    rig.sim.rot(&oldest, offset + 40, 0x10);
+    rig.sim.flip_bits(&oldest, offset + 40, 0x10);
     rig.reopen();
     lost(&mut rig);
     run_jobs(&mut rig.drive);
@@ -310,7 +311,7 @@ fn a_range_of_pending_items_is_known_again() {
         }
     }
     rig.checkpoint_twice();
-    rot_block(&rig.sim, REPAIR_SPACE..=REPAIR_SPACE + 2, 2);
+    corrupt_block(&rig.sim, REPAIR_SPACE..=REPAIR_SPACE + 2, 2);
     rig.reopen();
     let all = MANY as usize / 2;
     let list =
@@ -336,8 +337,8 @@ fn the_tally_waits_until_all_registers_are_refilled() {
     (1..=MANY).for_each(|n| rig.put(&tombstone(&object(n, 0), n)));
     rig.checkpoint_twice();
     let registers = rig.drive.facts().registers;
-    rot_block(&rig.sim, REPAIR_SPACE..=REPAIR_SPACE + 2, 2);
-    rot_block(&rig.sim, 1..=5, 2);
+    corrupt_block(&rig.sim, REPAIR_SPACE..=REPAIR_SPACE + 2, 2);
+    corrupt_block(&rig.sim, 1..=5, 2);
     rig.reopen();
     let list =
         ListPending { kind: PendingKind::Tombstones, age_micros: 0, after: None, limit: 1 << 20 };
@@ -347,7 +348,7 @@ fn the_tally_waits_until_all_registers_are_refilled() {
     assert_eq!(rig.drive.facts().registers, registers);
     assert_eq!(rig.fill(1), Ok(DriveReply::Done));
     let mut opened = rig.ranges();
-    opened.retain(RotRange::is_unfilled);
+    opened.retain(CorruptRange::is_unfilled);
     assert_eq!(rig.filled(1, opened), Ok(DriveReply::Done));
     rig.put(&object(500_000, 100));
     assert_eq!(rig.ranges(), []);
@@ -379,7 +380,7 @@ fn what_nobody_names_after_a_fill_goes() {
     }
     rig.checkpoint_twice();
     let before = rig.drive.facts();
-    rot_block(&rig.sim, 1..=5, 20);
+    corrupt_block(&rig.sim, 1..=5, 20);
     rig.reopen();
     let silent: Vec<u64> = (1..=MANY / 3).filter(|n| rig.held(&made(*n)).is_none()).collect();
     assert!(silent.len() > 5, "{silent:?}");
@@ -412,7 +413,7 @@ fn what_nobody_names_after_a_fill_goes() {
 /// Goal: INV-BUCKET-4: what of a deleted bucket names a hidden place goes once the place is known again. Method: a
 /// block of places rots, is met, and the bucket is deleted before anything is counted.
 #[test]
-fn a_deleted_bucket_is_erased_once_its_places_are_known() {
+fn a_deleted_bucket_is_erased_once_its_locations_are_known() {
     let mut rig = Rig::with(patient());
     super::EPOCH.set(0);
     let objects: Vec<Object> = (1..=MANY).map(|n| object(n, 100)).collect();
@@ -421,7 +422,7 @@ fn a_deleted_bucket_is_erased_once_its_places_are_known() {
         rig.put(object);
     }
     rig.checkpoint_twice();
-    rot_block(&rig.sim, PLACE_SPACE..=PLACE_SPACE, 1);
+    corrupt_block(&rig.sim, LOCATION_SPACE..=LOCATION_SPACE, 1);
     rig.reopen();
     for object in &objects {
         let (scope, key) = (super::scope(), object.key.clone());
@@ -457,7 +458,7 @@ fn a_deleted_bucket_is_erased_once_its_places_are_known() {
 /// record, the pages that both manifests name are gone, too (INV-MANIFEST-2).
 fn crash_at_any_step_of_a_count(jobs_first: bool) {
     let rig = Rig::two_layers(patient(), 500);
-    rot_block(&rig.sim, PLACE_SPACE..=PLACE_SPACE, 1);
+    corrupt_block(&rig.sim, LOCATION_SPACE..=LOCATION_SPACE, 1);
     let random = holdfast_types::seam::SeededRandom::new(7);
     let mut expected: Option<BTreeSet<OperationId>> = None;
     let (mut ends, mut reported_anew) = (0, 0);
@@ -519,7 +520,7 @@ impl Rig {
     fn lose_pages(&mut self) -> bool {
         let (spoilt, pages) = (self.sim.fork(), "manifest/pages");
         let blocks = (0..spoilt.len_of(pages).unwrap()).step_by(BLOCK);
-        blocks.for_each(|at| spoilt.rot(pages, at, 1));
+        blocks.for_each(|at| spoilt.flip_bits(pages, at, 1));
         let disk: Arc<dyn Disk> = Arc::new(spoilt.fork());
         let opened = Drive::open(disk, self.options.clone(), Arc::new(self.clock.clone()));
         let is_reported = match opened.map(|_| ()) {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_drive::value::scrub_book::RATE_MAX;
+use holdfast_drive::value::scrub_state::RATE_MAX;
 use holdfast_drive_api::scrub::ScrubPhase;
 use holdfast_types::{DriveState, ScrubOrder};
 
@@ -25,7 +25,7 @@ impl Rig {
     /// The files in which the first and the last block of a shard end: by their checksums, for bodies repeat themselves.
     fn files_of(&self, object: &Object) -> [String; 2] {
         let (len, block) = (object.shard.len(), object.entry.geometry.block_bytes as usize);
-        [len.min(block), len].map(|end| self.place_of(object, end - 5).unwrap().0)
+        [len.min(block), len].map(|end| self.location_of(object, end - 5).unwrap().0)
     }
 
     /// The numbers of the objects that lie in a file, be it in part.

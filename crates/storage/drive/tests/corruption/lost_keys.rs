@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_drive::{acceptance::lost_keys, value::PLACE_SPACE};
+use holdfast_drive::{acceptance::lost_keys, value::LOCATION_SPACE};
 
 use super::{
     intact::{accept_loss, checkpoint, corrupt_blocks, find_damage, rewritten, runs, three_layers},
@@ -61,7 +61,7 @@ fn with_corrupt_new_keys() -> Rig {
         rig.put(&object(n, 100));
     }
     checkpoint(&mut rig);
-    corrupt_blocks(&rig, &runs(&rig).pop().unwrap(), |space| space < PLACE_SPACE);
+    corrupt_blocks(&rig, &runs(&rig).pop().unwrap(), |space| space < LOCATION_SPACE);
     rig.reopen();
     find_damage(&mut rig);
     rig

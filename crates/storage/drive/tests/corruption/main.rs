@@ -6,9 +6,9 @@ mod counting;
 mod fill;
 mod index;
 mod intact;
+mod locations;
 mod lost;
 mod lost_keys;
-mod places;
 mod requests;
 mod runs;
 mod scrub;
@@ -49,7 +49,7 @@ const BUCKET: BucketStamp =
     BucketStamp { id: BucketId(0xb), epoch: BucketEpoch(1), phase: BucketPhase::Live };
 
 /// In a run of some hundred thousand bytes: a block of registers.
-const RUN_PLACE: u64 = 50_000;
+const RUN_OFFSET: u64 = 50_000;
 
 struct Rig {
     /// Small shards go to volumes, too.
@@ -303,9 +303,9 @@ impl Rig {
     }
 
     /// Flips a bit in the largest run, in its second block: registers. Returns the run's path.
-    fn rot_run(&self) -> String {
+    fn corrupt_run(&self) -> String {
         let largest = self.largest_run();
-        self.sim.rot(&largest, RUN_PLACE, 0x10);
+        self.sim.flip_bits(&largest, RUN_OFFSET, 0x10);
         largest
     }
 
@@ -337,13 +337,13 @@ impl Rig {
     }
 
     /// Flips a bit of the shard's byte `at`, wherever on the disk it lies. False when it is nowhere.
-    fn rot(&self, object: &Object, at: usize) -> bool {
-        let place = self.place_of(object, at);
-        place.map(|(path, at)| self.sim.rot(&path, at, 0x10)).is_some()
+    fn corrupt_shard(&self, object: &Object, at: usize) -> bool {
+        let location = self.location_of(object, at);
+        location.map(|(path, at)| self.sim.flip_bits(&path, at, 0x10)).is_some()
     }
 
     /// Where on the disk the shard's byte `at` lies.
-    fn place_of(&self, object: &Object, at: usize) -> Option<(String, u64)> {
+    fn location_of(&self, object: &Object, at: usize) -> Option<(String, u64)> {
         let from = at / 1024 * 1024;
         let sample = &object.shard[from..object.shard.len().min(from + 1024)];
         for path in self.sim.files().iter().filter(|p| p.ends_with(".seg") || p.ends_with(".vol")) {
@@ -364,14 +364,14 @@ impl Rig {
 /// repair, and stays so over a restart; its good blocks are still served; and a new copy makes it
 /// whole and gives the old blocks back. Method: both kinds, one bit flipped on the medium.
 #[test]
-fn rot_is_recorded_and_healed() {
+fn corruption_is_recorded_and_healed() {
     for (n, len) in [(1, 9_000), (2, 700_000)] {
         let mut rig = Rig::new();
         let object = object(n, len);
         let operation = object.entry.operation;
         rig.put(&object);
         rig.checkpoint_twice();
-        assert!(rig.rot(&object, object.shard.len() - 30), "the last block rots");
+        assert!(rig.corrupt_shard(&object, object.shard.len() - 30), "the last block rots");
         assert!(!rig.whole(&object), "a rotten block is never served");
         assert_eq!(rig.verify(&object), Ok(DriveReply::Accepted(ShardStatus::Missing)), "{len}");
         for restarted in [false, true] {
@@ -419,7 +419,7 @@ fn made_of(n: u64, parts: &[Object]) -> Object {
 /// makes it whole, only both. Method: an object of an inline part and one in a volume, both rot, one
 /// before the object is settled.
 #[test]
-fn rot_in_a_part_makes_its_object_short_until_all_parts_are_here() {
+fn corruption_in_a_part_makes_its_object_short_until_all_parts_are_here() {
     let mut rig = Rig::new();
     let parts = [object(1, 9_000), object(2, 700_000)];
     parts.iter().for_each(|part| rig.put(part));
@@ -429,7 +429,7 @@ fn rot_in_a_part_makes_its_object_short_until_all_parts_are_here() {
     let [first, second] = &parts;
     let (one, two) = (first.entry.operation, second.entry.operation);
     let missing = Ok(DriveReply::Accepted(ShardStatus::Missing));
-    assert!(rig.rot(first, 100) && rig.rot(second, second.shard.len() - 30));
+    assert!(rig.corrupt_shard(first, 100) && rig.corrupt_shard(second, second.shard.len() - 30));
     assert_eq!(rig.verify_of(&whole, one), missing);
     assert_eq!(rig.shown(&whole).0, ShardStatus::NoData, "an open entry stays as it is");
     rig.settle(&whole);
@@ -476,22 +476,22 @@ fn a_false_alarm_changes_nothing() {
     }
     assert_eq!(rig.drive.facts().syncs, syncs, "nothing was written");
     assert!(objects.iter().all(|object| rig.whole(object)));
-    let mut stranger = objects[0].clone();
-    stranger.entry.operation = OperationId(5);
-    assert_eq!(rig.verify(&stranger), Ok(DriveReply::Done), "an operation that nobody names");
+    let mut unknown = objects[0].clone();
+    unknown.entry.operation = OperationId(5);
+    assert_eq!(rig.verify(&unknown), Ok(DriveReply::Done), "an operation that nobody names");
 }
 
 /// Goal: rot in an old segment of the log, behind manifest and checkpoint, is a missing inline shard
 /// and nothing worse. Method: a checkpoint, a restart, one shard of three rots; the others stay.
 #[test]
-fn rot_in_an_old_segment_is_a_missing_inline_shard() {
+fn corruption_in_an_old_segment_is_a_missing_inline_shard() {
     let mut rig = Rig::new();
     let objects: Vec<Object> = (1..=3).map(|n| object(n, 20_000)).collect();
     for object in &objects {
         rig.put(object);
     }
     rig.checkpoint_twice();
-    assert!(rig.rot(&objects[1], 100));
+    assert!(rig.corrupt_shard(&objects[1], 100));
     rig.reopen();
     for object in &objects {
         let expected =

@@ -69,7 +69,7 @@ impl Rig {
 /// so. Method: 1,500 objects in runs, a bit of one register block flipped; reads of all,
 /// before and after a restart.
 #[test]
-fn a_rotten_run_block_is_silence_for_its_keys_and_is_told() {
+fn a_corrupt_run_block_is_silence_for_its_keys_and_is_told() {
     let mut rig = Rig::new();
     let objects: Vec<Object> = (1..=1500).map(|n| object(n, 100)).collect();
     for object in &objects {
@@ -79,7 +79,7 @@ fn a_rotten_run_block_is_silence_for_its_keys_and_is_told() {
     rig.reopen();
     assert!(rig.index().1.is_empty());
     assert_eq!(rig.drive.facts().reason, "");
-    rig.rot_run();
+    rig.corrupt_run();
     for n in 0..2 {
         rig.reopen();
         let held: Vec<Option<bool>> = objects.iter().map(|object| rig.held(object)).collect();
@@ -110,7 +110,7 @@ fn newer(n: u64, by: u64) -> Object {
 /// all overwritten in the tail of the log, so that each takes the blocks of one before; a register block
 /// rots; restart, more objects, merges.
 #[test]
-fn replay_and_merges_go_on_over_rot() {
+fn replay_and_merges_go_on_over_corruption() {
     let mut rig = Rig::with(patient());
     rig.uploads_all = true;
     (1..=1500).for_each(|n| rig.put(&object(n, 100)));
@@ -118,7 +118,7 @@ fn replay_and_merges_go_on_over_rot() {
     rig.reopen();
     let objects: Vec<Object> = (1..=1500).map(|n| newer(n, 100_000)).collect();
     objects.iter().for_each(|object| rig.put(object));
-    let run = rig.rot_run();
+    let run = rig.corrupt_run();
     let mut lost = Vec::new();
     for _ in 0..3 {
         rig.reopen();
@@ -168,7 +168,7 @@ fn a_lost_run_is_a_range() {
     let mut rig = Rig::with(patient());
     (1..=1500).for_each(|n| rig.put(&object(n, 100)));
     rig.checkpoint_twice();
-    let run = rig.rot_run();
+    let run = rig.corrupt_run();
     rig.sim.remove(&run).unwrap();
     for _ in 0..2 {
         rig.reopen();
@@ -186,7 +186,7 @@ fn walks_go_past_a_range_and_say_so() {
     let objects: Vec<Object> = (1..=1500).map(|n| object(n, 100)).collect();
     objects.iter().for_each(|object| rig.put(object));
     rig.checkpoint_twice();
-    rig.rot_run();
+    rig.corrupt_run();
     rig.reopen();
     let (shown, gaps) = rig.index();
     assert!(!gaps.is_empty() && shown.windows(2).all(|two| two[0] < two[1]));
@@ -213,7 +213,8 @@ fn walks_go_past_a_range_and_say_so() {
 }
 
 /// Goal: a range is on record at once: power that goes before the next manifest costs nothing, and keeps no
-/// drive from opening. Method: rot is met and logged, and the drive falls before a checkpoint.
+/// drive from opening. Method: corruption is met and logged, and the drive falls before a
+/// checkpoint.
 #[test]
 fn a_range_is_replayed() {
     let mut rig = Rig::with(patient());
@@ -221,7 +222,7 @@ fn a_range_is_replayed() {
     objects.iter().for_each(|object| rig.put(object));
     rig.checkpoint_twice();
     rig.reopen();
-    rig.rot_run();
+    rig.corrupt_run();
     for object in &objects {
         let read = Read {
             scope: scope(),

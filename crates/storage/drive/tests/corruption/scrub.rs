@@ -2,7 +2,7 @@
 
 use holdfast_drive::{
     device::BLOCK,
-    value::scrub_book::{RATE_DEFAULT, RATE_MAX},
+    value::scrub_state::{RATE_DEFAULT, RATE_MAX},
     volume::extent::ExtentHeader,
 };
 use holdfast_drive_api::scrub::{ScrubPhase, ScrubStatus, ShardCount};
@@ -72,7 +72,7 @@ pub(super) fn of_every_kind(rig: &mut Rig) -> (Vec<Object>, Object) {
 /// counts all that the drive's table counts as live; without rot it finds none. Method: shards of every
 /// kind, in memory, in runs, after a restart; each of them rots; passes before and after.
 #[test]
-fn every_shard_that_rots_is_found() {
+fn every_corrupt_shard_is_found() {
     for (checkpoint, restart) in [(false, false), (true, false), (true, true)] {
         let mut rig = Rig::new();
         let (objects, whole) = of_every_kind(&mut rig);
@@ -92,7 +92,7 @@ fn every_shard_that_rots_is_found() {
             let block = object.entry.geometry.block_bytes as usize;
             let full = object.shard.len() / block;
             let at = if full == 0 { object.shard.len() } else { (1 + n % full) * block };
-            assert!(rig.rot(object, at - 5) && !rig.whole(object));
+            assert!(rig.corrupt_shard(object, at - 5) && !rig.whole(object));
         }
         let status = rig.scrub_through();
         let found = status.last.unwrap();
@@ -123,8 +123,8 @@ fn a_pass_is_exact_whatever_goes_on_meanwhile() {
     let first: Vec<Object> = (1..=120).map(|n| object(n, 300 + 400 * (n as usize % 40))).collect();
     first.iter().for_each(|object| rig.put(object));
     rig.checkpoint_twice();
-    let rotten: Vec<&Object> = first.iter().skip(5).step_by(10).collect();
-    rotten.iter().for_each(|object| assert!(rig.rot(object, 20)));
+    let corrupt: Vec<&Object> = first.iter().skip(5).step_by(10).collect();
+    corrupt.iter().for_each(|object| assert!(rig.corrupt_shard(object, 20)));
     rig.scrub(ScrubOrder::Rate(1 << 20));
     rig.scrub(ScrubOrder::Start);
     let mut next = 1000;
@@ -144,7 +144,7 @@ fn a_pass_is_exact_whatever_goes_on_meanwhile() {
         if round % 3 == 0 {
             // Takes the place of one that was there.
             let old = &first[(round * 7) % first.len()];
-            if !rotten.iter().any(|rotten| rotten.key == old.key) {
+            if !corrupt.iter().any(|corrupt| corrupt.key == old.key) {
                 let newer = Object { key: old.key.clone(), ..object(5_000 + round as u64, 900) };
                 rig.put(&newer);
             }
@@ -158,8 +158,8 @@ fn a_pass_is_exact_whatever_goes_on_meanwhile() {
     let status = rig.drive.scrub_status();
     let last = status.last.unwrap();
     assert!(last.is_complete() && last.pass == 1 && restarts > 2, "{last:?} {restarts}");
-    assert_eq!(last.found, rotten.len() as u64);
-    assert!(rotten.iter().all(|object| rig.shown(object).0 == ShardStatus::Missing));
+    assert_eq!(last.found, corrupt.len() as u64);
+    assert!(corrupt.iter().all(|object| rig.shown(object).0 == ShardStatus::Missing));
 }
 
 /// The story: steps waited for the next tick, nobody made up for that, and a pass of five days took eight. Goal: a pass reads at its
@@ -232,13 +232,13 @@ fn an_order_outlives_a_crash() {
 /// Goal: a rotten block of a run is found though nobody asks for its keys, goes on record, and makes the
 /// pass one that is not complete. Method: a run of registers, a bit of its second block.
 #[test]
-fn rot_in_a_run_is_found_and_no_pass_over_it_is_complete() {
+fn corruption_in_a_run_is_found_and_no_pass_over_it_is_complete() {
     let mut rig = Rig::with(patient());
     (1..=900).for_each(|n| rig.put(&object(n, 100)));
     rig.checkpoint_twice();
     rig.scrub(ScrubOrder::Rate(RATE_MAX));
     assert!(rig.scrub_through().last.unwrap().is_complete());
-    rig.rot_run();
+    rig.corrupt_run();
     let last = rig.scrub_through().last.unwrap();
     assert!(!last.is_complete() && last.run_missed > 0, "{last:?}");
     rig.pass_a_tick();
@@ -298,30 +298,31 @@ fn headers_of_extents_are_written_anew() {
             rig.checkpoint_twice();
         }
         let large = |object: &&Object| object.shard.len() > 300_000;
-        let places: Vec<_> =
+        let locations: Vec<_> =
             objects.iter().filter(large).map(|object| rig.header_of(object)).collect();
-        assert!(places.len() > 4);
-        let written: Vec<_> = places.iter().map(|place| rig.block_at(place)).collect();
+        assert!(locations.len() > 4);
+        let written: Vec<_> = locations.iter().map(|location| rig.block_at(location)).collect();
         let calls = rig.sim.calls();
         let clean = rig.scrub_through();
         assert!(
             clean.last.unwrap().is_complete() && rig.sim.calls() - calls < 20,
             "nothing to mend"
         );
-        for (n, (path, at)) in places.iter().enumerate() {
+        for (n, (path, at)) in locations.iter().enumerate() {
             if n % 2 == 0 {
-                rig.sim.rot(path, at + 30, 0x04);
+                rig.sim.flip_bits(path, at + 30, 0x04);
             } else {
                 rig.sim.open(path, Access::Cached).unwrap().write_at(*at, &written[n - 1]).unwrap();
             }
         }
         let found = rig.scrub_through().last.unwrap();
         assert_eq!((found.is_complete(), found.found), (true, 0), "no shard is rotten");
-        for ((place, bytes), object) in
-            places.iter().zip(&written).zip(objects.iter().filter(large))
+        for ((location, bytes), object) in
+            locations.iter().zip(&written).zip(objects.iter().filter(large))
         {
             // The key may be that of the object which a part belongs to.
-            let (now, then) = (rig.block_at(place), bytes);
+            let now = rig.block_at(location);
+            let then = bytes;
             let named =
                 |block: &[u8]| ExtentHeader::decode(block).map(|h| (h.operation, h.ordinal));
             assert_eq!(named(&now), named(then), "{:?}", object.key);

@@ -5,7 +5,7 @@ use holdfast_drive::{
     DriveFault,
     device::{BLOCK, BLOCK_U64},
     lsm::manifest::ManifestStore,
-    value::scrub_book::RATE_MAX,
+    value::scrub_state::RATE_MAX,
     volume::read::Medium,
 };
 use holdfast_types::{DriveState, ScrubOrder, seam::SeededRandom};
@@ -16,8 +16,8 @@ impl Rig {
     /// Spoils the sector in which the first block of a shard ends: bodies repeat themselves, checksums do not.
     fn spoil(&self, object: &Object) {
         let end = object.shard.len().min(object.entry.geometry.block_bytes as usize);
-        let (path, at) = self.place_of(object, end - 5).expect("it lies somewhere");
-        self.sim.spoil(&path, at);
+        let (path, at) = self.location_of(object, end - 5).expect("it lies somewhere");
+        self.sim.make_sector_unreadable(&path, at);
     }
 
     fn opened(&self) -> Result<Drive, DriveFault> {
@@ -30,9 +30,10 @@ impl Rig {
     }
 
     /// The last file of a folder, by its name.
-    fn last_in(&self, folder: &str, suffix: &str) -> String {
+    fn last_in(&self, directory: &str, suffix: &str) -> String {
         let files = self.sim.files().into_iter();
-        let found = files.filter(|path| path.starts_with(folder) && path.ends_with(suffix)).max();
+        let found =
+            files.filter(|path| path.starts_with(directory) && path.ends_with(suffix)).max();
         found.expect("there is one")
     }
 }
@@ -69,13 +70,13 @@ fn a_bad_sector_in_a_shard_costs_that_shard_a_block() {
 /// Goal: a bad sector in a run hides the keys of its block, and one in the footer hides none. The
 /// drive still merges, serves and opens. Method: a block, the footer too, then only the footer.
 #[test]
-fn a_bad_sector_in_a_run_is_a_range_of_rot() {
+fn a_bad_sector_in_a_run_is_a_range_of_corruption() {
     let mut rig = Rig::with(patient());
     let objects: Vec<Object> = (1..=1500).map(|n| object(n, 100)).collect();
     objects.iter().for_each(|object| rig.put(object));
     rig.checkpoint_twice();
     let run = rig.largest_run();
-    rig.sim.spoil(&run, RUN_PLACE);
+    rig.sim.make_sector_unreadable(&run, RUN_OFFSET);
     for _ in 0..2 {
         rig.reopen();
         let lost = objects.iter().filter(|object| rig.held(object).is_none()).count();
@@ -84,7 +85,7 @@ fn a_bad_sector_in_a_run_is_a_range_of_rot() {
         assert!(rig.drive.facts().state.serves(), "{}", rig.drive.facts().reason);
     }
     let run = rig.largest_run();
-    rig.sim.spoil(&run, rig.sim.len_of(&run).unwrap() - 1);
+    rig.sim.make_sector_unreadable(&run, rig.sim.len_of(&run).unwrap() - 1);
     rig.reopen();
     assert!(objects.iter().all(|object| rig.held(object) != Some(false)));
     assert!(rig.drive.facts().state.serves());
@@ -93,7 +94,7 @@ fn a_bad_sector_in_a_run_is_a_range_of_rot() {
     objects.iter().for_each(|object| rig.put(object));
     rig.checkpoint_twice();
     let run = rig.largest_run();
-    rig.sim.spoil(&run, rig.sim.len_of(&run).unwrap() - 1);
+    rig.sim.make_sector_unreadable(&run, rig.sim.len_of(&run).unwrap() - 1);
     rig.reopen();
     assert!(objects.iter().all(|object| rig.held(object) == Some(true)));
 }
@@ -105,7 +106,7 @@ fn a_bad_sector_in_the_newest_manifest_costs_a_longer_replay() {
     let objects: Vec<Object> = (1..=20).map(|n| object(n, 9_000)).collect();
     objects.iter().for_each(|object| rig.put(object));
     rig.checkpoint_twice();
-    rig.sim.spoil(&rig.last_in("manifest", ".manifest"), 0);
+    rig.sim.make_sector_unreadable(&rig.last_in("manifest", ".manifest"), 0);
     rig.reopen();
     assert!(objects.iter().all(|object| rig.whole(object)));
     rig.drive.audit().unwrap();
@@ -121,7 +122,7 @@ fn the_end_of_the_log_is_told_from_a_bad_sector_in_its_middle() {
     let objects: Vec<Object> = (1..=20).map(|n| object(n, 9_000)).collect();
     objects.iter().for_each(|object| rig.put(object));
     let last = &objects[19];
-    let (path, at) = rig.place_of(last, last.shard.len() - 5).unwrap();
+    let (path, at) = rig.location_of(last, last.shard.len() - 5).unwrap();
     let file = rig.sim.open(&path, Access::Direct).unwrap();
     let log = file.read_new(0, file.len().unwrap() as usize).unwrap();
     let behind = |block: &&[u8]| block.iter().all(|byte| *byte == 0);
@@ -129,7 +130,7 @@ fn the_end_of_the_log_is_told_from_a_bad_sector_in_its_middle() {
     let free = blocks.take_while(|block| !behind(block)).count() as u64;
     let first_free = at / BLOCK_U64 + free;
     // The next block is where a batch may lie that was acknowledged.
-    rig.sim.spoil(&path, (first_free + 1) * BLOCK_U64);
+    rig.sim.make_sector_unreadable(&path, (first_free + 1) * BLOCK_U64);
     rig.reopen();
     assert!(objects.iter().all(|object| rig.whole(object)));
     rig.spoil(&objects[10]);
@@ -146,11 +147,11 @@ fn the_last_batch_is_not_forgotten() {
     let mut rig = Rig::new();
     let objects: Vec<Object> = (1..=5).map(|n| object(n, 9_000)).collect();
     objects.iter().for_each(|object| rig.put(object));
-    let (path, body) = rig.place_of(&objects[4], 0).unwrap();
+    let (path, body) = rig.location_of(&objects[4], 0).unwrap();
     let first = body / BLOCK_U64;
     for block in first..first + 3 {
         let sim = rig.sim.fork();
-        sim.spoil(&path, block * BLOCK_U64);
+        sim.make_sector_unreadable(&path, block * BLOCK_U64);
         let fault = rig.opened_from(&sim).map(|_| ()).expect_err("something of it is lost");
         assert!(matches!(fault, DriveFault::Unread { .. }), "{block}: {fault}");
     }
@@ -164,7 +165,7 @@ fn a_bad_sector_before_the_tail_costs_nothing() {
     objects.iter().for_each(|object| rig.put(object));
     rig.checkpoint_twice();
     let segment = rig.sim.files().into_iter().find(|path| path.starts_with("log/")).unwrap();
-    rig.sim.spoil(&segment, 0);
+    rig.sim.make_sector_unreadable(&segment, 0);
     rig.reopen();
     assert!(objects[1..].iter().all(|object| rig.whole(object)));
 }
@@ -203,7 +204,7 @@ fn the_scrub_goes_on_behind_bad_sectors() {
     assert_eq!((last.read.shards, last.found), (live, large.len() as u64));
     assert!(last.is_complete() && rig.drive.facts().state.serves());
     let run = rig.last_in("runs", ".run");
-    rig.sim.spoil(&run, rig.sim.len_of(&run).unwrap() - 1);
+    rig.sim.make_sector_unreadable(&run, rig.sim.len_of(&run).unwrap() - 1);
     let last = rig.scrub_through().last.unwrap();
     assert!(!last.is_complete() && last.run_missed > 0, "{last:?}");
     assert!(rig.drive.facts().state.serves());
@@ -250,12 +251,12 @@ fn a_manifest_that_reads_again_names_nothing_that_went() {
     let newest = rig.last_in("manifest", ".manifest");
     for seed in 0..16 {
         let sim = rig.sim.fork();
-        sim.rot(&newest, 40, 1);
+        sim.flip_bits(&newest, 40, 1);
         let open = || rig.opened_from(&sim).unwrap();
         drop(open());
         sim.crash(&SeededRandom::new(seed));
         if sim.files().contains(&newest) {
-            sim.rot(&newest, 40, 1);
+            sim.flip_bits(&newest, 40, 1);
         }
         let drive = open();
         drive.audit().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
@@ -270,10 +271,10 @@ fn batches_behind_a_bad_region_are_not_forgotten() {
     let mut rig = Rig::new();
     let objects: Vec<Object> = (1..=40).map(|n| object(n, 9_000)).collect();
     objects.iter().for_each(|object| rig.put(object));
-    let (path, first) = rig.place_of(&objects[10], 0).unwrap();
-    let (behind, last) = rig.place_of(&objects[39], 0).unwrap();
+    let (path, first) = rig.location_of(&objects[10], 0).unwrap();
+    let (behind, last) = rig.location_of(&objects[39], 0).unwrap();
     assert!(path == behind && last > first + 64 * BLOCK_U64 && last < first + (1 << 20));
-    (0..40).for_each(|block| rig.sim.spoil(&path, first + block * BLOCK_U64));
+    (0..40).for_each(|block| rig.sim.make_sector_unreadable(&path, first + block * BLOCK_U64));
     let fault = rig.opened().map(|_| ()).unwrap_err();
     assert!(matches!(fault, DriveFault::Unread { .. }), "{fault}");
 }
@@ -289,7 +290,7 @@ fn a_bad_region_of_a_run_hides_what_lay_in_it_alone() {
     let run = rig.largest_run();
     let blocks = rig.sim.len_of(&run).unwrap() / BLOCK_U64;
     assert!(blocks > 120, "{blocks}");
-    (0..40).for_each(|block| rig.sim.spoil(&run, block * BLOCK_U64));
+    (0..40).for_each(|block| rig.sim.make_sector_unreadable(&run, block * BLOCK_U64));
     rig.scrub(ScrubOrder::Rate(RATE_MAX));
     rig.scrub_through();
     let lost = objects.iter().filter(|object| rig.held(object).is_none()).count() as u64;
@@ -299,14 +300,14 @@ fn a_bad_region_of_a_run_hides_what_lay_in_it_alone() {
 /// Goal: pages that both manifests name are read while the drive runs, and are named by none any more once they rot. Method: every
 /// sector of them; the scrub; then the manifests there are.
 #[test]
-fn the_scrub_leaves_rotten_pages_of_manifests_behind() {
+fn the_scrub_leaves_corrupt_pages_of_manifests_behind() {
     let mut rig = Rig::new();
     (1..=6).for_each(|n| rig.put(&object(n, 700_000)));
     rig.checkpoint_twice();
     run_jobs(&mut rig.drive);
     let (pages, shared) = ("manifest/pages", || Arc::new(rig.sim.clone()) as Arc<dyn Disk>);
     let blocks = (0..rig.sim.len_of(pages).unwrap()).step_by(BLOCK);
-    blocks.for_each(|at| rig.sim.spoil(pages, at));
+    blocks.for_each(|at| rig.sim.make_sector_unreadable(pages, at));
     assert!(ManifestStore::open(shared(), DRIVE).unwrap().0.lacks_blocks());
     rig.scrub(ScrubOrder::Rate(RATE_MAX));
     assert!(rig.scrub_through().last.unwrap().is_complete());

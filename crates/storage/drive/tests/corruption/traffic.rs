@@ -1,6 +1,6 @@
 //! Requests that come while the drive finds out what rot hid.
 
-use holdfast_drive::{drive::run_jobs, value::PLACE_SPACE};
+use holdfast_drive::{drive::run_jobs, value::LOCATION_SPACE};
 use holdfast_drive_api::{DriveRequest, Purge, Read, ShardSource, Verify};
 use holdfast_register::{HolderMask, KeyExtent};
 use holdfast_types::{
@@ -9,9 +9,9 @@ use holdfast_types::{
 };
 
 use super::{
-    Object, Rig, SET_SIZE, SHARD, accept, install, made_of, object, options, patient,
-    places::{COMPOSED, MADE, Threads, indexed, last, parts_of, rot_block, tombstone},
-    scope, settle,
+    Object, Rig, SET_SIZE, SHARD, accept, install,
+    locations::{COMPOSED, MADE, Threads, corrupt_block, indexed, last, parts_of, tombstone},
+    made_of, object, options, patient, scope, settle,
 };
 
 const OBJECTS: u64 = 700;
@@ -31,7 +31,7 @@ fn any_request(rig: &Rig, random: &SeededRandom, newest: &mut Vec<Object>) -> Dr
         0 if !newest.is_empty() => newest[below(newest.len() as u64) as usize].clone(),
         1 => made_of(COMPOSED + 1 + n % MADE, &parts_of(1 + n % MADE)),
         2 => parts_of(1 + n % MADE)[0].clone(),
-        _ => last(n).unwrap_or_else(|| tombstone(&object(n, 100), n + super::places::LATER)),
+        _ => last(n).unwrap_or_else(|| tombstone(&object(n, 100), n + super::locations::LATER)),
     };
     let (scope, key, version) = (scope(), known.key.clone(), VersionId::NULL);
     match below(8) {
@@ -68,7 +68,7 @@ fn any_request(rig: &Rig, random: &SeededRandom, newest: &mut Vec<Object>) -> Dr
 #[test]
 fn a_count_goes_on_beside_requests() {
     let mut layers = Rig::two_layers(patient(), OBJECTS);
-    rot_block(&layers.sim, PLACE_SPACE..=PLACE_SPACE, 0);
+    corrupt_block(&layers.sim, LOCATION_SPACE..=LOCATION_SPACE, 0);
     layers.reopen();
     let seeds = std::env::var("HOLDFAST_SEQUENCES").ok().and_then(|text| text.parse().ok());
     for seed in 0..seeds.unwrap_or(9) {
@@ -86,7 +86,7 @@ fn a_count_goes_on_beside_requests() {
         let later = random.next_u64() % 400;
         for request in 0..400 {
             if request == later {
-                rot_block(&rig.sim, PLACE_SPACE..=PLACE_SPACE, 2);
+                corrupt_block(&rig.sim, LOCATION_SPACE..=LOCATION_SPACE, 2);
             }
             rig.uploads_all = random.next_u64().is_multiple_of(2);
             let request = any_request(&rig, &random, &mut newest);

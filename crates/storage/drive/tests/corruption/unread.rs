@@ -1,6 +1,6 @@
 //! What cannot be read for the moment is no rot: nobody loses his good name for it (INV-DISK-2).
 
-use holdfast_drive::value::scrub_book::RATE_MAX;
+use holdfast_drive::value::scrub_state::RATE_MAX;
 use holdfast_types::ScrubOrder;
 
 use super::{scrub::of_every_kind, *};
@@ -9,7 +9,7 @@ use super::{scrub::of_every_kind, *};
 /// where it was once there are some. The story: every shard that was looked at meanwhile was recorded as missing, on all drives of a
 /// node at a time. Method: shards of every kind, none of whose files is open, and no descriptor for a few seconds.
 #[test]
-fn want_of_descriptors_is_no_rot() {
+fn want_of_descriptors_is_no_corruption() {
     let mut rig = Rig::new();
     let (objects, _) = of_every_kind(&mut rig);
     rig.checkpoint_twice();

@@ -1,6 +1,6 @@
 //! INV-REG-4 on the drive: what it lost before it was settled it does not remember.
 
-use holdfast_drive::value::PLACE_SPACE;
+use holdfast_drive::value::LOCATION_SPACE;
 use holdfast_drive_api::Prepare;
 use holdfast_register::{KeyExtent, KeyView};
 
@@ -28,7 +28,7 @@ fn prepared(rig: &mut Rig, object: &Object, tick: u64) -> KeyView {
 /// that write is not told that it was accepted here. What was settled is remembered on.
 /// Method: one object accepted, one settled; the shard of each rots and is found out.
 #[test]
-fn what_rotted_before_it_was_settled_is_not_remembered() {
+fn a_shard_corrupted_before_it_was_settled_is_not_remembered() {
     for (n, settled) in [(1, false), (2, true)] {
         let mut rig = Rig::new();
         let object = object(n, 9_000);
@@ -41,7 +41,7 @@ fn what_rotted_before_it_was_settled_is_not_remembered() {
         let before = prepared(&mut rig, &object, 1);
         assert!(before.remembers && before.memory.len() == 1, "{before:?}");
         rig.checkpoint_twice();
-        assert!(rig.rot(&object, object.shard.len() - 30));
+        assert!(rig.corrupt_shard(&object, object.shard.len() - 30));
         assert_eq!(rig.verify(&object), Ok(DriveReply::Accepted(ShardStatus::Missing)));
         let after = prepared(&mut rig, &object, 2);
         let register = after.registers.values().next().expect("the entry stays");
@@ -53,13 +53,13 @@ fn what_rotted_before_it_was_settled_is_not_remembered() {
 /// Goal: the same for shards whose places rot hid (INV-FILL-2). Method: objects accepted and not settled; a block of
 /// places rots while the drive serves, and is met.
 #[test]
-fn what_lost_its_place_before_it_was_settled_is_not_remembered() {
+fn what_lost_its_location_before_it_was_settled_is_not_remembered() {
     let mut rig = Rig::with(DriveOptions { run_cache_bytes: 8 << 10, ..patient() });
     let objects: Vec<Object> = (1..=800).map(|n| object(n, 100)).collect();
     objects.iter().for_each(|object| rig.accept(object));
     rig.clock.advance_micros(LATER_MICROS);
     rig.checkpoint_twice();
-    places::rot_block(&rig.sim, PLACE_SPACE..=PLACE_SPACE, 1);
+    locations::corrupt_block(&rig.sim, LOCATION_SPACE..=LOCATION_SPACE, 1);
     for object in &objects {
         rig.whole(object);
     }

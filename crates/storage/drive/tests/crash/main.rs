@@ -22,7 +22,7 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
 };
 
-use holdfast_drive::device::sim::Mishap;
+use holdfast_drive::device::sim::InjectedFault;
 
 use recovery::{MOVED, RECOUNTED, SCRUBS, SEGMENTS_GONE, VOLUMES_GONE, WITH_HOLES};
 use world::{Plan, World, long_log};
@@ -98,7 +98,7 @@ fn acknowledged_records_survive_any_crash() {
 fn every_crash_point_of_a_sequence() {
     let points = AtomicU64::new(0);
     let run = |seed: u64| {
-        for mishap in [Mishap::PowerOff, Mishap::Fail] {
+        for mishap in [InjectedFault::PowerOff, InjectedFault::Fail] {
             let reached = |call: &u64| World::new(seed, Plan::Crashes).run_to(*call, mishap);
             let count = (0..CALLS_MAX).take_while(reached).count() as u64;
             points.fetch_add(count, Ordering::Relaxed);
@@ -117,7 +117,7 @@ fn every_crash_point_of_a_sequence() {
 fn a_long_table_of_segments_survives_any_crash() {
     let disk = long_log();
     assert!(disk.files().iter().any(|path| path == "manifest/segments"), "the table is short");
-    let plan = |seed: u64| if seed.is_multiple_of(5) { Plan::Rot } else { Plan::Crashes };
+    let plan = |seed: u64| if seed.is_multiple_of(5) { Plan::Corruption } else { Plan::Crashes };
     run_each(LONG_SEQUENCES, |seed| World::on(disk.fork(), seed, plan(seed)).run());
 }
 
@@ -129,7 +129,7 @@ fn holes_survive_any_crash() {
     let with_holes = WITH_HOLES.load(Ordering::Relaxed);
     assert!(from_env("HOLDFAST_SEED").is_some() || with_holes > 50, "{with_holes} met holes");
     run_each(from_env("HOLDFAST_EVERY").unwrap_or(EVERY_HOLE_SEQUENCES), |seed| {
-        for mishap in [Mishap::PowerOff, Mishap::Fail] {
+        for mishap in [InjectedFault::PowerOff, InjectedFault::Fail] {
             let reached = |call: &u64| World::new(seed, Plan::Holes).run_to(*call, mishap);
             assert!((0..CALLS_MAX).take_while(reached).count() > 0);
         }
@@ -139,8 +139,8 @@ fn holes_survive_any_crash() {
 /// Rot: an open drive answers right bytes or an error; a drive whose memory is incomplete does not
 /// open. It never shows an older state.
 #[test]
-fn rot_is_an_error_never_another_answer() {
-    run_all(10, |seed| World::new(seed, Plan::Rot).run());
+fn corruption_is_an_error_never_another_answer() {
+    run_all(10, |seed| World::new(seed, Plan::Corruption).run());
     let recounted = RECOUNTED.load(Ordering::Relaxed);
     println!("audits after rot in a run: {recounted}");
     let many = from_env("HOLDFAST_SEED").is_none() && from_env("HOLDFAST_SEQUENCES").is_none();
@@ -150,8 +150,8 @@ fn rot_is_an_error_never_another_answer() {
 /// Goal: a pass of the scrub under which a run rots is not called complete. Method: two sequences beyond those of CI. In the
 /// first the pass owes shards that rot took. In the second it owed too little, and was called complete.
 #[test]
-fn no_pass_under_which_a_run_rots_is_complete() {
+fn no_pass_during_which_a_run_is_corrupted_is_complete() {
     for seed in [1_006_847, 1_091_983] {
-        World::new(seed, Plan::Rot).run();
+        World::new(seed, Plan::Corruption).run();
     }
 }

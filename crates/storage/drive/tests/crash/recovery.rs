@@ -8,13 +8,13 @@ use std::sync::{
 use bytes::Bytes;
 use holdfast_drive::{
     Drive, DriveFault,
-    device::{BLOCK, sim::Mishap},
+    device::{BLOCK, sim::InjectedFault},
     index::MemoryMedium,
     volume::VolumeSizes,
 };
 use holdfast_drive_api::{
-    Accept, DriveReply, DriveRequest, DriveResult, Filled, Issue, MemberReply, MemberRequest, Read,
-    RotRange, Scope, Settle, ShardRead, ShardSource, scrub::ScrubPhase,
+    Accept, CorruptRange, DriveReply, DriveRequest, DriveResult, Filled, Issue, MemberReply,
+    MemberRequest, Read, Scope, Settle, ShardRead, ShardSource, scrub::ScrubPhase,
 };
 use holdfast_register::{HolderMask, KeyExtent, ShardStatus};
 use holdfast_types::{
@@ -50,7 +50,7 @@ impl World {
             SEGMENTS_GONE.fetch_add(given_back.segments, Ordering::Relaxed);
             let facts = drive.facts();
             // Nobody touches the index while it is open: what merges say of it is true (INV-INDEX-1).
-            let hurt = self.plan == Plan::Rot || self.disk.is_off();
+            let hurt = self.plan == Plan::Corruption || self.disk.is_off();
             let hurt = hurt || facts.state == DriveState::Faulty;
             assert!(hurt || facts.index_faults == 0, "seed {}: the index is accused", self.seed);
         }
@@ -79,7 +79,7 @@ impl World {
     fn spoil_pages(&self) {
         for pages in ["manifest/pages", "manifest/segments"] {
             let len = self.disk.len_of(pages).unwrap_or(0);
-            (0..len).step_by(BLOCK).for_each(|at| self.disk.spoil(pages, at));
+            (0..len).step_by(BLOCK).for_each(|at| self.disk.make_sector_unreadable(pages, at));
         }
     }
 
@@ -96,8 +96,8 @@ impl World {
     pub fn recover(&mut self) {
         // Beyond the promise ceiling of the last life.
         self.clock.advance_micros(11_000_000);
-        if self.plan != Plan::Rot && self.one_in(4) {
-            self.disk.plan(self.below(12), Mishap::PowerOff);
+        if self.plan != Plan::Corruption && self.one_in(4) {
+            self.disk.plan(self.below(12), InjectedFault::PowerOff);
         }
         let drive = loop {
             match self.open() {
@@ -219,7 +219,7 @@ impl World {
 
     /// Flips bits in files of a drive that was closed in order, spoils a sector, or loses a file, and looks at what it says: right answers
     /// or none, over restarts, checkpoints and merges; and rot of runs keeps no drive from opening.
-    pub fn rot(&mut self) {
+    pub fn corrupt_at_random(&mut self) {
         self.drive().flush();
         self.drive = None;
         let truth = self.model().clone();
@@ -235,8 +235,8 @@ impl World {
             // Most files are mostly zeros; their beginnings are where something is.
             let reach = if self.one_in(2) { len } else { len.min(8192) };
             match self.below(12) {
-                bit @ 0..8 => self.disk.rot(path, self.below(reach), 1 << bit),
-                8..11 => self.disk.spoil(path, self.below(reach)),
+                bit @ 0..8 => self.disk.flip_bits(path, self.below(reach), 1 << bit),
+                8..11 => self.disk.make_sector_unreadable(path, self.below(reach)),
                 _ => self.disk.lose(path),
             }
         }
@@ -272,7 +272,7 @@ impl World {
             let ranges = self.ranges();
             let silent = ranges.iter().any(|range| range.is_silent() && !range.is_of_registers());
             assert!(!silent, "seed {seed}: {ranges:?}");
-            if !ranges.iter().any(RotRange::is_hidden) {
+            if !ranges.iter().any(CorruptRange::is_hidden) {
                 break;
             }
             let (epoch, membership) = (SetEpoch(epoch), Bytes::from_static(b"members"));
@@ -358,7 +358,7 @@ impl World {
         panic!("seed {seed}: the pass does not end: {:?}", self.drive().scrub_status());
     }
 
-    fn ranges(&mut self) -> Vec<RotRange> {
+    fn ranges(&mut self) -> Vec<CorruptRange> {
         match self.ask_member(MemberRequest::Ranges) {
             Ok(DriveReply::Member(MemberReply::Ranges(ranges))) => ranges,
             other => panic!("seed {}: {other:?}", self.seed),
@@ -393,10 +393,10 @@ impl World {
         }
     }
 
-    /// A shard may be `Missing` that was there when `shards_rot`, for moving it has found it out, and when its
-    /// place was lost, so that it cannot be read. An object may be short of a part that never came: whoever counts
-    /// places anew finds that out, too.
-    fn compare_what_is_answered(&mut self, truth: &Model, shards_rot: bool) {
+    /// A shard may be `Missing` that was there when `corrupt_shards`, for moving it has found it
+    /// out, and when its place was lost, so that it cannot be read. An object may be short of a
+    /// part that never came: whoever counts places anew finds that out, too.
+    fn compare_what_is_answered(&mut self, truth: &Model, corrupt_shards: bool) {
         let read = |(operation, shard): (&OperationId, &Bytes)| {
             self.read_shard(*operation, shard.len()).is_ok().then_some(*operation)
         };
@@ -408,7 +408,8 @@ impl World {
                     let held = known.get_mut(version).into_iter().flat_map(|r| &mut r.entries);
                     for (known, said) in held.zip(&register.entries) {
                         let named = known.entry.data_operations();
-                        let may = shards_rot || named.into_iter().any(|op| !readable.contains(&op));
+                        let may =
+                            corrupt_shards || named.into_iter().any(|op| !readable.contains(&op));
                         if may && said.shard == ShardStatus::Missing {
                             known.shard = ShardStatus::Missing;
                         }

@@ -10,7 +10,7 @@ use holdfast_drive::{
     BackgroundJob, Drive, DriveOptions, Identity, JobOutcome,
     device::{
         Disk,
-        sim::{Mishap, SimDisk},
+        sim::{InjectedFault, SimDisk},
     },
     drive::run_jobs,
     index::{MemoryMedium, keeper::IndexBackend},
@@ -46,7 +46,7 @@ pub enum Plan {
     /// Power loss, failed calls, kills.
     Crashes,
     /// Flipped bits at the end.
-    Rot,
+    Corruption,
     /// As `Crashes`, on a file system that is often short of space, so that holes are punched.
     Holes,
 }
@@ -186,20 +186,21 @@ impl World {
 
     pub fn run(mut self) {
         for _ in 0..1 + self.below(2) {
-            if self.plan != Plan::Rot {
-                let mishap = if self.one_in(4) { Mishap::Fail } else { Mishap::PowerOff };
+            if self.plan != Plan::Corruption {
+                let mishap =
+                    if self.one_in(4) { InjectedFault::Fail } else { InjectedFault::PowerOff };
                 self.disk.plan(self.below(90), mishap);
             }
             self.stretch();
         }
-        if self.plan == Plan::Rot {
-            self.rot();
+        if self.plan == Plan::Corruption {
+            self.corrupt_at_random();
         }
     }
 
     /// The first stretch of the sequence with `mishap` at its `call`-th changing call; false when it has
     /// fewer calls.
-    pub fn run_to(mut self, call: u64, mishap: Mishap) -> bool {
+    pub fn run_to(mut self, call: u64, mishap: InjectedFault) -> bool {
         let end = self.disk.calls() + call;
         self.disk.plan(call, mishap);
         self.stretch() > end
@@ -208,7 +209,7 @@ impl World {
     /// Requests and background work, then the end of the process, and what comes after it. How many changing
     /// calls there were up to that end.
     fn stretch(&mut self) -> u64 {
-        if self.plan == Plan::Rot {
+        if self.plan == Plan::Corruption {
             // Long enough for a small memtable to be written out: there are more runs that can rot.
             self.clock.advance_micros(61_000_000);
         }
@@ -325,7 +326,7 @@ impl World {
                 }
                 continue;
             }
-            let job = self.drive().log_jobs().or_else(|| self.jobs.pop_front());
+            let job = self.drive().urgent_job_for_log().or_else(|| self.jobs.pop_front());
             let outcome = match job {
                 Some(job) => job.run(),
                 // It ran, and nobody was told yet.

@@ -119,7 +119,7 @@ impl Rig {
                 let outcome = job.run();
                 self.drive.on_loaded(outcome);
             }
-            if let Some(job) = self.drive.log_jobs() {
+            if let Some(job) = self.drive.urgent_job_for_log() {
                 let outcome = job.run();
                 self.drive.job_done(outcome);
             }

@@ -1,6 +1,6 @@
 //! Which failures on the path of an upload fence the drive (INV-DRIVE-FENCE).
 
-use holdfast_drive::device::sim::Mishap;
+use holdfast_drive::device::sim::InjectedFault;
 use holdfast_types::{DriveState, ErrorClass};
 
 use crate::{
@@ -19,9 +19,9 @@ const DIRECTORY_SYNC: u64 = 5;
 #[test]
 fn a_failed_sync_of_a_new_volume_fences_the_drive_and_is_not_retried() {
     for (call, name, mishap) in [
-        (FILE_SYNC, "fdatasync", Mishap::Fail),
-        (DIRECTORY_SYNC, "sync directory", Mishap::Fail),
-        (DIRECTORY_SYNC, "sync directory", Mishap::Full),
+        (FILE_SYNC, "fdatasync", InjectedFault::Fail),
+        (DIRECTORY_SYNC, "sync directory", InjectedFault::Fail),
+        (DIRECTORY_SYNC, "sync directory", InjectedFault::Full),
     ] {
         let (disk, mut rig) = Rig::sim();
         let (geometry, shard) = shard_of(2, &body(2, LEN));
@@ -40,9 +40,9 @@ fn a_failed_sync_of_a_new_volume_fences_the_drive_and_is_not_retried() {
 #[test]
 fn a_volume_that_lacks_space_or_a_descriptor_fences_nothing() {
     for (call, mishap, class) in [
-        (1, Mishap::Exhausted, ErrorClass::Unavailable),
-        (2, Mishap::Full, ErrorClass::Full),
-        (FILE_SYNC, Mishap::Full, ErrorClass::Full),
+        (1, InjectedFault::Exhausted, ErrorClass::Unavailable),
+        (2, InjectedFault::Full, ErrorClass::Full),
+        (FILE_SYNC, InjectedFault::Full, ErrorClass::Full),
     ] {
         let (disk, mut rig) = Rig::sim();
         disk.plan(call, mishap);
@@ -60,7 +60,7 @@ fn a_volume_that_lacks_space_or_a_descriptor_fences_nothing() {
 fn a_failed_write_of_an_upload_fences_nothing() {
     let (disk, mut rig) = Rig::sim();
     put_large(&mut rig, 1, LEN).unwrap();
-    disk.plan(0, Mishap::Fail);
+    disk.plan(0, InjectedFault::Fail);
     let error = put_large(&mut rig, 2, LEN).unwrap_err();
     assert!(error.to_string().contains("write volumes/"), "{error}");
     assert_eq!(rig.drive.facts().state, DriveState::Healthy);

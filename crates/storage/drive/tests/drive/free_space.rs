@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_drive::{
     DriveOptions,
-    device::sim::{Mishap, SimDisk},
+    device::sim::{InjectedFault, SimDisk},
     drive::run_jobs,
     volume::VolumeSizes,
 };
@@ -205,7 +205,7 @@ fn a_hole_that_cannot_be_filled_does_no_harm() {
     disk.set_capacity(64 * MIB);
     let (geometry, shard) = shard_of(1, &body((1, LARGE)));
     rig.reopen();
-    disk.plan(0, Mishap::Full);
+    disk.plan(0, InjectedFault::Full);
     let mut upload = rig.drive.upload_port().begin(&target(1, geometry)).unwrap();
     if let Err(error) = upload.write(&shard) {
         assert_eq!(error.class(), ErrorClass::Full);

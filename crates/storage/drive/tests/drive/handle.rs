@@ -40,7 +40,7 @@ fn at_work() -> DriveHandle {
     let (_, mut rig) = Rig::sim();
     rig.put("a", 1, b"body").unwrap();
     holdfast_drive::drive::run_jobs(&mut rig.drive);
-    assert!(rig.drive.log_jobs().is_none() && !rig.drive.is_batch_due());
+    assert!(rig.drive.urgent_job_for_log().is_none() && !rig.drive.is_batch_due());
     let clock = Arc::new(rig.clock.clone());
     DriveHandle::new(
         DriveParts::start(rig.drive, clock, Default::default(), 1, 8, Arc::new(|_| ())).unwrap(),

@@ -42,7 +42,7 @@ fn idle(rig: &mut Rig, micros: u64) {
 /// log, once the log has been idle for a while; an idle log does not grow. Method: a write, an idle
 /// while, rot of each block of the last batches in turn, open.
 #[test]
-fn rot_of_the_last_records_is_lost_memory() {
+fn corruption_of_the_last_records_is_lost_memory() {
     let (disk, mut rig) = Rig::sim();
     rig.put("a", 1, b"body").unwrap();
     let written = batches(&disk).len();
@@ -62,14 +62,14 @@ fn rot_of_the_last_records_is_lost_memory() {
     let (path, offset, _) = &all[written - 1];
     // Header, records.
     for at in [20, 100] {
-        let rotten = disk.fork();
-        rotten.rot(path, offset + at, 1);
-        assert!(matches!(open(&rotten), Err(DriveFault::Amnesic { .. })), "byte {at}");
+        let corrupt = disk.fork();
+        corrupt.flip_bits(path, offset + at, 1);
+        assert!(matches!(open(&corrupt), Err(DriveFault::Amnesic { .. })), "byte {at}");
     }
     let (path, offset, _) = &all[written];
-    let rotten = disk.fork();
-    rotten.rot(path, offset + 20, 1);
-    assert_eq!(open(&rotten), Ok(()), "a batch without records loses nothing");
+    let corrupt = disk.fork();
+    corrupt.flip_bits(path, offset + 20, 1);
+    assert_eq!(open(&corrupt), Ok(()), "a batch without records loses nothing");
 }
 
 /// Goal: a drive that is older than others remember it is refused, and the refusal leaves no trace that would let it in the

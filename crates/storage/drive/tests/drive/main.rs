@@ -35,7 +35,7 @@ use holdfast_drive::{
     device::{
         Disk,
         real::RealDisk,
-        sim::{Mishap, SimDisk},
+        sim::{InjectedFault, SimDisk},
     },
     drive::run_jobs,
     index::{MemoryMedium, keeper::IndexBackend},
@@ -90,9 +90,9 @@ fn everything_answered_survives_a_simulated_crash() {
 }
 
 #[test]
-fn everything_answered_survives_on_a_real_folder() {
-    let folder = tempfile::tempdir().unwrap();
-    let disk = Arc::new(RealDisk::new(folder.path()).unwrap());
+fn everything_answered_survives_on_a_real_directory() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = Arc::new(RealDisk::new(directory.path()).unwrap());
     everything_answered_survives(Rig::new(disk), || {});
 }
 
@@ -158,7 +158,7 @@ fn an_index_ahead_of_the_manifest_brings_nothing_back() {
         rig.drive.flush();
         rig.call(purge("k", 5)).unwrap();
         rig.drive.flush();
-        disk.plan(call, Mishap::PowerOff);
+        disk.plan(call, InjectedFault::PowerOff);
         rig.drive.tick().into_iter().for_each(|job| drop(job.run()));
         disk.crash(&SeededRandom::new(call));
         rig.reopen();
@@ -426,7 +426,7 @@ fn a_purged_register_refuses_what_is_older() {
 fn failed_and_foreign_drives_do_not_serve() {
     let (disk, mut rig) = Rig::sim();
     rig.put("a", 1, b"x").unwrap();
-    disk.plan(1, Mishap::Fail);
+    disk.plan(1, InjectedFault::Fail);
     assert!(rig.put("b", 2, b"y").is_err());
     assert!(rig.put("c", 3, b"z").is_err(), "fenced for good");
     let Ok(DriveReply::Facts(facts)) = rig.call(DriveRequest::Facts) else { panic!() };

@@ -19,7 +19,7 @@ const LEN: usize = 90_000;
 /// Makes every sector of a file unreadable.
 fn spoil(disk: &SimDisk, path: &str) {
     let len = disk.len_of(path).expect("it is there");
-    (0..len).step_by(BLOCK).for_each(|at| disk.spoil(path, at));
+    (0..len).step_by(BLOCK).for_each(|at| disk.make_sector_unreadable(path, at));
 }
 
 /// A drive with more segments than a manifest names by itself, and shards in volumes; some of both are deleted, and some of that is
@@ -59,7 +59,7 @@ fn check(rig: &mut Rig) {
 /// the next manifests say it again. The story: one such sector and a restart were lost memory; the drive's files were set aside, though
 /// log, runs and volumes were whole. Method: all pages of the maps, all of the segments, both; the drive goes on, and opens again.
 #[test]
-fn what_both_manifests_name_may_rot() {
+fn pages_shared_by_both_manifests_may_be_corrupt() {
     let (disk, rig) = long_log();
     let (options, clock) = (rig.options.clone(), rig.clock.clone());
     drop(rig);
@@ -95,7 +95,7 @@ fn a_drive_without_a_readable_manifest_is_left_as_it_is() {
     run_jobs(&mut rig.drive);
     let files = disk.files();
     let manifests = files.iter().filter(|path| path.ends_with(".manifest"));
-    assert_eq!(manifests.map(|path| disk.spoil(path, 0)).count(), 2);
+    assert_eq!(manifests.map(|path| disk.make_sector_unreadable(path, 0)).count(), 2);
     let opened = Drive::open(rig.disk.clone(), rig.options.clone(), Arc::new(rig.clock.clone()));
     let fault = opened.map(|_| ()).unwrap_err();
     assert!(matches!(fault, DriveFault::Unread { .. }), "{fault}");

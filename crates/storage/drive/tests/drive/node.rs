@@ -87,7 +87,7 @@ pub(crate) fn config(seats: Vec<Seat>, clock: &ManualClock) -> NodeConfig {
 }
 
 /// `count` formatted folders, drives 1 and up.
-fn folders(root: &Path, count: u128) -> Vec<Seat> {
+fn directories(root: &Path, count: u128) -> Vec<Seat> {
     let make = |n: u128| {
         let path = root.join(format!("drive{n}"));
         std::fs::create_dir(&path).unwrap();
@@ -131,7 +131,7 @@ impl holdfast_types::seam::Clock for ArbiterClock {
 async fn each_drive_decides_on_its_own_arbiter() {
     for (arbiters, expected) in [(None, 4), (Some(2), 2)] {
         let root = tempfile::tempdir().unwrap();
-        let mut config = config(folders(root.path(), 4), &running_clock());
+        let mut config = config(directories(root.path(), 4), &running_clock());
         let clock = Arc::new(ArbiterClock { clock: running_clock(), arbiters: Default::default() });
         config.clock = clock.clone();
         config.arbiters = arbiters;
@@ -149,7 +149,7 @@ async fn the_local_node_conforms() {
     for arbiters in [1, 2] {
         let root = tempfile::tempdir().unwrap();
         let clock = running_clock();
-        let mut config = config(folders(root.path(), 4), &clock);
+        let mut config = config(directories(root.path(), 4), &clock);
         config.arbiters = Some(arbiters);
         let (hanging, seat) = Hanging::format(&identity(DriveId(5), CLUSTER), &options());
         config.seats.push(seat);
@@ -255,7 +255,7 @@ async fn concurrent_accepts_share_syncs_and_survive_a_restart() {
     const EACH: u64 = 10;
     let root = tempfile::tempdir().unwrap();
     let clock = running_clock();
-    let node = start(folders(root.path(), 4), &clock).await;
+    let node = start(directories(root.path(), 4), &clock).await;
     let before = syncs(&node).await;
     let writers = (0..WRITERS).map(|writer| {
         let local = node.node();
@@ -306,7 +306,7 @@ fn copy_tree(from: &Path, to: &Path) {
 async fn what_was_answered_survives_a_kill() {
     let (root, copies) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let clock = running_clock();
-    let node = start(folders(root.path(), 4), &clock).await;
+    let node = start(directories(root.path(), 4), &clock).await;
     let local = node.node();
     for n in 0..60 {
         put(&*local, &write(n)).await;
@@ -345,7 +345,7 @@ async fn what_was_answered_survives_a_kill() {
 async fn the_index_can_be_lost() {
     let root = tempfile::tempdir().unwrap();
     let clock = running_clock();
-    let mut small = config(folders(root.path(), 4), &clock);
+    let mut small = config(directories(root.path(), 4), &clock);
     small.options.memtable_bytes_max = 64 << 10;
     let node = start_supervisor(small).unwrap();
     assert!(node.opened(TIMEOUT).await);
@@ -396,20 +396,20 @@ async fn syncs(node: &NodeHandle) -> u64 {
 async fn drives_that_cannot_serve_are_faulty_and_the_others_serve() {
     let root = tempfile::tempdir().unwrap();
     let clock = running_clock();
-    let mut seats = folders(root.path(), 2);
-    let folder = |name: &str| {
+    let mut seats = directories(root.path(), 2);
+    let directory = |name: &str| {
         let path = root.path().join(name);
         std::fs::create_dir(&path).unwrap();
         path
     };
-    seats.push(seat(folder("blank"), Some(DriveId(3))));
-    let foreign = folder("foreign");
+    seats.push(seat(directory("blank"), Some(DriveId(3))));
+    let foreign = directory("foreign");
     format(&foreign, DriveId(4), ClusterId(9));
     seats.push(seat(foreign, Some(DriveId(4))));
-    let copy = folder("copy");
+    let copy = directory("copy");
     format(&copy, DriveId(1), CLUSTER);
     seats.push(seat(copy, None));
-    let misplaced = folder("misplaced");
+    let misplaced = directory("misplaced");
     format(&misplaced, DriveId(6), CLUSTER);
     seats.push(seat(misplaced, Some(DriveId(60))));
     seats.push(seat(root.path().join("absent"), Some(DriveId(7))));

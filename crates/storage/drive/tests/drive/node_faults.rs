@@ -63,14 +63,14 @@ impl Disk for Moody {
     fn remove(&self, path: &str) -> Result<(), DiskError> {
         self.inner.remove(path)
     }
-    fn list(&self, folder: &str) -> Result<Vec<String>, DiskError> {
-        self.inner.list(folder)
+    fn list(&self, directory: &str) -> Result<Vec<String>, DiskError> {
+        self.inner.list(directory)
     }
-    fn create_dir(&self, folder: &str) -> Result<(), DiskError> {
-        self.inner.create_dir(folder)
+    fn create_dir(&self, directory: &str) -> Result<(), DiskError> {
+        self.inner.create_dir(directory)
     }
-    fn sync_dir(&self, folder: &str) -> Result<(), DiskError> {
-        self.inner.sync_dir(folder)
+    fn sync_dir(&self, directory: &str) -> Result<(), DiskError> {
+        self.inner.sync_dir(directory)
     }
     fn space(&self) -> Result<Space, DiskError> {
         assert!(!self.panics.swap(false, Ordering::SeqCst), "planned panic");
@@ -521,7 +521,7 @@ async fn blocks_are_verified_on_their_way_out_for_who_asks() {
     let mut content = vec![0; disk.len_of(&volume).unwrap() as usize];
     disk.open(&volume, Access::Cached).unwrap().read_at(0, &mut content).unwrap();
     let begin = content.windows(64).position(|bytes| bytes == &shard[..64]).unwrap();
-    disk.rot(&volume, begin as u64 + 290_000, 1);
+    disk.flip_bits(&volume, begin as u64 + 290_000, 1);
     let (bytes, verified) = read(true).await;
     assert_eq!(verified, [true, true, false]);
     assert!(bytes.len() == shard.len() && bytes != shard, "as it lies");

@@ -6,7 +6,7 @@ use holdfast_drive::{
     DriveOptions,
     device::{
         Disk,
-        sim::{Mishap, SimDisk},
+        sim::{InjectedFault, SimDisk},
     },
     drive::run_jobs,
     lsm::{
@@ -79,7 +79,7 @@ fn shards_are_moved_a_part_at_a_time() {
         rig.drive.begin_checkpoint();
         rig.drive.flush();
         for _ in 0..40 {
-            let log = rig.drive.log_jobs();
+            let log = rig.drive.urgent_job_for_log();
             for job in rig.drive.tick().into_iter().chain(log) {
                 parts += usize::from(job.name == "move shards");
                 let outcome = job.run();
@@ -117,7 +117,7 @@ fn a_segment_that_keeps_its_number_is_used_again() {
             if job.name == "ready log segment" {
                 renamed += 1;
                 if renamed % 2 == 1 {
-                    disk.plan(0, Mishap::Full);
+                    disk.plan(0, InjectedFault::Full);
                 }
             }
             let outcome = job.run();
@@ -192,7 +192,7 @@ fn a_moved_shard_that_does_not_read_back_is_moved_again() {
         rig.drive.begin_checkpoint();
         rig.drive.flush();
         for _ in 0..40 {
-            let log = rig.drive.log_jobs();
+            let log = rig.drive.urgent_job_for_log();
             for job in rig.drive.tick().into_iter().chain(log) {
                 let is_move = ["read sparse segment", "move shards"].contains(&job.name);
                 let outcome = job.run();
@@ -224,7 +224,7 @@ fn nothing_is_read_while_moves_wait_for_room() {
         rig.clock.advance_micros(200_000);
         rig.drive.flush();
         rig.drive.begin_checkpoint();
-        let log = rig.drive.log_jobs();
+        let log = rig.drive.urgent_job_for_log();
         let waits = rig.drive.waiting() > 0;
         seen += u32::from(waits);
         for job in rig.drive.tick().into_iter().chain(log) {

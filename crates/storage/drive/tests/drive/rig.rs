@@ -94,7 +94,7 @@ impl Rig {
     pub fn look_up(&mut self) {
         while self.drive.waiting() > 0 {
             let loads = self.drive.take_load_jobs();
-            let log = self.drive.log_jobs();
+            let log = self.drive.urgent_job_for_log();
             assert!(!loads.is_empty() || log.is_some(), "whoever waits, waits for something");
             for job in loads {
                 let outcome = job.run();

@@ -174,7 +174,7 @@ fn pass_a_tick(rig: &mut Rig) {
     loop {
         rig.drive.flush();
         rig.look_up();
-        jobs.extend(rig.drive.log_jobs());
+        jobs.extend(rig.drive.urgent_job_for_log());
         let Some(job) = jobs.pop_front() else { return };
         let outcome = job.run();
         rig.drive.job_done(outcome);

@@ -272,7 +272,7 @@ fn spare_segments_are_for_deletes() {
 /// Goal: a segment with a rotten batch is read once, not with every tick. Method: sparse segments beyond
 /// the soft limit, one live shard rots in place; reads of the device are counted while nothing happens.
 #[test]
-fn a_rotten_batch_is_not_read_again_and_again() {
+fn a_corrupt_batch_is_not_read_again_and_again() {
     let disk = SimDisk::new(1 << 30);
     let options = DriveOptions { segments_soft_max: 2, ..small_volumes() };
     let mut rig = Rig::with(Arc::new(disk.clone()), options);
@@ -284,7 +284,7 @@ fn a_rotten_batch_is_not_read_again_and_again() {
     let log: Vec<String> = disk.files().into_iter().filter(|f| f.ends_with(".seg")).collect();
     let (path, at) =
         log.iter().find_map(|path| find(&disk, path, &shard[..1024]).map(|at| (path, at))).unwrap();
-    disk.rot(path, at + 100, 0x10);
+    disk.flip_bits(path, at + 100, 0x10);
     (2..=30).for_each(|n| drop(delete(&mut rig, n).unwrap()));
     for _ in 0..3 {
         let n = fresh(&rig);
@@ -383,7 +383,7 @@ fn moves_keep_their_rate() {
 /// again before (INV-VOL-1). Method: readers are opened on all survivors before the moves, much is
 /// written after them, then they read.
 #[test]
-fn readers_stay_on_the_old_place() {
+fn readers_stay_on_the_old_location() {
     let (_, mut rig) = fragmented();
     let readers: Vec<(u64, ShardReader)> =
         (2..=60).step_by(2).map(|n| (n, open(&mut rig, n, LEN))).collect();
@@ -405,9 +405,9 @@ fn readers_stay_on_the_old_place() {
 /// Goal: a shard that is rotten when it is to be moved is recorded as missing and stays where it is; it
 /// is never copied (INV-ROT-1). Method: each survivor in turn rots on the medium, before any move.
 #[test]
-fn a_rotten_shard_is_recorded_not_moved() {
+fn a_corrupt_shard_is_recorded_not_moved() {
     let (disk, mut rig) = fragmented();
-    let mut rotten = Vec::new();
+    let mut corrupt = Vec::new();
     for n in (2..=60).step_by(2) {
         let (_, shard) = shard_of(n, &body(n, LEN));
         let sample = &shard[70_000..71_000];
@@ -415,13 +415,13 @@ fn a_rotten_shard_is_recorded_not_moved() {
             .into_iter()
             .find_map(|path| find(&disk, &path, sample).map(|at| (path, at)))
             .unwrap();
-        disk.rot(&path, at + 1, 0x40);
-        rotten.push(OperationId(n.into()));
+        disk.flip_bits(&path, at + 1, 0x40);
+        corrupt.push(OperationId(n.into()));
     }
     tend(&mut rig);
     assert_eq!(rig.drive.given_back().shards, 0);
     let found = repairs(&mut rig);
-    assert!(!found.is_empty() && found.iter().all(|operation| rotten.contains(operation)));
+    assert!(!found.is_empty() && found.iter().all(|operation| corrupt.contains(operation)));
     rig.drive.audit().unwrap();
     rig.reopen();
     assert_eq!(repairs(&mut rig), found, "it is durable");

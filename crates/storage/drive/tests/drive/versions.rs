@@ -45,7 +45,7 @@ impl Subject {
                 return reply;
             }
             let loads = drive.take_load_jobs();
-            let log = drive.log_jobs();
+            let log = drive.urgent_job_for_log();
             assert!(!loads.is_empty() || log.is_some(), "a request waits for something");
             loads.into_iter().for_each(|load| drive.on_loaded(load.run()));
             log.into_iter().for_each(|job| drive.job_done(job.run()));

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use holdfast_drive::{
     DriveOptions,
-    device::sim::{Mishap, SimDisk},
+    device::sim::{InjectedFault, SimDisk},
     drive::run_jobs,
     log::commits::Completion,
 };
@@ -162,7 +162,7 @@ fn memory_may_go_at_any_moment_of_a_decision() {
 /// Goal: a key with more versions than a request has rounds is read with their shards. Method: 100 versions in a run, no cache,
 /// a cold disk.
 #[test]
-fn the_places_of_many_versions_come_in_one_wait() {
+fn the_locations_of_many_versions_come_in_one_wait() {
     let disk = SimDisk::new(1 << 30);
     let mut rig =
         Rig::with(Arc::new(disk.clone()), DriveOptions { run_cache_bytes: 0, ..options() });
@@ -228,13 +228,13 @@ fn the_names_of_segments_are_durable_before_they_are_used() {
     let files = disk.files().len();
     let job = loop {
         // The tick's jobs but the segment's are not run.
-        if let Some(job) = rig.drive.log_jobs() {
+        if let Some(job) = rig.drive.urgent_job_for_log() {
             break job;
         }
         rig.put("fill", rig.syncs() + 10, &[7; 9_000]).unwrap();
     };
     // An unfinished one is looked for; create, zeros, fdatasync, rename; then the folder.
-    disk.plan(5, Mishap::Fail);
+    disk.plan(5, InjectedFault::Fail);
     drop(job.run());
     assert_eq!(disk.files().len(), files + 1, "the segment is there, its name is not durable");
     assert!(!disk.files().iter().any(|path| path.ends_with(".tmp")));
@@ -284,8 +284,8 @@ fn a_full_log_waits_for_its_next_segment() {
     assert_eq!(disk.calls(), calls, "nothing was written where they were handled");
     rig.drive.flush();
     assert_eq!(answers.lock().unwrap().len() as u64, sent - 3);
-    let job = rig.drive.log_jobs().expect("a segment is wanted at once");
-    assert!(rig.drive.log_jobs().is_none(), "one at a time");
+    let job = rig.drive.urgent_job_for_log().expect("a segment is wanted at once");
+    assert!(rig.drive.urgent_job_for_log().is_none(), "one at a time");
     rig.clock.advance_micros(3_000);
     assert_eq!(rig.drive.facts().device.stalled_micros, Some(3_000), "the job may hang");
     let outcome = job.run();
@@ -321,8 +321,8 @@ fn a_process_without_descriptors_fences_nothing() {
     let mut sent = accept_until_three_wait(&mut rig, &answers, &body);
     rig.drive.flush();
     // The unfinished file of before is removed first.
-    disk.plan(1, Mishap::Exhausted);
-    let outcome = rig.drive.log_jobs().expect("a segment is wanted at once").run();
+    disk.plan(1, InjectedFault::Exhausted);
+    let outcome = rig.drive.urgent_job_for_log().expect("a segment is wanted at once").run();
     rig.drive.job_done(outcome);
     assert_eq!(rig.drive.facts().state, DriveState::Healthy, "{}", rig.drive.facts().reason);
     rig.drive.tick().into_iter().for_each(|job| {

@@ -20,8 +20,8 @@ use std::sync::{
 
 use holdfast_engine_api::{
     StoreError,
-    fair_pool::{FairPool, PoolGrant, Seniority},
-    wait_queue::{CountGuard, Crowded, WaitQueue},
+    fair_pool::{FairPool, PoolGrant, RequestPriority},
+    wait_queue::{AdmissionRefusal, CountGuard, WaitQueue},
     waits::UserHash,
 };
 use holdfast_types::limits;
@@ -214,7 +214,7 @@ impl Admission {
         purpose: MemoryUse,
         user: UserHash,
         bytes: usize,
-        seniority: Seniority,
+        seniority: RequestPriority,
     ) -> Result<Permit, StoreError> {
         let own = self.pool(purpose).try_take(user, bytes);
         match own.or_else(|| self.try_shared(user, bytes)) {
@@ -229,7 +229,7 @@ impl Admission {
         purpose: MemoryUse,
         user: UserHash,
         bytes: usize,
-        seniority: Seniority,
+        seniority: RequestPriority,
     ) -> Result<PoolGrant, StoreError> {
         // Boxed, so that requests that do not wait have smaller futures.
         let taken = Box::pin(self.pool(purpose).take(user, bytes, seniority)).await;
@@ -243,7 +243,7 @@ impl Admission {
 
     /// Waits for a slot for a streamed upload.
     pub(super) async fn upload_slot(&self, user: UserHash) -> Result<PoolGrant, StoreError> {
-        admitted(self.upload_slots.take(user, 1, Seniority::New).await, "concurrent uploads")
+        admitted(self.upload_slots.take(user, 1, RequestPriority::New).await, "concurrent uploads")
     }
 
     /// Memory to keep a body after its upload, if that needs no waiting.
@@ -271,7 +271,7 @@ impl Admission {
 
     /// The client load, by which background work throttles itself: the operations in progress, plus
     /// one for every [`STREAM_BYTES`] of streamed bodies in memory.
-    pub(crate) fn under_way(&self) -> usize {
+    pub(crate) fn client_load(&self) -> usize {
         let pools = [&self.streamed_reads, &self.receiving, &self.sending, &self.shared];
         let bytes: usize = pools.iter().map(|pool| pool.taken()).sum();
         self.operations.load(Ordering::Relaxed) + bytes / STREAM_BYTES
@@ -310,11 +310,11 @@ const fn units(bytes: usize) -> usize {
     bytes.div_ceil(UNIT_BYTES)
 }
 
-fn admitted<T>(entered: Result<T, Crowded>, what: &str) -> Result<T, StoreError> {
+fn admitted<T>(entered: Result<T, AdmissionRefusal>, what: &str) -> Result<T, StoreError> {
     let refused = |crowded| {
         let why = match crowded {
-            Crowded::Full => "and the queue is full",
-            Crowded::Late => "and the request timed out in the queue",
+            AdmissionRefusal::Full => "and the queue is full",
+            AdmissionRefusal::Late => "and the request timed out in the queue",
         };
         StoreError::Overloaded { message: format!("limit on {what} reached, {why}") }
     };
@@ -334,7 +334,7 @@ mod tests {
             purpose: MemoryUse,
             bytes: usize,
         ) -> Result<Permit, StoreError> {
-            self.bytes(purpose, UserHash::default(), bytes, Seniority::New).await
+            self.bytes(purpose, UserHash::default(), bytes, RequestPriority::New).await
         }
     }
 
@@ -425,6 +425,6 @@ mod tests {
         for _ in 0..1_500 {
             held.push(admission.ask(MemoryUse::StreamedRead, 48 << 20).await.unwrap());
         }
-        assert_eq!(admission.under_way(), held.len() * 12);
+        assert_eq!(admission.client_load(), held.len() * 12);
     }
 }

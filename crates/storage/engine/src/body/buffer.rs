@@ -38,11 +38,11 @@ struct BufferShared {
 struct BufferState {
     chunks: VecDeque<Bytes>,
     /// The total length of `chunks`.
-    lying: u64,
+    buffered_bytes: u64,
     taken: u64,
     /// The length of the whole body.
     size: u64,
-    /// The reader waits until `lying` is at most this.
+    /// The reader waits until `buffered_bytes` is at most this.
     level: u64,
     /// Set while the client waits.
     client: Option<Waker>,
@@ -68,8 +68,11 @@ impl Buffer {
     pub(super) fn put(&self, chunks: Vec<Bytes>) {
         let client = {
             let mut state = self.0.state.lock();
-            state.lying += chunks.iter().map(|chunk| chunk.len() as u64).sum::<u64>();
-            assert!(state.taken + state.lying <= state.size, "a body has no more than its size");
+            state.buffered_bytes += chunks.iter().map(|chunk| chunk.len() as u64).sum::<u64>();
+            assert!(
+                state.taken + state.buffered_bytes <= state.size,
+                "a body has no more than its size"
+            );
             state.chunks.extend(chunks);
             state.client.take()
         };
@@ -82,8 +85,8 @@ impl Buffer {
     pub(super) fn clear(&self) {
         let mut state = self.0.state.lock();
         let bytes: u64 = state.chunks.iter().map(|chunk| chunk.len() as u64).sum();
-        assert_eq!(state.lying, bytes, "the buffer knows what lies in it");
-        state.lying = 0;
+        assert_eq!(state.buffered_bytes, bytes, "the buffer knows what lies in it");
+        state.buffered_bytes = 0;
         drop(std::mem::take(&mut state.chunks));
     }
 
@@ -100,8 +103,8 @@ impl Buffer {
     }
 
     /// The number of bytes in the buffer.
-    pub(super) fn lying(&self) -> u64 {
-        self.0.state.lock().lying
+    pub(super) fn buffered_bytes(&self) -> u64 {
+        self.0.state.lock().buffered_bytes
     }
 
     /// The number of bytes that the client has taken.
@@ -128,7 +131,7 @@ impl Buffer {
                 {
                     let mut state = self.0.state.lock();
                     state.level = level;
-                    if state.lying <= level {
+                    if state.buffered_bytes <= level {
                         return;
                     }
                 }
@@ -162,8 +165,8 @@ impl Stream for BufferedBody {
         let mut state = self.0.state.lock();
         if let Some(chunk) = state.chunks.pop_front() {
             state.taken += chunk.len() as u64;
-            state.lying -= chunk.len() as u64;
-            let is_drained = state.lying <= state.level;
+            state.buffered_bytes -= chunk.len() as u64;
+            let is_drained = state.buffered_bytes <= state.level;
             drop(state);
             if is_drained {
                 self.0.moved.notify_one();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_engine_api::{StoreError, fair_pool::Seniority, waits::UserHash};
+use holdfast_engine_api::{StoreError, fair_pool::RequestPriority, waits::UserHash};
 use holdfast_erasure::{Salt, StripeBody, StripeCutter, StripeEncoder};
 use holdfast_types::{Geometry, limits};
 use tokio::sync::Notify;
@@ -55,7 +55,8 @@ impl IncomingBody {
         let size = body.len();
         let bytes = size.div_ceil(usize::from(self.geometry.data_shards)) * self.salts.len();
         let user = UserHash::current();
-        let memory = admission.bytes(MemoryUse::Sending, user, bytes, Seniority::Started).await?;
+        let memory =
+            admission.bytes(MemoryUse::Sending, user, bytes, RequestPriority::Started).await?;
         let mut encoder =
             StripeEncoder::new(&self.geometry, self.stripe, &body, &self.salts, groups);
         while encoder.step() {

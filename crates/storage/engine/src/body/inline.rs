@@ -10,15 +10,16 @@ use holdfast_erasure::{decode_stripe, open_block};
 use holdfast_register::{Candidate, Held, HolderMask};
 
 use crate::drives::{
-    SetDrives, describe,
-    health::{AnswerKind, Wait},
+    SetDrives,
+    corruption_reports::UnreadableShard,
+    describe,
+    health::{ReplyKind, Wait},
     messages::{Calls, ShardResults},
     preference,
-    question::{Question, check_scope},
-    rot_reports::Suspected,
+    read_query::{ReadQuery, check_scope},
 };
 
-use super::{rides_inline, stripes::trim};
+use super::{is_inline_geometry, stripes::trim};
 
 /// Responses up to this size are copied into one buffer. That is cheap, and frees the network
 /// frames of their shards, which a slow client would otherwise keep in memory.
@@ -27,7 +28,7 @@ const JOINED_BYTES_MAX: u64 = 128 << 10;
 /// The read of an inline body, which has one stripe.
 pub(crate) struct InlineBody<'a> {
     drives: &'a Arc<SetDrives>,
-    question: &'a Question,
+    query: &'a ReadQuery,
     candidate: &'a Candidate,
     payloads: Vec<Option<Bytes>>,
     /// The shards that were received, whether or not they passed verification.
@@ -36,16 +37,19 @@ pub(crate) struct InlineBody<'a> {
 }
 
 impl<'a> InlineBody<'a> {
-    /// The body of the `candidate` that the query `question` found.
+    /// The body of the `candidate` that `query` found.
     pub(crate) fn new(
         drives: &'a Arc<SetDrives>,
-        question: &'a Question,
+        query: &'a ReadQuery,
         candidate: &'a Candidate,
     ) -> Self {
-        assert!(rides_inline(&candidate.entry.geometry), "other bodies are read from their drives");
+        assert!(
+            is_inline_geometry(&candidate.entry.geometry),
+            "other bodies are read from their drives"
+        );
         Self {
             drives,
-            question,
+            query,
             candidate,
             payloads: vec![None; usize::from(drives.n())],
             heard: HolderMask::default(),
@@ -84,7 +88,7 @@ impl<'a> InlineBody<'a> {
     /// Queries further drives until `k` shards have arrived. The drives are chosen node by node,
     /// because decoding a small shard costs less than another message.
     async fn fetch_missing(&mut self, k: usize) -> Result<(), StoreError> {
-        let mut others = preference::for_key(self.drives, &self.question.route);
+        let mut others = preference::for_key(self.drives, &self.query.route);
         let all = HolderMask::full(self.drives.n());
         others.extend(others.iter().copied().fold(all, HolderMask::without).iter());
         others.retain(|shard| !self.heard.has(*shard));
@@ -101,7 +105,7 @@ impl<'a> InlineBody<'a> {
             awaited += self.ask(next, &mut calls);
             let heard = match others.len() {
                 0 => calls.next().await,
-                _ => calls.next_within(self.drives.deadline(Wait::Spare(AnswerKind::Look))).await,
+                _ => calls.next_within(self.drives.deadline(Wait::Spare(ReplyKind::Look))).await,
             };
             match heard {
                 Some((_, results)) => {
@@ -121,16 +125,16 @@ impl<'a> InlineBody<'a> {
     /// Requests `shards` from their drives, and returns the number of requests.
     fn ask(&self, shards: impl Iterator<Item = u8>, calls: &mut Calls) -> usize {
         let version = Some(self.candidate.version);
-        let asking = Question { version, inline: true, ..self.question.clone() };
+        let asking = ReadQuery { version, inline: true, ..self.query.clone() };
         let requests: Vec<_> = shards.map(|shard| (shard, asking.request(self.drives))).collect();
         let count = requests.len();
-        self.drives.send(&self.question.route, 0, requests, calls);
+        self.drives.send(&self.query.route, 0, requests, calls);
         count
     }
 
     fn hear(&mut self, results: ShardResults) -> Result<(), StoreError> {
         for (shard, result) in results {
-            let slot = self.question.route.slot_of(shard);
+            let slot = self.query.route.slot_of(shard);
             match result {
                 Ok(DriveReply::View { view, inline }) => {
                     let operation = self.candidate.entry.operation;
@@ -141,7 +145,7 @@ impl<'a> InlineBody<'a> {
                             // The drive claims to hold the shard, but did not send it.
                             self.suspect(shard);
                         } else if held.is_none() && view.counts {
-                            let key = &self.question.route.key;
+                            let key = &self.query.route.key;
                             self.drives.missed_entries.note(key, self.candidate.version);
                         }
                         self.failures.push((slot, "does not hold the shard".to_owned()));
@@ -162,7 +166,8 @@ impl<'a> InlineBody<'a> {
     /// drives.
     fn take(&mut self, shards: Vec<InlineShard>) {
         let operation = self.candidate.entry.operation;
-        let (drives, route) = (self.drives, &self.question.route);
+        let drives = self.drives;
+        let route = &self.query.route;
         let known = |shard: &InlineShard| shard.shard.0 < drives.n();
         for mut held in shards.into_iter().filter(|s| s.operation == operation && known(s)) {
             self.heard = self.heard.with(held.shard.0);
@@ -175,7 +180,9 @@ impl<'a> InlineBody<'a> {
                 }
                 Err(error) => {
                     let slot = route.slot_of(held.shard.0);
-                    tracing::warn!(set = %drives.index, drive = %drives.place(slot), %error, "rotten");
+                    tracing::warn!(
+                        set = %drives.index, drive = %drives.address(slot), %error, "rotten"
+                    );
                     self.failures.push((slot, error.to_string()));
                     self.suspect(held.shard.0);
                 }
@@ -185,7 +192,7 @@ impl<'a> InlineBody<'a> {
 
     fn suspect(&self, shard: u8) {
         let (version, operation) = (self.candidate.version, self.candidate.entry.operation);
-        let suspected = Suspected { version, operation, shard };
-        suspected.report(self.drives, self.question.scope, &self.question.route);
+        let suspected = UnreadableShard { version, operation, shard };
+        suspected.report(self.drives, self.query.scope, &self.query.route);
     }
 }

@@ -12,7 +12,7 @@ use futures::StreamExt;
 use holdfast_engine_api::{
     StoreError,
     api::BoxBody,
-    fair_pool::{PoolGrant, Seniority},
+    fair_pool::{PoolGrant, RequestPriority},
     waits::UserHash,
 };
 
@@ -48,7 +48,7 @@ pub(super) struct Intake<'a> {
     bodies: &'a Bodies,
     user: UserHash,
     unit: IntakeUnit,
-    seniority: Seniority,
+    seniority: RequestPriority,
     /// Bytes that have arrived and are not encoded yet.
     buffered: usize,
     shared: Option<PoolGrant>,
@@ -80,7 +80,7 @@ impl<'a> Intake<'a> {
             bodies,
             user,
             unit,
-            seniority: Seniority::New,
+            seniority: RequestPriority::New,
             buffered: 0,
             shared: None,
             reservation: None,
@@ -102,7 +102,7 @@ impl<'a> Intake<'a> {
                 let Some(chunk) = chunk.transpose()? else { return Ok(None) };
                 self.buffered += chunk.len();
                 if matches!(self.unit, IntakeUnit::Stripe(_)) {
-                    self.seniority = Seniority::Started;
+                    self.seniority = RequestPriority::Started;
                 }
                 if let Some(kept) = &mut self.kept {
                     kept.pieces.push(chunk.clone());
@@ -139,7 +139,7 @@ impl<'a> Intake<'a> {
         self.buffered = self.buffered.saturating_sub(bytes);
         self.shared = None;
         self.reservation = None;
-        self.seniority = Seniority::Started;
+        self.seniority = RequestPriority::Started;
     }
 
     /// The bytes received so far, if the body is kept.
@@ -161,7 +161,7 @@ impl<'a> Intake<'a> {
         }
         let bytes = self.buffered * INLINE_COPIES;
         let admission = &self.bodies.admission;
-        admission.bytes(MemoryUse::InlineWrite, self.user, bytes, Seniority::New).await
+        admission.bytes(MemoryUse::InlineWrite, self.user, bytes, RequestPriority::New).await
     }
 
     /// Waits until the upload holds enough memory for `bytes`.

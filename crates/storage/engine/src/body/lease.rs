@@ -62,7 +62,7 @@ impl UploadLease {
 impl Drop for UploadLease {
     fn drop(&mut self) {
         let is_stored = *self.is_stored.get_mut();
-        if (*self.is_pinned.get_mut() || !is_stored) && task::is_possible() {
+        if (*self.is_pinned.get_mut() || !is_stored) && task::has_runtime() {
             self.send(0, !is_stored);
         }
     }

@@ -69,7 +69,7 @@ pub(crate) struct Bodies {
 pub(crate) const DOCUMENT_WIDTH: u8 = 1;
 
 /// Whether a body with this geometry is inline.
-pub(crate) const fn rides_inline(geometry: &Geometry) -> bool {
+pub(crate) const fn is_inline_geometry(geometry: &Geometry) -> bool {
     geometry.size == 0
         || (geometry.stripe_count() == 1
             && geometry.payload_len(0) as u64 <= limits::INLINE_SHARD_BYTES_MAX)

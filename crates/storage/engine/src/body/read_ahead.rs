@@ -16,7 +16,9 @@ use std::{ops::Range, sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream};
 use holdfast_drive_api::{DriveRequest, Pin};
-use holdfast_engine_api::{StoreError, api::ByteStream, fair_pool::Seniority, waits::UserHash};
+use holdfast_engine_api::{
+    StoreError, api::ByteStream, fair_pool::RequestPriority, waits::UserHash,
+};
 use holdfast_register::Candidate;
 use holdfast_types::{BucketStamp, OperationId, RegisterKey, limits};
 
@@ -26,7 +28,7 @@ use super::{
     Bodies,
     admission::{MemoryUse, Permit},
     buffer::{Buffer, buffer},
-    stored::RegisterAt,
+    stored::RegisterLocator,
     stripes::{Piece, StripeReader, pieces},
 };
 
@@ -65,7 +67,7 @@ impl Bodies {
         let drives = self.drives.clone();
         let lease = OperationId::draw(drives.random.as_ref());
         let route = drives.route(key)?;
-        let register = RegisterAt { drives, route, scope, version: candidate.version };
+        let register = RegisterLocator { drives, route, scope, version: candidate.version };
         let (bodies, candidate) = (self.clone(), candidate.clone());
         let user = UserHash::current();
         let reader = BodyReader { bodies, register, range, candidate, lease, user };
@@ -83,7 +85,7 @@ impl Bodies {
 /// Reads one body for one client.
 struct BodyReader {
     bodies: Bodies,
-    register: RegisterAt,
+    register: RegisterLocator,
     /// The requested bytes of the body.
     range: Range<u64>,
     candidate: Candidate,
@@ -210,7 +212,7 @@ impl BodyReader {
         } else {
             MemoryUse::StreamedRead
         };
-        let seniority = if is_first { Seniority::New } else { Seniority::Started };
+        let seniority = if is_first { RequestPriority::New } else { RequestPriority::Started };
         self.bodies.admission.bytes(purpose, self.user, bytes, seniority).await
     }
 
@@ -248,8 +250,8 @@ impl BodyReader {
             }
         }
         let pause = self.drives().knobs.client_pause;
-        while buffer.lying() > 0 {
-            if !buffer.drains_to(buffer.lying().saturating_sub(stripe), pause).await {
+        while buffer.buffered_bytes() > 0 {
+            if !buffer.drains_to(buffer.buffered_bytes().saturating_sub(stripe), pause).await {
                 return Ok(false);
             }
         }
@@ -270,7 +272,7 @@ impl BodyReader {
             let stripe = reader.stripe_bytes();
             let share = self.bodies.admission.read_ahead_share();
             // Even if the share has shrunk, the client has to take only about one stripe in time.
-            let least = buffer.lying().saturating_sub(stripe + stripe / 4).max(stripe / 2);
+            let least = buffer.buffered_bytes().saturating_sub(stripe + stripe / 4).max(stripe / 2);
             if !buffer.drains_to(share.max(least).min(STRIPES_READY * stripe), pause).await {
                 return Ok(false);
             }

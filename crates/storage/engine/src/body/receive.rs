@@ -79,7 +79,7 @@ impl Bodies {
     ///
     /// Later attempts reuse the new upload. During a move, the bucket's epoch changes faster than a
     /// large body can be sent, so a write that sent it for each attempt would never end.
-    pub(crate) async fn take_over(
+    pub(crate) async fn transfer_body_from(
         &self,
         first: &Self,
         scope: BucketStamp,

@@ -21,8 +21,8 @@ use crate::{
 };
 
 use super::{
-    Bodies, rides_inline,
-    stored::{StoredBody, is_of_block},
+    Bodies, is_inline_geometry,
+    stored::{StoredBody, affects_only_one_block},
 };
 
 /// A body from this size on is decoded off the runtime, whose threads also serve clients.
@@ -150,7 +150,7 @@ impl RestoreSources {
                     Ok(blocks) => self.open.push((shard, blocks)),
                     Err(error) => {
                         body.unreadable(shard, &error);
-                        self.resting.extend(is_of_block(&error).then_some(shard));
+                        self.resting.extend(affects_only_one_block(&error).then_some(shard));
                         failures.push((body.slot_of(shard), describe(&error)));
                     }
                 }
@@ -182,7 +182,9 @@ impl RestoreSources {
                         payloads[usize::from(shard)] = Some(payload);
                         self.open.push((shard, blocks));
                     }
-                    Err(error) => self.resting.extend(is_of_block(&error).then_some(shard)),
+                    Err(error) => {
+                        self.resting.extend(affects_only_one_block(&error).then_some(shard));
+                    }
                 }
             }
             if self.open.len() >= usize::from(body.geometry.data_shards) {
@@ -221,7 +223,7 @@ struct Sinks {
 impl Sinks {
     async fn open(body: &StoredBody, shards: &[u8]) -> Self {
         let mut sinks = Self::default();
-        if rides_inline(&body.geometry) {
+        if is_inline_geometry(&body.geometry) {
             sinks.inline = shards.iter().map(|shard| (*shard, BytesMut::new())).collect();
             return sinks;
         }

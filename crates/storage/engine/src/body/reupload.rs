@@ -12,7 +12,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use holdfast_engine_api::{StoreError, api::ByteStream, fair_pool::Seniority, waits::UserHash};
+use holdfast_engine_api::{
+    StoreError, api::ByteStream, fair_pool::RequestPriority, waits::UserHash,
+};
 use holdfast_erasure::decode_stripe;
 use holdfast_types::{BucketStamp, Geometry, OperationId, VersionId};
 
@@ -24,7 +26,7 @@ use super::{
     data::{KeptBody, UploadedShards},
     restore::RestoreSources,
     source::{UploadSource, stream_of},
-    stored::{RegisterAt, StoredBody},
+    stored::{RegisterLocator, StoredBody},
     upload::BodyUpload,
 };
 
@@ -120,7 +122,8 @@ impl Uploader<'_> {
         let bytes = if old.body.is_some() { 0 } else { old.geometry.stripe_bytes() as usize };
         let admission = &self.bodies.admission;
         let user = UserHash::current();
-        let _memory = admission.bytes(MemoryUse::Receiving, user, bytes, Seniority::New).await?;
+        let _memory =
+            admission.bytes(MemoryUse::Receiving, user, bytes, RequestPriority::New).await?;
         let replay = self.replay(old);
         let plan = UploadPlan {
             operation: OperationId::draw(self.bodies.drives.random.as_ref()),
@@ -144,7 +147,7 @@ impl Uploader<'_> {
     pub(crate) fn read_back(self, uploaded: UploadedShards) -> ByteStream {
         let geometry = uploaded.geometry;
         let drives = self.bodies.drives.clone();
-        let register = RegisterAt {
+        let register = RegisterLocator {
             drives,
             route: self.route.clone(),
             scope: self.scope,

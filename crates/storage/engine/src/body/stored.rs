@@ -17,8 +17,8 @@ use holdfast_types::{
 
 use crate::drives::{
     SetDrives,
+    corruption_reports::{UnreadableShard, indicates_bad_shard},
     placement::Route,
-    rot_reports::{Suspected, tells_of_rot},
 };
 
 /// How long a probe waits for its block. A healthy drive replies in milliseconds.
@@ -26,7 +26,7 @@ const PROBE_WAIT: Duration = Duration::from_secs(3);
 
 /// Locates a register whose entry refers to bodies, and its drives.
 #[derive(Clone)]
-pub(crate) struct RegisterAt {
+pub(crate) struct RegisterLocator {
     pub(crate) drives: Arc<SetDrives>,
     pub(crate) route: Route,
     pub(crate) scope: BucketStamp,
@@ -36,12 +36,12 @@ pub(crate) struct RegisterAt {
 /// A body on its drives: an entry's own data, or one of its parts.
 #[derive(Clone)]
 pub(crate) struct StoredBody {
-    pub(crate) register: RegisterAt,
+    pub(crate) register: RegisterLocator,
     pub(crate) operation: OperationId,
     pub(crate) geometry: Geometry,
 }
 
-impl RegisterAt {
+impl RegisterLocator {
     /// The body that is stored under the entry's own operation.
     pub(crate) fn own(self, entry: &Entry) -> StoredBody {
         StoredBody { register: self, operation: entry.operation, geometry: entry.geometry }
@@ -73,9 +73,9 @@ impl StoredBody {
     /// Notifies the drive of a shard that could not be read, if the error suggests that the shard
     /// is corrupt or missing.
     pub(crate) fn unreadable(&self, shard: u8, error: &DriveError) {
-        if tells_of_rot(error) {
+        if indicates_bad_shard(error) {
             let (version, operation) = (self.register.version, self.operation);
-            let suspected = Suspected { version, operation, shard };
+            let suspected = UnreadableShard { version, operation, shard };
             suspected.report(self.drives(), self.register.scope, &self.register.route);
         }
     }
@@ -91,7 +91,7 @@ impl StoredBody {
         };
         match tokio::time::timeout(PROBE_WAIT, read).await {
             Ok(Ok(_)) => ShardState::Present,
-            Ok(Err(error)) if tells_of_rot(&error) => {
+            Ok(Err(error)) if indicates_bad_shard(&error) => {
                 self.unreadable(shard, &error);
                 ShardState::Missing
             }
@@ -217,7 +217,7 @@ fn ended_early(drive: DriveId) -> DriveError {
 
 /// Whether a failure may affect only one block, so that the shard's other blocks are worth trying.
 /// That is not so if the drive is offline or does not reply.
-pub(super) fn is_of_block(error: &DriveError) -> bool {
+pub(super) fn affects_only_one_block(error: &DriveError) -> bool {
     error.class() == ErrorClass::Damaged
 }
 

@@ -40,7 +40,7 @@ use tokio::sync::oneshot;
 use crate::{
     drives::{
         describe,
-        health::{AnswerKind, Wait},
+        health::{ReplyKind, Wait},
         preference,
     },
     task::{self, ReusedTimer},
@@ -50,7 +50,7 @@ use super::{
     buffer::Buffer,
     cache::{CacheLookup, ReadCache, StripeKey},
     hedge_budget::HedgeBudget,
-    stored::{RegisterAt, StoredBody, is_of_block},
+    stored::{RegisterLocator, StoredBody, affects_only_one_block},
 };
 
 /// The wanted range of one stored body: an entry's own data, or one of its parts.
@@ -162,7 +162,7 @@ pub(super) struct StripeReader {
 impl StripeReader {
     /// A reader of one piece of a candidate's body.
     pub(super) fn new(
-        register: &RegisterAt,
+        register: &RegisterLocator,
         cache: &Arc<ReadCache>,
         hedges: &Arc<HedgeBudget>,
         candidate: &Candidate,
@@ -325,8 +325,8 @@ impl StripeReader {
         let read = |shard| fetch_excerpt(body, shard, stripe, &wanted);
         let mut excerpts = pin!(try_join_all(needed.clone().map(read)).fuse());
         self.hedges.earn(needed.len() as u64);
-        let timeout = body.drives().deadline(Wait::Spare(AnswerKind::Block));
-        for calm in (0..=CALM).rev() {
+        let timeout = body.drives().deadline(Wait::Spare(ReplyKind::Block));
+        for calm in (0..=HEDGE_DEFERRALS_MAX).rev() {
             match self.spare_timer.timeout(timeout, &mut excerpts).await {
                 Some(Ok(chunks)) => return Ok(chunks),
                 Some(Err(_)) => break,
@@ -365,7 +365,7 @@ impl StripeReader {
         needed: Range<u8>,
         buffer: &Buffer,
     ) -> Result<Vec<Bytes>, StoreError> {
-        self.take_back(stripe);
+        self.reinstate_late_sources(stripe);
         self.hedges.earn(needed.len() as u64);
         let payloads = self.gather(stripe, needed.clone(), buffer).await?;
         let needed = usize::from(needed.start)..usize::from(needed.end);
@@ -408,7 +408,7 @@ impl StripeReader {
     ///
     /// Each time a shard is late, it is left out for twice as many stripes. Otherwise, a drive that
     /// is always late would delay every second stripe.
-    fn put_off(&mut self, stripe: u64, running: FuturesUnordered<BlockFetch>) {
+    fn detach_late_fetches(&mut self, stripe: u64, running: FuturesUnordered<BlockFetch>) {
         for BlockFetch { shard, fetched } in running {
             let times = &mut self.lateness[usize::from(shard)];
             let back_at = stripe + (1 << *times);
@@ -429,7 +429,7 @@ impl StripeReader {
 
     /// Reinstates late shards as sources once they have replied. They replace parity shards first,
     /// because those require decoding.
-    fn take_back(&mut self, stripe: u64) {
+    fn reinstate_late_sources(&mut self, stripe: u64) {
         for mut late in std::mem::take(&mut self.late) {
             if stripe < late.back_at {
                 self.late.push(late);
@@ -476,20 +476,21 @@ impl StripeReader {
                 running.push(fetch(self.body.clone(), source, stripe..=last, opened.clone()));
             }
         }
-        let timeout = self.body.drives().deadline(Wait::Spare(AnswerKind::Block));
-        let (mut enough, mut calm) = (if lean { needed.len() } else { k }, CALM);
+        let timeout = self.body.drives().deadline(Wait::Spare(ReplyKind::Block));
+        let mut enough = if lean { needed.len() } else { k };
+        let mut calm = HEDGE_DEFERRALS_MAX;
         loop {
             if self.ready.len() >= enough {
                 let here = |source: &ShardStream| payloads[usize::from(source.shard)].is_some();
                 assert!(self.ready.iter().all(here), "each source has brought its payload");
                 self.ready.append(&mut idle);
-                self.put_off(stripe, running);
+                self.detach_late_fetches(stripe, running);
                 return Ok(payloads);
             }
             self.deliver_early(stripe, &payloads, &opened, buffer);
             let well = match self.spare_timer.timeout(timeout, running.next()).await.ok_or(()) {
                 Ok(Some(fetched)) => {
-                    calm = CALM;
+                    calm = HEDGE_DEFERRALS_MAX;
                     self.take(fetched, &mut payloads)
                 }
                 Err(()) if calm > 0 && !self.may_hedge(stripe, &running, idle.len(), buffer) => {
@@ -527,7 +528,7 @@ impl StripeReader {
         idle: usize,
         buffer: &Buffer,
     ) -> bool {
-        if buffer.lying() > 0 {
+        if buffer.buffered_bytes() > 0 {
             return false;
         }
         let late = running.iter().fold(0_u16, |shards, fetch| shards | (1 << fetch.shard));
@@ -544,7 +545,7 @@ impl StripeReader {
         let (drives, slot) = (self.body.drives(), self.body.slot_of(shard));
         match result {
             Ok((source, payload)) => {
-                drives.health.sample(slot, AnswerKind::Block, took);
+                drives.health.sample(slot, ReplyKind::Block, took);
                 // `payloads` is empty if the block belongs to an earlier stripe.
                 if let Some(place) = payloads.get_mut(usize::from(shard)) {
                     *place = Some(payload);
@@ -554,13 +555,13 @@ impl StripeReader {
             }
             Err(error) => {
                 tracing::warn!(
-                    set = %drives.index, drive = %drives.place(slot), shard,
+                    set = %drives.index, drive = %drives.address(slot), shard,
                     operation = %self.body.operation, %error, "shard not read"
                 );
                 self.body.unreadable(shard, &error);
                 drives.learn(slot, &Err(error.clone()));
                 self.failures.push((slot, describe(&error)));
-                self.resting.extend(is_of_block(&error).then_some(shard));
+                self.resting.extend(affects_only_one_block(&error).then_some(shard));
                 false
             }
         }
@@ -589,7 +590,7 @@ impl StripeReader {
 /// How many more timeouts a late block is given before a hedge, if `may_hedge` refuses one. A
 /// stripe has about a dozen blocks, so one is slightly late every few stripes, and only a much
 /// longer delay is worth an extra read.
-const CALM: u8 = 3;
+const HEDGE_DEFERRALS_MAX: u8 = 3;
 
 /// About this many blocks are read as soon as a stream is opened.
 const BLOCKS_AHEAD: u64 = 16;
@@ -657,7 +658,7 @@ async fn fetch_excerpt(
     let begun = drives.clock.monotonic_micros();
     let bytes = body.read_excerpt(shard, stripe, excerpt).await?;
     let took = Duration::from_micros(drives.clock.monotonic_micros().saturating_sub(begun));
-    drives.health.sample(body.slot_of(shard), AnswerKind::Block, took);
+    drives.health.sample(body.slot_of(shard), ReplyKind::Block, took);
     Ok(bytes)
 }
 

@@ -17,7 +17,7 @@ use holdfast_erasure::Salt;
 use holdfast_types::{BucketStamp, ErrorClass, Geometry, OperationId, ShardIndex};
 use tokio::sync::Notify;
 
-use crate::drives::{SetDrives, describe, health::Wait, placement::Route, reasons::Reasons};
+use crate::drives::{SetDrives, describe, health::Wait, placement::Route, reasons::FailureKinds};
 
 use super::{
     Bodies,
@@ -66,7 +66,7 @@ pub(super) struct BodyUpload {
     silent: Vec<usize>,
     /// Whether the upload waited long for a node and then lost it.
     has_stalled: bool,
-    reasons: Reasons,
+    reasons: FailureKinds,
 }
 
 impl BodyUpload {
@@ -113,7 +113,7 @@ impl BodyUpload {
             opened: 0,
             silent: Vec::new(),
             has_stalled: false,
-            reasons: Reasons::default(),
+            reasons: FailureKinds::default(),
         };
         let began = drives.clock.monotonic_micros();
         for (shards, opened) in join_all(opens).await {
@@ -230,7 +230,7 @@ impl BodyUpload {
         });
         let (need, began) = (self.needed(), drives.clock.monotonic_micros());
         let failures_before = self.failures.len();
-        let ended = unless_stuck(&drives, need, ends.collect()).await;
+        let ended = collect_lane_results(&drives, need, ends.collect()).await;
         let last = ended.last().map(|(shards, _)| shards.clone()).unwrap_or_default();
         for (shards, results) in ended {
             // A lane without results counts as one that did not reply.
@@ -275,7 +275,7 @@ impl BodyUpload {
     /// Marks the drives that did not reply in time as down, so that a restart leaves them out.
     pub(super) fn avoid_silent_drives(&self) {
         if !self.silent.is_empty() {
-            self.drives().take_for_stuck(self.silent.iter().copied(), "an upload to it stalled");
+            self.drives().report_stuck(self.silent.iter().copied(), "an upload to it stalled");
         }
     }
 
@@ -284,7 +284,7 @@ impl BodyUpload {
     }
 
     fn late_drives<'s>(&self, shards: impl Iterator<Item = &'s u8>) -> Vec<String> {
-        shards.map(|shard| self.drives().place(self.route.slot_of(*shard))).collect()
+        shards.map(|shard| self.drives().address(self.route.slot_of(*shard))).collect()
     }
 
     fn lost(&mut self, shards: &[u8], error: &DriveError) {
@@ -308,7 +308,7 @@ impl BodyUpload {
         let need = self.needed();
         let have = self.opened.saturating_sub(self.failures.len() as u8);
         let drives = self.drives();
-        match self.reasons.crowd() {
+        match self.reasons.contention_message() {
             _ if self.reasons.full => drives.full(need, have, &self.failures),
             Some(why) if drives.health.down_count() == 0 => {
                 StoreError::Overloaded { message: why.to_owned() }
@@ -347,7 +347,7 @@ async fn send(
             (if sent.is_ok() { shards.len() as u8 } else { 0 }, (at, sent))
         })
     });
-    let sent = unless_stuck(drives, need, sends.collect()).await;
+    let sent = collect_lane_results(drives, need, sends.collect()).await;
     unheard.retain(|lane| !sent.iter().any(|(at, _)| at == lane));
     let failed = sent.into_iter().filter_map(|(at, sent)| Some((at, sent.err()?)));
     let failed = failed.chain(unheard.into_iter().map(|at| (at, late(drives, route))));
@@ -361,7 +361,7 @@ async fn send(
 /// Collects the results of all lanes, each of which also returns the number of drives on which it
 /// succeeded. Once `need` drives have succeeded, the remaining lanes are abandoned if none ends
 /// within [`Wait::Stuck`].
-async fn unless_stuck<T>(
+async fn collect_lane_results<T>(
     drives: &SetDrives,
     need: u8,
     mut lanes: FuturesUnordered<impl Future<Output = (u8, T)>>,

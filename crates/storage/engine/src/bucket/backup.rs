@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use holdfast_engine_api::StoreError;
 
-use super::{Buckets, progress::read_progress};
+use super::{Buckets, move_document::read_progress};
 
 /// The status message of work that is paused for a backup.
 pub(crate) const OBSTACLE: &str = "a backup is in progress; `adminctl backup finish` ends it";

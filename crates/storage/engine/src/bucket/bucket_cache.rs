@@ -78,7 +78,7 @@ impl From<BucketStamp> for LiveBucket {
 
 /// Live buckets by name.
 #[derive(Default)]
-pub(super) struct RememberedBuckets(RwLock<BucketsByName>);
+pub(super) struct BucketCache(RwLock<BucketsByName>);
 
 #[derive(Default)]
 struct BucketsByName {
@@ -88,7 +88,7 @@ struct BucketsByName {
     settings_bytes: usize,
 }
 
-impl RememberedBuckets {
+impl BucketCache {
     pub(super) fn get(&self, name: &str) -> Option<LiveBucket> {
         self.0.read().by_name.get(name).cloned()
     }
@@ -163,7 +163,7 @@ mod tests {
     /// more settings than there is room for.
     #[test]
     fn the_newest_within_a_bound() {
-        let remembered = RememberedBuckets::default();
+        let remembered = BucketCache::default();
         remembered.put("b", bucket(3, 10));
         remembered.put("b", bucket(2, 10));
         assert_eq!(remembered.get("b").map(|known| known.stamp.epoch), Some(BucketEpoch(3)));

@@ -17,7 +17,7 @@ use holdfast_register::{
     Candidate,
     bucket::{
         BucketChange, BucketCommand, BucketOutcome, BucketReply, Ownership, Presence, Registration,
-        Replacement, Ruling, is_there,
+        Replacement, ReplacementDecision, proves_not_empty,
     },
 };
 use holdfast_types::{
@@ -49,7 +49,7 @@ const EMPTY_SCAN_NAMES: usize = 1_000;
 const GONE_CHECKS: usize = 32;
 
 /// What a change writes into the bucket's record, apart from its [`Registration`].
-pub(super) enum RegistryWrites<'a> {
+pub(super) enum RecordContent<'a> {
     /// The existing content.
     Kept,
     /// The existing content, for a client's DeleteBucket, which must be authorized.
@@ -60,7 +60,7 @@ pub(super) enum RegistryWrites<'a> {
     Edited(&'a Edit<'a>),
 }
 
-impl RegistryWrites<'_> {
+impl RecordContent<'_> {
     fn of(
         &self,
         met: Option<BucketRecord>,
@@ -104,7 +104,7 @@ impl Buckets {
             self.sets.require_level(ClusterLevel::VERSIONS, VERSIONING).await?;
         }
         check_change(&BTreeMap::new(), &fresh.settings, self.sets.level())?;
-        let contents = RegistryWrites::Fresh(&fresh);
+        let contents = RecordContent::Fresh(&fresh);
         self.change(name, BucketChange::create(id, now), &contents).await?;
         Ok(fresh.info(name))
     }
@@ -121,7 +121,7 @@ impl Buckets {
 
     /// S3: DeleteBucket.
     pub(crate) async fn delete(&self, name: &str) -> Result<(), StoreError> {
-        self.change(name, BucketChange::delete(), &RegistryWrites::Deleted).await.map(|_| ())
+        self.change(name, BucketChange::delete(), &RecordContent::Deleted).await.map(|_| ())
     }
 
     /// Executes the commands of `change` until it ends. Returns the bucket's registration if the
@@ -130,7 +130,7 @@ impl Buckets {
         &self,
         name: &str,
         mut change: BucketChange<StoreError>,
-        contents: &RegistryWrites<'_>,
+        contents: &RecordContent<'_>,
     ) -> Result<Option<Registration>, StoreError> {
         let outcome = loop {
             let reply = self.carry_out(name, change.command(), contents).await;
@@ -159,13 +159,13 @@ impl Buckets {
         &self,
         name: &str,
         command: BucketCommand,
-        contents: &RegistryWrites<'_>,
+        contents: &RecordContent<'_>,
     ) -> Result<BucketReply<StoreError>, StoreError> {
         Ok(match command {
             BucketCommand::Read => {
                 let found = self.record(name).await?;
                 // Authorize the client against the very record that the change starts from.
-                if let (Some(record), RegistryWrites::Deleted | RegistryWrites::Edited(_)) =
+                if let (Some(record), RecordContent::Deleted | RecordContent::Edited(_)) =
                     (&found, contents)
                 {
                     self.check(name, &Arc::new(record.settings())).await?;
@@ -194,7 +194,7 @@ impl Buckets {
         &self,
         name: &str,
         replacement: Replacement,
-        contents: &RegistryWrites<'_>,
+        contents: &RecordContent<'_>,
     ) -> Result<BucketReply<StoreError>, StoreError> {
         let Replacement { from, to } = &replacement;
         debug_assert!(
@@ -217,7 +217,7 @@ impl Buckets {
             let met = BucketRecord::of(current).map_err(|error| damaged(name, error))?;
             let registered = met.as_ref().map(BucketRecord::registration);
             Ok(match replacement.decide(registered) {
-                Ruling::Write => {
+                ReplacementDecision::Write => {
                     let record = contents.of(met, &replacement, self.sets.level())?;
                     let mut record = record.with(replacement.to);
                     if let Some(ownership) = &born_as {
@@ -226,8 +226,10 @@ impl Buckets {
                     let draft = Draft { kind, ..Draft::record(operation, record.to_bytes()) };
                     DraftDecision::Write(draft, BucketReply::Replaced)
                 }
-                Ruling::Stands => DraftDecision::Keep(BucketReply::Replaced),
-                Ruling::Overtaken => DraftDecision::Keep(BucketReply::Registered(registered)),
+                ReplacementDecision::AlreadyApplied => DraftDecision::Keep(BucketReply::Replaced),
+                ReplacementDecision::Overtaken => {
+                    DraftDecision::Keep(BucketReply::Registered(registered))
+                }
             })
         };
         let reply = self.sets.update_registry(&key, decide).await?;
@@ -256,7 +258,7 @@ impl Buckets {
                 let mut page =
                     set.scan(stamp, Keyspace::Object, from, None, EMPTY_SCAN_NAMES).await?;
                 page.entries.retain(|(key, _)| owns(&key.name));
-                if page.entries.iter().any(|(_, found)| is_there(stamp.phase, found)) {
+                if page.entries.iter().any(|(_, found)| proves_not_empty(stamp.phase, found)) {
                     return Ok(false);
                 }
                 let keys: Vec<RegisterKey> = page.entries.into_iter().map(|(key, _)| key).collect();
@@ -280,7 +282,7 @@ impl Buckets {
             self.sets.read_level().await?;
         }
         let change = BucketChange::configure(self.sets.draw_operation());
-        self.change(name, change, &RegistryWrites::Edited(edit)).await.map(|_| ())
+        self.change(name, change, &RecordContent::Edited(edit)).await.map(|_| ())
     }
 
     /// S3: HeadBucket, GetBucketLocation.
@@ -369,7 +371,7 @@ pub(crate) async fn is_gone(
     scope: BucketStamp,
     key: RegisterKey,
 ) -> Result<bool, StoreError> {
-    match Presence::of(&set.judged_by_all(scope, &key).await?) {
+    match Presence::of(&set.evaluate_on_all_drives(scope, &key).await?) {
         Presence::There => Ok(false),
         Presence::Gone => Ok(true),
         Presence::Undecided => Err(StoreError::Overloaded {

@@ -100,11 +100,11 @@ pub(crate) async fn clean_up(buckets: &Buckets, node: NodeIndex) -> Result<(), S
 async fn erase_gone(buckets: &Buckets, bucket: BucketId, places: Vec<(SetIndex, usize)>) {
     for (index, slot) in places {
         let drives = &buckets.sets.every()[index.get()].drives;
-        if !is_reported(drives, bucket).await {
+        if !drives_show_deletion(drives, bucket).await {
             tracing::info!(%bucket, "bucket is unknown to the registry, and was not deleted");
             return;
         }
-        tracing::info!(%bucket, drive = %drives.place(slot), "notified a drive of a bucket \
+        tracing::info!(%bucket, drive = %drives.address(slot), "notified a drive of a bucket \
              deletion");
         let gone = DriveRequest::InstallBucket(drives.scope(BucketStamp::gone(bucket)));
         // If this fails, the next round repeats it.
@@ -146,7 +146,7 @@ async fn known_buckets(drives: &Arc<SetDrives>, slot: usize) -> Vec<BucketId> {
 }
 
 /// Whether the newest stamp that the set's drives have for the bucket is `Deleting` or `Deleted`.
-async fn is_reported(drives: &Arc<SetDrives>, bucket: BucketId) -> bool {
+async fn drives_show_deletion(drives: &Arc<SetDrives>, bucket: BucketId) -> bool {
     // This is below every epoch, so a drive that knows the bucket refuses it with its own stamp.
     let epoch = BucketEpoch(0);
     let stamp = BucketStamp { id: bucket, epoch, phase: BucketPhase::Live };

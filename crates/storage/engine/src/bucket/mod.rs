@@ -3,31 +3,31 @@
 //! | module | holds |
 //! |---|---|
 //! | `registry` | looking up a bucket's stamp, and authorizing a request under it |
-//! | `remembered` | this process's cache of buckets |
+//! | `bucket_cache` | this process's cache of buckets |
 //! | `suspension` | emptying that cache after the process was suspended |
-//! | `life` | creating, configuring, deleting and listing buckets |
+//! | `bucket_changes` | creating, configuring, deleting and listing buckets |
 //! | `record` | the stored record of a bucket |
 //! | `routing` | the set that owns a key; waiting for its hand-over, or for free space |
 //! | `usage`, `quota` | the size of buckets, and the limit on it |
-//! | `progress` | the document of a move between pools |
+//! | `move_document` | the document of a move between pools |
 //! | `backup` | whether that document says that a backup is in progress |
 //! | `cleanup` | erasing deleted buckets from drives that were offline |
 
 pub(crate) mod backup;
+mod bucket_cache;
+pub(crate) mod bucket_changes;
 pub(crate) mod cleanup;
-pub(crate) mod life;
-pub(crate) mod progress;
+pub(crate) mod move_document;
 mod quota;
 pub(crate) mod record;
 mod registry;
-mod remembered;
 mod routing;
 mod suspension;
 mod usage;
 
 pub(crate) use self::{
+    bucket_cache::LiveBucket,
     quota::{Reservation, check_quota, reserve_quota},
     registry::{Buckets, install},
-    remembered::LiveBucket,
     usage::usage_of_all,
 };

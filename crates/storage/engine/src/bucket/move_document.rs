@@ -25,7 +25,7 @@ const CONFLICT_PAUSE_MICROS: u64 = 1_000_000;
 
 /// The stored document. Never reuse a field number. Times are microseconds since the Unix epoch.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct Progress {
+pub(crate) struct MoveDocument {
     /// The map that the move leads to. All fields except the settings and leases refer to it.
     #[prost(uint32, tag = "1")]
     pub(crate) goal: u32,
@@ -49,7 +49,7 @@ pub(crate) struct Progress {
     #[prost(message, repeated, tag = "9")]
     pub(crate) blockers: Vec<Blocker>,
     #[prost(message, repeated, tag = "10")]
-    pub(crate) proofs: Vec<Proof>,
+    pub(crate) proofs: Vec<PoolScanResult>,
     /// The number of buckets when the move ended.
     #[prost(uint64, tag = "11")]
     pub(crate) buckets: u64,
@@ -133,7 +133,7 @@ impl Blocker {
 
 /// The result of scanning a drained pool.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct Proof {
+pub(crate) struct PoolScanResult {
     #[prost(uint32, tag = "1")]
     pub(crate) pool: u32,
     #[prost(uint64, tag = "2")]
@@ -146,7 +146,7 @@ pub(crate) struct Proof {
     pub(crate) left_keys: Vec<String>,
 }
 
-impl Progress {
+impl MoveDocument {
     /// Restarts the counters if `goal` is newer than the one that they refer to.
     pub(crate) fn aim_at(&mut self, goal: u32, now_micros: u64) {
         if self.goal < goal {
@@ -190,17 +190,17 @@ impl Progress {
 }
 
 /// The document, by a linearizable read.
-pub(crate) async fn read_progress(buckets: &Buckets) -> Result<Progress, StoreError> {
-    Progress::of(buckets.sets.read_registry(&RegisterKey::document(DOCUMENT)).await?.as_ref())
+pub(crate) async fn read_progress(buckets: &Buckets) -> Result<MoveDocument, StoreError> {
+    MoveDocument::of(buckets.sets.read_registry(&RegisterKey::document(DOCUMENT)).await?.as_ref())
 }
 
 /// Changes the document, and returns the result. `edit` may be called several times.
 pub(crate) async fn edit_progress(
     buckets: &Buckets,
-    edit: impl Fn(&mut Progress) + Send + Sync,
-) -> Result<Progress, StoreError> {
+    edit: impl Fn(&mut MoveDocument) + Send + Sync,
+) -> Result<MoveDocument, StoreError> {
     let decide = |current: Option<&Candidate>| {
-        let stored = Progress::of(current)?;
+        let stored = MoveDocument::of(current)?;
         let mut next = stored.clone();
         edit(&mut next);
         if next == stored {

@@ -14,7 +14,7 @@ use holdfast_engine_api::{
     error,
     events::{EventNote, ObjectChange, StoredNote},
     replication::{ReplicatedWrite, ReplicationPolicy, WriteCause},
-    settings::{BucketSettings, NOTIFICATION, Terms, Versioning},
+    settings::{AuthorizationHook, BucketSettings, NOTIFICATION, Versioning},
 };
 use holdfast_macros::dyn_async;
 use holdfast_register::{
@@ -25,14 +25,14 @@ use holdfast_types::{BucketPhase, BucketStamp, OperationId, RegisterKey, SetInde
 
 use crate::{
     drives::{SetDrives, describe, messages::Calls},
-    set::{draft::Reconsider, key_locks::KeyLocks, sets::Sets},
+    set::{draft::WriteClient, key_locks::KeyLocks, sets::Sets},
 };
 
 use super::{
-    life::RegistryWrites,
+    bucket_cache::{BucketCache, LiveBucket, Routing},
+    bucket_changes::RecordContent,
     quota::QuotaMeters,
     record::{BucketRecord, damaged},
-    remembered::{LiveBucket, RememberedBuckets, Routing},
     suspension::{Heartbeat, SuspensionCheck},
 };
 
@@ -43,13 +43,13 @@ const CHECK_VALID_MICROS: u64 = 1_000_000;
 #[derive(Clone)]
 pub(crate) struct Buckets {
     pub(crate) sets: Arc<Sets>,
-    pub(super) remembered: Arc<RememberedBuckets>,
+    pub(super) remembered: Arc<BucketCache>,
     heartbeat: Arc<Heartbeat>,
     /// Serializes this node's changes of each bucket's settings.
     pub(super) configuring: Arc<KeyLocks>,
     pub(super) meters: Arc<QuotaMeters>,
     /// The request's authorization hook. Background work has none.
-    terms: Option<Arc<dyn Terms>>,
+    hook: Option<Arc<dyn AuthorizationHook>>,
 }
 
 impl Buckets {
@@ -60,7 +60,7 @@ impl Buckets {
             heartbeat: Arc::default(),
             configuring: Arc::default(),
             meters: Arc::default(),
-            terms: None,
+            hook: None,
         }
     }
 
@@ -81,9 +81,9 @@ impl Buckets {
         });
     }
 
-    /// A clone for a request with the authorization hook `terms`.
-    pub(crate) fn under(&self, terms: Arc<dyn Terms>) -> Self {
-        Self { terms: Some(terms), ..self.clone() }
+    /// A clone for a request with the authorization hook `hook`.
+    pub(crate) fn under(&self, hook: Arc<dyn AuthorizationHook>) -> Self {
+        Self { hook: Some(hook), ..self.clone() }
     }
 
     /// Fails if the request is not authorized under these settings.
@@ -92,8 +92,8 @@ impl Buckets {
         name: &str,
         settings: &Arc<BucketSettings>,
     ) -> Result<(), StoreError> {
-        let Some(terms) = &self.terms else { return Ok(()) };
-        terms.check(name, settings).await
+        let Some(hook) = &self.hook else { return Ok(()) };
+        hook.check(name, settings).await
     }
 
     /// Fails if the request may not copy the object `found`.
@@ -102,18 +102,18 @@ impl Buckets {
         source: &GetObject,
         found: &ObjectMeta,
     ) -> Result<(), StoreError> {
-        let Some(terms) = &self.terms else { return Ok(()) };
-        terms.check_source(&source.bucket, &source.key, found).await
+        let Some(hook) = &self.hook else { return Ok(()) };
+        hook.check_source(&source.bucket, &source.key, found).await
     }
 
     /// The hook that decides whether a write to `bucket` may continue after the bucket has changed.
-    pub(crate) fn client_of(&self, bucket: &str) -> Arc<dyn Reconsider> {
+    pub(crate) fn client_of(&self, bucket: &str) -> Arc<dyn WriteClient> {
         Arc::new(BucketClient { buckets: self.clone(), bucket: bucket.to_owned(), decided: None })
     }
 
     /// As [`Self::client_of`], for a write whose register or content depends on the settings of
     /// `decided`. It is withdrawn under settings that would have it written differently.
-    pub(crate) fn writer_of(&self, bucket: &str, decided: &LiveBucket) -> Arc<dyn Reconsider> {
+    pub(crate) fn writer_of(&self, bucket: &str, decided: &LiveBucket) -> Arc<dyn WriteClient> {
         let decided = Some(decided.clone());
         Arc::new(BucketClient { buckets: self.clone(), bucket: bucket.to_owned(), decided })
     }
@@ -133,8 +133,8 @@ impl Buckets {
             let live = self.allowed(bucket).await?;
             let stamp = live.stamp;
             match work(live).await {
-                Err(StoreError::SetChanged { .. }) if request.begins_again() => {}
-                Err(StoreError::BucketChanged { current }) if request.begins_again() => {
+                Err(StoreError::SetChanged { .. }) if request.may_retry() => {}
+                Err(StoreError::BucketChanged { current }) if request.may_retry() => {
                     tracing::debug!(bucket, ?stamp, ?current, "bucket changed");
                     self.remembered.forget(bucket, stamp);
                 }
@@ -210,8 +210,8 @@ impl Buckets {
     }
 
     /// Authorizes the request again, because a user can lose permissions while sending a long body.
-    pub(crate) async fn look_again(&self, name: &str) -> Result<(), StoreError> {
-        match self.terms {
+    pub(crate) async fn reauthorize(&self, name: &str) -> Result<(), StoreError> {
+        match self.hook {
             Some(_) => self.scope(name).await.map(|_| ()),
             None => Ok(()),
         }
@@ -299,7 +299,7 @@ impl Buckets {
     /// A bucket's registration once no deletion is in progress and no change is overdue. The bucket
     /// is then live, absent, or being created by a request that may still succeed.
     pub(crate) async fn settled(&self, name: &str) -> Result<Option<Registration>, StoreError> {
-        self.change(name, BucketChange::settle(), &RegistryWrites::Kept).await
+        self.change(name, BucketChange::settle(), &RecordContent::Kept).await
     }
 
     /// Installs a stamp on at least W drives of every set, durably.
@@ -343,7 +343,7 @@ pub(crate) async fn install(
     if have >= need { Ok(()) } else { Err(drives.below_quorum(need, have, &missing)) }
 }
 
-/// The [`Reconsider`] hook of a client's write to a bucket.
+/// The [`WriteClient`] hook of a client's write to a bucket.
 struct BucketClient {
     buckets: Buckets,
     bucket: String,
@@ -358,7 +358,7 @@ impl fmt::Debug for BucketClient {
 }
 
 #[dyn_async]
-impl Reconsider for BucketClient {
+impl WriteClient for BucketClient {
     async fn reconsider(
         &self,
         changed: BucketStamp,
@@ -375,7 +375,7 @@ impl Reconsider for BucketClient {
         let owned = |live: LiveBucket| async move {
             Ok((self.buckets.set_of(&live, object_key).await?.index(), live))
         };
-        let unchecked = Buckets { terms: None, ..self.buckets.clone() };
+        let unchecked = Buckets { hook: None, ..self.buckets.clone() };
         let (owner, LiveBucket { stamp, settings, .. }) = unchecked.with_live(name, owned).await?;
         if stamp.id != changed.id {
             // The bucket was deleted and recreated, so the write was deleted with the old one.
@@ -400,7 +400,7 @@ impl Reconsider for BucketClient {
         if settings.get(NOTIFICATION).is_none() || settings.is_paused() {
             return None;
         }
-        let note = self.buckets.terms.as_ref()?.event_note(&self.bucket, settings, key, change)?;
+        let note = self.buckets.hook.as_ref()?.event_note(&self.bucket, settings, key, change)?;
         let EventNote { name, recipients, context } = note;
         (!recipients.is_empty()).then(|| StoredNote {
             name,
@@ -416,7 +416,7 @@ impl Reconsider for BucketClient {
     fn replicated_write(&self, cause: WriteCause) -> Option<ReplicatedWrite<'_>> {
         let live = self.decided.as_ref()?;
         let policy = live.replication.as_deref()?;
-        let is_forced = self.buckets.terms.as_ref().is_some_and(|terms| terms.is_forced_delete());
+        let is_forced = self.buckets.hook.as_ref().is_some_and(|hook| hook.is_forced_delete());
         Some(ReplicatedWrite {
             policy,
             bucket: &self.bucket,

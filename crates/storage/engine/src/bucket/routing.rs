@@ -21,12 +21,12 @@ use crate::{
 
 use super::{
     Buckets,
+    bucket_cache::{LiveBucket, Routing},
     record::{BucketRecord, damaged},
-    remembered::{LiveBucket, Routing},
 };
 
 /// How often a write that waits for free space checks for it.
-const ROOM_POLL: Duration = Duration::from_millis(500);
+const FREE_SPACE_POLL: Duration = Duration::from_millis(500);
 
 impl Buckets {
     /// The set in which `map` places an object key.
@@ -53,7 +53,7 @@ impl Buckets {
     pub(crate) async fn set_of(&self, live: &LiveBucket, key: &[u8]) -> Result<&Set, StoreError> {
         match &live.routing {
             Some(routing) if self.is_frozen(live, key) => {
-                Err(Box::pin(self.outlast_freeze(live.stamp, routing)).await)
+                Err(Box::pin(self.wait_for_hand_over(live.stamp, routing)).await)
             }
             _ => Ok(self.owner(live, key)),
         }
@@ -68,7 +68,7 @@ impl Buckets {
         let window = live.ownership().and_then(Ownership::frozen_window);
         match &live.routing {
             Some(routing) if window.is_some_and(|window| window.range.overlaps(range)) => {
-                Err(Box::pin(self.outlast_freeze(live.stamp, routing)).await)
+                Err(Box::pin(self.wait_for_hand_over(live.stamp, routing)).await)
             }
             _ => Ok(()),
         }
@@ -105,7 +105,7 @@ impl Buckets {
 
     /// Waits until the frozen record has changed, and returns the error that restarts the request.
     /// One request polls the registry for all that wait.
-    async fn outlast_freeze(&self, frozen: BucketStamp, routing: &Routing) -> StoreError {
+    async fn wait_for_hand_over(&self, frozen: BucketStamp, routing: &Routing) -> StoreError {
         let Routing { name, ownership, .. } = routing;
         let limit = ownership.frozen_window().map(freeze_limit).unwrap_or_default();
         let poll = async {
@@ -153,21 +153,21 @@ impl Buckets {
 
     /// Delays a write while its key's set is full and a move is freeing space. Returns the bucket's
     /// state after the wait.
-    pub(crate) async fn wait_for_room(
+    pub(crate) async fn wait_for_free_space(
         &self,
         name: &str,
         mut live: LiveBucket,
         (key, bytes): (&[u8], Option<u64>),
     ) -> Result<LiveBucket, StoreError> {
         let mut waited = Duration::ZERO;
-        while !self.owner(&live, key).drives.take_room(bytes.unwrap_or(0).max(1)) {
+        while !self.owner(&live, key).drives.take_write_budget(bytes.unwrap_or(0).max(1)) {
             if waited >= limits::ADMISSION_WAIT {
                 let set = self.owner(&live, key).index();
                 let message = format!("set {set} is full until more data has left it; retry");
                 return Err(StoreError::Overloaded { message });
             }
-            Box::pin(tokio::time::sleep(ROOM_POLL)).await;
-            waited += ROOM_POLL;
+            Box::pin(tokio::time::sleep(FREE_SPACE_POLL)).await;
+            waited += FREE_SPACE_POLL;
             Box::pin(self.newest(name)).await?;
             live = Box::pin(self.allowed(name)).await?;
         }

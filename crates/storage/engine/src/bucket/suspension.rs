@@ -15,7 +15,7 @@ use holdfast_jobs::{Worker, WorkerError};
 use holdfast_macros::dyn_async;
 use holdfast_types::{limits::SET_SILENCE_MIN, seam::Clock};
 
-use super::remembered::RememberedBuckets;
+use super::bucket_cache::BucketCache;
 
 /// How often the process notes that it is running.
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
@@ -39,7 +39,7 @@ impl Heartbeat {
 pub(super) struct SuspensionCheck {
     pub(super) heartbeat: Weak<Heartbeat>,
     pub(super) clock: Arc<dyn Clock>,
-    pub(super) cache: Arc<RememberedBuckets>,
+    pub(super) cache: Arc<BucketCache>,
 }
 
 #[dyn_async]

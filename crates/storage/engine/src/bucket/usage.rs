@@ -121,7 +121,7 @@ async fn counts_of_set(
         let heard = if counts.is_empty() {
             calls.next().await
         } else {
-            calls.next_within(drives.deadline(Wait::Sign)).await
+            calls.next_within(drives.deadline(Wait::Liveness)).await
         };
         let Some((_, results)) = heard else { break };
         for (_, result) in results {

@@ -17,9 +17,9 @@ use super::{SetDrives, health::Wait, placement::Route};
 const REPORTS_MAX: usize = 64;
 
 /// The permits for the reports to one set's drives.
-pub(crate) struct RotReports(Arc<Semaphore>);
+pub(crate) struct CorruptionReports(Arc<Semaphore>);
 
-impl Default for RotReports {
+impl Default for CorruptionReports {
     fn default() -> Self {
         Self(Arc::new(Semaphore::new(REPORTS_MAX)))
     }
@@ -27,22 +27,22 @@ impl Default for RotReports {
 
 /// The shard that a report is about.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Suspected {
+pub(crate) struct UnreadableShard {
     pub(crate) version: VersionId,
     pub(crate) operation: OperationId,
     pub(crate) shard: u8,
 }
 
 /// Whether a failed read points to a corrupt or missing shard, rather than to a failed drive.
-pub(crate) fn tells_of_rot(error: &DriveError) -> bool {
+pub(crate) fn indicates_bad_shard(error: &DriveError) -> bool {
     matches!(error.class(), ErrorClass::Damaged | ErrorClass::NotFound)
 }
 
-impl Suspected {
+impl UnreadableShard {
     /// Notifies the drive that its shard could not be read, without waiting. The report is dropped
     /// if [`REPORTS_MAX`] are in flight.
     pub(crate) fn report(self, drives: &Arc<SetDrives>, scope: BucketStamp, route: &Route) {
-        let Ok(permit) = drives.rot_reports.0.clone().try_acquire_owned() else { return };
+        let Ok(permit) = drives.corruption_reports.0.clone().try_acquire_owned() else { return };
         let Self { version, operation, shard } = self;
         let slot = route.slot_of(shard);
         let verify = Verify {
@@ -59,13 +59,14 @@ impl Suspected {
             // health.
             let request = vec![(drives.slot(slot).drive, DriveRequest::Verify(verify))];
             let call = drives.node_of(slot).call(drives.deadline(Wait::Call), request);
-            let answers = tokio::time::timeout(drives.deadline(Wait::Carrier), call).await;
+            let answers = tokio::time::timeout(drives.deadline(Wait::Transport), call).await;
             let found = answers.unwrap_or_default().into_iter().next();
             if matches!(found, Some(Ok(DriveReply::Done))) {
                 // A drive without the entry cannot record that it lacks the shard.
                 drives.missed_entries.note(&key, version);
             }
-            let (set, drive) = (drives.index, drives.place(slot));
+            let set = drives.index;
+            let drive = drives.address(slot);
             if let Some(Ok(DriveReply::Accepted(ShardStatus::Missing))) = &found {
                 tracing::warn!(%set, drive, %operation, shard, "its shard is missing");
             } else {

@@ -41,15 +41,15 @@ const SPREAD: u32 = 4;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Wait {
     /// Until a reply of this kind is late. A spare drive is then queried as well.
-    Spare(AnswerKind),
+    Spare(ReplyKind),
     /// Until the drive's node gets a liveness probe.
-    Sign,
+    Liveness,
     /// How long a drive may make no progress before later requests treat it as down.
     Stuck,
     /// Until a call fails. The transport enforces this deadline.
     Call,
     /// Twice [`Self::Call`], in case the transport does not enforce that deadline.
-    Carrier,
+    Transport,
     /// Until a stream that transfers no byte counts as dead.
     Stream,
 }
@@ -59,7 +59,7 @@ pub(crate) struct SetHealth {
     /// A [`HealthView`]. Reading it writes to no memory that requests share.
     view: AtomicU64,
     away_confirmed_at: Mutex<Option<Instant>>,
-    /// By slot and [`AnswerKind`]. Requests record these statistics themselves.
+    /// By slot and [`ReplyKind`]. Requests record these statistics themselves.
     latencies: Vec<[SharedLatencies; 3]>,
     knobs: Arc<Knobs>,
     /// Notified when drives go down or come back.
@@ -68,7 +68,7 @@ pub(crate) struct SetHealth {
 
 /// The kinds of replies that readers wait for. Each has its own latency statistics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum AnswerKind {
+pub(crate) enum ReplyKind {
     /// A key's registers.
     Look = 0,
     /// A block of a shard.
@@ -77,7 +77,7 @@ pub(crate) enum AnswerKind {
     Page = 2,
 }
 
-impl AnswerKind {
+impl ReplyKind {
     /// The kind of the reply to `request`, if readers wait for it.
     pub(crate) const fn of(request: &DriveRequest) -> Option<Self> {
         match request {
@@ -117,10 +117,10 @@ impl SetHealth {
     pub(super) fn deadline(&self, wait: Wait, local: impl FnOnce() -> HolderMask) -> Duration {
         match wait {
             Wait::Spare(kind) => self.spare_after(kind, local),
-            Wait::Sign => self.knobs.silent_after,
+            Wait::Liveness => self.knobs.silent_after,
             Wait::Stuck => self.knobs.stuck_after,
             Wait::Call => self.knobs.call,
-            Wait::Carrier => self.knobs.call * 2,
+            Wait::Transport => self.knobs.call * 2,
             Wait::Stream => self.knobs.stream_idle,
         }
     }
@@ -129,7 +129,7 @@ impl SetHealth {
     /// remote drives that are up. Either group may be slower, as remote drives are further away and
     /// local ones get more requests at once. [`SPREAD`] caps the result, so that a few slow drives
     /// cannot raise it much even if they are a whole group.
-    fn spare_after(&self, kind: AnswerKind, local: impl FnOnce() -> HolderMask) -> Duration {
+    fn spare_after(&self, kind: ReplyKind, local: impl FnOnce() -> HolderMask) -> Duration {
         let is_quick = |of_drive: &[SharedLatencies; 3]| {
             of_drive[kind as usize].late().is_some_and(|late| late <= self.knobs.hedge_min)
         };
@@ -186,7 +186,7 @@ impl SetHealth {
     /// The median of the thresholds after which a reply of `kind` is late, over the drives in
     /// `slots`. Of two middle values it takes the lower, so one slow drive cannot raise it. `None`
     /// while there are too few samples.
-    fn late(&self, kind: AnswerKind, slots: HolderMask) -> Option<Duration> {
+    fn late(&self, kind: ReplyKind, slots: HolderMask) -> Option<Duration> {
         let of = |slot: u8| self.latencies[usize::from(slot)][kind as usize].late();
         let mut seen = [Duration::ZERO; DRIVES_MAX as usize];
         let mut count = 0;
@@ -200,7 +200,7 @@ impl SetHealth {
     }
 
     /// Records how long a reply took.
-    pub(crate) fn sample(&self, slot: usize, kind: AnswerKind, took: Duration) {
+    pub(crate) fn sample(&self, slot: usize, kind: ReplyKind, took: Duration) {
         self.latencies[slot][kind as usize].sample(took);
     }
 }

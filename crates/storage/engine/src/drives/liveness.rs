@@ -19,7 +19,7 @@ use std::{sync::Arc, time::Duration};
 use futures::StreamExt as _;
 use holdfast_drive_api::DriveRequest;
 
-use super::{SetDrives, health::Wait, progress, report::SetReport};
+use super::{SetDrives, health::Wait, report::SetReport, stall_watch};
 
 /// Probes the node of the drives in `slots`. If it stays silent, they are reported as stuck.
 pub(super) async fn probe(drives: Arc<SetDrives>, slots: Vec<usize>) {
@@ -30,13 +30,13 @@ pub(super) async fn probe(drives: Arc<SetDrives>, slots: Vec<usize>) {
     let node = drives.node_of(first);
     let mut answers = node.ask(drives.deadline(Wait::Call), batch);
     let mut heard = node.heard();
-    let interval = drives.deadline(Wait::Sign);
-    let is_busy = slots.iter().all(|slot| progress::is_busy(&drives, *slot));
+    let interval = drives.deadline(Wait::Liveness);
+    let is_busy = slots.iter().all(|slot| stall_watch::is_busy(&drives, *slot));
     let silence_max =
         if is_busy { drives.deadline(Wait::Stuck).saturating_sub(interval) } else { interval };
     let mut silence = Duration::ZERO;
     let is_gone = loop {
-        if awake(interval, answers.next()).await.is_some() {
+        if timeout_while_running(interval, answers.next()).await.is_some() {
             break false;
         }
         let before = std::mem::replace(&mut heard, node.heard());
@@ -49,7 +49,7 @@ pub(super) async fn probe(drives: Arc<SetDrives>, slots: Vec<usize>) {
     if is_gone {
         // A drive may have been replaced by one of another node meanwhile.
         let silent = slots.into_iter().filter(|slot| drives.slot(*slot).node == asked);
-        drives.take_for_stuck(silent, "its node does not respond");
+        drives.report_stuck(silent, "its node does not respond");
     }
     drives.report(SetReport::LivenessProbed { slot: first });
 }
@@ -58,7 +58,7 @@ pub(super) async fn probe(drives: Arc<SetDrives>, slots: Vec<usize>) {
 /// because waiting on a stream does not.
 pub(crate) async fn all_stuck(drives: &SetDrives, slots: &[usize]) {
     loop {
-        tokio::time::sleep(drives.deadline(Wait::Sign)).await;
+        tokio::time::sleep(drives.deadline(Wait::Liveness)).await;
         let Some(&slot) = slots.iter().find(|slot| !drives.health.is_stuck(**slot)) else { return };
         drives.report(SetReport::Silent { slot });
     }
@@ -66,7 +66,10 @@ pub(crate) async fn all_stuck(drives: &SetDrives, slots: &[usize]) {
 
 /// The output of `future`, or `None` after `wait`. The wait is split into short timeouts, so that a
 /// period in which this process was stopped or had no CPU uses up only one of them.
-async fn awake<T>(wait: Duration, mut future: impl Future<Output = T> + Unpin) -> Option<T> {
+async fn timeout_while_running<T>(
+    wait: Duration,
+    mut future: impl Future<Output = T> + Unpin,
+) -> Option<T> {
     const MOMENTS: u32 = 10;
     for _ in 0..MOMENTS {
         if let Ok(value) = tokio::time::timeout(wait / MOMENTS, &mut future).await {

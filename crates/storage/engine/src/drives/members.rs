@@ -50,7 +50,7 @@ pub(crate) struct Slot {
 
 /// A membership, with the current location of each drive.
 #[derive(Clone)]
-pub(crate) struct Roll {
+pub(crate) struct LocatedMembership {
     /// The epoch that requests carry. It is that of `set`, unless drives have named a newer epoch
     /// whose membership is not available.
     pub(crate) epoch: SetEpoch,
@@ -61,9 +61,9 @@ pub(crate) struct Roll {
 }
 
 /// The node and path of each drive, as reported by the node that hosts it.
-pub type Places = BTreeMap<DriveId, (NodeIndex, Arc<str>)>;
+pub type DriveLocations = BTreeMap<DriveId, (NodeIndex, Arc<str>)>;
 
-impl Roll {
+impl LocatedMembership {
     /// Drives that are in `before` keep their location. The others get the one that `set` names.
     fn of(set: SetLayout, before: &[Slot]) -> Self {
         let slot = |slot: &holdfast_placement::DriveSlot| {
@@ -92,18 +92,18 @@ impl Roll {
         Self { epoch: self.epoch.max(epoch), ..self.clone() }
     }
 
-    /// A copy with its drives at `places`, and the drives whose location has changed.
-    pub(super) fn relocated(&self, places: &Places) -> (Self, Vec<Slot>) {
-        let mut roll = self.clone();
+    /// A copy with its drives at `locations`, and the drives whose location has changed.
+    pub(super) fn relocated(&self, locations: &DriveLocations) -> (Self, Vec<Slot>) {
+        let mut membership = self.clone();
         let mut moved = Vec::new();
-        for slot in &mut roll.slots {
-            let Some((node, path)) = places.get(&slot.drive) else { continue };
+        for slot in &mut membership.slots {
+            let Some((node, path)) = locations.get(&slot.drive) else { continue };
             if (slot.node, &slot.path) != (*node, path) {
                 (slot.node, slot.path) = (*node, path.clone());
                 moved.push(slot.clone());
             }
         }
-        (roll, moved)
+        (membership, moved)
     }
 
     /// The slots of a node's drives.
@@ -114,7 +114,7 @@ impl Roll {
 
 /// The newest membership of a set.
 pub(crate) struct Members {
-    roll: RwLock<Arc<Roll>>,
+    membership: RwLock<Arc<LocatedMembership>>,
     /// Held during a refresh, because many requests find at once that their epoch is outdated.
     pub(super) asking: Mutex<()>,
 }
@@ -122,27 +122,27 @@ pub(crate) struct Members {
 impl Members {
     pub(crate) fn new(set: SetLayout) -> Self {
         assert!(!set.drives.is_empty(), "a set has drives");
-        let roll = RwLock::new(Arc::new(Roll::of(set, &[])));
-        Self { roll, asking: Mutex::default() }
+        let membership = RwLock::new(Arc::new(LocatedMembership::of(set, &[])));
+        Self { membership, asking: Mutex::default() }
     }
 
     /// The current membership.
-    pub(crate) fn now(&self) -> Arc<Roll> {
-        Arc::clone(&self.roll.read())
+    pub(crate) fn now(&self) -> Arc<LocatedMembership> {
+        Arc::clone(&self.membership.read())
     }
 
     /// Reads the membership without cloning it. `read` runs under the lock, so it must not use
     /// `self`.
-    pub(super) fn with<T>(&self, read: impl FnOnce(&Roll) -> T) -> T {
-        read(&self.roll.read())
+    pub(super) fn with<T>(&self, read: impl FnOnce(&LocatedMembership) -> T) -> T {
+        read(&self.membership.read())
     }
 
     /// The epoch that requests carry.
     pub(crate) fn epoch(&self) -> SetEpoch {
-        self.roll.read().epoch
+        self.membership.read().epoch
     }
 
-    pub(super) fn publish(&self, roll: Arc<Roll>) {
-        *self.roll.write() = roll;
+    pub(super) fn publish(&self, membership: Arc<LocatedMembership>) {
+        *self.membership.write() = membership;
     }
 }

@@ -32,10 +32,10 @@ use crate::task::{self, ReusedTimer};
 use super::{
     SetDrives,
     cork::{self, CorkLane},
-    health::{AnswerKind, Wait},
+    health::{ReplyKind, Wait},
     placement::Route,
-    progress::{self, StallWatch},
     report::SetReport,
+    stall_watch::{self, StallWatch},
 };
 
 /// Requests for one key, by shard index.
@@ -85,15 +85,15 @@ const fn scope_of(request: &mut DriveRequest) -> Option<&mut Scope> {
 /// The replies to a message that have just arrived, and the futures of the remaining ones.
 struct MessageReplies {
     results: ShardResults,
-    more: Vec<Hearing>,
+    more: Vec<ReplyFuture>,
 }
 
-type Hearing = BoxFuture<'static, (u32, MessageReplies)>;
+type ReplyFuture = BoxFuture<'static, (u32, MessageReplies)>;
 
 /// Calls in flight. If this is dropped, they complete in the background.
 #[derive(Default)]
 pub(crate) struct Calls {
-    pending: FuturesUnordered<Hearing>,
+    pending: FuturesUnordered<ReplyFuture>,
     timer: ReusedTimer,
 }
 
@@ -129,14 +129,14 @@ impl Calls {
 
 impl Drop for Calls {
     fn drop(&mut self) {
-        if !self.pending.is_empty() && task::is_possible() {
+        if !self.pending.is_empty() && task::has_runtime() {
             let mut rest = std::mem::take(&mut self.pending);
             task::detach(async move { while next_of(&mut rest).await.is_some() {} });
         }
     }
 }
 
-async fn next_of(pending: &mut FuturesUnordered<Hearing>) -> Option<(u32, ShardResults)> {
+async fn next_of(pending: &mut FuturesUnordered<ReplyFuture>) -> Option<(u32, ShardResults)> {
     loop {
         let (round, heard) = pending.next().await?;
         pending.extend(heard.more);
@@ -188,7 +188,7 @@ impl SetDrives {
         requests: Vec<(T, DriveRequest)>,
         recipient: impl Fn(T) -> Recipient,
         is_first: bool,
-    ) -> Vec<Hearing> {
+    ) -> Vec<ReplyFuture> {
         if requests.is_empty() {
             return Vec::new();
         }
@@ -220,7 +220,7 @@ impl SetDrives {
             messages[at].recipients.push(Some(to));
             messages[at].batch.push((members.slots[to.slot].drive, request));
         }
-        let sign_due = tokio::time::sleep(self.deadline(Wait::Sign)).shared();
+        let sign_due = tokio::time::sleep(self.deadline(Wait::Liveness)).shared();
         let send = |message| {
             SentMessage::send(self.clone(), round, message, is_first, sign_due.clone()).hear()
         };
@@ -237,12 +237,12 @@ impl SetDrives {
         if self.members.epoch() >= current {
             return;
         }
-        self.hear_members().await;
+        self.fetch_membership().await;
         self.learn_epoch(current).await;
     }
 
     /// Queries all drives for their membership and adopts the newest. Returns their replies.
-    pub(crate) async fn hear_members(&self) -> Vec<(usize, DriveResult)> {
+    pub(crate) async fn fetch_membership(&self) -> Vec<(usize, DriveResult)> {
         let answers = self.ask_members(MemberRequest::Membership).await;
         for (_, result) in &answers {
             if let Ok(DriveReply::Member(MemberReply::Membership { document, .. })) = result
@@ -262,18 +262,18 @@ impl SetDrives {
 
     /// Sends `request` to every drive of the set in a call of its own, whatever its health.
     pub(crate) async fn ask_members(&self, request: MemberRequest) -> Vec<(usize, DriveResult)> {
-        let roll = self.members.now();
+        let membership = self.members.now();
         let ask = |slot: usize| {
-            let node = self.nodes[roll.slots[slot].node.get()].clone();
-            let batch = vec![(roll.slots[slot].drive, DriveRequest::Member(request.clone()))];
+            let node = self.nodes[membership.slots[slot].node.get()].clone();
+            let batch = vec![(membership.slots[slot].drive, DriveRequest::Member(request.clone()))];
             async move {
                 let call = node.call(self.deadline(Wait::Call), batch);
-                let answers = tokio::time::timeout(self.deadline(Wait::Carrier), call).await;
+                let answers = tokio::time::timeout(self.deadline(Wait::Transport), call).await;
                 let answer = answers.ok().and_then(|mut results| results.pop());
                 (slot, answer.unwrap_or_else(|| self.silence(slot)))
             }
         };
-        futures::future::join_all((0..roll.slots.len()).map(ask)).await
+        futures::future::join_all((0..membership.slots.len()).map(ask)).await
     }
 
     pub(crate) fn silence(&self, slot: usize) -> DriveResult {
@@ -306,7 +306,7 @@ struct SentMessage {
     /// message has no such request.
     copies: Vec<Option<DriveRequest>>,
     /// The kind under which latencies are recorded, if all requests have the same kind.
-    kind: Option<AnswerKind>,
+    kind: Option<ReplyKind>,
     begun: u64,
     /// Expires when the message is late. The messages of a round share the timer, because starting
     /// and cancelling one each take a lock of the whole runtime.
@@ -329,8 +329,8 @@ impl SentMessage {
         assert!(!batch.is_empty(), "a message asks something");
         let node = drives.nodes[usize::from(lane.0)].clone();
         let requests = batch.iter().map(|(_, request)| request);
-        let kind = AnswerKind::of(&batch[0].1);
-        let kind = kind.filter(|kind| requests.clone().all(|r| AnswerKind::of(r) == Some(*kind)));
+        let kind = ReplyKind::of(&batch[0].1);
+        let kind = kind.filter(|kind| requests.clone().all(|r| ReplyKind::of(r) == Some(*kind)));
         let mut copies = Vec::new();
         if is_first && requests.clone().any(is_unbound) {
             copies.extend(requests.map(|request| is_unbound(request).then(|| request.clone())));
@@ -352,7 +352,7 @@ impl SentMessage {
     }
 
     /// Waits for the next replies.
-    fn hear(mut self) -> Hearing {
+    fn hear(mut self) -> ReplyFuture {
         Box::pin(async move {
             let part = self.next().await;
             let took = self.drives.clock.monotonic_micros().saturating_sub(self.begun);
@@ -383,7 +383,7 @@ impl SentMessage {
     ) -> (ShardResults, Vec<(Recipient, DriveRequest)>) {
         let mut results = Vec::with_capacity(part.len());
         let mut again = Vec::new();
-        let is_late = took >= self.drives.deadline(Wait::Sign);
+        let is_late = took >= self.drives.deadline(Wait::Liveness);
         for (place, result) in part {
             let Some(asked) = self.asked[place].take() else { continue };
             let Recipient { tag, slot } = asked;
@@ -391,7 +391,7 @@ impl SentMessage {
                 self.drives.health.sample(slot, kind, took);
             }
             if is_late && result.is_ok() {
-                progress::note_busy(&self.drives, slot);
+                stall_watch::note_busy(&self.drives, slot);
             }
             self.has_reported |= self.drives.learn(slot, &result);
             match outdated(&result).and_then(|_| self.copies.get_mut(place)?.take()) {
@@ -414,7 +414,7 @@ impl SentMessage {
 
     /// The next replies, or a timeout error for all remaining drives if none will come. A drive
     /// that turns out to be stuck counts as down for later requests, but this caller still waits
-    /// for it. The transport enforces the deadline, and [`Wait::Carrier`] is the fallback.
+    /// for it. The transport enforces the deadline, and [`Wait::Transport`] is the fallback.
     async fn next(&mut self) -> AnswerPart {
         if self.watches.is_none() {
             let first = future::select(self.answers.next(), &mut self.sign_due).await;
@@ -436,8 +436,9 @@ impl SentMessage {
         let late = self.asked.iter().flatten();
         let late = late.fold(HolderMask::default(), |slots, it| slots.with(it.slot as u8));
         self.watches =
-            Some(late.iter().map(|slot| progress::watch(&drives, slot.into())).collect());
-        let part = tokio::time::timeout(drives.deadline(Wait::Carrier), self.answers.next()).await;
+            Some(late.iter().map(|slot| stall_watch::watch(&drives, slot.into())).collect());
+        let part =
+            tokio::time::timeout(drives.deadline(Wait::Transport), self.answers.next()).await;
         part.ok().flatten().unwrap_or_else(|| self.silence())
     }
 

@@ -11,15 +11,16 @@
 //! | `report`, `state` | reports to the set's actor; the state that it owns and publishes |
 //! | `health`, `health_view`, `latency` | which drives are down or slow; all deadlines |
 //! | `watch`, `liveness` | periodic health checks of drives; probes of silent nodes |
-//! | `progress` | whether a late drive is busy or stuck |
+//! | `stall_watch` | whether a late drive is busy or stuck |
 //! | `restarts` | whether a drive has just restarted, and the read that then precedes a write |
 //! | `messages`, `cork` | one message for each node; many operations in one message |
-//! | `question` | the parameters of a read, and sending it to all drives |
+//! | `read_query` | the parameters of a read, and sending it to all drives |
 //! | `preference`, `size_hint` | which drives are queried first, and how many |
 //! | `missed_entries` | the registers that wait for read repair |
-//! | `reasons`, `rot_reports` | why drives failed a request; reports of unreadable shards |
+//! | `reasons`, `corruption_reports` | why drives failed a request; reports of unreadable shards |
 
 pub(crate) mod cork;
+pub(crate) mod corruption_reports;
 pub(crate) mod health;
 mod health_view;
 mod latency;
@@ -29,13 +30,12 @@ pub(crate) mod messages;
 mod missed_entries;
 pub(crate) mod placement;
 pub(crate) mod preference;
-mod progress;
-pub(crate) mod question;
+pub(crate) mod read_query;
 pub(crate) mod reasons;
 pub(crate) mod report;
 pub(crate) mod restarts;
-pub(crate) mod rot_reports;
 mod size_hint;
+mod stall_watch;
 pub(crate) mod state;
 pub(crate) mod watch;
 
@@ -64,20 +64,20 @@ use holdfast_types::{
 
 use crate::{
     knobs::Knobs,
-    seams::{NodeTable, Seams},
+    seams::{EngineContext, NodeTable},
     task,
 };
 
 use self::{
+    corruption_reports::CorruptionReports,
     health::{SetHealth, Wait},
-    members::{Members, Roll, Slot},
+    members::{LocatedMembership, Members, Slot},
     missed_entries::MissedEntries,
     placement::{Placement, Route},
-    progress::LateDrives,
     report::{Reporter, SetReport},
     restarts::Restarts,
-    rot_reports::RotReports,
     size_hint::SizeHint,
+    stall_watch::LateDrives,
 };
 
 /// The drives of one set, as its actor published them. Requests reach the drives through this.
@@ -93,7 +93,7 @@ pub(crate) struct SetDrives {
     pub(crate) knobs: Arc<Knobs>,
     pub(crate) runner: Arc<WorkerRunner>,
     pub(crate) level: SharedLevel,
-    pub(crate) rot_reports: RotReports,
+    pub(crate) corruption_reports: CorruptionReports,
     pub(crate) missed_entries: MissedEntries,
     pub(crate) size_hint: SizeHint,
     pub(crate) restarts: Restarts,
@@ -115,12 +115,12 @@ pub(crate) struct SetDrives {
 impl SetDrives {
     /// The drives of a set of `layout`, whose changes are reported to `actor`.
     pub(crate) fn new(
-        seams: &Seams,
+        seams: &EngineContext,
         layout: &Arc<Layout>,
         set: &SetLayout,
         actor: Recipient<SetReport>,
     ) -> Arc<Self> {
-        let Seams { nodes, local, clock, random, knobs, level, runner } = seams.clone();
+        let EngineContext { nodes, local, clock, random, knobs, level, runner } = seams.clone();
         Arc::new(Self {
             index: set.index,
             quorum: Quorum::of(set.drives.len() as u8),
@@ -134,7 +134,7 @@ impl SetDrives {
             knobs,
             runner,
             level,
-            rot_reports: RotReports::default(),
+            corruption_reports: CorruptionReports::default(),
             missed_entries: MissedEntries::default(),
             size_hint: SizeHint::default(),
             late: LateDrives::default(),
@@ -166,16 +166,16 @@ impl SetDrives {
 
     /// The drive that holds a slot now.
     pub(crate) fn slot(&self, slot: usize) -> Slot {
-        self.members.with(|roll| roll.slots[slot].clone())
+        self.members.with(|membership| membership.slots[slot].clone())
     }
 
     /// The node that hosts the drive of a slot.
     pub(crate) fn node_of(&self, slot: usize) -> &Arc<dyn Node> {
-        &self.nodes[self.members.with(|roll| roll.slots[slot].node.get())]
+        &self.nodes[self.members.with(|membership| membership.slots[slot].node.get())]
     }
 
     /// The drive's address for logs and error messages, such as `http://node:9000/mnt/x`.
-    pub(crate) fn place(&self, slot: usize) -> String {
+    pub(crate) fn address(&self, slot: usize) -> String {
         format!("{}{}", self.node_of(slot).name(), self.slot(slot).path)
     }
 
@@ -207,12 +207,12 @@ impl SetDrives {
     }
 
     /// Limits the writes that may start to `bytes`, until the next call.
-    pub(crate) fn set_room(&self, bytes: Option<u64>) {
+    pub(crate) fn set_write_budget(&self, bytes: Option<u64>) {
         self.room_bytes.store(bytes.unwrap_or(u64::MAX), Relaxed);
     }
 
     /// Whether a write of `bytes` may start. If so, it counts against the limit.
-    pub(crate) fn take_room(&self, bytes: u64) -> bool {
+    pub(crate) fn take_write_budget(&self, bytes: u64) -> bool {
         let take = |room: u64| room.checked_sub(bytes).filter(|_| room != u64::MAX);
         matches!(self.room_bytes.fetch_update(Relaxed, Relaxed, take), Ok(_) | Err(u64::MAX))
     }
@@ -236,7 +236,7 @@ impl SetDrives {
 
     /// The salt of one of an operation's shards.
     pub(crate) fn salt(&self, route: &Route, operation: OperationId, shard: u8) -> Salt {
-        let drive = self.members.with(|roll| roll.slots[route.slot_of(shard)].drive);
+        let drive = self.members.with(|membership| membership.slots[route.slot_of(shard)].drive);
         Salt { operation, drive, shard: ShardIndex(shard) }
     }
 
@@ -260,8 +260,9 @@ impl SetDrives {
 
     /// How long to wait for a drive of this set; see [`Wait`].
     pub(crate) fn deadline(&self, wait: Wait) -> Duration {
-        let local_slots = |roll: &Roll| {
-            let local = roll.slots.iter().zip(0..).filter(|(it, _)| Some(it.node) == self.local);
+        let local_slots = |membership: &LocatedMembership| {
+            let local =
+                membership.slots.iter().zip(0..).filter(|(it, _)| Some(it.node) == self.local);
             local.fold(HolderMask::default(), |mask, (_, slot)| mask.with(slot))
         };
         self.health.deadline(wait, || self.members.with(local_slots))
@@ -331,10 +332,10 @@ impl SetDrives {
         let mut seen = HashSet::new();
         let distinct = why.iter().filter(|reason| seen.insert(*reason));
         let mut missing: Vec<String> =
-            distinct.map(|(slot, what)| format!("{}: {what}", self.place(*slot))).collect();
+            distinct.map(|(slot, what)| format!("{}: {what}", self.address(*slot))).collect();
         for slot in 0..usize::from(self.n()) {
             if self.health.is_down(slot) && !why.iter().any(|(named, _)| *named == slot) {
-                missing.push(format!("{}: down", self.place(slot)));
+                missing.push(format!("{}: down", self.address(slot)));
             }
         }
         let is_refused = self.has_refused_drive.load(Relaxed) && self.health.down_count() > 0;

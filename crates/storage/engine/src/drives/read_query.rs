@@ -1,4 +1,4 @@
-//! [`Question`]: the parameters of a read of one key, and a way to send that read to all drives.
+//! [`ReadQuery`]: the parameters of a read of one key, and a way to send that read to all drives.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::{SetDrives, messages::Calls, placement::Route};
 
 /// The parameters of a read of one key.
 #[derive(Clone, Debug)]
-pub(crate) struct Question {
+pub(crate) struct ReadQuery {
     pub(crate) scope: BucketStamp,
     pub(crate) route: Route,
     /// The version to read, or `None` for the latest.
@@ -22,7 +22,7 @@ pub(crate) struct Question {
     pub(crate) inline: bool,
 }
 
-impl Question {
+impl ReadQuery {
     /// The Read request for one drive.
     pub(crate) fn request(&self, drives: &SetDrives) -> DriveRequest {
         DriveRequest::Read(Read {

@@ -7,7 +7,7 @@ use holdfast_types::ErrorClass;
 
 /// The kinds of failure that at least one drive has returned.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Reasons {
+pub(crate) struct FailureKinds {
     /// A drive has no free space.
     pub(crate) full: bool,
     /// A drive did not reply, or failed for a reason not listed here.
@@ -22,7 +22,7 @@ pub(crate) struct Reasons {
     pub(crate) upload_not_open: bool,
 }
 
-impl Reasons {
+impl FailureKinds {
     /// Records a drive's error.
     pub(crate) fn note(&mut self, error: &DriveError) {
         match error {
@@ -39,7 +39,7 @@ impl Reasons {
 
     /// Describes the contention or overload that prevented a quorum. `None` if there was neither,
     /// or if a drive was absent or full.
-    pub(crate) const fn crowd(self) -> Option<&'static str> {
+    pub(crate) const fn contention_message(self) -> Option<&'static str> {
         match self {
             Self { full: true, .. } | Self { absent: true, .. } => None,
             Self { outbid: true, .. } => Some("concurrent writes to the key interfered"),
@@ -63,15 +63,18 @@ mod tests {
         let outbid = refused(Refusal::Stale { highest: Ballot::ZERO });
         let failed = |class| DriveError::failed(drive, class, "");
         let busy = failed(ErrorClass::Overloaded);
-        let crowd = |answers: &[&DriveError]| {
-            let mut reasons = Reasons::default();
+        let contention_message = |answers: &[&DriveError]| {
+            let mut reasons = FailureKinds::default();
             answers.iter().for_each(|error| reasons.note(error));
-            reasons.crowd()
+            reasons.contention_message()
         };
-        assert!(crowd(&[&outbid, &busy]).is_some_and(|why| why.contains("concurrent writes")));
-        assert!(crowd(&[&busy]).is_some_and(|why| why.contains("are overloaded")));
-        assert_eq!(crowd(&[&outbid, &failed(ErrorClass::TimedOut)]), None);
-        assert_eq!(crowd(&[&busy, &failed(ErrorClass::Full)]), None);
-        assert_eq!(crowd(&[&refused(Refusal::UploadLost)]), None);
+        assert!(
+            contention_message(&[&outbid, &busy])
+                .is_some_and(|why| why.contains("concurrent writes"))
+        );
+        assert!(contention_message(&[&busy]).is_some_and(|why| why.contains("are overloaded")));
+        assert_eq!(contention_message(&[&outbid, &failed(ErrorClass::TimedOut)]), None);
+        assert_eq!(contention_message(&[&busy, &failed(ErrorClass::Full)]), None);
+        assert_eq!(contention_message(&[&refused(Refusal::UploadLost)]), None);
     }
 }

@@ -17,7 +17,7 @@ use holdfast_placement::SetLayout;
 use holdfast_types::SetEpoch;
 use tokio::sync::oneshot;
 
-use super::{SetDrives, health_view::HealthEvent, members::Places};
+use super::{SetDrives, health_view::HealthEvent, members::DriveLocations};
 
 /// An observation about a set's drives, which a request sends to the set's actor.
 #[derive(Message)]
@@ -45,7 +45,7 @@ pub(crate) enum SetReport {
     /// An epoch that a drive has named. No drive may have its membership, if its issuer is gone.
     Epoch(SetEpoch),
     /// The current node and path of drives.
-    Places(Arc<Places>),
+    DriveLocations(Arc<DriveLocations>),
     /// Dropped when all earlier reports are in the published view.
     Flush(oneshot::Sender<()>),
 }
@@ -101,13 +101,13 @@ impl SetDrives {
     }
 
     /// Reports that the drives in `slots` should count as down until a probe finds them healthy.
-    pub(crate) fn take_for_stuck(&self, slots: impl Iterator<Item = usize>, why: &'static str) {
+    pub(crate) fn report_stuck(&self, slots: impl Iterator<Item = usize>, why: &'static str) {
         self.report(SetReport::Stuck { slots: slots.collect(), why });
     }
 
     /// Records the node and path of drives. Requests go there when this returns.
-    pub(crate) async fn locate(&self, places: &Arc<Places>) {
-        self.report(SetReport::Places(places.clone()));
+    pub(crate) async fn locate(&self, locations: &Arc<DriveLocations>) {
+        self.report(SetReport::DriveLocations(locations.clone()));
         self.flush_reports().await;
     }
 

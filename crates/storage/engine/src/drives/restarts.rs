@@ -17,7 +17,7 @@ use holdfast_drive_api::{DriveError, DriveReply};
 use holdfast_types::{BucketStamp, DriveId, HybridTime, limits, seam::Clock};
 use parking_lot::Mutex;
 
-use super::{SetDrives, health::Wait, messages::Calls, placement::Route, question::Question};
+use super::{SetDrives, health::Wait, messages::Calls, placement::Route, read_query::ReadQuery};
 
 /// A drive's memory covers ballots from one skew limit after its restart, and a writer's clock may
 /// be behind by another.
@@ -59,13 +59,13 @@ pub(crate) async fn read_bounds(
     scope: BucketStamp,
     route: &Route,
 ) -> Vec<HybridTime> {
-    let question = Question { scope, route: route.clone(), version: None, inline: false };
-    let requests = drives.up(route).into_iter().map(|shard| (shard, question.request(drives)));
+    let query = ReadQuery { scope, route: route.clone(), version: None, inline: false };
+    let requests = drives.up(route).into_iter().map(|shard| (shard, query.request(drives)));
     let mut calls = Calls::default();
     drives.send(route, 0, requests.collect(), &mut calls);
     let mut bounds = Vec::new();
     let mut refusals = 0;
-    let mut wait = drives.deadline(Wait::Sign);
+    let mut wait = drives.deadline(Wait::Liveness);
     while let Some((_, results)) = calls.next_within(wait).await {
         for (_, result) in results {
             match result {

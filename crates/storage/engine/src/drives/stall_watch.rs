@@ -57,9 +57,9 @@ pub(super) fn is_busy(drives: &SetDrives, slot: usize) -> bool {
 }
 
 /// Polls a late drive while it is watched, and reports it if it is stuck. This starts
-/// [`Wait::Sign`] after the first late request was sent.
+/// [`Wait::Liveness`] after the first late request was sent.
 async fn check_progress(drives: Arc<SetDrives>, slot: usize, watch: Weak<StallWatch>) {
-    let interval = drives.deadline(Wait::Sign);
+    let interval = drives.deadline(Wait::Liveness);
     let limit = drives.deadline(Wait::Stuck);
     let begun = task::after(Duration::ZERO);
     while watch.strong_count() > 0 {
@@ -70,7 +70,7 @@ async fn check_progress(drives: Arc<SetDrives>, slot: usize, watch: Weak<StallWa
             match stalled_for(&drives, slot, &reply).unwrap_or(late_for) {
                 stalled if stalled < limit => pause = pause.min(limit.saturating_sub(stalled)),
                 _ if watch.strong_count() == 0 => return,
-                _ => drives.take_for_stuck([slot].into_iter(), "its device completes no I/O"),
+                _ => drives.report_stuck([slot].into_iter(), "its device completes no I/O"),
             }
         }
         sleep(pause).await;
@@ -85,8 +85,8 @@ async fn ask_facts(drives: &SetDrives, slot: usize) -> DriveResult {
     loop {
         let request = vec![(drives.slot(slot).drive, DriveRequest::Facts)];
         let call = drives.node_of(slot).call(drives.deadline(Wait::Call), request);
-        calls.push(timeout(drives.deadline(Wait::Carrier), call));
-        if let Ok(Some(replies)) = timeout(drives.deadline(Wait::Sign), calls.next()).await {
+        calls.push(timeout(drives.deadline(Wait::Transport), call));
+        if let Ok(Some(replies)) = timeout(drives.deadline(Wait::Liveness), calls.next()).await {
             let reply = replies.ok().and_then(|mut replies| replies.pop());
             return reply.unwrap_or_else(|| drives.silence(slot));
         }

@@ -14,13 +14,13 @@ use super::{
     SetDrives,
     health_view::{HealthEvent, HealthView},
     liveness,
-    members::{MembershipChanges, Places, Roll, Slot},
+    members::{DriveLocations, LocatedMembership, MembershipChanges, Slot},
     report::SetReport,
 };
 
 /// The set actor's own copy of the membership and drive health.
 pub(crate) struct SetState {
-    roll: Arc<Roll>,
+    membership: Arc<LocatedMembership>,
     health: HealthView,
     /// By slot, the time since which the drive has been away.
     away_since: [Option<Instant>; DRIVES_MAX as usize],
@@ -32,7 +32,7 @@ pub(crate) struct SetState {
 impl SetState {
     pub(crate) fn new(drives: &SetDrives, changes: MembershipChanges) -> Self {
         Self {
-            roll: drives.members.now(),
+            membership: drives.members.now(),
             health: drives.health.view(),
             away_since: Default::default(),
             probed: HolderMask::default(),
@@ -53,10 +53,10 @@ impl SetState {
             SetReport::LivenessProbed { slot } => self.probed = self.probed.without(slot as u8),
             SetReport::Membership(set) => self.adopt(drives, &set),
             SetReport::Epoch(epoch) => {
-                let roll = self.roll.at_least(epoch);
-                self.publish_roll(drives, roll);
+                let membership = self.membership.at_least(epoch);
+                self.publish_membership(drives, membership);
             }
-            SetReport::Places(places) => self.locate(drives, &places),
+            SetReport::DriveLocations(locations) => self.locate(drives, &locations),
             SetReport::Flush(_done) => return,
         }
         drives.reporter.count_applied();
@@ -74,10 +74,10 @@ impl SetState {
         let set = drives.index;
         match (before.is_down(slot), self.health.is_down(slot)) {
             (false, true) if event != HealthEvent::Stuck => {
-                tracing::warn!(%set, drive = %drives.place(slot), "drive is down");
+                tracing::warn!(%set, drive = %drives.address(slot), "drive is down");
             }
             (true, false) if event == HealthEvent::ProbedHealthy => {
-                tracing::info!(%set, drive = %drives.place(slot), "drive is back");
+                tracing::info!(%set, drive = %drives.address(slot), "drive is back");
             }
             _ => {}
         }
@@ -97,7 +97,7 @@ impl SetState {
                 break;
             }
             if !self.health.is_down(slot) {
-                let drive = drives.place(slot);
+                let drive = drives.address(slot);
                 tracing::warn!(set = %drives.index, %drive, why, "drive is stuck");
             }
             self.observe(drives, slot, HealthEvent::Stuck);
@@ -106,7 +106,7 @@ impl SetState {
 
     /// Starts a liveness probe of the node that has `slot`, unless one is in progress.
     fn probe_liveness(&mut self, drives: &Arc<SetDrives>, slot: usize) {
-        let mut slots = self.roll.of_node(self.roll.slots[slot].node);
+        let mut slots = self.membership.of_node(self.membership.slots[slot].node);
         slots.retain(|slot| !self.health.is_down(*slot));
         let Some(first) = slots.first().map(|first| *first as u8) else { return };
         if !self.probed.has(first) {
@@ -116,30 +116,34 @@ impl SetState {
     }
 
     fn adopt(&mut self, drives: &SetDrives, set: &SetLayout) {
-        let Some(roll) = self.roll.succeeded_by(set, drives.nodes.len()) else { return };
-        for slot in set.drives.iter().filter(|slot| self.roll.set.slot_of(slot.drive).is_none()) {
+        let Some(membership) = self.membership.succeeded_by(set, drives.nodes.len()) else {
+            return;
+        };
+        for slot in
+            set.drives.iter().filter(|slot| self.membership.set.slot_of(slot.drive).is_none())
+        {
             tracing::info!(
                 set = %set.index, epoch = set.epoch.0, drive = %slot.drive, path = slot.path,
                 "a drive replaced another in its set"
             );
         }
-        self.publish_roll(drives, roll);
+        self.publish_membership(drives, membership);
         self.changes.note();
     }
 
-    fn locate(&mut self, drives: &SetDrives, places: &Places) {
-        let (roll, moved) = self.roll.relocated(places);
+    fn locate(&mut self, drives: &SetDrives, locations: &DriveLocations) {
+        let (membership, moved) = self.membership.relocated(locations);
         for Slot { drive, node, path, .. } in &moved {
             let node = drives.nodes[node.get()].name();
             tracing::info!(set = %drives.index, %drive, node, %path, "a drive has moved");
         }
         if !moved.is_empty() {
-            self.publish_roll(drives, roll);
+            self.publish_membership(drives, membership);
         }
     }
 
-    fn publish_roll(&mut self, drives: &SetDrives, roll: Roll) {
-        self.roll = Arc::new(roll);
-        drives.members.publish(self.roll.clone());
+    fn publish_membership(&mut self, drives: &SetDrives, membership: LocatedMembership) {
+        self.membership = Arc::new(membership);
+        drives.members.publish(self.membership.clone());
     }
 }

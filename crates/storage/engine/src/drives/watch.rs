@@ -28,7 +28,7 @@ async fn survey_node(drives: Arc<SetDrives>, slots: Vec<usize>) {
     let batch = slots.iter().map(|slot| (drives.slot(*slot).drive, DriveRequest::Facts));
     // A prompt reply does not prove that a drive is healthy, because facts need no device I/O.
     let call = drives.node_of(slots[0]).call(drives.deadline(Wait::Call), batch.collect());
-    let answers = tokio::time::timeout(drives.deadline(Wait::Carrier), call).await;
+    let answers = tokio::time::timeout(drives.deadline(Wait::Transport), call).await;
     for (slot, answer) in slots.into_iter().zip(answers.unwrap_or_default()) {
         if let Ok(DriveReply::Facts(facts)) = answer {
             drives.restarts.note_open_count(facts.drive, facts.open_count);

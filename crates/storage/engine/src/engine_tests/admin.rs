@@ -5,7 +5,7 @@ use holdfast_types::{DriveState, view::ShardState};
 
 use super::World;
 use crate::{
-    Holdings,
+    ReplacedDriveData,
     testing::{body, pattern},
 };
 
@@ -64,7 +64,9 @@ async fn drives_that_hang_do_not_count() {
     assert!(set.cure.contains("2 of its drives do not respond in time"), "{}", set.cure);
     let index = holdfast_types::SetIndex(0);
     let membership = &world.engine.membership;
-    assert!(membership.check_replaceable(index, drives[2].1, Holdings::Served).await.is_err());
+    assert!(
+        membership.check_replaceable(index, drives[2].1, ReplacedDriveData::Served).await.is_err()
+    );
 }
 
 /// Goal: a set that takes no writes says why, and what can be done. Method: 4 x 1: one drive is full, then two; two

@@ -194,7 +194,7 @@ async fn what_is_begun_is_taken_up() {
 /// Goal: operators are told of rot, and not of more than there is. Method: what the cluster's view says of each drive before a
 /// range is hidden, meanwhile, and when it is filled.
 #[tokio::test(start_paused = true)]
-async fn operators_are_told_of_rot() {
+async fn operators_are_told_of_corruption() {
     let world = filled_world(4).await;
     let at = &world.drives()[1];
     let reported = async || {

@@ -8,7 +8,7 @@ use super::{World, register};
 use crate::{
     Knobs,
     body::{admission::RestorePurpose, data::Data},
-    drives::{preference, rot_reports::Suspected},
+    drives::{corruption_reports::UnreadableShard, preference},
     set::draft::Draft,
     testing::{Cluster, bucket_stamp, pattern},
 };
@@ -91,7 +91,7 @@ async fn healed_shards_serve() {
 /// client never notices. Method: the shard that a GET reads first rots, or is lost, time after time, on
 /// 4 x 1 and 4 x 4; a GET, a moment, one pass of the workers of that drive's node, and all is whole.
 #[tokio::test(start_paused = true)]
-async fn rot_is_recorded_and_healed() {
+async fn corruption_is_recorded_and_healed() {
     for (nodes, drives) in [(4, 1), (4, 4)] {
         for size in SIZES.into_iter().filter(|size| *size > 0) {
             let world = World::new(nodes, drives);
@@ -104,7 +104,7 @@ async fn rot_is_recorded_and_healed() {
             for round in 0..4 {
                 let found = set.read(bucket_stamp(), &key, None).await.unwrap().unwrap();
                 let data = found.entry.geometry.data_shards;
-                let inline = crate::body::rides_inline(&found.entry.geometry);
+                let inline = crate::body::is_inline_geometry(&found.entry.geometry);
                 let read_first = if inline {
                     preference::for_key(&set.drives, &route)
                 } else {
@@ -122,7 +122,7 @@ async fn rot_is_recorded_and_healed() {
                 assert!(world.get("k").await.unwrap() == bytes, "never noticed");
                 world.settle().await;
                 let recorded = |node: &crate::testing::MemoryNode| {
-                    node.with_drive(drive, |d| d.rotten_count())
+                    node.with_drive(drive, |d| d.corrupt_count())
                 };
                 assert_eq!(recorded(node), 1, "{nodes}x{drives} {size} {round}");
                 assert!(!is_whole(&world, "k").await);
@@ -147,7 +147,7 @@ async fn a_false_report_costs_no_shard() {
     let route = set.route(&key).unwrap();
     for shard in 0..4 {
         let version = VersionId::NULL;
-        Suspected { version, operation, shard }.report(&set, bucket_stamp(), &route);
+        UnreadableShard { version, operation, shard }.report(&set, bucket_stamp(), &route);
     }
     world.settle().await;
     assert!(is_whole(&world, "k").await);
@@ -350,7 +350,7 @@ async fn what_nobody_reads_is_scrubbed_and_healed() {
 async fn drives_that_were_asked_too_early_are_probed() {
     let world = World::new(4, 1);
     world.nodes[2].set_all_down(true);
-    assert_eq!(world.engine.membership.short_set().await, None);
+    assert_eq!(world.engine.membership.set_below_quorum().await, None);
     let health = || world.engine.sets().of(&register("k")).drives.health.down_count();
     assert_eq!(health(), 1);
     world.nodes[2].set_all_down(false);

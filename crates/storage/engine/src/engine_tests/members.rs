@@ -8,7 +8,7 @@ use holdfast_engine_api::{StoreError, api::Wanted};
 use holdfast_types::{DriveId, NodeIndex, SetEpoch, SetIndex};
 
 use crate::{
-    Holdings, Knobs,
+    Knobs, ReplacedDriveData,
     testing::{Cluster, pattern},
 };
 
@@ -60,7 +60,7 @@ async fn a_wiped_drive_is_taken_in_and_rebuilt() {
             world.put("joining", &pattern(3, 5_000)).await.unwrap();
             kept.push(("joining".to_owned(), pattern(3, 5_000)));
         }
-        world.engine.membership.take_in(SET, fresh).await.unwrap();
+        world.engine.membership.admit_drive(SET, fresh).await.unwrap();
         assert_eq!(node.with_drive(fresh, |d| d.standing()), Standing::Rebuilding);
         world.put("rebuilding", &pattern(4, 5_000)).await.unwrap();
         kept.push(("rebuilding".to_owned(), pattern(4, 5_000)));
@@ -100,7 +100,7 @@ async fn coordinators_of_an_older_epoch_start_again() {
     let old = cluster.nodes[2].drives()[0];
     cluster.nodes[2].wipe(old, DriveId(7));
     here.membership.replace_drive(SET, old, DriveId(7)).await.unwrap();
-    here.membership.take_in(SET, DriveId(7)).await.unwrap();
+    here.membership.admit_drive(SET, DriveId(7)).await.unwrap();
     here.rebuilds.rebuild_drive(SET, DriveId(7)).await.unwrap();
     assert_eq!(there.sets().all()[0].membership().epoch, SetEpoch(1));
     assert!(get(&there, "k", Wanted::Whole).await.unwrap() == pattern(1, 90_000));
@@ -148,11 +148,11 @@ async fn one_after_the_other() {
     );
     first.0.wipe(DriveId(71), DriveId(73));
     world.engine.membership.replace_drive(SET, DriveId(71), DriveId(73)).await.unwrap();
-    world.engine.membership.take_in(SET, DriveId(73)).await.unwrap();
+    world.engine.membership.admit_drive(SET, DriveId(73)).await.unwrap();
     let proof = world.engine.rebuilds.rebuild_drive(SET, DriveId(73)).await.unwrap();
     assert!(proof.short_count > 0 && proof.short[0].why.contains("/mnt/drive"), "{proof:?}");
     world.engine.membership.replace_drive(SET, second.1, DriveId(72)).await.unwrap();
-    world.engine.membership.take_in(SET, DriveId(72)).await.unwrap();
+    world.engine.membership.admit_drive(SET, DriveId(72)).await.unwrap();
     let proof = world.engine.rebuilds.rebuild_drive(SET, DriveId(72)).await.unwrap();
     assert_eq!(proof.short_count, 0, "{proof:?}");
     for (key, body) in &kept {
@@ -167,7 +167,9 @@ async fn a_drive_may_have_what_another_lacks() {
     let world = World::new(4, 1);
     fill(&world).await;
     let gone = world.drives()[0].1;
-    let can = async || world.engine.membership.check_replaceable(SET, gone, Holdings::Unread).await;
+    let can = async || {
+        world.engine.membership.check_replaceable(SET, gone, ReplacedDriveData::Unread).await
+    };
     assert!(can().await.is_ok());
     world.nodes[3].set_all_down(true);
     world.put("late", &pattern(1, 100)).await.unwrap();
@@ -186,10 +188,16 @@ async fn a_drive_may_have_what_another_lacks() {
 async fn a_drive_is_given_up_when_the_set_can_do_without() {
     let alone = World::new(1, 1);
     let only = alone.drives()[0].1;
-    let refused =
-        alone.engine.membership.check_replaceable(SET, only, Holdings::Served).await.unwrap_err();
+    let refused = alone
+        .engine
+        .membership
+        .check_replaceable(SET, only, ReplacedDriveData::Served)
+        .await
+        .unwrap_err();
     assert!(refused.to_string().contains("no other copy"), "{refused}");
-    assert!(alone.engine.membership.check_replaceable(SET, only, Holdings::Lost).await.is_ok());
+    assert!(
+        alone.engine.membership.check_replaceable(SET, only, ReplacedDriveData::Lost).await.is_ok()
+    );
 
     let world = World::new(4, 1);
     fill(&world).await;
@@ -197,20 +205,26 @@ async fn a_drive_is_given_up_when_the_set_can_do_without() {
     let can = async |at: usize, holdings| {
         world.engine.membership.check_replaceable(SET, drives[at].1, holdings).await
     };
-    assert!(can(0, Holdings::Served).await.is_ok());
+    assert!(can(0, ReplacedDriveData::Served).await.is_ok());
     world.nodes[3].set_all_down(true);
-    let refused = can(0, Holdings::Served).await.unwrap_err();
+    let refused = can(0, ReplacedDriveData::Served).await.unwrap_err();
     assert!(matches!(&refused, StoreError::BelowQuorum { need: 3, have: 2, .. }), "{refused}");
     assert!(refused.to_string().contains("node4"), "{refused}");
-    assert!(can(3, Holdings::Lost).await.is_ok(), "a dead one is replaced by the others alone");
-    assert!(can(0, Holdings::Unread).await.is_err(), "it may hold what the absent one lacks");
-    assert!(can(3, Holdings::Unread).await.is_ok(), "all others are whole");
+    assert!(
+        can(3, ReplacedDriveData::Lost).await.is_ok(),
+        "a dead one is replaced by the others alone"
+    );
+    assert!(
+        can(0, ReplacedDriveData::Unread).await.is_err(),
+        "it may hold what the absent one lacks"
+    );
+    assert!(can(3, ReplacedDriveData::Unread).await.is_ok(), "all others are whole");
     world.nodes[3].set_all_down(false);
     drives[1].0.wipe(drives[1].1, DriveId(71));
     world.engine.membership.replace_drive(SET, drives[1].1, DriveId(71)).await.unwrap();
-    let refused = can(0, Holdings::Served).await.unwrap_err().to_string();
+    let refused = can(0, ReplacedDriveData::Served).await.unwrap_err().to_string();
     assert!(refused.contains("rebuilt"), "{refused}");
-    let gone = can(1, Holdings::Lost).await.unwrap_err().to_string();
+    let gone = can(1, ReplacedDriveData::Lost).await.unwrap_err().to_string();
     assert!(gone.contains("longer a member"), "{gone}");
 
     // Two that failed do not wait for each other; what rot hid from one may lie on the other alone.
@@ -218,7 +232,11 @@ async fn a_drive_is_given_up_when_the_set_can_do_without() {
     fill(&world).await;
     let drives = world.drives();
     let can = async |at: usize| {
-        world.engine.membership.check_replaceable(SET, drives[at].1, Holdings::Served).await
+        world
+            .engine
+            .membership
+            .check_replaceable(SET, drives[at].1, ReplacedDriveData::Served)
+            .await
     };
     drives[4].0.with_drive(drives[4].1, |d| d.hide(register("a"), register("z")));
     let refused = can(0).await.unwrap_err().to_string();
@@ -239,11 +257,11 @@ async fn the_others_adopt_the_epoch_before_the_drive_accepts() {
     world.nodes[0].set_all_down(true);
     world.engine.membership.replace_drive(SET, old, DriveId(7)).await.unwrap();
     world.nodes[1].set_all_down(true);
-    let short = world.engine.membership.take_in(SET, DriveId(7)).await.unwrap_err();
+    let short = world.engine.membership.admit_drive(SET, DriveId(7)).await.unwrap_err();
     assert!(matches!(short, StoreError::BelowQuorum { need: 3, have: 2, .. }), "{short}");
     assert_eq!(node.with_drive(DriveId(7), |d| d.standing()), Standing::Joining);
     world.nodes[1].set_all_down(false);
-    world.engine.membership.take_in(SET, DriveId(7)).await.unwrap();
+    world.engine.membership.admit_drive(SET, DriveId(7)).await.unwrap();
     let floor = node.with_drive(DriveId(7), |d| d.floor());
     for (other, drive) in &world.drives()[1..4] {
         let (highest, epoch) = other.with_drive(*drive, |d| {
@@ -310,7 +328,7 @@ async fn a_set_is_recovered_by_an_operators_word() {
         let fresh = DriveId(500 + n as u128);
         node.wipe(*old, fresh);
         world.engine.membership.replace_drive(SET, holder, fresh).await.unwrap();
-        world.engine.membership.take_in(SET, fresh).await.unwrap();
+        world.engine.membership.admit_drive(SET, fresh).await.unwrap();
     }
     for n in 0..4 {
         let proof = world.engine.rebuilds.rebuild_drive(SET, DriveId(500 + n)).await.unwrap();

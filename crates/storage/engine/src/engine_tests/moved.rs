@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_types::{DriveId, DriveState, NodeIndex};
 
 use super::{World, healing::is_whole};
-use crate::{Places, testing::pattern};
+use crate::{DriveLocations, testing::pattern};
 
 /// Goal: once it is told where drives are, everything goes there: reads, writes, healing and what operators see; no
 /// membership changes, for nothing of it rests on places. Method: every drive of two nodes changes places, which leaves no
@@ -19,19 +19,19 @@ async fn drives_are_found_where_they_are() {
     let epoch = world.engine.sets().all()[0].membership().epoch;
     let (one, other) = (&world.nodes[0], &world.nodes[1]);
     let (mine, theirs) = (one.drives(), other.drives());
-    let place = |node, drive: &DriveId, at: usize| {
+    let location = |node, drive: &DriveId, at: usize| {
         (*drive, (NodeIndex(node), Arc::from(format!("/mnt/drive{}", at + 1))))
     };
     mine.iter().for_each(|drive| one.carry(*drive, other));
     theirs.iter().for_each(|drive| other.carry(*drive, one));
     assert!(world.put("lost", &body).await.is_err());
 
-    let of = |node, drives: &[DriveId]| -> Places {
-        drives.iter().enumerate().map(|(at, drive)| place(node, drive, at)).collect()
+    let of = |node, drives: &[DriveId]| -> DriveLocations {
+        drives.iter().enumerate().map(|(at, drive)| location(node, drive, at)).collect()
     };
-    let mut places = of(1, &mine);
-    places.extend(of(0, &theirs));
-    world.engine.membership.locate_drives(places).await;
+    let mut locations = of(1, &mine);
+    locations.extend(of(0, &theirs));
+    world.engine.membership.locate_drives(locations).await;
     tokio::time::sleep(std::time::Duration::from_secs(10)).await;
     world.put("after", &body).await.unwrap();
     world.settle().await;
@@ -48,7 +48,7 @@ async fn drives_are_found_where_they_are() {
     // One goes home, into a folder whose drive is gone.
     other.carry(mine[0], one);
     one.set_down(theirs[0], true);
-    world.engine.membership.locate_drives([place(0, &mine[0], 0)].into()).await;
+    world.engine.membership.locate_drives([location(0, &mine[0], 0)].into()).await;
     let view = world.engine.overview.cluster().await;
     assert_eq!(view.sets[0].uneven, "3 at http://node1:9000, 1 at http://node2:9000");
     let of = |id: DriveId| view.drives.iter().find(|drive| drive.drive == id.to_string()).unwrap();

@@ -22,7 +22,7 @@ impl World {
     async fn set_offline(&self, at: usize, is_offline: bool) {
         let (node, drive) = &self.drives()[at];
         node.set_down(*drive, is_offline);
-        self.engine.membership.short_set().await;
+        self.engine.membership.set_below_quorum().await;
     }
 
     fn sum(&self, count: impl Fn(&mut MemoryDrive) -> u64) -> u64 {
@@ -134,7 +134,7 @@ async fn a_rebuild_after_a_purge_leaves_healthy_drives_alone() {
         node.wipe(old, fresh);
         node.with_drive(fresh, |drive| drive.is_old_release = is_old_release);
         world.engine.membership.replace_drive(SetIndex(0), old, fresh).await.unwrap();
-        world.engine.membership.take_in(SetIndex(0), fresh).await.unwrap();
+        world.engine.membership.admit_drive(SetIndex(0), fresh).await.unwrap();
         let (healthy, drive) = world.drives()[0].clone();
         let held = |size| {
             let key = register(&format!("k/{size}"));

@@ -36,7 +36,8 @@ async fn read(world: &World, key: &str) {
     let route = set.route(&key).unwrap();
     for shard in 0..4 {
         let version = VersionId::NULL;
-        let suspected = crate::drives::rot_reports::Suspected { version, operation, shard };
+        let suspected =
+            crate::drives::corruption_reports::UnreadableShard { version, operation, shard };
         suspected.report(&set, bucket_stamp(), &route);
     }
     world.settle().await;

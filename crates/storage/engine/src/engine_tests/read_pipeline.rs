@@ -78,10 +78,10 @@ async fn a_degraded_set_reports_a_lost_first_stripe_before_the_response_begins()
     for shard in 1..4 {
         let slot = drives.slot(route.slot_of(shard));
         let node = &world.nodes[slot.node.get()];
-        assert!(node.with_drive(slot.drive, |drive| drive.rot_at(operation, 10)));
+        assert!(node.with_drive(slot.drive, |drive| drive.corrupt_at(operation, 10)));
     }
     delay_shard(&world, 1, 5);
-    drives.take_for_stuck([route.slot_of(3)].into_iter(), "a test says so");
+    drives.report_stuck([route.slot_of(3)].into_iter(), "a test says so");
     drives.flush_reports().await;
     let opened = open(&world.engine, "k", Wanted::Whole).await;
     assert!(matches!(opened, Err(StoreError::BelowQuorum { .. })));

@@ -14,7 +14,7 @@ const SIZES: [usize; 3] = [10_240, 200_000, 3 << 20];
 /// Goal: up to m rotten or lost shards cost nothing but time; more are an error, never wrong bytes.
 /// Method: rot shards one by one on 4 x 1 (k = 2, m = 2).
 #[tokio::test(start_paused = true)]
-async fn rotten_shards_are_read_around() {
+async fn corrupt_shards_are_read_around() {
     for size in SIZES {
         for lost in [false, true] {
             let world = World::new(4, 1);
@@ -303,7 +303,7 @@ async fn ranges_are_read_around_harm() {
 /// too (INV-ROT-1). Method: 4 x 1 (k = 2): two blocks of each stripe rot, in rising order of drives, so
 /// that no drive keeps a whole shard.
 #[tokio::test(start_paused = true)]
-async fn shards_rotten_in_different_stripes_are_read_and_heal() {
+async fn shards_corrupt_in_different_stripes_are_read_and_heal() {
     let world = World::new(4, 1);
     let bytes = pattern(5, 3 << 20);
     world.put("k", &bytes).await.unwrap();
@@ -318,7 +318,7 @@ async fn shards_rotten_in_different_stripes_are_read_and_heal() {
         for stripe in 0..stripes {
             if [stripe as usize % 4, (stripe as usize + 1) % 4].contains(&at) {
                 let offset = geometry.block_offset(stripe) as usize + 5;
-                assert!(node.with_drive(drive, |d| d.rot_at(operation, offset)));
+                assert!(node.with_drive(drive, |d| d.corrupt_at(operation, offset)));
             }
         }
     }
@@ -336,9 +336,9 @@ async fn shards_rotten_in_different_stripes_are_read_and_heal() {
         assert!(world.get("k").await.unwrap() == bytes);
     }
     assert!(super::healing::is_whole(&world, "k").await);
-    let rotten = |(node, drive): &(_, _)| {
+    let corrupt = |(node, drive): &(_, _)| {
         let node: &std::sync::Arc<MemoryNode> = node;
-        node.with_drive(*drive, |d| d.rotten_count())
+        node.with_drive(*drive, |d| d.corrupt_count())
     };
-    assert_eq!(world.drives().iter().map(rotten).sum::<usize>(), 0);
+    assert_eq!(world.drives().iter().map(corrupt).sum::<usize>(), 0);
 }

@@ -55,7 +55,7 @@ async fn only_changes_of_health_reach_the_actor() {
 async fn writers_that_wait_for_a_report_add_no_reports() {
     let world = World::new(4, 4);
     let drives = &world.engine.sets().first().drives;
-    drives.take_for_stuck([3].into_iter(), "a test says so");
+    drives.report_stuck([3].into_iter(), "a test says so");
     assert!(join_all((0..20).map(|_| drives.writable())).await.iter().all(Result::is_ok));
     assert_eq!((drives.health.down_count(), drives.reports_sent()), (1, 1));
 }

@@ -43,7 +43,9 @@ async fn small_ranges_are_restored_when_their_shard_is_corrupt_lost_or_hung() {
         let slot = drives.slot(drives.route(&register("k")).unwrap().slot_of(0));
         let node = &world.nodes[slot.node.get()];
         match fault {
-            "corrupt" => assert!(node.with_drive(slot.drive, |drive| drive.rot_at(operation, 10))),
+            "corrupt" => {
+                assert!(node.with_drive(slot.drive, |drive| drive.corrupt_at(operation, 10)));
+            }
             "lost" => assert!(node.with_drive(slot.drive, |drive| drive.lose_shard(operation))),
             _ => node.set_block_delay(slot.drive, Duration::from_secs(3600)),
         }

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::{World, healing::is_whole, register};
 use crate::{
-    Holdings, Knobs,
+    Knobs, ReplacedDriveData,
     body::hashed::hashed,
     set::{draft::Draft, staged::Staged},
     testing::{Cluster, body, bucket_stamp, pattern},
@@ -185,8 +185,8 @@ async fn an_interrupted_write_does_not_hold_up_the_rebuild_of_several_drives() {
         let fresh = [1, 2, 3, 4].map(|number| DriveId(0xf5e0 + number));
         for ((node, old), fresh) in world.drives()[12..].iter().zip(fresh) {
             node.wipe(*old, fresh);
-            membership.replace_holding(SET, *old, fresh, Holdings::Lost).await.unwrap();
-            membership.take_in(SET, fresh).await.unwrap();
+            membership.assign_slot(SET, *old, fresh, ReplacedDriveData::Lost).await.unwrap();
+            membership.admit_drive(SET, fresh).await.unwrap();
         }
         assert!(matches!(world.get("k").await, Err(StoreError::BelowQuorum { .. })));
         for drive in fresh {

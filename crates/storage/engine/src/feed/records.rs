@@ -15,7 +15,7 @@ use crate::{
     set::{
         Set,
         draft::{Draft, DraftDecision},
-        scan::OpenOnes,
+        scan::OpenEntryPolicy,
         sets::Sets,
     },
 };
@@ -76,7 +76,7 @@ impl RecordRange {
     pub(super) async fn first(self, set: &Set) -> Result<Option<RecordName>, StoreError> {
         let mut next = Some(self);
         while let Some(range) = next {
-            let (records, rest) = range.page(set, RECORDS_AT_ONCE, OpenOnes::Leave).await?;
+            let (records, rest) = range.page(set, RECORDS_AT_ONCE, OpenEntryPolicy::Leave).await?;
             if let Some(first) = records.into_iter().next() {
                 return Ok(Some(first.name));
             }
@@ -92,7 +92,7 @@ impl RecordRange {
         set: &Set,
         limit: usize,
     ) -> Result<(Vec<FeedRecord>, Option<Self>), StoreError> {
-        self.page(set, limit, OpenOnes::Resolve).await
+        self.page(set, limit, OpenEntryPolicy::Resolve).await
     }
 
     /// As [`Self::records`], but includes records that are being written, without resolving them.
@@ -101,7 +101,7 @@ impl RecordRange {
         set: &Set,
         limit: usize,
     ) -> Result<(Vec<FeedRecord>, Option<Self>), StoreError> {
-        self.page(set, limit, OpenOnes::Peek).await
+        self.page(set, limit, OpenEntryPolicy::Peek).await
     }
 
     /// As [`Self::records`], without their events. Records that are being written are included.
@@ -109,7 +109,7 @@ impl RecordRange {
         self,
         set: &Set,
     ) -> Result<(Vec<RecordName>, Option<Self>), StoreError> {
-        let (records, rest) = self.page(set, PAGE_KEYS_MAX, OpenOnes::Leave).await?;
+        let (records, rest) = self.page(set, PAGE_KEYS_MAX, OpenEntryPolicy::Leave).await?;
         Ok((records.into_iter().map(|record| record.name).collect(), rest))
     }
 
@@ -117,7 +117,7 @@ impl RecordRange {
         self,
         set: &Set,
         limit: usize,
-        open: OpenOnes,
+        open: OpenEntryPolicy,
     ) -> Result<(Vec<FeedRecord>, Option<Self>), StoreError> {
         let Self { start, end } = self;
         if end.as_ref().is_some_and(|end| *end <= start) {

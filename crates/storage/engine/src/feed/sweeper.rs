@@ -162,8 +162,9 @@ pub(super) async fn oldest_events(set: &Set) -> Result<Vec<RecordName>, StoreErr
 
 /// The nodes that have a drive of the set that is up, in order.
 pub(super) fn live_nodes_of(set: &Set) -> Vec<NodeIndex> {
-    let roll = set.drives.members.now();
-    let up = roll.slots.iter().enumerate().filter(|(slot, _)| !set.drives.health.is_down(*slot));
+    let membership = set.drives.members.now();
+    let up =
+        membership.slots.iter().enumerate().filter(|(slot, _)| !set.drives.health.is_down(*slot));
     let mut nodes: Vec<NodeIndex> = up.map(|(_, slot)| slot.node).collect();
     nodes.sort_unstable();
     nodes.dedup();

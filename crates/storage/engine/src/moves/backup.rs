@@ -12,7 +12,7 @@ use holdfast_types::{ClusterLevel, limits};
 use crate::{
     bucket::{
         backup::{CHECK_EVERY, is_in_progress},
-        progress::{Progress, edit_progress, read_progress},
+        move_document::{MoveDocument, edit_progress, read_progress},
     },
     task,
 };
@@ -52,7 +52,7 @@ impl Moves {
             // end it with an error.
             return self.finish_backup().await;
         }
-        let extend = |progress: &mut Progress| {
+        let extend = |progress: &mut MoveDocument| {
             progress.backup_until_micros = progress.backup_until_micros.max(until);
         };
         let until = edit_progress(&self.buckets, extend).await?.backup_until_micros;

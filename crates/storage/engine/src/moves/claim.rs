@@ -1,4 +1,4 @@
-//! [`MoveClaim`]: the lease of a mover or worker in the document `move`, through which it reports
+//! [`MoveLease`]: the lease of a mover or worker in the document `move`, through which it reports
 //! its progress and learns of the operator's commands.
 
 use std::time::Duration;
@@ -7,8 +7,8 @@ use holdfast_engine_api::StoreError;
 use holdfast_types::limits;
 use parking_lot::Mutex;
 
-use crate::bucket::progress::{
-    Blocker, MoveCounts, MoverLease, Progress, edit_progress, read_progress,
+use crate::bucket::move_document::{
+    Blocker, MoveCounts, MoveDocument, MoverLease, edit_progress, read_progress,
 };
 
 use super::{Moves, subject::MoveSubject};
@@ -33,7 +33,7 @@ const CAUSE_CHARS: usize = 1_000;
 const STOP_POLL: Duration = Duration::from_millis(200);
 
 /// The lease of one mover or worker.
-pub(super) struct MoveClaim<'a> {
+pub(super) struct MoveLease<'a> {
     moves: &'a Moves,
     bucket: String,
     /// The map that the bucket moves to; `None` for the registry, which no command interrupts.
@@ -72,7 +72,7 @@ struct ClaimState {
 /// Whether a mover on `node` may take the lease of `bucket`. A node does not move a bucket twice at
 /// once, so a lease in its own name is left over from before its restart.
 pub(super) fn is_available(
-    progress: &Progress,
+    progress: &MoveDocument,
     bucket: &str,
     node: &str,
     goal: u32,
@@ -90,7 +90,7 @@ pub(super) fn is_available(
     bucket.is_empty() || (is_wanted && !is_resting)
 }
 
-impl<'a> MoveClaim<'a> {
+impl<'a> MoveLease<'a> {
     /// Takes the lease of `subject`, if it is available.
     pub(super) async fn take(
         moves: &'a Moves,
@@ -99,7 +99,7 @@ impl<'a> MoveClaim<'a> {
     ) -> Result<Option<Self>, StoreError> {
         let (claim, lease) = Self::new(moves, subject, goal, false);
         let now = moves.sets.now_micros();
-        let take = |progress: &mut Progress| {
+        let take = |progress: &mut MoveDocument| {
             if is_available(progress, &lease.bucket, &lease.node, goal, now) {
                 progress.aim_at(claim.goal.unwrap_or_default(), now);
                 progress.leases.retain(|other| other.bucket != lease.bucket);
@@ -124,7 +124,7 @@ impl<'a> MoveClaim<'a> {
     ) -> Result<Self, StoreError> {
         let (claim, lease) = Self::new(moves, subject, goal, true);
         let now = moves.sets.now_micros();
-        let join = |progress: &mut Progress| {
+        let join = |progress: &mut MoveDocument| {
             progress.workers.retain(|other| other.node != lease.node && other.until_micros > now);
             progress.workers.push(lease.clone());
         };
@@ -183,7 +183,7 @@ impl<'a> MoveClaim<'a> {
     pub(super) async fn renew(&self) -> Result<(), StoreError> {
         let _turn = self.renewing.lock().await;
         let until_micros = self.moves.sets.now_micros() + LEASE_MICROS;
-        let renew = |progress: &mut Progress| self.report(progress, until_micros);
+        let renew = |progress: &mut MoveDocument| self.report(progress, until_micros);
         self.learn(&edit_progress(&self.moves.buckets, renew).await?)
     }
 
@@ -193,7 +193,7 @@ impl<'a> MoveClaim<'a> {
         if let Some(error) = error {
             self.leave_behind(b"", error);
         }
-        let release = |progress: &mut Progress| {
+        let release = |progress: &mut MoveDocument| {
             self.report(progress, 0);
             progress.leases.retain(|lease| lease.mover != self.mover || error.is_some());
             progress.workers.retain(|lease| lease.mover != self.mover);
@@ -201,7 +201,7 @@ impl<'a> MoveClaim<'a> {
         edit_progress(&self.moves.buckets, release).await.map(drop)
     }
 
-    fn report(&self, progress: &mut Progress, until_micros: u64) {
+    fn report(&self, progress: &mut MoveDocument, until_micros: u64) {
         let state = self.state.lock();
         let leases = if self.is_worker { &mut progress.workers } else { &mut progress.leases };
         let own = leases.iter_mut().find(|lease| lease.mover == self.mover);
@@ -242,7 +242,7 @@ impl<'a> MoveClaim<'a> {
         progress.blockers.truncate(BLOCKERS_MAX);
     }
 
-    fn learn(&self, progress: &Progress) -> Result<(), StoreError> {
+    fn learn(&self, progress: &MoveDocument) -> Result<(), StoreError> {
         let mut state = self.state.lock();
         let leases = if self.is_worker { &progress.workers } else { &progress.leases };
         state.is_lost = !leases.iter().any(|lease| lease.mover == self.mover);
@@ -264,7 +264,7 @@ impl<'a> MoveClaim<'a> {
         Ok(())
     }
 
-    fn accepted_loss_in(&self, progress: &Progress) -> Option<Vec<String>> {
+    fn accepted_loss_in(&self, progress: &MoveDocument) -> Option<Vec<String>> {
         let applies = self.goal == Some(progress.goal);
         (applies && progress.accepts_loss).then(|| progress.lost_drives.clone())
     }
@@ -306,7 +306,7 @@ impl<'a> MoveClaim<'a> {
         add(&mut self.state.lock().counts);
     }
 
-    pub(super) fn reach(&self, key: &[u8]) {
+    pub(super) fn set_position(&self, key: &[u8]) {
         // A window that follows a key starts at that key with a zero byte appended.
         let key = key.strip_suffix(&[0]).unwrap_or(key);
         self.state.lock().position = String::from_utf8_lossy(key).into_owned();

@@ -19,8 +19,8 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
     body::hashed::{hash_of, hashed},
-    drives::question::Question,
-    repair::throttle::RepairTurn,
+    drives::read_query::ReadQuery,
+    repair::throttle::RepairPermit,
     set::{
         Set,
         draft::{Draft, Original},
@@ -29,7 +29,7 @@ use crate::{
     },
 };
 
-use super::{Moves, claim::MoveClaim, fence::WindowFence};
+use super::{Moves, claim::MoveLease, window_stamp::WindowStamp};
 
 /// Which pass over a window a copy belongs to.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -52,8 +52,8 @@ const PARTS_AT_ONCE: usize = 32;
 /// Copies the registers of one key.
 pub(super) struct Copier<'a> {
     pub(super) moves: &'a Moves,
-    pub(super) claim: &'a MoveClaim<'a>,
-    pub(super) fence: &'a WindowFence<'a>,
+    pub(super) claim: &'a MoveLease<'a>,
+    pub(super) window_stamp: &'a WindowStamp<'a>,
     pub(super) source: &'a Set,
     pub(super) target: &'a Set,
     pub(super) kind: PassKind,
@@ -83,7 +83,7 @@ impl Copier<'_> {
     ) -> Result<OperationId, StoreError> {
         if let Some(found) = found {
             let event = |stamp| ensure_event(self.source, stamp, register.0, &found.candidate);
-            self.fence.run(event).await?;
+            self.window_stamp.run(event).await?;
         }
         let live = found.filter(|found| match found.candidate.entry.kind {
             EntryKind::Put => true,
@@ -102,19 +102,26 @@ impl Copier<'_> {
         set: &Set,
         register: (&RegisterKey, VersionId),
     ) -> Result<Option<FoundValue>, StoreError> {
-        let question = &self.question(set, register)?;
-        let look = |scope| async move { set.look(&Question { scope, ..question.clone() }).await };
-        self.fence.run(look).await
+        let query = &self.query(set, register)?;
+        let look = |scope| async move {
+            set.read_with_inline(&ReadQuery { scope, ..query.clone() }).await
+        };
+        self.window_stamp.run(look).await
     }
 
-    fn question(
+    fn query(
         &self,
         set: &Set,
         (key, version): (&RegisterKey, VersionId),
-    ) -> Result<Question, StoreError> {
+    ) -> Result<ReadQuery, StoreError> {
         let route = set.drives.route(key)?;
         let route = if set.index() == self.target.index() { route.unguarded() } else { route };
-        Ok(Question { scope: self.fence.stamp(), route, version: Some(version), inline: true })
+        Ok(ReadQuery {
+            scope: self.window_stamp.stamp(),
+            route,
+            version: Some(version),
+            inline: true,
+        })
     }
 
     /// Whether `error` says that the source lacks the shards of a version, although it is online.
@@ -130,12 +137,12 @@ impl Copier<'_> {
         register: (&RegisterKey, VersionId),
     ) -> Result<OperationId, StoreError> {
         let _turn = self.turn().await;
-        let _writing = self.fence.writes.acquire().await;
+        let _writing = self.window_stamp.writes.acquire().await;
         let write = |stamp| {
             let tombstone = Draft::tombstone(self.moves.sets.draw_operation());
             set.write_copy(stamp, register, tombstone, Original::default())
         };
-        self.fence.run_repeatable(write).await
+        self.window_stamp.run_repeatable(write).await
     }
 
     async fn copy_entry(
@@ -217,7 +224,7 @@ impl Copier<'_> {
         let copy = self.store(entry, bytes).await?.entry;
         let write =
             |stamp| self.target.write_copy(stamp, receipt, record(receipt_of(&copy)), original);
-        self.fence.run_repeatable(write).await?;
+        self.window_stamp.run_repeatable(write).await?;
         Ok(part_of(&copy))
     }
 
@@ -239,7 +246,8 @@ impl Copier<'_> {
             };
         let _busy = self.claim.busy.read().await;
         let _turn = self.turn().await;
-        let copy = self.fence.run_repeatable(|_| self.write_and_verify(&entry, &bytes)).await?;
+        let copy =
+            self.window_stamp.run_repeatable(|_| self.write_and_verify(&entry, &bytes)).await?;
         self.claim.count(|counts| counts.bytes += size);
         Ok(copy)
     }
@@ -266,7 +274,7 @@ impl Copier<'_> {
             claim.until(|claim| !claim.is_paused()).await;
             tokio::select! {
                 biased;
-                () = claim.until(MoveClaim::is_paused) => {}
+                () = claim.until(MoveLease::is_paused) => {}
                 permit = permit() => if !claim.is_paused() { return permit },
             }
         }
@@ -277,7 +285,7 @@ impl Copier<'_> {
         entry: &TargetEntry<'_>,
         bytes: &SourceBytes<'_>,
     ) -> Result<Candidate, StoreError> {
-        let Self { moves, fence, source, target, .. } = *self;
+        let Self { moves, window_stamp, source, target, .. } = *self;
         let TargetEntry { register, original, .. } = *entry;
         let key = register.0;
         let size = bytes.range.end - bytes.range.start;
@@ -288,17 +296,19 @@ impl Copier<'_> {
         let mut sent = None;
         if size > 0 {
             let FoundValue { candidate, inline } = bytes.found;
-            let question = self.question(source, (bytes.key, candidate.version))?;
+            let query = self.query(source, (bytes.key, candidate.version))?;
             let found = FoundValue { candidate: candidate.clone(), inline: inline.clone() };
-            let body = hashed(source.open_found(&question, found, bytes.range.clone()).await?);
-            let stamp = fence.stamp();
+            let body = hashed(source.open_found(&query, found, bytes.range.clone()).await?);
+            let stamp = window_stamp.stamp();
             let received = target.bodies.receive(stamp, key, draft.operation, body, Some(size));
             let received = received.await?;
             draft = draft.with_data(received.data);
             sent = Some((received.digest, received.permit));
         }
-        let writing = fence.writes.acquire().await;
-        fence.run(move |stamp| target.write_copy(stamp, register, draft.clone(), original)).await?;
+        let writing = window_stamp.writes.acquire().await;
+        window_stamp
+            .run(move |stamp| target.write_copy(stamp, register, draft.clone(), original))
+            .await?;
         drop(writing);
         let sent = sent.map(|(digest, _permit)| digest);
         let is_same = |copy: &FoundValue| {
@@ -310,17 +320,17 @@ impl Copier<'_> {
         };
         let copy =
             self.read(target, register).await?.filter(is_same).ok_or_else(|| differs(key))?;
-        let question = self.question(target, register)?;
+        let query = self.query(target, register)?;
         let candidate = copy.candidate.clone();
         if let Some(sent) = sent
-            && hash_of(target.open_found(&question, copy, 0..size).await?).await? != sent
+            && hash_of(target.open_found(&query, copy, 0..size).await?).await? != sent
         {
             return Err(differs(key));
         }
         Ok(candidate)
     }
 
-    async fn turn(&self) -> Option<RepairTurn> {
+    async fn turn(&self) -> Option<RepairPermit> {
         match self.kind {
             PassKind::Frozen => None,
             PassKind::First | PassKind::CatchUp => Some(self.moves.turns.turn().await),
@@ -335,8 +345,8 @@ impl Copier<'_> {
         copy: &Entry,
     ) -> Result<(), StoreError> {
         let need = self.target.quorum().acknowledged(copy.body_shards());
-        let judge = |stamp| self.target.version_judged_by_all(stamp, key, version);
-        let have = match self.fence.run(judge).await? {
+        let judge = |stamp| self.target.evaluate_version_on_all_drives(stamp, key, version);
+        let have = match self.window_stamp.run(judge).await? {
             Judgement::Found(now) if now.entry.operation == copy.operation => now.shards.count(),
             _ => 0,
         };

@@ -9,7 +9,7 @@ use holdfast_register::bucket::{KeyRange, MoveWindow, Ownership};
 use holdfast_types::BucketStamp;
 
 use crate::{
-    bucket::progress::read_progress,
+    bucket::move_document::read_progress,
     set::{
         registry::{FREEZE_POLL, freeze_limit},
         scan::ScanPosition,
@@ -19,15 +19,15 @@ use crate::{
 
 use super::{
     Moves,
-    fence::WindowFence,
-    subject::{BUCKET_SPACES, MoveSubject, Placed},
+    subject::{BUCKET_SPACES, MoveSubject, SubjectRecord},
+    window_stamp::WindowStamp,
 };
 
 /// Moves a bucket if it is empty. Returns whether it has reached `goal`.
 pub(super) async fn try_move(
     moves: &Moves,
     subject: &MoveSubject,
-    placed: &Placed,
+    placed: &SubjectRecord,
     goal: u32,
 ) -> Result<bool, StoreError> {
     let id = moves.sets.draw_operation();
@@ -68,11 +68,12 @@ pub(super) async fn try_move(
 async fn finish(
     moves: &Moves,
     subject: &MoveSubject,
-    frozen: &Placed,
+    frozen: &SubjectRecord,
     window: &MoveWindow,
 ) -> Ownership {
-    let is_fenced = WindowFence::new(moves, subject, frozen.stamp, window).install().await.is_ok();
-    let next = match is_fenced && is_empty(moves, subject, frozen.stamp, window).await == Ok(true) {
+    let is_stamped = WindowStamp::new(moves, subject, frozen.stamp, window).install().await.is_ok();
+    let next = match is_stamped && is_empty(moves, subject, frozen.stamp, window).await == Ok(true)
+    {
         true => frozen.ownership.handed_over([]),
         false => frozen.ownership.given_up(),
     };

@@ -171,7 +171,7 @@ impl TargetSpace {
 fn too_full(sets: &Sets, set: &Set, slot: usize) -> StoreError {
     let index = set.index();
     let pool = sets.layout().pool_of(index).unwrap_or_default();
-    let drive = set.drives.place(slot);
+    let drive = set.drives.address(slot);
     let message = format!(
         "the move waits for free space in set {index} of pool {pool}, because the last \
          {MOVE_FREE_PERCENT}% are kept for clients' writes (the fullest drive is {drive}); add \

@@ -18,7 +18,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::{
     bucket::{
         LiveBucket,
-        progress::{Blocker, Progress, edit_progress, read_progress},
+        move_document::{Blocker, MoveDocument, edit_progress, read_progress},
     },
     set::{
         Set,
@@ -107,7 +107,7 @@ pub(super) async fn accept_loss(moves: &Moves) -> Result<String, StoreError> {
     }
     let lost: Vec<String> = offline.keys().cloned().collect();
     let serving = serving_among(moves, &lost).await;
-    let accept = |progress: &mut Progress| {
+    let accept = |progress: &mut MoveDocument| {
         if progress.goal == goal {
             progress.accepts_loss = true;
             progress.lost_drives.clone_from(&lost);
@@ -131,13 +131,13 @@ pub(super) async fn accept_loss(moves: &Moves) -> Result<String, StoreError> {
 /// Ends the consent for drives that are back, so that their next restart gives up no version.
 pub(super) async fn forget_returned_drives(
     moves: &Moves,
-    progress: &Progress,
+    progress: &MoveDocument,
 ) -> Result<(), StoreError> {
     if progress.stopped_drives.is_empty() {
         return Ok(());
     }
     let returned = serving_among(moves, &progress.stopped_drives).await;
-    let forget = |progress: &mut Progress| {
+    let forget = |progress: &mut MoveDocument| {
         progress.lost_drives.retain(|drive| !returned.contains(drive));
         progress.stopped_drives.retain(|drive| !returned.contains(drive));
     };
@@ -285,7 +285,7 @@ pub(super) async fn shortage(
     let route = drives.route(key)?;
     let silent = (0..drives.n()).filter(|shard| !census.heard.has(*shard));
     let slots = silent.map(|shard| route.slot_of(shard));
-    let named = slots.map(|slot| (drives.slot(slot).drive.to_string(), drives.place(slot)));
+    let named = slots.map(|slot| (drives.slot(slot).drive.to_string(), drives.address(slot)));
     Ok((census.held > 0 && census.good < census.need).then(|| named.collect()))
 }
 

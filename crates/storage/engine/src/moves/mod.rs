@@ -18,7 +18,7 @@
 //! | `plan` | how many keys the next window gets |
 //! | `pass` | comparing a window's registers in both sets; copying and clearing them |
 //! | `copy` | one version with its body, written and verified |
-//! | `fence` | the stamp under which a window is worked on |
+//! | `window_stamp` | the stamp under which a window is worked on |
 //! | `ledger` | the verified copies of a window |
 //! | `behind` | the ranges that a hand-over leaves in the source |
 //! | `loss` | giving up unreadable versions, and their stored list |
@@ -36,7 +36,6 @@ mod behind;
 mod claim;
 mod copy;
 mod empty;
-mod fence;
 mod headroom;
 mod ledger;
 mod loss;
@@ -50,6 +49,7 @@ mod sharing;
 pub(crate) mod space;
 mod subject;
 mod tasks;
+mod window_stamp;
 pub(crate) mod workers;
 
 use std::{
@@ -76,7 +76,7 @@ use crate::{
     bucket::{
         Buckets,
         backup::OBSTACLE,
-        progress::{Blocker, MoverLease, Progress, edit_progress, read_progress},
+        move_document::{Blocker, MoveDocument, MoverLease, edit_progress, read_progress},
     },
     multipart::Uploads,
     repair::throttle::Throttle,
@@ -84,7 +84,7 @@ use crate::{
 };
 
 use self::{
-    claim::MoveClaim, headroom::Headroom, mover::Mover, pace::MovePace, subject::MoveSubject,
+    claim::MoveLease, headroom::Headroom, mover::Mover, pace::MovePace, subject::MoveSubject,
 };
 
 /// Buckets that one node moves at once.
@@ -207,7 +207,7 @@ impl Moves {
     async fn finish_if_done(&self, goal: u32) -> Result<Vec<(String, BucketId)>, StoreError> {
         let (buckets, left) = self.buckets_left(goal).await?;
         let now = self.sets.now_micros();
-        let finish = |progress: &mut Progress| {
+        let finish = |progress: &mut MoveDocument| {
             progress.aim_at(goal, now);
             if progress.goal == goal && progress.finished_micros == 0 {
                 progress.finished_micros = now;
@@ -225,7 +225,7 @@ impl Moves {
     }
 
     /// The move's stored progress, or `None` if `goal` has been reached.
-    async fn unfinished(&self, goal: u32) -> Result<Option<Progress>, StoreError> {
+    async fn unfinished(&self, goal: u32) -> Result<Option<MoveDocument>, StoreError> {
         if goal <= self.reached.load(Relaxed) {
             return Ok(None);
         }
@@ -247,7 +247,7 @@ impl Moves {
 
     /// Takes the lease of `subject` and moves it. Returns whether the lease was available.
     async fn carry(&self, subject: MoveSubject, goal: u32) -> Result<bool, StoreError> {
-        let Some(claim) = MoveClaim::take(self, &subject, goal).await? else { return Ok(false) };
+        let Some(claim) = MoveLease::take(self, &subject, goal).await? else { return Ok(false) };
         let outcome = tokio::select! {
             outcome = Box::pin(Mover::new(self, &subject, &claim, goal).run()) => outcome,
             lost = claim.keep() => Err(lost),

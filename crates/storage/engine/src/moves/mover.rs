@@ -20,15 +20,15 @@ use crate::{set::registry::freeze_limit, task};
 
 use super::{
     Moves, behind,
-    claim::MoveClaim,
+    claim::MoveLease,
     copy::PassKind,
-    fence::WindowFence,
     ledger::{CopyLedger, PassOutcome},
     loss,
     pass::Pass,
     plan, sharing,
-    subject::{MoveSubject, Placed},
+    subject::{MoveSubject, SubjectRecord},
     tasks,
+    window_stamp::WindowStamp,
 };
 
 /// The most passes over a window before it is frozen, however much the last one had to copy.
@@ -47,7 +47,7 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 pub(super) struct Mover<'a> {
     moves: &'a Moves,
     subject: &'a MoveSubject,
-    claim: &'a MoveClaim<'a>,
+    claim: &'a MoveLease<'a>,
     goal: u32,
     id: OperationId,
     ledger: Mutex<CopyLedger>,
@@ -77,7 +77,7 @@ impl<'a> Mover<'a> {
     pub(super) fn new(
         moves: &'a Moves,
         subject: &'a MoveSubject,
-        claim: &'a MoveClaim<'a>,
+        claim: &'a MoveLease<'a>,
         goal: u32,
     ) -> Self {
         Self {
@@ -126,11 +126,11 @@ impl<'a> Mover<'a> {
             None => self.open(&placed).await?,
             Some(window) if window.mover != self.id => Some(self.take_over(ownership).await?),
             Some(window) => {
-                let fence = WindowFence::new(self.moves, self.subject, placed.stamp, window);
+                let window_stamp = WindowStamp::new(self.moves, self.subject, placed.stamp, window);
                 Some(match window.state {
-                    WindowState::Copying => self.copy(&placed, &fence).await?,
-                    WindowState::Frozen => self.hand_over(&placed, &fence).await?,
-                    WindowState::Clearing => self.clear(&placed, &fence).await?,
+                    WindowState::Copying => self.copy(&placed, &window_stamp).await?,
+                    WindowState::Frozen => self.hand_over(&placed, &window_stamp).await?,
+                    WindowState::Clearing => self.clear(&placed, &window_stamp).await?,
                 })
             }
         };
@@ -140,7 +140,7 @@ impl<'a> Mover<'a> {
     }
 
     /// The record with the next window; `None` if there is none to open.
-    async fn open(&mut self, placed: &Placed) -> Result<Option<Ownership>, StoreError> {
+    async fn open(&mut self, placed: &SubjectRecord) -> Result<Option<Ownership>, StoreError> {
         let Self { moves, subject, claim, goal, .. } = *self;
         if claim.must_stop() {
             return Ok(None);
@@ -176,12 +176,12 @@ impl<'a> Mover<'a> {
     /// Picks the keys of the next window. `range` is the first range that has to move.
     async fn plan(
         &mut self,
-        placed: &Placed,
+        placed: &SubjectRecord,
         range: KeyRange,
         from: u32,
     ) -> Result<KeyRange, StoreError> {
         let Self { moves, claim, goal, since, .. } = *self;
-        claim.reach(&range.start);
+        claim.set_position(&range.start);
         let fit = |range| plan::next_window(moves, claim, placed, range, (from, goal));
         let mut window = fit(range.clone()).await?;
         // Ranges that were left behind are small, and there may be thousands of them. One window
@@ -225,8 +225,8 @@ impl<'a> Mover<'a> {
     /// stop.
     async fn copy(
         &mut self,
-        placed: &Placed,
-        fence: &WindowFence<'_>,
+        placed: &SubjectRecord,
+        window_stamp: &WindowStamp<'_>,
     ) -> Result<Ownership, StoreError> {
         // Confirm the lease after the window was opened and before any copy, because purgers find
         // open windows through the leases (INV-MOVE-4).
@@ -234,23 +234,25 @@ impl<'a> Mover<'a> {
         let ownership = &placed.ownership;
         self.ledger.get_mut().ownership_before = Some(ownership.clone());
         let given_up = || ownership.given_up().expect("the window is being copied");
-        if fence.window.to != self.goal || self.must_give_up() {
+        if window_stamp.window.to != self.goal || self.must_give_up() {
             return Ok(given_up());
         }
-        fence.install().await?;
+        window_stamp.install().await?;
         let is_new = self.shared_id.is_none() && self.ledger.get_mut().synced.is_empty();
         let tasks = match is_new {
-            true => sharing::split(self.pass(placed, fence, PassKind::First)).await?,
+            true => sharing::split(self.pass(placed, window_stamp, PassKind::First)).await?,
             false => Vec::new(),
         };
         if tasks.is_empty() {
-            let is_copied = self.unless_stopped(fence, self.copy_alone(placed, fence)).await?;
+            let is_copied =
+                self.unless_stopped(window_stamp, self.copy_alone(placed, window_stamp)).await?;
             return Ok(ownership.frozen().filter(|_| is_copied).unwrap_or_else(given_up));
         }
         self.shared_id = Some(self.id);
         self.id = self.moves.sets.draw_operation();
-        let shared = sharing::copy_together(self.pass(placed, fence, PassKind::First), tasks);
-        let outcome = self.unless_stopped(fence, Box::pin(shared)).await;
+        let shared =
+            sharing::copy_together(self.pass(placed, window_stamp, PassKind::First), tasks);
+        let outcome = self.unless_stopped(window_stamp, Box::pin(shared)).await;
         if let Err(error) =
             outcome.and(tasks::remove_all(self.moves, Some(self.subject.name())).await)
         {
@@ -260,13 +262,17 @@ impl<'a> Mover<'a> {
     }
 
     /// Copies until little is left for the freeze.
-    async fn copy_alone(&self, placed: &Placed, fence: &WindowFence<'_>) -> Result<(), StoreError> {
+    async fn copy_alone(
+        &self,
+        placed: &SubjectRecord,
+        window_stamp: &WindowStamp<'_>,
+    ) -> Result<(), StoreError> {
         for _ in 0..PASSES_MAX {
             let short = task::after(SHORT_PASS);
             // The registry is small, and no rate limit applies to it.
             let is_first = !self.ledger.lock().is_copied_once && self.subject.is_bucket();
             let kind = if is_first { PassKind::First } else { PassKind::CatchUp };
-            self.pass(placed, fence, kind).copy().await?;
+            self.pass(placed, window_stamp, kind).copy().await?;
             self.ledger.lock().is_copied_once = true;
             if !task::until(short).is_zero() {
                 break;
@@ -280,14 +286,14 @@ impl<'a> Mover<'a> {
     /// Runs `work`, and returns whether it ended before the window had to be given up.
     async fn unless_stopped(
         &self,
-        fence: &WindowFence<'_>,
+        window_stamp: &WindowStamp<'_>,
         work: impl Future<Output = Result<(), StoreError>> + Send,
     ) -> Result<bool, StoreError> {
         tokio::select! {
             biased;
             done = work => done.map(|()| true),
             () = self.claim.until(|_| self.must_give_up()) => Ok(false),
-            changed = fence.watch() => Err(changed),
+            changed = window_stamp.watch() => Err(changed),
         }
     }
 
@@ -301,18 +307,18 @@ impl<'a> Mover<'a> {
     /// ends the freeze.
     async fn hand_over(
         &self,
-        placed: &Placed,
-        fence: &WindowFence<'_>,
+        placed: &SubjectRecord,
+        window_stamp: &WindowStamp<'_>,
     ) -> Result<Ownership, StoreError> {
         let ownership = &placed.ownership;
         let last_pass = async {
-            fence.install().await?;
+            window_stamp.install().await?;
             if planted(Bug::MoveSkipsLastPass) && self.subject.is_bucket() {
                 return Ok(PassOutcome::default());
             }
-            self.pass(placed, fence, PassKind::Frozen).copy().await
+            self.pass(placed, window_stamp, PassKind::Frozen).copy().await
         };
-        let limit = freeze_limit(fence.window);
+        let limit = freeze_limit(window_stamp.window);
         let mut unfrozen = ownership.unfrozen();
         let error = match tokio::time::timeout(limit, last_pass).await {
             Err(_) => {
@@ -343,10 +349,10 @@ impl<'a> Mover<'a> {
 
     async fn clear(
         &mut self,
-        placed: &Placed,
-        fence: &WindowFence<'_>,
+        placed: &SubjectRecord,
+        window_stamp: &WindowStamp<'_>,
     ) -> Result<Ownership, StoreError> {
-        let window = fence.window;
+        let window = window_stamp.window;
         if self.opened.take_if(|opened| *opened == window.range).is_some() {
             self.cursors.insert(window.from, window.range.end.clone());
         }
@@ -373,18 +379,18 @@ impl<'a> Mover<'a> {
                 None => {}
             }
         }
-        fence.install().await?;
-        self.pass(placed, fence, PassKind::CatchUp).clear().await?;
+        window_stamp.install().await?;
+        self.pass(placed, window_stamp, PassKind::CatchUp).clear().await?;
         self.failures = 0;
         Ok(placed.ownership.closed().expect("the window is being cleared"))
     }
 
     fn pass<'p>(
         &'p self,
-        placed: &'p Placed,
-        fence: &'p WindowFence<'p>,
+        placed: &'p SubjectRecord,
+        window_stamp: &'p WindowStamp<'p>,
         kind: PassKind,
     ) -> Pass<'p> {
-        Pass::new(self.claim, placed, fence, &self.ledger, kind)
+        Pass::new(self.claim, placed, window_stamp, &self.ledger, kind)
     }
 }

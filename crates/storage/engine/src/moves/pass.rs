@@ -23,19 +23,19 @@ use tokio::sync::Semaphore;
 
 use crate::{
     drives::cork,
-    multipart::UploadAt,
+    multipart::UploadLocator,
     set::{Set, read::FoundValue, transfer::scanned_bytes},
 };
 
 use super::{
     Moves,
-    claim::MoveClaim,
+    claim::MoveLease,
     copy::{Copier, PassKind},
-    fence::{WRITES_AT_ONCE, WindowFence},
     ledger::{CopyLedger, PassOutcome, RegisterHash},
     loss::{self, LossRecord},
-    subject::{MoveSubject, Placed, bounds_in},
+    subject::{MoveSubject, SubjectRecord, bounds_in},
     tasks::CopyTask,
+    window_stamp::{WRITES_AT_ONCE, WindowStamp},
 };
 
 /// Keys that a pass works on at once, as far as the node's throttle allows.
@@ -57,7 +57,7 @@ const THAWS_WITH_KEYS_LEFT: u8 = 3;
 
 /// What a scan shows of a register.
 #[derive(Clone, Copy)]
-struct Shown {
+struct ScannedRegister {
     operation: OperationId,
     /// Whether it is a settled tombstone.
     is_gone: bool,
@@ -68,8 +68,8 @@ struct Shown {
 struct RegisterPair {
     key: RegisterKey,
     version: VersionId,
-    source: Option<Shown>,
-    target: Option<Shown>,
+    source: Option<ScannedRegister>,
+    target: Option<ScannedRegister>,
 }
 
 /// The registers of one object key in one keyspace.
@@ -91,11 +91,11 @@ pub(super) struct KeyWork {
 pub(super) struct Pass<'a> {
     pub(super) moves: &'a Moves,
     pub(super) subject: &'a MoveSubject,
-    pub(super) claim: &'a MoveClaim<'a>,
-    pub(super) placed: &'a Placed,
+    pub(super) claim: &'a MoveLease<'a>,
+    pub(super) placed: &'a SubjectRecord,
     pub(super) window: &'a MoveWindow,
     pub(super) ledger: &'a Mutex<CopyLedger>,
-    pub(super) fence: &'a WindowFence<'a>,
+    pub(super) window_stamp: &'a WindowStamp<'a>,
     pub(super) kind: PassKind,
     /// The keys that the pass covers, which are within the window.
     pub(super) range: &'a KeyRange,
@@ -105,15 +105,15 @@ pub(super) struct Pass<'a> {
 }
 
 impl<'a> Pass<'a> {
-    /// A pass over everything in the window of `fence`.
+    /// A pass over everything in the window of `window_stamp`.
     pub(super) const fn new(
-        claim: &'a MoveClaim<'a>,
-        placed: &'a Placed,
-        fence: &'a WindowFence<'a>,
+        claim: &'a MoveLease<'a>,
+        placed: &'a SubjectRecord,
+        window_stamp: &'a WindowStamp<'a>,
         ledger: &'a Mutex<CopyLedger>,
         kind: PassKind,
     ) -> Self {
-        let WindowFence { moves, subject, window, .. } = *fence;
+        let WindowStamp { moves, subject, window, .. } = *window_stamp;
         let range = &window.range;
         let spaces = subject.spaces();
         Self {
@@ -123,7 +123,7 @@ impl<'a> Pass<'a> {
             placed,
             window,
             ledger,
-            fence,
+            window_stamp,
             kind,
             range,
             spaces,
@@ -218,7 +218,7 @@ impl<'a> Pass<'a> {
         let mut found = Vec::new();
         while let Some(start) = next {
             let scan = |stamp| set.scan_registers(stamp, space, start.clone(), end.clone());
-            let page = self.fence.run(scan).await?;
+            let page = self.window_stamp.run(scan).await?;
             for (key, candidate) in page.registers {
                 // A copy, so that the page's buffer is not kept.
                 let key = RegisterKey { name: Bytes::copy_from_slice(&key.name), ..key };
@@ -332,7 +332,7 @@ impl<'a> Pass<'a> {
         };
         if is_completing(&found) && self.kind != PassKind::Frozen {
             let (key, upload, _) = pair.key.upload_parts().map_err(|e| damaged(&pair.key, &e))?;
-            let at = UploadAt::in_set(copier.source, self.fence.stamp(), &key, upload);
+            let at = UploadLocator::in_set(copier.source, self.window_stamp.stamp(), &key, upload);
             self.moves.uploads.settled(&at).await?;
             found = copier.read(copier.source, register).await?;
         }
@@ -394,7 +394,7 @@ impl<'a> Pass<'a> {
             copied => return copied,
         };
         let count = |stamp| loss::shortage(copier.source, stamp, key, &found.candidate);
-        let silent = self.fence.run(count).await?;
+        let silent = self.window_stamp.run(count).await?;
         if !silent.is_some_and(|silent| silent.keys().all(|drive| offline.contains(drive))) {
             return Err(error);
         }
@@ -439,8 +439,8 @@ impl<'a> Pass<'a> {
     }
 
     const fn copier_between<'c>(&'c self, source: &'c Set, target: &'c Set) -> Copier<'c> {
-        let Self { moves, claim, fence, kind, .. } = *self;
-        Copier { moves, claim, fence, source, target, kind }
+        let Self { moves, claim, window_stamp, kind, .. } = *self;
+        Copier { moves, claim, window_stamp, source, target, kind }
     }
 
     /// Adds a key's result to `outcome`, and fails if the pass should end.
@@ -480,9 +480,13 @@ const fn is_outdated(error: &StoreError) -> bool {
     matches!(error, StoreError::BucketChanged { .. } | StoreError::SetChanged { .. })
 }
 
-fn shown(space: Keyspace, found: &Candidate) -> Shown {
+fn shown(space: Keyspace, found: &Candidate) -> ScannedRegister {
     let is_gone = found.verdict == Verdict::Settled && found.entry.kind == EntryKind::Tombstone;
-    Shown { operation: found.entry.operation, is_gone, bytes: scanned_bytes(space, &found.entry) }
+    ScannedRegister {
+        operation: found.entry.operation,
+        is_gone,
+        bytes: scanned_bytes(space, &found.entry),
+    }
 }
 
 /// The phase of an upload, if `key` is the register of one and `found` is live.

@@ -13,9 +13,9 @@ use crate::set::{Set, transfer::scanned_bytes};
 
 use super::{
     Moves,
-    claim::MoveClaim,
+    claim::MoveLease,
     headroom::WindowSpace,
-    subject::{BUCKET_SPACES, Placed, bounds_in},
+    subject::{BUCKET_SPACES, SubjectRecord, bounds_in},
 };
 
 /// A window holds about as many bytes as all nodes copy in this many seconds.
@@ -49,8 +49,8 @@ struct WindowBudget {
 /// The first keys of `range` that fit in one window, and at least one key.
 pub(super) async fn next_window(
     moves: &Moves,
-    claim: &MoveClaim<'_>,
-    placed: &Placed,
+    claim: &MoveLease<'_>,
+    placed: &SubjectRecord,
     range: KeyRange,
     (from, to): (u32, u32),
 ) -> Result<KeyRange, StoreError> {

@@ -11,7 +11,7 @@ use holdfast_types::{
 };
 
 use crate::{
-    bucket::progress::{Progress, Proof, edit_progress},
+    bucket::move_document::{MoveDocument, PoolScanResult, edit_progress},
     feed::evacuate,
     set::{Set, registry::PINNED_PREFIX, scan::ScanPosition},
 };
@@ -40,7 +40,7 @@ impl Moves {
         if let Some((name, _)) = records.iter().find(|(_, it)| !it.ownership().has_reached(goal)) {
             return Err(in_use(pool, &format!("bucket {name} has not been moved completely")));
         }
-        let mut proof = Proof { pool: pool as u32, ..Proof::default() };
+        let mut proof = PoolScanResult { pool: pool as u32, ..PoolScanResult::default() };
         for set in layout.remaining_sets(pool).collect::<Vec<_>>() {
             let set = self.sets.at(set.index)?;
             evacuate(&self.sets, set).await?;
@@ -51,18 +51,20 @@ impl Moves {
             }
         }
         proof.scanned_micros = self.sets.now_micros();
-        let keep = |progress: &mut Progress| {
+        let keep = |progress: &mut MoveDocument| {
             progress.proofs.retain(|other| other.pool != proof.pool);
-            progress.proofs.push(Proof { compared: progress.counts.compared, ..proof.clone() });
+            progress
+                .proofs
+                .push(PoolScanResult { compared: progress.counts.compared, ..proof.clone() });
         };
         let compared = edit_progress(&self.buckets, keep).await?.counts.compared;
-        Ok(shown(Proof { compared, ..proof }))
+        Ok(shown(PoolScanResult { compared, ..proof }))
     }
 }
 
 /// A stored proof as operators see it.
-pub(super) fn shown(proof: Proof) -> PoolProof {
-    let Proof { pool, scanned_micros, compared, left, left_keys } = proof;
+pub(super) fn shown(proof: PoolScanResult) -> PoolProof {
+    let PoolScanResult { pool, scanned_micros, compared, left, left_keys } = proof;
     PoolProof { pool: pool as u16, scanned_micros, versions_compared: compared, left, left_keys }
 }
 
@@ -85,7 +87,7 @@ async fn scan(
     set: &Set,
     subject: &MoveSubject,
     mut stamp: BucketStamp,
-    proof: &mut Proof,
+    proof: &mut PoolScanResult,
 ) -> Result<(), StoreError> {
     for space in subject.spaces() {
         let mut next = Some(ScanPosition::default());

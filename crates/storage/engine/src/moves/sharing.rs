@@ -12,17 +12,17 @@ use holdfast_register::bucket::{KeyRange, MoveWindow, WindowState};
 use holdfast_types::{Keyspace, RegisterKey};
 use parking_lot::Mutex;
 
-use crate::{bucket::progress::read_progress, drives::cork, task};
+use crate::{bucket::move_document::read_progress, drives::cork, task};
 
 use super::{
     Moves,
-    claim::MoveClaim,
+    claim::MoveLease,
     copy::PassKind,
-    fence::WindowFence,
     ledger::CopyLedger,
     pass::{KeyWork, Pass},
     subject::MoveSubject,
     tasks::{self, CopyTask, PartSpan},
+    window_stamp::WindowStamp,
 };
 
 /// Writing a register takes about as long as copying this many bytes.
@@ -63,7 +63,7 @@ pub(super) async fn split(pass: Pass<'_>) -> Result<Vec<CopyTask>, StoreError> {
     let blank = CopyTask {
         bucket: subject.name().to_owned(),
         mover: pass.window.mover.to_bytes().to_vec(),
-        epoch: pass.fence.stamp().epoch.0,
+        epoch: pass.window_stamp.stamp().epoch.0,
         split_bytes: 2 * task_bytes,
         ..CopyTask::default()
     };
@@ -191,12 +191,12 @@ pub(super) async fn assist(moves: &Moves) -> Result<(), StoreError> {
         }
         let Some(record) = moves.buckets.record(&name).await? else { continue };
         let subject = MoveSubject::Bucket { name, id: record.stamp().id };
-        let claim = MoveClaim::join(moves, &subject, goal).await?;
+        let claim = MoveLease::join(moves, &subject, goal).await?;
         let worker = TaskWorker { moves, subject: &subject, claim: &claim };
         let outcome = tokio::select! {
             outcome = Box::pin(worker.run()) => outcome,
             lost = claim.keep() => Err(lost),
-            () = claim.until(MoveClaim::is_outdated) => Ok(()),
+            () = claim.until(MoveLease::is_outdated) => Ok(()),
         };
         return claim.release(None).await.and(outcome);
     }
@@ -207,7 +207,7 @@ pub(super) async fn assist(moves: &Moves) -> Result<(), StoreError> {
 struct TaskWorker<'a> {
     moves: &'a Moves,
     subject: &'a MoveSubject,
-    claim: &'a MoveClaim<'a>,
+    claim: &'a MoveLease<'a>,
 }
 
 impl TaskWorker<'_> {
@@ -262,7 +262,7 @@ impl TaskWorker<'_> {
         if !self.advance(&offered, &taken).await? {
             return Ok(());
         }
-        self.claim.reach(&taken.first_key);
+        self.claim.set_position(&taken.first_key);
         let ledger = Mutex::default();
         if let Err(error) = Box::pin(self.copy(&taken, &ledger)).await {
             tracing::info!(bucket = taken.bucket, %error, "a task is left to the bucket's mover");
@@ -290,16 +290,16 @@ impl TaskWorker<'_> {
         let Some(placed) = subject.read(moves).await? else { return Ok(()) };
         let window = placed.ownership.window().filter(|window| is_valid(task, window));
         let Some(window) = window else { return Ok(()) };
-        let fence = WindowFence::new(moves, subject, placed.stamp, window);
+        let window_stamp = WindowStamp::new(moves, subject, placed.stamp, window);
         if placed.stamp.epoch.0 != task.epoch {
-            fence.install().await?;
+            window_stamp.install().await?;
         }
         let range = KeyRange { start: task.first_key.clone(), ..KeyRange::single(&task.last_key) };
         let pass = Pass {
             range: &range,
             spaces: &[Keyspace::Object],
             task: Some(task),
-            ..Pass::new(claim, &placed, &fence, ledger, PassKind::First)
+            ..Pass::new(claim, &placed, &window_stamp, ledger, PassKind::First)
         };
         let copy = async {
             match &task.parts {
@@ -310,7 +310,7 @@ impl TaskWorker<'_> {
         tokio::select! {
             biased;
             copied = copy => copied,
-            changed = fence.watch() => Err(changed),
+            changed = window_stamp.watch() => Err(changed),
         }
     }
 }

@@ -28,7 +28,7 @@ pub(crate) async fn measure(moves: &Moves) {
     for set in moves.sets.all() {
         let limiting = limiting_drive(set, &answers).filter(|_| loses_keys(layout, set, since));
         let data_shards = u64::from(set.quorum().data());
-        set.drives.set_room(limiting.map(|facts| facts.free_bytes * data_shards));
+        set.drives.set_write_budget(limiting.map(|facts| facts.free_bytes * data_shards));
         is_urgent |= limiting
             .is_some_and(|facts| facts.free_bytes < facts.capacity_bytes / URGENT_FREE_DIVISOR);
     }

@@ -28,7 +28,7 @@ pub(super) enum MoveSubject {
 }
 
 /// What a subject's record says.
-pub(super) struct Placed {
+pub(super) struct SubjectRecord {
     pub(super) stamp: BucketStamp,
     pub(super) ownership: Ownership,
 }
@@ -55,19 +55,22 @@ impl MoveSubject {
 
     /// Reads the subject's record. Returns `None` for a bucket that is gone or still being created.
     /// If the registry has finished moving, this also copies its record to its new set.
-    pub(super) async fn read(&self, moves: &Moves) -> Result<Option<Placed>, StoreError> {
+    pub(super) async fn read(&self, moves: &Moves) -> Result<Option<SubjectRecord>, StoreError> {
         let Self::Bucket { name, id } = self else {
             let home = moves.sets.find_registry().await?;
             if home.ownership.window().is_none() && home.record_at != home.set() {
                 moves.sets.forward_registry(&home).await?;
             }
-            return Ok(Some(Placed { stamp: home.stamp(), ownership: home.ownership }));
+            return Ok(Some(SubjectRecord { stamp: home.stamp(), ownership: home.ownership }));
         };
         loop {
             let record = moves.buckets.record(name).await?;
             let Some(record) = record.filter(|it| it.stamp().id == *id) else { return Ok(None) };
             if record.phase() == BucketPhase::Live {
-                return Ok(Some(Placed { stamp: record.stamp(), ownership: record.ownership() }));
+                return Ok(Some(SubjectRecord {
+                    stamp: record.stamp(),
+                    ownership: record.ownership(),
+                }));
             }
             let settled = moves.buckets.settled(name).await?;
             if settled.is_some_and(|settled| settled.stamp.phase == BucketPhase::Creating) {
@@ -80,7 +83,7 @@ impl MoveSubject {
     pub(super) async fn change(
         &self,
         moves: &Moves,
-        seen: &Placed,
+        seen: &SubjectRecord,
         next: Ownership,
     ) -> Result<(), StoreError> {
         if let Self::Bucket { name, .. } = self {

@@ -1,4 +1,4 @@
-//! The window stamp, [`WindowFence`]: the bucket stamp under which a node works on a window.
+//! The window stamp, [`WindowStamp`]: the bucket stamp under which a node works on a window.
 //!
 //! A change of the bucket's settings raises its epoch, but leaves the window as it is. The work
 //! then continues under the new stamp, so that no body is copied twice. Any change of the window
@@ -29,7 +29,7 @@ const ATTEMPTS_MAX: u32 = 4;
 pub(super) const WRITES_AT_ONCE: usize = 64;
 
 /// One state of a window, and the newest stamp under which the record is known to have it.
-pub(super) struct WindowFence<'a> {
+pub(super) struct WindowStamp<'a> {
     pub(super) moves: &'a Moves,
     pub(super) subject: &'a MoveSubject,
     pub(super) window: &'a MoveWindow,
@@ -39,7 +39,7 @@ pub(super) struct WindowFence<'a> {
     refreshing: tokio::sync::Mutex<()>,
 }
 
-impl<'a> WindowFence<'a> {
+impl<'a> WindowStamp<'a> {
     pub(super) fn new(
         moves: &'a Moves,
         subject: &'a MoveSubject,

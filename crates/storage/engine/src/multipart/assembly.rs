@@ -18,7 +18,7 @@ use holdfast_engine_api::{
     meta::{Checksum, Encryption, INITIATOR, PartMeta},
 };
 use holdfast_hashes::Md5;
-use holdfast_register::upload::{Misnamed, choose, distinct};
+use holdfast_register::upload::{PartListError, choose, distinct};
 use holdfast_types::{Geometry, OperationId, PartRef, codec::CodecError, limits};
 use prost::Message;
 use sha2::{Digest as _, Sha256};
@@ -102,11 +102,11 @@ pub(crate) fn check_request(named: &[CompletedPart]) -> Result<(), StoreError> {
     distinct(named, |part| part.number).map(|_| ()).map_err(misnamed)
 }
 
-fn misnamed(error: Misnamed) -> StoreError {
+fn misnamed(error: PartListError) -> StoreError {
     match error {
-        Misnamed::Part(number) => StoreError::InvalidPart { number },
-        Misnamed::Order => StoreError::InvalidPartOrder,
-        Misnamed::Count(count) => {
+        PartListError::Part(number) => StoreError::InvalidPart { number },
+        PartListError::Order => StoreError::InvalidPartOrder,
+        PartListError::Count(count) => {
             let message = format!(
                 "{count} parts were specified, but an object must have 1 to {}",
                 limits::PARTS_MAX

@@ -19,7 +19,7 @@ use holdfast_jobs::{Worker, WorkerError};
 use holdfast_macros::dyn_async;
 use holdfast_register::upload::{
     SweepCommand, SweepReply, UploadSweep, UploadTransition,
-    sweep::{Swept, is_everywhere},
+    sweep::{SweepOutcome, is_everywhere},
 };
 use holdfast_types::{
     BucketPhase, BucketStamp, Keyspace, NodeIndex, OperationId, RegisterKey, VersionId,
@@ -32,14 +32,14 @@ use crate::{
     set::{
         Set,
         draft::Draft,
-        scan::{OpenOnes, prefix_end},
+        scan::{OpenEntryPolicy, prefix_end},
     },
     task,
 };
 
 use super::{
     Uploads,
-    parts::{UploadAt, UploadParts},
+    parts::{UploadLocator, UploadParts},
     record::UploadState,
     schedule::{self, DueSweep, SweepSchedule},
     staging::{is_staged, may_be_in_use, seal_staged},
@@ -144,7 +144,9 @@ impl UploadParts<'_> {
                 SweepCommand::List => SweepReply::Parts(self.remaining().await?),
                 SweepCommand::AskObject => {
                     let object = at.object();
-                    SweepReply::Object(set.version_judged_by_all(at.stamp, &object, version).await?)
+                    SweepReply::Object(
+                        set.evaluate_version_on_all_drives(at.stamp, &object, version).await?,
+                    )
                 }
                 SweepCommand::AskParts(named) => {
                     SweepReply::Numbers(self.held_everywhere(named).await)
@@ -160,13 +162,13 @@ impl UploadParts<'_> {
             }
         };
         match swept {
-            Swept::Clean => Ok(true),
-            Swept::Kept => Ok(false),
-            Swept::Undecided => {
+            SweepOutcome::Clean => Ok(true),
+            SweepOutcome::Kept => Ok(false),
+            SweepOutcome::Undecided => {
                 let message = "free parts: the object is being written".to_owned();
                 Err(StoreError::Unknown { message })
             }
-            Swept::Unheard { have, need } => Err(set.drives.below_quorum(need, have, &[])),
+            SweepOutcome::Unheard { have, need } => Err(set.drives.below_quorum(need, have, &[])),
         }
     }
 
@@ -175,7 +177,7 @@ impl UploadParts<'_> {
     async fn held_everywhere(self, named: Vec<(u16, OperationId)>) -> Vec<u16> {
         let Self { set, at } = self;
         let held = |(number, operation)| async move {
-            let judged = set.judged_by_all(at.stamp, &at.part(number)).await.ok()?;
+            let judged = set.evaluate_on_all_drives(at.stamp, &at.part(number)).await.ok()?;
             is_everywhere(set.drives.n(), &judged, operation).then_some(number)
         };
         let held = stream::iter(named).map(held).buffer_unordered(PARTS_AT_ONCE);
@@ -219,14 +221,14 @@ pub(crate) async fn uploads_with_parts(
     set: &Set,
     stamp: BucketStamp,
     key: &[u8],
-) -> Result<Vec<UploadAt>, StoreError> {
+) -> Result<Vec<UploadLocator>, StoreError> {
     let name = |upload| RegisterKey::upload_name(key, OperationId(upload));
     let end = prefix_end(&name(u128::MAX)).map(Bytes::from);
     let mut walk = UploadWalk::new(set, stamp, Keyspace::Part, name(0), end);
     let mut found = Vec::new();
     while let Some(uploads) = walk.next_page().await? {
         // Keep the caller's stamp. Under the walk's newer one, this set may not own the key.
-        found.extend(uploads.into_iter().map(|at| UploadAt { stamp, ..at }));
+        found.extend(uploads.into_iter().map(|at| UploadLocator { stamp, ..at }));
     }
     Ok(found)
 }
@@ -252,11 +254,11 @@ impl<'a> UploadWalk<'a> {
         Self { set, stamp, space, start: Some(start), end, last: None }
     }
 
-    async fn next_page(&mut self) -> Result<Option<Vec<UploadAt>>, StoreError> {
+    async fn next_page(&mut self) -> Result<Option<Vec<UploadLocator>>, StoreError> {
         let Some(start) = self.start.clone() else { return Ok(None) };
         let page = loop {
             let names = (start.clone(), self.end.clone());
-            let open = OpenOnes::Leave;
+            let open = OpenEntryPolicy::Leave;
             match self.set.scan_with(self.stamp, self.space, names, SWEEP_NAMES, open).await {
                 // The bucket's epoch has increased. Continue at the same position under the new
                 // stamp.
@@ -270,7 +272,7 @@ impl<'a> UploadWalk<'a> {
         for (register, _) in page.entries {
             let (key, upload, _) = register.upload_parts().map_err(|e| damaged(&register, &e))?;
             if self.last.replace(upload) != Some(upload) {
-                uploads.push(UploadAt::in_set(self.set, self.stamp, &key, upload));
+                uploads.push(UploadLocator::in_set(self.set, self.stamp, &key, upload));
             }
         }
         self.start = page.next;
@@ -304,7 +306,7 @@ impl Worker for UploadCleanup {
         for set in sets {
             nodes.extend(set.drives.members.now().slots.iter().map(|slot| slot.node));
         }
-        self.schedule.take_place(nodes.range(..self.node).count() as u64, nodes.len() as u64);
+        self.schedule.set_position(nodes.range(..self.node).count() as u64, nodes.len() as u64);
         let is_degraded = sets.iter().any(|set| set.drives.health.down_count() > 0);
         if let Some(due) = self.schedule.tick(is_degraded) {
             self.last_sweep = uploads.sweep(due).await;
@@ -404,7 +406,7 @@ impl Uploads {
     async fn sweep_upload(
         &self,
         live: LiveBucket,
-        found: &UploadAt,
+        found: &UploadLocator,
         space: Keyspace,
     ) -> Result<bool, StoreError> {
         if live.stamp.id != found.stamp.id {

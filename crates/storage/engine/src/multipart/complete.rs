@@ -19,7 +19,7 @@ use holdfast_engine_api::{
 use holdfast_register::{
     Candidate, HolderMask, Judgement,
     upload::{
-        Frozen, UploadChange, UploadCommand, UploadOutcome, UploadReply, UploadRuling,
+        FreezeStatus, TransitionDecision, UploadChange, UploadCommand, UploadOutcome, UploadReply,
         UploadTransition, written_by,
     },
 };
@@ -31,18 +31,18 @@ use crate::{
     live_meta::live_meta,
     replica::{add_default_retention, check_bucket, stored_meta, wait_for_clock, write_replica},
     set::{
-        draft::{Draft, DraftDecision, Reconsider},
+        draft::{Draft, DraftDecision, WriteClient},
         owed::ensure_event,
-        scan::OpenOnes,
+        scan::OpenEntryPolicy,
     },
 };
 
 use super::{
     Uploads,
+    assembly::{FrozenPart, check_request, request_digest},
     destination::RecordingClient,
     encrypted,
-    judge::{FrozenPart, check_request, request_digest},
-    parts::{UploadAt, UploadParts},
+    parts::{UploadLocator, UploadParts},
     record::{UploadPhase, UploadState, guard},
 };
 
@@ -89,7 +89,7 @@ impl UploadWrites<'_> {
 
 /// Whether a step only finishes what was decided earlier. It then needs no new authorization, and
 /// continues under newer bucket stamps.
-const fn is_upkeep(command: &UploadCommand<ObjectInfo>) -> bool {
+const fn finishes_earlier_decision(command: &UploadCommand<ObjectInfo>) -> bool {
     use UploadTransition::{Finish, Reopen};
     let changes = matches!(command, UploadCommand::Change(Finish { .. } | Reopen { .. }));
     changes || matches!(command, UploadCommand::Seal(_))
@@ -125,7 +125,7 @@ impl Uploads {
 
     pub(crate) async fn complete_under(
         &self,
-        at: UploadAt,
+        at: UploadLocator,
         complete: &CompleteUpload,
         ids: CompletionIds,
         request: Bytes,
@@ -145,19 +145,20 @@ impl Uploads {
     /// Executes the commands of `change` until it ends. `content` is what it is going to write.
     pub(super) async fn change(
         &self,
-        at: &UploadAt,
+        at: &UploadLocator,
         mut change: UploadChange<ObjectInfo, StoreError>,
         content: UploadWrites<'_>,
     ) -> Result<UploadOutcome<ObjectInfo, StoreError>, StoreError> {
-        // Only `is_upkeep` steps follow newer stamps, under which the key may be frozen by a move,
-        // or be in another set.
+        // Only `finishes_earlier_decision` steps follow newer stamps, under which the key may be
+        // frozen by a move, or be in another set.
         let mut followed = at.clone();
         let outcome = loop {
             let command = change.command();
-            let under = if is_upkeep(&command) { &followed } else { at };
+            let under = if finishes_earlier_decision(&command) { &followed } else { at };
             let reply = match self.carry_out(under, command.clone(), &content).await {
                 Err(StoreError::BucketChanged { current })
-                    if is_upkeep(&command) && followed.stamp.epoch < current.epoch =>
+                    if finishes_earlier_decision(&command)
+                        && followed.stamp.epoch < current.epoch =>
                 {
                     followed.stamp = current;
                     continue;
@@ -179,7 +180,7 @@ impl Uploads {
 
     async fn carry_out(
         &self,
-        at: &UploadAt,
+        at: &UploadLocator,
         command: UploadCommand<ObjectInfo>,
         content: &UploadWrites<'_>,
     ) -> Result<UploadReply<ObjectInfo, StoreError>, StoreError> {
@@ -224,7 +225,7 @@ impl Uploads {
     /// Seals the register that a completion writes to. Returns the object if it was written.
     async fn seal_object(
         &self,
-        at: &UploadAt,
+        at: &UploadLocator,
         completion: OperationId,
     ) -> Result<Option<ObjectInfo>, StoreError> {
         let recorded = self.state(at).await?.and_then(|state| state.destination(completion));
@@ -240,9 +241,9 @@ impl Uploads {
     /// that.
     pub(crate) async fn change_status(
         &self,
-        at: &UploadAt,
+        at: &UploadLocator,
         transition: UploadTransition<ObjectInfo>,
-        client: Option<Arc<dyn Reconsider>>,
+        client: Option<Arc<dyn WriteClient>>,
     ) -> Result<UploadReply<ObjectInfo, StoreError>, StoreError> {
         let register = at.register();
         let set = self.sets.at(at.set)?;
@@ -257,18 +258,22 @@ impl Uploads {
             let ruling = transition.decide(state.as_ref().map(|state| &state.status), now);
             let status = || state.as_ref().map(|state| state.status.clone());
             Ok(match (ruling, &state) {
-                (UploadRuling::Write(Some(next)), Some(state)) => {
+                (TransitionDecision::Write(Some(next)), Some(state)) => {
                     let next = state.clone().with(next);
                     // The content depends on the current value, so each attempt is a new operation.
                     let draft = Draft::record(self.sets.draw_operation(), next.to_bytes());
                     let draft = Draft { client: client.clone(), ..draft };
                     DraftDecision::Write(draft, UploadReply::Changed(Some(next.status)))
                 }
-                (UploadRuling::Write(_), _) => {
+                (TransitionDecision::Write(_), _) => {
                     DraftDecision::Write(tombstone.clone(), UploadReply::Changed(None))
                 }
-                (UploadRuling::Stands, _) => DraftDecision::Keep(UploadReply::Changed(status())),
-                (UploadRuling::Refused, _) => DraftDecision::Keep(UploadReply::Status(status())),
+                (TransitionDecision::AlreadyApplied, _) => {
+                    DraftDecision::Keep(UploadReply::Changed(status()))
+                }
+                (TransitionDecision::Refused, _) => {
+                    DraftDecision::Keep(UploadReply::Status(status()))
+                }
             })
         };
         let reply = set.update(at.stamp, register.clone(), VersionId::NULL, decide).await;
@@ -291,7 +296,7 @@ impl Uploads {
     /// (INV-UPLOAD-3).
     async fn write_in_time(
         &self,
-        at: &UploadAt,
+        at: &UploadLocator,
         complete: &CompleteUpload,
         ids: CompletionIds,
         until_micros: u64,
@@ -331,7 +336,7 @@ impl Uploads {
 
     async fn write_completed(
         &self,
-        at: &UploadAt,
+        at: &UploadLocator,
         complete: &CompleteUpload,
         CompletionIds { freeze, object: operation }: CompletionIds,
     ) -> Result<ObjectInfo, StoreError> {
@@ -344,7 +349,7 @@ impl Uploads {
         // Only this completion may resolve the open registers among the frozen parts.
         let parts = UploadParts { set, at };
         let (frozen, upload) = parts.frozen(freeze).await?;
-        let open = OpenOnes::Frozen(frozen.clone());
+        let open = OpenEntryPolicy::Frozen(frozen.clone());
         let found = parts.found(0, limits::PARTS_MAX, &open).await?;
         let parts: BTreeMap<u16, FrozenPart> = found
             .into_iter()
@@ -435,11 +440,11 @@ impl UploadParts<'_> {
         operation: OperationId,
     ) -> Result<(FrozenUpload, UploadState), StoreError> {
         let register = self.at.register();
-        let judgement = self.set.judged_by_all(self.at.stamp, &register).await?;
-        let holders = match Frozen::of(&judgement, operation) {
-            Frozen::By(holders) => holders,
-            Frozen::Not => return Err(StoreError::UploadNotOpen),
-            Frozen::Unheard { have, need } => {
+        let judgement = self.set.evaluate_on_all_drives(self.at.stamp, &register).await?;
+        let holders = match FreezeStatus::of(&judgement, operation) {
+            FreezeStatus::By(holders) => holders,
+            FreezeStatus::Not => return Err(StoreError::UploadNotOpen),
+            FreezeStatus::Unheard { have, need } => {
                 return Err(self.set.drives.below_quorum(need, have, &[]));
             }
         };
@@ -461,7 +466,7 @@ impl Uploads {
     /// Leaves an upload as a process does that dies after step 1, or after step 3 of `written`.
     pub(crate) async fn freeze_for_tests(
         &self,
-        at: &UploadAt,
+        at: &UploadLocator,
         operation: OperationId,
         request: &Bytes,
         written: Option<&CompleteUpload>,
@@ -476,7 +481,11 @@ impl Uploads {
     }
 
     /// The same after step 3, for a completion that had started again as a new operation.
-    pub(crate) async fn interrupt_retry_for_tests(&self, at: &UploadAt, complete: &CompleteUpload) {
+    pub(crate) async fn interrupt_retry_for_tests(
+        &self,
+        at: &UploadLocator,
+        complete: &CompleteUpload,
+    ) {
         let [freeze, object] = [(); 2].map(|()| self.sets.draw_operation());
         self.freeze_for_tests(at, freeze, &request_digest(&complete.parts), None).await;
         let written = self.write_completed(at, complete, CompletionIds { freeze, object }).await;

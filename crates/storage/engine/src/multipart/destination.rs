@@ -20,19 +20,19 @@ use holdfast_types::{BucketStamp, OperationId, RegisterKey, SetIndex, VersionId}
 
 use crate::set::{
     Set,
-    draft::{Draft, DraftDecision, Reconsider},
+    draft::{Draft, DraftDecision, WriteClient},
 };
 
 use super::{
-    parts::UploadAt,
+    parts::UploadLocator,
     record::{UploadPhase, UploadState},
 };
 
 /// Wraps the hook of a completion's write, to store each destination in the upload's register.
 pub(super) struct RecordingClient {
-    pub(super) client: Arc<dyn Reconsider>,
+    pub(super) client: Arc<dyn WriteClient>,
     pub(super) set: Set,
-    pub(super) at: UploadAt,
+    pub(super) at: UploadLocator,
     /// The operation for which the upload is frozen.
     pub(super) completion: OperationId,
 }
@@ -44,7 +44,7 @@ impl fmt::Debug for RecordingClient {
 }
 
 #[dyn_async]
-impl Reconsider for RecordingClient {
+impl WriteClient for RecordingClient {
     async fn reconsider(
         &self,
         changed: BucketStamp,

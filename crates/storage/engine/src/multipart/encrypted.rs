@@ -15,15 +15,15 @@ use holdfast_types::ClusterLevel;
 use crate::encryption::{self, ObjectKey, RecordKey};
 
 use super::{
-    judge::{self, Assembled, FrozenPart, PartRecord},
-    parts::{FoundPart, UploadAt},
+    assembly::{self, Assembled, FrozenPart, PartRecord},
+    parts::{FoundPart, UploadLocator},
     record::UploadRecord,
 };
 
 /// The key of an upload, if it is encrypted.
 pub(super) async fn key_of(
     keys: &KeyRing,
-    at: &UploadAt,
+    at: &UploadLocator,
     upload: &UploadRecord,
     customer_key: Option<&Key>,
 ) -> Result<Option<Box<ObjectKey>>, StoreError> {
@@ -38,10 +38,10 @@ pub(super) fn completion_key(upload: &UploadRecord, key: Option<&ObjectKey>) -> 
         .unwrap_or_default()
 }
 
-/// As [`judge::assemble`], for an upload that may be encrypted.
+/// As [`assembly::assemble`], for an upload that may be encrypted.
 pub(super) async fn assemble(
     keys: &KeyRing,
-    at: &UploadAt,
+    at: &UploadLocator,
     upload: &UploadRecord,
     mut parts: BTreeMap<u16, FrozenPart>,
     complete: &CompleteUpload,
@@ -78,7 +78,7 @@ fn assemble_plain(
     parts: &BTreeMap<u16, FrozenPart>,
     complete: &CompleteUpload,
 ) -> Result<Assembled, StoreError> {
-    let mut made = judge::assemble(upload, parts, &complete.parts, &complete.announced)?;
+    let mut made = assembly::assemble(upload, parts, &complete.parts, &complete.announced)?;
     if let Some(single) = complete.replica.as_ref().and_then(|it| it.single_part.as_ref()) {
         made.meta.checksum.clone_from(&single.checksum);
     }
@@ -106,7 +106,7 @@ fn assemble_with(
 /// Without the customer's key, the result of an SSE-C upload has no checksum.
 pub(super) async fn reveal_answer(
     keys: &KeyRing,
-    at: &UploadAt,
+    at: &UploadLocator,
     complete: &CompleteUpload,
     meta: &mut ObjectMeta,
 ) -> Result<(), StoreError> {
@@ -122,7 +122,7 @@ pub(super) async fn reveal_answer(
 /// The parts as ListParts shows them. They have no checksums if the key is not available.
 pub(super) async fn listed(
     keys: &KeyRing,
-    at: &UploadAt,
+    at: &UploadLocator,
     upload: &UploadRecord,
     parts: Vec<FoundPart>,
     customer_key: Option<&Key>,

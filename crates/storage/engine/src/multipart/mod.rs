@@ -10,13 +10,13 @@
 //! | `cleanup`, `schedule` | freeing the parts of finished uploads, and when that is done |
 //! | `staging` | new encodings of an object's parts |
 //! | `record` | the stored form of an upload |
-//! | `judge` | validating the parts, and assembling the object's record |
+//! | `assembly` | validating the parts, and assembling the object's record |
 
+pub(crate) mod assembly;
 mod cleanup;
 mod complete;
 mod destination;
 mod encrypted;
-pub(crate) mod judge;
 mod parts;
 pub(crate) mod record;
 mod schedule;
@@ -31,7 +31,7 @@ use crate::{bucket::Buckets, set::sets::Sets};
 
 pub(crate) use self::{
     cleanup::uploads_with_parts,
-    parts::{UploadAt, UploadParts},
+    parts::{UploadLocator, UploadParts},
     uploads::check_number,
 };
 

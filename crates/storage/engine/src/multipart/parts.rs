@@ -10,21 +10,21 @@ use holdfast_types::{
 
 use crate::set::{
     Set,
-    scan::{OpenOnes, prefix_end},
+    scan::{OpenEntryPolicy, prefix_end},
 };
 
-use super::judge::PartRecord;
+use super::assembly::PartRecord;
 
 /// Locates an upload's registers under one bucket stamp.
 #[derive(Clone, Debug)]
-pub(crate) struct UploadAt {
+pub(crate) struct UploadLocator {
     pub(crate) set: SetIndex,
     pub(crate) stamp: BucketStamp,
     pub(crate) key: Bytes,
     pub(crate) upload: OperationId,
 }
 
-impl UploadAt {
+impl UploadLocator {
     pub(crate) fn in_set(set: &Set, stamp: BucketStamp, key: &[u8], upload: OperationId) -> Self {
         Self { set: set.index(), stamp, key: Bytes::copy_from_slice(key), upload }
     }
@@ -63,7 +63,7 @@ pub(crate) struct FoundPart {
 #[derive(Clone, Copy)]
 pub(crate) struct UploadParts<'a> {
     pub(crate) set: &'a Set,
-    pub(crate) at: &'a UploadAt,
+    pub(crate) at: &'a UploadLocator,
 }
 
 impl UploadParts<'_> {
@@ -72,7 +72,7 @@ impl UploadParts<'_> {
         &self,
         after: u16,
         limit: usize,
-        open: &OpenOnes,
+        open: &OpenEntryPolicy,
     ) -> Result<Vec<FoundPart>, StoreError> {
         let entries = self.registers(after, limit, open).await?;
         let puts = entries.into_iter().filter(|(_, found)| found.entry.kind == EntryKind::Put);
@@ -81,13 +81,13 @@ impl UploadParts<'_> {
 
     /// The numbers of all parts that still have a register, including open ones, for freeing them.
     pub(crate) async fn numbers(&self) -> Result<Vec<u16>, StoreError> {
-        let left = self.registers(0, limits::PARTS_MAX, &OpenOnes::Leave).await?;
+        let left = self.registers(0, limits::PARTS_MAX, &OpenEntryPolicy::Leave).await?;
         left.iter().map(|(register, _)| number_of(register)).collect()
     }
 
     /// As [`Self::numbers`], with the operation that wrote each part.
     pub(super) async fn remaining(&self) -> Result<Vec<RemainingPart>, StoreError> {
-        let left = self.registers(0, limits::PARTS_MAX, &OpenOnes::Leave).await?;
+        let left = self.registers(0, limits::PARTS_MAX, &OpenEntryPolicy::Leave).await?;
         left.iter().map(|(key, head)| Ok(RemainingPart::new(number_of(key)?, head))).collect()
     }
 
@@ -95,7 +95,7 @@ impl UploadParts<'_> {
         &self,
         after: u16,
         limit: usize,
-        open: &OpenOnes,
+        open: &OpenEntryPolicy,
     ) -> Result<Vec<(RegisterKey, Candidate)>, StoreError> {
         let first = self.at.part(after.saturating_add(1)).name;
         let end = prefix_end(&self.at.register().name).map(Bytes::from);

@@ -45,7 +45,7 @@ impl SweepSchedule {
     }
 
     /// Changes the node's position, because pools have joined or retired.
-    pub(super) fn take_place(&mut self, index: u64, nodes: u64) {
+    pub(super) fn set_position(&mut self, index: u64, nodes: u64) {
         self.turn = index + 1;
         self.nodes = nodes.max(1);
     }
@@ -96,7 +96,7 @@ mod tests {
     fn a_node_takes_over_the_turns_of_retired_nodes() {
         let mut schedule = SweepSchedule::new(5, 6);
         schedule.found_clean();
-        schedule.take_place(1, 2);
+        schedule.set_position(1, 2);
         assert_eq!(due(&mut schedule, 4 * HOUR, false), [2, 4].map(|n| (n * HOUR, DueSweep::All)));
     }
 

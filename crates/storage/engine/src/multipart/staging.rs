@@ -12,7 +12,7 @@ use bytes::Bytes;
 use holdfast_engine_api::{StoreError, error::damaged};
 use holdfast_types::{EntryKind, OperationId, VersionId, codec::CodecError, limits};
 
-use crate::set::{scan::OpenOnes, sets::Sets};
+use crate::set::{scan::OpenEntryPolicy, sets::Sets};
 
 use super::parts::UploadParts;
 
@@ -64,7 +64,7 @@ pub(super) async fn seal_staged(upload: UploadParts<'_>) -> Result<Option<Versio
 }
 
 async fn staged_version(upload: UploadParts<'_>) -> Result<Option<VersionId>, StoreError> {
-    let parts = upload.registers(0, limits::PARTS_MAX, &OpenOnes::Leave).await?;
+    let parts = upload.registers(0, limits::PARTS_MAX, &OpenEntryPolicy::Leave).await?;
     let live = parts.iter().find(|(_, part)| part.entry.kind == EntryKind::Put);
     let Some((key, part)) = live else { return Ok(None) };
     let id = part.entry.metadata.last_chunk();

@@ -16,15 +16,15 @@ use holdfast_types::{OperationId, VersionId, limits};
 use crate::{
     bucket::{LiveBucket, check_quota},
     encryption::{self, BodyTarget, ObjectKey},
-    set::{draft::Draft, scan::OpenOnes},
+    set::{draft::Draft, scan::OpenEntryPolicy},
 };
 
 use super::{
     Uploads,
+    assembly::PartRecord,
     complete::{UploadWrites, unexpected},
     encrypted,
-    judge::PartRecord,
-    parts::{UploadAt, UploadParts},
+    parts::{UploadLocator, UploadParts},
     record::{UploadPhase, UploadRecord, UploadState},
 };
 
@@ -55,7 +55,8 @@ impl Uploads {
         let key = &create.key;
         // An envelope is bound to the ID of its bucket.
         let live = self.buckets.allowed(&create.bucket).await?;
-        let id = self.buckets.wait_for_room(&create.bucket, live, (key, None)).await?.stamp.id;
+        let id =
+            self.buckets.wait_for_free_space(&create.bucket, live, (key, None)).await?.stamp.id;
         let object_key =
             ObjectKey::create(&self.keys, create.encryption.as_ref(), (id, key)).await?;
         let is_encrypted = object_key.is_some();
@@ -85,8 +86,8 @@ impl Uploads {
         live: &LiveBucket,
         key: &[u8],
         upload: OperationId,
-    ) -> Result<UploadAt, StoreError> {
-        Ok(UploadAt::in_set(self.buckets.set_of(live, key).await?, live.stamp, key, upload))
+    ) -> Result<UploadLocator, StoreError> {
+        Ok(UploadLocator::in_set(self.buckets.set_of(live, key).await?, live.stamp, key, upload))
     }
 
     /// A new upload ID. The upper half is the time, so that a key's uploads are listed in the order
@@ -124,13 +125,16 @@ impl Uploads {
         Ok(state.and_then(|state| state.record().envelope.clone()))
     }
 
-    async fn visible_upload(&self, at: UploadAt) -> Result<UploadState, StoreError> {
+    async fn visible_upload(&self, at: UploadLocator) -> Result<UploadState, StoreError> {
         let state = self.state(&at).await?;
         state.filter(UploadState::is_visible).ok_or(StoreError::NoSuchUpload)
     }
 
     /// An upload's state, by a linearizable read.
-    pub(crate) async fn state(&self, at: &UploadAt) -> Result<Option<UploadState>, StoreError> {
+    pub(crate) async fn state(
+        &self,
+        at: &UploadLocator,
+    ) -> Result<Option<UploadState>, StoreError> {
         let register = at.register();
         let set = self.sets.at(at.set)?;
         let found = set.read(at.stamp, &register, Some(VersionId::NULL)).await?;
@@ -139,7 +143,10 @@ impl Uploads {
 
     /// An upload's phase once no completion is in progress. Waits for a running completion, and
     /// finishes or reverts an overdue one.
-    pub(crate) async fn settled(&self, at: &UploadAt) -> Result<Option<UploadPhase>, StoreError> {
+    pub(crate) async fn settled(
+        &self,
+        at: &UploadLocator,
+    ) -> Result<Option<UploadPhase>, StoreError> {
         match self.change(at, UploadChange::settle(), UploadWrites::None).await? {
             UploadOutcome::Settled(phase) => Ok(phase),
             outcome => Err(unexpected(&outcome)),
@@ -156,7 +163,7 @@ impl Uploads {
         let operation = self.sets.draw_operation();
         let (key, upload) = (&put.key, put.upload);
         let live = self.buckets.live(&put.bucket).await?;
-        let live = self.buckets.wait_for_room(&put.bucket, live, (key, put.length)).await?;
+        let live = self.buckets.wait_for_free_space(&put.bucket, live, (key, put.length)).await?;
         let find = |live: LiveBucket| async move {
             let at = self.locate(&live, key, upload).await?;
             self.visible_upload(at.clone()).await.map(|state| (at, state))
@@ -175,7 +182,7 @@ impl Uploads {
         if put.length.is_none() {
             check_quota(&self.buckets, &put.bucket, &live, received.size).await?;
         }
-        self.buckets.look_again(&put.bucket).await?;
+        self.buckets.reauthorize(&put.bucket).await?;
         let BodyDigest { etag, checksum } = received.digest;
         let part = PartMeta { number: part, size: received.size, etag, checksum };
         let record = PartRecord { part, modified_micros: self.sets.now_micros(), encryption };
@@ -191,7 +198,7 @@ impl Uploads {
     async fn write_part(
         &self,
         live: LiveBucket,
-        first: &UploadAt,
+        first: &UploadLocator,
         number: u16,
         draft: Draft,
     ) -> Result<(), StoreError> {
@@ -203,7 +210,8 @@ impl Uploads {
         let from = &self.sets.at(first.set)?.bodies;
         let to = &self.sets.at(at.set)?.bodies;
         let register = at.part(number);
-        let (data, _room) = to.take_over(from, at.stamp, &register, draft.data.clone()).await?;
+        let (data, _room) =
+            to.transfer_body_from(from, at.stamp, &register, draft.data.clone()).await?;
         let draft = Draft { operation: self.sets.draw_operation(), ..draft }.with_data(data);
         self.change(&at, UploadChange::part(), UploadWrites::Part(number, &draft)).await.map(drop)
     }
@@ -225,7 +233,7 @@ impl Uploads {
             let parts = UploadParts { set, at: &at };
             loop {
                 let state = self.visible_upload(at.clone()).await?;
-                match parts.found(after, limit + 1, &OpenOnes::Resolve).await {
+                match parts.found(after, limit + 1, &OpenEntryPolicy::Resolve).await {
                     // Only the completion in progress may resolve open parts, so wait for it.
                     Err(StoreError::UploadNotOpen) => self.settled(&at).await?,
                     found => return Ok((at, state, found?)),
@@ -256,7 +264,7 @@ impl Uploads {
         self.buckets.with_live(bucket, work).await
     }
 
-    async fn abort_under(&self, at: UploadAt, bucket: &str) -> Result<(), StoreError> {
+    async fn abort_under(&self, at: UploadLocator, bucket: &str) -> Result<(), StoreError> {
         self.change(&at, UploadChange::abort(), UploadWrites::End(bucket)).await?;
         let parts = UploadParts { set: self.sets.at(at.set)?, at: &at };
         match async { parts.free(parts.numbers().await?).await }.await {

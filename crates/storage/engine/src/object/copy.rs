@@ -29,7 +29,7 @@ use crate::{
 use super::{
     Objects, check_key,
     digested::{algorithm_of, digested},
-    rewrite::{Rewriting, Rewritten, Sums},
+    rewrite::{DigestPolicy, MetadataRewrite, NewMetadata},
 };
 
 /// Ends a metadata-only copy when the object turns out to be encrypted. No client sees this error.
@@ -101,10 +101,10 @@ impl Copies {
             let attributes = ObjectAttributes { lock, ..attributes };
             let meta = ObjectMeta { modified_micros, origin: None, ..old.clone() };
             let meta = meta.with_attributes(attributes);
-            Ok(Rewritten { meta, sums: Sums::Fresh(kind) })
+            Ok(NewMetadata { meta, sums: DigestPolicy::Fresh(kind) })
         };
         let object = (copy.bucket.as_str(), &copy.key);
-        let rewriting = &Rewriting {
+        let rewriting = &MetadataRewrite {
             objects: &self.objects,
             object,
             version: None,

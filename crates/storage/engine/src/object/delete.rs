@@ -32,7 +32,7 @@ use crate::{
     replica::register_of,
     set::{
         Set,
-        draft::{Draft, DraftDecision, Reconsider},
+        draft::{Draft, DraftDecision, WriteClient},
         owed::ensure_event,
     },
 };
@@ -40,7 +40,7 @@ use crate::{
 use super::{Objects, check_key, key_version};
 
 /// One key of a `DeleteObjects` request, and its outcome once it has one.
-struct Doing {
+struct PendingDelete {
     key: DeleteKey,
     outcome: Option<Result<Deleted, StoreError>>,
 }
@@ -160,13 +160,13 @@ impl Objects {
             );
             return Err(StoreError::InvalidArgument { message });
         }
-        let mut distinct: Vec<Doing> = Vec::with_capacity(keys.len());
+        let mut distinct: Vec<PendingDelete> = Vec::with_capacity(keys.len());
         let mut places: HashMap<(Bytes, Option<VersionId>), usize> = HashMap::new();
         let mut order = Vec::with_capacity(keys.len());
         for key in keys {
             let place = *places.entry((key.key.clone(), key.version)).or_insert(distinct.len());
             if place == distinct.len() {
-                distinct.push(Doing { key, outcome: None });
+                distinct.push(PendingDelete { key, outcome: None });
             }
             order.push(place);
         }
@@ -195,7 +195,7 @@ impl Objects {
         &self,
         bucket: &str,
         live: LiveBucket,
-        doing: &Mutex<Vec<Doing>>,
+        doing: &Mutex<Vec<PendingDelete>>,
     ) -> Result<(), StoreError> {
         let mut open: Vec<(usize, DeleteKey)> = {
             let doing = doing.lock();
@@ -226,7 +226,7 @@ impl Objects {
         &self,
         live: &LiveBucket,
         delete: &DeleteKey,
-        client: &Arc<dyn Reconsider>,
+        client: &Arc<dyn WriteClient>,
     ) -> Result<Deleted, StoreError> {
         check_key(&delete.key)?;
         let key = RegisterKey::object(live.stamp.id, delete.key.clone());
@@ -290,7 +290,7 @@ impl Objects {
     }
 
     /// What a delete without a version ID writes, and the change that its note must have.
-    fn deletion(&self, live: &LiveBucket, client: Arc<dyn Reconsider>) -> (Draft, ObjectChange) {
+    fn deletion(&self, live: &LiveBucket, client: Arc<dyn WriteClient>) -> (Draft, ObjectChange) {
         let operation = self.sets.draw_operation();
         if !live.destination().is_ranked() {
             return (Draft::tombstone(operation).of_client(client), ObjectChange::Removed);

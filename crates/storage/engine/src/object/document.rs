@@ -27,10 +27,10 @@ use tokio::time::Instant;
 
 use crate::{
     body::DOCUMENT_WIDTH,
-    drives::question::Question,
+    drives::read_query::ReadQuery,
     set::{
         Set,
-        draft::{Draft, DraftDecision, Fenced},
+        draft::{Draft, DraftDecision, FixedStamp},
     },
     task,
 };
@@ -151,7 +151,9 @@ async fn look(
 ) -> Result<(Document, bool), StoreError> {
     let level = objects.sets.level();
     let look = |set, scope| async move {
-        look_in(set, scope, level, name, known).await.map_err(|error| explain(set, name, error))
+        read_from_set(set, scope, level, name, known)
+            .await
+            .map_err(|error| explain(set, name, error))
     };
     objects.sets.with_registry(look).await
 }
@@ -168,7 +170,7 @@ fn explain(set: &Set, name: &str, mut error: StoreError) -> StoreError {
     error
 }
 
-async fn look_in(
+async fn read_from_set(
     set: &Set,
     scope: BucketStamp,
     level: ClusterLevel,
@@ -178,7 +180,7 @@ async fn look_in(
     let key = RegisterKey::document(name);
     let route = set.drives.route(&key)?;
     let version = Some(VersionId::NULL);
-    let question = |inline| Question { scope, route: route.clone(), version, inline };
+    let query = |inline| ReadQuery { scope, route: route.clone(), version, inline };
     let there = |candidate: &Candidate| candidate.entry.kind == EntryKind::Put;
     match set.read(scope, &key, version).await?.filter(there) {
         None => return Ok((Document::Absent, false)),
@@ -187,15 +189,15 @@ async fn look_in(
         }
         Some(_) => {}
     }
-    let question = question(true);
-    let found = set.look(&question).await?.filter(|found| there(&found.candidate));
+    let query = query(true);
+    let found = set.read_with_inline(&query).await?.filter(|found| there(&found.candidate));
     let Some(found) = found else { return Ok((Document::Absent, false)) };
     let (operation, size) = (found.candidate.entry.operation, found.candidate.entry.body_len());
     let is_outdated = needs_rewrite(set, level, &found.candidate.entry);
     if let Some(content) = embedded_document(&found.candidate.entry) {
         return Ok((Document::Changed(operation, content), is_outdated));
     }
-    let body = set.open_found(&question, found, 0..size).await?;
+    let body = set.open_found(&query, found, 0..size).await?;
     let room = BytesMut::with_capacity(size as usize);
     let join = |mut whole: BytesMut, part: Bytes| async move {
         whole.extend_from_slice(&part);
@@ -237,7 +239,7 @@ async fn replace_in(
         let received = set.bodies.receive(scope, &key, operation, body, Some(length)).await?;
         Draft::record(operation, Bytes::new()).with_data(received.data)
     };
-    let draft = draft.of_client(Arc::new(Fenced));
+    let draft = draft.of_client(Arc::new(FixedStamp));
     let decide = |current: Option<&Candidate>| {
         let there = current.filter(|found| found.entry.kind == EntryKind::Put);
         let met = there.map_or(OperationId::NIL, |found| found.entry.operation);

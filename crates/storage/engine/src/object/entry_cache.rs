@@ -15,7 +15,7 @@ use holdfast_types::{Entry, PartList, RegisterKey, VersionId, fifo_cache::FifoCa
 use parking_lot::RwLock;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{drives::question::Question, knobs::Knobs, live_meta::live_meta};
+use crate::{drives::read_query::ReadQuery, knobs::Knobs, live_meta::live_meta};
 
 /// Shorter part lists cost less to send than the rest of a reply.
 const PARTS_MIN: usize = 4;
@@ -54,21 +54,21 @@ impl EntryCache {
         Self((0..count).map(|_| Partition(RwLock::new(FifoCache::new(bytes / count)))).collect())
     }
 
-    fn partition(&self, question: &Question) -> &Partition {
-        &self.0[xxh3_64(&question.route.key.name) as usize % self.0.len()]
+    fn partition(&self, query: &ReadQuery) -> &Partition {
+        &self.0[xxh3_64(&query.route.key.name) as usize % self.0.len()]
     }
 
     /// What this query found last. Only a read quorum can say whether it is still current.
-    pub(super) fn last_found(&self, question: &Question) -> Option<Arc<CachedObject>> {
-        let key = (question.route.key.clone(), question.version);
-        self.partition(question).0.read().get(&key).cloned()
+    pub(super) fn last_found(&self, query: &ReadQuery) -> Option<Arc<CachedObject>> {
+        let key = (query.route.key.clone(), query.version);
+        self.partition(query).0.read().get(&key).cloned()
     }
 
     /// The record of the live object that a query has found. `cached` is replaced unless it is that
     /// object.
     pub(super) fn record_of(
         &self,
-        question: &Question,
+        query: &ReadQuery,
         found: &Candidate,
         cached: &mut Option<Arc<CachedObject>>,
     ) -> Result<ObjectMeta, StoreError> {
@@ -79,14 +79,14 @@ impl EntryCache {
         let meta = live_meta(Some(found))?.expect("a live object has a record");
         if meta.parts.len() >= PARTS_MIN {
             // A copy, so that the request's buffer is not kept.
-            let name = Bytes::copy_from_slice(&question.route.key.name);
+            let name = Bytes::copy_from_slice(&query.route.key.name);
             let entry = found.entry.clone();
             let bytes = name.len() + 3 * entry.metadata.len() + PART_BYTES * meta.parts.len();
-            let key = (RegisterKey { name, ..question.route.key }, question.version);
+            let key = (RegisterKey { name, ..query.route.key }, query.version);
             let object =
                 CachedObject { entry, meta: meta.clone(), revealed_parts: OnceLock::new() };
             let object = cached.insert(Arc::new(object)).clone();
-            self.partition(question).0.write().insert(key, object, bytes);
+            self.partition(query).0.write().insert(key, object, bytes);
         }
         Ok(meta)
     }

@@ -11,7 +11,7 @@ use holdfast_types::{EntryKind, RegisterKey, VersionId};
 
 use crate::{
     bucket::LiveBucket,
-    drives::question::Question,
+    drives::read_query::ReadQuery,
     encryption,
     replica::{check_named, register_of},
     set::read::FoundValue,
@@ -67,19 +67,19 @@ impl Objects {
             Some(id) => Some(register_of(set, stamp, &key, id).await?),
             None => None,
         };
-        let question = Question { scope: stamp, route, version, inline };
-        let mut cached = self.entries.last_found(&question);
+        let query = ReadQuery { scope: stamp, route, version, inline };
+        let mut cached = self.entries.last_found(&query);
         let mut failed = None;
         for _ in 0..LOOKS_MAX {
             let known = cached.as_ref().map(|cached| &cached.entry);
-            let found = set.look_for_client(&question, has_versions, known).await?;
+            let found = set.read_for_client(&query, has_versions, known).await?;
             let found = live(found, get.version)?;
             let operation = found.candidate.entry.operation;
             if let Some((_, error)) = failed.take_if(|(before, _)| *before == operation) {
                 // The entry was not overwritten, so the error is real.
                 return Err(error);
             }
-            let mut meta = self.entries.record_of(&question, &found.candidate, &mut cached)?;
+            let mut meta = self.entries.record_of(&query, &found.candidate, &mut cached)?;
             let version = meta.version_id(found.candidate.version);
             check_named(get.version, version)?;
             let wants_body = want == BodyOrHead::Bytes;
@@ -90,7 +90,7 @@ impl Objects {
             check_read(&get.conditions, &meta)?;
             let shown = meta.with_parts_hidden().map(Box::new);
             let range = resolve_range(get.wanted, shown.as_deref().unwrap_or(&meta))?;
-            let open = |stored| set.open_found(&question, found, stored);
+            let open = |stored| set.open_found(&query, found, stored);
             let body = match &object_key {
                 _ if !wants_body => Ok(stream::empty().boxed()),
                 None => open(range.clone()).await,

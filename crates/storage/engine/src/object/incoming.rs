@@ -74,7 +74,7 @@ impl<'a> IncomingObject<'a> {
         let set = self.buckets.set_of(current, &self.key.name).await?;
         let data = self.data.clone();
         let (data, memory) =
-            set.bodies.take_over(self.bodies, current.stamp, &self.key, data).await?;
+            set.bodies.transfer_body_from(self.bodies, current.stamp, &self.key, data).await?;
         let operation = self.buckets.sets.draw_operation();
         Ok((set, Draft::record(operation, meta.to_bytes()).with_data(data), memory))
     }

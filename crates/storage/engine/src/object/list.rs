@@ -26,7 +26,7 @@ use crate::{
     replica::register_of,
     set::{
         Set,
-        scan::OpenOnes,
+        scan::OpenEntryPolicy,
         version_scan::{ScannedVersion, rank_of},
     },
 };
@@ -253,9 +253,9 @@ async fn fetch_keys<T>(
     look: &(impl Fn(&RegisterKey, &Candidate) -> Result<Option<T>, StoreError> + Sync),
 ) -> Result<FetchedNames<T>, StoreError> {
     let open = match stamp.phase {
-        BucketPhase::Deleting => OpenOnes::Leave,
-        _ if skip_markers => OpenOnes::ResolveSkippingMarkers,
-        _ => OpenOnes::Resolve,
+        BucketPhase::Deleting => OpenEntryPolicy::Leave,
+        _ if skip_markers => OpenEntryPolicy::ResolveSkippingMarkers,
+        _ => OpenEntryPolicy::Resolve,
     };
     let page = set.scan_with(stamp, space, (fetch.start, fetch.end), fetch.limit, open).await?;
     let mut items = Vec::with_capacity(page.entries.len());

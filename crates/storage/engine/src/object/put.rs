@@ -38,10 +38,10 @@ impl Objects {
         body: BoxBody,
     ) -> Result<ObjectInfo, StoreError> {
         let wanted = (&put.key[..], put.length);
-        let bucket = self.buckets.wait_for_room(&put.bucket, bucket.into(), wanted).await?;
+        let bucket = self.buckets.wait_for_free_space(&put.bucket, bucket.into(), wanted).await?;
         check_quota(&self.buckets, &put.bucket, &bucket, put.length.unwrap_or(0)).await?;
         let (incoming, mut meta) = IncomingObject::receive(self, &bucket, &mut put, body).await?;
-        self.buckets.look_again(&put.bucket).await?;
+        self.buckets.reauthorize(&put.bucket).await?;
         meta.modified_micros = self.sets.now_micros();
         let incoming = &incoming;
         let conditions = &put.conditions;

@@ -10,7 +10,7 @@ use holdfast_types::{EntryKind, RegisterKey};
 use crate::{
     bucket::LiveBucket,
     replica::{
-        IS_THERE, add_default_retention, check_bucket, stale, stored_meta, wait_for_clock,
+        VERSION_EXISTS, add_default_retention, check_bucket, stale, stored_meta, wait_for_clock,
         write_replica,
     },
     set::draft::Draft,
@@ -32,7 +32,8 @@ impl Replicas<'_> {
         let Objects { buckets, sets, .. } = self.0;
         check_key(&put.key)?;
         let live = buckets.allowed(&put.bucket).await?;
-        let live = buckets.wait_for_room(&put.bucket, live, (&put.key[..], put.length)).await?;
+        let live =
+            buckets.wait_for_free_space(&put.bucket, live, (&put.key[..], put.length)).await?;
         wait_for_clock(replica, sets).await?;
         let (received, meta) = IncomingObject::receive(self.0, &live, &mut put, body).await?;
         let meta = stored_meta(replica, meta);
@@ -51,7 +52,7 @@ impl Replicas<'_> {
         let outcome = buckets.with_live(bucket, write).await;
         // Release the body's memory, which the revision below may have to wait for.
         drop(received);
-        if outcome == Err(IS_THERE) {
+        if outcome == Err(VERSION_EXISTS) {
             self.merge(bucket, &put.key, replica, Some(Box::new(meta.clone().into()))).await?;
         }
         outcome.map(|_| ObjectInfo { version: replica.version, meta })

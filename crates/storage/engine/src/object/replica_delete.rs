@@ -29,7 +29,7 @@ use crate::{
 use super::{
     Objects, check_key, key_version,
     replica::Replicas,
-    rewrite::{Rewriting, Rewritten, Sums},
+    rewrite::{DigestPolicy, MetadataRewrite, NewMetadata},
 };
 
 /// A delete needs two rounds if it merges a lock, and more only if other writes interfere.
@@ -111,8 +111,9 @@ impl ReplicaRemoval<'_> {
         if live.settings.get(REPLICATION).is_none() {
             return Ok(());
         }
-        let unchanged = |old: &ObjectMeta| Ok(Rewritten { meta: old.clone(), sums: Sums::Stay });
-        let rewriting = Rewriting {
+        let unchanged =
+            |old: &ObjectMeta| Ok(NewMetadata { meta: old.clone(), sums: DigestPolicy::Stay });
+        let rewriting = MetadataRewrite {
             objects: self.objects,
             object: (self.bucket, self.key),
             version: Some(self.replica.version),

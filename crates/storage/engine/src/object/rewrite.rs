@@ -32,14 +32,14 @@ use holdfast_types::{
 use crate::{
     body::{
         data::Data,
-        rides_inline,
-        stored::{RegisterAt, StoredBody},
+        is_inline_geometry,
+        stored::{RegisterLocator, StoredBody},
     },
     bucket::LiveBucket,
-    drives::{cork, question::Question},
+    drives::{cork, read_query::ReadQuery},
     live_meta::live_meta,
     replica::{
-        IS_THERE, check_named,
+        VERSION_EXISTS, check_named,
         lost_body::find_lost,
         merge::{merged, raise_times},
         register_of,
@@ -86,7 +86,7 @@ pub(super) async fn revise(
             Revision::Envelope { old, new } => meta.replace_envelope(old, new)?,
         }
         raise_times(revision, &mut meta, now_micros);
-        Ok(Rewritten { meta, sums: Sums::Stay })
+        Ok(NewMetadata { meta, sums: DigestPolicy::Stay })
     };
     let bypass_governance = matches!(
         revision,
@@ -105,7 +105,7 @@ pub(super) async fn revise(
         Revision::Envelope { .. } => None,
     };
     let rewriting =
-        &Rewriting { objects, object, version, bypass_governance, change, revise: &revise };
+        &MetadataRewrite { objects, object, version, bypass_governance, change, revise: &revise };
     let (bucket, key) = object;
     check_key(key)?;
     let work = |live: LiveBucket| async move {
@@ -114,7 +114,7 @@ pub(super) async fn revise(
         }
         let outcome = rewriting.under(live.clone()).await;
         if let Revision::Merge { replica, .. } = revision
-            && outcome.as_ref().is_err_and(|error| *error == IS_THERE)
+            && outcome.as_ref().is_err_and(|error| *error == VERSION_EXISTS)
         {
             let set = objects.buckets.set_of(&live, key).await?;
             let key = RegisterKey::object(live.stamp.id, key.clone());
@@ -130,7 +130,7 @@ pub(super) async fn revise(
 }
 
 /// The replacement of one version's metadata.
-pub(super) struct Rewriting<'a> {
+pub(super) struct MetadataRewrite<'a> {
     pub(super) objects: &'a Objects,
     /// Bucket and key.
     pub(super) object: (&'a str, &'a Bytes),
@@ -141,18 +141,18 @@ pub(super) struct Rewriting<'a> {
     /// The change that is reported to notifications and replication, if any.
     pub(super) change: Option<(ObjectChange, WriteCause)>,
     /// Computes the new record from the current one. May be called several times.
-    pub(super) revise: &'a (dyn Fn(&ObjectMeta) -> Result<Rewritten, StoreError> + Send + Sync),
+    pub(super) revise: &'a (dyn Fn(&ObjectMeta) -> Result<NewMetadata, StoreError> + Send + Sync),
 }
 
 /// The new record of an object.
-pub(super) struct Rewritten {
+pub(super) struct NewMetadata {
     pub(super) meta: ObjectMeta,
-    pub(super) sums: Sums,
+    pub(super) sums: DigestPolicy,
 }
 
 /// What happens to the ETag, the checksum and the list of parts.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Sums {
+pub(super) enum DigestPolicy {
     /// They stay, as do the version's ID and order: the write is a revision.
     Stay,
     /// They become those of a single PUT, with a checksum of this algorithm. `None` keeps the
@@ -160,9 +160,9 @@ pub(super) enum Sums {
     Fresh(Option<Algorithm>),
 }
 
-impl Sums {
+impl DigestPolicy {
     /// Whether the ETag, checksum and parts of `old` can be kept.
-    fn are_of(self, old: &ObjectMeta) -> bool {
+    fn can_keep_digests(self, old: &ObjectMeta) -> bool {
         match self {
             Self::Stay => true,
             Self::Fresh(kind) => {
@@ -172,7 +172,7 @@ impl Sums {
     }
 }
 
-impl Rewriting<'_> {
+impl MetadataRewrite<'_> {
     /// Returns the object with its new metadata.
     pub(super) async fn under(&self, known: LiveBucket) -> Result<ObjectInfo, StoreError> {
         let stamp = known.stamp;
@@ -184,21 +184,21 @@ impl Rewriting<'_> {
             Some(id) => Some(register_of(set, stamp, &key, id).await?),
             None => None,
         };
-        let question = Question { scope: stamp, route, version, inline: true };
+        let query = ReadQuery { scope: stamp, route, version, inline: true };
         let client = self.objects.buckets.writer_of(bucket, &known);
         for _ in 0..ROUNDS_MAX {
-            let found = live(set.look_for_client(&question, false, None).await?, self.version)?;
+            let found = live(set.read_for_client(&query, false, None).await?, self.version)?;
             let version = found.candidate.version;
             let read = found.candidate.entry.operation;
             let old = live_meta(Some(&found.candidate))?.expect("what is live has a record");
             check_named(self.version, old.version_id(version))?;
             let revision = (self.revise)(&old)?;
-            let is_revision = revision.sums == Sums::Stay;
+            let is_revision = revision.sums == DigestPolicy::Stay;
             if is_revision {
                 // A revision does not inherit the entry's note, so its event must be stored first.
                 ensure_event(set, stamp, &key, &found.candidate).await?;
             }
-            let (draft, meta) = self.draft(set, &question, found, (&old, revision)).await?;
+            let (draft, meta) = self.draft(set, &query, found, (&old, revision)).await?;
             let bypass_governance = self.bypass_governance;
             let draft = Draft { is_revision, bypass_governance, ..draft }.of_client(client.clone());
             let draft = match self.change {
@@ -222,39 +222,42 @@ impl Rewriting<'_> {
     async fn draft(
         &self,
         set: &Set,
-        question: &Question,
+        query: &ReadQuery,
         found: FoundValue,
-        (old, Rewritten { meta, sums }): (&ObjectMeta, Rewritten),
+        (old, NewMetadata { meta, sums }): (&ObjectMeta, NewMetadata),
     ) -> Result<(Draft, ObjectMeta), StoreError> {
         let operation = self.objects.sets.draw_operation();
         let entry = &found.candidate.entry;
-        let is_inline = entry.parts.is_empty() && rides_inline(&entry.geometry);
-        let drives_notice = sums == Sums::Stay && self.has_level(found.candidate.version);
+        let is_inline = entry.parts.is_empty() && is_inline_geometry(&entry.geometry);
+        let drives_notice = sums == DigestPolicy::Stay && self.has_level(found.candidate.version);
         let parts = parts_of(entry);
         let refer =
             |meta: ObjectMeta| (Draft::record(operation, meta.to_bytes()).with_parts(parts), meta);
-        if sums.are_of(old)
+        if sums.can_keep_digests(old)
             && !is_inline
-            && (drives_notice || is_on_every_drive(set, question, &found.candidate).await?)
+            && (drives_notice || is_on_every_drive(set, query, &found.candidate).await?)
         {
             return Ok(refer(meta));
         }
         let size = entry.body_len();
         let kind = match sums {
-            Sums::Stay if size > limits::STORED_BODY_BYTES_MAX => return Err(too_large(set)),
-            Sums::Stay => None,
-            Sums::Fresh(kind) => kind.or_else(|| algorithm_of(old)),
+            DigestPolicy::Stay if size > limits::STORED_BODY_BYTES_MAX => {
+                return Err(too_large(set));
+            }
+            DigestPolicy::Stay => None,
+            DigestPolicy::Fresh(kind) => kind.or_else(|| algorithm_of(old)),
         };
-        let body = match set.open_found(question, found, 0..size).await {
+        let body = match set.open_found(query, found, 0..size).await {
             Err(StoreError::BelowQuorum { .. }) if drives_notice => return Ok(refer(meta)),
             outcome => outcome?,
         };
-        let (key, body) = (&question.route.key, digested(body, kind));
-        let received = set.bodies.receive(question.scope, key, operation, body, Some(size)).await?;
+        let key = &query.route.key;
+        let body = digested(body, kind);
+        let received = set.bodies.receive(query.scope, key, operation, body, Some(size)).await?;
         assert_eq!(received.size, size, "what is written anew is as long as before");
         let meta = match sums {
-            Sums::Stay => meta,
-            Sums::Fresh(_) => ObjectMeta {
+            DigestPolicy::Stay => meta,
+            DigestPolicy::Fresh(_) => ObjectMeta {
                 etag: received.digest.etag,
                 checksum: received.digest.checksum,
                 parts: PartList::EMPTY,
@@ -309,20 +312,20 @@ fn parts_of(entry: &Entry) -> Vec<PartRef> {
 /// Whether every drive holds the entry with all of its bytes.
 async fn is_on_every_drive(
     set: &Set,
-    question: &Question,
+    query: &ReadQuery,
     found: &Candidate,
 ) -> Result<bool, StoreError> {
     let entry = &found.entry;
-    let judged = set.version_judged_by_all(question.scope, &question.route.key, found.version);
+    let judged = set.evaluate_version_on_all_drives(query.scope, &query.route.key, found.version);
     let Judgement::Found(now) = judged.await? else { return Ok(false) };
     let all = HolderMask::full(set.quorum().n());
     if now.entry.operation != entry.operation || now.shards != all {
         return Ok(false);
     }
-    let register = RegisterAt {
+    let register = RegisterLocator {
         drives: set.drives.clone(),
-        route: question.route.clone(),
-        scope: question.scope,
+        route: query.route.clone(),
+        scope: query.scope,
         version: found.version,
     };
     Ok(are_everywhere(&register, &entry.parts).await)
@@ -330,7 +333,7 @@ async fn is_on_every_drive(
 
 /// Whether every drive holds its shard of each of these parts. The status of the object's entry
 /// does not cover them.
-async fn are_everywhere(register: &RegisterAt, parts: &[PartRef]) -> bool {
+async fn are_everywhere(register: &RegisterLocator, parts: &[PartRef]) -> bool {
     let parts = parts.iter().filter(|part| part.geometry.has_data());
     let bodies: Vec<StoredBody> = parts.map(|part| register.clone().part(part)).collect();
     let asked = stream::iter(bodies).map(is_everywhere).buffer_unordered(PARTS_AT_ONCE);

@@ -13,7 +13,7 @@ use holdfast_types::{BucketId, EntryKind, RegisterKey, VersionId};
 
 use crate::{
     bucket::LiveBucket,
-    drives::question::Question,
+    drives::read_query::ReadQuery,
     replica::register_of,
     set::{
         Set,
@@ -24,7 +24,7 @@ use crate::{
 
 use super::{
     Objects, key_version,
-    rewrite::{Rewriting, Rewritten, Sums},
+    rewrite::{DigestPolicy, MetadataRewrite, NewMetadata},
 };
 
 /// Returns the new record of a version, or `None` to leave it unchanged.
@@ -93,9 +93,12 @@ async fn revise_object(
     edit: &StatusEdit<'_>,
 ) -> Result<(), StoreError> {
     let revise = |old: &ObjectMeta| {
-        Ok(Rewritten { meta: edit(old).ok_or(StoreError::NoSuchVersion)?, sums: Sums::Stay })
+        Ok(NewMetadata {
+            meta: edit(old).ok_or(StoreError::NoSuchVersion)?,
+            sums: DigestPolicy::Stay,
+        })
     };
-    let rewriting = Rewriting {
+    let rewriting = MetadataRewrite {
         objects,
         object: (&change.bucket, &change.key),
         version: Some(change.version),
@@ -147,7 +150,7 @@ async fn find(
         None => None,
     };
     let route = set.drives.route(key)?;
-    let question = Question { scope: live.stamp, route, version, inline: false };
-    let found = set.look_for_client(&question, live.destination().is_ranked(), None).await?;
+    let query = ReadQuery { scope: live.stamp, route, version, inline: false };
+    let found = set.read_for_client(&query, live.destination().is_ranked(), None).await?;
     Ok(found.map(|it| it.candidate).filter(|it| it.entry.kind != EntryKind::Tombstone))
 }

@@ -14,7 +14,7 @@ use holdfast_engine_api::{
         PutObject, PutPart, Replica, Revision, UploadInfo, UploadPage, VersionPage,
     },
     replication::{LocalVersion, ReplicationStatus, VersionChange},
-    settings::{BucketSettings, Edit, Terms},
+    settings::{AuthorizationHook, BucketSettings, Edit},
 };
 use holdfast_macros::dyn_async;
 use holdfast_types::{BucketId, ClusterLevel, OperationId, VersionId};
@@ -73,8 +73,8 @@ impl Store {
 
 #[dyn_async]
 impl ObjectStore for Store {
-    fn under(&self, terms: Arc<dyn Terms>) -> Arc<dyn ObjectStore> {
-        let buckets = Arc::new(self.buckets.under(terms));
+    fn under(&self, hook: Arc<dyn AuthorizationHook>) -> Arc<dyn ObjectStore> {
+        let buckets = Arc::new(self.buckets.under(hook));
         let sets = self.objects.sets.clone();
         let keys = self.objects.keys.clone();
         let objects = Arc::new(Objects { buckets: buckets.clone(), ..(*self.objects).clone() });
@@ -121,7 +121,7 @@ impl ObjectStore for Store {
 
     async fn configure(&self, name: &str, edit: &Edit<'_>) -> Result<(), StoreError> {
         let _under_way = self.admission.operation();
-        self.buckets.configure(name, edit).await.map_err(overtaken)
+        self.buckets.configure(name, edit).await.map_err(conflict_as_overload)
     }
 
     async fn document(&self, name: &str, known: OperationId) -> Result<Document, StoreError> {
@@ -135,7 +135,7 @@ impl ObjectStore for Store {
         bytes: Bytes,
     ) -> Result<bool, StoreError> {
         let _under_way = self.admission.operation();
-        document::replace(&self.objects, name, from, bytes).await.map_err(overtaken)
+        document::replace(&self.objects, name, from, bytes).await.map_err(conflict_as_overload)
     }
 
     async fn create_bucket_with(
@@ -145,7 +145,7 @@ impl ObjectStore for Store {
         settings: BTreeMap<String, String>,
     ) -> Result<BucketInfo, StoreError> {
         let _under_way = self.admission.operation();
-        self.buckets.create_with(name, location, settings).await.map_err(overtaken)
+        self.buckets.create_with(name, location, settings).await.map_err(conflict_as_overload)
     }
 
     async fn bucket(&self, name: &str) -> Result<BucketInfo, StoreError> {
@@ -155,7 +155,7 @@ impl ObjectStore for Store {
 
     async fn delete_bucket(&self, name: &str) -> Result<(), StoreError> {
         let _under_way = self.admission.operation();
-        self.buckets.delete(name).await.map_err(overtaken)
+        self.buckets.delete(name).await.map_err(conflict_as_overload)
     }
 
     async fn list_buckets(
@@ -387,7 +387,7 @@ impl ObjectStore for Store {
 
 /// Reports a conflict with concurrent changes of a bucket or document as overload. The client set
 /// no condition that could conflict, and standard clients retry `SlowDown`.
-fn overtaken(error: StoreError) -> StoreError {
+fn conflict_as_overload(error: StoreError) -> StoreError {
     match error {
         StoreError::ConditionalConflict => StoreError::Overloaded {
             message: "too many concurrent requests for the bucket interfered".to_owned(),
@@ -404,8 +404,8 @@ mod tests {
     /// ConditionalRequestConflict. Method: what such an error becomes, and another one.
     #[test]
     fn an_overtaken_request_may_repeat() {
-        let busy = overtaken(StoreError::ConditionalConflict);
+        let busy = conflict_as_overload(StoreError::ConditionalConflict);
         assert!(matches!(busy, StoreError::Overloaded { .. }), "{busy:?}");
-        assert_eq!(overtaken(StoreError::NoSuchVersion), StoreError::NoSuchVersion);
+        assert_eq!(conflict_as_overload(StoreError::NoSuchVersion), StoreError::NoSuchVersion);
     }
 }

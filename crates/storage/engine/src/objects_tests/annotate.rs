@@ -185,7 +185,7 @@ async fn an_upload_that_is_opened_again_takes_no_bytes() {
     let named = vec![part(&engine, &upload, 1, bytes.clone()).await.unwrap()];
     let complete = completion(&upload, named.clone());
     let (at, dead) = (at(&engine, &upload).await, engine.sets().draw_operation());
-    let request = crate::multipart::judge::request_digest(&named);
+    let request = crate::multipart::assembly::request_digest(&named);
     engine.store.uploads.freeze_for_tests(&at, dead, &request, Some(&complete)).await;
     tag(&engine, "k", "x").await.unwrap();
     part(&engine, &upload, 1, pattern(2, 3 << 20)).await.expect("the upload is open again");

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     Engine,
-    drives::rot_reports::Suspected,
+    drives::corruption_reports::UnreadableShard,
     testing::{MemoryNode, cluster},
 };
 
@@ -52,7 +52,7 @@ async fn verify_parts(engine: &Engine, node: &MemoryNode, parts: &[OperationId])
     let drives = &engine.sets().first().drives;
     for (key, &operation) in keys.iter().zip(parts) {
         for shard in 0..drives.n() {
-            let suspected = Suspected { version: VersionId::NULL, operation, shard };
+            let suspected = UnreadableShard { version: VersionId::NULL, operation, shard };
             suspected.report(drives, stamp, &drives.route(key).unwrap());
         }
     }
@@ -103,7 +103,7 @@ async fn rebuilt_without_a_part(nodes: usize, drives: usize, late: Duration) {
     let ((node, old), fresh) = (places[1].clone(), DriveId(0xf5e5));
     node.wipe(old, fresh);
     engine.membership.replace_drive(SetIndex(0), old, fresh).await.unwrap();
-    engine.membership.take_in(SetIndex(0), fresh).await.unwrap();
+    engine.membership.admit_drive(SetIndex(0), fresh).await.unwrap();
     let rebuilt = engine.rebuilds.rebuild_drive(SetIndex(0), fresh);
     let timeout = Duration::from_secs(600);
     let proof = tokio::time::timeout(timeout, rebuilt).await.expect("it concludes").unwrap();

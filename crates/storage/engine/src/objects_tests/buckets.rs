@@ -8,7 +8,7 @@ use holdfast_types::{BucketId, BucketPhase, BucketStamp, RegisterKey, VersionId}
 use super::{down, exists, put, quiet, remove, two_engines, with_bucket};
 use crate::{
     Engine,
-    bucket::{life::is_gone, record::BucketRecord},
+    bucket::{bucket_changes::is_gone, record::BucketRecord},
     set::draft::{Draft, DraftDecision},
     testing::Cluster,
 };

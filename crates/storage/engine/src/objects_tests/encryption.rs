@@ -356,7 +356,7 @@ async fn healing_rebuilds_lists_and_deletes_need_no_key() {
     let blank = DriveId(0xf5e5);
     nodes[3].wipe(lost, blank);
     engine.membership.replace_drive(SetIndex(0), lost, blank).await.unwrap();
-    engine.membership.take_in(SetIndex(0), blank).await.unwrap();
+    engine.membership.admit_drive(SetIndex(0), blank).await.unwrap();
     engine.rebuilds.rebuild_drive(SetIndex(0), blank).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
     // Only the healed drive and the rebuilt one are left.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_engine_api::{
     ObjectMeta, ObjectStore, StoreError,
-    settings::{BucketSettings, Terms},
+    settings::{AuthorizationHook, BucketSettings},
 };
 use holdfast_macros::dyn_async;
 
@@ -33,7 +33,7 @@ async fn what_was_written_anew_stays() {
 struct Settled;
 
 #[dyn_async]
-impl Terms for Settled {
+impl AuthorizationHook for Settled {
     async fn check(&self, _: &str, settings: &Arc<BucketSettings>) -> Result<(), StoreError> {
         let message = "the rules have changed".to_owned();
         settings.texts.is_empty().then_some(()).ok_or(StoreError::AccessDenied { message })

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use holdfast_engine_api::{
     api::{CopyObject, DeleteKey, Revision},
     events::{Event, EventNote, EventRecipient, EventSink, ObjectChange},
-    settings::{BucketSettings, IMPORTING, NOTIFICATION, Terms},
+    settings::{AuthorizationHook, BucketSettings, IMPORTING, NOTIFICATION},
 };
 use holdfast_macros::dyn_async;
 use holdfast_register::upload::status::SETTLE_AFTER_MICROS;
@@ -29,7 +29,7 @@ const SWEPT: Duration = Duration::from_secs(150);
 struct EveryChange;
 
 #[dyn_async]
-impl Terms for EveryChange {
+impl AuthorizationHook for EveryChange {
     async fn check(&self, _: &str, _: &Arc<BucketSettings>) -> Result<(), StoreError> {
         Ok(())
     }
@@ -384,7 +384,7 @@ async fn events_outlast_the_replacement_of_every_drive() {
         let fresh = DriveId(900 + at as u128);
         node.wipe(old, fresh);
         engine.membership.replace_drive(SetIndex(0), old, fresh).await.unwrap();
-        engine.membership.take_in(SetIndex(0), fresh).await.unwrap();
+        engine.membership.admit_drive(SetIndex(0), fresh).await.unwrap();
         engine.rebuilds.rebuild_drive(SetIndex(0), fresh).await.unwrap();
     }
     let events = Targets::of(&engine).take(SWEPT).await;

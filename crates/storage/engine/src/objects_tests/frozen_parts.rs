@@ -13,8 +13,8 @@ use holdfast_types::{DriveId, NodeIndex, OperationId, RegisterKey, SetIndex, Ver
 
 use crate::{
     Engine,
-    multipart::{UploadAt, UploadParts, judge::request_digest},
-    set::{draft::Draft, scan::OpenOnes},
+    multipart::{UploadLocator, UploadParts, assembly::request_digest},
+    set::{draft::Draft, scan::OpenEntryPolicy},
     testing::{Cluster, MemoryNode},
 };
 
@@ -30,7 +30,7 @@ struct Frozen {
     cluster: Cluster,
     engine: std::sync::Arc<Engine>,
     upload: UploadInfo,
-    at: UploadAt,
+    at: UploadLocator,
     complete: CompleteUpload,
     operation: OperationId,
     bytes: Bytes,
@@ -92,7 +92,7 @@ impl Frozen {
     /// What the part's register holds by the word of all drives.
     async fn value(&self) -> Judgement {
         let set = self.engine.sets().of(&self.at.register());
-        set.judged_by_all(self.at.stamp, &self.at.part(1)).await.unwrap()
+        set.evaluate_on_all_drives(self.at.stamp, &self.at.part(1)).await.unwrap()
     }
 
     fn down(&self, nodes: &[usize], away: bool) {
@@ -196,7 +196,7 @@ async fn a_completion_hears_only_drives_it_has_frozen() {
     assert_eq!(frozen.slots.count(), 3);
     let calls = || [0, 4].map(|node: usize| test.cluster.nodes[node].calls());
     let before = calls();
-    let open = OpenOnes::Frozen(frozen);
+    let open = OpenEntryPolicy::Frozen(frozen);
     let found = parts.found(0, 10, &open).await.unwrap();
     assert_eq!((found.len(), calls()), (1, before));
     assert_ne!(found[0].candidate.entry.operation, LATE);
@@ -230,7 +230,7 @@ async fn remains_of_a_part_keep_no_drive_from_being_rebuilt() {
         let (set, old, fresh) = (SetIndex(0), cluster.nodes[2].drives()[0], DriveId(0xf5e5));
         cluster.nodes[2].wipe(old, fresh);
         engine.membership.replace_drive(set, old, fresh).await.expect("the others decide");
-        engine.membership.take_in(set, fresh).await.expect("the others take it in");
+        engine.membership.admit_drive(set, fresh).await.expect("the others take it in");
         let proof = engine.rebuilds.rebuild_drive(set, fresh).await;
         assert_eq!(proof.map(|proof| proof.phase).as_deref(), Ok("done"), "{is_completed}");
         if is_completed {
@@ -275,7 +275,7 @@ async fn rebuild_below_purge_floor_after_parts_are_freed(is_old_release: bool) {
     cluster.nodes[2].wipe(old, fresh);
     cluster.nodes[2].with_drive(fresh, |drive| drive.is_old_release = is_old_release);
     engine.membership.replace_drive(SetIndex(0), old, fresh).await.expect("the others decide");
-    engine.membership.take_in(SetIndex(0), fresh).await.expect("the others take it in");
+    engine.membership.admit_drive(SetIndex(0), fresh).await.expect("the others take it in");
 
     let key = RegisterKey::object(at.stamp.id, b"newer".to_vec());
     let gone = Draft::tombstone(engine.sets().draw_operation());

@@ -48,7 +48,7 @@ async fn with_lock() -> (Arc<Engine>, Arc<MemoryNode>) {
 
 async fn set_offline(engine: &Engine, node: &MemoryNode, drive: usize, is_offline: bool) {
     node.set_down(node.drives()[drive], is_offline);
-    engine.membership.short_set().await;
+    engine.membership.set_below_quorum().await;
 }
 
 fn retained(engine: &Engine, mode: RetentionMode, micros: u64) -> ObjectLock {

@@ -16,7 +16,7 @@ use super::{
     multipart::{at, completion, create, part},
     *,
 };
-use crate::{multipart::judge::request_digest, testing::Fuse};
+use crate::{multipart::assembly::request_digest, testing::Fuse};
 
 /// Gives every drive another latency, so that requests and the mover's steps interleave.
 pub(super) fn slow_down(pools: &Pools, seed: u64) {
@@ -176,7 +176,8 @@ async fn half_a_copy_does_not_bring_a_deleted_object_back() {
     let holds = |node: &MemoryNode| {
         node.with_drive(node.drives()[0], |drive| !drive.state(&key).registers.is_empty())
     };
-    // Three drives answer the fence and the Prepare, and two of them a scan, but none the Accept.
+    // Three drives answer the window stamp and the Prepare, and two of them a scan, but none the
+    // Accept.
     for answers in 1.. {
         cluster.nodes[5..].iter().for_each(|it| it.set_fuse(Some(Fuse::new(answers, 0, false))));
         let dying = cluster.engine(Some(NodeIndex(0)), 50 + answers as u64, small_windows());
@@ -321,7 +322,7 @@ async fn a_drive_is_replaced_after_the_registry_has_moved_there_and_back() {
     let (old, fresh) = (cluster.nodes[2].drives()[0], DriveId(0xf5e5));
     cluster.nodes[2].wipe(old, fresh);
     mover.membership.replace_drive(SetIndex(0), old, fresh).await.unwrap();
-    mover.membership.take_in(SetIndex(0), fresh).await.unwrap();
+    mover.membership.admit_drive(SetIndex(0), fresh).await.unwrap();
     mover.rebuilds.rebuild_drive(SetIndex(0), fresh).await.unwrap();
     let has_record = |drive: &mut crate::testing::MemoryDrive| {
         !drive.state(&RegisterKey::bucket("b")).registers.is_empty()
@@ -369,7 +370,7 @@ async fn a_replaced_drive_is_rebuilt_in_a_pool_that_was_added_later() {
     let fresh = DriveId(0xf5e5);
     cluster.nodes[4].wipe(old, fresh);
     mover.membership.replace_drive(SetIndex(1), old, fresh).await.unwrap();
-    mover.membership.take_in(SetIndex(1), fresh).await.unwrap();
+    mover.membership.admit_drive(SetIndex(1), fresh).await.unwrap();
     node.membership.hear().await;
     // Only the first pool's nodes can be started before the layout has the second pool.
     cluster.nodes[4].carry(fresh, &cluster.nodes[1]);

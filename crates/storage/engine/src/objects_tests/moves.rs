@@ -315,7 +315,7 @@ async fn the_first_pool_is_retired_with_buckets_and_documents() {
 
     cluster.nodes[..4].iter().for_each(|node| down(node, true));
     asleep.adopt_layout(&layout);
-    assert_eq!(asleep.membership.short_set().await, None);
+    assert_eq!(asleep.membership.set_below_quorum().await, None);
     check(&asleep, &objects).await;
     assert!(exists(&asleep, "born-meanwhile", "k").await);
     let buckets = asleep.store.list_buckets("", "", 10).await.unwrap().buckets;

@@ -19,8 +19,8 @@ use super::{body, down, pattern, read_whole, two_engines, with_bucket};
 use crate::{
     Engine,
     drives::preference,
-    multipart::{UploadAt, UploadParts, record::UploadPhase},
-    set::scan::OpenOnes,
+    multipart::{UploadLocator, UploadParts, record::UploadPhase},
+    set::scan::OpenEntryPolicy,
 };
 
 const PART: usize = 5 << 20;
@@ -62,9 +62,9 @@ pub(super) fn completion(upload: &UploadInfo, parts: Vec<CompletedPart>) -> Comp
     }
 }
 
-pub(super) async fn at(engine: &Engine, upload: &UploadInfo) -> UploadAt {
+pub(super) async fn at(engine: &Engine, upload: &UploadInfo) -> UploadLocator {
     let stamp = engine.store.buckets.scope("b").await.unwrap();
-    UploadAt::new(stamp, &upload.key, upload.upload)
+    UploadLocator::new(stamp, &upload.key, upload.upload)
 }
 
 /// Goal: an object made of parts is their bytes behind each other, whole, in ranges and by part, and
@@ -249,7 +249,7 @@ async fn an_overdue_completion_is_settled_by_whoever_meets_it() {
         let complete = completion(&upload, named.clone());
         let at = at(&engine, &upload).await;
         let dead = engine.sets().draw_operation();
-        let request = crate::multipart::judge::request_digest(&named);
+        let request = crate::multipart::assembly::request_digest(&named);
         engine
             .store
             .uploads
@@ -304,7 +304,7 @@ async fn finished_uploads_give_their_parts_back() {
     assert_eq!(shards(), 8, "two parts on four drives; the third is freed");
     let at = at(&engine, &upload).await;
     let left = UploadParts { set: engine.sets().of(&at.register()), at: &at }
-        .found(0, 10, &OpenOnes::Resolve)
+        .found(0, 10, &OpenEntryPolicy::Resolve)
         .await
         .unwrap();
     assert!(left.is_empty(), "the object's entry keeps the bytes: {left:?}");
@@ -342,7 +342,7 @@ async fn parts_are_kept_while_a_drive_lacks_them() {
         tokio::time::sleep(Duration::from_secs(3600)).await;
         let at = at(&engine, &upload).await;
         let left = UploadParts { set: engine.sets().of(&at.register()), at: &at }
-            .found(0, 10, &OpenOnes::Resolve)
+            .found(0, 10, &OpenEntryPolicy::Resolve)
             .await
             .unwrap();
         assert_eq!(left.len(), 1, "down for the part: {down_for_part}");
@@ -393,7 +393,7 @@ async fn uploads_are_listed() {
 /// workers, though the part's own register is gone; an Install alone does not make it whole. Method: the
 /// shard of a part that a GET reads rots, or is lost, part after part; one pass of the drive's node.
 #[tokio::test(start_paused = true)]
-async fn rot_in_a_part_of_an_object_heals() {
+async fn corruption_in_a_part_of_an_object_heals() {
     let (engine, nodes) = with_bucket().await;
     let upload = create(&engine, "big").await;
     let bytes = [pattern(1, PART), pattern(2, PART), pattern(3, 70_000)];
@@ -424,10 +424,10 @@ async fn rot_in_a_part_of_an_object_heals() {
         assert!(harmed);
         assert!(read_whole(&engine, "big").await == bytes.concat(), "never noticed");
         tokio::time::sleep(Duration::from_millis(500)).await;
-        assert_eq!(node.with_drive(drive, |d| d.rotten_count()), 1, "part {n} is recorded");
+        assert_eq!(node.with_drive(drive, |d| d.corrupt_count()), 1, "part {n} is recorded");
         let pass = engine.workers.work_off(slot.node).await;
         assert_eq!((pass.error, pass.done, pass.left), (None, 1, 0), "part {n}");
-        assert_eq!(node.with_drive(drive, |d| d.rotten_count()), 0, "part {n} is whole again");
+        assert_eq!(node.with_drive(drive, |d| d.corrupt_count()), 0, "part {n} is whole again");
         let again = engine.workers.work_off(slot.node).await;
         assert_eq!((again.done, again.left), (0, 0), "nothing is left to do");
     }
@@ -455,7 +455,7 @@ async fn looking_at_an_object_heals_what_it_shows() {
     assert!(node.with_drive(drive, |d| d.lose_shard(operation)));
     assert!(read_whole(&engine, "big").await == pattern(1, PART));
     tokio::time::sleep(Duration::from_millis(500)).await;
-    assert_eq!(node.with_drive(drive, |d| d.rotten_count()), 0, "no GET reads it");
+    assert_eq!(node.with_drive(drive, |d| d.corrupt_count()), 0, "no GET reads it");
     let missing = |view: &holdfast_types::view::ObjectView| {
         let missing = view.shards.iter().filter(|shard| shard.state == ShardState::Missing);
         missing.map(|shard| shard.drive.clone()).collect::<Vec<_>>()
@@ -463,7 +463,7 @@ async fn looking_at_an_object_heals_what_it_shows() {
     let shown = engine.overview.locate("b", b"big", None).await.unwrap();
     assert_eq!(missing(&shown), [drive.to_string()]);
     tokio::time::sleep(Duration::from_millis(500)).await;
-    assert_eq!(node.with_drive(drive, |d| d.rotten_count()), 1, "it is recorded");
+    assert_eq!(node.with_drive(drive, |d| d.corrupt_count()), 1, "it is recorded");
     engine.workers.work_off(slot.node).await;
     let healed = engine.overview.locate("b", b"big", None).await.unwrap();
     assert!(missing(&healed).is_empty(), "{healed:?}");

@@ -13,7 +13,7 @@ use super::{
     multipart::{completion, create, part},
     *,
 };
-use crate::Holdings;
+use crate::ReplacedDriveData;
 
 const SET: SetIndex = SetIndex(0);
 const OBJECTS: u64 = 48;
@@ -62,9 +62,9 @@ impl Scene {
         drives.iter().for_each(|(old, fresh)| node.wipe(*old, *fresh));
         let membership = &self.client.membership;
         for (old, fresh) in drives {
-            membership.check_replaceable(SET, old, Holdings::Lost).await.unwrap();
-            membership.replace_holding(SET, old, fresh, Holdings::Lost).await.unwrap();
-            membership.take_in(SET, fresh).await.unwrap();
+            membership.check_replaceable(SET, old, ReplacedDriveData::Lost).await.unwrap();
+            membership.assign_slot(SET, old, fresh, ReplacedDriveData::Lost).await.unwrap();
+            membership.admit_drive(SET, fresh).await.unwrap();
         }
     }
 
@@ -179,11 +179,11 @@ async fn only_lost_drives_join_together_and_a_write_quorum_keeps_counting() {
     scene.lose_node().await;
     let membership = &scene.client.membership;
     let [third, fourth] = scene.cluster.nodes[2].drives()[..] else { panic!("two drives") };
-    for holdings in [Holdings::Served, Holdings::Unread] {
-        assert!(membership.replace_holding(SET, third, DriveId(20), holdings).await.is_err());
+    for holdings in [ReplacedDriveData::Served, ReplacedDriveData::Unread] {
+        assert!(membership.assign_slot(SET, third, DriveId(20), holdings).await.is_err());
     }
-    membership.replace_holding(SET, third, DriveId(20), Holdings::Lost).await.unwrap();
-    let refused = membership.replace_holding(SET, fourth, DriveId(21), Holdings::Lost).await;
+    membership.assign_slot(SET, third, DriveId(20), ReplacedDriveData::Lost).await.unwrap();
+    let refused = membership.assign_slot(SET, fourth, DriveId(21), ReplacedDriveData::Lost).await;
     assert!(refused.unwrap_err().to_string().contains("still being rebuilt"));
 }
 

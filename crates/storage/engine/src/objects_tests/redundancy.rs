@@ -73,7 +73,7 @@ impl Scene {
         let blank = DriveId(0xf5e5);
         self.cluster.nodes[node].wipe(lost, blank);
         self.engine.membership.replace_drive(SetIndex(0), lost, blank).await.unwrap();
-        self.engine.membership.take_in(SetIndex(0), blank).await.unwrap();
+        self.engine.membership.admit_drive(SetIndex(0), blank).await.unwrap();
         blank
     }
 

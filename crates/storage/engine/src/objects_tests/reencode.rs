@@ -17,7 +17,7 @@ use super::{
     *,
 };
 use crate::{
-    multipart::{UploadParts, judge::request_digest, record::UploadPhase, uploads_with_parts},
+    multipart::{UploadParts, assembly::request_digest, record::UploadPhase, uploads_with_parts},
     testing::{Fuse, MemoryDrive},
 };
 
@@ -79,7 +79,7 @@ impl Outage {
         self.client.sets().first().read(live.stamp, &key, None).await.unwrap().unwrap().entry
     }
 
-    async fn uploads_with_parts(&self) -> Vec<crate::multipart::UploadAt> {
+    async fn uploads_with_parts(&self) -> Vec<crate::multipart::UploadLocator> {
         let stamp = self.client.store.buckets.scope("b").await.unwrap();
         uploads_with_parts(self.client.sets().first(), stamp, b"k").await.unwrap()
     }

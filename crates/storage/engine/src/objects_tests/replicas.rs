@@ -23,11 +23,11 @@ use super::{
 };
 use crate::{
     Engine,
-    multipart::{UploadParts, judge::request_digest},
+    multipart::{UploadParts, assembly::request_digest},
 };
 
 const NULL: VersionId = VersionId::NULL;
-const IS_THERE: StoreError = StoreError::PreconditionFailed { condition: "versionId" };
+const VERSION_EXISTS: StoreError = StoreError::PreconditionFailed { condition: "versionId" };
 
 /// A UUID of version 4, as MinIO has them.
 const fn foreign(number: u128) -> VersionId {
@@ -122,15 +122,18 @@ async fn a_repeated_replica_changes_nothing_and_null_gives_way_to_a_later_one() 
     let (engine, _nodes) = with_bucket().await;
     let refused = store(&engine, replica(foreign(1), 5), "a".into()).await;
     assert!(matches!(refused, Err(StoreError::InvalidRequest { .. })), "{refused:?}");
-    for (micros, bytes, expected) in
-        [(5, "a", Ok(NULL)), (6, "b", Ok(NULL)), (6, "c", Err(IS_THERE)), (5, "d", Err(IS_THERE))]
-    {
+    for (micros, bytes, expected) in [
+        (5, "a", Ok(NULL)),
+        (6, "b", Ok(NULL)),
+        (6, "c", Err(VERSION_EXISTS)),
+        (5, "d", Err(VERSION_EXISTS)),
+    ] {
         assert_eq!(store(&engine, replica(NULL, micros), bytes.into()).await, expected);
     }
     assert_eq!(get(&engine, None).await, Ok("b".into()));
     set_versioning(&engine, "Enabled").await.unwrap();
     store(&engine, replica(foreign(1), 9), "e".into()).await.unwrap();
-    assert_eq!(store(&engine, replica(foreign(1), 9), "f".into()).await, Err(IS_THERE));
+    assert_eq!(store(&engine, replica(foreign(1), 9), "f".into()).await, Err(VERSION_EXISTS));
     assert_eq!(get(&engine, None).await, Ok("e".into()));
 }
 
@@ -141,7 +144,7 @@ async fn two_importers_store_each_version_once() {
     let import = async |engine: &Engine| {
         for number in 1..=8 {
             let stored = store(engine, replica(foreign(number), number as u64), "v".into()).await;
-            assert!(stored.is_ok() || stored == Err(IS_THERE), "{stored:?}");
+            assert!(stored.is_ok() || stored == Err(VERSION_EXISTS), "{stored:?}");
         }
     };
     join_all([import(&one), import(&two)]).await;
@@ -211,7 +214,7 @@ async fn replicas_that_a_drive_missed_are_healed_in_their_places() {
     store(&one, replica(NULL, 20), pattern(3, 50_000)).await.unwrap();
     down(&cluster.nodes[1], false);
     assert_eq!(get(&two, None).await, Ok(pattern(2, 50_000)));
-    one.membership.short_set().await;
+    one.membership.set_below_quorum().await;
     for node in 0..4 {
         sleep(Duration::from_secs(1)).await;
         one.workers.work_off(NodeIndex(node)).await;

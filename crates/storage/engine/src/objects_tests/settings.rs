@@ -9,7 +9,7 @@ use holdfast_engine_api::{
         CompleteUpload, CreateUpload, DeleteKey, Document, GetObject, ListObjects, PutObject,
         PutPart,
     },
-    settings::{BucketSettings, SETTINGS_BYTES_MAX, Terms},
+    settings::{AuthorizationHook, BucketSettings, SETTINGS_BYTES_MAX},
 };
 use holdfast_macros::dyn_async;
 use holdfast_types::{SetIndex, limits};
@@ -17,11 +17,11 @@ use holdfast_types::{SetIndex, limits};
 use super::{body, pattern, put, quiet, with_bucket};
 use crate::{Engine, testing::Cluster};
 
-/// Terms of somebody who may do everything in a bucket that is not closed.
+/// The hook of somebody who may do everything in a bucket that is not closed.
 pub(super) struct OpenOnly;
 
 #[dyn_async]
-impl Terms for OpenOnly {
+impl AuthorizationHook for OpenOnly {
     async fn check(&self, _: &str, settings: &Arc<BucketSettings>) -> Result<(), StoreError> {
         match settings.get("closed") {
             None => Ok(()),

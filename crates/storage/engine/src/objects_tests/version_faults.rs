@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     Engine,
-    drives::{question::Question, rot_reports::Suspected},
+    drives::{corruption_reports::UnreadableShard, read_query::ReadQuery},
     testing::{Cluster, MemoryNode},
 };
 
@@ -247,7 +247,7 @@ async fn every_version_is_healed_and_rebuilt_and_tombstones_are_purged() {
     let fresh = DriveId(0xf5e5);
     nodes[1].wipe(old, fresh);
     engine.membership.replace_drive(set, old, fresh).await.unwrap();
-    engine.membership.take_in(set, fresh).await.unwrap();
+    engine.membership.admit_drive(set, fresh).await.unwrap();
     engine.rebuilds.rebuild_drive(set, fresh).await.unwrap();
     down(&nodes[2], true);
     down(&nodes[3], true);
@@ -274,7 +274,7 @@ async fn a_lost_old_version_is_quarantined_until_it_is_deleted() {
         assert!(node.with_drive(node.drives()[0], |drive| drive.lose_shard(operation)));
     }
     for shard in 0..4 {
-        let suspected = Suspected { version: lost, operation, shard };
+        let suspected = UnreadableShard { version: lost, operation, shard };
         suspected.report(&set.drives, scope, &set.drives.route(&key).unwrap());
     }
     work_off(&engine).await;
@@ -308,6 +308,6 @@ async fn many_versions_cost_no_more_calls_or_registers_than_one() {
     let drives = &engine.sets().first().drives;
     let route = drives.route(&key).unwrap();
     let scope = engine.store.buckets.scope("b").await.unwrap();
-    let views = Question { scope, route, version: None, inline: false }.views(drives).await;
+    let views = ReadQuery { scope, route, version: None, inline: false }.views(drives).await;
     assert!(views.unwrap().iter().all(|(_, view)| view.registers.len() == 1 && view.more));
 }

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     Engine,
-    multipart::judge::request_digest,
+    multipart::assembly::request_digest,
     testing::{Cluster, MemoryNode},
 };
 

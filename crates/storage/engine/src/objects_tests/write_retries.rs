@@ -111,7 +111,7 @@ async fn a_write_that_loses_a_node_follows_the_set_epoch() {
     let new = DriveId(7);
     cluster.nodes[3].wipe(old, new);
     admin.membership.replace_drive(SetIndex(0), old, new).await.unwrap();
-    admin.membership.take_in(SetIndex(0), new).await.unwrap();
+    admin.membership.admit_drive(SetIndex(0), new).await.unwrap();
     cluster.nodes[3].set_all_down(true);
     put_and_verify(&writer, Conditions::default()).await;
 }

@@ -11,7 +11,7 @@ use holdfast_types::{
 
 use super::shares::DriveShares;
 use crate::{
-    drives::members::{Roll, Slot},
+    drives::members::{LocatedMembership, Slot},
     set::{
         Set,
         sets::{DriveResults, Sets},
@@ -71,16 +71,16 @@ fn with_capacity(view: &ClusterView, pool: &PoolView) -> PoolView {
 }
 
 fn node_views(sets: &Sets, facts: &FactsByDrive) -> Vec<NodeView> {
-    let rolls: Vec<_> = sets.all().iter().map(|set| set.drives.members.now()).collect();
+    let memberships: Vec<_> = sets.all().iter().map(|set| set.drives.members.now()).collect();
     let view = |(index, spec): (usize, &holdfast_placement::NodeSpec)| {
-        let slots = rolls.iter().flat_map(|roll| &roll.slots);
+        let slots = memberships.iter().flat_map(|membership| &membership.slots);
         let mine: Vec<_> = slots.filter(|slot| slot.node.get() == index).collect();
         let answers = mine.iter().any(|slot| matches!(facts.get(&slot.drive), Some(Ok(_))));
         let (node, drives) = (spec.url.clone(), mine.len() as u32);
         NodeView { index: index as u32, node, answers, drives, detail: String::new() }
     };
     let is_in_service = |node: &NodeView| {
-        let mut homes = rolls.iter().flat_map(|roll| &roll.set.drives);
+        let mut homes = memberships.iter().flat_map(|membership| &membership.set.drives);
         node.drives > 0 || homes.any(|home| u32::from(home.node.0) == node.index)
     };
     sets.layout().nodes.iter().enumerate().map(view).filter(is_in_service).collect()
@@ -142,7 +142,7 @@ fn explain_displaced(drives: &mut [DriveView]) {
 
 /// Describes how many of a set's drives each node has. Empty if all have the same number, as the
 /// layout intends (INV-PLACE-3).
-fn uneven(members: &Roll, nodes: &[Arc<dyn Node>]) -> String {
+fn uneven(members: &LocatedMembership, nodes: &[Arc<dyn Node>]) -> String {
     let mut counts: BTreeMap<NodeIndex, u32> =
         members.set.drives.iter().map(|home| (home.node, 0)).collect();
     for slot in &members.slots {

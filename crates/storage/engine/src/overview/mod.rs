@@ -71,7 +71,7 @@ impl Overview {
     #[dyn_async]
     pub async fn cluster(&self) -> ClusterView {
         // An idle node learns of no membership change from refused requests, so query the drives.
-        self.sets.hear_memberships().await;
+        self.sets.fetch_memberships().await;
         let request = DriveRequest::Facts;
         let facts = self.sets.ask_every_drive(&request);
         let (answers, unread) = futures::future::join(facts, self.comparisons.refresh()).await;
@@ -95,7 +95,7 @@ impl Overview {
     /// The status of this process's repair work.
     #[must_use]
     pub fn heal(&self) -> HealView {
-        let (paused, bytes_per_second) = self.rebuilds.bounds();
+        let (paused, bytes_per_second) = self.rebuilds.pause_and_limit();
         let worker = |status: WorkerStatus| WorkerView {
             name: status.name.to_owned(),
             doing: format!("{:?}", status.state).to_lowercase(),

@@ -11,12 +11,12 @@ use holdfast_types::{
 
 use crate::{
     body::{
-        rides_inline,
-        stored::{RegisterAt, StoredBody},
+        is_inline_geometry,
+        stored::{RegisterLocator, StoredBody},
     },
     drives::{
         messages::Calls,
-        question::{Question, check_scope},
+        read_query::{ReadQuery, check_scope},
     },
     replica::register_of,
     set::Set,
@@ -46,7 +46,7 @@ pub(super) async fn locate(
     let live = found.filter(|c| c.entry.kind == EntryKind::Put);
     let candidate = live.ok_or(StoreError::NoSuchKey { delete_marker: None })?;
     let (drives, route) = (set.drives.clone(), set.drives.route(&key)?);
-    let register = RegisterAt { drives, route, scope: stamp, version: candidate.version };
+    let register = RegisterLocator { drives, route, scope: stamp, version: candidate.version };
     let shards = if candidate.entry.parts.is_empty() {
         own_shards(&register, &candidate).await?
     } else {
@@ -68,14 +68,14 @@ pub(super) async fn locate(
 
 /// The shards of an entry's own body, as its drives report them.
 async fn own_shards(
-    register: &RegisterAt,
+    register: &RegisterLocator,
     candidate: &Candidate,
 ) -> Result<Vec<ShardView>, StoreError> {
     let (drives, route) = (&register.drives, &register.route);
     let version = Some(candidate.version);
-    let question = Question { scope: register.scope, route: route.clone(), version, inline: false };
+    let query = ReadQuery { scope: register.scope, route: route.clone(), version, inline: false };
     let mut calls = Calls::default();
-    let all = (0..drives.n()).map(|shard| (shard, question.request(drives)));
+    let all = (0..drives.n()).map(|shard| (shard, query.request(drives)));
     drives.send(route, 0, all.collect(), &mut calls);
     let body = register.clone().own(&candidate.entry);
     let mut shards = Vec::new();
@@ -91,7 +91,7 @@ async fn own_shards(
 }
 
 /// The shards of an object's parts. Each is checked by reading its first block.
-async fn part_shards(register: &RegisterAt, candidate: &Candidate) -> Vec<ShardView> {
+async fn part_shards(register: &RegisterLocator, candidate: &Candidate) -> Vec<ShardView> {
     let all = candidate.entry.parts.iter().enumerate();
     let each = all.flat_map(|part| (0..register.drives.n()).map(move |shard| (part, shard)));
     let probes = each.map(|((at, part), shard)| {
@@ -112,7 +112,7 @@ fn shard_view(body: &StoredBody, shard: u8, part: Option<u16>, state: ShardState
     let (drives, slot) = (body.drives(), body.slot_of(shard));
     let place = match state {
         ShardState::Present if !body.geometry.has_data() => "",
-        ShardState::Present if rides_inline(&body.geometry) => "inline",
+        ShardState::Present if is_inline_geometry(&body.geometry) => "inline",
         ShardState::Present => "volume",
         ShardState::Missing | ShardState::Unknown => "",
     };

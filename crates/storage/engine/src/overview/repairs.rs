@@ -96,7 +96,7 @@ impl RepairWatch {
                 let trend = trend.or_insert_with(|| Trend::new(repairs));
                 trend.note(repairs);
                 let stalled = is_past(trend.stalled_at);
-                let pending = PendingRepairs { drive: set.drives.place(slot), repairs, stalled };
+                let pending = PendingRepairs { drive: set.drives.address(slot), repairs, stalled };
                 self.cached.entry(set.index()).or_default().push((slot, pending));
             }
         }

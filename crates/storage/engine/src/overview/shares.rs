@@ -117,14 +117,14 @@ fn divide_file_systems(reports: &BTreeMap<String, SpaceReport>) -> BTreeMap<&str
 /// The share of an offline drive once it is back and healed. It has its `last` size, or else that
 /// of the smallest of the `others` in its set, and it stores as much as they do.
 fn estimate(last: Option<DriveSpace>, others: &[DriveSpace]) -> DriveSpace {
-    let smallest = others.iter().copied().min_by_key(DriveSpace::room_bytes);
+    let smallest = others.iter().copied().min_by_key(DriveSpace::shard_space_bytes);
     let size = last.or(smallest).unwrap_or_default();
     let used = others.iter().map(|other| other.used_bytes).max().unwrap_or(size.used_bytes);
-    let used_bytes = used.min(size.room_bytes());
+    let used_bytes = used.min(size.shard_space_bytes());
     DriveSpace {
         capacity_bytes: size.capacity_bytes,
         used_bytes,
-        free_bytes: size.room_bytes() - used_bytes,
+        free_bytes: size.shard_space_bytes() - used_bytes,
         lacks_inodes: false,
     }
 }

@@ -24,14 +24,14 @@ const LINES: u32 = 512;
 
 /// A register as the drives of a set hold it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Compared {
+pub(crate) struct ComparedRegister {
     pub(crate) key: RegisterKey,
     pub(crate) version: VersionId,
     /// The entries of each slot. Slots without entries are left out.
     pub(crate) held: Vec<(usize, Vec<IndexEntry>)>,
 }
 
-impl Compared {
+impl ComparedRegister {
     /// The register's value as far as indexes show it: the settled entry with the highest ballot,
     /// or the highest entry if none is settled.
     pub(crate) fn head(&self) -> Option<IndexEntry> {
@@ -100,14 +100,14 @@ struct IndexStream {
 }
 
 /// The indexes of all drives of a set, merged.
-pub(crate) struct Comparison {
+pub(crate) struct IndexMerge {
     set: Set,
     sources: Vec<IndexStream>,
     /// The range of registers that is compared.
     over: Gap,
 }
 
-impl Comparison {
+impl IndexMerge {
     /// Compares the registers in the range `over`.
     pub(crate) fn new(set: &Set, over: Gap) -> Self {
         let (next, lines) = (Some(over.first.clone()), VecDeque::new);
@@ -138,15 +138,15 @@ impl Comparison {
     }
 
     /// The reason why the index of `slot` says nothing about a register, or `None` if it covers it.
-    pub(crate) fn silence(&self, slot: usize, compared: &Compared) -> Option<&str> {
+    pub(crate) fn why_not_covered(&self, slot: usize, compared: &ComparedRegister) -> Option<&str> {
         let register = compared.key.encode_register(compared.version);
-        self.sources[slot].silence(&register)
+        self.sources[slot].why_not_covered(&register)
     }
 
     /// Whether every drive of the set has shown what it holds of a register.
-    pub(crate) fn is_shown(&self, compared: &Compared) -> bool {
+    pub(crate) fn is_shown(&self, compared: &ComparedRegister) -> bool {
         let register = compared.key.encode_register(compared.version);
-        self.sources.iter().all(|source| source.silence(&register).is_none())
+        self.sources.iter().all(|source| source.why_not_covered(&register).is_none())
     }
 
     /// Fails unless every register of the range was covered by the indexes of min(R, n - 1)
@@ -166,7 +166,7 @@ impl Comparison {
         let shared = &self.set.drives;
         let members = shared.members.now();
         let counts = |source: &&IndexStream| {
-            let silent = source.silence(register).is_some();
+            let silent = source.why_not_covered(register).is_some();
             source.slot != slot && !silent && !members.slots[source.slot].rebuilding
         };
         let have = self.sources.iter().filter(counts).count() as u8;
@@ -174,13 +174,15 @@ impl Comparison {
         if have >= need {
             return Ok(());
         }
-        let why =
-            self.sources.iter().filter_map(|s| Some((s.slot, s.silence(register)?.to_owned())));
+        let why = self
+            .sources
+            .iter()
+            .filter_map(|s| Some((s.slot, s.why_not_covered(register)?.to_owned())));
         Err(shared.below_quorum(need, have, &why.collect::<Vec<_>>()))
     }
 
     /// The next registers in order; empty when all indexes are exhausted.
-    pub(crate) async fn next(&mut self) -> Vec<Compared> {
+    pub(crate) async fn next(&mut self) -> Vec<ComparedRegister> {
         loop {
             self.fill().await;
             let batch = self.take();
@@ -219,7 +221,7 @@ impl Comparison {
     }
 
     /// Merges registers until some drive's next page is needed.
-    fn take(&mut self) -> Vec<Compared> {
+    fn take(&mut self) -> Vec<ComparedRegister> {
         let mut batch = Vec::new();
         loop {
             if self.sources.iter().any(|s| s.lines.is_empty() && s.next.is_some()) {
@@ -239,7 +241,7 @@ impl Comparison {
             }
             let Some((key, version)) = named else { return batch };
             debug_assert!(!held.is_empty(), "a register is named by drives that hold it");
-            batch.push(Compared { key, version, held });
+            batch.push(ComparedRegister { key, version, held });
         }
     }
 }
@@ -250,7 +252,7 @@ impl IndexStream {
         self.next = None;
     }
 
-    fn silence(&self, register: &[u8]) -> Option<&str> {
+    fn why_not_covered(&self, register: &[u8]) -> Option<&str> {
         let is_hidden = self.gaps.iter().any(|gap| gap.holds(register));
         self.failed.as_deref().or_else(|| is_hidden.then_some(HIDDEN))
     }
@@ -286,8 +288,8 @@ mod tests {
         }
     }
 
-    fn compared(held: Vec<(usize, Vec<IndexEntry>)>) -> Compared {
-        Compared { key: RegisterKey::bucket("b"), version: VersionId::NULL, held }
+    fn compared(held: Vec<(usize, Vec<IndexEntry>)>) -> ComparedRegister {
+        ComparedRegister { key: RegisterKey::bucket("b"), version: VersionId::NULL, held }
     }
 
     /// Goal: what a drive lacks is found, and nothing else. Method: the table of what three drives may

@@ -12,10 +12,10 @@ use holdfast_register::{Candidate, HolderMask, KeyView, Verdict};
 use holdfast_types::{Ballot, BucketStamp, EntryKind, Quorum, VersionId};
 
 use crate::{
-    body::stored::RegisterAt,
+    body::stored::RegisterLocator,
     drives::{
         messages::Calls,
-        question::{Question, check_scope},
+        read_query::{ReadQuery, check_scope},
     },
     set::Set,
 };
@@ -55,15 +55,15 @@ pub(super) struct EntryCopies {
 
 impl EntryCopies {
     /// Queries all online drives. `None` if the register has no settled entry.
-    pub(super) async fn read(register: &RegisterAt) -> Result<Option<Self>, StoreError> {
-        let RegisterAt { drives, route, scope, version } = register;
-        let question = Question {
+    pub(super) async fn read(register: &RegisterLocator) -> Result<Option<Self>, StoreError> {
+        let RegisterLocator { drives, route, scope, version } = register;
+        let query = ReadQuery {
             scope: *scope,
             route: route.clone(),
             version: Some(*version),
             inline: false,
         };
-        let requests = drives.up(route).into_iter().map(|shard| (shard, question.request(drives)));
+        let requests = drives.up(route).into_iter().map(|shard| (shard, query.request(drives)));
         let mut calls = Calls::default();
         drives.send(route, 0, requests.collect(), &mut calls);
         let mut views = Vec::new();
@@ -106,7 +106,7 @@ impl EntryCopies {
     /// As [`Self::read`], with the entry's fate.
     pub(super) async fn evaluate(
         set: &Set,
-        register: &RegisterAt,
+        register: &RegisterLocator,
     ) -> Result<Option<(Self, EntryFate)>, StoreError> {
         let Some(copies) = Self::read(register).await? else { return Ok(None) };
         if copies.fate(set.quorum(), |_| None) == EntryFate::Live {

@@ -11,14 +11,16 @@ use std::sync::Arc;
 
 use holdfast_drive_api::{DriveError, DriveReply, DriveRequest, DriveResult, Install, ShardSource};
 use holdfast_engine_api::StoreError;
-use holdfast_register::{Candidate, HolderMask, Reach, Recheck, Refusal, ShardStatus, Target};
+use holdfast_register::{
+    Candidate, HolderMask, Recheck, Refusal, ResolveMode, ShardStatus, Target,
+};
 use holdfast_types::{BucketStamp, OperationId, Quorum, RegisterKey, ShardIndex, VersionId};
 
 use crate::{
-    body::{restore::Restored, stored::RegisterAt},
+    body::{restore::Restored, stored::RegisterLocator},
     drives::{
         messages::Calls,
-        question::{Question, check_scope},
+        read_query::{ReadQuery, check_scope},
     },
     set::{
         Set,
@@ -36,7 +38,7 @@ use super::{
 /// The repair of one settled entry that some drives lack.
 pub(super) struct EntryRepair<'a> {
     pub(super) set: &'a Set,
-    pub(super) register: &'a RegisterAt,
+    pub(super) register: &'a RegisterLocator,
     pub(super) candidate: &'a Candidate,
     /// `None` if the repair is not throttled, as when an operator waits for this version.
     pub(super) throttle: Option<&'a Arc<Throttle>>,
@@ -44,16 +46,17 @@ pub(super) struct EntryRepair<'a> {
 
 /// Reads the register from a quorum, and returns its value if that is still the entry of
 /// `operation`. Returns `None` if the entry was overwritten or deleted.
-pub(super) async fn still_there(
+pub(super) async fn find_if_current(
     set: &Set,
     scope: BucketStamp,
     (key, version): (&RegisterKey, VersionId),
     operation: OperationId,
-) -> Result<Option<(RegisterAt, Candidate)>, StoreError> {
+) -> Result<Option<(RegisterLocator, Candidate)>, StoreError> {
     let route = set.drives.route(key)?;
-    let question = Question { scope, route, version: Some(version), inline: false };
-    let found = set.look(&question).await?.map(|found| found.candidate);
-    let register = RegisterAt { drives: set.drives.clone(), route: question.route, scope, version };
+    let query = ReadQuery { scope, route, version: Some(version), inline: false };
+    let found = set.read_with_inline(&query).await?.map(|found| found.candidate);
+    let register =
+        RegisterLocator { drives: set.drives.clone(), route: query.route, scope, version };
     let same = found.filter(|candidate| candidate.entry.operation == operation);
     Ok(same.map(|candidate| (register, candidate)))
 }
@@ -69,7 +72,7 @@ enum Evidence {
 
 /// The replies to a round of Installs, by shard.
 #[derive(Default)]
-struct Installed {
+struct InstallReplies {
     /// Drives that now have both the entry and their shard.
     whole: HolderMask,
     /// Drives that took the entry and lack the shard.
@@ -85,12 +88,12 @@ impl EntryRepair<'_> {
     ///
     /// Returns the holders afterwards, or `None` if the register was instead rewritten on all
     /// online drives under a new ballot.
-    pub(super) async fn bring(
+    pub(super) async fn install_with_shards(
         &self,
         holders: HolderMask,
         lacking: &[u8],
     ) -> Result<Option<HolderMask>, StoreError> {
-        self.bring_with(Evidence::QuorumRead, holders, lacking).await
+        self.install_with_evidence(Evidence::QuorumRead, holders, lacking).await
     }
 
     /// Restores an entry that is known not to be a purged delete, with all its parts, and settles
@@ -101,7 +104,7 @@ impl EntryRepair<'_> {
         lacking: HolderMask,
     ) -> Result<(), StoreError> {
         let shards: Vec<u8> = lacking.iter().collect();
-        let holders = self.bring_with(Evidence::Verified, whole, &shards).await;
+        let holders = self.install_with_evidence(Evidence::Verified, whole, &shards).await;
         let parts = self.parts(&shards).run(self.candidate).await;
         let holders = holders?;
         parts?;
@@ -132,12 +135,12 @@ impl EntryRepair<'_> {
     }
 
     async fn settle(&self, holders: HolderMask) {
-        let RegisterAt { drives, route, scope, version } = self.register.clone();
+        let RegisterLocator { drives, route, scope, version } = self.register.clone();
         let operation = self.candidate.entry.operation;
         settle(&drives, vec![Chosen { route, scope, version, operation, holders }]).await;
     }
 
-    async fn bring_with(
+    async fn install_with_evidence(
         &self,
         evidence: Evidence,
         holders: HolderMask,
@@ -147,7 +150,7 @@ impl EntryRepair<'_> {
         if !self.candidate.is_firm(Quorum::of(self.set.drives.n())) {
             // The entry may be chosen but unacknowledged. Another coordinator could then declare it
             // lost while an Install is in flight.
-            return self.write_anew().await;
+            return self.rewrite_register().await;
         }
         // An installed entry is settled, and the resolver would then not store its event.
         ensure_event(self.set, self.register.scope, &self.register.route.key, self.candidate)
@@ -163,7 +166,7 @@ impl EntryRepair<'_> {
             refused |= again.is_refused();
         }
         if refused {
-            return self.write_anew().await;
+            return self.rewrite_register().await;
         }
         Ok(Some(holders))
     }
@@ -174,7 +177,7 @@ impl EntryRepair<'_> {
         evidence: Evidence,
         holders: HolderMask,
         lacking: &[u8],
-    ) -> Result<Installed, StoreError> {
+    ) -> Result<InstallReplies, StoreError> {
         let id = OperationId::draw(self.set.drives.random.as_ref());
         let mut first = self.install(holders, lacking, None, Some(Recheck::Begin(id))).await?;
         if first.below_floor.is_empty() {
@@ -186,7 +189,7 @@ impl EntryRepair<'_> {
         let again =
             self.install(holders, &first.below_floor, None, Some(Recheck::Done(id))).await?;
         first.short.extend(again.short);
-        Ok(Installed {
+        Ok(InstallReplies {
             whole: first.whole.union(again.whole),
             short: first.short,
             below_floor: again.below_floor,
@@ -198,13 +201,13 @@ impl EntryRepair<'_> {
     /// have deleted it and purged the tombstone, which a stale repair record does not show
     /// (INV-PURGE-3).
     async fn is_still_value(&self, evidence: Evidence, refused: &[u8]) -> Result<bool, StoreError> {
-        let RegisterAt { route, scope, version, .. } = self.register;
+        let RegisterLocator { route, scope, version, .. } = self.register;
         let operation = self.candidate.entry.operation;
         if evidence == Evidence::Verified {
             let copies = EntryCopies::read(self.register).await?;
             return Ok(copies.is_some_and(|copies| copies.head.entry.operation == operation));
         }
-        let found = still_there(self.set, *scope, (&route.key, *version), operation).await?;
+        let found = find_if_current(self.set, *scope, (&route.key, *version), operation).await?;
         let Some((_, found)) = found else { return Ok(false) };
         if found.holders.count() < self.set.quorum().read()
             && let Some((copies, fate)) =
@@ -232,12 +235,12 @@ impl EntryRepair<'_> {
     }
 
     /// Writes the register's value to the online drives under a new ballot. Returns `None`, as
-    /// [`Self::bring`] does in that case.
-    async fn write_anew(&self) -> Result<Option<HolderMask>, StoreError> {
+    /// [`Self::install_with_shards`] does in that case.
+    async fn rewrite_register(&self) -> Result<Option<HolderMask>, StoreError> {
         let seal = OperationId::draw(self.set.drives.random.as_ref());
         let target = Target::Version(self.candidate.version);
         let (scope, route) = (self.register.scope, &self.register.route);
-        self.set.resolve(scope, route, target, Reach::Rewrite(seal)).await?;
+        self.set.resolve(scope, route, target, ResolveMode::Rewrite(seal)).await?;
         self.set.drives.note_healed();
         Ok(None)
     }
@@ -248,10 +251,10 @@ impl EntryRepair<'_> {
         shards: &[u8],
         restored: Option<&Restored>,
         recheck: Option<Recheck>,
-    ) -> Result<Installed, StoreError> {
+    ) -> Result<InstallReplies, StoreError> {
         assert!(restored.is_none() || !shards.is_empty(), "shards are restored for drives");
         let Candidate { version, entry, .. } = self.candidate;
-        let RegisterAt { drives, route, scope, .. } = self.register;
+        let RegisterLocator { drives, route, scope, .. } = self.register;
         let source = |shard: u8| match restored {
             _ if !entry.geometry.has_data() => Some(ShardSource::NoData),
             None => Some(ShardSource::Held),
@@ -272,7 +275,7 @@ impl EntryRepair<'_> {
         };
         let mut calls = Calls::default();
         drives.send(route, 0, shards.iter().filter_map(request).collect(), &mut calls);
-        let mut installed = Installed::default();
+        let mut installed = InstallReplies::default();
         for (shard, result) in calls.all().await {
             installed.take(shard, result)?;
         }
@@ -283,7 +286,7 @@ impl EntryRepair<'_> {
     }
 }
 
-impl Installed {
+impl InstallReplies {
     fn is_refused(&self) -> bool {
         self.refused || !self.below_floor.is_empty()
     }

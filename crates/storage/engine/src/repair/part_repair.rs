@@ -12,12 +12,11 @@ use holdfast_types::{ErrorClass, PartRef};
 
 use crate::{
     body::{
-        Bodies,
+        Bodies, is_inline_geometry,
         restore::Restored,
-        rides_inline,
-        stored::{RegisterAt, StoredBody},
+        stored::{RegisterLocator, StoredBody},
     },
-    drives::{describe, question::check_scope},
+    drives::{describe, read_query::check_scope},
     task::{self, TaskGroup},
 };
 
@@ -43,7 +42,7 @@ pub(super) async fn restore_body(
         _permit = Some(throttle.admit_body(body.geometry.size).await);
         throttle.wait_for(body.geometry.shard_len() * shards.len() as u64).await;
     }
-    if rides_inline(&body.geometry) {
+    if is_inline_geometry(&body.geometry) {
         return bodies.restore(body, shards).await;
     }
     let size = body.geometry.size;
@@ -64,7 +63,7 @@ pub(super) async fn restore_body(
 pub(super) struct PartRepair<'a> {
     pub(super) bodies: &'a Bodies,
     /// The object's register.
-    pub(super) register: &'a RegisterAt,
+    pub(super) register: &'a RegisterLocator,
     /// The shard indexes of those drives.
     pub(super) shards: &'a [u8],
     pub(super) throttle: Option<&'a Arc<Throttle>>,

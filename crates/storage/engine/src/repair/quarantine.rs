@@ -28,15 +28,15 @@ use parking_lot::Mutex;
 use crate::{
     background::HEALER,
     background::isolate,
-    body::stored::RegisterAt,
+    body::stored::RegisterLocator,
     bucket::Buckets,
     set::{Set, census::Census, sets::Sets},
 };
 
 use super::{
     copies::{DISPUTED, EntryCopies, EntryFate},
-    healer::{EntryRepair, still_there},
-    stamps::Stamps,
+    healer::{EntryRepair, find_if_current},
+    stamps::StampCache,
     throttle::Throttle,
 };
 
@@ -91,7 +91,7 @@ impl QuarantinedVersion {
 
 /// The outcome of retrying a quarantined version.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Retried {
+pub(crate) enum RetryOutcome {
     /// Every drive has its shard.
     Whole,
     /// It was overwritten or deleted, or its bucket was.
@@ -134,7 +134,7 @@ impl QuarantineRecords {
         }
     }
 
-    fn leave(&mut self, key: &RegisterKey, version: VersionId, how: &Retried) {
+    fn leave(&mut self, key: &RegisterKey, version: VersionId, how: &RetryOutcome) {
         if self.entries.remove(&(key.clone(), version)).is_some() {
             self.changes += 1;
             tracing::info!(?key, %version, ?how, "released from quarantine");
@@ -247,7 +247,7 @@ impl Quarantine {
 
     /// Quarantines a version that the healer could not restore, if all drives reply and too few of
     /// them have their shards.
-    pub(crate) async fn suspect(
+    pub(crate) async fn add_if_lost(
         &self,
         set: &Set,
         scope: BucketStamp,
@@ -287,9 +287,9 @@ impl Quarantine {
             return Err(StoreError::InvalidArgument { message });
         };
         Ok(match self.retry(&key, version, entry, RetriedBy::Operator).await {
-            Retried::Whole => "restored: every drive has its shard".to_owned(),
-            Retried::Gone => "gone: it has been overwritten or deleted".to_owned(),
-            Retried::Short(why) => format!("still incomplete: {why}"),
+            RetryOutcome::Whole => "restored: every drive has its shard".to_owned(),
+            RetryOutcome::Gone => "gone: it has been overwritten or deleted".to_owned(),
+            RetryOutcome::Short(why) => format!("still incomplete: {why}"),
         })
     }
 
@@ -299,18 +299,18 @@ impl Quarantine {
         version: VersionId,
         entry: QuarantinedVersion,
         by: RetriedBy<'_>,
-    ) -> Retried {
+    ) -> RetryOutcome {
         let Some(set) = self.sets.all().iter().find(|set| set.index() == entry.set) else {
-            self.records.lock().leave(key, version, &Retried::Gone);
-            return Retried::Gone;
+            self.records.lock().leave(key, version, &RetryOutcome::Gone);
+            return RetryOutcome::Gone;
         };
         let set = &set.for_repair();
-        let stamps = Stamps::default();
+        let stamps = StampCache::default();
         let mut retried = Err(StoreError::Internal { message: "not tried".to_owned() });
         for _ in 0..ROUNDS {
             let stamp = stamps.of(key);
             if stamp.phase == BucketPhase::Deleted {
-                retried = Ok(Retried::Gone);
+                retried = Ok(RetryOutcome::Gone);
                 break;
             }
             let retrying = self.retry_under(set, stamp, (key, version), &entry, by);
@@ -321,8 +321,8 @@ impl Quarantine {
                 _ => break,
             }
         }
-        let retried = retried.unwrap_or_else(|error| Retried::Short(error.to_string()));
-        if matches!(retried, Retried::Whole | Retried::Gone) {
+        let retried = retried.unwrap_or_else(|error| RetryOutcome::Short(error.to_string()));
+        if matches!(retried, RetryOutcome::Whole | RetryOutcome::Gone) {
             self.records.lock().leave(key, version, &retried);
         }
         retried
@@ -335,18 +335,18 @@ impl Quarantine {
         (key, version): (&RegisterKey, VersionId),
         entry: &QuarantinedVersion,
         by: RetriedBy<'_>,
-    ) -> Result<Retried, StoreError> {
+    ) -> Result<RetryOutcome, StoreError> {
         let census = Census::take(set, scope, (key, version), entry.operation).await?;
         let full = HolderMask::full(set.drives.n());
         if census.whole == full {
-            return Ok(Retried::Whole);
+            return Ok(RetryOutcome::Whole);
         }
         if census.held == 0 && census.silent == 0 {
-            return Ok(Retried::Gone);
+            return Ok(RetryOutcome::Gone);
         }
         let route = set.drives.route(key)?;
         let lacking = HolderMask(set.drives.seen(&route).up.0 & !census.whole.0);
-        let register = &RegisterAt { drives: set.drives.clone(), route, scope, version };
+        let register = &RegisterLocator { drives: set.drives.clone(), route, scope, version };
         // A read quorum can miss a version that few drives hold.
         let copies = EntryCopies::evaluate(set, register).await?;
         let throttle = match by {
@@ -361,10 +361,10 @@ impl Quarantine {
                 let repair = EntryRepair { set, register, candidate: &copies.head, throttle };
                 repair.restore_verified(census.whole, lacking).await
             }
-            Some(_) => return Ok(Retried::Short(DISPUTED.to_owned())),
+            Some(_) => return Ok(RetryOutcome::Short(DISPUTED.to_owned())),
             None => {
-                let found = still_there(set, scope, (key, version), entry.operation).await?;
-                let Some((_, candidate)) = found else { return Ok(Retried::Gone) };
+                let found = find_if_current(set, scope, (key, version), entry.operation).await?;
+                let Some((_, candidate)) = found else { return Ok(RetryOutcome::Gone) };
                 let lacking: Vec<u8> = lacking.iter().collect();
                 let repair = EntryRepair { set, register, candidate: &candidate, throttle };
                 bring(&repair, census.whole, &lacking).await
@@ -372,7 +372,7 @@ impl Quarantine {
         };
         let after = Census::take(set, scope, (key, version), entry.operation).await?;
         if after.whole == full {
-            return Ok(Retried::Whole);
+            return Ok(RetryOutcome::Whole);
         }
         let Census { good, need, silent, .. } = after;
         let why = tried.err().map_or_else(String::new, |error| format!("; {error}"));
@@ -381,7 +381,7 @@ impl Quarantine {
         );
         let now = QuarantinedVersion::new(entry.operation, entry.since_micros, &after, why.clone());
         self.enter(key.clone(), version, now);
-        Ok(Retried::Short(why))
+        Ok(RetryOutcome::Short(why))
     }
 }
 
@@ -395,7 +395,7 @@ async fn bring(
     if lacking.is_empty() {
         return Ok(());
     }
-    let brought = repair.bring(whole, lacking).await;
+    let brought = repair.install_with_shards(whole, lacking).await;
     brought.and(repair.parts(lacking).run(repair.candidate).await)
 }
 
@@ -426,8 +426,8 @@ mod tests {
         }
         assert_eq!((records.entries.len(), records.refused), (ENTRIES_MAX, 5));
         let before = records.changes;
-        records.leave(&key(0), VersionId::NULL, &Retried::Whole);
-        records.leave(&key(0), VersionId::NULL, &Retried::Whole);
+        records.leave(&key(0), VersionId::NULL, &RetryOutcome::Whole);
+        records.leave(&key(0), VersionId::NULL, &RetryOutcome::Whole);
         assert_eq!(records.changes, before + 1);
     }
 }

@@ -30,7 +30,7 @@ impl Scrubs {
     /// Sends `order` to every drive, and returns each drive's status afterwards.
     #[dyn_async]
     pub async fn order(&self, order: ScrubOrder) -> ScrubView {
-        self.sets.hear_memberships().await;
+        self.sets.fetch_memberships().await;
         let answers = self.sets.ask_every_drive(&DriveRequest::Scrub(order)).await;
         let row = |slot: &Slot, node: &str| {
             let seat = ScrubRow {

@@ -1,4 +1,4 @@
-//! [`Stamps`]: a cache of bucket stamps for background work.
+//! [`StampCache`]: a cache of bucket stamps for background work.
 //!
 //! Every request to a drive needs its bucket's stamp, but workers only have keys. They start with
 //! an outdated stamp, and learn the current one from the drive's refusal.
@@ -13,9 +13,9 @@ const STAMPS_MAX: usize = 4096;
 
 /// The newest stamp that drives have reported for each bucket.
 #[derive(Default)]
-pub(crate) struct Stamps(Mutex<HashMap<BucketId, BucketStamp>>);
+pub(crate) struct StampCache(Mutex<HashMap<BucketId, BucketStamp>>);
 
-impl Stamps {
+impl StampCache {
     /// Returns the stamp of the key's bucket. If none is cached, it has epoch 0, so that a drive
     /// that knows the bucket refuses it and reports the current one.
     pub(crate) fn of(&self, key: &RegisterKey) -> BucketStamp {

@@ -63,7 +63,7 @@ pub(crate) struct Throttle {
     clock: Arc<dyn Clock>,
     /// The number of registers that are repaired at once while there are no client requests.
     at_once_max: usize,
-    bounds: Mutex<Bounds>,
+    bounds: Mutex<RepairLimits>,
     /// The number of registers that are being repaired.
     under_way: Arc<AtomicUsize>,
     /// The memory for restores, in KiB. Bodies wait here without a time limit.
@@ -77,7 +77,7 @@ pub(crate) struct Throttle {
 
 /// An operator's pause and rate limit.
 #[derive(Clone, Copy, Default, Debug)]
-struct Bounds {
+struct RepairLimits {
     paused: bool,
     /// 0 means unlimited.
     bytes_per_second: u64,
@@ -85,7 +85,7 @@ struct Bounds {
     until_micros: u64,
 }
 
-impl Bounds {
+impl RepairLimits {
     /// Counts `bytes` against the rate limit, or returns how long to wait before calling again.
     fn take(&mut self, now: u64, bytes: u64) -> Option<Duration> {
         match (self.paused, self.bytes_per_second) {
@@ -105,9 +105,9 @@ impl Bounds {
 }
 
 /// A permit to repair one register, which is returned on drop.
-pub(crate) struct RepairTurn(Arc<AtomicUsize>);
+pub(crate) struct RepairPermit(Arc<AtomicUsize>);
 
-impl Drop for RepairTurn {
+impl Drop for RepairPermit {
     fn drop(&mut self) {
         let before = self.0.fetch_sub(1, Ordering::Relaxed);
         debug_assert!(before > 0, "a turn is given back once");
@@ -157,7 +157,7 @@ impl Throttle {
 
     /// The number of registers that may be repaired at once under the current client load.
     pub(super) fn width(&self) -> usize {
-        width(self.at_once_max, self.admission.under_way()).max(1)
+        width(self.at_once_max, self.admission.client_load()).max(1)
     }
 
     /// Pauses or resumes repairs.
@@ -172,19 +172,19 @@ impl Throttle {
     }
 
     /// Whether repairs are paused, and their limit in bytes per second.
-    pub(super) fn bounds(&self) -> (bool, u64) {
+    pub(super) fn pause_and_limit(&self) -> (bool, u64) {
         let bounds = *self.bounds.lock();
         (bounds.paused, bounds.bytes_per_second)
     }
 
     /// Waits until fewer than [`Self::width`] registers are being repaired, and takes a permit.
-    pub(crate) async fn turn(&self) -> RepairTurn {
+    pub(crate) async fn turn(&self) -> RepairPermit {
         loop {
             let width = self.width();
             let free = |now: usize| (now < width).then_some(now + 1);
             let taken = self.under_way.fetch_update(Ordering::Relaxed, Ordering::Relaxed, free);
             if taken.is_ok() {
-                return RepairTurn(self.under_way.clone());
+                return RepairPermit(self.under_way.clone());
             }
             tokio::time::sleep(TURN_POLL).await;
         }
@@ -283,7 +283,7 @@ mod tests {
     fn a_bound_is_kept_and_reached() {
         const RATE: u64 = 100_000_000;
         for bytes in [1_000, 300_000, 40_000_000] {
-            let mut bounds = Bounds { bytes_per_second: RATE, ..Bounds::default() };
+            let mut bounds = RepairLimits { bytes_per_second: RATE, ..RepairLimits::default() };
             let (mut now, mut brought) = (0, 0);
             while now < 60_000_000 {
                 match bounds.take(now, bytes) {
@@ -298,9 +298,9 @@ mod tests {
     /// Goal: an operator's orders hold at once. Method: a pause, and a bound that is lifted behind a register of hours.
     #[test]
     fn orders_hold_at_once() {
-        let mut bounds = Bounds { paused: true, ..Bounds::default() };
+        let mut bounds = RepairLimits { paused: true, ..RepairLimits::default() };
         assert_eq!(bounds.take(0, 1), Some(PAUSE_POLL));
-        bounds = Bounds { bytes_per_second: 1_000, ..Bounds::default() };
+        bounds = RepairLimits { bytes_per_second: 1_000, ..RepairLimits::default() };
         assert_eq!([bounds.take(0, 1 << 30), bounds.take(1, 1)], [None, Some(PAUSE_POLL)]);
         bounds.bytes_per_second = 0;
         assert_eq!(bounds.take(2, 1), None);

@@ -4,12 +4,12 @@ use std::{sync::Arc, time::Duration};
 
 use holdfast_drive_api::{DriveRequest, PendingItem, Purge};
 use holdfast_engine_api::StoreError;
-use holdfast_register::{Candidate, HolderMask, KeyView, Reach, Target};
+use holdfast_register::{Candidate, HolderMask, KeyView, ResolveMode, Target};
 use holdfast_types::{Ballot, BucketStamp, EntryKind, OperationId, VersionId};
 
 use crate::{
-    body::stored::RegisterAt,
-    drives::{messages::Calls, question::Question},
+    body::stored::RegisterLocator,
+    drives::{messages::Calls, read_query::ReadQuery},
     set::{
         Set,
         settler::{Chosen, settle},
@@ -18,7 +18,7 @@ use crate::{
 
 use super::{
     copies::EntryCopies,
-    healer::{EntryRepair, still_there},
+    healer::{EntryRepair, find_if_current},
     reencode::ReencodeShortcut,
     throttle::Throttle,
 };
@@ -38,7 +38,7 @@ pub(super) enum HealClaim {
 }
 
 /// The options for healing one repair record.
-pub(super) struct HealTerms<'a> {
+pub(super) struct HealOptions<'a> {
     pub(super) claim: HealClaim,
     pub(super) throttle: &'a Arc<Throttle>,
     pub(super) shortcut: Option<&'a ReencodeShortcut<'a>>,
@@ -46,7 +46,7 @@ pub(super) struct HealTerms<'a> {
 
 /// The outcome of processing one item.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Worked {
+pub(super) enum ItemOutcome {
     /// It is done, or needs nothing.
     Done,
     /// The online drives have the entry now, but other drives still lack it.
@@ -63,78 +63,78 @@ pub(super) struct WorkItem<'a> {
 }
 
 impl WorkItem<'_> {
-    fn question(&self) -> Result<Question, StoreError> {
+    fn query(&self) -> Result<ReadQuery, StoreError> {
         let route = self.set.drives.route(&self.item.key)?;
         let version = Some(self.item.version);
-        Ok(Question { scope: self.scope, route, version, inline: false })
+        Ok(ReadQuery { scope: self.scope, route, version, inline: false })
     }
 
     /// Resolves an entry that its writer left unsettled. The entry is finished if it may have been
     /// chosen, and otherwise the register is sealed.
-    pub(super) async fn roll_forward(&self) -> Result<Worked, StoreError> {
+    pub(super) async fn roll_forward(&self) -> Result<ItemOutcome, StoreError> {
         let route = self.set.drives.route(&self.item.key)?;
         let seal = OperationId::draw(self.set.drives.random.as_ref());
         let target = Target::Version(self.item.version);
-        match self.set.resolve(self.scope, &route, target, Reach::Sweep(seal)).await {
+        match self.set.resolve(self.scope, &route, target, ResolveMode::Sweep(seal)).await {
             // A part of an upload that is not open is left to the completion or the cleanup after
             // it.
-            Err(StoreError::UploadNotOpen) => Ok(Worked::Later),
-            outcome => outcome.map(|_| Worked::Done),
+            Err(StoreError::UploadNotOpen) => Ok(ItemOutcome::Later),
+            outcome => outcome.map(|_| ItemOutcome::Done),
         }
     }
 
     /// Installs a settled entry and its shards on the online drives that lack it.
-    pub(super) async fn heal(&self, terms: &HealTerms<'_>) -> Result<Worked, StoreError> {
+    pub(super) async fn heal(&self, options: &HealOptions<'_>) -> Result<ItemOutcome, StoreError> {
         let (drives, item) = (&self.set.drives, self.item);
         let lacking = healable(self.set, item)?;
         if lacking.is_empty() {
-            return Ok(Worked::Later);
+            return Ok(ItemOutcome::Later);
         }
-        terms.throttle.wait_while_paused().await;
+        options.throttle.wait_while_paused().await;
         let place = (&item.key, item.version);
-        let found = still_there(self.set, self.scope, place, item.operation).await?;
+        let found = find_if_current(self.set, self.scope, place, item.operation).await?;
         // The entry was replaced, and its replacement has its own repair record if it needs one.
-        let Some((register, candidate)) = found else { return Ok(Worked::Done) };
+        let Some((register, candidate)) = found else { return Ok(ItemOutcome::Done) };
         let full = HolderMask::full(drives.n());
         let holders = HolderMask(full.0 & !item.missing.0);
-        if terms.is_left_to_others(&register, &candidate).await? {
-            return Ok(Worked::Later);
+        if options.is_left_to_others(&register, &candidate).await? {
+            return Ok(ItemOutcome::Later);
         }
-        if let Some(shortcut) = terms.shortcut
+        if let Some(shortcut) = options.shortcut
             && shortcut.suits(&item.key, &candidate.entry, holders)
             && (shortcut.reencode(&item.key, item.version).await
-                || still_there(self.set, self.scope, place, item.operation).await?.is_none())
+                || find_if_current(self.set, self.scope, place, item.operation).await?.is_none())
         {
-            return Ok(Worked::Done);
+            return Ok(ItemOutcome::Done);
         }
-        let throttle = Some(terms.throttle);
+        let throttle = Some(options.throttle);
         let repair =
             EntryRepair { set: self.set, register: &register, candidate: &candidate, throttle };
-        let Some(holders) = repair.bring(holders, &lacking).await? else {
-            return Ok(Worked::Done);
+        let Some(holders) = repair.install_with_shards(holders, &lacking).await? else {
+            return Ok(ItemOutcome::Done);
         };
         if holders.is_empty() {
-            return Ok(Worked::Later);
+            return Ok(ItemOutcome::Later);
         }
-        let RegisterAt { route, scope, version, .. } = register;
+        let RegisterLocator { route, scope, version, .. } = register;
         let operation = item.operation;
         settle(drives, vec![Chosen { route, scope, version, operation, holders }]).await;
         if holders == full {
-            return Ok(Worked::Done);
+            return Ok(ItemOutcome::Done);
         }
         let has_reached_all = lacking.iter().all(|shard| holders.has(*shard));
-        Ok(if has_reached_all { Worked::Partly } else { Worked::Later })
+        Ok(if has_reached_all { ItemOutcome::Partly } else { ItemOutcome::Later })
     }
 
     /// Removes a tombstone that every drive of the set holds settled.
-    pub(super) async fn purge(&self) -> Result<Worked, StoreError> {
+    pub(super) async fn purge(&self) -> Result<ItemOutcome, StoreError> {
         let (drives, item) = (&self.set.drives, self.item);
-        let question = self.question()?;
-        let views = question.views(drives).await?;
+        let query = self.query()?;
+        let views = query.views(drives).await?;
         let views: Vec<KeyView> = views.into_iter().map(|(_, view)| view).collect();
         let full = HolderMask::full(drives.n());
         let Some(ballot) = purgeable(&views, full, item.version, item.operation) else {
-            return Ok(Worked::Later);
+            return Ok(ItemOutcome::Later);
         };
         let purge = |shard: u8| {
             let scope = drives.scope(self.scope);
@@ -142,17 +142,17 @@ impl WorkItem<'_> {
             (shard, DriveRequest::Purge(Purge { scope, key, version, ballot }))
         };
         let mut calls = Calls::default();
-        drives.send(&question.route, 0, (0..drives.n()).map(purge).collect(), &mut calls);
+        drives.send(&query.route, 0, (0..drives.n()).map(purge).collect(), &mut calls);
         let done = calls.all().await.into_iter().all(|(_, result)| result.is_ok());
-        Ok(if done { Worked::Done } else { Worked::Later })
+        Ok(if done { ItemOutcome::Done } else { ItemOutcome::Later })
     }
 }
 
-impl HealTerms<'_> {
+impl HealOptions<'_> {
     /// Whether another node is probably healing the entry.
     async fn is_left_to_others(
         &self,
-        register: &RegisterAt,
+        register: &RegisterLocator,
         candidate: &Candidate,
     ) -> Result<bool, StoreError> {
         Ok(match self.claim {
@@ -162,7 +162,7 @@ impl HealTerms<'_> {
                 .await?
                 .is_some_and(|copies| !copies.named.has(shard)),
             HealClaim::Stalled(time) => {
-                let limit = Some(self.throttle.bounds().1).filter(|limit| *limit > 0);
+                let limit = Some(self.throttle.pause_and_limit().1).filter(|limit| *limit > 0);
                 let rate = limit.unwrap_or(u64::MAX).min(SLOWEST_BYTES_PER_SECOND);
                 time.as_secs() < candidate.entry.body_len() / rate
             }

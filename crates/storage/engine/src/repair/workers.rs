@@ -33,7 +33,7 @@ use serde::Serialize;
 use crate::{
     background::HEALER,
     background::{isolate, keep_worst},
-    bucket::{Buckets, progress::open_windows},
+    bucket::{Buckets, move_document::open_windows},
     drives::cork,
     set::{Set, actor::repairs::RepairJob, sets::Sets},
 };
@@ -42,9 +42,9 @@ use super::{
     backlog::Backlog,
     quarantine::Quarantine,
     reencode::{ReencodeShortcut, Reencoder},
-    stamps::Stamps,
+    stamps::StampCache,
     throttle::Throttle,
-    work_item::{HealClaim, HealTerms, WorkItem, Worked, healable},
+    work_item::{HealClaim, HealOptions, ItemOutcome, WorkItem, healable},
 };
 
 /// The number of items in one page of a drive's listing.
@@ -160,7 +160,7 @@ pub struct WorkerPass {
 
 /// Which items a pass takes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum PassReach {
+enum PassScope {
     /// Those for which this node is responsible.
     Own,
     /// Also the work that other nodes have left undone.
@@ -175,11 +175,11 @@ struct SetPass<'a> {
     job: WorkerKind,
     node: NodeIndex,
     set: &'a Set,
-    reach: PassReach,
+    reach: PassScope,
     /// How long healing of the current drive's records has stalled. It is measured only if another
     /// node is responsible for some of them.
     stalled_for: Option<Duration>,
-    stamps: &'a Stamps,
+    stamps: &'a StampCache,
     /// The items already processed in this pass. The operation is part of the key, so that a
     /// returned drive's stale record does not hide the current one.
     seen: HashSet<(RegisterKey, VersionId, OperationId)>,
@@ -250,7 +250,7 @@ impl Workers {
         let mut sum = WorkerPass::default();
         for job in WorkerKind::ALL {
             for set in self.sets.all() {
-                self.pass(job, set, node, PassReach::All, &mut Backlogs::new(), &mut sum).await;
+                self.pass(job, set, node, PassScope::All, &mut Backlogs::new(), &mut sum).await;
             }
         }
         self.retry_quarantine().await;
@@ -258,7 +258,7 @@ impl Workers {
     }
 
     pub(crate) async fn retry_quarantine(&self) {
-        if !self.throttle.bounds().0 {
+        if !self.throttle.pause_and_limit().0 {
             self.quarantine.retry_all(&self.throttle).await;
         }
     }
@@ -269,12 +269,12 @@ impl Workers {
         job: WorkerKind,
         set: &Set,
         node: NodeIndex,
-        reach: PassReach,
+        reach: PassScope,
         backlogs: &mut Backlogs,
         sum: &mut WorkerPass,
     ) {
         let set = &set.for_repair();
-        let stamps = &Stamps::default();
+        let stamps = &StampCache::default();
         let mut pass = SetPass {
             workers: self,
             job,
@@ -297,26 +297,26 @@ impl Workers {
         pass.sum.left += pass.waiting;
     }
 
-    async fn do_one(
+    async fn process_item(
         &self,
         job: WorkerKind,
         set: &Set,
         item: &PendingItem,
-        stamps: &Stamps,
-        terms: &HealTerms<'_>,
-    ) -> Result<Worked, StoreError> {
-        let mut outcome = Ok(Worked::Later);
+        stamps: &StampCache,
+        options: &HealOptions<'_>,
+    ) -> Result<ItemOutcome, StoreError> {
+        let mut outcome = Ok(ItemOutcome::Later);
         // The second attempt uses the stamp that the drives reported in the first.
         for _ in 0..2 {
             let stamp = stamps.of(&item.key);
             if stamp.phase != BucketPhase::Live {
                 // The bucket is being deleted or is gone, so nothing may be written to it.
-                return Ok(Worked::Done);
+                return Ok(ItemOutcome::Done);
             }
             let work = WorkItem { set, scope: stamp, item };
             outcome = match job {
                 WorkerKind::Resolve => work.roll_forward().await,
-                WorkerKind::Heal => Box::pin(work.heal(terms)).await,
+                WorkerKind::Heal => Box::pin(work.heal(options)).await,
                 WorkerKind::Purge => work.purge().await,
             };
             match &outcome {
@@ -327,7 +327,7 @@ impl Workers {
         }
         if let (WorkerKind::Heal, Err(error @ StoreError::BelowQuorum { .. })) = (job, &outcome) {
             let (stamp, place) = (stamps.of(&item.key), (&item.key, item.version));
-            self.quarantine.suspect(set, stamp, place, item.operation, error).await;
+            self.quarantine.add_if_lost(set, stamp, place, item.operation, error).await;
         }
         if let Err(error) = &outcome {
             tracing::debug!(job = job.name(), key = ?item.key, %error, "heal item deferred");
@@ -350,7 +350,7 @@ impl SetPass<'_> {
                 self.drop_moving(&mut page).await;
             }
             let begun = drives.clock.monotonic_micros();
-            self.do_all(slot, page).await;
+            self.process_items(slot, page).await;
             if is_purger {
                 // Purging is not urgent, so leave the drives to other work half of the time.
                 let took = drives.clock.monotonic_micros().saturating_sub(begun);
@@ -386,13 +386,13 @@ impl SetPass<'_> {
         if planted(Bug::RepairsDropped) {
             return;
         }
-        if self.workers.throttle.bounds().0 {
+        if self.workers.throttle.pause_and_limit().0 {
             backlog.restart();
             self.waiting = self.waiting.max(self.repair_count(slot).await);
             return;
         }
         self.stalled_for = None;
-        let is_sweep = self.reach != PassReach::Own;
+        let is_sweep = self.reach != PassScope::Own;
         let reads_all = backlog.restart_on_change(&self.set.drives);
         let failed = if is_sweep { std::mem::take(&mut backlog.failed) } else { Vec::new() };
         if backlog.is_long {
@@ -447,7 +447,7 @@ impl SetPass<'_> {
         if self.stalled_for.is_none() && page.iter().any(is_foreign) {
             self.stalled_for = Some(backlog.stalled_for(self.repair_count(slot).await));
         }
-        let (has_healed, failed) = self.do_all(slot, page).await;
+        let (has_healed, failed) = self.process_items(slot, page).await;
         backlog.retry_later(failed);
         HealedPage { waiting, has_healed }
     }
@@ -470,7 +470,7 @@ impl SetPass<'_> {
     ) -> Option<Vec<PendingItem>> {
         let knobs = &self.set.drives.knobs;
         let age = match self.job {
-            WorkerKind::Resolve if self.reach != PassReach::Own => {
+            WorkerKind::Resolve if self.reach != PassScope::Own => {
                 knobs.resolve_after * SWEEP_AGE_FACTOR
             }
             WorkerKind::Resolve => knobs.resolve_after,
@@ -490,7 +490,7 @@ impl SetPass<'_> {
         let rank = rank_of(self.job, self.set, item, self.node);
         let is_healer = self.job == WorkerKind::Heal;
         let takes_all =
-            self.reach == PassReach::All || (self.reach == PassReach::Sweep && !is_healer);
+            self.reach == PassScope::All || (self.reach == PassScope::Sweep && !is_healer);
         if rank == 0 || takes_all {
             return Some(HealClaim::Responsible);
         }
@@ -500,13 +500,17 @@ impl SetPass<'_> {
             return Some(HealClaim::OwnShard(shard));
         }
         let has_stalled = stalled_for >= STALL_TIME * rank.min(STALL_RANK_MAX) as u32;
-        (has_stalled && self.reach == PassReach::Sweep).then_some(HealClaim::Stalled(stalled_for))
+        (has_stalled && self.reach == PassScope::Sweep).then_some(HealClaim::Stalled(stalled_for))
     }
 
     /// Processes the items that this node claims, several at once, with their requests batched into
     /// one message for each node. Returns whether any item made progress, and the items that did
     /// not.
-    async fn do_all(&mut self, slot: usize, items: Vec<PendingItem>) -> (bool, Vec<PendingItem>) {
+    async fn process_items(
+        &mut self,
+        slot: usize,
+        items: Vec<PendingItem>,
+    ) -> (bool, Vec<PendingItem>) {
         let Self { workers, job, set, reach, stamps, .. } = *self;
         if self.seen.len() >= SEEN_MAX {
             self.seen.clear();
@@ -518,10 +522,10 @@ impl SetPass<'_> {
             if job == WorkerKind::Heal { workers.throttle.width() } else { SMALL_AT_ONCE };
         assert!(at_once > 0, "somebody works off what is due");
         let shortcut = ReencodeShortcut::new(&workers.reencoder, set);
-        let shortcut = (reach != PassReach::All).then_some(&shortcut);
+        let shortcut = (reach != PassScope::All).then_some(&shortcut);
         let work = stream::iter(due).map(|(claim, item)| async move {
-            let terms = HealTerms { claim, throttle: &workers.throttle, shortcut };
-            let working = workers.do_one(job, set, &item, stamps, &terms);
+            let options = HealOptions { claim, throttle: &workers.throttle, shortcut };
+            let working = workers.process_item(job, set, &item, stamps, &options);
             (isolate(&set.drives.runner, job.name(), working).await, item)
         });
         let outcomes: Vec<_> = cork::gathered(work.buffer_unordered(at_once).collect()).await;
@@ -529,9 +533,9 @@ impl SetPass<'_> {
         let mut failed = Vec::new();
         for (outcome, item) in outcomes {
             match outcome {
-                Ok(Worked::Done) => self.sum.done += 1,
-                Ok(Worked::Partly) => self.sum.left += 1,
-                Ok(Worked::Later) => failed.push(item),
+                Ok(ItemOutcome::Done) => self.sum.done += 1,
+                Ok(ItemOutcome::Partly) => self.sum.left += 1,
+                Ok(ItemOutcome::Later) => failed.push(item),
                 Err(error) => {
                     keep_worst(&mut self.sum.error, error);
                     failed.push(item);
@@ -607,7 +611,7 @@ impl RepairJob for SetWorker {
         let mut pass = WorkerPass::default();
         self.publish(&workers, WorkerState::Busy, &pass);
         if set.drives.is_active() {
-            let reach = if is_sweep { PassReach::Sweep } else { PassReach::Own };
+            let reach = if is_sweep { PassScope::Sweep } else { PassScope::Own };
             workers.pass(self.kind, set, self.node, reach, &mut self.backlogs, &mut pass).await;
         }
         // The quarantine covers all sets, so one of them retries it.

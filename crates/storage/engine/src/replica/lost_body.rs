@@ -9,7 +9,7 @@ use holdfast_macros::dyn_async;
 use holdfast_register::Candidate;
 use holdfast_types::{BucketStamp, EntryKind, RegisterKey};
 
-use super::{IS_THERE, find_register, stale};
+use super::{VERSION_EXISTS, find_register, stale};
 use crate::set::{
     Set,
     census::Census,
@@ -41,7 +41,8 @@ pub(crate) async fn find_lost(
 }
 
 /// Replaces the lost body of the stored copy with that of `draft`. This is a revision, so the order
-/// and the lock stay. Fails with [`IS_THERE`] if the body is not lost, or has another size or ETag.
+/// and the lock stay. Fails with [`VERSION_EXISTS`] if the body is not lost, or has another size or
+/// ETag.
 #[dyn_async]
 pub(super) async fn restore_body(
     replica: &Replica,
@@ -50,10 +51,10 @@ pub(super) async fn restore_body(
     key: &RegisterKey,
     draft: Draft,
 ) -> Result<(), StoreError> {
-    let (lost, stored) = find_lost(replica, set, stamp, key).await?.ok_or(IS_THERE)?;
+    let (lost, stored) = find_lost(replica, set, stamp, key).await?.ok_or(VERSION_EXISTS)?;
     let sent = ObjectMeta::from_bytes(&draft.metadata).map_err(|e| damaged(key, &e))?;
     if sent.size != stored.size || sent.etag != stored.etag {
-        return Err(IS_THERE);
+        return Err(VERSION_EXISTS);
     }
     ensure_event(set, stamp, key, &lost).await?;
     let ObjectMeta { tags, acl, lock, times, .. } = stored;

@@ -10,7 +10,7 @@ use holdfast_engine_api::{
 };
 use holdfast_types::{Retention, RetentionMode};
 
-use super::{IS_THERE, check_age};
+use super::{VERSION_EXISTS, check_age};
 
 /// Raises the time of the attribute that a local revision sets, even if the clock is behind that
 /// time.
@@ -34,7 +34,7 @@ pub(crate) fn raise_times(revision: &Revision, meta: &mut ObjectMeta, now_micros
     }
 }
 
-/// Applies [`Revision::Merge`] to `old`. Fails with [`IS_THERE`] if that changes nothing.
+/// Applies [`Revision::Merge`] to `old`. Fails with [`VERSION_EXISTS`] if that changes nothing.
 pub(crate) fn merged(
     old: &ObjectMeta,
     replica: &Replica,
@@ -58,7 +58,7 @@ pub(crate) fn merged(
         merge_tags_and_acl(&mut meta, &sent, replica.sender);
         merge_lock(&mut meta, &sent, replica.sender);
     }
-    if meta == *old { Err(IS_THERE) } else { Ok(meta) }
+    if meta == *old { Err(VERSION_EXISTS) } else { Ok(meta) }
 }
 
 /// MinIO sends no time for an attribute that it never had, and its releases of 2023 send none with

@@ -48,7 +48,8 @@ use self::lost_body::restore_body;
 const FIRST_PAGE_VERSIONS: usize = 16;
 
 /// The error of a replica write whose version is already stored.
-pub(crate) const IS_THERE: StoreError = StoreError::PreconditionFailed { condition: "versionId" };
+pub(crate) const VERSION_EXISTS: StoreError =
+    StoreError::PreconditionFailed { condition: "versionId" };
 
 pub(crate) fn stale(reason: impl Into<String>) -> StoreError {
     StoreError::StaleReplica { reason: reason.into() }
@@ -213,7 +214,7 @@ pub(crate) async fn write_replica(
         Err(StoreError::ObjectLocked { reason }) if !is_import => {
             Err(StoreError::ReplicaLockConflict { reason })
         }
-        Err(error) if error == IS_THERE && draft.kind == EntryKind::Put => {
+        Err(error) if error == VERSION_EXISTS && draft.kind == EntryKind::Put => {
             restore_body(replica, set, live.stamp, &key, *without_note).await.map(|()| register)
         }
         outcome => outcome.map(|()| register),
@@ -235,12 +236,12 @@ fn check_replaces(
         return Err(stale("the version may have been deleted after it was read"));
     }
     if !found.version.is_null() || entry.order.time > replica.order {
-        return Err(IS_THERE);
+        return Err(VERSION_EXISTS);
     }
     let stored = ObjectMeta::from_bytes(&entry.metadata).map_err(|e| damaged(key, &e))?;
     let is_same = replica.describes(&stored);
     match replica.sender {
-        ReplicaSender::Minio { .. } if is_same => Err(IS_THERE),
+        ReplicaSender::Minio { .. } if is_same => Err(VERSION_EXISTS),
         _ if entry.order.time < replica.order => Ok(()),
         // Two writes to an unversioned bucket can have the same time. Only a later read by the
         // sender shows which came last.
@@ -248,7 +249,7 @@ fn check_replaces(
             true => Ok(()),
             false => Err(stale("the object may have been overwritten after it was read")),
         },
-        _ => Err(IS_THERE),
+        _ => Err(VERSION_EXISTS),
     }
 }
 

@@ -11,8 +11,8 @@ use holdfast_register::{HolderMask, ShardStatus};
 use holdfast_types::{BucketStamp, Entry, OperationId, RegisterKey, SetIndex, VersionId};
 
 use crate::{
-    body::stored::RegisterAt,
-    drives::question::{Question, check_scope},
+    body::stored::RegisterLocator,
+    drives::read_query::{ReadQuery, check_scope},
     set::Set,
 };
 
@@ -69,9 +69,9 @@ impl Census {
     ) -> Result<Self, StoreError> {
         let drives = &set.drives;
         let route = drives.route(key)?;
-        let question =
-            Question { scope, route: route.clone(), version: Some(version), inline: false };
-        let views = question.views(drives).await?;
+        let query =
+            ReadQuery { scope, route: route.clone(), version: Some(version), inline: false };
+        let views = query.views(drives).await?;
         let silent = drives.n() - views.len() as u8;
         let (mut holders, mut whole) = (HolderMask::default(), HolderMask::default());
         let mut entry = None;
@@ -107,7 +107,7 @@ impl Census {
             census.count(whole, entry.data_shards());
             return Ok(census);
         }
-        let register = RegisterAt { drives: drives.clone(), route, scope, version };
+        let register = RegisterLocator { drives: drives.clone(), route, scope, version };
         census.count_parts(&register, &entry, holders).await?;
         Ok(census)
     }
@@ -115,19 +115,19 @@ impl Census {
     /// Counts the shards of each part. Only drives that hold the entry can report their parts.
     async fn count_parts(
         &mut self,
-        register: &RegisterAt,
+        register: &RegisterLocator,
         entry: &Entry,
         holders: HolderMask,
     ) -> Result<(), StoreError> {
         let parts = entry.parts.iter().filter(|part| part.geometry.has_data());
-        let questions: Vec<_> = parts
+        let queries: Vec<_> = parts
             .map(|part| {
                 let body = register.clone().part(part);
                 let request = |shard| body.repair_part(shard, ShardSource::Held);
                 (part.geometry.data_shards, holders.iter().map(request).collect::<Vec<_>>())
             })
             .collect();
-        let asked = stream::iter(questions).map(|(need, requests)| {
+        let asked = stream::iter(queries).map(|(need, requests)| {
             let drives = register.drives.clone();
             async move { (need, drives.ask_slots(requests).await) }
         });

@@ -43,7 +43,7 @@ use holdfast_types::{
 use tokio::time::Instant;
 
 use crate::{
-    body::{data::Data, restore::Restored, stored::RegisterAt},
+    body::{data::Data, restore::Restored, stored::RegisterLocator},
     drives::{SetDrives, health::Wait, liveness, placement::Route},
     task,
 };
@@ -52,7 +52,7 @@ use super::{
     Set,
     coordinator_state::{BallotState, DriveFailures, ReadState, RoundState},
     copy_batch::BatchedWrite,
-    draft::Reconsider,
+    draft::WriteClient,
     settler::Chosen,
     spare_shards::SpareShards,
     staged::Staged,
@@ -127,12 +127,13 @@ impl<M: Machine> QuorumCoordinator<M> {
 
     /// For writers that can retry: waits for stuck drives only if the set cannot write without
     /// them.
-    pub(crate) fn leaving_stuck(mut self) -> Self {
+    pub(crate) fn skipping_stuck_drives(mut self) -> Self {
         self.rounds.leaves_stuck = true;
         self
     }
 
-    /// Sets the entry to write. With `may_begin_again`, this implies [`Self::leaving_stuck`].
+    /// Sets the entry to write. With `may_begin_again`, this implies
+    /// [`Self::skipping_stuck_drives`].
     pub(crate) fn stage(&mut self, staged: Arc<Staged>, may_begin_again: bool) {
         self.rounds.leaves_stuck = may_begin_again;
         self.staged = Some(staged);
@@ -183,7 +184,7 @@ impl<M: Machine> QuorumCoordinator<M> {
     /// The addresses of the drives that have not replied yet, and of the one that replied last.
     fn late_drives(&self) -> Vec<String> {
         let late = self.rounds.unheard.iter().chain(self.rounds.heard_last);
-        late.map(|shard| self.drives().place(self.slot(shard))).collect()
+        late.map(|shard| self.drives().address(self.slot(shard))).collect()
     }
 
     async fn carry_out(&mut self, mut step: Step<M::Outcome>) -> Pause<M::Outcome> {
@@ -317,7 +318,7 @@ impl<M: Machine> QuorumCoordinator<M> {
         commands.first()?.1.refusal_of_accept()
     }
 
-    fn recording_client(&self) -> Option<Arc<dyn Reconsider>> {
+    fn recording_client(&self) -> Option<Arc<dyn WriteClient>> {
         let client = self.staged.as_ref()?.draft.client.as_ref()?;
         (client.records_destination() && self.bucket.refused().is_none()).then(|| client.clone())
     }
@@ -325,7 +326,7 @@ impl<M: Machine> QuorumCoordinator<M> {
     /// Lets the client record where a first write is about to go. If that fails, nothing is sent.
     async fn record_destination(
         &mut self,
-        client: Arc<dyn Reconsider>,
+        client: Arc<dyn WriteClient>,
         commands: &[(u8, Command)],
     ) {
         let Some((_, Command::Accept { version, entry, .. })) = commands.first() else { return };
@@ -361,7 +362,8 @@ impl<M: Machine> QuorumCoordinator<M> {
         let (_, version, entry) = wanted[0].clone();
         let shards: Vec<u8> = wanted.into_iter().map(|(shard, ..)| shard).collect();
         let (drives, route) = (self.drives().clone(), self.route.clone());
-        let body = RegisterAt { drives, route, scope: self.bucket.stamp(), version }.own(&entry);
+        let body =
+            RegisterLocator { drives, route, scope: self.bucket.stamp(), version }.own(&entry);
         let slots: Vec<usize> = shards.iter().map(|shard| self.slot(*shard)).collect();
         let restored = tokio::select! {
             restored = self.set.bodies.restore(&body, &shards) => restored,
@@ -460,7 +462,8 @@ impl<M: Machine> QuorumCoordinator<M> {
             if self.waits_for_stuck(is_late) {
                 return None;
             }
-            let wait = if is_late { drives.deadline(Wait::Carrier) } else { task::until(late_at) };
+            let wait =
+                if is_late { drives.deadline(Wait::Transport) } else { task::until(late_at) };
             let heard = tokio::select! {
                 heard = self.rounds.calls.next_within(wait) => heard,
                 () = health_changed => continue,
@@ -511,7 +514,7 @@ impl<M: Machine> QuorumCoordinator<M> {
             Err(error) => {
                 let reply = self.failures.note(shard, self.slot(shard), error);
                 if let Reply::Refused(refusal) = &reply {
-                    self.bucket.hear(refusal);
+                    self.bucket.note_refusal(refusal);
                     self.follow_ceiling(shard, refusal);
                 }
                 reply

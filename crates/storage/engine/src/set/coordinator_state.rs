@@ -12,7 +12,7 @@ use holdfast_types::{
 };
 use tokio::time::Instant;
 
-use crate::drives::{SetDrives, describe, messages::Calls, reasons::Reasons};
+use crate::drives::{SetDrives, describe, messages::Calls, reasons::FailureKinds};
 
 /// The limit on the wait between ballots doubles up to this many times.
 const BACKOFF_DOUBLINGS_MAX: u32 = 6;
@@ -200,7 +200,7 @@ impl ReadState {
 pub(super) struct DriveFailures {
     /// The slot and description of each failure, for error messages.
     pub(super) messages: Vec<(usize, String)>,
-    pub(super) reasons: Reasons,
+    pub(super) reasons: FailureKinds,
     /// The newest set epoch that drives named.
     pub(super) outdated: Option<SetEpoch>,
     /// The drives that had no space.

@@ -39,7 +39,7 @@ pub(crate) struct Draft {
     pub(crate) guard: Option<Guard>,
     /// Decides whether the write continues if its bucket changes meanwhile. Without it the write
     /// always continues, which suits background work.
-    pub(crate) client: Option<Arc<dyn Reconsider>>,
+    pub(crate) client: Option<Arc<dyn WriteClient>>,
     /// Whether it is the register's current version with other metadata, and so keeps its order.
     pub(crate) is_revision: bool,
     /// Whether it may override a retention in governance mode.
@@ -51,7 +51,7 @@ pub(crate) struct Draft {
 /// The request behind a write. It authorizes the write again when the bucket changes, and supplies
 /// the write's note.
 #[dyn_async]
-pub(crate) trait Reconsider: fmt::Debug + Send + Sync {
+pub(crate) trait WriteClient: fmt::Debug + Send + Sync {
     /// Returns the stamp under which the write of `key` in `set` continues, now that drives have
     /// named the newer stamp `changed`.
     ///
@@ -89,10 +89,10 @@ pub(crate) trait Reconsider: fmt::Debug + Send + Sync {
 
 /// A writer that never continues under a newer stamp.
 #[derive(Debug)]
-pub(crate) struct Fenced;
+pub(crate) struct FixedStamp;
 
 #[dyn_async]
-impl Reconsider for Fenced {
+impl WriteClient for FixedStamp {
     async fn reconsider(
         &self,
         _: BucketStamp,
@@ -149,7 +149,7 @@ impl Draft {
         Self { guard: Some(guard), ..self }
     }
 
-    pub(crate) fn of_client(self, client: Arc<dyn Reconsider>) -> Self {
+    pub(crate) fn of_client(self, client: Arc<dyn WriteClient>) -> Self {
         Self { client: Some(client), ..self }
     }
 

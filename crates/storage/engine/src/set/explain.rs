@@ -94,7 +94,8 @@ impl<M: Machine> QuorumCoordinator<M> {
     /// The error that the client gets for a machine's failure.
     pub(crate) fn explain(&self, failure: Failure) -> StoreError {
         let drives = self.drives();
-        let crowd = self.failures.reasons.crowd().filter(|_| drives.health.down_count() == 0);
+        let crowd =
+            self.failures.reasons.contention_message().filter(|_| drives.health.down_count() == 0);
         match (failure, crowd.map(str::to_owned)) {
             (Failure::Unavailable { .. }, Some(message)) if !self.is_outdated() => {
                 return StoreError::Overloaded { message };

@@ -113,11 +113,11 @@ mod tests {
         let (locks, second) = (KeyLocks::default(), Duration::from_secs(1));
         let [one, other] = ["a", "b"].map(RegisterKey::bucket);
         let first = locks.take(&one, second).await.expect("nobody is there");
-        let stranger = locks.take(&other, second).await.expect("another key");
+        let unrelated = locks.take(&other, second).await.expect("another key");
         assert!(locks.take(&one, second).await.is_none(), "the first one is not through");
         let (waited, ()) = tokio::join!(locks.take(&one, second), async { drop(first) });
         assert!(waited.is_some() && locks.stripes.lock().len() == 2);
-        drop((waited, stranger));
+        drop((waited, unrelated));
         assert!(locks.stripes.lock().is_empty());
     }
     /// Goal: a writer keeps waiting while the queue moves, however long it is, and gives up after

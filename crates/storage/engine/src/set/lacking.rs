@@ -16,7 +16,10 @@ const PAGE: u32 = 1000;
 ///
 /// # Errors
 /// The slot of a drive that does not list its repair records.
-pub(super) async fn besides(drives: &Arc<SetDrives>, gone: usize) -> Result<Option<usize>, usize> {
+pub(super) async fn other_lacking_slot(
+    drives: &Arc<SetDrives>,
+    gone: usize,
+) -> Result<Option<usize>, usize> {
     let others: Vec<_> = (0..usize::from(drives.n())).filter(|slot| *slot != gone).collect();
     among(drives, &others, 0).await
 }

@@ -28,7 +28,7 @@ use holdfast_types::{
     BucketStamp, DriveId, EntryKind, NodeIndex, OperationId, SetEpoch, SetIndex, VersionId,
 };
 
-use crate::drives::{SetDrives, describe, members::Places, messages::outdated};
+use crate::drives::{SetDrives, describe, members::DriveLocations, messages::outdated};
 
 use super::{
     Set,
@@ -39,7 +39,7 @@ use super::{
 
 /// The state of the data on a drive that is to be replaced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Holdings {
+pub enum ReplacedDriveData {
     /// The drive is assumed to serve its data. [`Membership::check_replaceable`] queries it.
     Served,
     /// The drive does not open because of unreadable sectors, but may have shards that others lack.
@@ -48,7 +48,7 @@ pub enum Holdings {
     Lost,
 }
 
-impl Holdings {
+impl ReplacedDriveData {
     /// The membership after `slot` is assigned to `fresh`.
     fn replace(
         self,
@@ -70,7 +70,7 @@ pub struct Membership {
 }
 
 /// A drive's own report of its state in its set.
-pub(crate) struct Stands {
+pub(crate) struct DriveStanding {
     pub(crate) slot: usize,
     pub(crate) epoch: SetEpoch,
     pub(crate) standing: Standing,
@@ -82,9 +82,9 @@ pub(crate) struct Stands {
 type MembershipChange<'a> = &'a (dyn Fn(&SetLayout) -> Result<SetLayout, StoreError> + Sync);
 
 /// The membership changes of one set.
-pub(crate) struct MembersOf<'a>(pub(crate) &'a Set);
+pub(crate) struct SetMembership<'a>(pub(crate) &'a Set);
 
-impl MembersOf<'_> {
+impl SetMembership<'_> {
     fn drives(&self) -> &Arc<SetDrives> {
         &self.0.drives
     }
@@ -142,7 +142,7 @@ impl MembersOf<'_> {
     ) -> Result<(SetLayout, Issued), StoreError> {
         let drives = self.drives();
         // The register needs W counting drives. With fewer, their adoption is the decision.
-        drives.hear_members().await;
+        drives.fetch_membership().await;
         let membership = self.0.membership();
         let (known, proposed) = (membership.epoch, change(&membership)?);
         let decides = usize::from(drives.quorum.write()) <= proposed.counting();
@@ -239,7 +239,7 @@ impl Membership {
     /// Describes a set that has fewer drives than a write needs, if there is one. It queries the
     /// drives, because neither a working connection nor the cached health shows that they are open.
     #[dyn_async]
-    pub async fn short_set(&self) -> Option<String> {
+    pub async fn set_below_quorum(&self) -> Option<String> {
         for set in self.sets.all().iter().map(|set| &set.drives) {
             let answers = set.ask_members(MemberRequest::Membership).await;
             for (slot, answer) in &answers {
@@ -258,8 +258,8 @@ impl Membership {
         None
     }
 
-    /// Like [`Self::short_set`], from the cached health of the drives. It sends no request, and is
-    /// a few seconds behind at most.
+    /// Like [`Self::set_below_quorum`], from the cached health of the drives. It sends no request,
+    /// and is a few seconds behind at most.
     #[must_use]
     pub fn known_short_set(&self) -> Option<String> {
         let set = self.sets.all().iter().map(|set| &set.drives).find(|set| !set.is_writable())?;
@@ -283,20 +283,20 @@ impl Membership {
     }
 
     /// Assigns the slot of `gone` to the new drive `fresh`. The caller then formats that drive as
-    /// joining, and calls [`Self::take_in`]. It is safe to repeat this for a slot whose new drive
-    /// never began. A drive that is [`Holdings::Lost`] need not wait for the rebuild of others
-    /// (INV-MEMBER-7).
+    /// joining, and calls [`Self::admit_drive`]. It is safe to repeat this for a slot whose new
+    /// drive never began. A drive that is [`ReplacedDriveData::Lost`] need not wait for the rebuild
+    /// of others (INV-MEMBER-7).
     ///
     /// # Errors
     /// [`StoreError::InvalidArgument`] if `gone` is not a member or another drive of the set is
     /// being rebuilt, and other errors if the change cannot be decided or issued.
     #[dyn_async]
-    pub async fn replace_holding(
+    pub async fn assign_slot(
         &self,
         set: SetIndex,
         gone: DriveId,
         fresh: DriveId,
-        holdings: Holdings,
+        holdings: ReplacedDriveData,
     ) -> Result<SetLayout, StoreError> {
         let change = |known: &SetLayout| {
             if known.slot_of(fresh).is_some() {
@@ -307,7 +307,7 @@ impl Membership {
             })?;
             holdings.replace(known, slot, fresh)
         };
-        let (membership, _) = MembersOf(self.sets.at(set)?).change(&change).await?;
+        let (membership, _) = SetMembership(self.sets.at(set)?).change(&change).await?;
         assert!(membership.slot_of(fresh).is_some(), "the new drive has the slot");
         self.publish_layout().await;
         Ok(membership)
@@ -320,10 +320,10 @@ impl Membership {
         gone: DriveId,
         fresh: DriveId,
     ) -> Result<SetLayout, StoreError> {
-        self.replace_holding(set, gone, fresh, Holdings::Served).await
+        self.assign_slot(set, gone, fresh, ReplacedDriveData::Served).await
     }
 
-    /// Checks that [`Self::replace_holding`] can succeed now, so that the caller does not give up a
+    /// Checks that [`Self::assign_slot`] can succeed now, so that the caller does not give up a
     /// drive in vain. A drive that may have shards that others lack is given up only if all other
     /// drives of its set are online and intact.
     ///
@@ -335,20 +335,20 @@ impl Membership {
         &self,
         set: SetIndex,
         gone: DriveId,
-        holdings: Holdings,
+        holdings: ReplacedDriveData,
     ) -> Result<(), StoreError> {
         let wrong = |message: String| StoreError::InvalidArgument { message };
         let drives = &self.sets.at(set)?.drives;
-        let answers = drives.hear_members().await;
+        let answers = drives.fetch_membership().await;
         let known = drives.members.now().set.clone();
         let slot = known.slot_of(gone);
         let slot =
             slot.ok_or_else(|| wrong(format!("drive {gone} is no longer a member of set {set}")))?;
         let answers_itself = answers.iter().any(|(at, answer)| *at == slot && answer.is_ok());
         let is_needed = match holdings {
-            Holdings::Served => answers_itself && !known.drives[slot].rebuilding,
-            Holdings::Unread => true,
-            Holdings::Lost => false,
+            ReplacedDriveData::Served => answers_itself && !known.drives[slot].rebuilding,
+            ReplacedDriveData::Unread => true,
+            ReplacedDriveData::Lost => false,
         };
         if is_needed && drives.n() == 1 {
             return Err(wrong(format!(
@@ -356,7 +356,7 @@ impl Membership {
             )));
         }
         let next = holdings.replace(&known, slot, gone)?;
-        if let Err(waits) = Holdings::Served.replace(&known, slot, gone) {
+        if let Err(waits) = ReplacedDriveData::Served.replace(&known, slot, gone) {
             // The drive may yet come back with shards that the others need.
             self.check_restorable(set).await.map_err(|_| waits)?;
         }
@@ -384,10 +384,10 @@ impl Membership {
         if have < need {
             return Err(drives.below_quorum(need, have, &missing));
         }
-        if holdings != Holdings::Unread {
+        if holdings != ReplacedDriveData::Unread {
             return Ok(());
         }
-        let (other, why) = match lacking::besides(drives, slot).await {
+        let (other, why) = match lacking::other_lacking_slot(drives, slot).await {
             Ok(None) => return Ok(()),
             Ok(Some(other)) => {
                 (other, "it lacks versions that may exist only on the drive to be replaced")
@@ -406,7 +406,7 @@ impl Membership {
     pub async fn check_restorable(&self, set: SetIndex) -> Result<(), StoreError> {
         let drives = &self.sets.at(set)?.drives;
         let mut intact = Vec::new();
-        for (slot, reply) in drives.hear_members().await {
+        for (slot, reply) in drives.fetch_membership().await {
             if let Ok(DriveReply::Member(reply)) = reply
                 && let MemberReply::Membership { standing: Standing::Counting, unfilled: 0, .. } =
                     reply
@@ -444,7 +444,7 @@ impl Membership {
         let wrong = |message: String| StoreError::InvalidArgument { message };
         let handle = self.sets.at(set)?;
         let drives = &handle.drives;
-        drives.hear_members().await;
+        drives.fetch_membership().await;
         let known = handle.membership();
         let mut gone = Vec::new();
         for drive in dead {
@@ -458,7 +458,7 @@ impl Membership {
         for (slot, result) in drives.ask_members(MemberRequest::Membership).await {
             match result {
                 Ok(_) if is_dead(slot) => {
-                    let place = drives.place(slot);
+                    let place = drives.address(slot);
                     return Err(wrong(format!(
                         "{place} is online; only lost drives can be declared dead"
                     )));
@@ -469,7 +469,7 @@ impl Membership {
         }
         if !missing.is_empty() {
             let drive = |(slot, why): &(usize, String)| {
-                format!("{} ({}: {why})", known.drives[*slot].drive, drives.place(*slot))
+                format!("{} ({}: {why})", known.drives[*slot].drive, drives.address(*slot))
             };
             return Err(wrong(format!(
                 "these drives do not respond either; bring them back or, if they are permanently \
@@ -482,7 +482,7 @@ impl Membership {
         if have < need {
             return Err(drives.below_quorum(need, have, &missing));
         }
-        MembersOf(handle).issue(&next, None).await?;
+        SetMembership(handle).issue(&next, None).await?;
         drives.learn_membership(&next).await;
         self.publish_layout().await;
         Ok(next)
@@ -493,14 +493,14 @@ impl Membership {
     /// # Errors
     /// [`StoreError`] if too few other drives reply, or the joining drive does not.
     #[dyn_async]
-    pub async fn take_in(&self, set: SetIndex, drive: DriveId) -> Result<(), StoreError> {
+    pub async fn admit_drive(&self, set: SetIndex, drive: DriveId) -> Result<(), StoreError> {
         let handle = self.sets.at(set)?;
         let drives = &handle.drives;
         let membership = drives.members.now().set.clone();
         let slot = membership.slot_of(drive).ok_or_else(|| StoreError::InvalidArgument {
             message: format!("drive {drive} is not a member of set {set}"),
         })?;
-        let collected = MembersOf(handle).issue(&membership, None).await?;
+        let collected = SetMembership(handle).issue(&membership, None).await?;
         let (epoch, bytes) = (membership.epoch, membership.to_bytes().into());
         let issue = Issue { set, epoch, membership: bytes };
         let begin = MemberRequest::Begin(Begin { issue, collected });
@@ -518,7 +518,7 @@ impl Membership {
             Some(slot) if known.drives[slot].rebuilding => Ok(known.with_rebuilt(slot)),
             _ => Ok(known.clone()),
         };
-        MembersOf(set).change(&change).await?;
+        SetMembership(set).change(&change).await?;
         self.publish_layout().await;
         Ok(())
     }
@@ -536,10 +536,10 @@ impl Membership {
     /// from now on. This needs no new set epoch, because a request to the former node finds no such
     /// drive.
     #[dyn_async]
-    pub async fn locate_drives(&self, places: Places) {
-        let places = Arc::new(places);
+    pub async fn locate_drives(&self, locations: DriveLocations) {
+        let locations = Arc::new(locations);
         for set in self.sets.all() {
-            set.drives.locate(&places).await;
+            set.drives.locate(&locations).await;
         }
     }
 
@@ -566,7 +566,7 @@ impl Membership {
     /// its files may be outdated.
     #[dyn_async]
     pub async fn hear(&self) {
-        self.sets.hear_memberships().await;
+        self.sets.fetch_memberships().await;
     }
 
     /// Reads the newest memberships from the sets' registers. This finds those that were decided
@@ -576,7 +576,7 @@ impl Membership {
         for set in self.sets.all() {
             let key = SetLayout::register(set.index());
             match set.read(BucketStamp::UNFENCED, &key, Some(VersionId::NULL)).await {
-                Ok(found) => match MembersOf(set).newest(found.as_ref()) {
+                Ok(found) => match SetMembership(set).newest(found.as_ref()) {
                     Ok(newest) => set.drives.learn_membership(&newest).await,
                     Err(error) => tracing::error!(%error, "cannot load the set's membership"),
                 },
@@ -588,7 +588,7 @@ impl Membership {
     }
 
     /// The standings of those drives of `slots` that reply.
-    pub(crate) async fn standings(set: &Set, slots: Vec<usize>) -> Vec<Stands> {
+    pub(crate) async fn standings(set: &Set, slots: Vec<usize>) -> Vec<DriveStanding> {
         let mut all = Vec::new();
         for slot in slots {
             let ask = DriveRequest::Member(MemberRequest::Membership);
@@ -597,7 +597,7 @@ impl Membership {
                 continue;
             };
             if let MemberReply::Membership { epoch, standing, unfilled, .. } = gathered {
-                all.push(Stands { slot, epoch, standing, unfilled });
+                all.push(DriveStanding { slot, epoch, standing, unfilled });
             }
         }
         all

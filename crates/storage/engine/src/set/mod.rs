@@ -68,7 +68,7 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use holdfast_engine_api::{StoreError, api::ByteStream};
 use holdfast_placement::SetLayout;
-use holdfast_register::{Candidate, Destination, Judgement, Reach, Subject, Target};
+use holdfast_register::{Candidate, Destination, Judgement, ResolveMode, Subject, Target};
 use holdfast_types::{
     BallotClock, BucketPhase, BucketStamp, Drawn, Entry, EntryKind, HybridTime, Keyspace,
     OperationId, Quorum, RegisterKey, SetIndex, VersionId,
@@ -80,9 +80,9 @@ use crate::{
         admission::{Admission, RestorePurpose},
         cache::ReadCache,
         inline::InlineBody,
-        rides_inline,
+        is_inline_geometry,
     },
-    drives::{SetDrives, cork, placement::Route, question::Question},
+    drives::{SetDrives, cork, placement::Route, read_query::ReadQuery},
 };
 
 use self::{
@@ -96,7 +96,7 @@ use self::{
     owed::RecorderSlot,
     read::{FoundValue, KeyLookup},
     resolve::Resolving,
-    scan::{OpenOnes, ScanRange, Scanning},
+    scan::{OpenEntryPolicy, ScanRange, Scanning},
     seal::Sealing,
     settler::Chosen,
     thin::ThinVersion,
@@ -190,27 +190,30 @@ impl Set {
         version: Option<VersionId>,
     ) -> Result<Option<Candidate>, StoreError> {
         let route = self.drives.route(key)?;
-        let question = Question { scope, route, version, inline: false };
-        Ok(self.look(&question).await?.map(|found| found.candidate))
+        let query = ReadQuery { scope, route, version, inline: false };
+        Ok(self.read_with_inline(&query).await?.map(|found| found.candidate))
     }
 
     /// As [`Self::read`], with the inline shards the drives sent.
-    pub(crate) async fn look(&self, question: &Question) -> Result<Option<FoundValue>, StoreError> {
-        self.look_among(question, false, None).await
+    pub(crate) async fn read_with_inline(
+        &self,
+        query: &ReadQuery,
+    ) -> Result<Option<FoundValue>, StoreError> {
+        self.look_among(query, false, None).await
     }
 
-    /// As [`Self::look`], for a version that a client will see (INV-QUORUM-3). The caller knows
-    /// whether the bucket has versions. Drives do not send the `known` entry again.
-    pub(crate) async fn look_for_client(
+    /// As [`Self::read_with_inline`], for a version that a client will see (INV-QUORUM-3). The
+    /// caller knows whether the bucket has versions. Drives do not send the `known` entry again.
+    pub(crate) async fn read_for_client(
         &self,
-        question: &Question,
+        query: &ReadQuery,
         has_versions: bool,
         known: Option<&Entry>,
     ) -> Result<Option<FoundValue>, StoreError> {
-        let Question { scope, route, .. } = question;
+        let ReadQuery { scope, route, .. } = query;
         let mut tried = None;
         for _ in 0..THIN_VERSIONS_MAX {
-            let found = self.look_among(question, has_versions, known).await?;
+            let found = self.look_among(query, has_versions, known).await?;
             let new = found
                 .as_ref()
                 .map(|it| &it.candidate)
@@ -222,28 +225,28 @@ impl Set {
             tried = Some(thin.operation);
             thin.add_spares().await;
         }
-        self.look_among(question, has_versions, known).await
+        self.look_among(query, has_versions, known).await
     }
 
     #[tracing::instrument(
         name = "set.read",
         target = "holdfast_trace",
         skip_all,
-        fields(set = %self.index(), key = ?question.route.key)
+        fields(set = %self.index(), key = ?query.route.key)
     )]
     async fn look_among(
         &self,
-        question: &Question,
+        query: &ReadQuery,
         has_versions: bool,
         known: Option<&Entry>,
     ) -> Result<Option<FoundValue>, StoreError> {
-        KeyLookup { set: self, question, has_versions, known }.run().await
+        KeyLookup { set: self, query, has_versions, known }.run().await
     }
 
-    /// Opens the bytes `range` of the value that `question` returned.
+    /// Opens the bytes `range` of the value that `query` returned.
     pub(crate) async fn open_found(
         &self,
-        question: &Question,
+        query: &ReadQuery,
         found: FoundValue,
         range: Range<u64>,
     ) -> Result<ByteStream, StoreError> {
@@ -256,12 +259,12 @@ impl Set {
         if range.is_empty() {
             return Ok(stream::empty().boxed());
         }
-        if entry.parts.is_empty() && rides_inline(&entry.geometry) {
-            let body = InlineBody::new(&self.drives, question, &found.candidate);
+        if entry.parts.is_empty() && is_inline_geometry(&entry.geometry) {
+            let body = InlineBody::new(&self.drives, query, &found.candidate);
             let pieces = body.read(found.inline, range).await?;
             return Ok(stream::iter(pieces.into_iter().map(Ok)).boxed());
         }
-        self.bodies.open(question.scope, &question.route.key, &found.candidate, range).await
+        self.bodies.open(query.scope, &query.route.key, &found.candidate, range).await
     }
 
     /// Resolves a register and returns its value.
@@ -274,7 +277,7 @@ impl Set {
         scope: BucketStamp,
         route: &Route,
         target: Target,
-        reach: Reach,
+        reach: ResolveMode,
     ) -> Result<Option<Candidate>, StoreError> {
         Resolving { set: self, scope, route, target, reach }.run().await
     }
@@ -282,7 +285,7 @@ impl Set {
     /// Settles a register that the drives refuse to add entries to. Its writers may have died
     /// before their Settle, and the resolver comes later than a write can wait.
     async fn settle_crowded(&self, scope: BucketStamp, route: &Route, version: VersionId) {
-        let reach = Reach::Sweep(OperationId::draw(self.drives.random.as_ref()));
+        let reach = ResolveMode::Sweep(OperationId::draw(self.drives.random.as_ref()));
         if let Err(error) = self.resolve(scope, route, Target::Version(version), reach).await {
             tracing::debug!(%error, "cannot settle a register with too many open writes");
         }
@@ -414,7 +417,7 @@ impl Set {
         limit: usize,
     ) -> Result<ScanResult, StoreError> {
         let deleting = scope.phase == BucketPhase::Deleting;
-        let open = if deleting { OpenOnes::Leave } else { OpenOnes::Resolve };
+        let open = if deleting { OpenEntryPolicy::Leave } else { OpenEntryPolicy::Resolve };
         self.scan_with(scope, space, (start, end), limit, open).await
     }
 
@@ -425,7 +428,7 @@ impl Set {
         space: Keyspace,
         names: (Bytes, Option<Bytes>),
         limit: usize,
-        open: OpenOnes,
+        open: OpenEntryPolicy,
     ) -> Result<ScanResult, StoreError> {
         let (start, end) = names;
         let range =
@@ -446,26 +449,26 @@ impl Set {
 
     /// Evaluates a key from the replies of all drives, so that its holders are known exactly. It
     /// resolves nothing.
-    pub(crate) async fn judged_by_all(
+    pub(crate) async fn evaluate_on_all_drives(
         &self,
         scope: BucketStamp,
         key: &RegisterKey,
     ) -> Result<Judgement, StoreError> {
         let route = self.drives.route(key)?;
-        let question = Question { scope, route, version: None, inline: false };
-        question.judged(&self.drives).await
+        let query = ReadQuery { scope, route, version: None, inline: false };
+        query.judged(&self.drives).await
     }
 
-    /// As [`Self::judged_by_all`], for one version. The result may be a tombstone.
-    pub(crate) async fn version_judged_by_all(
+    /// As [`Self::evaluate_on_all_drives`], for one version. The result may be a tombstone.
+    pub(crate) async fn evaluate_version_on_all_drives(
         &self,
         scope: BucketStamp,
         key: &RegisterKey,
         version: VersionId,
     ) -> Result<Judgement, StoreError> {
         let route = self.drives.route(key)?;
-        let question = Question { scope, route, version: Some(version), inline: false };
-        question.judged(&self.drives).await
+        let query = ReadQuery { scope, route, version: Some(version), inline: false };
+        query.judged(&self.drives).await
     }
 
     /// Picks a ballot above `floor`. Within the clock skew limit, it is also above all earlier

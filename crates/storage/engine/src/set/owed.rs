@@ -21,7 +21,7 @@ use holdfast_types::{
 };
 use tokio::sync::Notify;
 
-use crate::drives::question::Question;
+use crate::drives::read_query::ReadQuery;
 
 use super::{Set, coordinator::QuorumCoordinator};
 
@@ -124,10 +124,10 @@ async fn wait_or_record(
     found: &Candidate,
 ) -> Result<(), StoreError> {
     let route = set.drives.route(key)?;
-    let question = Question { scope, route, version: Some(found.version), inline: false };
+    let query = ReadQuery { scope, route, version: Some(found.version), inline: false };
     for _ in 0..SETTLE_LOOKS {
         tokio::time::sleep(set.drives.knobs.young_writer).await;
-        let now = set.look(&question).await?.map(|now| now.candidate);
+        let now = set.read_with_inline(&query).await?.map(|now| now.candidate);
         if now.is_some_and(|now| now.flagged && now.entry.operation == found.entry.operation) {
             return Ok(());
         }

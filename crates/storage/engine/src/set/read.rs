@@ -13,15 +13,15 @@ use std::time::Duration;
 
 use holdfast_drive_api::InlineShard;
 use holdfast_engine_api::StoreError;
-use holdfast_register::{Candidate, Drives, HolderMask, QuorumRead, Reach, Seen};
+use holdfast_register::{Candidate, Drives, HolderMask, QuorumRead, ReadResult, ResolveMode};
 use holdfast_types::{Entry, EntryKind, Keyspace};
 
 use crate::{
-    body::rides_inline,
+    body::is_inline_geometry,
     drives::{
-        health::{AnswerKind, Wait},
+        health::{ReplyKind, Wait},
         preference,
-        question::Question,
+        read_query::ReadQuery,
     },
 };
 
@@ -44,7 +44,7 @@ pub(crate) struct FoundValue {
 
 /// Which drives a read queries, and how long it waits for them.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Manner {
+enum ReadThoroughness {
     /// R drives, and others if one is late.
     Quick,
     /// All drives, with the full deadline of a call.
@@ -54,16 +54,18 @@ enum Manner {
 /// One read of a key.
 pub(super) struct KeyLookup<'a> {
     pub(super) set: &'a Set,
-    pub(super) question: &'a Question,
+    pub(super) query: &'a ReadQuery,
     pub(super) has_versions: bool,
     pub(super) known: Option<&'a Entry>,
 }
 
 impl KeyLookup<'_> {
     pub(super) async fn run(self) -> Result<Option<FoundValue>, StoreError> {
-        match self.ask(Manner::Quick).await {
-            Ok((Seen::Found(found), inline)) => return Ok(found.map(|c| with_inline(c, inline))),
-            Ok((Seen::Open(_), _)) => {
+        match self.ask(ReadThoroughness::Quick).await {
+            Ok((ReadResult::Found(found), inline)) => {
+                return Ok(found.map(|c| with_inline(c, inline)));
+            }
+            Ok((ReadResult::Open(_), _)) => {
                 tokio::time::sleep(self.set.drives.knobs.young_writer).await;
             }
             Err(StoreError::BelowQuorum { .. } | StoreError::Overloaded { .. }) => {}
@@ -79,14 +81,16 @@ impl KeyLookup<'_> {
         let mut pause = drives.knobs.young_writer;
         let mut tombstones = 0;
         loop {
-            let (open, inline) = match self.ask(Manner::Thorough).await? {
-                (Seen::Found(found), inline) => return Ok(found.map(|c| with_inline(c, inline))),
-                (Seen::Open(open), inline) => (open, inline),
+            let (open, inline) = match self.ask(ReadThoroughness::Thorough).await? {
+                (ReadResult::Found(found), inline) => {
+                    return Ok(found.map(|c| with_inline(c, inline)));
+                }
+                (ReadResult::Open(open), inline) => (open, inline),
             };
-            let Question { scope, route, .. } = self.question;
+            let ReadQuery { scope, route, .. } = self.query;
             let operation = open.entry.operation;
             tracing::debug!(set = %self.set.index(), %operation, "resolving");
-            match self.set.resolve(*scope, route, self.question.target(), Reach::Open).await {
+            match self.set.resolve(*scope, route, self.query.target(), ResolveMode::Open).await {
                 Err(
                     StoreError::BelowQuorum { .. }
                     | StoreError::Overloaded { .. }
@@ -116,49 +120,55 @@ impl KeyLookup<'_> {
     }
 
     fn is_about_versions(&self) -> bool {
-        self.question.version.is_none() && self.question.route.key.space == Keyspace::Object
+        self.query.version.is_none() && self.query.route.key.space == Keyspace::Object
     }
 
-    async fn ask(&self, manner: Manner) -> Result<(Seen, Vec<InlineShard>), StoreError> {
-        let Question { scope, route, inline, .. } = self.question;
+    async fn ask(
+        &self,
+        manner: ReadThoroughness,
+    ) -> Result<(ReadResult, Vec<InlineShard>), StoreError> {
+        let ReadQuery { scope, route, inline, .. } = self.query;
         let drives = &self.set.drives;
         let (order, timeout): (Vec<u8>, Duration) = match manner {
-            Manner::Quick => {
-                (preference::for_key(drives, route), drives.deadline(Wait::Spare(AnswerKind::Look)))
+            ReadThoroughness::Quick => {
+                (preference::for_key(drives, route), drives.deadline(Wait::Spare(ReplyKind::Look)))
             }
-            Manner::Thorough => (drives.asked(route).collect(), drives.deadline(Wait::Carrier)),
+            ReadThoroughness::Thorough => {
+                (drives.asked(route).collect(), drives.deadline(Wait::Transport))
+            }
         };
         let up = order.iter().fold(HolderMask::default(), |mask, shard| mask.with(*shard));
         let seen = Drives { quorum: drives.quorum, up };
-        let machine = QuorumRead::new(seen, self.question.target(), &order);
+        let machine = QuorumRead::new(seen, self.query.target(), &order);
         let machine = machine.among_versions(self.has_versions);
         let mut coordinator = QuorumCoordinator::new(self.set, *scope, route, machine);
         coordinator.read.wants_inline = *inline;
         coordinator.read.timeout = Some(timeout);
         coordinator.read.known = self.known.cloned().map(Box::new);
-        let is_get = *inline && manner == Manner::Quick && route.key.space == Keyspace::Object;
+        let is_get =
+            *inline && manner == ReadThoroughness::Quick && route.key.space == Keyspace::Object;
         let is_wide = is_get && self.known.is_none() && drives.size_hint.expects_medium();
         let first = coordinator.machine.start_with(match manner {
             // Query all at once and use any R replies, because a hung drive has a long deadline.
-            Manner::Thorough => drives.n(),
-            Manner::Quick if is_wide => drives.quorum.data(),
-            Manner::Quick => 0,
+            ReadThoroughness::Thorough => drives.n(),
+            ReadThoroughness::Quick if is_wide => drives.quorum.data(),
+            ReadThoroughness::Quick => 0,
         });
         let Pause::Done(outcome) = coordinator.run(first).await else {
             unreachable!("reads have no condition")
         };
         // The client was authorized only for the bucket stamp that the read began with.
         coordinator.check_bucket()?;
-        if is_get && let Ok(Seen::Found(found)) = &outcome {
+        if is_get && let Ok(ReadResult::Found(found)) = &outcome {
             let medium = found.as_ref().map(|found| &found.entry).filter(|entry| {
-                entry.data_shards() > drives.quorum.read() && rides_inline(&entry.geometry)
+                entry.data_shards() > drives.quorum.read() && is_inline_geometry(&entry.geometry)
             });
             drives.size_hint.record(medium.is_some());
             if let Some(entry) = medium {
                 coordinator.collect_inline(entry, timeout).await;
             }
         }
-        if let Ok(Seen::Found(Some(found))) = &outcome {
+        if let Ok(ReadResult::Found(Some(found))) = &outcome {
             drives.missed_entries.check_replies(&route.key, found, coordinator.machine.answers());
         }
         match outcome {

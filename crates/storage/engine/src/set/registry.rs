@@ -21,7 +21,7 @@ use crate::task;
 
 use super::{
     Set,
-    draft::{Draft, DraftDecision, Fenced, ScanResult},
+    draft::{Draft, DraftDecision, FixedStamp, ScanResult},
     sets::{RegistryHome, Sets},
 };
 
@@ -90,18 +90,19 @@ impl Sets {
         let mut request = BucketRequest::default();
         loop {
             let (set, stamp) = self.registry().await?;
-            let fenced = |current: Option<&Candidate>| {
+            let with_fixed_stamp = |current: Option<&Candidate>| {
                 Ok(match decide(current)? {
                     DraftDecision::Write(draft, answer) => {
-                        DraftDecision::Write(draft.of_client(Arc::new(Fenced)), answer)
+                        DraftDecision::Write(draft.of_client(Arc::new(FixedStamp)), answer)
                     }
                     keep => keep,
                 })
             };
-            let error = match set.update(stamp, key.clone(), VersionId::NULL, fenced).await {
-                Ok(done) => return Ok(done),
-                Err(error) => error,
-            };
+            let error =
+                match set.update(stamp, key.clone(), VersionId::NULL, with_fixed_stamp).await {
+                    Ok(done) => return Ok(done),
+                    Err(error) => error,
+                };
             self.before_retry(error, &mut request).await?;
         }
     }
@@ -113,8 +114,8 @@ impl Sets {
         request: &mut BucketRequest,
     ) -> Result<(), StoreError> {
         match error {
-            StoreError::SetChanged { .. } if request.begins_again() => Ok(()),
-            StoreError::BucketChanged { .. } if request.begins_again() => {
+            StoreError::SetChanged { .. } if request.may_retry() => Ok(()),
+            StoreError::BucketChanged { .. } if request.may_retry() => {
                 Box::pin(self.find_registry()).await.map(drop)
             }
             StoreError::BucketChanged { .. } => {
@@ -129,7 +130,7 @@ impl Sets {
     async fn registry(&self) -> Result<(&Set, BucketStamp), StoreError> {
         let mut home = self.home.read().clone();
         while let Some(limit) = home.ownership.frozen_window().map(freeze_limit) {
-            home = Box::pin(self.outlast_freeze(home, limit)).await?;
+            home = Box::pin(self.wait_for_hand_over(home, limit)).await?;
         }
         Ok((self.registry_set(home.set())?, home.stamp()))
     }
@@ -145,7 +146,7 @@ impl Sets {
         })
     }
 
-    async fn outlast_freeze(
+    async fn wait_for_hand_over(
         &self,
         frozen: RegistryHome,
         limit: Duration,

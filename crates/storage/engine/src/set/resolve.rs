@@ -1,10 +1,10 @@
 //! Resolves a register that a writer left open, by adoption (`docs/internals/protocol.md`).
 
 use holdfast_engine_api::StoreError;
-use holdfast_register::{Candidate, Judgement, Machine, Reach, Resolve, Target, Verdict};
+use holdfast_register::{Candidate, Judgement, Machine, Resolve, ResolveMode, Target, Verdict};
 use holdfast_types::{BucketStamp, VersionId};
 
-use crate::drives::{members::SET_CHANGES_MAX, placement::Route, question::Question};
+use crate::drives::{members::SET_CHANGES_MAX, placement::Route, read_query::ReadQuery};
 
 use super::{
     Set,
@@ -18,7 +18,7 @@ pub(super) struct Resolving<'a> {
     pub(super) scope: BucketStamp,
     pub(super) route: &'a Route,
     pub(super) target: Target,
-    pub(super) reach: Reach,
+    pub(super) reach: ResolveMode,
 }
 
 impl Resolving<'_> {
@@ -39,8 +39,8 @@ impl Resolving<'_> {
         let route = self.allowed_route().await?;
         let machine = Resolve::new(self.set.drives.seen(&route), self.target, self.reach);
         let mut coordinator = QuorumCoordinator::new(self.set, self.scope, &route, machine);
-        if self.reach == Reach::Open {
-            coordinator = coordinator.leaving_stuck();
+        if self.reach == ResolveMode::Open {
+            coordinator = coordinator.skipping_stuck_drives();
         }
         let first = coordinator.machine.start();
         let Pause::Done(outcome) = coordinator.run(first).await else {
@@ -49,7 +49,7 @@ impl Resolving<'_> {
         match outcome {
             Ok(candidate) => {
                 if let Some(Candidate { version, entry, .. }) = &candidate
-                    && !matches!(self.reach, Reach::Open)
+                    && !matches!(self.reach, ResolveMode::Open)
                     && coordinator.owes_event()
                 {
                     Box::pin(store_event(&mut coordinator, *version, entry)).await?;
@@ -58,7 +58,7 @@ impl Resolving<'_> {
                 coordinator.settle();
                 // Background work continues under any stamp, but a reader was authorized for the
                 // old one.
-                if matches!(self.reach, Reach::Open) {
+                if matches!(self.reach, ResolveMode::Open) {
                     checked?;
                 }
                 Ok(candidate)
@@ -71,15 +71,15 @@ impl Resolving<'_> {
     /// so that it can be written again.
     async fn allowed_route(&self) -> Result<Route, StoreError> {
         let route = self.route.clone();
-        if !route.is_guarded() || matches!(self.reach, Reach::Open) {
+        if !route.is_guarded() || matches!(self.reach, ResolveMode::Open) {
             return Ok(route);
         }
         let version: Option<VersionId> = match self.target {
             Target::Latest => None,
             Target::Version(version) => Some(version),
         };
-        let question = Question { scope: self.scope, route: route.clone(), version, inline: false };
-        Ok(match question.judged(&self.set.drives).await? {
+        let query = ReadQuery { scope: self.scope, route: route.clone(), version, inline: false };
+        Ok(match query.judged(&self.set.drives).await? {
             Judgement::Found(head) if head.verdict == Verdict::Settled => {
                 route.excepting(head.entry.operation)
             }

@@ -21,11 +21,11 @@ use holdfast_types::{BucketStamp, EntryKind, Keyspace, Quorum, RegisterKey, Vers
 
 use crate::drives::{
     HIDDEN, SetDrives, cork, describe,
-    health::{AnswerKind, Wait},
+    health::{ReplyKind, Wait},
     messages::Calls,
     placement::{FrozenUpload, shard_in},
     preference,
-    question::{Question, check_scope},
+    read_query::{ReadQuery, check_scope},
 };
 
 use super::{Set, digests::HeardPages, draft::ScanResult};
@@ -38,7 +38,7 @@ const DIGEST_KEYS_MIN: usize = 64;
 
 /// How a scan treats entries that the pages show as open.
 #[derive(Clone, Debug)]
-pub(crate) enum OpenOnes {
+pub(crate) enum OpenEntryPolicy {
     /// They are resolved.
     Resolve,
     /// As [`Self::Resolve`], and drives may leave out the keys behind delete markers (INV-LIST-5).
@@ -77,7 +77,7 @@ pub(super) struct ScanRange {
     pub(super) versions_from: Option<VersionId>,
     pub(super) end: Option<Bytes>,
     pub(super) limit: usize,
-    pub(super) open: OpenOnes,
+    pub(super) open: OpenEntryPolicy,
 }
 
 /// One page being scanned.
@@ -244,7 +244,7 @@ impl Scanning<'_> {
         assert!(self.range.limit > 0, "a page has room for a name");
         let drives = &self.set.drives;
         let mut order = preference::for_page(drives);
-        if let OpenOnes::Frozen(frozen) = &self.range.open {
+        if let OpenEntryPolicy::Frozen(frozen) = &self.range.open {
             order.retain(|slot| frozen.slots.has(*slot as u8));
         }
         let need = usize::from(drives.quorum.read());
@@ -262,7 +262,7 @@ impl Scanning<'_> {
         loop {
             let replies = match spares[..] {
                 [] => calls.next().await,
-                _ => calls.next_within(drives.deadline(Wait::Spare(AnswerKind::Page))).await,
+                _ => calls.next_within(drives.deadline(Wait::Spare(ReplyKind::Page))).await,
             };
             let Some((_, results)) = replies else {
                 if spares.is_empty() {
@@ -323,7 +323,7 @@ impl Scanning<'_> {
                 Some(candidate)
             }
             Judgement::Found(candidate)
-                if matches!(range.open, OpenOnes::Leave | OpenOnes::Peek) =>
+                if matches!(range.open, OpenEntryPolicy::Leave | OpenEntryPolicy::Peek) =>
             {
                 Some(candidate)
             }
@@ -343,11 +343,11 @@ impl Scanning<'_> {
     ) -> Result<Option<Candidate>, StoreError> {
         let route = self.set.drives.route(key)?;
         let route = match &self.range.open {
-            OpenOnes::Frozen(frozen) => route.of_completion(frozen),
+            OpenEntryPolicy::Frozen(frozen) => route.of_completion(frozen),
             _ => route,
         };
-        let question = Question { scope: self.range.scope, route, version, inline: false };
-        Ok(self.set.look_for_client(&question, false, None).await?.map(|found| found.candidate))
+        let query = ReadQuery { scope: self.range.scope, route, version, inline: false };
+        Ok(self.set.read_for_client(&query, false, None).await?.map(|found| found.candidate))
     }
 }
 
@@ -370,7 +370,7 @@ impl ScanRange {
     const fn takes_digests(&self) -> bool {
         matches!(
             (self.space, &self.open),
-            (Keyspace::Object, OpenOnes::Resolve | OpenOnes::ResolveSkippingMarkers)
+            (Keyspace::Object, OpenEntryPolicy::Resolve | OpenEntryPolicy::ResolveSkippingMarkers)
         ) && self.limit >= DIGEST_KEYS_MIN
     }
 
@@ -381,9 +381,10 @@ impl ScanRange {
             start: self.start.clone(),
             end: self.end.clone(),
             limit: self.limit as u32,
-            metadata: !matches!((self.space, &self.open), (Keyspace::Feed, OpenOnes::Leave)),
+            metadata: !matches!((self.space, &self.open), (Keyspace::Feed, OpenEntryPolicy::Leave)),
             skip_deleted,
-            skip_markers: skip_deleted && matches!(self.open, OpenOnes::ResolveSkippingMarkers),
+            skip_markers: skip_deleted
+                && matches!(self.open, OpenEntryPolicy::ResolveSkippingMarkers),
             versions_from: self.versions_from,
             digest,
         })

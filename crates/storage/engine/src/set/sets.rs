@@ -16,7 +16,7 @@ use crate::{
     body::{admission::Admission, cache::ReadCache},
     drives::{describe, members::MembershipChanges},
     latest::Latest,
-    seams::{Connect, Seams},
+    seams::{Connect, EngineContext},
     task,
 };
 
@@ -65,7 +65,7 @@ impl RegistryHome {
 
 /// All sets of a layout.
 pub(crate) struct Sets {
-    pub(crate) seams: Seams,
+    pub(crate) seams: EngineContext,
     pub(crate) changes: MembershipChanges,
     pub(crate) cache: Arc<ReadCache>,
     pub(crate) recorder: RecorderSlot,
@@ -89,7 +89,7 @@ impl Sets {
     /// Starts the sets of `layout`, and picks the writer ID of their ballots. Must be called within
     /// a tokio runtime.
     pub(crate) fn new(
-        seams: Seams,
+        seams: EngineContext,
         layout: Arc<Layout>,
         admission: Arc<Admission>,
         connect: Arc<Connect>,
@@ -234,8 +234,8 @@ impl Sets {
     }
 
     /// Fetches the newest memberships from the online drives.
-    pub(crate) async fn hear_memberships(&self) {
-        join_all(self.all().iter().map(|set| set.drives.hear_members())).await;
+    pub(crate) async fn fetch_memberships(&self) {
+        join_all(self.all().iter().map(|set| set.drives.fetch_membership())).await;
     }
 
     /// Sends `request` to every drive of the active sets, whatever its health, in one message for

@@ -4,7 +4,7 @@ use holdfast_drive_api::{DriveFacts, DriveReply, DriveRequest};
 use holdfast_engine_api::StoreError;
 use holdfast_types::{Footprint, Geometry};
 
-use crate::body::rides_inline;
+use crate::body::is_inline_geometry;
 
 use super::Set;
 
@@ -25,7 +25,7 @@ impl DriveBytes {
     pub(crate) fn of_body(set: &Set, size: u64) -> Self {
         let geometry = Geometry::new(set.drives.width(size), set.drives.n(), size);
         let total = geometry.shard_len() + Footprint::of_record(RECORD_BYTES).overhead_bytes();
-        Self { total, log: if rides_inline(&geometry) { total } else { 0 } }
+        Self { total, log: if is_inline_geometry(&geometry) { total } else { 0 } }
     }
 
     pub(crate) const fn fits_in(self, space: Self) -> bool {

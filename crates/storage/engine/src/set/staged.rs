@@ -11,7 +11,7 @@ use holdfast_register::HolderMask;
 use holdfast_types::{Ballot, BucketStamp, Entry, Geometry, OperationId};
 
 use crate::{
-    body::{Bodies, data::Data, reupload::Uploader, rides_inline},
+    body::{Bodies, data::Data, is_inline_geometry, reupload::Uploader},
     drives::placement::Route,
 };
 
@@ -52,7 +52,7 @@ impl Staged {
             0 => Geometry::EMPTY,
             size => Geometry::new(bodies.width(&route.key, size), drives.n(), size),
         };
-        if rides_inline(&geometry) {
+        if is_inline_geometry(&geometry) {
             let salts = drives.salts(route, draft.operation);
             let encode = || encode_body(&geometry, &body, &salts);
             let inline = if body.is_empty() { Vec::new() } else { encode() };

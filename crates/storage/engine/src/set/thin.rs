@@ -14,11 +14,11 @@ use holdfast_types::{
     BucketStamp, Keyspace, OperationId, RegisterKey, VersionId, note::without_note,
 };
 
-use crate::{body::hashed::hashed, drives::question::Question, task};
+use crate::{body::hashed::hashed, drives::read_query::ReadQuery, task};
 
 use super::{
     Set,
-    draft::{Draft, DraftDecision, Fenced},
+    draft::{Draft, DraftDecision, FixedStamp},
     owed::ensure_event,
     read::FoundValue,
     update::Updating,
@@ -76,12 +76,14 @@ impl<'a> ThinVersion<'a> {
         let lock = set.coordination.thin_locks.take(key, drives.knobs.call).await;
         let _lock = lock.ok_or(StoreError::ConditionalConflict)?;
         let route = drives.route(key)?;
-        let question = Question { scope, route, version: Some(version), inline: true };
-        while let Some(found) = set.look(&question).await?.filter(|it| self.is(&it.candidate)) {
+        let query = ReadQuery { scope, route, version: Some(version), inline: true };
+        while let Some(found) =
+            set.read_with_inline(&query).await?.filter(|it| self.is(&it.candidate))
+        {
             let written = found.candidate.entry.order.time.micros();
             let age = Duration::from_micros(drives.clock.wall_micros().saturating_sub(written));
             if age >= WRITER_TIME || task::until(end).is_zero() {
-                return self.encode_again(&question, found).await;
+                return self.encode_again(&query, found).await;
             }
             tokio::time::sleep(drives.knobs.settle_every).await;
         }
@@ -100,7 +102,7 @@ impl<'a> ThinVersion<'a> {
         let requests = online.map(|slot| (slot, DriveRequest::Facts)).collect();
         for (slot, reply) in drives.ask_slots(requests).await {
             if matches!(reply, Ok(DriveReply::Facts(facts)) if facts.free_bytes < size) {
-                let message = format!("drive {} is full", drives.place(slot));
+                let message = format!("drive {} is full", drives.address(slot));
                 return Err(StoreError::Full { message });
             }
         }
@@ -108,17 +110,17 @@ impl<'a> ThinVersion<'a> {
     }
 
     /// Writes a revision with the same stored bytes, metadata and order.
-    async fn encode_again(self, question: &Question, found: FoundValue) -> Result<(), StoreError> {
+    async fn encode_again(self, query: &ReadQuery, found: FoundValue) -> Result<(), StoreError> {
         let Self { set, scope, key, .. } = self;
         ensure_event(set, scope, key, &found.candidate).await?;
         let metadata = without_note(&found.candidate.entry.metadata);
         let size = found.candidate.entry.body_len();
         self.check_space(size).await?;
         let operation = OperationId::draw(set.drives.random.as_ref());
-        let body = hashed(set.open_found(question, found, 0..size).await?);
+        let body = hashed(set.open_found(query, found, 0..size).await?);
         let received = set.bodies.receive(scope, key, operation, body, Some(size)).await?;
         let draft = Draft::record(operation, metadata).with_data(received.data);
-        let draft = Draft { is_revision: true, ..draft }.of_client(Arc::new(Fenced));
+        let draft = Draft { is_revision: true, ..draft }.of_client(Arc::new(FixedStamp));
         let decide = |current: Option<&Candidate>, _: &[Candidate]| {
             Ok(if current.is_some_and(|it| self.is(it)) {
                 DraftDecision::Write(draft.clone(), ())

@@ -14,8 +14,8 @@ use holdfast_types::{
 
 use super::{
     Set,
-    draft::{Draft, DraftDecision, Fenced, Original},
-    scan::{OpenOnes, ScanPosition, ScanRange, Scanning},
+    draft::{Draft, DraftDecision, FixedStamp, Original},
+    scan::{OpenEntryPolicy, ScanPosition, ScanRange, Scanning},
     update::Updating,
 };
 
@@ -44,7 +44,7 @@ impl Set {
             versions_from: Some(start.version),
             end,
             limit: limits::PAGE_KEYS_MAX,
-            open: OpenOnes::Leave,
+            open: OpenEntryPolicy::Leave,
         };
         let scanning = Scanning { set: self, range };
         let mut pages = scanning.pages_with_tombstones().await?;
@@ -81,7 +81,7 @@ impl Set {
         draft: Draft,
         original: Original,
     ) -> Result<OperationId, StoreError> {
-        let draft = draft.of_client(Arc::new(Fenced));
+        let draft = draft.of_client(Arc::new(FixedStamp));
         let decide = |current: Option<&Candidate>, _: &[Candidate]| {
             let marked = current.and_then(|found| marked_over(&found.entry, &draft.metadata));
             let draft = marked.map_or_else(|| draft.clone(), |marked| draft.clone().marked(marked));

@@ -6,8 +6,8 @@ use std::{mem, sync::Arc};
 use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_register::{
-    Candidate, Conditional, DecideOutcome, Decided, DecidedAnswers, Decision, Destination, Failure,
-    Machine, Refusal, Subject, WRITE_ATTEMPTS_MAX,
+    Candidate, Conditional, DecideOutcome, Decided, Decision, DecisionResults, Destination,
+    Failure, Machine, Refusal, Subject, WRITE_ATTEMPTS_MAX,
 };
 use holdfast_types::{Ballot, BucketStamp, Keyspace, OperationId, RegisterKey, VersionId};
 
@@ -238,7 +238,7 @@ impl Updating<'_, IndexedDecider<'_>> {
             coordinator
         };
         let is_first = mem::take(&mut drafts.is_first_attempt);
-        let mut coordinator = coordinate(drafts.scope, machine, is_first).leaving_stuck();
+        let mut coordinator = coordinate(drafts.scope, machine, is_first).skipping_stuck_drives();
         let mut attempt = 1;
         let mut step = coordinator.machine.start();
         loop {
@@ -296,7 +296,7 @@ struct Drafts<'a> {
     /// The newest stamp under which the write may continue.
     scope: BucketStamp,
     route: &'a Route,
-    answers: DecidedAnswers<usize, StoreError>,
+    answers: DecisionResults<usize, StoreError>,
     /// The most recent draft, in its most recent shape.
     staged: Option<Arc<Staged>>,
     is_first_attempt: bool,
@@ -305,7 +305,7 @@ struct Drafts<'a> {
 impl<'a> Drafts<'a> {
     fn new(bodies: &'a Bodies, scope: BucketStamp, route: &'a Route) -> Self {
         let cause = UnknownCause::default();
-        let answers = DecidedAnswers::default();
+        let answers = DecisionResults::default();
         Self { bodies, cause, scope, route, answers, staged: None, is_first_attempt: true }
     }
 

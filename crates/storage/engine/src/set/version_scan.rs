@@ -10,7 +10,7 @@ use holdfast_types::{BucketStamp, EntryKind, Keyspace, RegisterKey, VersionId};
 
 use super::{
     Set,
-    scan::{OpenOnes, ScanPosition, ScanRange, Scanning},
+    scan::{OpenEntryPolicy, ScanPosition, ScanRange, Scanning},
 };
 
 /// A version or a delete marker.
@@ -72,7 +72,7 @@ impl Set {
             versions_from: Some(start.version),
             end,
             limit: limit.max(1),
-            open: OpenOnes::Resolve,
+            open: OpenEntryPolicy::Resolve,
         };
         let scanning = Scanning { set: self, range };
         let mut pages = scanning.merged_pages().await?;

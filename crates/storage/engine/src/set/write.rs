@@ -5,7 +5,8 @@
 //!   ^            |
 //!   |<-----------+ nothing was written: retry, for fewer drives if necessary
 //!   |<-----------+ outcome unknown, as drives went offline or lost the upload: finish it
-//!   `<-----------+ overtaken among the key's versions, and sealed: retry as a new operation
+//!   `<-----------+ conflict_as_overload among the key's versions, and sealed: retry as a new
+//!   operation
 //! ```
 //!
 //! A retry that needs the body in another shape is a new operation, because drives may hold shards
@@ -15,7 +16,8 @@ use std::{sync::Arc, time::Duration};
 
 use holdfast_engine_api::StoreError;
 use holdfast_register::{
-    Blind, Destination, Failure, Machine, Reach, Refusal, Target, WRITE_ATTEMPTS_MAX,
+    Destination, Failure, Machine, Refusal, ResolveMode, Target, UnconditionalWrite,
+    WRITE_ATTEMPTS_MAX,
 };
 use holdfast_types::{
     Ballot, BucketStamp, EntryKind, Keyspace, OperationId, VersionId,
@@ -79,7 +81,7 @@ enum AttemptOutcome {
 
 /// An attempt that may have left traces.
 struct UnknownAttempt {
-    machine: Blind,
+    machine: UnconditionalWrite,
     /// The draft in the shape that the attempt used.
     staged: Arc<Staged>,
     /// Whether the next attempt needs another shape.
@@ -184,7 +186,7 @@ impl<'a> Writing<'a> {
         let machine = self.machine(&staged, unknown.as_deref());
         let coordinator = QuorumCoordinator::new(self.set, self.scope, self.route, machine);
         let coordinator = coordinator.staged(staged.clone());
-        let mut coordinator = if last { coordinator } else { coordinator.leaving_stuck() };
+        let mut coordinator = if last { coordinator } else { coordinator.skipping_stuck_drives() };
         let first = coordinator.machine.start();
         let event = expect_event(self.set, &self.route.key, &staged.draft.metadata);
         let Pause::Done(outcome) = coordinator.run(first).await else {
@@ -210,7 +212,7 @@ impl<'a> Writing<'a> {
     /// left traces.
     async fn after_failure(
         &mut self,
-        mut coordinator: QuorumCoordinator<Blind>,
+        mut coordinator: QuorumCoordinator<UnconditionalWrite>,
         failure: Failure,
         traces: bool,
         last: bool,
@@ -293,22 +295,22 @@ impl<'a> Writing<'a> {
         let upload = self.set.read(self.scope, &guard.key, Some(VersionId::NULL)).await?;
         if upload.is_some_and(|upload| upload.entry.metadata.starts_with(&guard.prefix)) {
             let route = self.drives().route(&guard.key)?;
-            let reach = Reach::Rewrite(OperationId::draw(self.drives().random.as_ref()));
+            let reach = ResolveMode::Rewrite(OperationId::draw(self.drives().random.as_ref()));
             self.set.resolve(self.scope, &route, Target::Version(VersionId::NULL), reach).await?;
         }
         Ok(())
     }
 
-    fn machine(&self, staged: &Staged, unknown: Option<&UnknownAttempt>) -> Blind {
+    fn machine(&self, staged: &Staged, unknown: Option<&UnknownAttempt>) -> UnconditionalWrite {
         let drives = self.drives().seen(self.route);
         let own = staged.own(drives.up);
         let entry = staged.entry(Ballot::ZERO);
         match unknown {
             Some(unknown) => unknown.machine.clone().again(drives, entry, own),
             None if staged.draft.client.is_some() => {
-                Blind::new(drives, self.destination, entry, own).last_writer_wins()
+                UnconditionalWrite::new(drives, self.destination, entry, own).last_writer_wins()
             }
-            None => Blind::new(drives, self.destination, entry, own),
+            None => UnconditionalWrite::new(drives, self.destination, entry, own),
         }
     }
 

@@ -5,11 +5,11 @@ use std::arch::aarch64::{
     uint8x16_t, vandq_u8, vdupq_n_u8, veorq_u8, vld1q_u8, vqtbl1q_u8, vshrq_n_u8, vst1q_u8,
 };
 
-use super::Halves;
+use super::NibbleTables;
 
 /// With NEON; see [`super::Loop`].
 pub(super) fn by_16_bytes<const M: usize>(
-    factors: &[[&Halves; M]],
+    factors: &[[&NibbleTables; M]],
     payloads: &[&[u8]],
     results: &mut [&mut [u8]; M],
 ) -> usize {
@@ -20,7 +20,7 @@ pub(super) fn by_16_bytes<const M: usize>(
 
 #[target_feature(enable = "neon")]
 fn vectors<const M: usize>(
-    factors: &[[&Halves; M]],
+    factors: &[[&NibbleTables; M]],
     payloads: &[&[u8]],
     results: &mut [&mut [u8]; M],
 ) -> usize {
@@ -33,7 +33,7 @@ fn vectors<const M: usize>(
 #[inline]
 #[target_feature(enable = "neon")]
 fn groups<const M: usize, const N: usize>(
-    factors: &[[&Halves; M]],
+    factors: &[[&NibbleTables; M]],
     payloads: &[&[u8]],
     results: &mut [&mut [u8]; M],
     start: usize,

@@ -9,14 +9,14 @@ use std::arch::x86_64::{
     _mm256_xor_si256,
 };
 
-use super::Halves;
+use super::NibbleTables;
 
 /// The bytes in one iteration of the AVX2 loop. Two vectors share each load of a factor's tables.
 const PAIR: usize = 64;
 
 /// With AVX2; see [`super::Loop`].
 pub(super) fn by_32_bytes<const M: usize>(
-    factors: &[[&Halves; M]],
+    factors: &[[&NibbleTables; M]],
     payloads: &[&[u8]],
     results: &mut [&mut [u8]; M],
 ) -> usize {
@@ -27,7 +27,7 @@ pub(super) fn by_32_bytes<const M: usize>(
 
 /// With SSSE3; see [`super::Loop`].
 pub(super) fn by_16_bytes<const M: usize>(
-    factors: &[[&Halves; M]],
+    factors: &[[&NibbleTables; M]],
     payloads: &[&[u8]],
     results: &mut [&mut [u8]; M],
 ) -> usize {
@@ -44,8 +44,9 @@ fn common_len<const M: usize>(payloads: &[&[u8]], results: &[&mut [u8]; M]) -> u
 
 /// Loads a factor's two tables, each into both 128-bit lanes of a vector.
 #[target_feature(enable = "avx2")]
-fn tables(halves: &Halves) -> (__m256i, __m256i) {
-    // SAFETY: both tables have 16 bytes and are 16-byte aligned, because `Halves` is aligned to 32.
+fn tables(halves: &NibbleTables) -> (__m256i, __m256i) {
+    // SAFETY: both tables have 16 bytes and are 16-byte aligned, because `NibbleTables` is aligned
+    // to 32.
     let (low, high) = unsafe {
         (_mm_load_si128(halves.low.as_ptr().cast()), _mm_load_si128(halves.high.as_ptr().cast()))
     };
@@ -60,7 +61,7 @@ fn split(bytes: __m256i, mask: __m256i) -> (__m256i, __m256i) {
 
 #[target_feature(enable = "avx2")]
 fn long<const M: usize>(
-    factors: &[[&Halves; M]],
+    factors: &[[&NibbleTables; M]],
     payloads: &[&[u8]],
     results: &mut [&mut [u8]; M],
 ) -> usize {
@@ -100,7 +101,7 @@ fn long<const M: usize>(
 
 #[target_feature(enable = "ssse3")]
 fn short<const M: usize>(
-    factors: &[[&Halves; M]],
+    factors: &[[&NibbleTables; M]],
     payloads: &[&[u8]],
     results: &mut [&mut [u8]; M],
 ) -> usize {
@@ -114,8 +115,8 @@ fn short<const M: usize>(
             let high = _mm_and_si128(_mm_srli_epi64::<4>(bytes), mask);
             let low = _mm_and_si128(bytes, mask);
             for (sum, factor) in sums.iter_mut().zip(factors) {
-                // SAFETY: both tables have 16 bytes and are 16-byte aligned, because `Halves` is
-                // aligned to 32.
+                // SAFETY: both tables have 16 bytes and are 16-byte aligned, because `NibbleTables`
+                // is aligned to 32.
                 let (lows, highs) = unsafe {
                     (
                         _mm_load_si128(factor.low.as_ptr().cast()),

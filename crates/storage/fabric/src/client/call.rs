@@ -48,7 +48,7 @@ impl CallInProgress {
     /// The next results; `None` once every request has one.
     pub async fn next(mut self) -> Option<(AnswerPart, Self)> {
         while self.done < self.batch.len() {
-            let part = self.hear().await;
+            let part = self.receive_part().await;
             if !part.is_empty() {
                 return Some((part, self));
             }
@@ -57,7 +57,7 @@ impl CallInProgress {
     }
 
     /// Sends the next message, or receives the next part of the reply to the last one.
-    async fn hear(&mut self) -> AnswerPart {
+    async fn receive_part(&mut self) -> AnswerPart {
         let left = self.left();
         let (waiting, said) = match self.message.take() {
             Some(MessageInProgress { waiting, more }) => {

@@ -229,7 +229,7 @@ async fn read(
     tokio::pin!(over);
     let why = loop {
         let message = tokio::select! {
-            message = messages.next_whenever(EXCHANGE_MESSAGE_BYTES_MAX) => message,
+            message = messages.next_without_timeout(EXCHANGE_MESSAGE_BYTES_MAX) => message,
             _ = &mut over => break "the connection was lost".to_owned(),
         };
         let message = match message {

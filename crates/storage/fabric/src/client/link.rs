@@ -153,7 +153,7 @@ async fn keep(config: Arc<RemoteConfig>, heard: PeerActivity, publish: watch::Se
                 }
                 logged = unlike;
                 publish.send_replace(LinkState::Up(session.clone()));
-                tend(&session, &config).await;
+                probe_until_lost(&session, &config).await;
                 session.give_up();
                 tracing::debug!(node = config.url, "lost the connection");
                 publish.send_replace(LinkState::Connecting);
@@ -199,7 +199,7 @@ fn why(status: &tonic::Status) -> String {
 }
 
 /// Probes the session regularly. Returns when the session has ended or a probe has failed.
-pub(super) async fn tend(session: &ClientSession, config: &RemoteConfig) {
+pub(super) async fn probe_until_lost(session: &ClientSession, config: &RemoteConfig) {
     loop {
         let pause = tokio::time::sleep(settings::PROBE_INTERVAL);
         tokio::select! {

@@ -37,7 +37,7 @@ use crate::{
         session::{ClientSession, PeerInfo},
         signer::SignedChannel,
     },
-    progress::ProgressWitness,
+    progress_witness::ProgressWitness,
     settings,
     shared_settings::SharedSettings,
     wire::{self, auth::CallKey, fault::CallFault},
@@ -210,7 +210,7 @@ impl RemoteNode {
         self.startup(|mut client| async move { client.level(request).await }).await
     }
 
-    /// Sends a query ([`holdfast_types::view::NodeQuestion`] as JSON). The documents of the reply
+    /// Sends a query ([`holdfast_types::view::NodeQuery`] as JSON). The documents of the reply
     /// are streamed as the node produces them, until the last one or the end of the connection.
     ///
     /// # Errors
@@ -287,13 +287,16 @@ impl RemoteNode {
             }
             session.exchange(is_large(batch)).call(&message).await
         };
-        self.renewing(call).await
+        self.with_session(call).await
     }
 
     /// Runs `ask` on an open session. A node that has restarted does not know the session, and
     /// refuses the call without executing it. The session is then renewed once, and the call
     /// retried.
-    async fn renewing<T, F>(&self, ask: impl Fn(Arc<ClientSession>) -> F) -> Result<T, CallFault>
+    async fn with_session<T, F>(
+        &self,
+        ask: impl Fn(Arc<ClientSession>) -> F,
+    ) -> Result<T, CallFault>
     where
         F: Future<Output = Result<T, CallFault>>,
     {
@@ -366,13 +369,13 @@ impl Node for RemoteNode {
         let open = |session: Arc<ClientSession>| async move {
             streams::upload(&self.config.url, &session, targets).await
         };
-        self.renewing(open).await.map_err(|fault| self.failed(&fault))
+        self.with_session(open).await.map_err(|fault| self.failed(&fault))
     }
 
     async fn read_shard(&self, read: ShardRead) -> Result<BlockStream, DriveError> {
         let wanted = &read;
         let open = |session: Arc<ClientSession>| async move { session.read_shard(wanted).await };
-        self.renewing(open).await.map_err(|fault| fault.error(&self.config.url, read.drive))
+        self.with_session(open).await.map_err(|fault| fault.error(&self.config.url, read.drive))
     }
 }
 

@@ -233,7 +233,7 @@ impl PartMaker for EncodedCommands {
 /// Passes each reply to its read, until the stream ends.
 async fn distribute_replies(mut messages: MessageReader<Body>, readers: OpenReads) {
     let status = loop {
-        let reply = match messages.next_whenever(MESSAGE_BYTES_MAX).await {
+        let reply = match messages.next_without_timeout(MESSAGE_BYTES_MAX).await {
             Ok(Some(message)) => v1::BlocksReply::decode(message),
             Ok(None) => break end_of(messages.trailers()),
             Err(status) => break status,

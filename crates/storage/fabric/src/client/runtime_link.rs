@@ -18,7 +18,7 @@ use crate::{RemoteConfig, settings};
 
 use super::{
     dial::PeerActivity,
-    link::{Link, open, tend},
+    link::{Link, open, probe_until_lost},
     session::ClientSession,
 };
 
@@ -78,7 +78,7 @@ async fn keep(
                 let session = Arc::new(session);
                 *slot.session.write() = Some(session.clone());
                 tokio::select! {
-                    () = tend(&session, &config) => {}
+                    () = probe_until_lost(&session, &config) => {}
                     () = main.over() => {}
                 }
                 *slot.session.write() = None;

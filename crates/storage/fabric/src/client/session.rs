@@ -262,7 +262,7 @@ async fn shake_hands(
         cluster,
         layout_generation: reply.layout_generation,
         serving: reply.serving,
-        unlike: here.settings.unlike(&config.key, &reply.settings),
+        unlike: here.settings.differing_settings(&config.key, &reply.settings),
     };
     Ok((peer, signer))
 }

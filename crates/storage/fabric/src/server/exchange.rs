@@ -37,13 +37,13 @@ use crate::{
 use super::{
     host::{Admitted, Host},
     sessions::SessionPeer,
-    streams::grpc_answer,
+    streams::grpc_response,
 };
 
 /// Passes replies through, because they are already encoded as parts.
-struct Answering;
+struct EncodedReplies;
 
-impl PartMaker for Answering {
+impl PartMaker for EncodedReplies {
     type Item = FramePart;
 
     fn part(&mut self, part: FramePart) -> Option<FramePart> {
@@ -65,7 +65,7 @@ where
     let (queue, outgoing) = mpsc::channel(CALLS_QUEUED);
     let mac = |direction| FrameMac::new(&admitted.key, direction, admitted.number);
     let frame_signer = FrameSigner::new(mac(Direction::Answer), host.clock().clone());
-    let serving = Serving {
+    let serving = ServedExchange {
         host: host.clone(),
         peer: admitted.peer.clone(),
         queue,
@@ -73,7 +73,7 @@ where
         _permit: permit,
     };
     tokio::spawn(Counter::ServingExchange.time_future(serving.run(messages)));
-    Ok(grpc_answer(Body::new(FrameBody::new(None, outgoing, Answering, frame_signer))))
+    Ok(grpc_response(Body::new(FrameBody::new(None, outgoing, EncodedReplies, frame_signer))))
 }
 
 /// A part of a reply, and the work that yields the rest.
@@ -89,7 +89,7 @@ impl ReplyPart {
 }
 
 /// One stream that is being served.
-struct Serving {
+struct ServedExchange {
     host: Arc<Host>,
     peer: Arc<SessionPeer>,
     queue: mpsc::Sender<QueuedPart<FramePart>>,
@@ -97,7 +97,7 @@ struct Serving {
     _permit: OwnedSemaphorePermit,
 }
 
-impl Serving {
+impl ServedExchange {
     async fn run<B>(mut self, mut messages: MessageReader<B>)
     where
         B: HttpBody<Data = bytes::Bytes> + Send + Unpin + 'static,
@@ -119,7 +119,7 @@ impl Serving {
                         return;
                     }
                 }
-                message = messages.next_whenever(EXCHANGE_MESSAGE_BYTES_MAX), if open => {
+                message = messages.next_without_timeout(EXCHANGE_MESSAGE_BYTES_MAX), if open => {
                     // The caller has disconnected. Work that the drives have begun continues.
                     let Ok(Some(message)) = message else { return };
                     match self.take(message.into_bytes()) {
@@ -188,7 +188,7 @@ impl Serving {
         let answers = span.in_scope(|| node.ask(deadline, batch));
         let _held = (room, permit);
         let called =
-            Called { number, answers, asked, left: asked, is_heavy, is_packed, span, _held };
+            RunningCall { number, answers, asked, left: asked, is_heavy, is_packed, span, _held };
         Ok(called.next())
     }
 }
@@ -200,7 +200,7 @@ fn is_heavy(batch: &[(DriveId, DriveRequest)]) -> bool {
 }
 
 /// A call that the drives are executing.
-struct Called {
+struct RunningCall {
     number: u64,
     answers: Answers,
     asked: usize,
@@ -212,7 +212,7 @@ struct Called {
     _held: (Arc<OwnedSemaphorePermit>, OwnedSemaphorePermit),
 }
 
-impl Called {
+impl RunningCall {
     fn next(mut self) -> BoxFuture<'static, ReplyPart> {
         let span = self.span.clone();
         let is_heavy = self.is_heavy;

@@ -28,7 +28,7 @@ use crate::{
 
 /// The limits on a method's first message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Allowance {
+pub(crate) struct FirstMessageLimits {
     /// The most bytes, without the header.
     pub bytes_max: usize,
     /// The longest time to wait for the whole message.
@@ -104,7 +104,7 @@ impl FirstMessages {
     pub async fn read<B>(
         &self,
         messages: &mut MessageReader<B>,
-        allowed: Allowance,
+        allowed: FirstMessageLimits,
     ) -> Result<Bytes, Status>
     where
         B: Body<Data = Bytes> + Unpin,

@@ -19,7 +19,7 @@ use tonic::Status;
 
 use crate::{
     client::LocalNodeInfo,
-    progress::ProgressWitness,
+    progress_witness::ProgressWitness,
     settings,
     wire::{
         auth::{self, CallKey, Stamp, check_clock},
@@ -33,7 +33,7 @@ use super::{
 };
 
 /// The log reports refused handshakes at most this often.
-const TELL_AGAIN_MICROS: u64 = 5_000_000;
+const REFUSAL_LOG_INTERVAL_MICROS: u64 = 5_000_000;
 
 /// The requests of peers that concern the node instead of a drive. Some arrive before there is a
 /// layout.
@@ -300,10 +300,10 @@ impl Host {
 
     /// Whether to log a refused handshake. The log is rate-limited, because any client can replay a
     /// captured handshake without end.
-    fn may_tell(&self) -> bool {
+    fn should_log_refusal(&self) -> bool {
         let now = self.config.clock.monotonic_micros();
         let mut logged = self.logged_micros.lock();
-        let due = logged.is_none_or(|at| now.saturating_sub(at) >= TELL_AGAIN_MICROS);
+        let due = logged.is_none_or(|at| now.saturating_sub(at) >= REFUSAL_LOG_INTERVAL_MICROS);
         if due {
             *logged = Some(now);
         }
@@ -321,7 +321,7 @@ impl Host {
         let admitted = self.sessions.lock().admit_handshake(now, asked.wall_micros, nonce);
         let agreed = admitted.map_err(Status::from).and_then(|()| agree(asked));
         let protocol = agreed.inspect_err(|status| {
-            if self.may_tell() {
+            if self.should_log_refusal() {
                 tracing::warn!(peer = asked.name, "rejected a handshake: {}", status.message());
             }
         })?;

@@ -33,7 +33,7 @@ use tracing::Instrument;
 
 use crate::{
     client::{exchange::EXCHANGE_PATH, reads::READ_SHARDS_PATH, streams::UPLOAD_PATH},
-    server::{first_messages::Allowance, host::Host},
+    server::{first_messages::FirstMessageLimits, host::Host},
     settings::{self, STREAM_IDLE},
     wire::{
         auth,
@@ -54,7 +54,7 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// not such proof, because one that was captured on its way to another node can be replayed here. A
 /// replay does not yield the session's key, so any later request is proof.
 #[derive(Debug, Clone, Copy)]
-pub struct AskedByPeer;
+pub struct AuthenticatedPeer;
 
 /// The fabric's service of a listener. Cloning is cheap; each connection has a clone.
 #[derive(Clone)]
@@ -141,7 +141,7 @@ impl FabricService {
 }
 
 /// The limits on the first message to `path`. Without a session, only a handshake gets this far.
-fn allowance(path: &str) -> Allowance {
+fn allowance(path: &str) -> FirstMessageLimits {
     let (bytes_max, time_max) = match path {
         // The client gives up a handshake after this time.
         HANDSHAKE_PATH => (settings::HANDSHAKE_BYTES_MAX, settings::CONNECT_TIMEOUT),
@@ -150,11 +150,11 @@ fn allowance(path: &str) -> Allowance {
         // An exchange or a read stream begins with an empty message.
         _ => (0, STREAM_IDLE),
     };
-    Allowance { bytes_max, time_max }
+    FirstMessageLimits { bytes_max, time_max }
 }
 
 /// Refuses a body whose announced length is too long. Streams announce none.
-fn check_length(headers: &HeaderMap, allowed: Allowance) -> Result<(), Status> {
+fn check_length(headers: &HeaderMap, allowed: FirstMessageLimits) -> Result<(), Status> {
     let length = headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok());
     let length = length.and_then(|text| text.parse::<usize>().ok());
     if length.is_none_or(|length| length <= allowed.bytes_max + HEADER_BYTES) {
@@ -183,7 +183,7 @@ where
             Ok(match handled.await {
                 Ok(mut answer) => {
                     if has_session {
-                        answer.extensions_mut().insert(AskedByPeer);
+                        answer.extensions_mut().insert(AuthenticatedPeer);
                     }
                     answer
                 }

@@ -41,7 +41,7 @@ use crate::{
 use super::{
     host::{Admitted, Host},
     sessions::SessionPeer,
-    streams::grpc_answer,
+    streams::grpc_response,
 };
 
 /// Serves an authenticated read stream.
@@ -55,7 +55,7 @@ where
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
     let commands = stream::unfold(messages, |mut messages| async move {
-        let message = messages.next_whenever(2 * EXCHANGE_FRAME_BYTES).await.ok()??;
+        let message = messages.next_without_timeout(2 * EXCHANGE_FRAME_BYTES).await.ok()??;
         Some((message.into_bytes(), messages))
     });
     let mut draining = host.draining();
@@ -81,7 +81,7 @@ where
         let frame = next.map_or_else(|end| Frame::trailers(trailers(&end)), Frame::data);
         Poll::Ready(Some(Ok::<_, Infallible>(frame)))
     });
-    Ok(grpc_answer(Body::new(StreamBody::new(frames))))
+    Ok(grpc_response(Body::new(StreamBody::new(frames))))
 }
 
 /// One stream that is being served.

@@ -62,7 +62,7 @@ where
         let _ = queue.send(OutgoingFrame::End(Some(trailers(&status)))).await;
     };
     tokio::spawn(taking.in_current_span());
-    Ok(grpc_answer(Body::new(QueueBody::new(outgoing))))
+    Ok(grpc_response(Body::new(QueueBody::new(outgoing))))
 }
 
 /// Passes the blocks to an upload until it is finished. Dropping an upload leaves nothing behind.
@@ -108,7 +108,7 @@ fn read<M: Message + Default>(message: impl Buf) -> Result<M, Status> {
 }
 
 /// A gRPC response with this body.
-pub(crate) fn grpc_answer(body: Body) -> http::Response<Body> {
+pub(crate) fn grpc_response(body: Body) -> http::Response<Body> {
     let mut response = http::Response::new(body);
     let grpc = http::HeaderValue::from_static("application/grpc");
     response.headers_mut().insert(http::header::CONTENT_TYPE, grpc);

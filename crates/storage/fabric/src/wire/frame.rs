@@ -282,7 +282,7 @@ where
     ///
     /// # Errors
     /// As [`Self::next`].
-    pub(crate) async fn next_whenever(
+    pub(crate) async fn next_without_timeout(
         &mut self,
         bytes_max: usize,
     ) -> Result<Option<ReceivedPieces>, Status> {

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use holdfast_drive_api::{
-    Begin, Filled, Gap, IndexEntry, IndexLine, IndexPage, Issue, Issued, ListIndex, MemberReply,
-    MemberRequest, RepairPart, RotRange, Standing, rot::RANGES_MAX,
+    Begin, CorruptRange, Filled, Gap, IndexEntry, IndexLine, IndexPage, Issue, Issued, ListIndex,
+    MemberReply, MemberRequest, RepairPart, Standing, corruption::RANGES_MAX,
 };
 use holdfast_proto::{WireError, v1, value};
 use holdfast_types::{
@@ -167,19 +167,19 @@ pub(crate) fn read_reply(message: v1::MemberReply) -> Result<MemberReply, WireEr
     })
 }
 
-fn range(range: &RotRange) -> Bytes {
+fn range(range: &CorruptRange) -> Bytes {
     let mut out = Writer::new();
     range.encode(&mut out);
     out.into_bytes().into()
 }
 
-fn read_ranges(messages: &[Bytes]) -> Result<Vec<RotRange>, WireError> {
+fn read_ranges(messages: &[Bytes]) -> Result<Vec<CorruptRange>, WireError> {
     if messages.len() > RANGES_MAX {
         return Err(WireError::TooLong("ranges"));
     }
     let read = |message: &Bytes| {
         let mut input = Reader::new(message);
-        let range = RotRange::decode(&mut input).and_then(|range| {
+        let range = CorruptRange::decode(&mut input).and_then(|range| {
             input.finish()?;
             Ok(range)
         });

@@ -239,8 +239,8 @@ fn member_replies() -> Vec<MemberReply> {
     ]
 }
 
-fn ranges() -> Vec<RotRange> {
-    let range = |standing| RotRange {
+fn ranges() -> Vec<CorruptRange> {
+    let range = |standing| CorruptRange {
         start: Bytes::from_static(b"a"),
         end: Bytes::new(),
         upto: holdfast_types::Lsn(5),
@@ -250,9 +250,9 @@ fn ranges() -> Vec<RotRange> {
     };
     let since = holdfast_types::Lsn(8);
     vec![
-        range(RotStanding::Hidden),
-        range(RotStanding::Open(since)),
-        range(RotStanding::Filled(since)),
+        range(RepairStage::Hidden),
+        range(RepairStage::Open(since)),
+        range(RepairStage::Filled(since)),
     ]
 }
 

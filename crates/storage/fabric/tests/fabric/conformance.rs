@@ -55,12 +55,12 @@ fn seat(root: &std::path::Path, n: u128) -> Seat {
 /// A node with `drives` drives below `root`, and one more in memory.
 pub async fn start_node(root: &std::path::Path, drives: u128) -> (NodeHandle, Hanging) {
     let (hanging, in_memory) = Hanging::format(&identity(drives + 1), &options());
-    let folders = (1..=drives).map(|n| seat(root, n));
+    let directories = (1..=drives).map(|n| seat(root, n));
     let handle = start_supervisor(NodeConfig {
         remembered: std::sync::Arc::new(|_| holdfast_drive::DriveProgress::default()),
         name: "http://node1:9000".to_owned(),
         cluster: CLUSTER,
-        seats: folders.chain([in_memory]).collect(),
+        seats: directories.chain([in_memory]).collect(),
         options: options(),
         limits: NodeLimits { io_threads: 2, ..NodeLimits::default() },
         arbiters: None,

@@ -10,5 +10,5 @@ mod faults;
 mod read_commands;
 mod read_streams;
 mod runtimes;
-mod strangers;
 mod streams;
+mod unauthenticated;

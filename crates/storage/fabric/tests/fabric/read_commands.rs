@@ -18,7 +18,7 @@ use holdfast_proto::{
 };
 use holdfast_types::{
     DriveId, Geometry, OperationId, RegisterKey, ShardIndex,
-    mutant::{Counting, torment},
+    mutant::{CountingAllocator, fuzz_parser},
 };
 use http_body::Frame;
 use http_body_util::StreamBody;
@@ -29,11 +29,11 @@ use tower::ServiceExt as _;
 use crate::{
     conformance::{SCOPE, start_node},
     rig::{DEADLINE, NOW_MICROS, SECRET, Server},
-    strangers::{HANDSHAKE, handshake},
+    unauthenticated::{HANDSHAKE, handshake},
 };
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 const READ_SHARDS: &str = "/holdfast.fabric.v1.Bulk/ReadShards";
 
@@ -185,7 +185,7 @@ fn mutated_read_commands_get_an_error_or_the_stored_bytes() {
         encode(&[(1, open(huge)), (1, cancel), (1, open(WHOLE))]),
     ];
     let streams = std::cell::Cell::new(0);
-    torment("read commands", 5_000, &samples, |content| {
+    fuzz_parser("read commands", 5_000, &samples, |content| {
         streams.set(streams.get() + 1);
         let stamp = Stamp { session, number: streams.get(), ..stamp };
         let opening = RawStream::open(&server, READ_SHARDS, stamp, &key, vec![0; 5].into());

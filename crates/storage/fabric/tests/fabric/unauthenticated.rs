@@ -7,7 +7,7 @@ use futures::{StreamExt, stream};
 use holdfast_drive_api::{DriveRequest, node::Node};
 use holdfast_fabric::{
     LocalNodeInfo, RemoteConfig,
-    server::AskedByPeer,
+    server::AuthenticatedPeer,
     wire::{
         auth::{CallKey, Stamp, sign},
         frame::message_frame,
@@ -149,7 +149,7 @@ async fn a_handshake_alone_makes_no_peer() {
     };
     let stamp = Stamp { time_micros: NOW_MICROS, session: 0, number: 0 };
     let greeted = ask(HANDSHAKE, stamp, &secret, handshake(PROTOCOL_MAX)).await;
-    assert!(greeted.extensions().get::<AskedByPeer>().is_none());
+    assert!(greeted.extensions().get::<AuthenticatedPeer>().is_none());
     let reply = greeted.into_body().collect().await.expect("whole").to_bytes();
     let reply = v1::HandshakeReply::decode(&reply[5..]).expect("a reply");
     let key = secret.of_session(&[9; 16], &reply.nonce);
@@ -157,7 +157,7 @@ async fn a_handshake_alone_makes_no_peer() {
     let stamp = Stamp { session, number: 1, ..stamp };
     let path = "/holdfast.fabric.v1.Control/Exchange";
     let opened = ask(path, stamp, &key, Bytes::from_static(&[0; 5])).await;
-    assert!(opened.extensions().get::<AskedByPeer>().is_some());
+    assert!(opened.extensions().get::<AuthenticatedPeer>().is_some());
 }
 
 const UPGRADE_FIX: &str = "upgrade the cluster through 0.3, or stop all nodes";
@@ -305,7 +305,7 @@ fn connect(server: &Server) -> Channel {
 /// A stranger's body once took room among the calls of peers before anybody looked at its signature. Goal: who knows no session is
 /// refused on its headers. Method: calls of which not a byte comes.
 #[tokio::test]
-async fn a_stranger_is_refused_before_its_body_comes() {
+async fn unauthenticated_request_is_refused_before_its_body() {
     let server = Server::start().await;
     let (mut channel, key) = (connect(&server), CallKey::of_secret(b"a guess"));
     for method in ["Control/Exchange", "Bulk/Upload", "Bulk/ReadShards", "Startup/Propose"] {

@@ -181,7 +181,7 @@ impl Layout {
     pub fn set_in(&self, map: MapId, key: &RegisterKey) -> Result<Option<&SetLayout>, CodecError> {
         if matches!(key.space, Keyspace::Bucket | Keyspace::Document) {
             let named = set_of_document(key).and_then(|set| self.set(set));
-            return Ok(Some(named.unwrap_or_else(|| self.first_set())));
+            return Ok(Some(named.unwrap_or_else(|| self.registry_set())));
         }
         Ok(self.set_of_hash(map, &self.hash(key)?))
     }

@@ -180,7 +180,7 @@ mod tests {
     /// trip; every byte flipped.
     #[test]
     fn a_membership_is_whole_or_an_error() {
-        let set = layout().first_set().with_replaced(2, DriveId(9)).unwrap();
+        let set = layout().registry_set().with_replaced(2, DriveId(9)).unwrap();
         let bytes = set.to_bytes();
         assert_eq!(SetLayout::from_bytes(&bytes), Ok(set.clone()));
         for at in 0..bytes.len() {
@@ -194,7 +194,7 @@ mod tests {
     /// own.
     #[test]
     fn one_drive_after_the_other() {
-        let before = layout().first_set().clone();
+        let before = layout().registry_set().clone();
         let one = before.with_replaced(1, DriveId(9)).unwrap();
         assert_eq!((one.epoch, one.drives[1].drive), (SetEpoch(1), DriveId(9)));
         assert!(one.drives[1].rebuilding && one.drives[1].path == before.drives[1].path);
@@ -213,7 +213,7 @@ mod tests {
     fn documents_merge_by_set() {
         let old = layout();
         let mut newer = old.clone();
-        let change = old.first_set().with_replaced(0, DriveId(9)).unwrap();
+        let change = old.registry_set().with_replaced(0, DriveId(9)).unwrap();
         assert!(newer.absorb(&change) && !newer.absorb(&change));
         assert_eq!(old.clone().merged(&newer), newer);
         assert_eq!(newer.clone().merged(&old), newer);

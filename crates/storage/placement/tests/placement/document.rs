@@ -3,13 +3,13 @@
 use holdfast_placement::{Layout, PlacementError, SetLayout, parse_volumes};
 use holdfast_types::{
     BucketId, ClusterId, DriveId, NodeIndex, OperationId, RegisterKey, SetIndex,
-    mutant::{Counting, torment},
+    mutant::{CountingAllocator, fuzz_parser},
     seam::SeededRandom,
 };
 use proptest::prelude::*;
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn plan(args: &[&str]) -> Result<Layout, PlacementError> {
     let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
@@ -37,7 +37,7 @@ fn layouts_are_planned_and_come_back() {
 
     let single = plan(&["/srv/d{1...4}"]).expect("1x4");
     assert_eq!(single.nodes[0].url, "http://127.0.0.1:9000");
-    assert_eq!(single.first_set().drives.len(), 4);
+    assert_eq!(single.registry_set().drives.len(), 4);
     assert!(plan(&["data"]).is_err(), "relative paths are made absolute before");
 }
 
@@ -95,7 +95,7 @@ fn harmful_layouts_are_refused_or_of_use() {
         RegisterKey::part(bucket, b"key", operation, 1),
         SetLayout::register(SetIndex(1)),
     ];
-    torment("layouts", 3_000, &samples, |bytes| {
+    fuzz_parser("layouts", 3_000, &samples, |bytes| {
         let Ok(harmed) = serde_json::from_slice::<Layout>(bytes) else { return false };
         let Ok(layout) = Layout::from_bytes(&harmed.to_bytes()) else { return false };
         for key in &keys {

@@ -105,7 +105,7 @@ fn what_belongs_together_is_placed_together() {
         let elsewhere = RegisterKey::object(BucketId(4), object.name.clone());
         other_bucket += u32::from(layout.set_of(&elsewhere).expect("object") != set);
         let registry = RegisterKey::bucket(&format!("bucket-{i}"));
-        assert_eq!(layout.set_of(&registry).expect("registry"), layout.first_set());
+        assert_eq!(layout.set_of(&registry).expect("registry"), layout.registry_set());
     }
     assert!(other_bucket > 150, "{other_bucket}");
     let mut broken = RegisterKey::upload(BucketId(3), b"k", OperationId(9));

@@ -114,7 +114,7 @@ pub enum BucketOutcome<E> {
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub struct BucketChange<E> {
     goal: BucketGoal,
-    state: BucketAwaited<E>,
+    state: BucketStep<E>,
     rounds: u32,
     /// Whether the current steps only settle the bucket, so that the goal is still to come.
     is_settling: bool,
@@ -130,7 +130,7 @@ enum BucketGoal {
 
 /// The step whose reply is awaited. Two registrations are the states before and after a change.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
-enum BucketAwaited<E> {
+enum BucketStep<E> {
     Reading,
     Waiting,
     Claiming(Registration),
@@ -155,37 +155,27 @@ impl<E> BucketChange<E> {
     /// Creates a bucket with the new incarnation ID `id`.
     #[must_use]
     pub const fn create(id: BucketId, now_micros: u64) -> Self {
-        let state = BucketAwaited::Claiming(Registration::creating(id, now_micros));
+        let state = BucketStep::Claiming(Registration::creating(id, now_micros));
         Self { goal: BucketGoal::Create(id), state, rounds: 1, is_settling: false }
     }
 
     /// Deletes a bucket that is empty.
     #[must_use]
     pub const fn delete() -> Self {
-        Self {
-            goal: BucketGoal::Delete,
-            state: BucketAwaited::Reading,
-            rounds: 1,
-            is_settling: true,
-        }
+        Self { goal: BucketGoal::Delete, state: BucketStep::Reading, rounds: 1, is_settling: true }
     }
 
     /// Changes a bucket's settings. `settings` is a new ID for the settings that the caller writes.
     #[must_use]
     pub const fn configure(settings: OperationId) -> Self {
         let goal = BucketGoal::Configure(settings);
-        Self { goal, state: BucketAwaited::Reading, rounds: 1, is_settling: true }
+        Self { goal, state: BucketStep::Reading, rounds: 1, is_settling: true }
     }
 
     /// Waits for the outcome of a deletion in progress, and completes an overdue change.
     #[must_use]
     pub const fn settle() -> Self {
-        Self {
-            goal: BucketGoal::Settle,
-            state: BucketAwaited::Reading,
-            rounds: 1,
-            is_settling: true,
-        }
+        Self { goal: BucketGoal::Settle, state: BucketStep::Reading, rounds: 1, is_settling: true }
     }
 
     /// The command to carry out now.
@@ -193,19 +183,19 @@ impl<E> BucketChange<E> {
     pub fn command(&self) -> BucketCommand {
         let replace = |from, to| BucketCommand::Replace(Replacement { from, to });
         match &self.state {
-            BucketAwaited::Reading => BucketCommand::Read,
-            BucketAwaited::Waiting => BucketCommand::Wait,
-            BucketAwaited::Claiming(fresh) => replace(None, *fresh),
-            BucketAwaited::Informing(_, live) => BucketCommand::Install(live.stamp),
-            BucketAwaited::Listing(live) => BucketCommand::List(live.stamp),
-            BucketAwaited::Confirming(from, to)
-            | BucketAwaited::Marking(from, to)
-            | BucketAwaited::Setting(from, to)
-            | BucketAwaited::Deciding(from, to, _) => replace(Some(*from), *to),
-            BucketAwaited::Spreading(deleting) => BucketCommand::Install(deleting.stamp),
-            BucketAwaited::Relisting(deleting) => BucketCommand::List(deleting.stamp),
-            BucketAwaited::Closing(outcome) => BucketCommand::Install(outcome.stamp),
-            BucketAwaited::Enforcing(set) => BucketCommand::Install(set.stamp),
+            BucketStep::Reading => BucketCommand::Read,
+            BucketStep::Waiting => BucketCommand::Wait,
+            BucketStep::Claiming(fresh) => replace(None, *fresh),
+            BucketStep::Informing(_, live) => BucketCommand::Install(live.stamp),
+            BucketStep::Listing(live) => BucketCommand::List(live.stamp),
+            BucketStep::Confirming(from, to)
+            | BucketStep::Marking(from, to)
+            | BucketStep::Setting(from, to)
+            | BucketStep::Deciding(from, to, _) => replace(Some(*from), *to),
+            BucketStep::Spreading(deleting) => BucketCommand::Install(deleting.stamp),
+            BucketStep::Relisting(deleting) => BucketCommand::List(deleting.stamp),
+            BucketStep::Closing(outcome) => BucketCommand::Install(outcome.stamp),
+            BucketStep::Enforcing(set) => BucketCommand::Install(set.stamp),
         }
     }
 
@@ -213,81 +203,80 @@ impl<E> BucketChange<E> {
     /// repeated.
     pub fn on_reply(self, reply: BucketReply<E>, now_micros: u64) -> BucketFlow<E> {
         let Self { goal, state, rounds, is_settling } = self;
-        let rest = Self { goal, state: BucketAwaited::Reading, rounds, is_settling };
+        let rest = Self { goal, state: BucketStep::Reading, rounds, is_settling };
         match (state, reply) {
             (state, BucketReply::Failed(error)) => rest.on_failure(state, error, now_micros),
-            (BucketAwaited::Reading, BucketReply::Registered(found)) => {
+            (BucketStep::Reading, BucketReply::Registered(found)) => {
                 rest.on_read(found, now_micros)
             }
-            (BucketAwaited::Waiting, BucketReply::Waited) => rest.go_on(BucketAwaited::Reading),
-            (BucketAwaited::Claiming(fresh), reply) => rest.on_claim(fresh, reply, now_micros),
-            (BucketAwaited::Informing(from, to), BucketReply::Installed) => {
-                rest.go_on(BucketAwaited::Confirming(from, to))
+            (BucketStep::Waiting, BucketReply::Waited) => rest.go_on(BucketStep::Reading),
+            (BucketStep::Claiming(fresh), reply) => rest.on_claim(fresh, reply, now_micros),
+            (BucketStep::Informing(from, to), BucketReply::Installed) => {
+                rest.go_on(BucketStep::Confirming(from, to))
             }
             (
-                BucketAwaited::Confirming(creating, _),
+                BucketStep::Confirming(creating, _),
                 BucketReply::Replaced | BucketReply::Registered(_),
             ) => rest.on_created(creating),
-            (BucketAwaited::Listing(live), BucketReply::Listed { is_empty: true }) => rest
-                .go_on(BucketAwaited::Marking(live, next(live, BucketPhase::Deleting, now_micros))),
-            (BucketAwaited::Listing(_), BucketReply::Listed { is_empty: false }) => {
+            (BucketStep::Listing(live), BucketReply::Listed { is_empty: true }) => {
+                rest.go_on(BucketStep::Marking(live, next(live, BucketPhase::Deleting, now_micros)))
+            }
+            (BucketStep::Listing(_), BucketReply::Listed { is_empty: false }) => {
                 ControlFlow::Break(BucketOutcome::NotEmpty)
             }
-            (BucketAwaited::Listing(_), BucketReply::Outdated)
-            | (BucketAwaited::Marking(..), BucketReply::Registered(_)) => {
-                rest.once_more(now_micros)
+            (BucketStep::Listing(_), BucketReply::Outdated)
+            | (BucketStep::Marking(..), BucketReply::Registered(_)) => rest.once_more(now_micros),
+            (BucketStep::Marking(_, deleting), BucketReply::Replaced) => {
+                rest.go_on(BucketStep::Spreading(deleting))
             }
-            (BucketAwaited::Marking(_, deleting), BucketReply::Replaced) => {
-                rest.go_on(BucketAwaited::Spreading(deleting))
+            (BucketStep::Setting(_, set), BucketReply::Replaced) => {
+                rest.go_on(BucketStep::Enforcing(set))
             }
-            (BucketAwaited::Setting(_, set), BucketReply::Replaced) => {
-                rest.go_on(BucketAwaited::Enforcing(set))
-            }
-            (BucketAwaited::Setting(..), BucketReply::Registered(_)) => rest.once_more(now_micros),
-            (BucketAwaited::Enforcing(set), BucketReply::Installed) => {
+            (BucketStep::Setting(..), BucketReply::Registered(_)) => rest.once_more(now_micros),
+            (BucketStep::Enforcing(set), BucketReply::Installed) => {
                 ControlFlow::Break(BucketOutcome::Configured(set.stamp))
             }
             (state, reply) => rest.on_marked(state, reply, now_micros),
         }
     }
 
-    fn go_on(self, state: BucketAwaited<E>) -> BucketFlow<E> {
+    fn go_on(self, state: BucketStep<E>) -> BucketFlow<E> {
         ControlFlow::Continue(Self { state, ..self })
     }
 
     /// Handles the steps of a deletion from Spreading on.
     fn on_marked(
         self,
-        state: BucketAwaited<E>,
+        state: BucketStep<E>,
         reply: BucketReply<E>,
         now_micros: u64,
     ) -> BucketFlow<E> {
         match (state, reply) {
-            (BucketAwaited::Spreading(deleting), BucketReply::Installed) => {
-                self.go_on(BucketAwaited::Relisting(deleting))
+            (BucketStep::Spreading(deleting), BucketReply::Installed) => {
+                self.go_on(BucketStep::Relisting(deleting))
             }
-            (BucketAwaited::Relisting(deleting), BucketReply::Listed { is_empty }) => {
+            (BucketStep::Relisting(deleting), BucketReply::Listed { is_empty }) => {
                 let phase = if is_empty { BucketPhase::Deleted } else { BucketPhase::Live };
                 let outcome = next(deleting, phase, now_micros);
-                self.go_on(BucketAwaited::Deciding(deleting, outcome, None))
+                self.go_on(BucketStep::Deciding(deleting, outcome, None))
             }
             // Another request has ended the deletion. The reply to this write shows the outcome.
-            (BucketAwaited::Relisting(deleting), BucketReply::Outdated) => {
+            (BucketStep::Relisting(deleting), BucketReply::Outdated) => {
                 let outcome = next(deleting, BucketPhase::Live, now_micros);
-                self.go_on(BucketAwaited::Deciding(deleting, outcome, None))
+                self.go_on(BucketStep::Deciding(deleting, outcome, None))
             }
             (
-                BucketAwaited::Deciding(_, _, Some(error)),
+                BucketStep::Deciding(_, _, Some(error)),
                 BucketReply::Replaced | BucketReply::Registered(_),
             ) => ControlFlow::Break(BucketOutcome::Failed(error)),
-            (BucketAwaited::Deciding(_, outcome, None), BucketReply::Replaced) => {
-                self.go_on(BucketAwaited::Closing(outcome))
+            (BucketStep::Deciding(_, outcome, None), BucketReply::Replaced) => {
+                self.go_on(BucketStep::Closing(outcome))
             }
-            (BucketAwaited::Deciding(deleting, ..), BucketReply::Registered(met)) => {
+            (BucketStep::Deciding(deleting, ..), BucketReply::Registered(met)) => {
                 let id = deleting.stamp.id;
                 self.on_deletion(id, met.is_none_or(|met| met.stamp.id != id))
             }
-            (BucketAwaited::Closing(outcome), BucketReply::Installed) => {
+            (BucketStep::Closing(outcome), BucketReply::Installed) => {
                 let is_gone = outcome.stamp.phase == BucketPhase::Deleted;
                 self.on_deletion(outcome.stamp.id, is_gone)
             }
@@ -295,17 +284,17 @@ impl<E> BucketChange<E> {
         }
     }
 
-    fn on_failure(self, state: BucketAwaited<E>, error: E, now_micros: u64) -> BucketFlow<E> {
+    fn on_failure(self, state: BucketStep<E>, error: E, now_micros: u64) -> BucketFlow<E> {
         match state {
             // The bucket may not be empty, so it stays. Drives learn that from the next request.
-            BucketAwaited::Spreading(deleting) | BucketAwaited::Relisting(deleting) => {
+            BucketStep::Spreading(deleting) | BucketStep::Relisting(deleting) => {
                 let outcome = next(deleting, BucketPhase::Live, now_micros);
-                self.go_on(BucketAwaited::Deciding(deleting, outcome, Some(error)))
+                self.go_on(BucketStep::Deciding(deleting, outcome, Some(error)))
             }
-            BucketAwaited::Enforcing(_) => ControlFlow::Break(BucketOutcome::Unenforced(error)),
+            BucketStep::Enforcing(_) => ControlFlow::Break(BucketOutcome::Unenforced(error)),
             // The mark already keeps out requests of the old epoch. The final stamp would only have
             // saved them a wait.
-            BucketAwaited::Closing(outcome) if outcome.stamp.phase == BucketPhase::Deleted => {
+            BucketStep::Closing(outcome) if outcome.stamp.phase == BucketPhase::Deleted => {
                 self.on_deletion(outcome.stamp.id, true)
             }
             _ => ControlFlow::Break(BucketOutcome::Failed(error)),
@@ -321,10 +310,10 @@ impl<E> BucketChange<E> {
             BucketPhase::Live => return self.on_settled(found, now_micros),
             BucketPhase::Creating if !is_overdue => return self.on_settled(found, now_micros),
             BucketPhase::Creating => {
-                BucketAwaited::Informing(met, next(met, BucketPhase::Live, now_micros))
+                BucketStep::Informing(met, next(met, BucketPhase::Live, now_micros))
             }
-            BucketPhase::Deleting if is_overdue => BucketAwaited::Spreading(met),
-            BucketPhase::Deleting => BucketAwaited::Waiting,
+            BucketPhase::Deleting if is_overdue => BucketStep::Spreading(met),
+            BucketPhase::Deleting => BucketStep::Waiting,
         };
         self.go_on(state)
     }
@@ -335,11 +324,11 @@ impl<E> BucketChange<E> {
             (BucketGoal::Settle, _) => ControlFlow::Break(BucketOutcome::Settled(found)),
             (BucketGoal::Create(_), _) => self.once_more(now_micros),
             (BucketGoal::Delete, Some(live)) => {
-                Self { is_settling: false, ..self }.go_on(BucketAwaited::Listing(live))
+                Self { is_settling: false, ..self }.go_on(BucketStep::Listing(live))
             }
             (BucketGoal::Configure(settings), Some(live)) => {
                 let set = live.with_settings(settings).expect("it is live");
-                Self { is_settling: false, ..self }.go_on(BucketAwaited::Setting(live, set))
+                Self { is_settling: false, ..self }.go_on(BucketStep::Setting(live, set))
             }
             (BucketGoal::Delete | BucketGoal::Configure(_), None) => {
                 ControlFlow::Break(BucketOutcome::NoBucket)
@@ -356,10 +345,10 @@ impl<E> BucketChange<E> {
         match self.goal {
             BucketGoal::Create(id) => {
                 let fresh = Registration::creating(id, now_micros);
-                Self { rounds, is_settling: false, ..self }.go_on(BucketAwaited::Claiming(fresh))
+                Self { rounds, is_settling: false, ..self }.go_on(BucketStep::Claiming(fresh))
             }
             BucketGoal::Delete | BucketGoal::Configure(_) | BucketGoal::Settle => {
-                Self { rounds, is_settling: true, ..self }.go_on(BucketAwaited::Reading)
+                Self { rounds, is_settling: true, ..self }.go_on(BucketStep::Reading)
             }
         }
     }
@@ -373,24 +362,24 @@ impl<E> BucketChange<E> {
         let met = match reply {
             BucketReply::Replaced => fresh,
             BucketReply::Registered(Some(met)) => met,
-            _ => return self.go_on(BucketAwaited::Claiming(fresh)),
+            _ => return self.go_on(BucketStep::Claiming(fresh)),
         };
         match met.stamp.phase {
             // Completing another request's creation is idempotent, so this one need not wait.
             BucketPhase::Creating => {
                 let live = next(met, BucketPhase::Live, now_micros);
-                self.go_on(BucketAwaited::Informing(met, live))
+                self.go_on(BucketStep::Informing(met, live))
             }
             BucketPhase::Live => ControlFlow::Break(BucketOutcome::Exists),
             BucketPhase::Deleting | BucketPhase::Deleted => {
-                Self { is_settling: true, ..self }.go_on(BucketAwaited::Reading)
+                Self { is_settling: true, ..self }.go_on(BucketStep::Reading)
             }
         }
     }
 
     fn on_created(self, creating: Registration) -> BucketFlow<E> {
         match self.goal {
-            _ if self.is_settling => self.go_on(BucketAwaited::Reading),
+            _ if self.is_settling => self.go_on(BucketStep::Reading),
             BucketGoal::Create(id) if creating.stamp.id == id => {
                 ControlFlow::Break(BucketOutcome::Created)
             }
@@ -400,7 +389,7 @@ impl<E> BucketChange<E> {
 
     fn on_deletion(self, id: BucketId, is_gone: bool) -> BucketFlow<E> {
         match is_gone {
-            _ if self.is_settling => self.go_on(BucketAwaited::Reading),
+            _ if self.is_settling => self.go_on(BucketStep::Reading),
             true => ControlFlow::Break(BucketOutcome::Deleted(id)),
             false => ControlFlow::Break(BucketOutcome::NotEmpty),
         }

@@ -1,7 +1,7 @@
 //! Decides whether a bucket is empty: it may hold only settled tombstones (INV-BUCKET-3).
 //!
-//! The caller lists the bucket page by page. If [`is_there`] holds for a key, the bucket is not
-//! empty. Every other key of the page is read from all drives, and must be [`Presence::Gone`].
+//! The caller lists the bucket page by page. If [`proves_not_empty`] holds for a key, the bucket is
+//! not empty. Every other key of the page is read from all drives, and must be [`Presence::Gone`].
 
 use holdfast_types::{BucketPhase, EntryKind};
 
@@ -30,7 +30,7 @@ pub enum Presence {
 /// A listing resolves open registers, except in the phase `Deleting`, in which nothing may be
 /// written. An open entry proves nothing then.
 #[must_use]
-pub fn is_there(phase: BucketPhase, found: &Candidate) -> bool {
+pub fn proves_not_empty(phase: BucketPhase, found: &Candidate) -> bool {
     let certain = phase != BucketPhase::Deleting || found.verdict == Verdict::Settled;
     certain && found.entry.kind != EntryKind::Tombstone
 }

@@ -28,7 +28,7 @@ impl<E> FollowedBucket<E> {
     }
 
     /// Records the stamp that a drive's refusal names, if any.
-    pub fn hear(&mut self, refusal: &Refusal) {
+    pub fn note_refusal(&mut self, refusal: &Refusal) {
         if let Refusal::BucketOutdated { current } | Refusal::BucketNotLive { current } = refusal {
             let newest = self.newest.filter(|known| known.epoch > current.epoch);
             self.newest = Some(newest.unwrap_or(*current));
@@ -103,14 +103,14 @@ mod tests {
         let mut bucket = FollowedBucket::<()>::new(stamp(1));
         assert_eq!((bucket.advance(), bucket.changed()), (None, None));
         for known in [2, 4, 3] {
-            bucket.hear(&outdated(known));
+            bucket.note_refusal(&outdated(known));
         }
-        bucket.hear(&Refusal::BallotReused);
+        bucket.note_refusal(&Refusal::BallotReused);
         assert_eq!(bucket.stamp(), stamp(1), "a round goes out under one stamp");
         assert_eq!(bucket.advance(), Some(stamp(4)));
         bucket.decided(Ok(stamp(5)));
         assert_eq!((bucket.advance(), bucket.stamp()), (None, stamp(5)), "decided once");
-        bucket.hear(&Refusal::BucketNotLive { current: stamp(6) });
+        bucket.note_refusal(&Refusal::BucketNotLive { current: stamp(6) });
         assert_eq!(bucket.advance(), Some(stamp(6)));
         bucket.decided(Err(()));
         assert!(bucket.refused().is_some() && bucket.changed() == Some(stamp(6)));
@@ -122,7 +122,7 @@ mod tests {
         let (need, have) = (3, 1);
         let mut bucket = FollowedBucket::<()>::new(stamp(1));
         assert_eq!(bucket.explains(Failure::Unavailable { need, have }), None);
-        bucket.hear(&outdated(2));
+        bucket.note_refusal(&outdated(2));
         for (failure, expected) in [
             (Failure::Unavailable { need, have }, true),
             (Failure::Refused(outdated(2)), true),

@@ -20,8 +20,8 @@ pub mod registration;
 pub mod request;
 
 pub use change::{BucketChange, BucketCommand, BucketOutcome, BucketReply};
-pub use contents::{Presence, is_there};
+pub use contents::{Presence, proves_not_empty};
 pub use follow::FollowedBucket;
 pub use ownership::{KeyRange, MoveWindow, Ownership, PLAIN_RANGES_MAX, WindowState};
-pub use registration::{Registration, Replacement, Ruling};
+pub use registration::{Registration, Replacement, ReplacementDecision};
 pub use request::{BucketRequest, is_deleted};

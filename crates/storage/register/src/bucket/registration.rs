@@ -80,11 +80,11 @@ pub struct Replacement {
 
 /// The decision on a [`Replacement`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
-pub enum Ruling {
+pub enum ReplacementDecision {
     /// The new registration must be written.
     Write,
     /// The change is already in effect. An earlier round wrote it, or another request completed it.
-    Stands,
+    AlreadyApplied,
     /// The registry has another state, because a concurrent change came first.
     Overtaken,
 }
@@ -92,7 +92,7 @@ pub enum Ruling {
 impl Replacement {
     /// Decides the replacement, given the registry's current state.
     #[must_use]
-    pub fn decide(&self, current: Option<Registration>) -> Ruling {
+    pub fn decide(&self, current: Option<Registration>) -> ReplacementDecision {
         let is_claim = self.from.is_none();
         let is_end = self.to.stamp.phase == BucketPhase::Deleted;
         // Two deletions in one microsecond write equal `Deleting` registrations, and only the one
@@ -100,12 +100,14 @@ impl Replacement {
         // operation ID.
         let is_mark = self.to.stamp.phase == BucketPhase::Deleting;
         match current {
-            _ if current == self.from => Ruling::Write,
-            None if is_end => Ruling::Stands,
-            Some(met) if met == self.to && !is_mark => Ruling::Stands,
+            _ if current == self.from => ReplacementDecision::Write,
+            None if is_end => ReplacementDecision::AlreadyApplied,
+            Some(met) if met == self.to && !is_mark => ReplacementDecision::AlreadyApplied,
             // Another request may have advanced this creation. Writing it again would undo that.
-            Some(met) if is_claim && met.stamp.id == self.to.stamp.id => Ruling::Stands,
-            _ => Ruling::Overtaken,
+            Some(met) if is_claim && met.stamp.id == self.to.stamp.id => {
+                ReplacementDecision::AlreadyApplied
+            }
+            _ => ReplacementDecision::Overtaken,
         }
     }
 }
@@ -150,7 +152,7 @@ mod tests {
     /// the same incarnation, and another incarnation.
     #[test]
     fn the_matrix_of_replacements() {
-        use Ruling::{Overtaken, Stands, Write};
+        use ReplacementDecision::{AlreadyApplied, Overtaken, Write};
         let creating = in_phase(7, BucketPhase::Creating);
         let live = creating.into_phase(BucketPhase::Live, 20).expect("legal");
         let deleting = live.into_phase(BucketPhase::Deleting, 30).expect("legal");
@@ -164,13 +166,29 @@ mod tests {
         let change = Replacement { from: Some(live), to: set };
         let found = [Some(live), Some(set), Some(set_by_another), Some(deleting), None];
         let rulings = found.map(|met| change.decide(met));
-        assert_eq!(rulings, [Write, Stands, Overtaken, Overtaken, Overtaken]);
+        assert_eq!(rulings, [Write, AlreadyApplied, Overtaken, Overtaken, Overtaken]);
         let rows = [
-            (None, creating, [Write, Stands, Stands, Stands, Stands, Overtaken]),
-            (Some(creating), live, [Overtaken, Write, Stands, Overtaken, Overtaken, Overtaken]),
+            (
+                None,
+                creating,
+                [Write, AlreadyApplied, AlreadyApplied, AlreadyApplied, AlreadyApplied, Overtaken],
+            ),
+            (
+                Some(creating),
+                live,
+                [Overtaken, Write, AlreadyApplied, Overtaken, Overtaken, Overtaken],
+            ),
             (Some(live), deleting, [Overtaken, Overtaken, Write, Overtaken, Overtaken, Overtaken]),
-            (Some(deleting), lives_on, [Overtaken, Overtaken, Overtaken, Write, Stands, Overtaken]),
-            (Some(deleting), deleted, [Stands, Overtaken, Overtaken, Write, Overtaken, Overtaken]),
+            (
+                Some(deleting),
+                lives_on,
+                [Overtaken, Overtaken, Overtaken, Write, AlreadyApplied, Overtaken],
+            ),
+            (
+                Some(deleting),
+                deleted,
+                [AlreadyApplied, Overtaken, Overtaken, Write, Overtaken, Overtaken],
+            ),
         ];
         for (from, to, expected) in rows {
             let replacement = Replacement { from, to };

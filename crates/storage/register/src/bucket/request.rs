@@ -29,7 +29,7 @@ impl BucketRequest {
     /// Records that drives refused the request because they know a newer bucket stamp or set epoch.
     /// Returns whether it may be retried.
     #[must_use]
-    pub const fn begins_again(&mut self) -> bool {
+    pub const fn may_retry(&mut self) -> bool {
         self.changes += 1;
         self.changes <= CHANGES_MAX
     }
@@ -68,7 +68,7 @@ mod tests {
         assert_eq!([Creating, Live, Deleting, Deleted].map(serves), [false, true, false, false]);
         assert_eq!(BucketRequest::stamp(None), None);
         let mut request = BucketRequest::default();
-        let begun = (0..=CHANGES_MAX).take_while(|_| request.begins_again()).count();
+        let begun = (0..=CHANGES_MAX).take_while(|_| request.may_retry()).count();
         assert_eq!(begun, CHANGES_MAX as usize);
     }
 

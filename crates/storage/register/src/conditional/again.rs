@@ -11,7 +11,7 @@ use crate::{
 
 /// The encoding with which a retried write continues.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Shape {
+pub(super) struct RetryEncoding {
     /// The operations with the same content in earlier encodings.
     earlier: Vec<OperationId>,
     entry: Entry,
@@ -43,24 +43,24 @@ impl Conditional {
         }
         earlier.extend(machine.attempts.last().map(|attempt| attempt.entry.operation));
         earlier.retain(|operation| *operation != entry.operation);
-        machine.shape = Some(Shape { earlier, entry, own });
+        machine.shape = Some(RetryEncoding { earlier, entry, own });
         machine
     }
 
     /// Whether an operation is an earlier encoding of this write.
-    pub(super) fn is_reshaped(&self, operation: OperationId) -> bool {
+    pub(super) fn is_earlier_encoding(&self, operation: OperationId) -> bool {
         self.shape.as_ref().is_some_and(|shape| shape.earlier.contains(&operation))
     }
 
     /// If `head` is an earlier encoding, sends the current one with the same order (INV-REG-5). The
     /// earlier one, chosen or not, cannot get enough holders on the remaining drives.
-    pub(super) fn take_place(
+    pub(super) fn replace_earlier_encoding(
         &mut self,
         ballot: Ballot,
         head: &Candidate,
     ) -> Option<Step<DecideOutcome>> {
         let shape = self.shape.clone()?;
-        if !self.is_reshaped(head.entry.operation) {
+        if !self.is_earlier_encoding(head.entry.operation) {
             return None;
         }
         let entry = Entry { order: head.entry.order, ..shape.entry };

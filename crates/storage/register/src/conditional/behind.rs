@@ -9,7 +9,7 @@ use holdfast_types::{Ballot, Quorum, VersionId};
 
 use crate::{
     judge::{Answer, Basis, Candidate},
-    latest::Walk,
+    latest::VersionWalk,
 };
 
 /// The result of the first Prepare under the present ballot.
@@ -28,7 +28,8 @@ pub(super) const fn before(anchor: VersionId) -> VersionId {
 
 /// The live versions from the newest to `anchor`. The last one may be an open register instead.
 pub(super) fn down_to(anchor: VersionId, quorum: Quorum, answers: &[Answer]) -> Vec<Candidate> {
-    let mut heads = Walk::new(Basis::Prepare, quorum, answers, &[], Some(before(anchor))).heads;
+    let mut heads =
+        VersionWalk::new(Basis::Prepare, quorum, answers, &[], Some(before(anchor))).heads;
     heads.retain(|head| head.version.rank(head.entry.order) <= anchor);
     heads
 }

@@ -2,12 +2,14 @@
 
 use holdfast_types::Ballot;
 
-use super::{Conditional, ConditionalPhase, DecideOutcome, Decided, Subject, Then, behind};
+use super::{
+    AfterAdoption, Conditional, ConditionalPhase, DecideOutcome, Decided, Subject, behind,
+};
 use crate::{
     adopting::{Adopting, AdoptionProgress, Fallback, TooFew},
     command::{Failure, Machine, Reply, Round, Settlement, Step},
     front::KeyExtent,
-    round::{AcceptRound, Tail},
+    round::{AcceptRound, LateReplies},
 };
 
 impl Machine for Conditional {
@@ -93,7 +95,7 @@ impl Conditional {
         let idle = round.waiting.is_empty();
         if have >= need {
             if idle || grace_over {
-                let tail = Tail::settling(round, self.version, &entry, false);
+                let tail = LateReplies::settling(round, self.version, &entry, false);
                 return self.end(tail, Ok(Decided::Written(entry)));
             }
             self.phase = ConditionalPhase::Writing(round);
@@ -113,21 +115,21 @@ impl Conditional {
         }
         match round.refusal {
             _ if round.refused.is_empty() => {
-                self.end(Tail::of(round), Err(Failure::Unknown { need, have }))
+                self.end(LateReplies::of(round), Err(Failure::Unknown { need, have }))
             }
             _ if round.winner > Ballot::ZERO => {
                 self.attempts.clear();
                 self.ask_ballot(round.winner.max(entry.ballot))
             }
-            Some(refusal) => self.end(Tail::of(round), Err(Failure::Refused(refusal))),
-            None => self.end(Tail::of(round), Err(Failure::Unknown { need, have })),
+            Some(refusal) => self.end(LateReplies::of(round), Err(Failure::Refused(refusal))),
+            None => self.end(LateReplies::of(round), Err(Failure::Unknown { need, have })),
         }
     }
 
     pub(super) fn after_adopt(
         &mut self,
         adopting: Adopting,
-        then: Then,
+        then: AfterAdoption,
         grace_over: bool,
     ) -> Step<DecideOutcome> {
         match adopting.progress(grace_over) {
@@ -138,15 +140,15 @@ impl Conditional {
                 }
                 self.ask_ballot(winner)
             }
-            AdoptionProgress::Short(short) if matches!(then, Then::Resolved) => {
+            AdoptionProgress::Short(short) if matches!(then, AfterAdoption::Resolved) => {
                 self.fall_back(adopting, short)
             }
             AdoptionProgress::Short(_)
                 if self.is_withdrawn
-                    && then == Then::Sealed
+                    && then == AfterAdoption::Sealed
                     && adopting.has_sealed(self.drives.quorum) =>
             {
-                self.end(Tail::default(), Err(Failure::Withdrawn))
+                self.end(LateReplies::default(), Err(Failure::Withdrawn))
             }
             AdoptionProgress::Short(TooFew { need, have }) => self.fail(need, have),
             AdoptionProgress::Wait => self.go_on(adopting, then, Step::Wait),
@@ -159,10 +161,12 @@ impl Conditional {
         // Only an expiry adopts a chosen entry twice, because it needs firm successors.
         let is_repeated = self.has_resolved(adopting.candidate());
         match adopting.fall_back(self.drives) {
-            Fallback::Thin if !is_repeated => self.adopted(adopting, Then::Resolved),
-            Fallback::Send(commands) => {
-                self.go_on(adopting, Then::Resolved, Step::Send { round: self.round, commands })
-            }
+            Fallback::Thin if !is_repeated => self.adopted(adopting, AfterAdoption::Resolved),
+            Fallback::Send(commands) => self.go_on(
+                adopting,
+                AfterAdoption::Resolved,
+                Step::Send { round: self.round, commands },
+            ),
             Fallback::Thin | Fallback::None => self.fail(short.need, short.have),
         }
     }
@@ -170,7 +174,7 @@ impl Conditional {
     fn go_on(
         &mut self,
         adopting: Adopting,
-        then: Then,
+        then: AfterAdoption,
         step: Step<DecideOutcome>,
     ) -> Step<DecideOutcome> {
         self.phase = ConditionalPhase::Adopting { adopting, then };
@@ -178,19 +182,19 @@ impl Conditional {
     }
 
     /// Continues after the adopted entry was chosen.
-    fn adopted(&mut self, adopting: Adopting, then: Then) -> Step<DecideOutcome> {
+    fn adopted(&mut self, adopting: Adopting, then: AfterAdoption) -> Step<DecideOutcome> {
         let ballot = adopting.candidate().entry.ballot;
         match then {
-            Then::Kept => self.end(adopting.chosen(), Ok(Decided::Kept)),
-            Then::Written => self.written(adopting),
-            Then::Resolved => {
+            AfterAdoption::Kept => self.end(adopting.chosen(), Ok(Decided::Kept)),
+            AfterAdoption::Written => self.written(adopting),
+            AfterAdoption::Resolved => {
                 self.resolved = Some(adopting.candidate().entry.operation);
                 self.ask_ballot(ballot)
             }
-            Then::Sealed if self.ends_with_seal() => {
+            AfterAdoption::Sealed if self.ends_with_seal() => {
                 self.end(adopting.chosen(), Err(Failure::Overtaken))
             }
-            Then::Sealed => {
+            AfterAdoption::Sealed => {
                 self.dirty = false;
                 self.attempts.clear();
                 self.ask_ballot(ballot)

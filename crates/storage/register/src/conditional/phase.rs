@@ -5,7 +5,7 @@ use holdfast_types::Ballot;
 use crate::{
     adopting::Adopting,
     judge::Candidate,
-    round::{AcceptRound, Tail, ViewRound},
+    round::{AcceptRound, LateReplies, ViewRound},
 };
 
 #[derive(Clone, Debug, Hash)]
@@ -26,14 +26,14 @@ pub(super) enum ConditionalPhase {
     /// Accept of an entry that drives already hold, or of a sealing tombstone.
     Adopting {
         adopting: Adopting,
-        then: Then,
+        then: AfterAdoption,
     },
-    Over(Tail),
+    Over(LateReplies),
 }
 
 /// The next action once an adopted entry is chosen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
-pub(super) enum Then {
+pub(super) enum AfterAdoption {
     /// Succeed: the entry is this write, or the value that replaced it after it was chosen.
     Written,
     /// Report [`Decided::Kept`](super::Decided::Kept): the seal is the value that the caller kept.

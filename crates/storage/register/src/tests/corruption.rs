@@ -74,10 +74,11 @@ fn nothing_is_lost_while_a_drive_is_silent() {
 /// Goal: a ballot that an answer to a Read shows above a candidate bars nothing: it tells what that
 /// drive did before it answered, not what the others did since they had.
 ///
-/// The story, `testbed model --part rot` with seed 8032752 as it was: a version was chosen by drives 1 and 2, and read.
-/// Its writer finished meanwhile: drive 0 promised, answered the next reader that it held nothing, and accepted the
-/// version. The shard of drive 1 rotted. The write was begun again in another shape, which all three accepted, and drive 1
-/// answered the reader: by the ballot that drive 0 had shown, it seemed to have missed the version for good.
+/// The story, `testbed model --part corruption` with seed 8032752 as it was: a version was chosen
+/// by drives 1 and 2, and read. Its writer finished meanwhile: drive 0 promised, answered the next
+/// reader that it held nothing, and accepted the version. The shard of drive 1 rotted. The write
+/// was begun again in another shape, which all three accepted, and drive 1 answered the reader: by
+/// the ballot that drive 0 had shown, it seemed to have missed the version for good.
 ///
 /// Method: the third drive shows a promise and an entry above what two hold with one shard.
 #[test]
@@ -140,18 +141,20 @@ fn a_late_repetition_brings_nothing_back_below_a_promise() {
 
 /// Goal: INV-REG-4: no success for what nobody can restore, whatever overtook it.
 ///
-/// The story, `testbed model --part rot` with seeds 111 and 231 as they were: a write was accepted by two of
-/// three drives, chosen but not acknowledged, and refused by the third. One of the two lost it to rot, and
-/// remembered it. A sweeper found too little of it and sealed the register by a tombstone; the finishing
-/// writer took the tombstone for "deleted since" and answered success.
+/// The story, `testbed model --part corruption` with seeds 111 and 231 as they were: a write was
+/// accepted by two of three drives, chosen but not acknowledged, and refused by the third. One of
+/// the two lost it to rot, and remembered it. A sweeper found too little of it and sealed the
+/// register by a tombstone; the finishing writer took the tombstone for "deleted since" and
+/// answered success.
 ///
 /// Method: all three hold the tombstone above what is left. The drive without its shard remembers nothing;
 /// then the same with nothing lost, where the write was deleted indeed.
 #[test]
-fn a_write_that_rotted_before_it_was_acknowledged_is_unknown() {
+fn a_write_corrupted_before_it_was_acknowledged_is_unknown() {
     for (shard, unknown) in [(GONE, true), (HERE, false)] {
         let entry = Entry { ballot: Ballot::ZERO, ..mine(HERE).entry };
-        let mut machine = Blind::new(Drives::all_up(3), NULL, entry, HolderMask::full(3));
+        let mut machine =
+            UnconditionalWrite::new(Drives::all_up(3), NULL, entry, HolderMask::full(3));
         machine.start();
         machine.on_ballot(ballot(10));
         machine.on_reply(Round(1), 2, stale());

@@ -68,7 +68,7 @@ fn three_of_four() -> Drives {
 fn unconditional(history: History) -> Step<WriteOutcome> {
     let drives = three_of_four();
     let entry = entry(1, Ballot::ZERO);
-    let mut machine = Blind::new(drives, Destination::NewVersion, entry, drives.up);
+    let mut machine = UnconditionalWrite::new(drives, Destination::NewVersion, entry, drives.up);
     machine.start();
     machine.on_ballot(ballot(10));
     lose_twice(&mut machine, 1, history)
@@ -130,7 +130,7 @@ fn a_version_that_a_reader_may_have_adopted_is_not_sealed() {
 fn an_undetermined_version_does_not_report_missing_drives() {
     let drives = Drives::all_up(4);
     let own = entry(1, Ballot::ZERO);
-    let mut machine = Blind::new(drives, Destination::NewVersion, own, drives.up);
+    let mut machine = UnconditionalWrite::new(drives, Destination::NewVersion, own, drives.up);
     machine.start();
     machine.on_ballot(ballot(10));
     machine.on_reply(Round(1), 3, Reply::Silent);

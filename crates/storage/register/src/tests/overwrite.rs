@@ -4,10 +4,10 @@ use super::*;
 
 /// A write at tick 10 that the first `accepting` of four drives accepted and the others refused.
 /// It is now reading the drives.
-fn refused_write(accepting: u8) -> Blind {
+fn refused_write(accepting: u8) -> UnconditionalWrite {
     let drives = Drives::all_up(4);
     let mut machine =
-        Blind::new(drives, NULL, entry(1, Ballot::ZERO), drives.up).last_writer_wins();
+        UnconditionalWrite::new(drives, NULL, entry(1, Ballot::ZERO), drives.up).last_writer_wins();
     machine.start();
     machine.on_ballot(ballot(10));
     for drive in 0..4 {
@@ -21,7 +21,12 @@ fn refused_write(accepting: u8) -> Blind {
 }
 
 /// Replies to a Read in which the first `holders` drives show operation 2 under `at`.
-fn read(machine: &mut Blind, round: u32, at: Ballot, holders: u8) -> Step<WriteOutcome> {
+fn read(
+    machine: &mut UnconditionalWrite,
+    round: u32,
+    at: Ballot,
+    holders: u8,
+) -> Step<WriteOutcome> {
     let mut step = Step::Wait;
     for drive in 0..4 {
         let mut state = key(&[(1, 10)]);

@@ -67,7 +67,8 @@ fn a_write_that_may_have_been_read_and_replaced_is_not_repeated() {
 fn a_withdrawn_version_is_not_repeated_because_its_register_is_empty() {
     let drives = Drives::all_up(4);
     let own = entry(1, Ballot::ZERO);
-    let mut machine = Blind::new(drives, crate::Destination::NewVersion, own, drives.up);
+    let mut machine =
+        UnconditionalWrite::new(drives, crate::Destination::NewVersion, own, drives.up);
     machine.start();
     machine.on_ballot(ballot(10));
     machine.withdraw();
@@ -101,7 +102,7 @@ fn a_rewritten_head_counts_as_unchanged_only_if_its_value_is_older() {
 /// deletes for as long as the other drives replied first.
 #[test]
 fn a_sweep_seals_a_lost_write_on_the_slowest_drive() {
-    let reach = Reach::Sweep(OperationId(9));
+    let reach = ResolveMode::Sweep(OperationId(9));
     let mut machine = Resolve::new(Drives::all_up(4), Target::Version(NULL), reach);
     machine.start();
     machine.on_ballot(ballot(30));

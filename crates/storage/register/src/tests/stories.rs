@@ -24,9 +24,10 @@ fn of(entry: Entry) -> Held {
 }
 
 /// A write of a new version at tick 10 that met a mix, and now asks at tick 60.
-fn finishing() -> Blind {
+fn finishing() -> UnconditionalWrite {
     let all = HolderMask::full(4);
-    let mut machine = Blind::new(Drives::all_up(4), Destination::NewVersion, entry(1, NOW_0), all);
+    let mut machine =
+        UnconditionalWrite::new(Drives::all_up(4), Destination::NewVersion, entry(1, NOW_0), all);
     machine.start();
     machine.on_ballot(ballot(10));
     let stale = Reply::Refused(Refusal::Stale { highest: ballot(20) });
@@ -59,7 +60,10 @@ fn a_write_seen_below_a_version_since_deleted_is_unknown() {
 }
 
 /// The first Accept of a finishing write that one drive alone holds, below an entry of `kind`.
-fn accept_of_unchosen_write(machine: &mut Blind, kind: EntryKind) -> (VersionId, Entry) {
+fn accept_of_unchosen_write(
+    machine: &mut UnconditionalWrite,
+    kind: EntryKind,
+) -> (VersionId, Entry) {
     for drive in 0..4 {
         let mut view = adopted_below_a_deleted_version();
         view.registers.remove(&VersionId::of(ballot(10)));
@@ -162,9 +166,9 @@ fn sealing_waits_for_what_settles_an_open_head() {
 
 /// A write in a code of 2 of 4 that met silence: two drives accepted, two said nothing; and the same
 /// write begun again, as operation 2, for three drives.
-fn begun_again() -> Blind {
+fn begun_again() -> UnconditionalWrite {
     let all = HolderMask::full(4);
-    let mut machine = Blind::new(Drives::all_up(4), NULL, entry(1, NOW_0), all);
+    let mut machine = UnconditionalWrite::new(Drives::all_up(4), NULL, entry(1, NOW_0), all);
     machine.start();
     machine.on_ballot(ballot(10));
     let mut step = Step::Wait;

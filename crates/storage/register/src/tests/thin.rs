@@ -69,10 +69,10 @@ impl TestSet {
     fn read(&mut self) -> Candidate {
         let order: Vec<u8> = self.drives.up.iter().collect();
         let mut read = QuorumRead::new(self.drives, Target::Latest, &order);
-        if let Step::Done(Ok(Seen::Found(found))) = self.run(&mut read) {
+        if let Step::Done(Ok(ReadResult::Found(found))) = self.run(&mut read) {
             return found.unwrap();
         }
-        let mut resolve = Resolve::new(self.drives, Target::Latest, Reach::Open);
+        let mut resolve = Resolve::new(self.drives, Target::Latest, ResolveMode::Open);
         let step = self.run(&mut resolve);
         let Step::Done(Ok(Some(found))) = step else { panic!("{step:?}") };
         assert_eq!(resolve.settlement().is_some(), found.is_firm(self.drives.quorum));

@@ -118,7 +118,7 @@ pub enum UploadOutcome<T, E> {
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub struct UploadChange<T, E> {
     goal: UploadGoal,
-    state: UploadAwaited<T, E>,
+    state: UploadStep<T, E>,
     rounds: u32,
 }
 
@@ -132,7 +132,7 @@ enum UploadGoal {
 
 /// The step whose reply is awaited.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
-enum UploadAwaited<T, E> {
+enum UploadStep<T, E> {
     Reading,
     Waiting,
     WritingPart,
@@ -164,32 +164,32 @@ enum After<E> {
 type UploadFlow<T, E> = ControlFlow<UploadOutcome<T, E>, UploadChange<T, E>>;
 
 impl<T: Clone, E> UploadChange<T, E> {
-    const fn new(goal: UploadGoal, state: UploadAwaited<T, E>) -> Self {
+    const fn new(goal: UploadGoal, state: UploadStep<T, E>) -> Self {
         Self { goal, state, rounds: 1 }
     }
 
     /// Waits for the outcome of a completion in progress, and ends it if it is overdue.
     #[must_use]
     pub const fn settle() -> Self {
-        Self::new(UploadGoal::Settle, UploadAwaited::Reading)
+        Self::new(UploadGoal::Settle, UploadStep::Reading)
     }
 
     /// Writes a part.
     #[must_use]
     pub const fn part() -> Self {
-        Self::new(UploadGoal::Part, UploadAwaited::WritingPart)
+        Self::new(UploadGoal::Part, UploadStep::WritingPart)
     }
 
     /// Completes the upload as `operation`. `request` identifies the client's list of parts.
     #[must_use]
     pub const fn complete(operation: OperationId, request: Bytes) -> Self {
-        Self::new(UploadGoal::Complete { operation, request }, UploadAwaited::Freezing)
+        Self::new(UploadGoal::Complete { operation, request }, UploadStep::Freezing)
     }
 
     /// Ends the upload without an object.
     #[must_use]
     pub const fn abort() -> Self {
-        Self::new(UploadGoal::Abort, UploadAwaited::Aborting)
+        Self::new(UploadGoal::Abort, UploadStep::Aborting)
     }
 
     /// The command to carry out now.
@@ -200,25 +200,25 @@ impl<T: Clone, E> UploadChange<T, E> {
             _ => (OperationId(0), Bytes::new()),
         };
         UploadCommand::Change(match &self.state {
-            UploadAwaited::Reading => return UploadCommand::Read,
-            UploadAwaited::Waiting => return UploadCommand::Wait,
-            UploadAwaited::WritingPart => return UploadCommand::WritePart,
-            UploadAwaited::WritingObject { until_micros } => {
+            UploadStep::Reading => return UploadCommand::Read,
+            UploadStep::Waiting => return UploadCommand::Wait,
+            UploadStep::WritingPart => return UploadCommand::WritePart,
+            UploadStep::WritingObject { until_micros } => {
                 return UploadCommand::WriteObject { until_micros: *until_micros };
             }
-            UploadAwaited::Sealing(operation, _) => return UploadCommand::Seal(*operation),
-            UploadAwaited::Freezing => UploadTransition::Freeze { operation: own, request },
-            UploadAwaited::Marking(answer) => {
+            UploadStep::Sealing(operation, _) => return UploadCommand::Seal(*operation),
+            UploadStep::Freezing => UploadTransition::Freeze { operation: own, request },
+            UploadStep::Marking(answer) => {
                 let (answer, own_request) = (answer.clone(), Some(request));
                 UploadTransition::Finish { operation: own, answer, own: own_request }
             }
-            UploadAwaited::Rejecting(_) => UploadTransition::Reopen { operation: own },
-            UploadAwaited::Aborting => UploadTransition::Abort,
-            UploadAwaited::Finishing(operation, answer, _) => {
+            UploadStep::Rejecting(_) => UploadTransition::Reopen { operation: own },
+            UploadStep::Aborting => UploadTransition::Abort,
+            UploadStep::Finishing(operation, answer, _) => {
                 let (operation, answer) = (*operation, answer.clone());
                 UploadTransition::Finish { operation, answer, own: None }
             }
-            UploadAwaited::Reopening(operation, _) => {
+            UploadStep::Reopening(operation, _) => {
                 UploadTransition::Reopen { operation: *operation }
             }
         })
@@ -229,60 +229,58 @@ impl<T: Clone, E> UploadChange<T, E> {
     pub fn on_reply(self, reply: UploadReply<T, E>, now_micros: u64) -> UploadFlow<T, E> {
         use UploadReply::{Changed, Status};
         let Self { goal, state, rounds } = self;
-        let rest = Self { goal, state: UploadAwaited::Reading, rounds };
+        let rest = Self { goal, state: UploadStep::Reading, rounds };
         match (state, reply) {
             (state, UploadReply::Failed(error)) => rest.on_failure(state, error),
-            (UploadAwaited::Reading, Status(found)) => rest.on_read(found, now_micros),
-            (UploadAwaited::Waiting, UploadReply::Waited) => rest.go_on(UploadAwaited::Reading),
-            (UploadAwaited::WritingPart, UploadReply::PartWritten) => {
+            (UploadStep::Reading, Status(found)) => rest.on_read(found, now_micros),
+            (UploadStep::Waiting, UploadReply::Waited) => rest.go_on(UploadStep::Reading),
+            (UploadStep::WritingPart, UploadReply::PartWritten) => {
                 ControlFlow::Break(UploadOutcome::PartWritten)
             }
-            (UploadAwaited::WritingPart, UploadReply::NotOpen) => {
-                rest.go_on(UploadAwaited::Reading)
-            }
-            (UploadAwaited::Freezing, Changed(found) | Status(found)) => rest.on_freeze(found),
-            (state @ UploadAwaited::WritingObject { .. }, reply) => rest.on_object(state, reply),
-            (UploadAwaited::Marking(answer), Changed(_) | Status(_)) => {
+            (UploadStep::WritingPart, UploadReply::NotOpen) => rest.go_on(UploadStep::Reading),
+            (UploadStep::Freezing, Changed(found) | Status(found)) => rest.on_freeze(found),
+            (state @ UploadStep::WritingObject { .. }, reply) => rest.on_object(state, reply),
+            (UploadStep::Marking(answer), Changed(_) | Status(_)) => {
                 ControlFlow::Break(UploadOutcome::Completed(answer))
             }
-            (UploadAwaited::Rejecting(error), Changed(_) | Status(_)) => {
+            (UploadStep::Rejecting(error), Changed(_) | Status(_)) => {
                 ControlFlow::Break(UploadOutcome::Failed(error))
             }
-            (UploadAwaited::Aborting, Changed(_)) => ControlFlow::Break(UploadOutcome::Aborted),
-            (UploadAwaited::Aborting, Status(Some(UploadStatus::Completing { .. }))) => {
-                rest.go_on(UploadAwaited::Reading)
+            (UploadStep::Aborting, Changed(_)) => ControlFlow::Break(UploadOutcome::Aborted),
+            (UploadStep::Aborting, Status(Some(UploadStatus::Completing { .. }))) => {
+                rest.go_on(UploadStep::Reading)
             }
-            (UploadAwaited::Aborting, Status(_)) => ControlFlow::Break(UploadOutcome::NoUpload),
-            (UploadAwaited::Sealing(operation, after), UploadReply::Sealed(Some(answer))) => {
-                rest.go_on(UploadAwaited::Finishing(operation, answer, after))
+            (UploadStep::Aborting, Status(_)) => ControlFlow::Break(UploadOutcome::NoUpload),
+            (UploadStep::Sealing(operation, after), UploadReply::Sealed(Some(answer))) => {
+                rest.go_on(UploadStep::Finishing(operation, answer, after))
             }
-            (UploadAwaited::Sealing(operation, after), UploadReply::Sealed(None)) => {
-                rest.go_on(UploadAwaited::Reopening(operation, after))
+            (UploadStep::Sealing(operation, after), UploadReply::Sealed(None)) => {
+                rest.go_on(UploadStep::Reopening(operation, after))
             }
-            (UploadAwaited::Finishing(_, answer, after), Changed(_) | Status(_)) => {
+            (UploadStep::Finishing(_, answer, after), Changed(_) | Status(_)) => {
                 rest.on_settled(Some(answer), after)
             }
-            (UploadAwaited::Reopening(_, after), Changed(_) | Status(_)) => {
+            (UploadStep::Reopening(_, after), Changed(_) | Status(_)) => {
                 rest.on_settled(None, after)
             }
             (state, _) => rest.go_on(state),
         }
     }
 
-    fn go_on(self, state: UploadAwaited<T, E>) -> UploadFlow<T, E> {
+    fn go_on(self, state: UploadStep<T, E>) -> UploadFlow<T, E> {
         ControlFlow::Continue(Self { state, ..self })
     }
 
-    fn on_failure(self, state: UploadAwaited<T, E>, error: E) -> UploadFlow<T, E> {
+    fn on_failure(self, state: UploadStep<T, E>, error: E) -> UploadFlow<T, E> {
         match state {
-            UploadAwaited::WritingObject { .. } => self.settle_own(After::Unknown(error)),
+            UploadStep::WritingObject { .. } => self.settle_own(After::Unknown(error)),
             // The object exists, whether or not the upload was marked as completed.
-            UploadAwaited::Marking(answer)
-            | UploadAwaited::Finishing(_, answer, After::Refused | After::Unknown(_)) => {
+            UploadStep::Marking(answer)
+            | UploadStep::Finishing(_, answer, After::Refused | After::Unknown(_)) => {
                 ControlFlow::Break(UploadOutcome::Completed(answer))
             }
-            UploadAwaited::Sealing(_, After::Unknown(first))
-            | UploadAwaited::Reopening(_, After::Unknown(first)) => {
+            UploadStep::Sealing(_, After::Unknown(first))
+            | UploadStep::Reopening(_, After::Unknown(first)) => {
                 ControlFlow::Break(UploadOutcome::Failed(first))
             }
             _ => ControlFlow::Break(UploadOutcome::Failed(error)),
@@ -295,55 +293,55 @@ impl<T: Clone, E> UploadChange<T, E> {
         if let Some(UploadStatus::Completing { operation, deadline_micros, .. }) = found {
             let is_overdue = now_micros > deadline_micros;
             return self.go_on(match is_overdue {
-                true => UploadAwaited::Sealing(operation, After::Read),
-                false => UploadAwaited::Waiting,
+                true => UploadStep::Sealing(operation, After::Read),
+                false => UploadStep::Waiting,
             });
         }
         match self.goal {
             UploadGoal::Settle => ControlFlow::Break(UploadOutcome::Settled(phase)),
             UploadGoal::Part if phase == Some(UploadPhase::Open) => {
-                self.go_on(UploadAwaited::WritingPart)
+                self.go_on(UploadStep::WritingPart)
             }
             UploadGoal::Part => ControlFlow::Break(UploadOutcome::NoUpload),
-            UploadGoal::Abort => self.go_on(UploadAwaited::Aborting),
+            UploadGoal::Abort => self.go_on(UploadStep::Aborting),
             UploadGoal::Complete { .. } if self.rounds >= ROUNDS_MAX => {
                 ControlFlow::Break(UploadOutcome::Contended)
             }
             UploadGoal::Complete { .. } => {
-                Self { rounds: self.rounds + 1, ..self }.go_on(UploadAwaited::Freezing)
+                Self { rounds: self.rounds + 1, ..self }.go_on(UploadStep::Freezing)
             }
         }
     }
 
     fn on_freeze(self, found: Option<UploadStatus<T>>) -> UploadFlow<T, E> {
         let UploadGoal::Complete { operation: own, request: asked } = &self.goal else {
-            return self.go_on(UploadAwaited::Freezing);
+            return self.go_on(UploadStep::Freezing);
         };
         match found {
             Some(UploadStatus::Completing { operation, deadline_micros, .. })
                 if operation == *own =>
             {
                 let begun = deadline_micros.saturating_sub(SETTLE_AFTER_MICROS);
-                self.go_on(UploadAwaited::WritingObject { until_micros: begun + COMPLETE_MICROS })
+                self.go_on(UploadStep::WritingObject { until_micros: begun + COMPLETE_MICROS })
             }
-            Some(UploadStatus::Completing { .. }) => self.go_on(UploadAwaited::Reading),
+            Some(UploadStatus::Completing { .. }) => self.go_on(UploadStep::Reading),
             Some(UploadStatus::Completed { request, answer, .. }) if request == *asked => {
                 ControlFlow::Break(UploadOutcome::Completed(answer))
             }
             Some(UploadStatus::Completed { .. }) | None => {
                 ControlFlow::Break(UploadOutcome::NoUpload)
             }
-            Some(UploadStatus::Open) => self.go_on(UploadAwaited::Freezing),
+            Some(UploadStatus::Open) => self.go_on(UploadStep::Freezing),
         }
     }
 
-    fn on_object(self, writing: UploadAwaited<T, E>, reply: UploadReply<T, E>) -> UploadFlow<T, E> {
+    fn on_object(self, writing: UploadStep<T, E>, reply: UploadReply<T, E>) -> UploadFlow<T, E> {
         match reply {
-            UploadReply::ObjectWritten(answer) => self.go_on(UploadAwaited::Marking(answer)),
+            UploadReply::ObjectWritten(answer) => self.go_on(UploadStep::Marking(answer)),
             // Another request treated the completion as overdue, or the drives that froze the
             // upload are unreachable. This does not prove that the upload is gone (INV-UPLOAD-5).
             UploadReply::NotOpen => self.settle_own(After::Refused),
-            UploadReply::Rejected(error) => self.go_on(UploadAwaited::Rejecting(error)),
+            UploadReply::Rejected(error) => self.go_on(UploadStep::Rejecting(error)),
             UploadReply::Outdated(error) => ControlFlow::Break(UploadOutcome::Failed(error)),
             _ => self.go_on(writing),
         }
@@ -352,16 +350,16 @@ impl<T: Clone, E> UploadChange<T, E> {
     fn settle_own(self, after: After<E>) -> UploadFlow<T, E> {
         match self.goal {
             UploadGoal::Complete { operation, .. } => {
-                self.go_on(UploadAwaited::Sealing(operation, after))
+                self.go_on(UploadStep::Sealing(operation, after))
             }
-            _ => self.go_on(UploadAwaited::Reading),
+            _ => self.go_on(UploadStep::Reading),
         }
     }
 
     /// Continues after an interrupted completion was ended. `answer` is set if it wrote the object.
     fn on_settled(self, answer: Option<T>, after: After<E>) -> UploadFlow<T, E> {
         match (after, answer) {
-            (After::Read, _) => self.go_on(UploadAwaited::Reading),
+            (After::Read, _) => self.go_on(UploadStep::Reading),
             (_, Some(answer)) => ControlFlow::Break(UploadOutcome::Completed(answer)),
             (After::Refused, None) => ControlFlow::Break(UploadOutcome::Contended),
             (After::Unknown(error), None) => ControlFlow::Break(UploadOutcome::Failed(error)),

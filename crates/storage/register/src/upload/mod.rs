@@ -18,6 +18,6 @@ pub mod status;
 pub mod sweep;
 
 pub use change::{UploadChange, UploadCommand, UploadOutcome, UploadReply};
-pub use parts::{Frozen, Misnamed, choose, distinct, written_by};
-pub use status::{UploadPhase, UploadRuling, UploadStatus, UploadTransition};
+pub use parts::{FreezeStatus, PartListError, choose, distinct, written_by};
+pub use status::{TransitionDecision, UploadPhase, UploadStatus, UploadTransition};
 pub use sweep::{RemainingPart, SweepCommand, SweepReply, UploadSweep};

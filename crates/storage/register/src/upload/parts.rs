@@ -15,7 +15,7 @@ use crate::{
 
 /// The conclusion from all drives' replies about an upload that a completion has frozen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
-pub enum Frozen {
+pub enum FreezeStatus {
     /// These drives have frozen the upload, so their parts are final. A drive that missed the
     /// freeze could still accept a part that others accepted earlier, and so make it chosen after
     /// the parts were determined.
@@ -31,7 +31,7 @@ pub enum Frozen {
     },
 }
 
-impl Frozen {
+impl FreezeStatus {
     /// Classifies the evaluation of the upload's register, for the completion `operation`.
     #[must_use]
     pub fn of(judgement: &Judgement, operation: OperationId) -> Self {
@@ -53,7 +53,7 @@ impl Frozen {
 
 /// An error in the client's list of parts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
-pub enum Misnamed {
+pub enum PartListError {
     /// The list is empty or too long, and has this length.
     Count(usize),
     /// The part with this number does not exist, or does not match the client's description.
@@ -66,19 +66,19 @@ pub enum Misnamed {
 /// last of several consecutive items with one number counts.
 ///
 /// # Errors
-/// [`Misnamed`].
-pub fn distinct<N>(named: &[N], number_of: impl Fn(&N) -> u16) -> Result<Vec<&N>, Misnamed> {
+/// [`PartListError`].
+pub fn distinct<N>(named: &[N], number_of: impl Fn(&N) -> u16) -> Result<Vec<&N>, PartListError> {
     if named.is_empty() || named.len() > limits::PARTS_MAX {
-        return Err(Misnamed::Count(named.len()));
+        return Err(PartListError::Count(named.len()));
     }
     let mut distinct: Vec<&N> = Vec::with_capacity(named.len());
     for part in named {
         let number = number_of(part);
         if number == 0 || usize::from(number) > limits::PARTS_MAX {
-            return Err(Misnamed::Part(number));
+            return Err(PartListError::Part(number));
         }
         match distinct.last_mut() {
-            Some(last) if number_of(last) > number => return Err(Misnamed::Order),
+            Some(last) if number_of(last) > number => return Err(PartListError::Order),
             Some(last) if number_of(last) == number => *last = part,
             _ => distinct.push(part),
         }
@@ -90,17 +90,17 @@ pub fn distinct<N>(named: &[N], number_of: impl Fn(&N) -> u16) -> Result<Vec<&N>
 /// stored part matches the client's description of it.
 ///
 /// # Errors
-/// [`Misnamed`].
+/// [`PartListError`].
 pub fn choose<'a, N, P>(
     named: &[N],
     number_of: impl Fn(&N) -> u16,
     frozen: &'a BTreeMap<u16, P>,
     is_meant: impl Fn(&P, &N) -> bool,
-) -> Result<Vec<&'a P>, Misnamed> {
+) -> Result<Vec<&'a P>, PartListError> {
     let part = |named: &N| {
         let number = number_of(named);
         let found = frozen.get(&number).filter(|found| is_meant(found, named));
-        found.ok_or(Misnamed::Part(number))
+        found.ok_or(PartListError::Part(number))
     };
     distinct(named, &number_of)?.into_iter().map(part).collect()
 }
@@ -121,15 +121,15 @@ mod tests {
     #[test]
     fn the_parts_named_make_the_object() {
         let frozen = BTreeMap::from([(1, 'a'), (2, 'b'), (5, 'e')]);
-        let rows: [(&[(u16, char)], Result<&str, Misnamed>); 8] = [
+        let rows: [(&[(u16, char)], Result<&str, PartListError>); 8] = [
             (&[(1, 'a'), (5, 'e')], Ok("ae")),
             (&[(1, 'x'), (1, 'a'), (2, 'b')], Ok("ab")),
-            (&[(1, 'a'), (1, 'x')], Err(Misnamed::Part(1))),
-            (&[(1, 'a'), (3, 'c')], Err(Misnamed::Part(3))),
-            (&[(2, 'b'), (1, 'a')], Err(Misnamed::Order)),
-            (&[(0, 'a')], Err(Misnamed::Part(0))),
-            (&[(10_001, 'a')], Err(Misnamed::Part(10_001))),
-            (&[], Err(Misnamed::Count(0))),
+            (&[(1, 'a'), (1, 'x')], Err(PartListError::Part(1))),
+            (&[(1, 'a'), (3, 'c')], Err(PartListError::Part(3))),
+            (&[(2, 'b'), (1, 'a')], Err(PartListError::Order)),
+            (&[(0, 'a')], Err(PartListError::Part(0))),
+            (&[(10_001, 'a')], Err(PartListError::Part(10_001))),
+            (&[], Err(PartListError::Count(0))),
         ];
         for (named, expected) in rows {
             let chosen = choose(named, |part| part.0, &frozen, |found, part| *found == part.1);

@@ -152,11 +152,11 @@ pub enum UploadTransition<T> {
 
 /// The decision on an [`UploadTransition`].
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
-pub enum UploadRuling<T> {
+pub enum TransitionDecision<T> {
     /// This status must be written, or a tombstone for `None`.
     Write(Option<UploadStatus<T>>),
     /// The transition is already in effect.
-    Stands,
+    AlreadyApplied,
     /// The upload's status does not allow the transition.
     Refused,
 }
@@ -164,19 +164,23 @@ pub enum UploadRuling<T> {
 impl<T: Clone> UploadTransition<T> {
     /// Decides the transition, given the upload's current status.
     #[must_use]
-    pub fn decide(&self, current: Option<&UploadStatus<T>>, now_micros: u64) -> UploadRuling<T> {
-        let Some(current) = current else { return UploadRuling::Refused };
+    pub fn decide(
+        &self,
+        current: Option<&UploadStatus<T>>,
+        now_micros: u64,
+    ) -> TransitionDecision<T> {
+        let Some(current) = current else { return TransitionDecision::Refused };
         match (self, current) {
             (Self::Freeze { operation, request }, UploadStatus::Open) => {
                 let deadline_micros = now_micros + SETTLE_AFTER_MICROS;
                 let (operation, request) = (*operation, request.clone());
                 let frozen = UploadStatus::Completing { operation, request, deadline_micros };
-                UploadRuling::Write(Some(frozen))
+                TransitionDecision::Write(Some(frozen))
             }
             (Self::Freeze { operation, .. }, UploadStatus::Completing { operation: other, .. })
                 if operation == other =>
             {
-                UploadRuling::Stands
+                TransitionDecision::AlreadyApplied
             }
             (
                 Self::Finish { operation, answer, .. },
@@ -188,23 +192,23 @@ impl<T: Clone> UploadTransition<T> {
             (Self::Reopen { operation }, UploadStatus::Completing { operation: other, .. })
                 if operation == other =>
             {
-                UploadRuling::Write(Some(UploadStatus::Open))
+                TransitionDecision::Write(Some(UploadStatus::Open))
             }
-            (Self::Abort, UploadStatus::Open) => UploadRuling::Write(None),
+            (Self::Abort, UploadStatus::Open) => TransitionDecision::Write(None),
             (Self::Forget, UploadStatus::Completed { deadline_micros, .. })
                 if now_micros > *deadline_micros =>
             {
-                UploadRuling::Write(None)
+                TransitionDecision::Write(None)
             }
-            _ => UploadRuling::Refused,
+            _ => TransitionDecision::Refused,
         }
     }
 }
 
-fn completed<T: Clone>(request: &Bytes, answer: &T, now_micros: u64) -> UploadRuling<T> {
+fn completed<T: Clone>(request: &Bytes, answer: &T, now_micros: u64) -> TransitionDecision<T> {
     let deadline_micros = now_micros + ANSWER_MICROS;
     let (request, answer) = (request.clone(), answer.clone());
-    UploadRuling::Write(Some(UploadStatus::Completed { request, answer, deadline_micros }))
+    TransitionDecision::Write(Some(UploadStatus::Completed { request, answer, deadline_micros }))
 }
 
 #[cfg(test)]
@@ -257,12 +261,12 @@ mod tests {
             let to = |current: &Option<UploadStatus<u8>>| match transition
                 .decide(current.as_ref(), 10)
             {
-                UploadRuling::Refused => "-",
-                UploadRuling::Stands => "stands",
-                UploadRuling::Write(None) => "tombstone",
-                UploadRuling::Write(Some(UploadStatus::Open)) => "Open",
-                UploadRuling::Write(Some(UploadStatus::Completing { .. })) => "Completing",
-                UploadRuling::Write(Some(UploadStatus::Completed { .. })) => "Completed",
+                TransitionDecision::Refused => "-",
+                TransitionDecision::AlreadyApplied => "stands",
+                TransitionDecision::Write(None) => "tombstone",
+                TransitionDecision::Write(Some(UploadStatus::Open)) => "Open",
+                TransitionDecision::Write(Some(UploadStatus::Completing { .. })) => "Completing",
+                TransitionDecision::Write(Some(UploadStatus::Completed { .. })) => "Completed",
             };
             assert_eq!(met.each_ref().map(to), expected, "{transition:?}");
         }

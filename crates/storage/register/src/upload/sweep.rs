@@ -71,7 +71,7 @@ impl RemainingPart {
 
 /// The outcome of an [`UploadSweep`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
-pub enum Swept {
+pub enum SweepOutcome {
     /// No part's register is needed any more, and a delete was attempted for each.
     Clean,
     /// Some parts' registers are still needed.
@@ -93,11 +93,11 @@ pub enum Swept {
 pub struct UploadSweep {
     /// The number of drives in the set.
     drives: u8,
-    state: SweepAwaited,
+    state: SweepStep,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
-enum SweepAwaited {
+enum SweepStep {
     Reading,
     Listing,
     Asking { held: Vec<RemainingPart> },
@@ -109,46 +109,50 @@ impl UploadSweep {
     /// A sweep in a set with this number of drives.
     #[must_use]
     pub const fn new(drives: u8) -> Self {
-        Self { drives, state: SweepAwaited::Reading }
+        Self { drives, state: SweepStep::Reading }
     }
 
     /// The command to carry out now.
     #[must_use]
     pub fn command(&self) -> SweepCommand {
         match &self.state {
-            SweepAwaited::Reading => SweepCommand::Read,
-            SweepAwaited::Listing => SweepCommand::List,
-            SweepAwaited::Asking { .. } => SweepCommand::AskObject,
-            SweepAwaited::Checking { named, .. } => SweepCommand::AskParts(named.clone()),
-            SweepAwaited::Freeing { free, .. } => SweepCommand::Free(free.clone()),
+            SweepStep::Reading => SweepCommand::Read,
+            SweepStep::Listing => SweepCommand::List,
+            SweepStep::Asking { .. } => SweepCommand::AskObject,
+            SweepStep::Checking { named, .. } => SweepCommand::AskParts(named.clone()),
+            SweepStep::Freeing { free, .. } => SweepCommand::Free(free.clone()),
         }
     }
 
     /// Continues with a reply. After a reply that does not fit the command, the command is
     /// repeated.
-    pub fn on_reply(self, reply: SweepReply) -> ControlFlow<Swept, Self> {
+    pub fn on_reply(self, reply: SweepReply) -> ControlFlow<SweepOutcome, Self> {
         let drives = self.drives;
         let state = match (self.state, reply) {
-            (SweepAwaited::Reading, SweepReply::Phase(None | Some(UploadPhase::Completed))) => {
-                SweepAwaited::Listing
+            (SweepStep::Reading, SweepReply::Phase(None | Some(UploadPhase::Completed))) => {
+                SweepStep::Listing
             }
-            (SweepAwaited::Reading, SweepReply::Phase(Some(_))) => {
-                return ControlFlow::Break(Swept::Kept);
+            (SweepStep::Reading, SweepReply::Phase(Some(_))) => {
+                return ControlFlow::Break(SweepOutcome::Kept);
             }
-            (SweepAwaited::Listing, SweepReply::Parts(held)) => SweepAwaited::Asking { held },
-            (SweepAwaited::Asking { held }, SweepReply::Object(judgement)) => {
+            (SweepStep::Listing, SweepReply::Parts(held)) => SweepStep::Asking { held },
+            (SweepStep::Asking { held }, SweepReply::Object(judgement)) => {
                 match on_object(drives, held, judgement) {
                     Ok(state) => state,
                     Err(swept) => return ControlFlow::Break(swept),
                 }
             }
-            (SweepAwaited::Checking { mut free, named }, SweepReply::Numbers(whole)) => {
+            (SweepStep::Checking { mut free, named }, SweepReply::Numbers(whole)) => {
                 let is_clean = whole.len() == named.len();
                 free.extend(whole);
-                SweepAwaited::Freeing { free, is_clean }
+                SweepStep::Freeing { free, is_clean }
             }
-            (SweepAwaited::Freeing { is_clean, .. }, SweepReply::Freed) => {
-                return ControlFlow::Break(if is_clean { Swept::Clean } else { Swept::Kept });
+            (SweepStep::Freeing { is_clean, .. }, SweepReply::Freed) => {
+                return ControlFlow::Break(if is_clean {
+                    SweepOutcome::Clean
+                } else {
+                    SweepOutcome::Kept
+                });
             }
             (state, _) => state,
         };
@@ -162,13 +166,15 @@ fn on_object(
     drives: u8,
     held: Vec<RemainingPart>,
     judgement: Judgement,
-) -> Result<SweepAwaited, Swept> {
+) -> Result<SweepStep, SweepOutcome> {
     let (parts, everywhere) = match judgement {
         Judgement::Absent => (PartList::EMPTY, true),
         // The open write may never be chosen, and the previous value may use the parts.
-        Judgement::Found(found) if found.verdict == Verdict::Open => return Err(Swept::Undecided),
+        Judgement::Found(found) if found.verdict == Verdict::Open => {
+            return Err(SweepOutcome::Undecided);
+        }
         Judgement::Found(found) => (found.entry.parts, found.holders == HolderMask::full(drives)),
-        Judgement::Unknown { have, need } => return Err(Swept::Unheard { have, need }),
+        Judgement::Unknown { have, need } => return Err(SweepOutcome::Unheard { have, need }),
     };
     let used: BTreeMap<u16, OperationId> =
         parts.iter().map(|part| (part.number, part.operation)).collect();
@@ -183,8 +189,8 @@ fn on_object(
         }
     }
     Ok(match everywhere || named.is_empty() {
-        true => SweepAwaited::Checking { free, named },
-        false => SweepAwaited::Freeing { free, is_clean: false },
+        true => SweepStep::Checking { free, named },
+        false => SweepStep::Freeing { free, is_clean: false },
     })
 }
 

@@ -11,12 +11,12 @@ use checksummed::ChecksummedRange;
 use holdfast_salvage::{
     SalvageError, SalvageKeys, SalvageOptions, SalvageProgress, SalvageTotals, salvage,
 };
-use holdfast_types::mutant::{Counting, Mutants, most_taken, rounds};
+use holdfast_types::mutant::{CountingAllocator, Mutants, peak_allocated_bytes, rounds};
 use serde_json::Value;
 use stored::{BUCKET, DriveFiles, drive_with, key, write_files};
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 struct NoProgress;
 
@@ -45,7 +45,7 @@ fn measure(files: &DriveFiles, prefix: &str) -> (u64, usize) {
     let root = tempfile::tempdir().unwrap();
     write_files(files, &root.path().join("drive"));
     let mut totals = SalvageTotals::default();
-    let peak = most_taken(|| totals = salvage_prefix(root.path(), prefix).unwrap());
+    let peak = peak_allocated_bytes(|| totals = salvage_prefix(root.path(), prefix).unwrap());
     let out = root.path().join("out");
     for (key, content) in salvaged(&out) {
         assert_eq!(content, key);
@@ -187,7 +187,7 @@ fn mutations_with_valid_checksums_cause_no_panic_no_wrong_bytes_and_no_large_all
         // Each salvage syncs its whole file system, which is slow on a busy disk.
         let root = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
         write_files(&without(&files, &lost), &root.path().join("drive"));
-        let peak = most_taken(|| _ = salvage_prefix(root.path(), "").unwrap());
+        let peak = peak_allocated_bytes(|| _ = salvage_prefix(root.path(), "").unwrap());
         assert!(peak < 8 << 20, "it took {peak} bytes");
         for (_, content) in salvaged(&root.path().join("out")) {
             assert!(bodies.contains(&content), "{content:?}");

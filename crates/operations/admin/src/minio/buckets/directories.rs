@@ -20,14 +20,14 @@ pub(super) type FilesByName = BTreeMap<String, Vec<u8>>;
 /// Rejects the whole archive if a file is outside a bucket's directory, has an invalid name,
 /// appears twice, or exceeds the size limit of all settings of a bucket.
 pub(super) fn read(archive: &[u8]) -> Result<BTreeMap<String, FilesByName>, String> {
-    let mut folders = BTreeMap::<String, FilesByName>::new();
+    let mut directories = BTreeMap::<String, FilesByName>::new();
     for (path, text) in archive::read(archive)? {
         let shown: String = path.chars().take(SHOWN_CHARACTERS).collect();
         let place = path.split_once('/').filter(|(bucket, _)| is_bucket_name(bucket));
         let Some((bucket, file)) = place else {
             return Err(format!("{shown:?} is not in a bucket directory"));
         };
-        let files = folders.entry(bucket.to_owned()).or_default();
+        let files = directories.entry(bucket.to_owned()).or_default();
         // An archive that was packed by hand also has entries for its directories.
         if file.is_empty() && text.is_empty() {
             continue;
@@ -40,7 +40,7 @@ pub(super) fn read(archive: &[u8]) -> Result<BTreeMap<String, FilesByName>, Stri
         }
         files.insert(file.to_owned(), text);
     }
-    Ok(folders)
+    Ok(directories)
 }
 
 fn is_file_name(name: &str) -> bool {
@@ -63,9 +63,9 @@ mod tests {
     #[test]
     fn hostile_archives_are_refused() {
         let good = [("photos/", ""), ("photos/policy.json", "{}"), ("logs/tagging.xml", "<T/>")];
-        let folders = read(&packed(&good)).expect("an archive");
-        assert_eq!(folders.keys().collect::<Vec<_>>(), ["logs", "photos"]);
-        assert_eq!(folders["photos"]["policy.json"], b"{}");
+        let directories = read(&packed(&good)).expect("an archive");
+        assert_eq!(directories.keys().collect::<Vec<_>>(), ["logs", "photos"]);
+        assert_eq!(directories["photos"]["policy.json"], b"{}");
         let elsewhere = [
             "policy.json",
             "/policy.json",

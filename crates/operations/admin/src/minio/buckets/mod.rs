@@ -1,10 +1,10 @@
-//! Exports and imports the settings of buckets as an archive in MinIO's format ([`folders`]).
+//! Exports and imports the settings of buckets as an archive in MinIO's format ([`directories`]).
 //!
 //! Each file is handled by the S3 operation for its setting, which checks the permission, and
 //! parses and validates the text. As in MinIO, an import creates missing buckets. Its response
 //! lists the settings that could not be set.
 
-mod folders;
+mod directories;
 
 use bytes::Bytes;
 use futures::future::join_all;
@@ -21,7 +21,7 @@ use holdfast_s3_gateway::{
 use http::Response;
 use serde_json::{Map, Value, json};
 
-use self::folders::FilesByName;
+use self::directories::FilesByName;
 use super::{quota, refusals};
 use crate::{archive, operations::Admin, response};
 
@@ -30,7 +30,7 @@ const AT_ONCE: usize = 16;
 
 /// An empty notification configuration. It gives every bucket at least one file, so that an import
 /// also creates buckets without settings.
-const NOTHING: (&str, &str) = (
+const EMPTY_NOTIFICATION_FILE: (&str, &str) = (
     "notification.xml",
     "<NotificationConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"></NotificationConfiguration>",
 );
@@ -57,11 +57,11 @@ pub(crate) async fn export(
     admin: &Admin,
     request: &AdminRequest<'_>,
 ) -> AdminResult<Response<AdminBody>> {
-    let way = Way { admin, request };
+    let way = BucketSettingsTransfer { admin, request };
     let buckets = match request.value("bucket") {
         "" => bucket_names(&*admin.store).await?,
         bucket => {
-            admin.look_for(bucket).await?;
+            admin.require_bucket(bucket).await?;
             vec![bucket.to_owned()]
         }
     };
@@ -88,14 +88,14 @@ pub(crate) async fn import(
     archive: &Bytes,
 ) -> AdminResult<Value> {
     let (archive, only) = (archive.clone(), request.value("bucket"));
-    let unpack = move || (folders::read(&archive), archive::is_own(&archive));
+    let unpack = move || (directories::read(&archive), archive::is_own(&archive));
     let (read, is_own) = archive::in_background(unpack).await?;
     let dialect = if is_own { Dialect::Aws } else { Dialect::Minio };
-    let mut folders =
+    let mut directories =
         read.map_err(|why| invalid("InvalidRequest", format!("cannot read the archive: {why}")))?;
     if !only.is_empty() {
-        folders.retain(|bucket, _| bucket == only);
-        if folders.is_empty() {
+        directories.retain(|bucket, _| bucket == only);
+        if directories.is_empty() {
             return Err(invalid(
                 "InvalidRequest",
                 format!("the archive contains nothing for {only}"),
@@ -103,9 +103,10 @@ pub(crate) async fn import(
         }
     }
     admin.replay_guard.admit_request(request).await?;
-    let way = Way { admin, request };
-    let (folders, mut buckets) = (Vec::from_iter(folders), Map::new());
-    for some in folders.chunks(AT_ONCE) {
+    let way = BucketSettingsTransfer { admin, request };
+    let directories = Vec::from_iter(directories);
+    let mut buckets = Map::new();
+    for some in directories.chunks(AT_ONCE) {
         let reports =
             join_all(some.iter().map(|(bucket, files)| way.set_all(bucket, files, dialect))).await;
         let names = some.iter().map(|(bucket, _)| bucket.clone());
@@ -115,12 +116,12 @@ pub(crate) async fn import(
 }
 
 /// Reads and writes bucket settings through their S3 operations, with the caller's permissions.
-struct Way<'r> {
+struct BucketSettingsTransfer<'r> {
     admin: &'r Admin,
     request: &'r AdminRequest<'r>,
 }
 
-impl Way<'_> {
+impl BucketSettingsTransfer<'_> {
     /// The paths and contents of the files in a bucket's directory.
     async fn files_of(&self, bucket: &str) -> AdminResult<Vec<(String, String)>> {
         let path = |file: &str| format!("{bucket}/{file}");
@@ -131,7 +132,7 @@ impl Way<'_> {
         };
         let mut files = Vec::new();
         if settings.get(NOTIFICATION).is_none() {
-            files.push((path(NOTHING.0), NOTHING.1.to_owned()));
+            files.push((path(EMPTY_NOTIFICATION_FILE.0), EMPTY_NOTIFICATION_FILE.1.to_owned()));
         }
         for kept in KEPT.iter().filter(|kept| settings.get(kept.setting).is_some()) {
             let text = self.request.bucket_documents().read(bucket, kept).await?;
@@ -181,7 +182,7 @@ impl Way<'_> {
             let outcome = documents.write(bucket, kept, text, dialect).await;
             report.note(kept.field, kept.file, outcome.map_err(|error| error.message().to_owned()));
         }
-        if let Some(text) = files.get(quota::FILE).filter(|text| says_something(text)) {
+        if let Some(text) = files.get(quota::FILE).filter(|text| has_configuration(text)) {
             let outcome = self.set_quota(bucket, text).await;
             report.note(
                 Some("quota"),
@@ -192,7 +193,7 @@ impl Way<'_> {
         for (file, text) in
             files.iter().filter(|(file, _)| ![quota::FILE, DIALECT_FILE].contains(&file.as_str()))
         {
-            if !KEPT.iter().any(|kept| kept.file == file) && says_something(text) {
+            if !KEPT.iter().any(|kept| kept.file == file) && has_configuration(text) {
                 report.note(None, file, Err(refusals::setting(file).to_owned()));
             }
         }
@@ -245,7 +246,7 @@ impl ImportStatus {
 
 /// Whether a file configures anything. MinIO exports some files for every bucket, even if they are
 /// empty.
-fn says_something(text: &[u8]) -> bool {
+fn has_configuration(text: &[u8]) -> bool {
     match serde_json::from_slice(text) {
         Ok(Value::Object(fields)) => fields.values().any(|value| match value {
             Value::Number(number) => number.as_f64() != Some(0.0),

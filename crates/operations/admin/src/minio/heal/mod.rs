@@ -49,7 +49,7 @@ const ITEMS_MAX: usize = 1000;
 const IDLE_MICROS_MAX: u64 = 600_000_000;
 
 /// A message from the job to its client.
-enum HealFindings {
+enum HealMessage {
     Item(Value),
     /// The job failed with this error.
     Failure(String),
@@ -63,8 +63,8 @@ struct HealRun {
     asked_at: u64,
     /// Whether the client has been notified that the run ended.
     is_over: bool,
-    found: mpsc::Receiver<HealFindings>,
-    sender: mpsc::WeakSender<HealFindings>,
+    found: mpsc::Receiver<HealMessage>,
+    sender: mpsc::WeakSender<HealMessage>,
     task: AbortHandle,
 }
 
@@ -146,7 +146,7 @@ pub(crate) async fn call(
         return Ok(began);
     }
     if !bucket.is_empty() {
-        admin.look_for(bucket).await?;
+        admin.require_bucket(bucket).await?;
     }
     admin.view()?;
     runs.begin(admin.jobs.clone(), job, target, &began)?;
@@ -179,7 +179,7 @@ impl HealRuns {
         let sender = send.downgrade();
         let task = tokio::spawn(async move {
             if let Err(error) = jobs.run(job).await {
-                let _ = send.send(HealFindings::Failure(error.to_string())).await;
+                let _ = send.send(HealMessage::Failure(error.to_string())).await;
             }
         });
         let run = HealRun {
@@ -207,8 +207,8 @@ impl HealRuns {
         let (mut items, mut summary, mut detail) = (Vec::new(), "running", String::new());
         while items.len() < ITEMS_MAX && summary == "running" {
             match run.found.try_recv() {
-                Ok(HealFindings::Item(item)) => items.push(item),
-                Ok(HealFindings::Failure(why)) => (summary, detail) = ("stopped", why),
+                Ok(HealMessage::Item(item)) => items.push(item),
+                Ok(HealMessage::Failure(why)) => (summary, detail) = ("stopped", why),
                 Err(mpsc::error::TryRecvError::Empty) => break,
                 Err(mpsc::error::TryRecvError::Disconnected) => summary = "finished",
             }

@@ -1,7 +1,7 @@
 //! The state of the rebuilds, collected from each node's report about its own drives.
 
 use holdfast_s3_gateway::admin::error::AdminResult;
-use holdfast_types::view::{HealView, NodeQuestion, RebuildView};
+use holdfast_types::view::{HealView, NodeQuery, RebuildView};
 use serde_json::{Value, json};
 
 use super::super::{cluster, rfc_3339};
@@ -12,13 +12,13 @@ const DONE: &str = "done";
 
 /// `background-heal/status`: every set with its drives, and the progress of each drive's rebuild.
 pub(crate) async fn status(admin: &Admin) -> AdminResult<Value> {
-    let (view, said) = tokio::join!(admin.cluster(), admin.said_by_all(&NodeQuestion::Healing));
+    let (view, said) = tokio::join!(admin.cluster(), admin.query_all_nodes(&NodeQuery::Healing));
     let view = view?;
     let nodes = said.iter().filter_map(|said| serde_json::from_slice::<HealView>(said).ok());
     let rebuilds: Vec<RebuildView> = nodes.flat_map(|node| node.rebuilds).collect();
     let now = admin.clock.wall_micros();
     let sets = view.sets.iter().map(|set| {
-        let (pool, index) = cluster::place_of_set(&view, set.set);
+        let (pool, index) = cluster::pool_and_index_of_set(&view, set.set);
         let mut drives = cluster::drives(&view, |drive| drive.set == set.set);
         for drive in &mut drives {
             let is_its = |rebuild: &&RebuildView| drive["uuid"] == rebuild.drive[..];

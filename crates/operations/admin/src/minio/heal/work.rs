@@ -15,7 +15,7 @@ use holdfast_types::{
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use super::{DRY_RUN, HealFindings, HealRuns, IDLE_MICROS_MAX, PREFIX, RECURSIVE};
+use super::{DRY_RUN, HealMessage, HealRuns, IDLE_MICROS_MAX, PREFIX, RECURSIVE};
 use crate::cluster::AdminView;
 
 /// The number of versions that are located or healed concurrently.
@@ -61,12 +61,12 @@ impl HealWork {
     /// Queues results for the job's client. They are dropped if there is no client, as after a
     /// restart, and the job continues.
     async fn send_to_client(&self, id: &str, items: Vec<Value>) {
-        let sender: Option<mpsc::Sender<HealFindings>> =
+        let sender: Option<mpsc::Sender<HealMessage>> =
             self.runs.0.lock().get(id).and_then(|run| run.sender.upgrade());
         let Some(sender) = sender else { return };
         let timeout = Duration::from_micros(IDLE_MICROS_MAX);
         for item in items {
-            if sender.send_timeout(HealFindings::Item(item), timeout).await.is_err() {
+            if sender.send_timeout(HealMessage::Item(item), timeout).await.is_err() {
                 self.runs.0.lock().remove(id);
                 return;
             }

@@ -24,7 +24,7 @@ const BUCKETS_MAX: usize = 10_000;
 
 pub(crate) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
     let list = admin.store.list_buckets("", "", BUCKETS_MAX);
-    let (page, usage) = tokio::join!(list, admin.usage.look());
+    let (page, usage) = tokio::join!(list, admin.usage.current_or_last());
     let permissions = &request.permissions;
     let directory = admin.users.directory().await?;
     let mut buckets = Vec::new();

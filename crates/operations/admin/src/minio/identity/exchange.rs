@@ -1,7 +1,7 @@
 //! Exports and imports all users, groups, policies and keys as an archive in MinIO's format.
 
 use bytes::Bytes;
-use holdfast_iam::directory::exchange::{EntryOutcome, Imported, ImportedKind};
+use holdfast_iam::directory::export_import::{EntryOutcome, ImportedEntry, ImportedKind};
 use holdfast_s3_gateway::admin::{
     AdminRequest,
     error::{AdminResult, invalid},
@@ -43,9 +43,9 @@ pub(crate) async fn import(
 
 /// The names of the imported entries, by outcome and kind. The reason for a failure is appended to
 /// the name, because clients show only names, and cannot parse a report with any other field.
-fn report(imported: Vec<Imported>) -> Value {
+fn report(imported: Vec<ImportedEntry>) -> Value {
     let mut report = json!({ "added": {}, "skipped": {}, "removed": {}, "failed": {} });
-    for Imported { kind, name, outcome } in imported {
+    for ImportedEntry { kind, name, outcome } in imported {
         let kind = match kind {
             ImportedKind::Policy => "policies",
             ImportedKind::User => "users",

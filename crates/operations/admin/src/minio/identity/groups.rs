@@ -10,7 +10,7 @@ use serde_json::json;
 use super::{BAD_JSON, ResponseForm, is_enabled, joined, status, time};
 use crate::{
     operations::Admin,
-    users::{order::DirectoryOrder, parsed, refusal},
+    users::{order::DirectoryTransaction, parsed, refusal},
 };
 
 #[derive(Default, Deserialize)]
@@ -42,7 +42,10 @@ pub(crate) async fn update(
             [added].into_iter().chain(enabled).collect()
         }
     };
-    admin.users.carry_out(request, DirectoryOrder::new(changes, Vec::new())).await?;
+    admin
+        .users
+        .authorize_and_apply(request, DirectoryTransaction::new(changes, Vec::new()))
+        .await?;
     Ok(ResponseForm::Done)
 }
 
@@ -71,6 +74,6 @@ pub(crate) async fn set_status(
     let (group, is_enabled) =
         (request.value("group").to_owned(), is_enabled(request.value("status"))?);
     let change = Change::EnableGroup { group, is_enabled };
-    admin.users.carry_out(request, change.into()).await?;
+    admin.users.authorize_and_apply(request, change.into()).await?;
     Ok(ResponseForm::Done)
 }

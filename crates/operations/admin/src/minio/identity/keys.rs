@@ -1,12 +1,12 @@
 //! The access keys of users, which MinIO calls service accounts, and temporary credentials.
 //!
-//! Users may see and change their own keys. [`rights`] checks the owner of a key.
+//! Users may see and change their own keys. [`change_authorization`] checks the owner of a key.
 
 use bytes::Bytes;
 use holdfast_iam::Dialect;
 use holdfast_iam::directory::{
     AccessKey, Change, ChangeError, Directory, ExternalUser, KeyUpdate, Parent, Secret,
-    exchange::Time, sessions::Session,
+    export_import::Time, sessions::Session,
 };
 use holdfast_s3_gateway::{
     admin::{
@@ -25,10 +25,10 @@ use crate::{
     operations::Admin,
     users::{
         KeyRequest, UserAdmin,
+        change_authorization::{self, KeyAccessKind},
         external::NameScope,
-        order::DirectoryOrder,
+        order::DirectoryTransaction,
         refusal,
-        rights::{self, Touch},
     },
 };
 
@@ -66,7 +66,7 @@ pub(crate) async fn add(
         expires_micros: new.expiration.0,
     };
     let (order, made) = admin.users.new_access_key(request, key, Dialect::Minio).await?;
-    admin.users.carry_out(request, order).await?;
+    admin.users.authorize_and_apply(request, order).await?;
     let credentials = json!({
         "accessKey": made.access_key,
         "secretKey": made.secret_key.0,
@@ -104,7 +104,7 @@ pub(crate) async fn update(
     };
     let access_key = request.value("accessKey").to_owned();
     let change = Change::UpdateKey { access_key, update };
-    admin.users.carry_out(request, DirectoryOrder::of_minio(change)).await?;
+    admin.users.authorize_and_apply(request, DirectoryTransaction::of_minio(change)).await?;
     Ok(ResponseForm::Gone)
 }
 
@@ -115,7 +115,7 @@ fn text_of(policy: &Value) -> Option<String> {
 
 pub(crate) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
     let change = Change::RemoveKey { access_key: request.value("accessKey").to_owned() };
-    admin.users.carry_out(request, change.into()).await?;
+    admin.users.authorize_and_apply(request, change.into()).await?;
     Ok(ResponseForm::Gone)
 }
 
@@ -139,11 +139,25 @@ pub(crate) async fn info(
         }
         _ if of_any && directory.key(access_key).is_none() => {
             let parent = directory.parent(access_key);
-            rights::check_keys_of(permissions, &directory, &parent, LIST, Touch::Look).await?;
+            change_authorization::check_keys_of(
+                permissions,
+                &directory,
+                &parent,
+                LIST,
+                KeyAccessKind::Look,
+            )
+            .await?;
             (of_user(&directory, access_key)?, "Builtin")
         }
         _ => {
-            rights::parent_of(permissions, &directory, access_key, LIST, Touch::Look).await?;
+            change_authorization::parent_of(
+                permissions,
+                &directory,
+                access_key,
+                LIST,
+                KeyAccessKind::Look,
+            )
+            .await?;
             let key = directory.key(access_key).ok_or_else(|| missing(access_key))?;
             let mut shown = of_key(&directory, access_key, key);
             let policy = key.policy.as_ref().map(|policy| policy.text().to_owned());
@@ -195,7 +209,14 @@ pub(crate) async fn list(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
         .lookup(request, &directory, NameScope::Any, LIST)
         .parent(request.value("user"))
         .await?;
-    rights::check_keys_of(permissions, &directory, &parent, LIST, Touch::Look).await?;
+    change_authorization::check_keys_of(
+        permissions,
+        &directory,
+        &parent,
+        LIST,
+        KeyAccessKind::Look,
+    )
+    .await?;
     Ok(ResponseForm::Sealed(json!({ "accounts": keys_of(&directory, &parent) })))
 }
 
@@ -221,7 +242,7 @@ pub(crate) async fn list_many(
 pub(super) async fn check_lists_all(request: &AdminRequest<'_>) -> AdminResult<()> {
     // `mc` falls back to listing the caller's own keys only after exactly this message.
     let refused = |_| coded("AccessDenied", StatusCode::FORBIDDEN, "Access Denied.");
-    rights::check(&request.permissions, LIST).await.map_err(refused)
+    change_authorization::check(&request.permissions, LIST).await.map_err(refused)
 }
 
 /// The keys of these users, by their names.
@@ -233,7 +254,14 @@ pub(super) async fn by_owner(
     let has_keys = matches!(request.value("listType"), "" | "all" | "svcacc-only");
     let mut shown = Map::new();
     for parent in parents {
-        rights::check_keys_of(&request.permissions, directory, parent, LIST, Touch::Look).await?;
+        change_authorization::check_keys_of(
+            &request.permissions,
+            directory,
+            parent,
+            LIST,
+            KeyAccessKind::Look,
+        )
+        .await?;
         let keys = if has_keys { keys_of(directory, parent) } else { json!([]) };
         let name = directory.name_of(parent).to_owned();
         shown.insert(name, json!({ "serviceAccounts": keys, "stsKeys": [] }));

@@ -25,7 +25,9 @@ pub(crate) mod policies;
 pub(crate) mod users;
 
 use bytes::Bytes;
-use holdfast_iam::directory::{Directory, Parent, Rights, SortedNames, exchange::Time};
+use holdfast_iam::directory::{
+    Directory, IdentityPolicies, Parent, SortedNames, export_import::Time,
+};
 use holdfast_s3_gateway::admin::{
     AdminRequest,
     error::{AdminResult, invalid},
@@ -107,8 +109,13 @@ fn policy_of(directory: &Directory, parent: &Parent) -> Value {
         }),
         Parent::User(name) | Parent::Federated(name) => {
             let policies = directory.user(name).map(|user| directory.policies_of(user));
-            let policies = policies.or_else(|| directory.rights_of(parent));
-            merged(policies.into_iter().flat_map(Rights::iter).map(|named| named.policy.text()))
+            let policies = policies.or_else(|| directory.policies_of_parent(parent));
+            merged(
+                policies
+                    .into_iter()
+                    .flat_map(IdentityPolicies::iter)
+                    .map(|named| named.policy.text()),
+            )
         }
     }
 }

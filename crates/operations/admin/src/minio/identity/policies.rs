@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use holdfast_iam::{
     Policy,
-    directory::{Change, ChangeError, Directory, Holder},
+    directory::{Change, ChangeError, Directory, UserOrGroup},
 };
 use holdfast_s3_gateway::admin::{
     AdminRequest,
@@ -22,7 +22,7 @@ use crate::{
     users::{
         ALREADY_APPLIED,
         external::{NameScope, resolve_holder},
-        order::DirectoryOrder,
+        order::DirectoryTransaction,
         refusal, views,
     },
 };
@@ -36,13 +36,13 @@ pub(crate) async fn add(
     let text =
         text.map_err(|_| invalid("XMinioMalformedIAMPolicy", "the policy must be UTF-8 text"))?;
     let change = Change::PutPolicy { policy: request.value("name").to_owned(), text };
-    admin.users.carry_out(request, DirectoryOrder::of_minio(change)).await?;
+    admin.users.authorize_and_apply(request, DirectoryTransaction::of_minio(change)).await?;
     Ok(ResponseForm::Done)
 }
 
 pub(crate) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
     let change = Change::RemovePolicy { policy: request.value("name").to_owned() };
-    admin.users.carry_out(request, change.into()).await?;
+    admin.users.authorize_and_apply(request, change.into()).await?;
     Ok(ResponseForm::Done)
 }
 
@@ -96,8 +96,8 @@ pub(crate) async fn attach(
 ) -> AdminResult<ResponseForm> {
     let Association { policies, user, group } = opened(admin, request, body).await?;
     let holder = match (user.is_empty(), group.is_empty()) {
-        (false, true) => Holder::User(user),
-        (true, false) => Holder::Group(group),
+        (false, true) => UserOrGroup::User(user),
+        (true, false) => UserOrGroup::Group(group),
         _ => return Err(invalid("InvalidArgument", "specify a user or a group")),
     };
     let action = "admin:UpdatePolicyAssociation";
@@ -106,7 +106,7 @@ pub(crate) async fn attach(
         true => (Change::Attach { holder, policies }, "policiesAttached"),
         false => (Change::Detach { holder, policies }, "policiesDetached"),
     };
-    let policies = match admin.users.carry_out(request, change.into()).await {
+    let policies = match admin.users.authorize_and_apply(request, change.into()).await {
         // After this error, clients would report that they detached policies that were never
         // attached.
         Err(error) if !attaches && error.code() == ALREADY_APPLIED => Vec::new(),
@@ -118,11 +118,12 @@ pub(crate) async fn attach(
 /// Replaces all policies of a user or a group.
 pub(crate) async fn set(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<ResponseForm> {
     let name = request.value("userOrGroup").to_owned();
-    let holder = if request.is_true("isGroup") { Holder::Group(name) } else { Holder::User(name) };
+    let holder =
+        if request.is_true("isGroup") { UserOrGroup::Group(name) } else { UserOrGroup::User(name) };
     let action = "admin:AttachUserOrGroupPolicy";
     let holder = resolve_holder(&admin.users, request, holder, NameScope::Any, action).await?;
     let change = Change::SetPolicies { holder, policies: split(request.value("policyName")) };
-    admin.users.carry_out(request, change.into()).await?;
+    admin.users.authorize_and_apply(request, change.into()).await?;
     Ok(ResponseForm::Done)
 }
 

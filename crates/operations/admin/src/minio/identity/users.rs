@@ -16,9 +16,9 @@ use crate::{
     minio::refusals,
     operations::Admin,
     users::{
+        change_authorization::{self, KeyAccessKind},
         external::{NameScope, end_sessions_of, resolve_user},
         refusal,
-        rights::{self, Touch},
     },
 };
 
@@ -41,7 +41,7 @@ pub(crate) async fn add(
         secret: Some(new.secret_key).filter(|secret| !secret.is_empty()).map(Secret::new),
         is_enabled: is_enabled.map(|status| self::is_enabled(status)).transpose()?,
     };
-    admin.users.carry_out(request, change.into()).await?;
+    admin.users.authorize_and_apply(request, change.into()).await?;
     Ok(ResponseForm::Done)
 }
 
@@ -71,7 +71,14 @@ pub(crate) async fn info(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
     let directory = admin.users.directory().await?;
     let (name, action) = (request.value("accessKey"), "admin:GetUser");
     let parent = directory.parent(name);
-    rights::check_keys_of(permissions, &directory, &parent, action, Touch::Look).await?;
+    change_authorization::check_keys_of(
+        permissions,
+        &directory,
+        &parent,
+        action,
+        KeyAccessKind::Look,
+    )
+    .await?;
     if let Some(attached) = directory.external().user_policies.get(directory.name_of(&parent)) {
         let status = status(!directory.external().is_disabled(directory.name_of(&parent)));
         let shown = json!({ "status": status, "policyName": joined(&attached.policies) });
@@ -88,7 +95,7 @@ pub(crate) async fn set_status(
     let name = request.value("accessKey");
     let user = resolve_user(&admin.users, request, name, "admin:EnableUser").await?;
     let change = Change::EnableUser { user, is_enabled };
-    admin.users.carry_out(request, change.into()).await?;
+    admin.users.authorize_and_apply(request, change.into()).await?;
     Ok(ResponseForm::Done)
 }
 
@@ -96,7 +103,7 @@ pub(crate) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminRe
     let name = request.value("accessKey");
     let user = resolve_user(&admin.users, request, name, "admin:DeleteUser").await?;
     let change = Change::RemoveUser { user };
-    admin.users.carry_out(request, change.into()).await?;
+    admin.users.authorize_and_apply(request, change.into()).await?;
     Ok(ResponseForm::Done)
 }
 
@@ -112,7 +119,7 @@ pub(crate) async fn end_sessions(
         ));
     }
     let order = end_sessions_of(&admin.users, request, request.value("user"), scope).await?;
-    admin.users.carry_out(request, order).await?;
+    admin.users.authorize_and_apply(request, order).await?;
     Ok(ResponseForm::Gone)
 }
 

@@ -10,10 +10,11 @@ use holdfast_types::Quorum;
 
 use crate::{
     cluster::bootstrap::{
-        BEGIN_ANEW, BootstrapStep, NodeSurvey, away, drives, in_force, proposals,
+        BootstrapStep, NodeSurvey, START_OVER_HINT, away, current_layout_on_drives, drives,
+        proposals,
     },
     drives::{
-        folder_contents::{FolderContents, SurveyedFolder},
+        directory_contents::{DirectoryContents, SurveyedDirectory},
         layout_document::LayoutDocument,
     },
 };
@@ -26,7 +27,7 @@ pub fn join(me: usize, nodes: &[NodeSurvey], document: LayoutDocument) -> Bootst
     // A crash interrupted formatting. The node's drives are completed when they are opened.
     let is_begun = proposals(mine).any(|proposed| proposed.layout.cluster == cluster);
     let has = |node: &&NodeSurvey| {
-        let own = in_force(std::slice::from_ref(node)).ok().flatten();
+        let own = current_layout_on_drives(std::slice::from_ref(node)).ok().flatten();
         own.is_some_and(|own| own.layout.cluster == cluster)
     };
     let known: Vec<&str> = nodes.iter().filter(has).map(|node| node.url.as_str()).collect();
@@ -37,10 +38,10 @@ pub fn join(me: usize, nodes: &[NodeSurvey], document: LayoutDocument) -> Bootst
     if !layout.active_sets().any(is_in) {
         return match layout.adding().filter(|pool| layout.pools[*pool].sets.iter().any(is_in)) {
             Some(pool) => BootstrapStep::Wait(format!("pool {pool} is being formatted")),
-            None => BootstrapStep::Call(format!(
+            None => BootstrapStep::WaitForOperator(format!(
                 "this node is not a member of cluster {cluster}, whose drives are on {known}; for \
                  a new pool this is expected until you run `adminctl pool add`; otherwise start \
-                 each node with the volumes and nodes of its own cluster; {BEGIN_ANEW}"
+                 each node with the volumes and nodes of its own cluster; {START_OVER_HINT}"
             )),
         };
     }
@@ -55,8 +56,9 @@ pub fn join(me: usize, nodes: &[NodeSurvey], document: LayoutDocument) -> Bootst
     );
     match away(nodes) {
         Some(away) => BootstrapStep::Wait(format!("{what}; unreachable: {away}")),
-        None => BootstrapStep::Call(format!(
-            "{what}; mount its other drives, or start {known} with the nodes that it belongs to; {BEGIN_ANEW}"
+        None => BootstrapStep::WaitForOperator(format!(
+            "{what}; mount its other drives, or start {known} with the nodes that it belongs to; \
+             {START_OVER_HINT}"
         )),
     }
 }
@@ -65,12 +67,12 @@ pub fn join(me: usize, nodes: &[NodeSurvey], document: LayoutDocument) -> Bootst
 /// admit a new drive.
 fn there(nodes: &[NodeSurvey], layout: &Layout, set: &SetLayout) -> (usize, usize) {
     let is_there = |slot: &&DriveSlot| {
-        let holds = |surveyed: &SurveyedFolder| match &surveyed.found {
-            FolderContents::Formatted { drive, .. } => *drive == slot.drive,
+        let holds = |surveyed: &SurveyedDirectory| match &surveyed.found {
+            DirectoryContents::Formatted { drive, .. } => *drive == slot.drive,
             _ => false,
         };
-        let becomes = |surveyed: &SurveyedFolder| match &surveyed.found {
-            FolderContents::Proposed(document) => {
+        let becomes = |surveyed: &SurveyedDirectory| match &surveyed.found {
+            DirectoryContents::Proposed(document) => {
                 document.layout.cluster == layout.cluster && surveyed.path == slot.path
             }
             _ => false,
@@ -105,19 +107,22 @@ mod tests {
     fn nodes(layout: &Layout, has: [Option<bool>; NODES]) -> Vec<NodeSurvey> {
         let document = LayoutDocument::of(layout.clone());
         let node = |(n, has): (usize, Option<bool>)| {
-            let folder = |d: usize| {
+            let directory = |d: usize| {
                 let path = format!("/d{d}");
                 let slot = layout.slot_at(holdfast_types::NodeIndex(n as u16), &path);
                 let (set, at) = slot.expect("planned");
                 let (drive, cluster) = (set.drives[at].drive, layout.cluster);
-                let formatted =
-                    FolderContents::Formatted { drive, cluster, document: Some(document.clone()) };
-                SurveyedFolder {
+                let formatted = DirectoryContents::Formatted {
+                    drive,
+                    cluster,
+                    document: Some(document.clone()),
+                };
+                SurveyedDirectory {
                     path,
-                    found: if has == Some(true) { formatted } else { FolderContents::Blank },
+                    found: if has == Some(true) { formatted } else { DirectoryContents::Blank },
                 }
             };
-            let drives = has.map(|_| (1..=2).map(folder).collect());
+            let drives = has.map(|_| (1..=2).map(directory).collect());
             let url = format!("http://n{}:9000", n + 1);
             NodeSurvey { url, drives: drives.ok_or_else(|| "refused".to_owned()) }
         };
@@ -133,7 +138,9 @@ mod tests {
         let step = |me, has| next_step(me, &nodes(&old, has), &fresh);
         let one_old = [Some(false), Some(false), Some(true), Some(false)];
         for me in [0, 1, 3] {
-            let BootstrapStep::Call(why) = step(me, one_old) else { panic!("{me} is drawn in") };
+            let BootstrapStep::WaitForOperator(why) = step(me, one_old) else {
+                panic!("{me} is drawn in")
+            };
             assert!(why.contains("only http://n3:9000 has drives") && why.contains("2 of the 5"));
             assert!(why.contains("mount its other drives") && !why.contains("wipe"), "{why}");
             let others_start = [None, Some(false), Some(true), Some(false)];
@@ -162,11 +169,14 @@ mod tests {
         let mut all = nodes(&planned(1), [Some(false); NODES]);
         let document = LayoutDocument::of(alone.clone());
         let slots = alone.sets().flat_map(|set| &set.drives).map(|slot| slot.drive);
-        for (folder, drive) in all[2].drives.iter_mut().flatten().zip(slots) {
+        for (directory, drive) in all[2].drives.iter_mut().flatten().zip(slots) {
             let document = Some(document.clone());
-            folder.found = FolderContents::Formatted { drive, cluster: ClusterId(9), document };
+            directory.found =
+                DirectoryContents::Formatted { drive, cluster: ClusterId(9), document };
         }
-        let BootstrapStep::Call(why) = next_step(0, &all, &planned(2)) else { panic!("drawn in") };
+        let BootstrapStep::WaitForOperator(why) = next_step(0, &all, &planned(2)) else {
+            panic!("drawn in")
+        };
         assert!(why.contains("not a member of") && !why.contains("wipe"), "{why}");
     }
 
@@ -176,13 +186,16 @@ mod tests {
         let joining = planned(1).with_pool(&spec[0], &SeededRandom::new(5)).expect("it fits");
         let step = |layout: &Layout| {
             let mut all = nodes(layout, [Some(true); NODES]);
-            let blank = SurveyedFolder { path: "/d1".to_owned(), found: FolderContents::Blank };
+            let blank =
+                SurveyedDirectory { path: "/d1".to_owned(), found: DirectoryContents::Blank };
             all.push(NodeSurvey { url: "http://new:9000".to_owned(), drives: Ok(vec![blank]) });
             next_step(NODES, &all, &planned(2))
         };
         assert!(matches!(step(&joining), BootstrapStep::Wait(_)));
         for outside in [planned(1), joining.with_retired(1).expect("it has no weight")] {
-            let BootstrapStep::Call(why) = step(&outside) else { panic!("it must wait") };
+            let BootstrapStep::WaitForOperator(why) = step(&outside) else {
+                panic!("it must wait")
+            };
             assert!(why.contains("adminctl pool add"), "{why}");
         }
         assert!(matches!(step(&joining.with_joined(1)), BootstrapStep::Open(_)));
@@ -193,7 +206,10 @@ mod tests {
     fn a_recovered_set_takes_new_drives_in() {
         let mut layout = planned(1);
         let half = [Some(false), Some(false), Some(true), Some(true)];
-        assert!(matches!(next_step(0, &nodes(&layout, half), &planned(2)), BootstrapStep::Call(_)));
+        assert!(matches!(
+            next_step(0, &nodes(&layout, half), &planned(2)),
+            BootstrapStep::WaitForOperator(_)
+        ));
         for slot in layout.pools.iter_mut().flat_map(|pool| &mut pool.sets[0].drives) {
             slot.rebuilding = slot.node.get() < 2;
         }

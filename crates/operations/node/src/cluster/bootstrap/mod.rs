@@ -26,7 +26,7 @@ use holdfast_types::ClusterId;
 use self::join::join;
 use crate::{
     drives::{
-        folder_contents::{FolderContents, REMAINS, SurveyedFolder},
+        directory_contents::{DirectoryContents, REMAINS, SurveyedDirectory},
         layout_document::LayoutDocument,
     },
     failure::FatalError,
@@ -34,7 +34,7 @@ use crate::{
 
 /// The last advice in messages about an existing cluster that is in the way. It does not name the
 /// command that wipes a cluster, because the operator may not have checked what the cluster stores.
-pub(crate) const BEGIN_ANEW: &str = "if that cluster's data is no longer needed, see \"Start \
+pub(crate) const START_OVER_HINT: &str = "if that cluster's data is no longer needed, see \"Start \
                                      over\" in deploy.md (/usr/share/doc/holdfast)";
 
 /// The result of surveying one node.
@@ -43,7 +43,7 @@ pub struct NodeSurvey {
     /// Its URL, for messages.
     pub url: String,
     /// The contents of its directories, or why it does not respond.
-    pub drives: Result<Vec<SurveyedFolder>, String>,
+    pub drives: Result<Vec<SurveyedDirectory>, String>,
 }
 
 /// The next step of a starting node.
@@ -56,7 +56,7 @@ pub enum BootstrapStep {
     /// Survey again later. The text says what the node is waiting for.
     Wait(String),
     /// As `Wait`, but an operator has to act. The text has the cause and the fix.
-    Call(String),
+    WaitForOperator(String),
     /// Exit with this error.
     Refuse(FatalError),
 }
@@ -72,7 +72,7 @@ pub(crate) fn next_step(me: usize, nodes: &[NodeSurvey], fresh: &Layout) -> Boot
         return BootstrapStep::Refuse(failure);
     }
     if let Some(missing) = missing(&nodes[me]) {
-        return BootstrapStep::Call(format!(
+        return BootstrapStep::WaitForOperator(format!(
             "no existing cluster was found, and a new one cannot be formed without drive {missing}"
         ));
     }
@@ -97,12 +97,12 @@ pub(crate) fn next_step(me: usize, nodes: &[NodeSurvey], fresh: &Layout) -> Boot
 /// The next step of node `me`, if it or another node has formatted drives.
 pub(crate) fn existing_cluster(me: usize, nodes: &[NodeSurvey]) -> Option<BootstrapStep> {
     let mine = std::slice::from_ref(&nodes[me]);
-    Some(match (in_force(mine), in_force(nodes)) {
+    Some(match (current_layout_on_drives(mine), current_layout_on_drives(nodes)) {
         (Ok(None), Ok(None)) => return None,
         (Ok(None), Ok(Some(document))) => join(me, nodes, document),
         // The problem is on the other nodes' drives, so this node waits instead of exiting.
-        (Ok(None), Err(failure)) => BootstrapStep::Call(failure.line()),
-        (own, _) if is_open(mine) => ask_others(me, nodes, own.ok().flatten()),
+        (Ok(None), Err(failure)) => BootstrapStep::WaitForOperator(failure.line()),
+        (own, _) if is_cluster_undecided(mine) => ask_others(me, nodes, own.ok().flatten()),
         // A node's own drives identify the cluster, so it can start without its peers.
         (Ok(Some(document)), _) => BootstrapStep::Open(document),
         (Err(failure), _) => BootstrapStep::Refuse(failure),
@@ -110,9 +110,12 @@ pub(crate) fn existing_cluster(me: usize, nodes: &[NodeSurvey]) -> Option<Bootst
 }
 
 /// Merges into `document` the pools, maps and addresses in the layouts on the surveyed drives.
-pub(crate) fn with_news(document: LayoutDocument, nodes: &[NodeSurvey]) -> LayoutDocument {
-    drives(nodes).fold(document, |known, folder| match &folder.found {
-        FolderContents::Formatted { document: Some(other), .. }
+pub(crate) fn merge_surveyed_layouts(
+    document: LayoutDocument,
+    nodes: &[NodeSurvey],
+) -> LayoutDocument {
+    drives(nodes).fold(document, |known, directory| match &directory.found {
+        DirectoryContents::Formatted { document: Some(other), .. }
             if other.layout.cluster == known.layout.cluster && other.layout.needs_pool_level() =>
         {
             known.merged(other)
@@ -124,13 +127,14 @@ pub(crate) fn with_news(document: LayoutDocument, nodes: &[NodeSurvey]) -> Layou
 /// Decides for a node with too few available drives to identify its cluster. `own` is the layout on
 /// those drives. They may be reused disks of another cluster, with the right ones mounted later.
 fn ask_others(me: usize, nodes: &[NodeSurvey], own: Option<LayoutDocument>) -> BootstrapStep {
-    let current = in_force(nodes).ok().flatten().filter(|_| !is_open(nodes));
+    let current =
+        current_layout_on_drives(nodes).ok().flatten().filter(|_| !is_cluster_undecided(nodes));
     match current {
         Some(document) if own.is_some_and(|own| own.layout.cluster == document.layout.cluster) => {
             BootstrapStep::Open(document)
         }
         Some(document) => join(me, nodes, document),
-        None => BootstrapStep::Call(format!(
+        None => BootstrapStep::WaitForOperator(format!(
             "too few drives are available to determine which cluster this node belongs to: {}",
             first_unusable(&nodes[me..=me]).unwrap_or_default()
         )),
@@ -139,15 +143,17 @@ fn ask_others(me: usize, nodes: &[NodeSurvey], own: Option<LayoutDocument>) -> B
 
 /// Whether the cluster is undecided: the missing and unusable directories could give another
 /// cluster the most drives.
-fn is_open(nodes: &[NodeSurvey]) -> bool {
+fn is_cluster_undecided(nodes: &[NodeSurvey]) -> bool {
     let (mut clusters, mut unknown) = (BTreeMap::<ClusterId, usize>::new(), 0);
     for surveyed in drives(nodes) {
         match &surveyed.found {
-            FolderContents::Formatted { cluster, .. } => {
+            DirectoryContents::Formatted { cluster, .. } => {
                 *clusters.entry(*cluster).or_default() += 1;
             }
-            FolderContents::Missing(_) | FolderContents::Unusable(_) => unknown += 1,
-            FolderContents::Blank | FolderContents::Proposed(_) | FolderContents::Remains => {}
+            DirectoryContents::Missing(_) | DirectoryContents::Unusable(_) => unknown += 1,
+            DirectoryContents::Blank
+            | DirectoryContents::Proposed(_)
+            | DirectoryContents::Remains => {}
         }
     }
     let mut counts: Vec<usize> = clusters.into_values().collect();
@@ -165,9 +171,11 @@ pub(crate) fn away(nodes: &[NodeSurvey]) -> Option<String> {
 
 /// Why a node's drives can be neither formatted nor used. Waiting does not help.
 fn unusable(node: &NodeSurvey) -> Option<FatalError> {
-    let why = |surveyed: &SurveyedFolder| match &surveyed.found {
-        FolderContents::Unusable(why) => Some(format!("cannot use drive {}: {why}", surveyed.path)),
-        FolderContents::Remains => Some(format!(
+    let why = |surveyed: &SurveyedDirectory| match &surveyed.found {
+        DirectoryContents::Unusable(why) => {
+            Some(format!("cannot use drive {}: {why}", surveyed.path))
+        }
+        DirectoryContents::Remains => Some(format!(
             "cannot use drive {}: {REMAINS}; to keep its data, copy `manifest/identity` to \
              `identity` there; a new cluster can only be formatted on empty drives",
             surveyed.path
@@ -189,8 +197,8 @@ fn unusable(node: &NodeSurvey) -> Option<FatalError> {
 
 /// The path and reason of a node's first directory whose disk is missing.
 fn missing(node: &NodeSurvey) -> Option<String> {
-    let why = |surveyed: &SurveyedFolder| match &surveyed.found {
-        FolderContents::Missing(why) => Some(format!("{}: {why}", surveyed.path)),
+    let why = |surveyed: &SurveyedDirectory| match &surveyed.found {
+        DirectoryContents::Missing(why) => Some(format!("{}: {why}", surveyed.path)),
         _ => None,
     };
     node.drives.iter().flatten().find_map(why)
@@ -199,10 +207,14 @@ fn missing(node: &NodeSurvey) -> Option<String> {
 /// The current layout according to the formatted drives. If they belong to several clusters, the
 /// one with the most drives wins. Its layouts are merged, which yields the newest generation and
 /// the newest membership of each set.
-pub fn in_force(nodes: &[NodeSurvey]) -> Result<Option<LayoutDocument>, FatalError> {
+pub(crate) fn current_layout_on_drives(
+    nodes: &[NodeSurvey],
+) -> Result<Option<LayoutDocument>, FatalError> {
     let mut clusters: BTreeMap<ClusterId, (usize, Option<LayoutDocument>)> = BTreeMap::new();
     for surveyed in drives(nodes) {
-        let FolderContents::Formatted { cluster, document, .. } = &surveyed.found else { continue };
+        let DirectoryContents::Formatted { cluster, document, .. } = &surveyed.found else {
+            continue;
+        };
         let (count, newest) = clusters.entry(*cluster).or_default();
         *count += 1;
         if let Some(document) = document.as_ref().filter(|d| d.layout.cluster == *cluster) {
@@ -234,13 +246,13 @@ pub fn in_force(nodes: &[NodeSurvey]) -> Result<Option<LayoutDocument>, FatalErr
     }
 }
 
-pub(crate) fn drives(nodes: &[NodeSurvey]) -> impl Iterator<Item = &SurveyedFolder> {
+pub(crate) fn drives(nodes: &[NodeSurvey]) -> impl Iterator<Item = &SurveyedDirectory> {
     nodes.iter().filter_map(|node| node.drives.as_ref().ok()).flatten()
 }
 
 pub(crate) fn proposals(nodes: &[NodeSurvey]) -> impl Iterator<Item = &LayoutDocument> {
     drives(nodes).filter_map(|surveyed| match &surveyed.found {
-        FolderContents::Proposed(document) => Some(document),
+        DirectoryContents::Proposed(document) => Some(document),
         _ => None,
     })
 }
@@ -248,10 +260,10 @@ pub(crate) fn proposals(nodes: &[NodeSurvey]) -> impl Iterator<Item = &LayoutDoc
 fn first_unusable(nodes: &[NodeSurvey]) -> Option<String> {
     nodes.iter().find_map(|node| {
         node.drives.as_ref().ok()?.iter().find_map(|surveyed| match &surveyed.found {
-            FolderContents::Unusable(why) | FolderContents::Missing(why) => {
+            DirectoryContents::Unusable(why) | DirectoryContents::Missing(why) => {
                 Some(format!("{}{}: {why}", node.url, surveyed.path))
             }
-            FolderContents::Remains => Some(format!("{}{}: {REMAINS}", node.url, surveyed.path)),
+            DirectoryContents::Remains => Some(format!("{}{}: {REMAINS}", node.url, surveyed.path)),
             _ => None,
         })
     })
@@ -322,7 +334,7 @@ fn places(layout: &Layout) -> Vec<(&str, &str)> {
 /// The log line for a new cluster. It has a warning, because the directories may be the mount
 /// points of an existing cluster whose disks are missing.
 #[must_use]
-pub(crate) fn tell_new(layout: &Layout) -> String {
+pub(crate) fn new_cluster_message(layout: &Layout) -> String {
     let mut paths = layout.sets().flat_map(|set| &set.drives).map(|slot| slot.path.as_str());
     let (first, others) = (paths.next().unwrap_or_default(), paths.count());
     let more = if others > 0 { format!(" and {others} more directories") } else { String::new() };
@@ -338,7 +350,7 @@ mod tests {
     use holdfast_types::{DriveId, seam::SeededRandom};
 
     use super::*;
-    use crate::drives::folder_contents::may_format;
+    use crate::drives::directory_contents::may_format;
 
     /// 2 nodes with 2 drives each.
     fn layout(seed: u64) -> Layout {
@@ -348,8 +360,8 @@ mod tests {
         Layout::plan(ClusterId::draw(&random), &pools, "", &random).expect("a layout")
     }
 
-    fn node(n: usize, found: [FolderContents; 2]) -> NodeSurvey {
-        let drive = |(i, found)| SurveyedFolder { path: format!("/d{}", i + 1), found };
+    fn node(n: usize, found: [DirectoryContents; 2]) -> NodeSurvey {
+        let drive = |(i, found)| SurveyedDirectory { path: format!("/d{}", i + 1), found };
         let drives = found.into_iter().enumerate().map(drive).collect();
         NodeSurvey { url: format!("http://n{n}:9000"), drives: Ok(drives) }
     }
@@ -361,12 +373,16 @@ mod tests {
         }
     }
 
-    fn formatted(document: &LayoutDocument, n: u128) -> FolderContents {
+    fn formatted(document: &LayoutDocument, n: u128) -> DirectoryContents {
         let cluster = document.layout.cluster;
-        FolderContents::Formatted { drive: DriveId(n), cluster, document: Some(document.clone()) }
+        DirectoryContents::Formatted {
+            drive: DriveId(n),
+            cluster,
+            document: Some(document.clone()),
+        }
     }
 
-    const BLANK: [FolderContents; 2] = [FolderContents::Blank, FolderContents::Blank];
+    const BLANK: [DirectoryContents; 2] = [DirectoryContents::Blank, DirectoryContents::Blank];
 
     fn step(me: usize, nodes: &[NodeSurvey]) -> BootstrapStep {
         next_step(me, nodes, &layout(9))
@@ -392,8 +408,8 @@ mod tests {
         waits_for(step(1, &all), "n1:9000 is formatting");
         waits_for(step(0, &[node(1, BLANK), away(2)]), "n2:9000 (connection refused)");
         waits_for(step(1, &[away(1), node(2, BLANK)]), "n1:9000");
-        let rotten = FolderContents::Unusable("device failed".to_owned());
-        let bad = [FolderContents::Blank, rotten];
+        let corrupt = DirectoryContents::Unusable("device failed".to_owned());
+        let bad = [DirectoryContents::Blank, corrupt];
         waits_for(step(0, &[node(1, BLANK), node(2, bad.clone())]), "n2:9000/d2: device failed");
         refused_for(step(0, &[node(1, bad), node(2, BLANK)]), "device failed");
         let mut fewer = node(2, BLANK);
@@ -406,7 +422,7 @@ mod tests {
     #[test]
     fn a_proposal_from_before_is_taken_up_again() {
         let before = LayoutDocument::of(layout(3));
-        let one = [FolderContents::Proposed(before.clone()), FolderContents::Blank];
+        let one = [DirectoryContents::Proposed(before.clone()), DirectoryContents::Blank];
         for all in [[node(1, one.clone()), node(2, BLANK)], [node(1, BLANK), node(2, one.clone())]]
         {
             assert_eq!(step(0, &all), BootstrapStep::Form(before.clone()));
@@ -415,7 +431,8 @@ mod tests {
         let pools = parse_volumes(&["http://n{1...2}/e{1...2}".to_owned()]).expect("valid");
         let random = SeededRandom::new(4);
         let other = Layout::plan(ClusterId(5), &pools, "", &random).expect("a layout");
-        let other = [FolderContents::Proposed(LayoutDocument::of(other)), FolderContents::Blank];
+        let other =
+            [DirectoryContents::Proposed(LayoutDocument::of(other)), DirectoryContents::Blank];
         let all = [node(1, other), node(2, BLANK)];
         assert_eq!(step(0, &all), BootstrapStep::Form(LayoutDocument::of(layout(9))));
     }
@@ -453,16 +470,16 @@ mod tests {
             drives[place % 2].found = formatted(&document, 7);
             let other = 1 - place / 2;
             assert_eq!(step(place / 2, &all), BootstrapStep::Open(document.clone()), "{place}");
-            let BootstrapStep::Call(why) = step(other, &all) else {
+            let BootstrapStep::WaitForOperator(why) = step(other, &all) else {
                 panic!("{place}: too few for {other}")
             };
             assert!(why.contains("of the 3 that the cluster needs"), "{why}");
             all[other] = away(other + 1);
             assert_eq!(step(place / 2, &all), BootstrapStep::Open(document.clone()));
         }
-        let proposed = FolderContents::Proposed(document.clone());
+        let proposed = DirectoryContents::Proposed(document.clone());
         assert!(may_format(&proposed, &document));
-        assert!(!may_format(&FolderContents::Blank, &document));
+        assert!(!may_format(&DirectoryContents::Blank, &document));
         assert!(!may_format(&proposed, &LayoutDocument::of(layout(4))));
         assert!(!may_format(&formatted(&document, 1), &document));
     }
@@ -473,29 +490,32 @@ mod tests {
     #[test]
     fn a_minority_of_drives_settles_no_cluster_while_others_are_missing() {
         let (ours, other) = (LayoutDocument::of(layout(3)), LayoutDocument::of(layout(4)));
-        let missing = || FolderContents::Missing("nothing is mounted there".to_owned());
-        let four = |n: usize, found: [FolderContents; 4]| {
+        let missing = || DirectoryContents::Missing("nothing is mounted there".to_owned());
+        let four = |n: usize, found: [DirectoryContents; 4]| {
             let [one, two, three, four] = found;
             let mut all = node(n, [one, two]);
             let more = node(n, [three, four]).drives.expect("drives");
             let more = more.into_iter().zip(["/d3", "/d4"]);
-            let more = more.map(|(drive, path)| SurveyedFolder { path: path.to_owned(), ..drive });
+            let more =
+                more.map(|(drive, path)| SurveyedDirectory { path: path.to_owned(), ..drive });
             all.drives.as_mut().expect("drives").extend(more);
             all
         };
         let early = || four(1, [formatted(&other, 9), missing(), missing(), missing()]);
-        let BootstrapStep::Call(why) = step(0, &[early()]) else { panic!("it is no majority") };
+        let BootstrapStep::WaitForOperator(why) = step(0, &[early()]) else {
+            panic!("it is no majority")
+        };
         assert!(why.contains("http://n1:9000/d2: nothing is mounted there"), "{why}");
         let tie = four(1, [formatted(&other, 9), formatted(&ours, 2), missing(), missing()]);
-        assert!(matches!(step(0, &[tie]), BootstrapStep::Call(_)), "the others decide");
+        assert!(matches!(step(0, &[tie]), BootstrapStep::WaitForOperator(_)), "the others decide");
         let late = [formatted(&other, 9), formatted(&ours, 2), formatted(&ours, 3), missing()];
         assert_eq!(step(0, &[four(1, late)]), BootstrapStep::Open(ours.clone()));
         let half = [formatted(&ours, 1), formatted(&ours, 2), missing(), missing()];
         assert_eq!(step(0, &[four(1, half)]), BootstrapStep::Open(ours.clone()));
         let whole = |document| four(2, [5, 6, 7, 8].map(|n| formatted(document, n)));
         assert_eq!(step(0, &[early(), whole(&other)]), BootstrapStep::Open(other.clone()));
-        assert!(matches!(step(0, &[early(), away(2)]), BootstrapStep::Call(_)));
-        let BootstrapStep::Call(why) = step(0, &[early(), whole(&ours)]) else {
+        assert!(matches!(step(0, &[early(), away(2)]), BootstrapStep::WaitForOperator(_)));
+        let BootstrapStep::WaitForOperator(why) = step(0, &[early(), whole(&ours)]) else {
             panic!("its own drive does not decide")
         };
         assert!(why.contains("only http://n2:9000 has drives of cluster"), "{why}");
@@ -512,8 +532,14 @@ mod tests {
         let newer = LayoutDocument::of(newer);
         let both = [formatted(&ours, 1), formatted(&newer, 2)];
         assert_eq!(step(0, &[node(1, both), away(2)]), BootstrapStep::Open(newer));
-        let lost =
-            FolderContents::Formatted { drive: DriveId(1), cluster: ClusterId(1), document: None };
-        refused_for(step(0, &[node(1, [lost, FolderContents::Blank]), away(2)]), "layout document");
+        let lost = DirectoryContents::Formatted {
+            drive: DriveId(1),
+            cluster: ClusterId(1),
+            document: None,
+        };
+        refused_for(
+            step(0, &[node(1, [lost, DirectoryContents::Blank]), away(2)]),
+            "layout document",
+        );
     }
 }

@@ -7,55 +7,55 @@ use holdfast_types::{
 };
 
 use super::*;
-use crate::drives::{bucket_folders, local_storage::LocalStorage};
+use crate::drives::{bucket_directories, local_storage::LocalStorage};
 
-fn rig() -> (tempfile::TempDir, Folders, LayoutDocument) {
+fn rig() -> (tempfile::TempDir, DriveDirectories, LayoutDocument) {
     let dir = tempfile::tempdir().expect("a folder");
     let base = dir.path().display();
     let paths = (1..=2).map(|n| format!("{base}/d{n}")).collect();
     let clock = Arc::new(ManualClock::at(1_000_000));
-    let mut folders = Folders::prepare(
+    let mut directories = DriveDirectories::prepare(
         Arc::new(LocalStorage),
         paths,
-        FolderRules { allows_system: true, ..FolderRules::default() },
+        DirectoryRules { allows_system: true, ..DirectoryRules::default() },
         clock,
     )
     .expect("prepared");
-    folders.options.segment_bytes = 1 << 20;
+    directories.options.segment_bytes = 1 << 20;
     let pools = parse_volumes(&[format!("{base}/d{{1...2}}")]).expect("valid");
     let random = SeededRandom::new(1);
     let layout = Layout::plan(ClusterId(7), &pools, "http://me:1", &random).expect("planned");
-    (dir, folders, LayoutDocument::of(layout))
+    (dir, directories, LayoutDocument::of(layout))
 }
 
-fn found(folders: &Folders) -> Vec<FolderContents> {
-    folders.survey().into_iter().map(|surveyed| surveyed.found).collect()
+fn found(directories: &DriveDirectories) -> Vec<DirectoryContents> {
+    directories.survey().into_iter().map(|surveyed| surveyed.found).collect()
 }
 
 /// Goal: the two steps make drives with the layout's identities, and format nothing else. Method: commit before
 /// propose, propose, commit, both again.
 #[test]
 fn formatting_takes_two_steps_and_happens_once() {
-    let (_dir, folders, document) = rig();
+    let (_dir, directories, document) = rig();
     let me = NodeIndex(0);
-    folders.commit(&document, me).expect("nothing to do");
-    assert_eq!(found(&folders), [FolderContents::Blank, FolderContents::Blank]);
-    folders.propose(&document).expect("kept");
-    let proposed = FolderContents::Proposed(document.clone());
-    assert_eq!(found(&folders), [proposed.clone(), proposed]);
-    folders.commit(&document, me).expect("formatted");
-    let formatted = found(&folders);
-    let slots = &document.layout.first_set().drives;
+    directories.commit(&document, me).expect("nothing to do");
+    assert_eq!(found(&directories), [DirectoryContents::Blank, DirectoryContents::Blank]);
+    directories.propose(&document).expect("kept");
+    let proposed = DirectoryContents::Proposed(document.clone());
+    assert_eq!(found(&directories), [proposed.clone(), proposed]);
+    directories.commit(&document, me).expect("formatted");
+    let formatted = found(&directories);
+    let slots = &document.layout.registry_set().drives;
     for (found, slot) in formatted.iter().zip(slots) {
         let document = Some(document.clone());
         let expected =
-            FolderContents::Formatted { drive: slot.drive, cluster: ClusterId(7), document };
+            DirectoryContents::Formatted { drive: slot.drive, cluster: ClusterId(7), document };
         assert_eq!(*found, expected);
     }
-    folders.commit(&document, me).expect("nothing to do");
-    let refused = folders.propose(&document).expect_err("already formatted");
+    directories.commit(&document, me).expect("nothing to do");
+    let refused = directories.propose(&document).expect_err("already formatted");
     assert!(refused.contains("already formatted"), "{refused}");
-    assert_eq!(found(&folders), formatted);
+    assert_eq!(found(&directories), formatted);
 }
 
 /// The story: disks were mounted late, over the drives of another cluster, and what these remember was written over what
@@ -63,11 +63,11 @@ fn formatting_takes_two_steps_and_happens_once() {
 #[test]
 fn a_drive_of_another_cluster_is_not_written_to() {
     for (ours, kept) in [(ClusterId(7), 2), (ClusterId(8), 0)] {
-        let (dir, folders, document) = rig();
-        folders.propose(&document).expect("kept");
-        folders.commit(&document, NodeIndex(0)).expect("formatted");
-        folders.belong(ours);
-        assert_eq!(folders.keep("opens", b"1"), (kept, None));
+        let (dir, directories, document) = rig();
+        directories.propose(&document).expect("kept");
+        directories.commit(&document, NodeIndex(0)).expect("formatted");
+        directories.set_cluster(ours);
+        assert_eq!(directories.keep("opens", b"1"), (kept, None));
         assert_eq!(dir.path().join("d1/opens").exists(), kept > 0);
     }
 }
@@ -76,57 +76,72 @@ fn a_drive_of_another_cluster_is_not_written_to() {
 /// commit at once; one of them formats each drive, and none fails.
 #[test]
 fn concurrent_commits_format_once() {
-    let (_dir, folders, document) = rig();
-    folders.propose(&document).expect("kept");
+    let (_dir, directories, document) = rig();
+    directories.propose(&document).expect("kept");
     std::thread::scope(|scope| {
-        let commit = || folders.commit(&document, NodeIndex(0));
+        let commit = || directories.commit(&document, NodeIndex(0));
         let all: Vec<_> = (0..8).map(|_| scope.spawn(commit)).collect();
         for one in all {
             assert_eq!(one.join().expect("no panic"), Ok(()));
         }
     });
-    assert!(found(&folders).iter().all(|found| matches!(found, FolderContents::Formatted { .. })));
+    assert!(
+        found(&directories)
+            .iter()
+            .all(|found| matches!(found, DirectoryContents::Formatted { .. }))
+    );
 }
 
 /// Goal: a crash between the steps of one drive is completed. Method: its layout named as the crash
 /// leaves it; a wiped drive beside it stays blank.
 #[test]
 fn a_crash_within_step_two_is_completed_and_a_wiped_drive_stays_blank() {
-    let (dir, folders, document) = rig();
-    folders.propose(&document).expect("kept");
-    folders.commit(&document, NodeIndex(0)).expect("formatted");
+    let (dir, directories, document) = rig();
+    directories.propose(&document).expect("kept");
+    directories.commit(&document, NodeIndex(0)).expect("formatted");
     let first = dir.path().join("d1");
     fs::rename(first.join(LAYOUT), first.join(PROPOSED)).expect("renamed");
     fs::remove_dir_all(dir.path().join("d2")).expect("wiped");
     fs::create_dir(dir.path().join("d2")).expect("made");
-    assert!(matches!(&found(&folders)[0], FolderContents::Formatted { document: Some(_), .. }));
-    folders.commit(&document, NodeIndex(0)).expect("completed");
+    assert!(matches!(
+        &found(&directories)[0],
+        DirectoryContents::Formatted { document: Some(_), .. }
+    ));
+    directories.commit(&document, NodeIndex(0)).expect("completed");
     assert!(first.join(LAYOUT).exists() && !first.join(PROPOSED).exists());
-    assert_eq!(found(&folders)[1], FolderContents::Blank);
+    assert_eq!(found(&directories)[1], DirectoryContents::Blank);
 }
 
 /// Goal: folders with other files are not used. Method: a stray file; a file in the folder's place.
 #[test]
-fn folders_with_other_files_are_not_touched() {
-    let (dir, folders, document) = rig();
+fn directories_with_other_files_are_not_touched() {
+    let (dir, directories, document) = rig();
     fs::write(dir.path().join("d1/thesis.tex"), "precious").expect("written");
-    let FolderContents::Unusable(why) = &found(&folders)[0] else { panic!("not empty") };
+    let DirectoryContents::Unusable(why) = &found(&directories)[0] else { panic!("not empty") };
     assert!(why.contains("thesis.tex"), "{why}");
-    assert!(folders.propose(&document).is_err());
-    assert_eq!(found(&folders)[1], FolderContents::Blank, "no folder keeps what not all can keep");
+    assert!(directories.propose(&document).is_err());
+    assert_eq!(
+        found(&directories)[1],
+        DirectoryContents::Blank,
+        "no folder keeps what not all can keep"
+    );
     fs::remove_dir_all(dir.path().join("d1")).expect("removed");
     fs::write(dir.path().join("d1"), "a file").expect("written");
-    assert!(matches!(found(&folders)[0], FolderContents::Unusable(_)));
+    assert!(matches!(found(&directories)[0], DirectoryContents::Unusable(_)));
 }
 
 #[test]
 fn the_root_file_system_is_refused_unless_allowed() {
     let clock = Arc::new(ManualClock::at(0));
     let path = "/holdfast-test-that-is-not-there/d1".to_owned();
-    let failure =
-        Folders::prepare(Arc::new(LocalStorage), vec![path.clone()], FolderRules::default(), clock)
-            .err()
-            .expect("refused");
+    let failure = DriveDirectories::prepare(
+        Arc::new(LocalStorage),
+        vec![path.clone()],
+        DirectoryRules::default(),
+        clock,
+    )
+    .err()
+    .expect("refused");
     assert!(failure.cure.contains("--allow-root-disk"), "{failure}");
     assert!(!Path::new(&path).exists(), "nothing is left behind");
 }
@@ -134,7 +149,7 @@ fn the_root_file_system_is_refused_unless_allowed() {
 /// Goal: an empty folder asks for a bucket only where settings of MinIO are in use and MinIO has no data, and a second
 /// start changes nothing. Method: blank folders, one with data of MinIO, and a drive, each started on twice.
 #[test]
-fn folders_ask_for_buckets_where_minio_would_have_them() {
+fn directories_ask_for_buckets_where_minio_would_have_them() {
     let (dir, drives, document) = rig();
     drives.propose(&document).expect("kept");
     drives.commit(&document, NodeIndex(0)).expect("formatted");
@@ -142,11 +157,12 @@ fn folders_ask_for_buckets_where_minio_would_have_them() {
     drop(drives);
     let start = |name: &str, takes_buckets| {
         let path = dir.path().join(name).display().to_string();
-        let rules = FolderRules { allows_system: true, is_single: true, takes_buckets };
+        let rules = DirectoryRules { allows_system: true, is_single: true, takes_buckets };
         let clock = Arc::new(ManualClock::at(1_000_000));
-        let folders = Folders::prepare(Arc::new(LocalStorage), vec![path.clone()], rules, clock)
-            .expect("prepared");
-        (found(&folders).remove(0), bucket_folders::requested(&path))
+        let directories =
+            DriveDirectories::prepare(Arc::new(LocalStorage), vec![path.clone()], rules, clock)
+                .expect("prepared");
+        (found(&directories).remove(0), bucket_directories::requested(&path))
     };
     for name in ["blank", "unasked", "minio", "d1"] {
         fs::create_dir_all(dir.path().join(name).join("uploads")).expect("made");
@@ -155,12 +171,12 @@ fn folders_ask_for_buckets_where_minio_would_have_them() {
     fs::create_dir(dir.path().join("minio/.minio.sys")).expect("made");
     let wish = vec!["uploads".to_owned()];
     for _ in 0..2 {
-        assert_eq!(start("blank", true), (FolderContents::Blank, wish.clone()));
+        assert_eq!(start("blank", true), (DirectoryContents::Blank, wish.clone()));
         assert_eq!(start("d1", true), (formatted.clone(), wish.clone()));
         for (name, takes_buckets, reported) in
             [("unasked", false, "it contains uploads"), ("minio", true, "`adminctl import`")]
         {
-            let (FolderContents::Unusable(why), requests) = start(name, takes_buckets) else {
+            let (DirectoryContents::Unusable(why), requests) = start(name, takes_buckets) else {
                 panic!("{name} is not ours")
             };
             assert!(why.contains(reported) && requests.is_empty(), "{why} {requests:?}");

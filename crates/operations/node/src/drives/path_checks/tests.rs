@@ -5,7 +5,7 @@ use super::*;
 /// Goal: one folder is one drive, by whatever name. Method: folders, one of them also by a link and by a detour,
 /// and one that is missing.
 #[test]
-fn two_names_of_one_folder_are_refused() {
+fn two_names_of_one_directory_are_refused() {
     let dir = tempfile::tempdir().expect("a folder");
     let path = |name: &str| dir.path().join(name).display().to_string();
     for name in ["a", "b"] {
@@ -22,13 +22,13 @@ fn two_names_of_one_folder_are_refused() {
 const SYSTEM: u64 = 1;
 const DATA: u64 = 2;
 const LENT_BY: u64 = 3;
-const EVENTS_SHOWN: FolderRules =
-    FolderRules { allows_system: true, is_single: false, takes_buckets: false };
+const EVENTS_SHOWN: DirectoryRules =
+    DirectoryRules { allows_system: true, is_single: false, takes_buckets: false };
 
-fn ground(point: &str, within: &str, device: u64) -> FolderLocation {
+fn ground(point: &str, within: &str, device: u64) -> DirectoryLocation {
     let (place, point) = (PathBuf::from("/srv/d1"), PathBuf::from(point));
     let is_bound = point == place && within != "/";
-    FolderLocation {
+    DirectoryLocation {
         place,
         point,
         within: within.to_owned(),
@@ -38,18 +38,18 @@ fn ground(point: &str, within: &str, device: u64) -> FolderLocation {
     }
 }
 
-fn host() -> SystemDisks {
-    SystemDisks {
+fn host() -> MachineEnvironment {
+    MachineEnvironment {
         root: Some(SYSTEM),
         system: vec![SYSTEM, LENT_BY],
         is_container: false,
         is_pod: false,
         has_systemd: true,
-        rules: FolderRules::default(),
+        rules: DirectoryRules::default(),
     }
 }
 
-fn vacancy(ground: &FolderLocation, past: PreviousDrive) -> DrivePath<'_> {
+fn vacancy(ground: &DirectoryLocation, past: PreviousDrive) -> DrivePath<'_> {
     DrivePath {
         path: "/srv/d1",
         ground,
@@ -70,28 +70,28 @@ fn vacancy(ground: &FolderLocation, past: PreviousDrive) -> DrivePath<'_> {
 #[test]
 fn a_missing_disk_is_no_new_drive() {
     let own = ground("/srv/d1", "/", DATA);
-    let folder = ground("/srv", "/d1", DATA);
+    let directory = ground("/srv", "/d1", DATA);
     let on_system = ground("/", "/srv/d1", SYSTEM);
     let volume = ground("/srv", "/d1", LENT_BY);
-    let lay = |within: &str| PreviousDrive::LayAt(within.to_owned());
-    let reported = SystemDisks { rules: EVENTS_SHOWN, ..host() };
+    let lay = |within: &str| PreviousDrive::LastPath(within.to_owned());
+    let reported = MachineEnvironment { rules: EVENTS_SHOWN, ..host() };
     // Location, previous drive, and whether the disk is missing on this machine: by default, and when the system's
     // disk is allowed.
     let table = [
         (&own, PreviousDrive::NoCluster, false, false),
         (&own, PreviousDrive::Unknown, false, false),
         (&own, lay("/d1"), false, false),
-        (&folder, PreviousDrive::NoCluster, false, false),
-        (&folder, PreviousDrive::Unknown, true, false),
-        (&folder, lay("/"), true, true),
-        (&folder, lay("/d1"), false, false),
+        (&directory, PreviousDrive::NoCluster, false, false),
+        (&directory, PreviousDrive::Unknown, true, false),
+        (&directory, lay("/"), true, true),
+        (&directory, lay("/d1"), false, false),
         (&on_system, PreviousDrive::NoCluster, true, false),
         (&on_system, PreviousDrive::Unknown, true, false),
         (&on_system, lay("/"), true, true),
         (&on_system, lay("/d1"), true, true),
         (&on_system, lay("/srv/d1"), true, false),
         (&on_system, PreviousDrive::Ordered, true, false),
-        (&folder, PreviousDrive::Ordered, false, false),
+        (&directory, PreviousDrive::Ordered, false, false),
         (&volume, PreviousDrive::NoCluster, true, false),
         (&volume, PreviousDrive::Unknown, true, false),
         (&volume, lay("/d1"), false, false),
@@ -102,11 +102,11 @@ fn a_missing_disk_is_no_new_drive() {
         let missing = [&host(), &reported].map(|machine| vacancy.missing(machine).is_some());
         assert_eq!(missing, [is_missing, when_reported], "{ground:?} {past:?}");
     }
-    let beside = DrivePath { has_neighbour: true, ..vacancy(&folder, PreviousDrive::Unknown) };
+    let beside = DrivePath { has_neighbour: true, ..vacancy(&directory, PreviousDrive::Unknown) };
     assert_eq!(beside.missing(&host()), None, "drives are folders there");
     let awaited = Some(expected(None, true));
     for past in [PreviousDrive::NoCluster, PreviousDrive::Unknown, lay("/d1")] {
-        let vacancy = DrivePath { awaited: awaited.clone(), ..vacancy(&folder, past) };
+        let vacancy = DrivePath { awaited: awaited.clone(), ..vacancy(&directory, past) };
         let failure = vacancy.missing(&reported).expect("it awaits its disk").why;
         assert!(failure.cause.contains("nothing is mounted at /srv/d1"), "{failure}");
         assert!(failure.cure.contains("remove /srv/.holdfast-d1"), "{failure}");
@@ -123,14 +123,18 @@ fn expected(line: Option<usize>, has_note: bool) -> ExpectedMount {
 /// container, where an engine mounts the volume, for a single node and for one of several.
 #[test]
 fn drives_that_share_a_file_system_form_no_cluster_unasked() {
-    let folder = ground("/srv", "/d1", DATA);
-    let only = vacancy(&folder, PreviousDrive::NoCluster);
+    let directory = ground("/srv", "/d1", DATA);
+    let only = vacancy(&directory, PreviousDrive::NoCluster);
     let others = DrivePath { has_others_around: true, ..only.clone() };
     let formed = DrivePath { has_neighbour: true, ..others.clone() };
-    let reported = SystemDisks { rules: EVENTS_SHOWN, ..host() };
+    let reported = MachineEnvironment { rules: EVENTS_SHOWN, ..host() };
     // The system of a machine may have been made from an image of a container.
-    let looks_so =
-        SystemDisks { is_container: true, has_systemd: false, system: vec![SYSTEM], ..host() };
+    let looks_so = MachineEnvironment {
+        is_container: true,
+        has_systemd: false,
+        system: vec![SYSTEM],
+        ..host()
+    };
     for machine in [host(), looks_so] {
         assert_eq!(only.missing(&machine), None, "one drive on a data disk");
         assert_eq!(formed.missing(&machine), None, "drives are folders there");
@@ -139,11 +143,12 @@ fn drives_that_share_a_file_system_form_no_cluster_unasked() {
         assert!(why.cure.contains("--allow-root-disk"), "{why}");
     }
     assert_eq!(others.missing(&reported), None);
-    let new = DrivePath { past: PreviousDrive::NoFolder, ..others.clone() };
+    let new = DrivePath { past: PreviousDrive::NoDirectory, ..others.clone() };
     assert_eq!(new.missing(&host()), None, "no disk is mounted where no folder is");
     for is_single in [true, false] {
-        let rules = FolderRules { is_single, ..FolderRules::default() };
-        let container = SystemDisks { is_container: true, has_systemd: false, rules, ..host() };
+        let rules = DirectoryRules { is_single, ..DirectoryRules::default() };
+        let container =
+            MachineEnvironment { is_container: true, has_systemd: false, rules, ..host() };
         assert_eq!(others.missing(&container).is_none(), is_single, "several folders in a volume");
     }
 }
@@ -152,16 +157,16 @@ fn drives_that_share_a_file_system_form_no_cluster_unasked() {
 /// note, with both, and with neither; the last in a container, whose disks stand in no fstab.
 #[test]
 fn the_line_of_a_missing_disk_is_named() {
-    let folder = ground("/srv", "/d1", DATA);
+    let directory = ground("/srv", "/d1", DATA);
     let on_system = ground("/", "/srv/d1", SYSTEM);
-    let container = SystemDisks { is_container: true, has_systemd: false, ..host() };
+    let container = MachineEnvironment { is_container: true, has_systemd: false, ..host() };
     let line = "(/etc/fstab line 7)";
     let none = "(/etc/fstab has no entry for it)";
     let table = [
-        (&folder, Some(expected(Some(7), false)), host(), line),
-        (&folder, Some(expected(Some(7), true)), host(), line),
-        (&folder, Some(expected(None, true)), host(), none),
-        (&folder, None, host(), none),
+        (&directory, Some(expected(Some(7), false)), host(), line),
+        (&directory, Some(expected(Some(7), true)), host(), line),
+        (&directory, Some(expected(None, true)), host(), none),
+        (&directory, None, host(), none),
         (&on_system, None, host(), none),
         (&on_system, None, container, ""),
     ];
@@ -177,7 +182,7 @@ fn the_line_of_a_missing_disk_is_named() {
 /// files, one of them waiting for its disk.
 #[test]
 fn what_lies_below_a_missing_disk_is_not_its_drive() {
-    let reported = SystemDisks { rules: EVENTS_SHOWN, ..host() };
+    let reported = MachineEnvironment { rules: EVENTS_SHOWN, ..host() };
     let place = |ground, awaited| DrivePath {
         has_files: true,
         awaited,
@@ -185,14 +190,14 @@ fn what_lies_below_a_missing_disk_is_not_its_drive() {
     };
     let awaited = || Some(expected(Some(7), false));
     let own = ground("/srv/d1", "/", DATA);
-    let folder = ground("/srv", "/d1", DATA);
+    let directory = ground("/srv", "/d1", DATA);
     let on_system = ground("/", "/srv/d1", SYSTEM);
     let volume = ground("/srv", "/d1", LENT_BY);
     for (place, is_missing) in [
         (place(&own, None), false),
-        (place(&folder, None), false),
+        (place(&directory, None), false),
         (place(&volume, None), false),
-        (place(&folder, awaited()), true),
+        (place(&directory, awaited()), true),
         (place(&on_system, None), true),
     ] {
         assert_eq!(place.missing(&host()).is_some(), is_missing, "{place:?}");
@@ -204,9 +209,9 @@ fn what_lies_below_a_missing_disk_is_not_its_drive() {
 /// Method: binds of folders and of a whole file system, of one drive and of several, on the disk of the container's own
 /// files and on another, which may be the system's as well.
 #[test]
-fn a_folder_of_the_host_is_no_disk() {
-    let container = SystemDisks { is_container: true, has_systemd: false, ..host() };
-    let reported = SystemDisks { rules: EVENTS_SHOWN, ..container.clone() };
+fn a_directory_of_the_host_is_no_disk() {
+    let container = MachineEnvironment { is_container: true, has_systemd: false, ..host() };
+    let reported = MachineEnvironment { rules: EVENTS_SHOWN, ..container.clone() };
     let disk = ground("/srv/d1", "/", DATA);
     assert_eq!(vacancy(&disk, PreviousDrive::NoCluster).missing(&container), None);
     // The folder, and whether a new drive may be there: as one of several, and as the only one.
@@ -251,7 +256,7 @@ fn a_folder_of_the_host_is_no_disk() {
     assert!(failure.cause.contains("no volume is mounted"), "{failure}");
     assert!(failure.cure.contains("-v holdfast-data:/srv/d1"), "{failure}");
     let lent = ground("/srv/d1", "/mnt/disk1", DATA);
-    let was_disk = vacancy(&lent, PreviousDrive::LayAt("/".to_owned()));
+    let was_disk = vacancy(&lent, PreviousDrive::LastPath("/".to_owned()));
     assert!(was_disk.missing(&container).is_some(), "the host did not mount it");
 }
 
@@ -262,7 +267,7 @@ fn who_mounts_its_own_disks_is_told_how() {
     let layer = ground("/", "/srv/d1", SYSTEM);
     for (is_container, has_systemd) in [(false, true), (false, false), (true, true), (true, false)]
     {
-        let machine = SystemDisks { is_container, has_systemd, ..host() };
+        let machine = MachineEnvironment { is_container, has_systemd, ..host() };
         let missing = vacancy(&layer, PreviousDrive::NoCluster).missing(&machine);
         let cure = missing.expect("no disk is there").why.cure;
         let has_engine = is_container && !has_systemd;
@@ -275,9 +280,9 @@ fn who_mounts_its_own_disks_is_told_how() {
 /// Method: folders of the host, of one drive and of several, on one file system and on more; one that took the place of
 /// another.
 #[test]
-fn a_single_node_takes_folders_of_the_host() {
-    let rules = FolderRules { is_single: true, ..FolderRules::default() };
-    let container = SystemDisks { is_container: true, has_systemd: false, rules, ..host() };
+fn a_single_node_takes_directories_of_the_host() {
+    let rules = DirectoryRules { is_single: true, ..DirectoryRules::default() };
+    let container = MachineEnvironment { is_container: true, has_systemd: false, rules, ..host() };
     let table = [
         ("/srv/app/volumes/minio", true),
         ("/data/minio", true),
@@ -293,7 +298,8 @@ fn a_single_node_takes_folders_of_the_host() {
             let on_one = DrivePath { is_together: true, has_neighbour: true, ..on_more.clone() };
             let only = DrivePath { is_alone: true, is_together: true, ..on_more.clone() };
             assert!(on_more.missing(&container).is_some(), "one of several disks: {within}");
-            for (drive, is_fine) in [(on_one, is_fine), (only, is_fine || within.contains(PASSING))]
+            for (drive, is_fine) in
+                [(on_one, is_fine), (only, is_fine || within.contains(EMPTY_DIR_MARKER))]
             {
                 assert_eq!(drive.missing(&container).is_none(), is_fine, "{within} {device}");
             }
@@ -314,7 +320,7 @@ fn a_single_node_takes_folders_of_the_host() {
 /// Goal: folders that a node makes are told from mount points without their disks. Method: drives in new folders of one folder, in
 /// folders of their own, and below these.
 #[test]
-fn new_folders_are_no_mount_points() {
+fn new_directories_are_no_mount_points() {
     let dir = tempfile::tempdir().expect("a folder");
     let paths = |below: &str| -> Vec<String> {
         (1..=2).map(|n| format!("{}/d{n}{below}", dir.path().display())).collect()
@@ -322,7 +328,7 @@ fn new_folders_are_no_mount_points() {
     let all = |paths: &[String], past: PreviousDrive| {
         paths.iter().all(|path| PreviousDrive::of_new(path, paths) == past)
     };
-    assert!(all(&paths(""), PreviousDrive::NoFolder));
+    assert!(all(&paths(""), PreviousDrive::NoDirectory));
     for path in paths("") {
         std::fs::create_dir(path).expect("made");
     }

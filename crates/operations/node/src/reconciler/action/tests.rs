@@ -5,7 +5,7 @@ use super::*;
 use crate::{
     cluster::bootstrap::NodeSurvey,
     drives::{
-        folder_contents::SurveyedFolder,
+        directory_contents::SurveyedDirectory,
         incarnations::{DriveLocation, Incarnation},
     },
 };
@@ -17,7 +17,7 @@ struct World {
     layout: Layout,
     incarnations: Incarnations,
     /// What is in the folders, by node; `None`: it is silent.
-    nodes: Vec<Option<[FolderContents; 2]>>,
+    nodes: Vec<Option<[DirectoryContents; 2]>>,
     is_timed_out: bool,
     is_covered: bool,
 }
@@ -38,7 +38,7 @@ impl World {
         planned(&self.layout, node, path)
     }
 
-    fn put(&mut self, node: usize, path: usize, found: FolderContents) -> &mut Self {
+    fn put(&mut self, node: usize, path: usize, found: DirectoryContents) -> &mut Self {
         self.nodes[node].as_mut().expect("it answers")[path - 1] = found;
         self
     }
@@ -51,12 +51,13 @@ impl World {
     }
 
     fn surveys(&self) -> Vec<NodeSurvey> {
-        let survey = |(n, folders): (usize, &Option<[FolderContents; 2]>)| {
-            let folder = |(n, found): (usize, &FolderContents)| SurveyedFolder {
+        let survey = |(n, directories): (usize, &Option<[DirectoryContents; 2]>)| {
+            let directory = |(n, found): (usize, &DirectoryContents)| SurveyedDirectory {
                 path: format!("/d{}", n + 1),
                 found: found.clone(),
             };
-            let drives = folders.as_ref().map(|it| it.iter().enumerate().map(folder).collect());
+            let drives =
+                directories.as_ref().map(|it| it.iter().enumerate().map(directory).collect());
             let url = format!("http://n{}:9000", n + 1);
             NodeSurvey { url, drives: drives.ok_or_else(|| "no answer".to_owned()) }
         };
@@ -77,10 +78,10 @@ impl World {
             inventory,
             is_covered: self.is_covered,
         };
-        let folders = self.nodes[0].as_ref().expect("it is this node");
-        let found = &folders[usize::from(seat.path == "/d2")];
+        let directories = self.nodes[0].as_ref().expect("it is this node");
+        let found = &directories[usize::from(seat.path == "/d2")];
         match observed(None).next_action(seat, found, standing, desired) {
-            SeatAction::LookAround => {
+            SeatAction::SurveyAllNodes => {
                 observed(Some(&inventory)).next_action(seat, found, standing, desired)
             }
             action => action,
@@ -93,7 +94,7 @@ impl World {
 
     /// The action for the first folder when it is not served.
     fn first(&self) -> SeatAction {
-        self.act(&seat(Some(self.planned(0, 1)), false, Trouble::Other))
+        self.act(&seat(Some(self.planned(0, 1)), false, SeatProblem::Other))
     }
 }
 
@@ -102,13 +103,13 @@ fn planned(layout: &Layout, node: u16, path: usize) -> DriveId {
     found.map(|(set, at)| set.drives[at].drive).expect("planned")
 }
 
-fn seat(drive: Option<DriveId>, serves: bool, trouble: Trouble) -> SeatReport {
+fn seat(drive: Option<DriveId>, serves: bool, trouble: SeatProblem) -> SeatReport {
     let (path, reason) = ("/d1".to_owned(), String::new());
     SeatReport { path, drive, serves, is_busy: false, trouble, reason }
 }
 
-fn formatted(drive: DriveId) -> FolderContents {
-    FolderContents::Formatted { drive, cluster: ClusterId(7), document: None }
+fn formatted(drive: DriveId) -> DirectoryContents {
+    DirectoryContents::Formatted { drive, cluster: ClusterId(7), document: None }
 }
 
 fn explains(action: &SeatAction, part: &str) -> bool {
@@ -122,46 +123,49 @@ fn what_is_done_about_a_seat() {
     let mut world = World::new();
     let mine = world.planned(0, 1);
     let set = world.layout.slot_of(mine).expect("a member").0.index;
-    let up = seat(Some(mine), true, Trouble::Other);
+    let up = seat(Some(mine), true, SeatProblem::Other);
     let fails =
         |action: SeatAction| matches!(action, SeatAction::Fail { drive, .. } if drive == mine);
     assert_eq!(world.act_with(&up, Some(Standing::Counting), None), SeatAction::Nothing);
-    assert_eq!(world.act_with(&up, Some(Standing::Joining), None), SeatAction::TakeIn(set, mine));
-    for found in [formatted(DriveId(9)), FolderContents::Blank, FolderContents::Remains] {
+    assert_eq!(
+        world.act_with(&up, Some(Standing::Joining), None),
+        SeatAction::AdmitToSet(set, mine)
+    );
+    for found in [formatted(DriveId(9)), DirectoryContents::Blank, DirectoryContents::Remains] {
         assert!(fails(world.put(0, 1, found).act(&up)));
     }
-    let unmounted = FolderContents::Missing("nothing is mounted there".to_owned());
+    let unmounted = DirectoryContents::Missing("nothing is mounted there".to_owned());
     assert!(fails(world.put(0, 1, unmounted.clone()).act(&up)));
-    let broken = FolderContents::Unusable("I/O error".to_owned());
+    let broken = DirectoryContents::Unusable("I/O error".to_owned());
     assert_eq!(world.put(0, 1, broken).act(&up), SeatAction::Nothing);
 
-    let down = seat(Some(mine), false, Trouble::Other);
+    let down = seat(Some(mine), false, SeatProblem::Other);
     let replace = |set_aside| SeatAction::Replace { set, gone: mine, set_aside };
     assert_eq!(world.act(&down), SeatAction::Explain("I/O error".to_owned()), "none can be read");
-    assert_eq!(world.put(0, 1, FolderContents::Blank).act(&down), replace(false));
-    assert_eq!(world.put(0, 1, FolderContents::Remains).act(&down), replace(true));
+    assert_eq!(world.put(0, 1, DirectoryContents::Blank).act(&down), replace(false));
+    assert_eq!(world.put(0, 1, DirectoryContents::Remains).act(&down), replace(true));
     assert!(explains(&world.put(0, 1, unmounted).act(&down), "nothing is mounted"));
-    let amnesic = seat(Some(mine), false, Trouble::Amnesic);
+    let amnesic = seat(Some(mine), false, SeatProblem::Amnesic);
     let foreign =
-        FolderContents::Formatted { drive: DriveId(9), cluster: ClusterId(8), document: None };
+        DirectoryContents::Formatted { drive: DriveId(9), cluster: ClusterId(8), document: None };
     let foreign = world.put(0, 1, foreign).act(&down);
     assert!(explains(&foreign, "it belongs to cluster"), "{foreign:?}");
     assert_eq!(world.put(0, 1, formatted(mine)).act(&down), SeatAction::OpenAgain(mine));
-    let given_up = seat(Some(mine), false, Trouble::Lasting);
+    let given_up = seat(Some(mine), false, SeatProblem::Lasting);
     assert_eq!(world.act(&given_up), SeatAction::Nothing, "it would not help");
     assert_eq!(world.act(&amnesic), replace(true));
     let mut alone = World::new();
     let mine_alone = alone.planned(0, 1);
     let sets = alone.layout.pools.iter_mut().flat_map(|pool| &mut pool.sets);
     sets.for_each(|set| set.drives.retain(|slot| slot.drive == mine_alone));
-    let forgetful = seat(Some(mine_alone), false, Trouble::Amnesic);
+    let forgetful = seat(Some(mine_alone), false, SeatProblem::Amnesic);
     let SeatAction::AwaitAccept(why) = alone.act(&forgetful) else {
         panic!("its files are all there is")
     };
     assert!(why.contains("no other copy exists"));
     let wanted = alone.act_with(&forgetful, None, Some(DesiredState::Replace));
     assert!(matches!(wanted, SeatAction::Replace { set_aside: true, .. }), "a person decides");
-    let before = seat(Some(DriveId(9)), false, Trouble::Other);
+    let before = seat(Some(DriveId(9)), false, SeatProblem::Other);
     assert_eq!(world.act(&before), SeatAction::Reseat(mine));
 
     let wanted =
@@ -175,13 +179,13 @@ fn what_is_done_about_a_seat() {
     assert_eq!(wanted(&down, DesiredState::Replace), replace(true));
     // The decision was made, and the node died before it moved the files: another drive, which is nowhere, has the
     // slot.
-    let given_up = seat(Some(DriveId(9)), false, Trouble::Other);
+    let given_up = seat(Some(DriveId(9)), false, SeatProblem::Other);
     let observed = world.put(0, 1, formatted(DriveId(9)));
     let action =
         observed.act_with(&given_up, Some(Standing::Counting), Some(DesiredState::Replace));
     assert_eq!(action, replace(true));
 
-    world.put(0, 1, FolderContents::Blank);
+    world.put(0, 1, DirectoryContents::Blank);
     let busy = SeatReport { is_busy: true, ..down };
     assert_eq!(world.act(&busy), SeatAction::Nothing, "its folder is not free");
     let unnamed = SeatReport { path: "/elsewhere".to_owned(), ..amnesic };
@@ -193,7 +197,7 @@ fn a_snapshot_from_before_a_rebuild_is_replaced_unless_the_new_drive_is_beside_i
     let mut world = World::new();
     let mine = world.planned(0, 1);
     let set = world.layout.slot_of(mine).expect("a member").0.index;
-    let amnesic = seat(Some(mine), false, Trouble::Amnesic);
+    let amnesic = seat(Some(mine), false, SeatProblem::Amnesic);
     let stale = world.put(0, 1, formatted(DriveId(9))).act(&amnesic);
     assert_eq!(stale, SeatAction::Replace { set, gone: mine, set_aside: true });
     let beside = world.put(0, 2, formatted(mine)).act(&amnesic);
@@ -207,12 +211,12 @@ fn a_disk_that_was_mounted_late_is_never_set_aside() {
     let mut world = World::new();
     let mine = world.planned(0, 1);
     let found =
-        FolderContents::Formatted { drive: DriveId(9), cluster: ClusterId(8), document: None };
+        DirectoryContents::Formatted { drive: DriveId(9), cluster: ClusterId(8), document: None };
     world.put(0, 1, found);
     for is_covered in [true, false] {
         world.is_covered = is_covered;
         for serves in [true, false] {
-            let action = world.act(&seat(Some(mine), serves, Trouble::Other));
+            let action = world.act(&seat(Some(mine), serves, SeatProblem::Other));
             let (SeatAction::Fail { reason, .. } | SeatAction::Explain(reason)) = action else {
                 panic!("{action:?}")
             };
@@ -249,25 +253,25 @@ fn a_drive_of_another_node_is_served_here_unless_it_is_there_too() {
     let world = World::new();
     world.opened(mine, 2, 2);
     assert_eq!(world.first(), SeatAction::TakeOver(mine, NodeIndex(2)), "back from there");
-    let older = seat(Some(mine), false, Trouble::Amnesic);
+    let older = seat(Some(mine), false, SeatProblem::Amnesic);
     assert!(explains(&world.act(&older), "later opened at http://n3:9000"), "nothing is wiped");
 }
 
 /// Goal: a new drive takes the slot of a missing drive, never of one that is elsewhere. Method: a folder is free
 /// while its drive is in another one; while another drive is missing for it; while nodes are silent.
 #[test]
-fn a_free_folder_goes_to_the_drive_that_is_missing() {
+fn a_free_directory_goes_to_the_drive_that_is_missing() {
     let mut world = World::new();
     let (mine, theirs, last) = (world.planned(0, 1), world.planned(1, 1), world.planned(2, 2));
     let replace = |world: &World, gone| {
         let set = world.layout.slot_of(gone).expect("a member").0.index;
         SeatAction::Replace { set, gone, set_aside: false }
     };
-    world.put(0, 1, FolderContents::Blank).put(1, 1, formatted(mine));
+    world.put(0, 1, DirectoryContents::Blank).put(1, 1, formatted(mine));
     assert_eq!(world.first(), replace(&world, theirs), "whose folder it went to");
     world.put(2, 2, formatted(theirs));
     assert_eq!(world.first(), replace(&world, last), "and so on");
-    let gone = world.put(2, 2, FolderContents::Blank).first();
+    let gone = world.put(2, 2, DirectoryContents::Blank).first();
     assert_eq!(gone, replace(&world, theirs), "the other free folder leads to another drive");
 
     world.nodes[2] = None;
@@ -278,7 +282,11 @@ fn a_free_folder_goes_to_the_drive_that_is_missing() {
     assert!(explains(&world.first(), "was last at http://n3:9000"), "it is there, however long");
 
     let mut world = World::new();
-    world.put(0, 1, FolderContents::Blank).put(1, 1, formatted(mine)).put(1, 2, formatted(theirs));
+    world.put(0, 1, DirectoryContents::Blank).put(1, 1, formatted(mine)).put(
+        1,
+        2,
+        formatted(theirs),
+    );
     let spare = world.planned(1, 2);
     assert_eq!(world.first(), replace(&world, spare));
     let displaced = formatted(world.planned(0, 2));
@@ -289,26 +297,26 @@ fn a_free_folder_goes_to_the_drive_that_is_missing() {
 /// Goal: after the folders of a node were renamed, each free one gets another of the missing drives. Method: a node
 /// with other paths than the layout has, with one and both of its folders free; a drive of another node is missing.
 #[test]
-fn free_folders_that_the_layout_does_not_know_get_the_missing_drives_of_their_node() {
+fn free_directories_that_the_layout_does_not_know_get_the_missing_drives_of_their_node() {
     let mut world = World::new();
     let (one, two) = (world.planned(0, 1), world.planned(0, 2));
-    world.put(1, 1, FolderContents::Blank);
-    let surveyed = |world: &World, found: [FolderContents; 2]| {
+    world.put(1, 1, DirectoryContents::Blank);
+    let surveyed = |world: &World, found: [DirectoryContents; 2]| {
         let mut inventory = world.surveys();
         let paths = ["/new/a", "/new/b"].into_iter().zip(found);
-        let folder = |(path, found)| SurveyedFolder { path: str::to_owned(path), found };
-        inventory[0].drives = Ok(paths.map(folder).collect());
+        let directory = |(path, found)| SurveyedDirectory { path: str::to_owned(path), found };
+        inventory[0].drives = Ok(paths.map(directory).collect());
         DriveInventory::new(&world.layout, inventory, false)
     };
     let missing = |inventory: &DriveInventory, path| {
         let found = inventory.missing_for((ME, path), &world.layout, &world.incarnations);
         found.map(|(set, at)| set.drives[at].drive)
     };
-    let inventory = surveyed(&world, [formatted(two), FolderContents::Blank]);
+    let inventory = surveyed(&world, [formatted(two), DirectoryContents::Blank]);
     assert_eq!(missing(&inventory, "/new/b"), Some(one));
     let mut both = [one, two];
     both.sort_by_key(|drive| world.layout.slot_of(*drive).map(|(set, at)| (set.index, at)));
-    let inventory = surveyed(&world, [FolderContents::Remains, FolderContents::Blank]);
+    let inventory = surveyed(&world, [DirectoryContents::Remains, DirectoryContents::Blank]);
     assert_eq!(["/new/a", "/new/b"].map(|path| missing(&inventory, path)), both.map(Some));
     let inventory = surveyed(&world, [formatted(two), formatted(one)]);
     assert_eq!(missing(&inventory, "/new/c"), None);

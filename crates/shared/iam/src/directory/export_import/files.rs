@@ -9,7 +9,7 @@ use super::times::Time;
 use crate::{Dialect, directory::sealing::Secret};
 
 /// The directory of the files in the archive.
-const FOLDER: &str = "iam-assets/";
+const ARCHIVE_DIRECTORY: &str = "iam-assets/";
 
 /// The parsed files of an export.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -178,7 +178,7 @@ impl ExportFiles {
     /// # Errors
     /// [`FileError`] if the file is not in MinIO's format.
     pub fn read(&mut self, path: &str, bytes: &[u8]) -> Result<(), FileError> {
-        let read = match path.strip_prefix(FOLDER).unwrap_or_default() {
+        let read = match path.strip_prefix(ARCHIVE_DIRECTORY).unwrap_or_default() {
             "policies.json" => fill(&mut self.policies, bytes),
             "users.json" => fill(&mut self.users, bytes),
             "groups.json" => fill(&mut self.groups, bytes),
@@ -209,7 +209,7 @@ impl ExportFiles {
             ("stsuser_mappings.json", text(&self.federated_policies)),
             ("dialects.json", text(&self.dialects)),
         ];
-        files.into_iter().map(|(name, text)| (format!("{FOLDER}{name}"), text)).collect()
+        files.into_iter().map(|(name, text)| (format!("{ARCHIVE_DIRECTORY}{name}"), text)).collect()
     }
 }
 

@@ -19,13 +19,13 @@ use serde_json::Value;
 use super::{
     external::owner_of,
     files::{ExportFiles, ExportedGroup, ExportedKey, ExportedUser, Mapping},
-    outcome::{EntryOutcome, Imported, ImportedKind},
+    outcome::{EntryOutcome, ImportedEntry, ImportedKind},
     screen::{IMPORTED_CLAIM, ScreenedFiles},
 };
 use crate::{
     Policy,
     directory::{
-        Change, ChangeError, DistinguishedName, Holder, NewKey, Parent, apply::DirectoryEdit,
+        Change, ChangeError, DistinguishedName, NewKey, Parent, UserOrGroup, apply::DirectoryEdit,
     },
 };
 
@@ -55,7 +55,7 @@ pub(in crate::directory) fn import(
     edit: &mut DirectoryEdit<'_>,
     import: &Import,
     update: Option<ImportUpdate>,
-) -> Vec<Imported> {
+) -> Vec<ImportedEntry> {
     let before = edit.directory.clone();
     let mut screened = ScreenedFiles::new(&import.files, &before, edit.now);
     // The loop ends, because it repeats only after disabling or blocking another user or group.
@@ -106,16 +106,17 @@ fn import_entries<'a, 'b>(
     to.update_relations();
     to.update_ldap_policies();
     for (name, mapping) in &files.user_policies {
-        let done = to.attach(Holder::User(name.clone()), to.users.contains(&**name), mapping);
+        let done = to.attach(UserOrGroup::User(name.clone()), to.users.contains(&**name), mapping);
         to.tell(ImportedKind::UserPolicies, name, done);
     }
     for (name, mapping) in &files.group_policies {
-        let done = to.attach(Holder::Group(name.clone()), to.groups.contains(&**name), mapping);
+        let done =
+            to.attach(UserOrGroup::Group(name.clone()), to.groups.contains(&**name), mapping);
         to.tell(ImportedKind::GroupPolicies, name, done);
     }
     for (name, mapping) in &files.federated_policies {
         let done = match DistinguishedName::parse(name) {
-            Some(_) => to.attach(Holder::User(name.clone()), true, mapping),
+            Some(_) => to.attach(UserOrGroup::User(name.clone()), true, mapping),
             None => Err(EntryOutcome::LeftOut(
                 "users of an identity provider get their policies from its tokens",
             )),
@@ -147,13 +148,13 @@ struct Importing<'a, 'b> {
     users: BTreeSet<&'a str>,
     /// The groups that this import created, or that a repeated import has matched to the files.
     groups: BTreeSet<&'a str>,
-    report: Vec<Imported>,
+    report: Vec<ImportedEntry>,
 }
 
 impl<'a> Importing<'a, '_> {
     fn tell(&mut self, kind: ImportedKind, name: &str, done: Result) {
         let outcome = done.err().unwrap_or(EntryOutcome::Added);
-        self.report.push(Imported { kind, name: name.to_owned(), outcome });
+        self.report.push(ImportedEntry { kind, name: name.to_owned(), outcome });
     }
 
     /// Imports a policy under its own name, or as `NAME-imported` if a different policy has the
@@ -163,7 +164,9 @@ impl<'a> Importing<'a, '_> {
         let dialect = self.files.policy_dialect(name);
         self.edit.dialect = dialect;
         let is_free = |name: &str| match self.edit.directory.policy(name) {
-            Some(known) => known.policy.dialect() == dialect && says(known.policy.text(), document),
+            Some(known) => {
+                known.policy.dialect() == dialect && is_equivalent(known.policy.text(), document)
+            }
             None => true,
         };
         let free = [name, &other_name].into_iter().find(|name| is_free(name));
@@ -235,7 +238,7 @@ impl<'a> Importing<'a, '_> {
         Ok(())
     }
 
-    fn attach(&mut self, holder: Holder, is_same: bool, mapping: &Mapping) -> Result {
+    fn attach(&mut self, holder: UserOrGroup, is_same: bool, mapping: &Mapping) -> Result {
         if !is_same && holder.dn().is_none() {
             return Err(failed("the user or group was not imported, so no policies were attached"));
         }
@@ -362,7 +365,7 @@ fn failed(why: &str) -> EntryOutcome {
 }
 
 /// Whether `policy` and `document` are equivalent, apart from formatting, order and statement IDs.
-fn says(policy: &str, document: &Value) -> bool {
+fn is_equivalent(policy: &str, document: &Value) -> bool {
     let policy = serde_json::from_str::<Value>(policy);
     policy.is_ok_and(|policy| {
         policy["Version"] == document["Version"] && meaning(&policy) == meaning(document)
@@ -423,14 +426,17 @@ mod tests {
         let document = |version: &str, statements: &str| {
             format!(r#"{{"Version":"{version}","Statement":{statements}}}"#)
         };
-        let says = |one: &str, other: &str| {
+        let is_equivalent = |one: &str, other: &str| {
             let other = document("2012-10-17", other);
-            says(&document("2012-10-17", one), &serde_json::from_str(&other).expect("JSON"))
+            is_equivalent(
+                &document("2012-10-17", one),
+                &serde_json::from_str(&other).expect("JSON"),
+            )
         };
         let one = r#"{"Sid":"x","Effect":"Allow","Action":["s3:Get*","*"],"Resource":["b","a"]}"#;
         let same = r#"[{"Effect":"Allow","Action":"*","Resource":["a","b","a"]},
             {"Effect":"Allow","Action":["s3:Get*"],"Resource":["a","b"]}]"#;
-        assert!(says(one, same) && says(same, one));
+        assert!(is_equivalent(one, same) && is_equivalent(same, one));
         for (from, to) in [
             (r#"["b","a"]"#, r#"["b"]"#),
             ("Allow", "Deny"),
@@ -438,12 +444,12 @@ mod tests {
             (r#","*""#, ""),
             (r#""Sid":"x""#, r#""Condition":{"Bool":{"aws:SecureTransport":"true"}}"#),
         ] {
-            assert!(!says(&one.replace(from, to), one), "{to}");
+            assert!(!is_equivalent(&one.replace(from, to), one), "{to}");
         }
         let servers = r#"{"Effect":"Allow","Action":"admin:ServerInfo"}"#;
         let written = r#"{"Effect":"Allow","Action":["admin:ServerInfo"],"Resource":["*"]}"#;
-        assert!(says(servers, written));
+        assert!(is_equivalent(servers, written));
         let older = serde_json::from_str(&document("2008-10-17", one)).expect("JSON");
-        assert!(!super::says(&document("2012-10-17", one), &older));
+        assert!(!super::is_equivalent(&document("2012-10-17", one), &older));
     }
 }

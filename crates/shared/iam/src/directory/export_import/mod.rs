@@ -18,5 +18,5 @@ pub use files::{
 };
 pub(super) use import::import;
 pub use import::{Import, ImportUpdate};
-pub use outcome::{EntryOutcome, Imported, ImportedKind};
+pub use outcome::{EntryOutcome, ImportedEntry, ImportedKind};
 pub use times::Time;

@@ -4,7 +4,7 @@ use crate::directory::ChangeError;
 
 /// The report on one entry of an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Imported {
+pub struct ImportedEntry {
     /// The kind of entry.
     pub kind: ImportedKind,
     /// Its name in this cluster.

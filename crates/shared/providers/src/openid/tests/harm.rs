@@ -2,7 +2,7 @@
 //! they are long; nothing is believed that no key signed. Method: right ones are changed at random, by a seed, and read.
 //! `HOLDFAST_FUZZ_ROUNDS=1000000` goes on for long, and `HOLDFAST_FUZZ_ONLY=claims` with these alone.
 
-use holdfast_types::mutant::{Counting, torment};
+use holdfast_types::mutant::{CountingAllocator, fuzz_parser};
 use serde_json::json;
 
 use super::{
@@ -17,7 +17,7 @@ use crate::openid::{
 
 /// Of all tests of this crate.
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 const ISSUER: &str = "https://idp.example";
 
@@ -35,7 +35,7 @@ fn tokens() {
     let keys = key::read_set(json!({"keys": published}).to_string().as_bytes()).expect("keys");
     let token = |signer: &Signer| signer.token(&claims_of(json!("store")));
     let tokens: Vec<Vec<u8>> = all.iter().map(|signer| token(signer).into_bytes()).collect();
-    torment("web tokens", 2_000, &tokens, |bytes| {
+    fuzz_parser("web tokens", 2_000, &tokens, |bytes| {
         let Ok(text) = std::str::from_utf8(bytes) else { return false };
         let Ok(token) = IdToken::read(text) else { return false };
         let is_right = token.check(&keys) == SignatureCheck::Right;
@@ -50,7 +50,7 @@ fn sets_of_keys() {
     let each = all.iter().map(|signer| json!({"keys": [signer.published]}).to_string());
     let each: Vec<Vec<u8>> = each.map(String::into_bytes).collect();
     let signed: Vec<String> = all.iter().map(|signer| signer.token(&json!({}))).collect();
-    torment("keys", 2_000, &each, |bytes| {
+    fuzz_parser("keys", 2_000, &each, |bytes| {
         let Ok(keys) = key::read_set(bytes) else { return false };
         // Whatever was read is compared with tokens of each algorithm.
         let tokens = signed.iter().map(|token| IdToken::read(token).expect("a token"));
@@ -69,7 +69,7 @@ fn what_tokens_say() {
         role_policy: None,
         now: NOW,
     };
-    torment("claims", 5_000, &samples, |bytes| {
+    fuzz_parser("claims", 5_000, &samples, |bytes| {
         let Ok(said) = serde_json::from_slice(bytes) else { return false };
         let Ok(judged) = claims::judge(&said, &expected) else { return false };
         assert!(judged.expires + 60 > NOW && !judged.subject.is_empty());

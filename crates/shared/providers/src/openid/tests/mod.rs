@@ -172,20 +172,21 @@ async fn good_signatures_are_not_enough() {
 /// known key among them.
 #[tokio::test]
 async fn storms_of_unknown_keys_end_here() {
-    let (known, stranger) = (es256(), es256().called("made-up"));
+    let known = es256();
+    let unknown_key = es256().called("made-up");
     let setting = Setting::new([&known]).await;
     setting.trusts(&known).await.expect("known");
     for round in 2..5 {
         setting.pause();
         setting.provider.turn(Manner::Slow);
-        let hung_up = tokio::time::timeout(Duration::from_millis(20), setting.trusts(&stranger));
+        let hung_up = tokio::time::timeout(Duration::from_millis(20), setting.trusts(&unknown_key));
         assert!(hung_up.await.is_err(), "the provider is slow");
-        let storm = futures::future::join_all((0..50).map(|_| setting.trusts(&stranger)));
+        let storm = futures::future::join_all((0..50).map(|_| setting.trusts(&unknown_key)));
         let (refused, good) = tokio::join!(storm, setting.trusts(&known));
         assert_eq!(good, Ok(()));
         assert!(refused.iter().all(Result::is_err));
         for _ in 0..10 {
-            let refused = setting.trusts(&stranger).await.expect_err("unknown").to_string();
+            let refused = setting.trusts(&unknown_key).await.expect_err("unknown").to_string();
             assert!(refused.contains("does not publish"), "{refused}");
         }
         assert_eq!(setting.provider.asked(), round);

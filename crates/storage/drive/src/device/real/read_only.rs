@@ -12,8 +12,8 @@ use holdfast_types::DriveIo;
 use rustix::{fs::FlockOperation, io::Errno};
 
 use crate::device::{
-    Access, BLOCK, DeviceHealth, Disk, DiskError, DiskErrorKind, DiskFile, Space, delay::Delay,
-    salvage::LOST,
+    Access, BLOCK, DeviceHealth, Disk, DiskError, DiskErrorKind, DiskFile, Space,
+    bad_sectors::LOST, delay::Delay,
 };
 
 /// A [`Disk`] that refuses every change. Unreadable sectors are returned as corrupt bytes.
@@ -86,22 +86,22 @@ impl Disk for ReadOnlyDisk {
         refuse(path)
     }
 
-    fn list(&self, folder: &str) -> Result<Vec<String>, DiskError> {
-        let failed = |error| read_error(folder, &error);
+    fn list(&self, directory: &str) -> Result<Vec<String>, DiskError> {
+        let failed = |error| read_error(directory, &error);
         let mut names = Vec::new();
-        for entry in self.root.join(folder).read_dir().map_err(failed)? {
+        for entry in self.root.join(directory).read_dir().map_err(failed)? {
             names.extend(entry.map_err(failed)?.file_name().into_string());
         }
         names.sort();
         Ok(names)
     }
 
-    fn create_dir(&self, folder: &str) -> Result<(), DiskError> {
-        refuse(folder)
+    fn create_dir(&self, directory: &str) -> Result<(), DiskError> {
+        refuse(directory)
     }
 
-    fn sync_dir(&self, folder: &str) -> Result<(), DiskError> {
-        refuse(folder)
+    fn sync_dir(&self, directory: &str) -> Result<(), DiskError> {
+        refuse(directory)
     }
 
     fn space(&self) -> Result<Space, DiskError> {
@@ -165,7 +165,7 @@ impl DiskFile for ReadOnlyFile {
         refuse(&self.path)
     }
 
-    fn set_aside(&self, _: u64, _: u64) -> Result<(), DiskError> {
+    fn preallocate(&self, _: u64, _: u64) -> Result<(), DiskError> {
         refuse(&self.path)
     }
 

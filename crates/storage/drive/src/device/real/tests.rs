@@ -20,8 +20,8 @@ fn a_process_without_descriptors_blames_no_device() {
         assert!(output.status.success() && said.contains("1 passed"), "{said}");
         return;
     }
-    let folder = tempfile::tempdir().unwrap();
-    let disk = RealDisk::new(folder.path()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let disk = RealDisk::new(directory.path()).unwrap();
     disk.create("a", Access::Direct).unwrap();
     let mut taken: Vec<File> = std::iter::from_fn(|| File::open("/dev/null").ok()).collect();
     let kind =
@@ -39,9 +39,10 @@ fn a_process_without_descriptors_blames_no_device() {
 /// The story: a disk was unmounted under its drive, which went on writing into the mount point below. Method: another folder takes
 /// the name of one that is in use.
 #[test]
-fn a_folder_stays_the_one_that_was_opened() {
-    let folder = tempfile::tempdir().unwrap();
-    let (name, away) = (folder.path().join("d1"), folder.path().join("away"));
+fn a_directory_stays_the_one_that_was_opened() {
+    let directory = tempfile::tempdir().unwrap();
+    let name = directory.path().join("d1");
+    let away = directory.path().join("away");
     fs::create_dir(&name).unwrap();
     let disk = RealDisk::new(&name).unwrap();
     fs::rename(&name, &away).unwrap();
@@ -56,9 +57,9 @@ fn a_folder_stays_the_one_that_was_opened() {
 /// The real disk keeps its contract on whatever file system the temporary folder is on: names,
 /// direct and cached writes read back, replacement of files.
 #[test]
-fn a_folder_keeps_what_is_written() {
-    let folder = tempfile::tempdir().unwrap();
-    let disk = RealDisk::new(folder.path()).unwrap();
+fn a_directory_keeps_what_is_written() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = RealDisk::new(directory.path()).unwrap();
     disk.create_dir("log").unwrap();
     let file = disk.create("log/a", Access::Direct).unwrap();
     assert_eq!(
@@ -99,13 +100,13 @@ fn bytes_from_devices() -> usize {
 /// wait cannot tell what is cached: it starts a read-ahead, and may see its end.
 #[test]
 fn the_medium_is_read_past_the_cache() {
-    let folder = tempfile::tempdir().unwrap();
-    let disk = RealDisk::new(folder.path()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let disk = RealDisk::new(directory.path()).unwrap();
     let file = disk.create("run", Access::Cached).unwrap();
     let bytes: Vec<u8> = (0..5 * BLOCK + 100).map(|n| (n / 100) as u8).collect();
     file.write_at(0, &bytes).unwrap();
     file.sync().unwrap();
-    let forgotten = File::open(folder.path().join("run")).unwrap();
+    let forgotten = File::open(directory.path().join("run")).unwrap();
     rustix::fs::fadvise(&forgotten, 0, None, Advice::DontNeed).unwrap();
     let before = bytes_from_devices();
     file.read_at(0, &mut vec![0; bytes.len()]).unwrap();
@@ -135,14 +136,14 @@ fn a_bad_place_is_told_from_a_failed_device() {
     assert!(MEDIUM_ERRORS.into_iter().all(|errno| kind(errno) == DiskErrorKind::Unreadable));
     assert_eq!([Errno::NODEV, Errno::NXIO, Errno::NOMEM].map(kind), [DiskErrorKind::Failed; 3]);
     assert_eq!(failed("write", "f", &Errno::IO.into()).kind, DiskErrorKind::Failed);
-    let folder = tempfile::tempdir().unwrap();
-    let disk = RealDisk::new(folder.path()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let disk = RealDisk::new(directory.path()).unwrap();
     assert!(disk.device.reads());
     let segment = crate::log::segment::segment_path(1);
     disk.create_dir(PROBED).unwrap();
     disk.create(&segment, Access::Direct).unwrap().write_zeros(0, 8 * BLOCK_U64).unwrap();
     assert!(disk.device.reads());
-    fs::write(folder.path().join(&segment), "").unwrap();
+    fs::write(directory.path().join(&segment), "").unwrap();
     assert!(!disk.device.reads());
 }
 
@@ -150,10 +151,10 @@ fn a_bad_place_is_told_from_a_failed_device() {
 /// under another number, and its drive was called bad until the node was restarted. Method: a note of either name of a rename.
 #[test]
 fn bad_sectors_are_forgotten_with_the_names_of_their_files() {
-    let folder = tempfile::tempdir().unwrap();
-    let disk = RealDisk::new(folder.path()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let disk = RealDisk::new(directory.path()).unwrap();
     for name in ["a", "b"] {
-        ["a", "b"].iter().for_each(|name| fs::write(folder.path().join(name), "it").unwrap());
+        ["a", "b"].iter().for_each(|name| fs::write(directory.path().join(name), "it").unwrap());
         disk.device.sectors.lose(&failed("read", name, &Errno::IO.into()), 0);
         assert_eq!(disk.health().bad_sectors, 1);
         disk.rename("a", "b").unwrap();

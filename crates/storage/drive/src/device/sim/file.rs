@@ -4,7 +4,7 @@ use std::{ops::Range, sync::Arc};
 
 use crate::device::{
     BLOCK, BLOCK_U64, DiskError, DiskErrorKind, DiskFile,
-    salvage::{RawFile, Sectors},
+    bad_sectors::{RawFile, Sectors},
     traffic::Traffic,
 };
 
@@ -63,7 +63,7 @@ impl RawFile for SimFile {
         &self.disk.shared.traffic
     }
 
-    fn device_reads(&self) -> bool {
+    fn is_device_readable(&self) -> bool {
         !self.disk.shared.state.lock().refuses_reads
     }
 }
@@ -159,7 +159,7 @@ impl DiskFile for SimFile {
         mishap.map_or(Ok(()), Err)
     }
 
-    fn set_aside(&self, offset: u64, len: u64) -> Result<(), DiskError> {
+    fn preallocate(&self, offset: u64, len: u64) -> Result<(), DiskError> {
         self.write_zeros(offset, len)
     }
 

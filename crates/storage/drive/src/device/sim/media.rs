@@ -9,7 +9,7 @@ use std::{
 
 use holdfast_types::seam::Random;
 
-use crate::device::{BLOCK, BLOCK_U64, folder_of};
+use crate::device::{BLOCK, BLOCK_U64, directory_of};
 
 use super::below;
 
@@ -48,10 +48,12 @@ pub(crate) enum NameChange {
 }
 
 impl NameChange {
-    pub(crate) fn touches(&self, folder: &str) -> bool {
+    pub(crate) fn touches(&self, directory: &str) -> bool {
         match self {
-            Self::Create(path, _) | Self::Remove(path) => folder_of(path) == folder,
-            Self::Rename(from, to) => folder_of(from) == folder || folder_of(to) == folder,
+            Self::Create(path, _) | Self::Remove(path) => directory_of(path) == directory,
+            Self::Rename(from, to) => {
+                directory_of(from) == directory || directory_of(to) == directory
+            }
         }
     }
 
@@ -133,7 +135,7 @@ impl Inode {
     }
 
     /// Makes a block unreadable until it is rewritten.
-    pub(crate) fn spoil(&mut self, block: u64) {
+    pub(crate) fn make_sector_unreadable(&mut self, block: u64) {
         for side in [&mut self.seen, &mut self.media] {
             side.insert(block, UNREADABLE.clone());
         }

@@ -1,8 +1,9 @@
 //! [`SimDisk`]: an in-memory disk with fault injection, for tests and simulations.
 //!
-//! It can fail or lose power at a chosen call ([`SimDisk::plan`]), flip bits ([`SimDisk::rot`]),
-//! have bad sectors ([`SimDisk::spoil`]), lose files ([`SimDisk::lose`]), store other bytes than
-//! were written ([`SimDisk::garble`]), fill up and hang. Blocks of zeros take no memory.
+//! It can fail or lose power at a chosen call ([`SimDisk::plan`]), flip bits
+//! ([`SimDisk::flip_bits`]), have bad sectors ([`SimDisk::make_sector_unreadable`]), lose files
+//! ([`SimDisk::lose`]), store other bytes than were written ([`SimDisk::garble`]), fill up and
+//! hang. Blocks of zeros take no memory.
 //!
 //! File contents and names each exist twice. `seen` is the state that calls see, and `media` is the
 //! state as of the last successful sync. For each block written since then, [`SimDisk::crash`]
@@ -26,9 +27,9 @@ use tokio::sync::Notify;
 
 use crate::device::{
     Access, BLOCK, BLOCK_U64, DeviceHealth, Disk, DiskError, DiskErrorKind, DiskFile, Space,
+    bad_sectors::{Salvaged, Sectors},
     delay::Delay,
-    folder_of,
-    salvage::{Salvaged, Sectors},
+    directory_of,
     traffic::Traffic,
 };
 
@@ -40,7 +41,7 @@ use self::{
 
 /// A fault to inject at a chosen call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Mishap {
+pub enum InjectedFault {
     /// The call fails, and the next ones work again.
     Fail,
     /// As [`Self::Fail`], for lack of a file descriptor. Meant for calls that create a file.
@@ -59,14 +60,14 @@ struct SimState {
     seen: BTreeMap<String, u64>,
     media: BTreeMap<String, u64>,
     unsynced: Vec<NameChange>,
-    folders: BTreeSet<String>,
+    directories: BTreeSet<String>,
     calls: u64,
     syncs: u64,
     reads: u64,
     refusals: u64,
     written_holes: u64,
     lacks_holes: bool,
-    mishap: Option<(u64, Mishap)>,
+    mishap: Option<(u64, InjectedFault)>,
     /// See [`SimDisk::garble`].
     garbled: Option<String>,
     /// See [`SimDisk::keep`].
@@ -177,7 +178,7 @@ impl SimDisk {
 
     /// Injects `mishap` after `calls` more calls that change or sync something; 0 means the next
     /// one.
-    pub fn plan(&self, calls: u64, mishap: Mishap) {
+    pub fn plan(&self, calls: u64, mishap: InjectedFault) {
         let mut state = self.shared.state.lock();
         state.mishap = Some((state.calls + calls, mishap));
     }
@@ -260,7 +261,7 @@ impl SimDisk {
     ///
     /// # Panics
     /// When there is no such file.
-    pub fn rot(&self, path: &str, offset: u64, bits: u8) {
+    pub fn flip_bits(&self, path: &str, offset: u64, bits: u8) {
         let mut state = self.shared.state.lock();
         let inode = *state.seen.get(path).expect("rot needs an existing file");
         let inode = state.inodes.get_mut(&inode).expect("every name has an inode");
@@ -275,10 +276,14 @@ impl SimDisk {
     ///
     /// # Panics
     /// When there is no such file.
-    pub fn spoil(&self, path: &str, offset: u64) {
+    pub fn make_sector_unreadable(&self, path: &str, offset: u64) {
         let mut state = self.shared.state.lock();
         let inode = *state.seen.get(path).expect("a bad sector needs an existing file");
-        state.inodes.get_mut(&inode).expect("every name has an inode").spoil(offset / BLOCK_U64);
+        state
+            .inodes
+            .get_mut(&inode)
+            .expect("every name has an inode")
+            .make_sector_unreadable(offset / BLOCK_U64);
     }
 
     /// Makes all reads fail, or work again.
@@ -329,14 +334,14 @@ impl SimDisk {
         };
         state.mishap = None;
         let kind = match mishap {
-            Mishap::Exhausted => DiskErrorKind::Exhausted,
-            Mishap::Full => DiskErrorKind::Full,
-            Mishap::Fail | Mishap::PowerOff => DiskErrorKind::Failed,
+            InjectedFault::Exhausted => DiskErrorKind::Exhausted,
+            InjectedFault::Full => DiskErrorKind::Full,
+            InjectedFault::Fail | InjectedFault::PowerOff => DiskErrorKind::Failed,
         };
         let error = DiskError::new(kind, call, path, format!("planned mishap at call {at}"));
         match mishap {
-            Mishap::Fail | Mishap::Exhausted | Mishap::Full => Err(error),
-            Mishap::PowerOff => {
+            InjectedFault::Fail | InjectedFault::Exhausted | InjectedFault::Full => Err(error),
+            InjectedFault::PowerOff => {
                 state.off = true;
                 Ok((state, Some(error)))
             }
@@ -391,8 +396,8 @@ impl Disk for SimDisk {
 
     fn create(&self, path: &str, _: Access) -> Result<Arc<dyn DiskFile>, DiskError> {
         let (mut state, mishap) = self.enter_change("create", path)?;
-        let folder = folder_of(path);
-        if !folder.is_empty() && !state.folders.contains(folder) {
+        let directory = directory_of(path);
+        if !directory.is_empty() && !state.directories.contains(directory) {
             let message = "no such folder";
             return Err(DiskError::new(DiskErrorKind::NotFound, "create", path, message));
         }
@@ -445,15 +450,15 @@ impl Disk for SimDisk {
         mishap.map_or(Ok(()), Err)
     }
 
-    fn list(&self, folder: &str) -> Result<Vec<String>, DiskError> {
-        let state = self.enter("list", folder)?;
-        if !folder.is_empty() && !state.folders.contains(folder) {
+    fn list(&self, directory: &str) -> Result<Vec<String>, DiskError> {
+        let state = self.enter("list", directory)?;
+        if !directory.is_empty() && !state.directories.contains(directory) {
             let message = "no such folder";
-            return Err(DiskError::new(DiskErrorKind::NotFound, "list", folder, message));
+            return Err(DiskError::new(DiskErrorKind::NotFound, "list", directory, message));
         }
         let mut names = BTreeSet::new();
-        for path in state.seen.keys().chain(&state.folders) {
-            if folder_of(path) == folder && !path.is_empty() {
+        for path in state.seen.keys().chain(&state.directories) {
+            if directory_of(path) == directory && !path.is_empty() {
                 names.insert(path.rsplit('/').next().unwrap_or(path).to_owned());
             }
         }
@@ -461,25 +466,25 @@ impl Disk for SimDisk {
     }
 
     /// Directories are durable at once, because drives rarely create one except when formatting.
-    fn create_dir(&self, folder: &str) -> Result<(), DiskError> {
-        let mut state = self.enter("create directory", folder)?;
-        let mut at = folder;
+    fn create_dir(&self, directory: &str) -> Result<(), DiskError> {
+        let mut state = self.enter("create directory", directory)?;
+        let mut at = directory;
         while !at.is_empty() {
-            state.folders.insert(at.to_owned());
-            at = folder_of(at);
+            state.directories.insert(at.to_owned());
+            at = directory_of(at);
         }
         Ok(())
     }
 
-    fn sync_dir(&self, folder: &str) -> Result<(), DiskError> {
-        let (mut state, mishap) = self.enter_change("sync directory", folder)?;
+    fn sync_dir(&self, directory: &str) -> Result<(), DiskError> {
+        let (mut state, mishap) = self.enter_change("sync directory", directory)?;
         if let Some(error) = mishap {
             return Err(error);
         }
         let state = &mut *state;
         let changes = std::mem::take(&mut state.unsynced);
         for change in changes {
-            if change.touches(folder) {
+            if change.touches(directory) {
                 change.apply(&mut state.media);
             } else {
                 state.unsynced.push(change);

@@ -63,7 +63,7 @@ impl SimDisk {
         let path = path.clone();
         drop(state);
         let offset = start + below(random, BLOCK_U64.min(file_len - start));
-        self.rot(&path, offset, 1 << below(random, 8));
+        self.flip_bits(&path, offset, 1 << below(random, 8));
         Some((path, offset))
     }
 
@@ -74,7 +74,7 @@ impl SimDisk {
         state.seen.clear();
         state.media.clear();
         state.unsynced.clear();
-        state.folders.clear();
+        state.directories.clear();
     }
 
     /// A hash of all calls that changed or synced something, with their data and in their order.

@@ -25,7 +25,7 @@ use crate::{
         io_pool::{IoPool, Priority},
         suspect::{AwaitedIo, Meter},
     },
-    drive::{BackgroundJob, Drive, DriveFigures, Prefetched, ReadJob, RunSearcher, ShardDone},
+    drive::{BackgroundJob, Drive, DriveMetrics, Prefetched, ReadJob, RunSearcher, ShardDone},
     log::{
         commits::Completion,
         writer::{BatchJob, BatchOutcome},
@@ -73,7 +73,7 @@ impl DriveParts {
         let reads = IoPool::start("hf-read", io_threads, io_depth)?;
         let log = IoPool::start("hf-log", 1, 1)?;
         let meter = Meter::new(clock, delay);
-        drive.judged_by(Arc::clone(&meter), vec![io.clone(), reads.clone()]);
+        drive.set_meter_and_pools(Arc::clone(&meter), vec![io.clone(), reads.clone()]);
         drive.defer_replies();
         Ok(Self { drive: Some(drive), id, io, reads, meter, falling: None, log, report })
     }
@@ -91,7 +91,7 @@ impl DriveParts {
         }
         self.meter.delay().wait().await;
         if let Some(drive) = self.drive
-            && catch_unwind(AssertUnwindSafe(|| settle(drive))).is_err()
+            && catch_unwind(AssertUnwindSafe(|| flush_and_checkpoint(drive))).is_err()
         {
             tracing::error!(drive = %self.id, "the drive panicked while closing");
         }
@@ -100,7 +100,7 @@ impl DriveParts {
 
 /// Flushes the log, including the records of Settles, and writes a checkpoint, so that the next
 /// opening has little to replay. A failure here only makes that replay longer.
-fn settle(mut drive: Drive) {
+fn flush_and_checkpoint(mut drive: Drive) {
     drive.flush();
     drive.begin_checkpoint();
     drive.flush();
@@ -296,7 +296,7 @@ impl DriveHandle {
     }
 
     /// The drive's metrics; `None` if it has died or was released.
-    pub(crate) fn figures(&self) -> Option<DriveFigures> {
+    pub(crate) fn figures(&self) -> Option<DriveMetrics> {
         self.shared.cell.lock().with_drive("its figures", |drive| drive.figures())
     }
 
@@ -329,7 +329,7 @@ struct DriveCell {
 
 /// Takes a turn from one of the drive's own threads: runs `news` to deliver a result, then starts
 /// any work that has become ready.
-fn tell(cell: &Weak<SharedDrive>, news: impl FnOnce(&mut DriveCell)) {
+fn deliver_result(cell: &Weak<SharedDrive>, news: impl FnOnce(&mut DriveCell)) {
     // The drive is gone, so the result is not needed.
     let Some(shared) = cell.upgrade() else { return };
     shared.take_turn(|cell| {
@@ -346,11 +346,11 @@ async fn write_log(cell: &Weak<SharedDrive>, meter: &Arc<Meter>) {
         // saves half of the flushes on a busy machine, and takes no time on an idle one.
         holdfast_blocking::yield_now().await;
         let mut next = None;
-        tell(cell, |cell| next = cell.next_batch());
+        deliver_result(cell, |cell| next = cell.next_batch());
         let Some(job) = next else { return };
         let write = || catch_unwind(AssertUnwindSafe(|| job.run()));
         let written = meter.measure_awaited(AwaitedIo::Log, write).await;
-        tell(cell, |cell| cell.batch_written(written.ok()));
+        deliver_result(cell, |cell| cell.batch_written(written.ok()));
     }
 }
 
@@ -430,7 +430,7 @@ impl DriveCell {
             return self.hand_out_if_idle();
         }
         self.send_loads();
-        if let Some(Some(job)) = self.with_drive("its log", Drive::log_jobs) {
+        if let Some(Some(job)) = self.with_drive("its log", Drive::urgent_job_for_log) {
             self.send_job(job);
         }
         if !self.is_writing {
@@ -485,7 +485,7 @@ impl DriveCell {
             let run = || catch_unwind(AssertUnwindSafe(|| load.run()));
             let work = async move {
                 match meter.measure_awaited(AwaitedIo::Read, run).await {
-                    Ok(outcome) => tell(&me, |cell| {
+                    Ok(outcome) => deliver_result(&me, |cell| {
                         cell.with_drive("a look-up", |drive| drive.on_loaded(outcome));
                     }),
                     Err(_) => report(DriveEvent::Died { cause: "a look-up panicked".to_owned() }),
@@ -529,7 +529,7 @@ impl DriveCell {
         let run = || catch_unwind(AssertUnwindSafe(|| job.run()));
         let work = async move {
             match delay.around(run).await {
-                Ok(outcome) => tell(&me, |cell| {
+                Ok(outcome) => deliver_result(&me, |cell| {
                     cell.with_drive("a finished job", |drive| drive.job_done(outcome));
                 }),
                 Err(_) => report(DriveEvent::Died { cause: format!("{name} panicked") }),

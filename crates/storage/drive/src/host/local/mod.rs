@@ -27,7 +27,7 @@ use tokio::{
 
 use crate::host::{
     actor::{RequestBatch, Requests},
-    gather::{BatchPermits, Gather, Gathering},
+    gather::{BatchPermits, PendingReplies, ReplyCollector},
     supervisor::{DriveRoute, DriveRoutes, NodeShared},
 };
 
@@ -109,7 +109,11 @@ impl LocalNode {
     }
 
     /// Admits a batch and sends it to the drives.
-    async fn begin(self, deadline: Duration, batch: Vec<(DriveId, DriveRequest)>) -> Gathering {
+    async fn begin(
+        self,
+        deadline: Duration,
+        batch: Vec<(DriveId, DriveRequest)>,
+    ) -> PendingReplies {
         let wait = u64::try_from(deadline.as_micros()).unwrap_or(u64::MAX);
         let until_micros = self.shared.clock.monotonic_micros().saturating_add(wait);
         let until = tokio::time::sleep(deadline).deadline();
@@ -117,12 +121,12 @@ impl LocalNode {
         let drives = batch.iter().map(|(drive, _)| *drive);
         match admitted.unwrap_or(Err(CROWDED)) {
             Ok(permits) => {
-                let (gathering, gather) = Gathering::new(drives, permits, until);
+                let (gathering, gather) = PendingReplies::new(drives, permits, until);
                 self.dispatch(&self.shared.routes(), until_micros, batch, &gather);
                 gathering
             }
             Err(cause) => {
-                let (gathering, gather) = Gathering::new(drives, None, until);
+                let (gathering, gather) = PendingReplies::new(drives, None, until);
                 for (index, (drive, _)) in batch.into_iter().enumerate() {
                     let refused = DriveError::failed(drive, ErrorClass::Overloaded, cause);
                     gather.reply(index, drive).answer(Err(refused));
@@ -139,7 +143,7 @@ impl LocalNode {
         routes: &DriveRoutes,
         deadline_micros: u64,
         batch: Vec<(DriveId, DriveRequest)>,
-        gather: &Arc<Gather>,
+        gather: &Arc<ReplyCollector>,
     ) {
         let queue = |route: &DriveRoute, handled| {
             if let Err(requests) = handled {
@@ -165,7 +169,7 @@ impl LocalNode {
                 DriveRequest::Facts => self.admit_health_check(route, drive).map(|()| None),
                 // Fail instead of waiting, so that one busy drive does not delay the batch's other
                 // drives.
-                _ => route.under_way.try_acquire().map(Some).ok_or_else(|| behind(drive)),
+                _ => route.under_way.try_acquire().map(Some).ok_or_else(|| queue_full_error(drive)),
             };
             let permit = match admitted {
                 Ok(permit) => permit,
@@ -197,7 +201,7 @@ fn repeats_a_drive(batch: &[(DriveId, DriveRequest)]) -> bool {
 }
 
 /// The error for a drive that already has its full share of the node's requests.
-fn behind(drive: DriveId) -> DriveError {
+fn queue_full_error(drive: DriveId) -> DriveError {
     let message = "the drive has too many queued requests; retry later";
     DriveError::failed(drive, ErrorClass::Overloaded, message)
 }
@@ -247,7 +251,7 @@ impl Node for LocalNode {
 
     fn ask(&self, deadline: Duration, batch: Vec<(DriveId, DriveRequest)>) -> Answers {
         let begun = self.clone().begin(deadline, batch);
-        begun.map(Gathering::answers).flatten_stream().boxed()
+        begun.map(PendingReplies::answers).flatten_stream().boxed()
     }
 
     async fn upload(&self, targets: Vec<UploadTarget>) -> Result<Box<dyn ShardUpload>, DriveError> {

@@ -21,7 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use crate::{
     device::io_pool::Priority,
-    host::supervisor::{Bulk, NodeShared, TARGET_BYTES},
+    host::supervisor::{NodeShared, StreamResources, TARGET_BYTES},
     volume::{
         assembler::{BlockAssembler, VerifiedBlock},
         upload::VolumeUpload,
@@ -80,7 +80,7 @@ struct ReceivingDrive {
 /// A lane: the queued blocks of one shard, in order, and the drive that they are written to.
 struct ShardQueue {
     drive: DriveId,
-    bulk: Bulk,
+    bulk: StreamResources,
     span: tracing::Span,
     state: Mutex<LaneState>,
 }
@@ -259,14 +259,14 @@ impl ReceivingDrive {
                 return Some(done);
             }
             waited += LOOK_AGAIN;
-            if lane.bulk.meter.hangs() && self.others_go_on(waited) {
+            if lane.bulk.meter.hangs() && self.may_give_up(waited) {
                 return None;
             }
         }
         None
     }
 
-    fn others_go_on(&self, waited: Duration) -> bool {
+    fn may_give_up(&self, waited: Duration) -> bool {
         let (hanging, others): (Vec<_>, Vec<_>) =
             self.lanes.iter().partition(|lane| lane.bulk.meter.hangs());
         let lost = others.iter().filter(|lane| lane.state.lock().failed.is_some()).count();

@@ -16,9 +16,9 @@
 //! memory.
 
 mod opening;
-mod progress;
 mod reseat;
 mod routes;
+mod seat_progress;
 mod start;
 
 use std::{
@@ -35,12 +35,12 @@ use holdfast_types::{ClusterId, DriveId, DriveState, limits, seam::Clock};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-pub(crate) use self::routes::{Bulk, DriveRoute, DriveRoutes, NodeShared, SeatView};
+pub(crate) use self::routes::{DriveRoute, DriveRoutes, NodeShared, SeatView, StreamResources};
 pub use self::{
-    opening::{DiskFactory, OpenRefusal, OpeningNews, OptionsFactory, Trouble},
-    progress::SeatProgress,
+    opening::{DiskFactory, OpenRefusal, OpeningResult, OptionsFactory, SeatProblem},
     reseat::{Fail, Reseat},
-    start::{NodeHandle, SeatFigures, SeatReport, StartError, start_supervisor},
+    seat_progress::SeatProgress,
+    start::{NodeHandle, SeatMetrics, SeatReport, StartError, start_supervisor},
 };
 
 use crate::{
@@ -50,7 +50,7 @@ use crate::{
         gather::DriveShare,
     },
     options::DriveOptions,
-    progress::DriveProgress,
+    progress_mark::DriveProgress,
 };
 
 /// A drive that has died this many times stays faulty, because reopening it does not help. A
@@ -172,7 +172,7 @@ struct SeatState {
     /// Incremented at each opening, reseating and removal from service, so that late messages about
     /// an earlier drive can be ignored.
     incarnation: u64,
-    /// The number of [`FolderHold`]s. A reopening waits until there is none, because it would
+    /// The number of [`DirectoryHold`]s. A reopening waits until there is none, because it would
     /// overwrite the log that another thread is still writing.
     holders: Arc<AtomicUsize>,
     /// The latency measurements of the drive that serves, and whether it is suspect.
@@ -180,16 +180,16 @@ struct SeatState {
 }
 
 /// Marks a seat's directory as busy while a drive in it is being opened or closed.
-pub struct FolderHold(Arc<AtomicUsize>);
+pub struct DirectoryHold(Arc<AtomicUsize>);
 
-impl FolderHold {
+impl DirectoryHold {
     fn new(holders: &Arc<AtomicUsize>) -> Self {
         holders.fetch_add(1, Ordering::SeqCst);
         Self(Arc::clone(holders))
     }
 }
 
-impl Drop for FolderHold {
+impl Drop for DirectoryHold {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::SeqCst);
     }
@@ -254,7 +254,7 @@ impl NodeSupervisor {
         }
     }
 
-    /// Opens a seat's drive on a new thread, which sends the result as [`OpeningNews`].
+    /// Opens a seat's drive on a new thread, which sends the result as [`OpeningResult`].
     fn open(&mut self, at: usize, ctx: &mut Context<Self>) {
         let state = &mut self.seats[at];
         state.incarnation += 1;
@@ -272,16 +272,16 @@ impl NodeSupervisor {
             config: self.config.clone(),
             report: Arc::new(report),
         };
-        let hold = FolderHold::new(&state.holders);
+        let hold = DirectoryHold::new(&state.holders);
         let done =
-            move |result| address.do_send(OpeningNews { seat: at, incarnation, result, hold });
+            move |result| address.do_send(OpeningResult { seat: at, incarnation, result, hold });
         if let Err(cause) = opening::spawn("hf-open", async move { done(opening.run().await) }) {
-            self.give_up(at, &cause, Trouble::Other);
+            self.give_up(at, &cause, SeatProblem::Other);
         }
     }
 
     /// Marks a seat as down, with the reason that operators see.
-    fn give_up(&mut self, at: usize, reason: &str, trouble: Trouble) {
+    fn give_up(&mut self, at: usize, reason: &str, trouble: SeatProblem) {
         let state = &mut self.seats[at];
         tracing::error!(path = state.seat.path, reason, "a drive is out of service");
         state.status = SeatStatus::Down;
@@ -292,7 +292,7 @@ impl NodeSupervisor {
     /// Takes a seat's drive from its actor and closes it on a new thread, which then calls `then`.
     fn close(&mut self, at: usize, then: impl FnOnce() + Send + 'static) {
         let state = &mut self.seats[at];
-        let hold = FolderHold::new(&state.holders);
+        let hold = DirectoryHold::new(&state.holders);
         let done = move |parts: Option<DriveParts>| {
             let close = async move {
                 if let Some(parts) = parts {
@@ -320,7 +320,7 @@ impl NodeSupervisor {
         let bytes = Arc::new(Semaphore::new(bytes));
         let meter = Arc::clone(&parts.meter);
         let previous = drive.previous_progress();
-        let bulk = Bulk {
+        let bulk = StreamResources {
             uploads: drive.upload_port(),
             io: parts.io.clone(),
             reads: parts.reads.clone(),
@@ -353,10 +353,10 @@ impl Actor for NodeSupervisor {
     }
 }
 
-impl Handler<OpeningNews> for NodeSupervisor {
+impl Handler<OpeningResult> for NodeSupervisor {
     type Result = ();
 
-    fn handle(&mut self, opened: OpeningNews, _: &mut Self::Context) {
+    fn handle(&mut self, opened: OpeningResult, _: &mut Self::Context) {
         let current = self.seats[opened.seat].incarnation == opened.incarnation;
         match opened.result {
             Ok(parts) if current && self.closing.is_none() => self.opened(opened.seat, parts),
@@ -400,7 +400,7 @@ impl Handler<News> for NodeSupervisor {
         if failures >= FAILURES_MAX {
             let cure = "check the log and restart its node, or replace the drive";
             let reason = format!("it failed {failures} times ({cause}); {cure}");
-            self.give_up(news.seat, &reason, Trouble::Lasting);
+            self.give_up(news.seat, &reason, SeatProblem::Lasting);
             self.close(news.seat, || ());
             return;
         }

@@ -19,7 +19,7 @@ use crate::{
     options::DriveOptions,
 };
 
-use super::{FolderHold, NodeConfig, Seat};
+use super::{DirectoryHold, NodeConfig, Seat};
 
 /// Opens the device of a seat.
 pub type DiskFactory = Arc<dyn Fn() -> Result<Arc<dyn Disk>, DiskError> + Send + Sync>;
@@ -34,13 +34,13 @@ pub struct OpenRefusal {
     /// The cause and the fix, in one line.
     pub reason: String,
     /// The kind of problem.
-    pub trouble: Trouble,
+    pub trouble: SeatProblem,
 }
 
 /// The kind of problem that keeps a seat from serving. The daemon's reconciler chooses its action
 /// by this.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Trouble {
+pub enum SeatProblem {
     /// No problem, or one that may be temporary: the directory is in use, the disk is full, or the
     /// device failed once.
     #[default]
@@ -58,11 +58,11 @@ pub enum Trouble {
 
 impl OpenRefusal {
     fn new(reason: impl Into<String>) -> Self {
-        Self { reason: reason.into(), trouble: Trouble::Other }
+        Self { reason: reason.into(), trouble: SeatProblem::Other }
     }
 
     fn lasting(reason: impl Into<String>) -> Self {
-        Self { reason: reason.into(), trouble: Trouble::Lasting }
+        Self { reason: reason.into(), trouble: SeatProblem::Lasting }
     }
 
     /// Converts a fault for operators. A full disk fails writes just as a broken one does, so this
@@ -92,11 +92,11 @@ impl OpenRefusal {
 impl From<DriveFault> for OpenRefusal {
     fn from(fault: DriveFault) -> Self {
         let trouble = match &fault {
-            DriveFault::Blank { .. } => Trouble::Blank,
-            DriveFault::Amnesic { .. } => Trouble::Amnesic,
-            DriveFault::Unread { is_log: true, .. } => Trouble::Unread,
-            DriveFault::Foreign { .. } | DriveFault::Unreadable { .. } => Trouble::Lasting,
-            _ => Trouble::Other,
+            DriveFault::Blank { .. } => SeatProblem::Blank,
+            DriveFault::Amnesic { .. } => SeatProblem::Amnesic,
+            DriveFault::Unread { is_log: true, .. } => SeatProblem::Unread,
+            DriveFault::Foreign { .. } | DriveFault::Unreadable { .. } => SeatProblem::Lasting,
+            _ => SeatProblem::Other,
         };
         Self { reason: fault.to_string(), trouble }
     }
@@ -105,7 +105,7 @@ impl From<DriveFault> for OpenRefusal {
 /// The result of an opening, sent to the supervisor.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct OpeningNews {
+pub struct OpeningResult {
     /// The seat.
     pub seat: usize,
     /// The seat's incarnation when the opening began.
@@ -113,7 +113,7 @@ pub struct OpeningNews {
     /// The drive, or why there is none.
     pub result: Result<DriveParts, OpenRefusal>,
     /// Keeps the directory busy until the drive has been given to an actor or closed.
-    pub hold: FolderHold,
+    pub hold: DirectoryHold,
 }
 
 /// One attempt to open a seat's drive.
@@ -238,7 +238,7 @@ mod tests {
             |free_bytes| Some(Space { capacity_bytes: 1 << 30, free_bytes, ..Space::default() });
         let of = |fault, free| OpenRefusal::of(fault, "/d1", space(free), 16 << 20);
         let full = of(fenced(), 4096);
-        assert_eq!(full.trouble, Trouble::Other, "it may pass");
+        assert_eq!(full.trouble, SeatProblem::Other, "it may pass");
         assert!(
             full.reason.contains("free up space") && !full.reason.contains("replace"),
             "{full:?}"
@@ -269,6 +269,6 @@ mod tests {
             let (path, cause) = ("/d1".to_owned(), "unread".to_owned());
             OpenRefusal::from(DriveFault::Unread { path, cause, is_log }).trouble
         };
-        assert_eq!((trouble(true), trouble(false)), (Trouble::Unread, Trouble::Other));
+        assert_eq!((trouble(true), trouble(false)), (SeatProblem::Unread, SeatProblem::Other));
     }
 }

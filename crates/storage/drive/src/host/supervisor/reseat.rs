@@ -81,24 +81,26 @@ impl Handler<Fail> for NodeSupervisor {
         let view = SeatView::taken_out(&self.seats[at].seat, state, &reason);
         self.shared.set_seat(at, view.closing());
         let address = ctx.address();
-        self.close(at, move || address.do_send(Left { seat: at, incarnation, state, reason }));
+        self.close(at, move || {
+            address.do_send(ClosedAfterFail { seat: at, incarnation, state, reason });
+        });
     }
 }
 
 /// Reports that a drive has been closed after a [`Fail`], so its directory is free.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Left {
+struct ClosedAfterFail {
     seat: usize,
     incarnation: u64,
     state: DriveState,
     reason: String,
 }
 
-impl Handler<Left> for NodeSupervisor {
+impl Handler<ClosedAfterFail> for NodeSupervisor {
     type Result = ();
 
-    fn handle(&mut self, left: Left, _: &mut Self::Context) {
+    fn handle(&mut self, left: ClosedAfterFail, _: &mut Self::Context) {
         if self.seats[left.seat].incarnation == left.incarnation {
             let view = SeatView::taken_out(&self.seats[left.seat].seat, left.state, &left.reason);
             self.shared.set_seat(left.seat, view);

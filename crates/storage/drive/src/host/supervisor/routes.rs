@@ -18,11 +18,11 @@ use crate::{
         gather::DriveShare,
         recent_reads::RecentReads,
     },
-    progress::DriveProgress,
+    progress_mark::DriveProgress,
     volume::upload::UploadPort,
 };
 
-use super::{NodeLimits, Seat, Trouble};
+use super::{NodeLimits, Seat, SeatProblem};
 
 /// The error message for a drive that is in none of the node's seats.
 const NOWHERE: &str =
@@ -30,7 +30,7 @@ const NOWHERE: &str =
 
 /// The resources for streaming shards to and from a drive. The streams bypass its actor.
 #[derive(Clone)]
-pub struct Bulk {
+pub struct StreamResources {
     /// Begins uploads.
     pub uploads: UploadPort,
     /// The I/O threads that write uploads.
@@ -55,7 +55,7 @@ pub struct DriveRoute {
     /// The drive itself, for callers that find it idle.
     pub drive: DriveHandle,
     /// The resources for its streams.
-    pub bulk: Bulk,
+    pub bulk: StreamResources,
     /// The progress mark at which its previous opening ended.
     pub(crate) previous: DriveProgress,
     /// This drive's share of the node's requests. A permit is released only when the drive has
@@ -77,7 +77,7 @@ pub(crate) struct SeatView {
     /// What other nodes learn about that reason.
     pub cause: DriveCause,
     /// The kind of problem behind that reason.
-    pub trouble: Trouble,
+    pub trouble: SeatProblem,
     /// Whether the previous drive is still being closed, so that the directory is not free.
     pub is_closing: bool,
     /// Whether a drive is being opened.
@@ -99,7 +99,7 @@ impl SeatView {
             state,
             reason: limit_message(reason),
             cause: DriveCause::Other,
-            trouble: Trouble::Other,
+            trouble: SeatProblem::Other,
             is_closing: false,
             is_opening: false,
             route: None,
@@ -117,8 +117,9 @@ impl SeatView {
         Self { route: Some(route), drive: Some(drive), ..Self::down(seat, DriveState::Healthy, "") }
     }
 
-    pub(crate) fn with_trouble(self, trouble: Trouble) -> Self {
-        let cause = if trouble == Trouble::Amnesic { DriveCause::LostWrites } else { self.cause };
+    pub(crate) fn with_trouble(self, trouble: SeatProblem) -> Self {
+        let cause =
+            if trouble == SeatProblem::Amnesic { DriveCause::LostWrites } else { self.cause };
         Self { cause, trouble, ..self }
     }
 

@@ -4,7 +4,7 @@
 use holdfast_types::{DriveId, DriveState};
 use tokio::sync::futures::Notified;
 
-use crate::progress::DriveProgress;
+use crate::progress_mark::DriveProgress;
 
 use super::{NodeHandle, SeatView};
 

@@ -10,9 +10,11 @@ use holdfast_types::{DriveCause, DriveId, DriveState};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::{device::suspect::DeviceCalls, drive::DriveFigures, host::local::LocalNode};
+use crate::{device::suspect::DeviceCalls, drive::DriveMetrics, host::local::LocalNode};
 
-use super::{Fail, NodeConfig, NodeShared, NodeSupervisor, Reseat, SeatView, Shutdown, Trouble};
+use super::{
+    Fail, NodeConfig, NodeShared, NodeSupervisor, Reseat, SeatProblem, SeatView, Shutdown,
+};
 
 /// Why a node's drives cannot be started at all.
 #[derive(Debug, thiserror::Error)]
@@ -75,18 +77,18 @@ pub struct SeatReport {
     /// Whether a drive is being opened or closed there, so that the directory is not free.
     pub is_busy: bool,
     /// The kind of problem, if no drive serves.
-    pub trouble: Trouble,
+    pub trouble: SeatProblem,
     /// The problem as a message for operators.
     pub reason: String,
 }
 
 /// The metrics of a seat.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct SeatFigures {
+pub struct SeatMetrics {
     /// The status of its drive, as operators see it.
     pub facts: DriveFacts,
     /// The metrics of the drive, if one serves.
-    pub drive: Option<DriveFigures>,
+    pub drive: Option<DriveMetrics>,
     /// The calls to its device since it was opened.
     pub calls: DeviceCalls,
     /// Jobs that wait for one of its threads.
@@ -127,12 +129,12 @@ impl NodeHandle {
     /// The metrics of the seats, in the order of the configuration. This waits for each drive's
     /// lock, but never for a device.
     #[must_use]
-    pub fn figures(&self) -> Vec<SeatFigures> {
+    pub fn figures(&self) -> Vec<SeatMetrics> {
         let figures = |seat: &SeatView| {
             let drive = seat.route.as_ref().and_then(|route| route.drive.figures());
             let bulk = seat.route.as_ref().map(|route| &route.bulk);
             let said = drive.as_ref().map(|drive| drive.facts.clone());
-            SeatFigures {
+            SeatMetrics {
                 facts: DriveFacts {
                     path: seat.path.clone(),
                     ..said.unwrap_or_else(|| seat.facts())

@@ -26,7 +26,7 @@ impl IndexDir {
         Self { root: root.to_owned() }
     }
 
-    fn folder(&self) -> PathBuf {
+    fn directory(&self) -> PathBuf {
         self.root.join("index")
     }
 
@@ -35,24 +35,24 @@ impl IndexDir {
     }
 
     fn certificate(&self) -> PathBuf {
-        self.folder().join("certificate")
+        self.directory().join("certificate")
     }
 
     /// Where sled's files are.
     #[must_use]
     pub fn sled(&self) -> PathBuf {
-        self.folder().join("sled")
+        self.directory().join("sled")
     }
 
     /// Whether there is an index at all.
     #[must_use]
     pub fn exists(&self) -> bool {
-        self.folder().exists()
+        self.directory().exists()
     }
 
     /// Creates the directory.
     pub(crate) fn prepare(&self) -> Result<(), IndexError> {
-        fs::create_dir_all(self.folder()).map_err(|e| failed("create directory", &e))
+        fs::create_dir_all(self.directory()).map_err(|e| failed("create directory", &e))
     }
 
     /// Renames the index to `index.aside`, and deletes the previous directory of that name.
@@ -67,7 +67,7 @@ impl IndexDir {
             Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(failed("remove", &e)),
             _ => {}
         }
-        fs::rename(self.folder(), self.aside()).map_err(|e| failed("rename", &e))
+        fs::rename(self.directory(), self.aside()).map_err(|e| failed("rename", &e))
     }
 
     /// Reads the certificate file.
@@ -84,13 +84,13 @@ impl IndexDir {
 
     /// Replaces the certificate file durably.
     pub(crate) fn write_certificate(&self, bytes: &[u8]) -> Result<(), IndexError> {
-        let temporary = self.folder().join("certificate.tmp");
+        let temporary = self.directory().join("certificate.tmp");
         let write = || -> io::Result<()> {
             let mut file = File::create(&temporary)?;
             file.write_all(bytes)?;
             file.sync_data()?;
             fs::rename(&temporary, self.certificate())?;
-            File::open(self.folder())?.sync_all()?;
+            File::open(self.directory())?.sync_all()?;
             File::open(&self.root)?.sync_all()
         };
         write().map_err(|e| failed("write certificate", &e))
@@ -104,12 +104,12 @@ impl IndexDir {
 
 impl fmt::Display for IndexDir {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.folder().display().fmt(f)
+        self.directory().display().fmt(f)
     }
 }
 
-fn sync_tree(folder: &Path) -> io::Result<()> {
-    for item in fs::read_dir(folder)? {
+fn sync_tree(directory: &Path) -> io::Result<()> {
+    for item in fs::read_dir(directory)? {
         let item = item?;
         let synced = match item.file_type()? {
             kind if kind.is_dir() => sync_tree(&item.path()),
@@ -121,7 +121,7 @@ fn sync_tree(folder: &Path) -> io::Result<()> {
             other => other?,
         }
     }
-    File::open(folder)?.sync_all()
+    File::open(directory)?.sync_all()
 }
 
 fn failed(call: &str, error: &io::Error) -> IndexError {

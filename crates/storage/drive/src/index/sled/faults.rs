@@ -96,9 +96,9 @@ fn copy_tree(from: &Path, to: &Path) {
     }
 }
 
-fn files(folder: &Path) -> Vec<PathBuf> {
+fn files(directory: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for item in fs::read_dir(folder).unwrap() {
+    for item in fs::read_dir(directory).unwrap() {
         let path = item.unwrap().path();
         if path.is_dir() {
             found.extend(files(&path));
@@ -112,11 +112,11 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 
 /// A directory with a certified index of `model`, which tests copy and damage.
 fn certified(model: &Model) -> tempfile::TempDir {
-    let folder = tempfile::tempdir().unwrap();
-    let index = SledIndex::create(folder.path()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let index = SledIndex::create(directory.path()).unwrap();
     fill(&index, model, Lsn(3));
     drop(index);
-    folder
+    directory
 }
 
 fn hurt_copy(original: &Path, hurt: impl FnOnce(&Path)) -> tempfile::TempDir {
@@ -135,8 +135,8 @@ fn largest(root: &Path) -> PathBuf {
 #[test]
 fn sled_keeps_the_contract() {
     let model = model(800);
-    let folder = certified(&model);
-    let index = SledIndex::open(folder.path(), TIMEOUT).unwrap();
+    let directory = certified(&model);
+    let index = SledIndex::open(directory.path(), TIMEOUT).unwrap();
     assert_eq!(index.certified(), Some(Lsn(3)));
     assert!(!check(&index, &model));
     index.put(b"\x01k", Lsn(9), b"new").unwrap();
@@ -145,16 +145,16 @@ fn sled_keeps_the_contract() {
     let page = index.scan(b"\x01k", None, 1).unwrap();
     assert_eq!((&page.items[0].0[..], page.items[0].1.lsn()), (&b"\x01k"[..], Lsn(9)));
     drop(index);
-    let uncertified = SledIndex::open(folder.path(), TIMEOUT);
+    let uncertified = SledIndex::open(directory.path(), TIMEOUT);
     assert!(uncertified.is_err(), "content behind the certificate is refused: {uncertified:?}");
-    assert!(open_or_rebuild(folder.path(), &model));
-    let index = SledIndex::open(folder.path(), TIMEOUT).unwrap();
+    assert!(open_or_rebuild(directory.path(), &model));
+    let index = SledIndex::open(directory.path(), TIMEOUT).unwrap();
     index.put(b"\x01k", Lsn(10), b"new").unwrap();
     index.remove(b"\x01k", Lsn(11)).unwrap();
     assert!(!check(&index, &model));
     index.certify(Lsn(11)).unwrap();
     drop(index);
-    assert_eq!(SledIndex::open(folder.path(), TIMEOUT).unwrap().certified(), Some(Lsn(11)));
+    assert_eq!(SledIndex::open(directory.path(), TIMEOUT).unwrap().certified(), Some(Lsn(11)));
 }
 
 /// Goal: a cut tail is found, though sled may open it as an older or empty database. Method: cut the
@@ -203,7 +203,7 @@ fn flipped_bytes() {
 /// certificate, an older certificate, a torn snapshot, a file instead of the directory, and zeroed
 /// pages.
 #[test]
-fn scribbled_folders() {
+fn scribbled_directories() {
     let model = model(300);
     let original = certified(&model);
     let faults: [(&str, fn(&Path)); 6] = [
@@ -298,21 +298,21 @@ fn the_runs_under_the_same_faults() {
     let mut noticed = 0;
     for _ in 0..60 {
         let at = random.next_u64() % meta.bytes;
-        disk.rot(&meta.id.path(), at, 0xff);
+        disk.flip_bits(&meta.id.path(), at, 0xff);
         let set = open(std::slice::from_ref(&meta)).set();
         for (key, value) in &model {
             match set.get(key, ReadMode::Waits) {
                 Ok(Some(RunItem { content: RunContent::Value { bytes, .. }, .. })) => {
                     assert_eq!(bytes, value);
                 }
-                Err(RunError::Rotten(range)) => {
+                Err(RunError::Corrupt(range)) => {
                     assert!(range.start <= key && range.end.is_none_or(|end| key < &end));
                     noticed += 1;
                 }
                 other => panic!("{other:?}"),
             }
         }
-        disk.rot(&meta.id.path(), at, 0xff);
+        disk.flip_bits(&meta.id.path(), at, 0xff);
     }
     assert!(noticed > 0);
 }

@@ -1,11 +1,12 @@
-//! [`Contested`]: volume blocks that two shards seem to own after a replay past corrupt ranges.
+//! [`ContestedBlocks`]: volume blocks that two shards seem to own after a replay past corrupt
+//! ranges.
 
 use std::collections::BTreeSet;
 
 use holdfast_types::OperationId;
 
 use crate::{
-    value::{Extent, Place},
+    value::{Extent, ShardLocation},
     volume::blocks::RecordedBlocks,
 };
 
@@ -14,15 +15,20 @@ use crate::{
 /// and any other location with that block is invalid. So is a location in a volume that has been
 /// removed, because a volume is removed only when it is empty.
 #[derive(Clone, Default, Debug)]
-pub struct Contested {
+pub struct ContestedBlocks {
     taken: Vec<(Extent, OperationId)>,
     gone: BTreeSet<u32>,
 }
 
-impl Contested {
+impl ContestedBlocks {
     /// Notes the conflicts of a new location. Call it before its blocks are marked as allocated.
-    pub fn note(&mut self, operation: OperationId, place: &Place, recorded: &RecordedBlocks) {
-        let Place::Extents { extents, .. } = place else { return };
+    pub fn note(
+        &mut self,
+        operation: OperationId,
+        location: &ShardLocation,
+        recorded: &RecordedBlocks,
+    ) {
+        let ShardLocation::Extents { extents, .. } = location else { return };
         for extent in extents {
             if !recorded.is_free(extent) || self.last(extent).is_some() {
                 self.taken.push((*extent, operation));
@@ -48,8 +54,8 @@ impl Contested {
 
     /// Whether a block of this location now belongs to another operation, or to a removed volume.
     #[must_use]
-    pub fn voids(&self, operation: OperationId, place: &Place) -> bool {
-        let Place::Extents { extents, .. } = place else { return false };
+    pub fn voids(&self, operation: OperationId, location: &ShardLocation) -> bool {
+        let ShardLocation::Extents { extents, .. } = location else { return false };
         let other = |extent| self.last(extent).is_some_and(|owner| owner != operation);
         let is_gone = |extent: &Extent| self.gone.contains(&extent.volume);
         extents.iter().any(|extent| is_gone(extent) || other(extent))

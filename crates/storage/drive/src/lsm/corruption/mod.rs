@@ -1,4 +1,4 @@
-//! [`RotRanges`]: the key ranges that a drive has lost to corrupt blocks of its sorted runs.
+//! [`CorruptRanges`]: the key ranges that a drive has lost to corrupt blocks of its sorted runs.
 //!
 //! A drive that finds a corrupt block logs the range between that block's separator and the next.
 //! From then on it does not need the block: requests for keys of the range fail, whatever other
@@ -7,7 +7,7 @@
 //!
 //! | State | Entered by | Behaviour of a range of registers |
 //! |---|---|---|
-//! | Hidden | A `Rot` record | Serves nothing. |
+//! | Hidden | A `Corruption` record | Serves nothing. |
 //! | Open | A `Fill` record | Accepts writes and serves reads, but does not count in quorums. |
 //! | Filled | A `Filled` record | Counts again, and still skips void items. |
 //!
@@ -32,24 +32,24 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use holdfast_drive_api::{
     Gap,
-    rot::{RANGES_MAX, REPAIR_SPACE},
+    corruption::{RANGES_MAX, REPAIR_SPACE},
 };
 use holdfast_types::{
     Lsn, SetEpoch,
     codec::{CodecError, Reader, Writer},
 };
 
-pub use contested::Contested;
-pub use holdfast_drive_api::rot::{RotRange, RotStanding};
+pub use contested::ContestedBlocks;
+pub use holdfast_drive_api::corruption::{CorruptRange, RepairStage};
 
-use crate::lsm::runs::{RottenRange, RunId};
+use crate::lsm::runs::{CorruptBlockRange, RunId};
 
 /// The ranges that one new range may add. It is cut at the borders between kinds of records, and
 /// may split an existing range in two.
 const PIECES_MAX: usize = 4;
 
-impl From<&RottenRange> for RotRange {
-    fn from(met: &RottenRange) -> Self {
+impl From<&CorruptBlockRange> for CorruptRange {
+    fn from(met: &CorruptBlockRange) -> Self {
         let end = met.end.clone().unwrap_or_default();
         Self {
             start: met.start.clone(),
@@ -57,54 +57,54 @@ impl From<&RottenRange> for RotRange {
             upto: met.upto,
             highest: met.highest,
             epoch: SetEpoch(0),
-            standing: RotStanding::Hidden,
+            standing: RepairStage::Hidden,
         }
     }
 }
 
-impl From<&RotRange> for RottenRange {
-    fn from(kept: &RotRange) -> Self {
+impl From<&CorruptRange> for CorruptBlockRange {
+    fn from(kept: &CorruptRange) -> Self {
         let (start, upto, highest) = (kept.start.clone(), kept.upto, kept.highest);
-        Self { run: RunId(0), start, end: kept.behind(), highest, upto }
+        Self { run: RunId(0), start, end: kept.end_key(), highest, upto }
     }
 }
 
 /// The first log position that is newer than everything in the range's corrupt blocks.
-pub(crate) const fn first_kept(range: &RotRange) -> Lsn {
+pub(crate) const fn first_kept(range: &CorruptRange) -> Lsn {
     Lsn(range.upto.0.saturating_add(1))
 }
 
 /// The state of a hidden range once it is opened with its intact keys.
-pub(crate) fn with_intact_keys(range: &RotRange) -> RotRange {
+pub(crate) fn with_intact_keys(range: &CorruptRange) -> CorruptRange {
     let since = first_kept(range);
     let standing =
-        if range.is_of_registers() { RotStanding::Open(since) } else { RotStanding::Filled(since) };
-    RotRange { standing, ..range.clone() }
+        if range.is_of_registers() { RepairStage::Open(since) } else { RepairStage::Filled(since) };
+    CorruptRange { standing, ..range.clone() }
 }
 
 /// The part of an open or filled range that a newly corrupt block hides.
-fn hidden_again(known: &RotRange, block: &RotRange) -> RotRange {
-    let ends_first = !known.end.is_empty() && block.is_behind(&known.end);
-    RotRange {
+fn hidden_again(known: &CorruptRange, block: &CorruptRange) -> CorruptRange {
+    let ends_first = !known.end.is_empty() && block.ends_after(&known.end);
+    CorruptRange {
         start: known.start.clone().max(block.start.clone()),
         end: if ends_first { known.end.clone() } else { block.end.clone() },
-        standing: RotStanding::Hidden,
+        standing: RepairStage::Hidden,
         ..block.clone()
     }
 }
 
 /// The corrupt ranges of a drive, in key order. They do not overlap.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct RotRanges {
-    ranges: Vec<RotRange>,
+pub struct CorruptRanges {
+    ranges: Vec<CorruptRange>,
     /// See [`Self::unproven_upto`]. By the first key of a hidden range.
     unproven: BTreeMap<Bytes, Lsn>,
 }
 
-impl RotRanges {
+impl CorruptRanges {
     /// The ranges may be in any order, but must not overlap.
     #[must_use]
-    pub fn new(mut ranges: Vec<RotRange>) -> Self {
+    pub fn new(mut ranges: Vec<CorruptRange>) -> Self {
         ranges.sort_by(|a, b| a.start.cmp(&b.start));
         Self { ranges, unproven: BTreeMap::new() }
     }
@@ -120,7 +120,7 @@ impl RotRanges {
     /// The log position up to which an item of a hidden range may be outdated although no corrupt
     /// block hides it: that block may have been merged away, or the item was void before. It is 0
     /// if there is no such item.
-    pub(crate) fn unproven_upto(&self, range: &RotRange) -> Lsn {
+    pub(crate) fn unproven_upto(&self, range: &CorruptRange) -> Lsn {
         self.unproven.get(&range.start).copied().unwrap_or(Lsn(0))
     }
 
@@ -130,7 +130,7 @@ impl RotRanges {
         out.varint(self.ranges.len() as u64);
         for range in &self.ranges {
             if range.is_hidden() {
-                range.encode_met(out);
+                range.encode_finding(out);
                 out.varint(range.epoch.0);
                 out.u8(0);
                 out.varint(self.unproven_upto(range).0.saturating_add(1));
@@ -148,14 +148,14 @@ impl RotRanges {
         let mut ranges = Vec::new();
         let mut unproven = BTreeMap::new();
         for _ in 0..input.varint()? {
-            let mut range = RotRange::decode_met(input)?;
+            let mut range = CorruptRange::decode_finding(input)?;
             range.epoch = SetEpoch(input.varint()?);
             match (input.u8()?, input.varint()?) {
                 (0, 0) => drop(unproven.insert(range.start.clone(), range.upto)),
                 (0, 1) => {}
                 (0, next) => drop(unproven.insert(range.start.clone(), Lsn(next - 1))),
-                (1, since) => range.standing = RotStanding::Open(Lsn(since)),
-                (2, since) => range.standing = RotStanding::Filled(Lsn(since)),
+                (1, since) => range.standing = RepairStage::Open(Lsn(since)),
+                (2, since) => range.standing = RepairStage::Filled(Lsn(since)),
                 _ => return Err(CodecError::Unknown("standing of a range")),
             }
             ranges.push(range);
@@ -165,12 +165,12 @@ impl RotRanges {
 
     /// The ranges, in key order.
     #[must_use]
-    pub fn all(&self) -> &[RotRange] {
+    pub fn all(&self) -> &[CorruptRange] {
         &self.ranges
     }
 
     /// The ranges of registers and of shard locations. Pending items can always be recomputed.
-    pub(crate) fn of_data(&self) -> impl Iterator<Item = &RotRange> {
+    pub(crate) fn of_data(&self) -> impl Iterator<Item = &CorruptRange> {
         self.ranges.iter().filter(|range| range.start.first() < Some(&REPAIR_SPACE))
     }
 
@@ -187,7 +187,7 @@ impl RotRanges {
     }
 
     /// Whether there is capacity to record `range`, which the ranges that it spans cut into pieces.
-    pub(crate) fn has_room_for(&self, range: &RotRange) -> bool {
+    pub(crate) fn has_room_for(&self, range: &CorruptRange) -> bool {
         let mut after = self.clone();
         after.add(range.clone());
         self.has_room() && after.ranges.len() <= RANGES_MAX
@@ -196,11 +196,11 @@ impl RotRanges {
     /// Hides a range. A hidden range that overlaps it takes on the higher log position, ballot and
     /// epoch. An open or filled one keeps its state if everything that the block held of it is
     /// void.
-    pub fn add(&mut self, range: RotRange) {
-        let mut left = RotRange { standing: RotStanding::Hidden, ..range.clone() }.by_kind();
+    pub fn add(&mut self, range: CorruptRange) {
+        let mut left = CorruptRange { standing: RepairStage::Hidden, ..range.clone() }.by_kind();
         let mut ranges = Vec::with_capacity(self.ranges.len() + PIECES_MAX);
         for mut known in std::mem::take(&mut self.ranges) {
-            if !known.meets_range(&range) {
+            if !known.overlaps_range(&range) {
                 ranges.push(known);
                 continue;
             }
@@ -218,7 +218,7 @@ impl RotRanges {
                 known.highest = known.highest.max(range.highest);
                 known.epoch = known.epoch.max(range.epoch);
             }
-            let outside = |piece: RotRange| match piece.meets_range(&known) {
+            let outside = |piece: CorruptRange| match piece.overlaps_range(&known) {
                 true => piece.without(&known),
                 false => vec![piece],
             };
@@ -232,8 +232,8 @@ impl RotRanges {
     /// Whether adding `range` would change nothing. Each of its keys is then either hidden with a
     /// ballot and log position at least as high, or void up to the range's position.
     #[must_use]
-    pub fn knows(&self, range: &RotRange) -> bool {
-        let end = range.behind();
+    pub fn knows(&self, range: &CorruptRange) -> bool {
+        let end = range.end_key();
         self.are_all(&range.start, end.as_deref(), |known| match known.standing.since() {
             Some(since) => since > range.upto,
             None => known.highest >= range.highest && known.upto >= range.upto,
@@ -242,7 +242,7 @@ impl RotRanges {
 
     /// The silent range that contains `key`, if any.
     #[must_use]
-    pub fn of(&self, key: &[u8]) -> Option<&RotRange> {
+    pub fn of(&self, key: &[u8]) -> Option<&CorruptRange> {
         self.ranges.iter().find(|range| range.is_silent() && range.holds(key))
     }
 
@@ -254,20 +254,24 @@ impl RotRanges {
 
     /// Whether `key` is in a range that is being recounted.
     #[must_use]
-    pub(crate) fn counts_anew(&self, key: &[u8]) -> bool {
-        self.ranges.iter().any(|range| range.is_counted_anew() && range.holds(key))
+    pub(crate) fn is_being_recounted(&self, key: &[u8]) -> bool {
+        self.ranges.iter().any(|range| range.is_recounting() && range.holds(key))
     }
 
     /// The first silent range with keys from `start` (inclusive) to `end` (exclusive).
     #[must_use]
-    pub(crate) fn first_in(&self, start: &[u8], end: Option<&[u8]>) -> Option<&RotRange> {
-        self.ranges.iter().find(|range| range.is_silent() && range.meets(start, end))
+    pub(crate) fn first_in(&self, start: &[u8], end: Option<&[u8]>) -> Option<&CorruptRange> {
+        self.ranges.iter().find(|range| range.is_silent() && range.overlaps(start, end))
     }
 
     /// As [`Self::first_in`], but also considers open ranges of registers.
     #[must_use]
-    pub(crate) fn first_unfilled_in(&self, start: &[u8], end: Option<&[u8]>) -> Option<&RotRange> {
-        self.ranges.iter().find(|range| range.is_unfilled() && range.meets(start, end))
+    pub(crate) fn first_unfilled_in(
+        &self,
+        start: &[u8],
+        end: Option<&[u8]>,
+    ) -> Option<&CorruptRange> {
+        self.ranges.iter().find(|range| range.is_unfilled() && range.overlaps(start, end))
     }
 
     /// The open ranges with keys from `start` to `end`, as gaps.
@@ -276,16 +280,16 @@ impl RotRanges {
         start: &'a [u8],
         end: &'a [u8],
     ) -> impl Iterator<Item = Gap> + 'a {
-        let is_open = |range: &&RotRange| matches!(range.standing, RotStanding::Open(_));
+        let is_open = |range: &&CorruptRange| matches!(range.standing, RepairStage::Open(_));
         let open = self.ranges.iter().filter(is_open);
-        let met = open.filter(move |range| range.meets(start, Some(end)));
-        met.map(|range| Gap { first: range.start.clone(), end: range.behind() })
+        let met = open.filter(move |range| range.overlaps(start, Some(end)));
+        met.map(|range| Gap { first: range.start.clone(), end: range.end_key() })
     }
 
     /// Whether a range in any state has keys from `start` (inclusive) to `end` (exclusive).
     #[must_use]
     pub fn touches(&self, start: &[u8], end: Option<&[u8]>) -> bool {
-        self.ranges.iter().any(|range| range.meets(start, end))
+        self.ranges.iter().any(|range| range.overlaps(start, end))
     }
 
     /// Whether the items of `key` up to log position `upto` are void.
@@ -303,7 +307,12 @@ impl RotRanges {
     }
 
     /// Whether ranges that satisfy `right` cover all keys from `start` up to, not including, `end`.
-    fn are_all(&self, start: &[u8], end: Option<&[u8]>, right: impl Fn(&RotRange) -> bool) -> bool {
+    fn are_all(
+        &self,
+        start: &[u8],
+        end: Option<&[u8]>,
+        right: impl Fn(&CorruptRange) -> bool,
+    ) -> bool {
         let mut at = start;
         for range in &self.ranges {
             if end.is_some_and(|end| at >= end) {
@@ -323,36 +332,36 @@ impl RotRanges {
     }
 
     /// The ranges that `Fill` opens: hidden ranges of registers, recorded under an older epoch.
-    pub(crate) fn to_open(&self, epoch: SetEpoch) -> impl Iterator<Item = &RotRange> {
-        let opens = move |range: &&RotRange| {
+    pub(crate) fn to_open(&self, epoch: SetEpoch) -> impl Iterator<Item = &CorruptRange> {
+        let opens = move |range: &&CorruptRange| {
             range.is_hidden() && range.is_of_registers() && range.epoch < epoch
         };
         self.ranges.iter().filter(opens)
     }
 
     /// Opens the ranges of [`Self::to_open`], and returns them in their new state.
-    pub fn open(&mut self, epoch: SetEpoch, since: Lsn) -> Vec<RotRange> {
+    pub fn open(&mut self, epoch: SetEpoch, since: Lsn) -> Vec<CorruptRange> {
         let names: Vec<Bytes> = self.to_open(epoch).map(|range| range.start.clone()).collect();
         self.open_named(&names, since)
     }
 
     /// The ranges of shard locations and pending items that are hidden or not yet fully recounted.
-    pub(crate) fn to_recount(&self) -> impl Iterator<Item = &RotRange> {
+    pub(crate) fn to_recount(&self) -> impl Iterator<Item = &CorruptRange> {
         self.ranges.iter().filter(|range| range.is_silent() && !range.is_of_registers())
     }
 
     /// Opens the ranges of [`Self::to_recount`], and returns them in their new state.
-    pub(crate) fn recount(&mut self, since: Lsn) -> Vec<RotRange> {
+    pub(crate) fn recount(&mut self, since: Lsn) -> Vec<CorruptRange> {
         let names: Vec<Bytes> = self.to_recount().map(|range| range.start.clone()).collect();
         self.open_named(&names, since)
     }
 
-    fn open_named(&mut self, names: &[Bytes], since: Lsn) -> Vec<RotRange> {
+    fn open_named(&mut self, names: &[Bytes], since: Lsn) -> Vec<CorruptRange> {
         self.unproven.retain(|start, _| !names.contains(start));
         let opened = self.ranges.iter_mut().filter(|range| names.contains(&range.start));
         opened
             .map(|range| {
-                range.standing = RotStanding::Open(since);
+                range.standing = RepairStage::Open(since);
                 range.clone()
             })
             .collect()
@@ -361,7 +370,7 @@ impl RotRanges {
     /// Marks an open range as filled if it is within a `named` range that was opened at the same
     /// position. A hidden range is opened with its intact keys if it is named in exactly that
     /// state.
-    pub fn fill(&mut self, named: &[RotRange]) {
+    pub fn fill(&mut self, named: &[CorruptRange]) {
         for range in &mut self.ranges {
             let kept = with_intact_keys(range);
             if range.is_hidden() && named.contains(&kept) {
@@ -369,16 +378,16 @@ impl RotRanges {
                 *range = kept;
                 continue;
             }
-            let RotStanding::Open(since) = range.standing else { continue };
+            let RepairStage::Open(since) = range.standing else { continue };
             if named.iter().any(|n| n.standing == range.standing && range.is_within(n)) {
-                range.standing = RotStanding::Filled(since);
+                range.standing = RepairStage::Filled(since);
             }
         }
     }
 
     /// Removes the filled ranges within the `named` ones, once no void item of them is left.
-    pub fn forget(&mut self, named: &[RotRange]) {
-        let is_named = |range: &RotRange| {
+    pub fn forget(&mut self, named: &[CorruptRange]) {
+        let is_named = |range: &CorruptRange| {
             named.iter().any(|n| n.standing == range.standing && range.is_within(n))
         };
         self.ranges.retain(|range| range.is_unfilled() || !is_named(range));

@@ -6,20 +6,20 @@ use holdfast_types::{
 };
 
 use super::*;
-use crate::value::{PLACE_SPACE, REPAIR_SPACE};
+use crate::value::{LOCATION_SPACE, REPAIR_SPACE};
 
 fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-fn range(start: &str, end: &str) -> RotRange {
-    RotRange {
+fn range(start: &str, end: &str) -> CorruptRange {
+    CorruptRange {
         start: bytes(start),
         end: bytes(end),
         upto: Lsn(7),
         highest: Ballot::ZERO,
         epoch: SetEpoch(3),
-        standing: RotStanding::Hidden,
+        standing: RepairStage::Hidden,
     }
 }
 
@@ -28,7 +28,7 @@ fn ballot(time: u64) -> Ballot {
 }
 
 /// The borders and standings of all ranges, in order.
-fn reported(ranges: &RotRanges) -> Vec<(String, String, RotStanding)> {
+fn reported(ranges: &CorruptRanges) -> Vec<(String, String, RepairStage)> {
     let text = |bytes: &Bytes| bytes.escape_ascii().to_string();
     ranges.all().iter().map(|r| (text(&r.start), text(&r.end), r.standing)).collect()
 }
@@ -37,7 +37,7 @@ fn reported(ranges: &RotRanges) -> Vec<(String, String, RotStanding)> {
 /// their number. Method: tables over ranges that overlap.
 #[test]
 fn ranges_hold_their_keys_and_no_others() {
-    let mut ranges = RotRanges::default();
+    let mut ranges = CorruptRanges::default();
     for (start, end) in [("m", "p"), ("b", "d"), ("c", "f"), ("n", "o")] {
         ranges.add(range(start, end));
         assert!(ranges.knows(&range(start, end)));
@@ -60,7 +60,7 @@ fn ranges_hold_their_keys_and_no_others() {
     assert!(!ranges.knows(&last));
     ranges.add(last);
     assert!(ranges.of(b"zzz").is_some() && ranges.knows(&range("y", "")));
-    let mut many = RotRanges::default();
+    let mut many = CorruptRanges::default();
     for n in 0.. {
         if !many.has_room() {
             break;
@@ -74,31 +74,31 @@ fn ranges_hold_their_keys_and_no_others() {
 /// too low and no epoch too old (INV-FILL-1). Method: each of the three.
 #[test]
 fn a_second_block_raises_what_is_known() {
-    let mut ranges = RotRanges::default();
+    let mut ranges = CorruptRanges::default();
     ranges.add(range("b", "d"));
     for raised in [
-        RotRange { highest: ballot(9), ..range("b", "c") },
-        RotRange { upto: Lsn(8), ..range("b", "c") },
+        CorruptRange { highest: ballot(9), ..range("b", "c") },
+        CorruptRange { upto: Lsn(8), ..range("b", "c") },
     ] {
         assert!(!ranges.knows(&raised), "{raised:?}");
         ranges.add(raised.clone());
         assert!(ranges.knows(&raised));
     }
-    ranges.add(RotRange { epoch: SetEpoch(5), highest: ballot(10), ..range("c", "d") });
+    ranges.add(CorruptRange { epoch: SetEpoch(5), highest: ballot(10), ..range("c", "d") });
     let expected =
-        RotRange { highest: ballot(10), upto: Lsn(8), epoch: SetEpoch(5), ..range("b", "d") };
+        CorruptRange { highest: ballot(10), upto: Lsn(8), epoch: SetEpoch(5), ..range("b", "d") };
     assert_eq!(ranges.all(), [expected]);
 }
 
 /// Goal: registers, places and pending items are ranges of their own. Method: one range over all of them.
 #[test]
 fn ranges_are_cut_where_kinds_meet() {
-    let mut ranges = RotRanges::default();
-    let all = RotRange { start: Bytes::from_static(&[1, 5]), ..range("", "") };
+    let mut ranges = CorruptRanges::default();
+    let all = CorruptRange { start: Bytes::from_static(&[1, 5]), ..range("", "") };
     ranges.add(all.clone());
     let starts: Vec<&[u8]> = ranges.all().iter().map(|range| &range.start[..]).collect();
-    assert_eq!(starts, [&[1, 5][..], &[PLACE_SPACE], &[REPAIR_SPACE]]);
-    assert!(ranges.knows(&all) && ranges.first_in(&[PLACE_SPACE, 7], None).is_some());
+    assert_eq!(starts, [&[1, 5][..], &[LOCATION_SPACE], &[REPAIR_SPACE]]);
+    assert!(ranges.knows(&all) && ranges.first_in(&[LOCATION_SPACE, 7], None).is_some());
     let registers = ranges.all().iter().filter(|range| range.is_of_registers()).count();
     assert_eq!((registers, ranges.to_open(SetEpoch(4)).count()), (1, 1));
 }
@@ -108,7 +108,7 @@ fn ranges_are_cut_where_kinds_meet() {
 /// only what still stands as it was named is filled. Method: one range through all of them.
 #[test]
 fn a_range_opens_is_filled_and_goes() {
-    let mut ranges = RotRanges::default();
+    let mut ranges = CorruptRanges::default();
     ranges.add(range("b", "k"));
     assert!(ranges.open(SetEpoch(3), Lsn(20)).is_empty(), "of the same epoch");
     assert!(!ranges.voids(b"c", Lsn(1)));
@@ -119,41 +119,41 @@ fn a_range_opens_is_filled_and_goes() {
     assert!(!ranges.voids(b"k", Lsn(1)) && !ranges.voids_all(b"b", Some(b"kk"), Lsn(1)));
     assert!(ranges.voids_all(b"b", Some(b"k"), Lsn(19)));
     // Rot in what is void.
-    ranges.add(RotRange { upto: Lsn(19), ..range("a", "c") });
-    let standing = RotStanding::Open(Lsn(20));
-    let table = |rows: &[(&str, &str, RotStanding)]| -> Vec<(String, String, RotStanding)> {
+    ranges.add(CorruptRange { upto: Lsn(19), ..range("a", "c") });
+    let standing = RepairStage::Open(Lsn(20));
+    let table = |rows: &[(&str, &str, RepairStage)]| -> Vec<(String, String, RepairStage)> {
         rows.iter().map(|(a, b, s)| ((*a).to_owned(), (*b).to_owned(), *s)).collect()
     };
-    assert_eq!(reported(&ranges), table(&[("a", "b", RotStanding::Hidden), ("b", "k", standing)]));
+    assert_eq!(reported(&ranges), table(&[("a", "b", RepairStage::Hidden), ("b", "k", standing)]));
     // Rot in what was written since.
-    ranges.add(RotRange { upto: Lsn(20), ..range("d", "e") });
+    ranges.add(CorruptRange { upto: Lsn(20), ..range("d", "e") });
     let cut = [
-        ("a", "b", RotStanding::Hidden),
+        ("a", "b", RepairStage::Hidden),
         ("b", "d", standing),
-        ("d", "e", RotStanding::Hidden),
+        ("d", "e", RepairStage::Hidden),
         ("e", "k", standing),
     ];
     assert_eq!(reported(&ranges), table(&cut));
-    let stale = RotRange { standing: RotStanding::Open(Lsn(19)), ..range("b", "k") };
+    let stale = CorruptRange { standing: RepairStage::Open(Lsn(19)), ..range("b", "k") };
     ranges.fill(&[stale]);
     assert_eq!(reported(&ranges), table(&cut), "opened anew since");
     ranges.fill(&opened);
-    let filled = RotStanding::Filled(Lsn(20));
+    let filled = RepairStage::Filled(Lsn(20));
     let expected = [
-        ("a", "b", RotStanding::Hidden),
+        ("a", "b", RepairStage::Hidden),
         ("b", "d", filled),
-        ("d", "e", RotStanding::Hidden),
+        ("d", "e", RepairStage::Hidden),
         ("e", "k", filled),
     ];
     assert_eq!(reported(&ranges), table(&expected));
     assert!(ranges.first_unfilled_in(b"b", Some(b"d")).is_none() && ranges.voids(b"b", Lsn(5)));
-    ranges.forget(&[RotRange { standing: filled, ..range("e", "k") }]);
+    ranges.forget(&[CorruptRange { standing: filled, ..range("e", "k") }]);
     assert_eq!(ranges.all().len(), 3);
     assert!(!ranges.voids(b"f", Lsn(5)) && ranges.voids(b"b", Lsn(5)));
     for range in ranges.all() {
         let mut out = Writer::new();
         range.encode(&mut out);
         let encoded = out.into_bytes();
-        assert_eq!(RotRange::decode(&mut Reader::new(&encoded)).as_ref(), Ok(range));
+        assert_eq!(CorruptRange::decode(&mut Reader::new(&encoded)).as_ref(), Ok(range));
     }
 }

@@ -24,7 +24,7 @@ use itertools::Itertools;
 use crate::{
     lsm::{
         base::STRETCH_MIN,
-        front::{SCOPE_BYTES, behind_key, key_of, version_of},
+        front::{SCOPE_BYTES, after_key, key_of, version_of},
     },
     value::Value,
 };
@@ -360,7 +360,7 @@ impl LiveWalk {
         layers: &mut Layers,
         wanted: usize,
     ) -> Result<(Vec<WalkItem>, u64), BaseError> {
-        debug_assert!(layers.rot().is_empty(), "a gap would pass for an empty range");
+        debug_assert!(layers.corruption().is_empty(), "a gap would pass for an empty range");
         let Some(position) = self.position() else { return Ok((Vec::new(), 0)) };
         let is_inside = |next: &Bytes| self.end.as_ref().is_none_or(|end| next < end);
         let ranges = self.ranges(layers);
@@ -415,7 +415,7 @@ impl LiveWalk {
             front.extend(items.peeking_take_while(|(register, _)| key_of(register) == key));
             // Ranges with delete markers consist of whole keys, so that any write drops them.
             let marked_end = (self.skips_markers && key >= *from && is_deleted_key(&front))
-                .then(|| Bytes::from(behind_key(&front[0].0)))
+                .then(|| Bytes::from(after_key(&front[0].0)))
                 .filter(|end| self.position.as_ref().is_none_or(|next| end <= next));
             if let Some(end) = marked_end {
                 front.clear();

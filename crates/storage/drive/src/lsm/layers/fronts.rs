@@ -12,7 +12,7 @@ use holdfast_types::VersionId;
 use itertools::{Either, EitherOrBoth, Itertools};
 
 use crate::{
-    lsm::front::{FrontEnds, behind_key, register_of, version_behind, version_of},
+    lsm::front::{FrontEnds, after_key, next_version, register_of, version_of},
     value::Value,
 };
 
@@ -71,7 +71,7 @@ impl Layers {
         from: VersionId,
         mut is_last: impl FnMut(VersionId, &RegisterState) -> bool,
     ) -> Result<KeyVersions, BaseError> {
-        if !self.rot.is_empty() {
+        if !self.corruption.is_empty() {
             self.check_shown(key, prefix_end(key).as_deref())?;
         }
         let mut span = VersionSpan { key: key.clone(), from, versions: 1 };
@@ -104,11 +104,11 @@ impl Layers {
                 let ends = state.is_some_and(|state| is_last(version, state));
                 read.registers.push((merged.register.clone(), merged.found));
                 if ends {
-                    read.next = version_behind(merged.register);
+                    read.next = next_version(merged.register);
                     break 'spans;
                 }
             }
-            let Some(next) = last.and_then(|last| version_behind(last)) else { break };
+            let Some(next) = last.and_then(|last| next_version(last)) else { break };
             span.from = next;
             span.versions = span.versions.saturating_mul(SPAN_GROWTH);
         }
@@ -120,13 +120,13 @@ impl Layers {
 
     fn base_key(&self, span: &VersionSpan) -> Result<Cow<'_, BasePage>, BaseError> {
         if self.replaying {
-            return self.met_in(self.base.key(span)).map(Cow::Owned);
+            return self.note_if_corrupt(self.base.key(span)).map(Cow::Owned);
         }
         if let Some(held) = self.prefetched.span(span) {
             return Ok(Cow::Borrowed(held));
         }
         let waits = || BaseError::Waits(Missing::Key(span.clone()));
-        self.met_in(self.base.try_key(span))?.map(Cow::Owned).ok_or_else(waits)
+        self.note_if_corrupt(self.base.try_key(span))?.map(Cow::Owned).ok_or_else(waits)
     }
 
     /// What the memtables hold in a range: the newer one's entry for each key.
@@ -183,7 +183,7 @@ impl Layers {
         end: Option<&[u8]>,
         wanted: usize,
     ) -> Result<Page, BaseError> {
-        self.scan_to(self.rot.first_in(start, end), depth, start, end, wanted)
+        self.scan_to(self.corruption.first_in(start, end), depth, start, end, wanted)
     }
 }
 
@@ -212,7 +212,7 @@ impl Page {
             self.add(register, found);
             if is_last || base_cuts.binary_search(register).is_ok() {
                 self.cuts.push(register.clone());
-                return ControlFlow::Continue(behind_key(register));
+                return ControlFlow::Continue(after_key(register));
             }
         }
         ControlFlow::Break(None)

@@ -1,31 +1,31 @@
 //! The part of [`Layers`] that applies corrupt ranges to lookups, and collects newly found ones.
-//! `lsm::rot` defines their states.
+//! `lsm::corruption` defines their states.
 
 use bytes::Bytes;
-use holdfast_drive_api::{RotRange, rot::RANGES_MAX};
+use holdfast_drive_api::{CorruptRange, corruption::RANGES_MAX};
 use holdfast_types::{Lsn, SetEpoch};
 
-use crate::lsm::{rot::RotRanges, runs::RottenRange};
+use crate::lsm::{corruption::CorruptRanges, runs::CorruptBlockRange};
 
 use super::{BaseError, Layers};
 
 impl Layers {
     /// The recorded corrupt ranges.
     #[must_use]
-    pub const fn rot(&self) -> &RotRanges {
-        &self.rot
+    pub const fn corruption(&self) -> &CorruptRanges {
+        &self.corruption
     }
 
     /// Hides a range that has been recorded in the log.
-    pub fn hide(&mut self, range: RotRange) {
-        self.rot.add(range);
-        self.rot_changed();
+    pub fn hide(&mut self, range: CorruptRange) {
+        self.corruption.add(range);
+        self.corruption_changed();
     }
 
     /// Sets the corrupt ranges, as read from a manifest.
-    pub(crate) fn restore_rot(&mut self, rot: RotRanges) {
-        self.rot = rot;
-        self.rot_changed();
+    pub(crate) fn restore_corruption(&mut self, corruption: CorruptRanges) {
+        self.corruption = corruption;
+        self.corruption_changed();
     }
 
     /// Opens the hidden ranges of registers that were recorded before `epoch`. Their items from
@@ -35,7 +35,7 @@ impl Layers {
     /// If a memtable is being flushed. Its items would be void, but lookups in a memtable do not
     /// check log positions.
     pub fn open(&mut self, epoch: SetEpoch, since: Lsn) {
-        let opened = self.rot.open(epoch, since);
+        let opened = self.corruption.open(epoch, since);
         self.opened(&opened);
     }
 
@@ -46,36 +46,36 @@ impl Layers {
     /// As [`Self::open`].
     pub(crate) fn recount(&mut self, since: Lsn, pending: bool) {
         if pending {
-            self.rot.add(RotRange::of_all_pending(Lsn(since.0 - 1)));
+            self.corruption.add(CorruptRange::of_all_pending(Lsn(since.0 - 1)));
         }
-        let opened = self.rot.recount(since);
+        let opened = self.corruption.recount(since);
         self.opened(&opened);
     }
 
-    fn opened(&mut self, ranges: &[RotRange]) {
+    fn opened(&mut self, ranges: &[CorruptRange]) {
         assert!(self.flushing.is_none(), "a range is opened while no memtable is written");
         for range in ranges {
-            self.memtable.drop_range(&range.start, range.behind().as_deref());
+            self.memtable.drop_range(&range.start, range.end_key().as_deref());
         }
-        self.rot_changed();
+        self.corruption_changed();
     }
 
-    /// Applies a `Filled` record: see [`RotRanges::fill`].
-    pub fn fill(&mut self, ranges: &[RotRange]) {
-        self.rot.fill(ranges);
-        self.rot_changed();
+    /// Applies a `Filled` record: see [`CorruptRanges::fill`].
+    pub fn fill(&mut self, ranges: &[CorruptRange]) {
+        self.corruption.fill(ranges);
+        self.corruption_changed();
     }
 
     /// Removes filled ranges that have no void item left.
-    pub(crate) fn forget_rot(&mut self, ranges: &[RotRange]) {
-        self.rot.forget(ranges);
-        self.rot_changed();
+    pub(crate) fn forget_corruption(&mut self, ranges: &[CorruptRange]) {
+        self.corruption.forget(ranges);
+        self.corruption_changed();
     }
 
-    pub(crate) fn rot_changed(&mut self) {
+    pub(crate) fn corruption_changed(&mut self) {
         self.deleted.clear();
         self.marked.clear();
-        self.base.pass_by(&self.rot);
+        self.base.set_corrupt_ranges(&self.corruption);
         self.base_changed();
     }
 
@@ -83,38 +83,39 @@ impl Layers {
     /// found.
     #[must_use]
     pub fn is_hidden(&self, key: &[u8]) -> bool {
-        self.rot.of(key).is_some() || (self.replaying && self.is_met(key))
+        self.corruption.of(key).is_some() || (self.replaying && self.is_met(key))
     }
 
     fn is_met(&self, key: &[u8]) -> bool {
-        let hides =
-            |met: &RottenRange| RotRange::from(met).holds(key) && !self.rot.voids(key, met.upto);
+        let hides = |met: &CorruptBlockRange| {
+            CorruptRange::from(met).holds(key) && !self.corruption.voids(key, met.upto)
+        };
         self.met.lock().iter().any(hides)
     }
 
     /// Notes a corrupt range that a read has found, unless it is already known.
-    pub fn meet(&self, met: RottenRange) {
+    pub(crate) fn note_corrupt_range(&self, met: CorruptBlockRange) {
         let mut all = self.met.lock();
-        if all.len() < RANGES_MAX && !all.contains(&met) && !self.rot.knows(&(&met).into()) {
+        if all.len() < RANGES_MAX && !all.contains(&met) && !self.corruption.knows(&(&met).into()) {
             all.push(met);
         }
     }
 
     /// Whether any corrupt range is recorded or has been found.
     #[must_use]
-    pub(crate) fn is_rotten(&self) -> bool {
-        !self.rot.is_empty() || !self.met.lock().is_empty()
+    pub(crate) fn is_corrupt(&self) -> bool {
+        !self.corruption.is_empty() || !self.met.lock().is_empty()
     }
 
     /// Takes the corrupt ranges that were found but are not recorded yet.
-    pub(crate) fn take_met(&mut self) -> Vec<RottenRange> {
+    pub(crate) fn take_found_corruption(&mut self) -> Vec<CorruptBlockRange> {
         std::mem::take(self.met.get_mut())
     }
 
     /// Fails if a silent range has keys from `start` to `end`, except during replay.
     pub(crate) fn check_shown(&self, start: &[u8], end: Option<&[u8]>) -> Result<(), BaseError> {
-        match self.rot.first_in(start, end) {
-            Some(range) if !self.replaying => Err(BaseError::Rotten(range.into())),
+        match self.corruption.first_in(start, end) {
+            Some(range) if !self.replaying => Err(BaseError::Corrupt(range.into())),
             _ => Ok(()),
         }
     }
@@ -123,19 +124,19 @@ impl Layers {
     /// continue. No reply depends on the result, and `Table::refer` frees no shard because of it.
     pub(crate) fn replayed_get(&self, key: &[u8]) -> Result<Option<Bytes>, BaseError> {
         // Ranges that are being recounted stay readable, because only the recount looks them up.
-        if self.rot.hides(key) {
+        if self.corruption.hides(key) {
             return Ok(None);
         }
         // A key that needs no corrupt block is replayed exactly, so it can be kept (INV-FILL-3).
-        match self.met_in(self.base.get(key)) {
-            Err(BaseError::Rotten(_)) if self.is_met(key) => Ok(None),
+        match self.note_if_corrupt(self.base.get(key)) {
+            Err(BaseError::Corrupt(_)) if self.is_met(key) => Ok(None),
             other => other,
         }
     }
 
-    pub(crate) fn met_in<T>(&self, answer: Result<T, BaseError>) -> Result<T, BaseError> {
-        if let Err(BaseError::Rotten(met)) = &answer {
-            self.meet(met.clone());
+    pub(crate) fn note_if_corrupt<T>(&self, answer: Result<T, BaseError>) -> Result<T, BaseError> {
+        if let Err(BaseError::Corrupt(met)) = &answer {
+            self.note_corrupt_range(met.clone());
         }
         answer
     }

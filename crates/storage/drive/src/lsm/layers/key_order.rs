@@ -18,7 +18,7 @@ pub(super) struct KeyOrder {
 #[derive(Default, Debug)]
 struct OrderLeaf {
     /// The separator: the leaf covers the keys from here up to the next leaf's separator.
-    fence: Box<[u8]>,
+    separator: Box<[u8]>,
     /// The length of the prefix that both separators, and so all keys between them, share.
     prefix_len: usize,
     items: Vec<LeafItem>,
@@ -45,8 +45,8 @@ impl KeyOrder {
         leaf.items.insert(at, LeafItem { head: head_of(key, leaf.prefix_len), slot });
         if leaf.items.len() == LEAF_ITEMS_MAX {
             let items = leaf.items.split_off(LEAF_ITEMS_MAX / 2);
-            let fence = slots[items[0].slot].key[..].into();
-            let upper = OrderLeaf { fence, prefix_len: leaf.prefix_len, items };
+            let separator = slots[items[0].slot].key[..].into();
+            let upper = OrderLeaf { separator, prefix_len: leaf.prefix_len, items };
             self.leaves.insert(index + 1, upper);
             self.update_prefix(slots, index);
             self.update_prefix(slots, index + 1);
@@ -90,7 +90,7 @@ impl KeyOrder {
     }
 
     fn leaf_of(&self, key: &[u8]) -> usize {
-        self.leaves[1..].partition_point(|leaf| *leaf.fence <= *key)
+        self.leaves[1..].partition_point(|leaf| *leaf.separator <= *key)
     }
 
     /// The leaf that covers `key`, and the number of its items before that key.
@@ -106,8 +106,8 @@ impl KeyOrder {
 
     /// Recomputes the heads of a leaf whose range has changed.
     fn update_prefix(&mut self, slots: &Slots, index: usize) {
-        let next = self.leaves.get(index + 1).map_or(&[][..], |next| &next.fence);
-        let pairs = self.leaves[index].fence.iter().zip(next);
+        let next = self.leaves.get(index + 1).map_or(&[][..], |next| &next.separator);
+        let pairs = self.leaves[index].separator.iter().zip(next);
         let prefix_len = pairs.take_while(|(own, next)| own == next).count();
         let leaf = &mut self.leaves[index];
         if leaf.prefix_len != prefix_len {

@@ -19,7 +19,7 @@ mod tests;
 use std::{cell::RefCell, sync::Arc};
 
 use bytes::Bytes;
-use holdfast_drive_api::{RotRange, member::Gap};
+use holdfast_drive_api::{CorruptRange, member::Gap};
 use itertools::{EitherOrBoth, Itertools};
 use parking_lot::Mutex;
 
@@ -30,12 +30,12 @@ pub use crate::lsm::key_range::prefix_end;
 use crate::{
     lsm::{
         base::DecodedPage,
+        corruption::CorruptRanges,
         prefetched::Prefetched,
         published::{BasePublisher, PublishedBase},
-        rot::RotRanges,
-        runs::RottenRange,
+        runs::CorruptBlockRange,
     },
-    value::{PLACE_SPACE, RegisterRecord, Value},
+    value::{LOCATION_SPACE, RegisterRecord, Value},
 };
 
 use self::{deleted::DeletedRanges, lookup_cache::LookupCache};
@@ -134,9 +134,9 @@ pub(crate) struct Layers {
     replaying: bool,
     /// The recorded corrupt ranges. Lookups fail for silent keys; replay treats hidden ones as
     /// absent.
-    rot: RotRanges,
-    /// Corrupt ranges that were found since the last [`Self::take_met`].
-    met: Mutex<Vec<RottenRange>>,
+    corruption: CorruptRanges,
+    /// Corrupt ranges that were found since the last [`Self::take_found_corruption`].
+    met: Mutex<Vec<CorruptBlockRange>>,
     /// What was loaded for the current decision.
     prefetched: Prefetched,
     /// What the current decision has looked up.
@@ -162,7 +162,7 @@ impl Layers {
             flushing: None,
             base,
             replaying: true,
-            rot: RotRanges::default(),
+            corruption: CorruptRanges::default(),
             met: Mutex::default(),
             prefetched: Prefetched::default(),
             looked_up: RefCell::default(),
@@ -187,7 +187,7 @@ impl Layers {
 
     /// Starts or ends a decision by swapping in what was loaded for it. That is discarded if it is
     /// from an earlier generation (INV-SEARCH-1). Returns the previous value.
-    pub(crate) fn lend(&mut self, prefetched: Prefetched) -> Prefetched {
+    pub(crate) fn swap_prefetched(&mut self, prefetched: Prefetched) -> Prefetched {
         self.forget_lookups();
         let is_current = prefetched.generation() == self.generation;
         let current = if is_current { prefetched } else { Prefetched::default() };
@@ -235,7 +235,7 @@ impl Layers {
             Value::Pending => self.pending.clone(),
             value => Arc::new(value),
         });
-        if value.is_none() && !self.replaying && key.first() <= Some(&PLACE_SPACE) {
+        if value.is_none() && !self.replaying && key.first() <= Some(&LOCATION_SPACE) {
             // The memtable may drop the key altogether, and a new lookup in the base might wait.
             self.looked_up.get_mut().note(&key, &Found { value: None, basis });
         }
@@ -314,7 +314,7 @@ impl Layers {
     pub(crate) fn set_base(&mut self, base: Arc<dyn Base>) {
         self.base = base;
         self.replaying = false;
-        self.rot_changed();
+        self.corruption_changed();
     }
 
     /// The memtables, newest first.
@@ -332,7 +332,7 @@ impl Layers {
         if let Some(held) = self.prefetched.key(key) {
             return Ok(held.clone());
         }
-        let held = self.met_in(self.base.try_get(key))?.ok_or_else(waits)?;
+        let held = self.note_if_corrupt(self.base.try_get(key))?.ok_or_else(waits)?;
         held.map(|bytes| self.base.decode(key, &bytes)).transpose()
     }
 
@@ -399,9 +399,9 @@ impl Layers {
     /// If the key is in a corrupt range, is not in memory, or cannot be read.
     pub fn get(&self, key: &[u8]) -> Result<Found, BaseError> {
         if !self.replaying
-            && let Some(range) = self.rot.of(key)
+            && let Some(range) = self.corruption.of(key)
         {
-            return Err(BaseError::Rotten(range.into()));
+            return Err(BaseError::Corrupt(range.into()));
         }
         self.get_counted(key)
     }
@@ -445,12 +445,12 @@ impl Layers {
         end: Option<&[u8]>,
         wanted: usize,
     ) -> Result<Page, BaseError> {
-        self.scan_to(self.rot.first_unfilled_in(start, end), depth, start, end, wanted)
+        self.scan_to(self.corruption.first_unfilled_in(start, end), depth, start, end, wanted)
     }
 
     fn scan_to(
         &self,
-        gap: Option<&RotRange>,
+        gap: Option<&CorruptRange>,
         depth: Depth,
         start: &[u8],
         end: Option<&[u8]>,
@@ -466,7 +466,7 @@ impl Layers {
         };
         let Some(hidden) = gap.filter(|_| !self.replaying) else { return read(end) };
         if hidden.holds(start) {
-            return Ok(Page::hidden(start, hidden.behind(), end));
+            return Ok(Page::hidden(start, hidden.end_key(), end));
         }
         // The page ends before the corrupt range, and the next one reports the gap.
         let mut page = read(Some(&hidden.start[..]))?;
@@ -488,8 +488,8 @@ impl Layers {
         loop {
             match self.base.scan(start, until.as_deref(), PAGE_RECORDS) {
                 // Retry up to the corrupt range. The loop ends because `until` falls each time.
-                Err(BaseError::Rotten(met)) => {
-                    self.meet(met.clone());
+                Err(BaseError::Corrupt(met)) => {
+                    self.note_corrupt_range(met.clone());
                     if met.start[..] <= *start {
                         return Ok(Page::hidden(start, met.end, end));
                     }

@@ -6,7 +6,7 @@ use holdfast_types::{OperationId, VersionId};
 use proptest::prelude::*;
 
 use super::*;
-use crate::value::{PlaceRecord, REPAIR_SPACE, UNSETTLED_SPACE};
+use crate::value::{LocationRecord, REPAIR_SPACE, UNSETTLED_SPACE};
 
 /// A base in memory.
 struct Below(BTreeMap<Bytes, Bytes>);
@@ -47,7 +47,7 @@ impl Base for Below {
 const PENDING: u8 = 25;
 
 fn key(number: u8) -> Bytes {
-    let mut key = PlaceRecord::key(OperationId(number.into())).to_vec();
+    let mut key = LocationRecord::key(OperationId(number.into())).to_vec();
     match number {
         0..PENDING => {}
         PENDING..33 => key[0] = REPAIR_SPACE,
@@ -58,7 +58,7 @@ fn key(number: u8) -> Bytes {
 
 fn value(number: u8, references: u64) -> Value {
     if number < PENDING {
-        Value::Place(PlaceRecord { references, ..PlaceRecord::default() })
+        Value::Location(LocationRecord { references, ..LocationRecord::default() })
     } else {
         Value::Pending
     }

@@ -16,8 +16,8 @@
 //!           first key blob, last key blob, highest ballot 28
 //!   | corrupt ranges: count varint, each: first key blob, end blob, log position varint,
 //!          highest ballot 28, set epoch varint, standing u8: 0 hidden, 1 open, 2 filled;
-//!          since log position varint, which for a hidden range is as in `RotRanges::encode`
-//!   | scrub state, as in `value::scrub_book`
+//!          since log position varint, which for a hidden range is as in `CorruptRanges::encode`
+//!   | scrub state, as in `value::scrub_state`
 //!   | usage: count varint, each: bucket 16, has versions u8, 11 counters varint
 //!   | footprints: count varint, each: bucket 16, 4 counters varint
 //!   | checksum 16 (XXH3-128 over all before it)
@@ -28,7 +28,7 @@
 //! `pages.rs` explains pages and patches. `HFMANIF5` has no patches. It stores the length of each
 //! bitmap instead of its page count, so the last page of a volume can be shorter.
 
-use holdfast_drive_api::{RotRange, member::Standing};
+use holdfast_drive_api::{CorruptRange, member::Standing};
 use holdfast_types::{
     Ballot, BucketId, BucketStamp, BucketUsage, DriveId, Footprint, Lsn, SetEpoch,
     codec::{CodecError, Reader, Writer},
@@ -39,10 +39,10 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::{
     lsm::{
         checkpoint::{Checkpoint, CountedBucket, DurableFacts, LogPosition},
-        rot::RotRanges,
+        corruption::CorruptRanges,
         runs::{RunId, RunMeta},
     },
-    value::scrub_book::Book,
+    value::scrub_state::ScrubState,
     volume::blocks::RecordedBlocks,
 };
 
@@ -111,7 +111,7 @@ pub fn encode(
     for run in &checkpoint.runs {
         encode_run(run, &mut out);
     }
-    checkpoint.rot.encode(&mut out);
+    checkpoint.corruption.encode(&mut out);
     checkpoint.scrub.encode(&mut out);
     if let Some(usage) = &checkpoint.usage {
         encode_usage(usage, &mut out);
@@ -158,17 +158,17 @@ pub fn decode(bytes: &[u8]) -> Result<(Checkpoint, MapRefs, segments::SegmentPag
         (segments::decode_unordered(&mut input)?, segments::SegmentPages::new())
     };
     let runs = decode_list(&mut input, decode_run)?;
-    let rot = if form >= FORM_STANDING {
-        RotRanges::decode(&mut input)?
+    let corruption = if form >= FORM_STANDING {
+        CorruptRanges::decode(&mut input)?
     } else {
         // Added one by one, because these ranges may overlap and may span several kinds of records.
-        let mut rot = RotRanges::default();
-        for range in decode_list(&mut input, RotRange::decode_met)? {
-            rot.add(RotRange { epoch: facts.set_epoch, ..range });
+        let mut corruption = CorruptRanges::default();
+        for range in decode_list(&mut input, CorruptRange::decode_finding)? {
+            corruption.add(CorruptRange { epoch: facts.set_epoch, ..range });
         }
-        rot.inherited()
+        corruption.inherited()
     };
-    let scrub = Book::decode(&mut input)?;
+    let scrub = ScrubState::decode(&mut input)?;
     let usage = (form >= FORM_USAGE).then(|| decode_list(&mut input, decode_usage)).transpose()?;
     let footprints =
         (form >= FORM_FOOTPRINTS).then(|| decode_list(&mut input, decode_footprint)).transpose()?;
@@ -183,7 +183,7 @@ pub fn decode(bytes: &[u8]) -> Result<(Checkpoint, MapRefs, segments::SegmentPag
         volumes: RecordedBlocks::default(),
         segments,
         runs,
-        rot,
+        corruption,
         scrub,
         usage,
         footprints,

@@ -2,7 +2,7 @@
 //! they are long; the next manifest is written beside them, and says the same. Method: right ones are changed at random, and read.
 
 use holdfast_types::{
-    mutant::{Mutants, rounds, torment},
+    mutant::{Mutants, fuzz_parser, rounds},
     seam::SeededRandom,
 };
 use xxhash_rust::xxh3::xxh3_128;
@@ -47,7 +47,7 @@ fn manifests() {
     let then = without_patches(&now, &[1, 8, 16, 2, 1]);
     let mut samples = bodies(&disk);
     samples.push(then[..then.len() - 16].to_vec());
-    torment("manifests", 10_000, &samples, |body| {
+    fuzz_parser("manifests", 10_000, &samples, |body| {
         let Ok(read) = format::decode(&sealed(body)) else { return false };
         let (checkpoint, maps, segments) = &read;
         assert!(maps.spans().all(|span| !span.slots.is_empty()), "what is named lies somewhere");
@@ -79,7 +79,7 @@ fn drives_go_on_from_them() {
         file.write_at(0, &sealed(&body)).unwrap();
         let (mut store, found) = ManifestStore::open(shared(&disk), DRIVE).unwrap();
         newest += usize::from(found.sequence == 5);
-        store.look(DRIVE, look::Spot::default(), u64::MAX).unwrap();
+        store.scrub_step(DRIVE, scrub::ManifestScrubPosition::default(), u64::MAX).unwrap();
         let next = Checkpoint { sequence: 6, ..found };
         store.store(&next).unwrap();
         let (_, found) = ManifestStore::open(shared(&disk), DRIVE).unwrap();
@@ -94,7 +94,7 @@ fn patches() {
     let file = disk.open(PAGES, Access::Cached).unwrap();
     // Volume, page, count, and for each run of blocks: those between it and the one before, its length.
     let samples = [vec![1, 0, 2, 5, 3, 9, 1], vec![1, 3, 1, 0x80, 0x80, 0x0f, 1, 1, 0, 1, 0, 7]];
-    torment("patches", 5_000, &samples, |bytes| {
+    fuzz_parser("patches", 5_000, &samples, |bytes| {
         file.write_at(0, bytes).unwrap();
         let (length, checksum) = (bytes.len() as u32, span::checksum(DRIVE, bytes));
         let patch = Patch { sequence: 1, bytes: length, checksum, slots: vec![0] };

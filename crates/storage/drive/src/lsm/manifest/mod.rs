@@ -33,9 +33,9 @@
 mod format;
 #[cfg(test)]
 mod harm_tests;
-pub mod look;
 mod page_reader;
 mod pages;
+pub mod scrub;
 mod segments;
 mod span;
 #[cfg(test)]
@@ -57,7 +57,7 @@ use crate::{
 use self::pages::{MapRefs, PageWriter};
 
 /// The directory of a drive's manifests.
-pub(crate) const MANIFEST_FOLDER: &str = "manifest";
+pub(crate) const MANIFEST_DIRECTORY: &str = "manifest";
 
 const TEMPORARY: &str = "manifest/new.tmp";
 const PAGES: &str = "manifest/pages";
@@ -91,7 +91,7 @@ pub enum ManifestError {
 
 /// What a retained manifest refers to.
 #[derive(Debug)]
-struct Kept {
+struct RetainedManifest {
     sequence: u64,
     log: LogPosition,
     runs: BTreeSet<RunId>,
@@ -101,7 +101,7 @@ struct Kept {
     segments: segments::SegmentTable,
 }
 
-impl Kept {
+impl RetainedManifest {
     fn of(checkpoint: &Checkpoint, maps: MapRefs, segments: segments::SegmentPages) -> Self {
         let runs = checkpoint.runs.iter().map(|run| run.id).collect();
         let volumes = checkpoint.volumes.clone();
@@ -112,13 +112,13 @@ impl Kept {
 
 /// The corrupt slots that retained manifests refer to.
 #[derive(Debug, Default)]
-struct Unread {
+struct CorruptSlots {
     pages: BTreeSet<u32>,
     segments: BTreeSet<u32>,
 }
 
-impl Unread {
-    fn retain(&mut self, kept: &[Kept]) {
+impl CorruptSlots {
+    fn retain(&mut self, kept: &[RetainedManifest]) {
         if !self.pages.is_empty() {
             let named: BTreeSet<u32> = kept.iter().flat_map(|kept| kept.maps.slots()).collect();
             self.pages.retain(|slot| named.contains(slot));
@@ -136,12 +136,12 @@ pub struct ManifestStore {
     disk: Arc<dyn Disk>,
     pages: Arc<dyn DiskFile>,
     /// Oldest first, at most [`KEPT`].
-    kept: Vec<Kept>,
+    kept: Vec<RetainedManifest>,
     /// Files to remove: older ones, and ones that could not be read.
     stale: Vec<u64>,
     /// The highest manifest number that has been used.
     highest: u64,
-    unread: Unread,
+    unread: CorruptSlots,
 }
 
 impl ManifestStore {
@@ -151,14 +151,14 @@ impl ManifestStore {
     /// # Errors
     /// [`ManifestError::Disk`].
     pub fn create(disk: Arc<dyn Disk>) -> Result<Self, ManifestError> {
-        disk.create_dir(MANIFEST_FOLDER)?;
+        disk.create_dir(MANIFEST_DIRECTORY)?;
         let pages = match disk.open(PAGES, Access::Cached) {
             Err(error) if error.is_not_found() => disk.create(PAGES, Access::Cached)?,
             other => other?,
         };
         let stale = list(&*disk)?;
         let highest = stale.last().copied().unwrap_or(0);
-        let unread = Unread::default();
+        let unread = CorruptSlots::default();
         Ok(Self { disk, pages, kept: Vec::new(), stale, highest, unread })
     }
 
@@ -190,7 +190,7 @@ impl ManifestStore {
             }
             match load(&*disk, drive, sequence)? {
                 Ok((checkpoint, refs, segments)) => {
-                    kept.push(Kept::of(&checkpoint, refs, segments));
+                    kept.push(RetainedManifest::of(&checkpoint, refs, segments));
                     newest.get_or_insert(checkpoint);
                 }
                 Err(reason) => {
@@ -204,7 +204,7 @@ impl ManifestStore {
         }
         kept.reverse();
         let mut checkpoint = newest.ok_or(ManifestError::Unreadable { found, why })?;
-        let mut store = Self { disk, pages, kept, stale, highest, unread: Unread::default() };
+        let mut store = Self { disk, pages, kept, stale, highest, unread: CorruptSlots::default() };
         store.read_tables(&mut checkpoint)?;
         Ok((store, checkpoint))
     }
@@ -255,14 +255,16 @@ impl ManifestStore {
     pub(crate) fn remove_stale(&mut self, newest: &mut Checkpoint) -> Result<(), ManifestError> {
         let is_any = !self.stale.is_empty();
         match self.unlink_stale() {
-            Err(error) if error.means_rot() && !self.lacks_blocks() && !self.lacks_segments() => {
+            Err(error)
+                if error.means_corruption() && !self.lacks_blocks() && !self.lacks_segments() =>
+            {
                 newest.sequence = self.next_sequence();
                 self.store(newest)?;
             }
             unlinked => unlinked?,
         }
         if is_any {
-            self.disk.sync_dir(MANIFEST_FOLDER)?;
+            self.disk.sync_dir(MANIFEST_DIRECTORY)?;
         }
         Ok(())
     }
@@ -274,7 +276,7 @@ impl ManifestStore {
         while let Some(&sequence) = self.stale.last() {
             // A lost file cannot be removed. If it is the newest, it would win once it is readable.
             let is_harmless = |error: &DiskError| {
-                error.means_rot() && (error.is_not_found() || sequence < newest)
+                error.means_corruption() && (error.is_not_found() || sequence < newest)
             };
             match self.disk.remove(&path_of(sequence)) {
                 Err(error) if is_harmless(&error) => {}
@@ -314,12 +316,12 @@ impl ManifestStore {
             return Err(ManifestError::Garbled);
         }
         self.disk.rename(TEMPORARY, &path_of(checkpoint.sequence))?;
-        self.disk.sync_dir(MANIFEST_FOLDER)?;
+        self.disk.sync_dir(MANIFEST_DIRECTORY)?;
         if let Some(last) = self.kept.last_mut() {
             last.volumes = RecordedBlocks::default();
         }
         self.highest = checkpoint.sequence;
-        self.kept.push(Kept::of(checkpoint, refs, segments));
+        self.kept.push(RetainedManifest::of(checkpoint, refs, segments));
         while self.kept.len() > KEPT {
             self.stale.push(self.kept.remove(0).sequence);
         }
@@ -358,12 +360,12 @@ pub(crate) fn newest_readable(disk: &dyn Disk, drive: Option<DriveId>) -> Option
 }
 
 fn path_of(sequence: u64) -> String {
-    format!("{MANIFEST_FOLDER}/{sequence:016x}{SUFFIX}")
+    format!("{MANIFEST_DIRECTORY}/{sequence:016x}{SUFFIX}")
 }
 
 /// The numbers of the manifest files, in ascending order.
 fn list(disk: &dyn Disk) -> Result<Vec<u64>, DiskError> {
-    let names = match disk.list(MANIFEST_FOLDER) {
+    let names = match disk.list(MANIFEST_DIRECTORY) {
         Err(error) if error.is_not_found() => return Ok(Vec::new()),
         other => other?,
     };
@@ -377,7 +379,7 @@ fn list(disk: &dyn Disk) -> Result<Vec<u64>, DiskError> {
 fn reads_back(file: &dyn DiskFile, written: &[u8]) -> Result<bool, DiskError> {
     let mut read = vec![0; written.len()];
     match file.read_medium(0, &mut read) {
-        Err(error) if error.means_rot() => Ok(false),
+        Err(error) if error.means_corruption() => Ok(false),
         other => other.map(|()| read == written),
     }
 }
@@ -389,7 +391,7 @@ fn load(
     sequence: u64,
 ) -> Result<Result<(Checkpoint, MapRefs, segments::SegmentPages), String>, DiskError> {
     let bytes = match read_file(disk, &path_of(sequence), u64::MAX) {
-        Err(error) if error.means_rot() => return Ok(Err(error.to_string())),
+        Err(error) if error.means_corruption() => return Ok(Err(error.to_string())),
         other => other?,
     };
     let decoded = match format::decode(&bytes) {

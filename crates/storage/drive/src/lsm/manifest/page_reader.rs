@@ -114,7 +114,7 @@ fn read_pages(
         let len = pages.iter().map(|page| written(page)).sum();
         match file.read_medium(u64::from(first) * PAGE_BYTES as u64, &mut buffer[..len]) {
             // The checksums below find out which pages are affected.
-            Err(error) if error.means_rot() => buffer.fill(0),
+            Err(error) if error.means_corruption() => buffer.fill(0),
             other => other?,
         }
     }

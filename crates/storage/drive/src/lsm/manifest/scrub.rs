@@ -12,7 +12,7 @@ use crate::{
 };
 
 use super::{
-    Kept, ManifestStore, format,
+    ManifestStore, RetainedManifest, format,
     pages::PAGE_BYTES,
     path_of,
     segments::{SEGMENTS, SLOT_BYTES},
@@ -21,7 +21,7 @@ use super::{
 
 /// A position of this scrub. The manifests come first, by number, and then their pages, by slot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Spot {
+pub enum ManifestScrubPosition {
     /// A manifest.
     Manifest(u64),
     /// A bitmap page or a patch.
@@ -30,7 +30,7 @@ pub enum Spot {
     Segments(u32),
 }
 
-impl Default for Spot {
+impl Default for ManifestScrubPosition {
     fn default() -> Self {
         Self::Manifest(0)
     }
@@ -38,9 +38,9 @@ impl Default for Spot {
 
 /// The result of one step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Looked {
+pub struct ManifestScrubStep {
     /// Where the next step starts; `None` if everything was read.
-    pub next: Option<Spot>,
+    pub next: Option<ManifestScrubPosition>,
     /// Bytes read.
     pub bytes: u64,
     /// The number of corrupt manifests, pages and patches.
@@ -53,8 +53,13 @@ impl ManifestStore {
     ///
     /// # Errors
     /// When the device fails, or there is no descriptor left.
-    pub fn look(&mut self, drive: DriveId, from: Spot, budget: u64) -> Result<Looked, DiskError> {
-        let mut looked = Looked::default();
+    pub(crate) fn scrub_step(
+        &mut self,
+        drive: DriveId,
+        from: ManifestScrubPosition,
+        budget: u64,
+    ) -> Result<ManifestScrubStep, DiskError> {
+        let mut looked = ManifestScrubStep::default();
         for (spot, span) in named(&self.kept).range(from..) {
             if looked.bytes >= budget {
                 looked.next = Some(*spot);
@@ -62,22 +67,24 @@ impl ManifestStore {
             }
             let (pages, segments) = (&mut self.unread.pages, &mut self.unread.segments);
             let (is_right, unread) = match spot {
-                Spot::Manifest(sequence) => {
+                ManifestScrubPosition::Manifest(sequence) => {
                     let (is_right, bytes) = reads(&*self.disk, *sequence)?;
                     looked.bytes += bytes;
                     (is_right, pages)
                 }
-                Spot::Map(_) => {
+                ManifestScrubPosition::Map(_) => {
                     let file = (&*self.pages, PAGE_BYTES);
                     (span.read(file, Medium::Device, drive)?.is_some(), pages)
                 }
-                Spot::Segments(_) => match self.disk.open(SEGMENTS, Access::Cached) {
-                    Err(error) if error.is_not_found() => (false, segments),
-                    file => {
-                        let file = (&*file?, SLOT_BYTES as usize);
-                        (span.read(file, Medium::Device, drive)?.is_some(), segments)
+                ManifestScrubPosition::Segments(_) => {
+                    match self.disk.open(SEGMENTS, Access::Cached) {
+                        Err(error) if error.is_not_found() => (false, segments),
+                        file => {
+                            let file = (&*file?, SLOT_BYTES as usize);
+                            (span.read(file, Medium::Device, drive)?.is_some(), segments)
+                        }
                     }
-                },
+                }
             };
             looked.bytes += u64::from(span.bytes);
             if !is_right {
@@ -92,15 +99,15 @@ impl ManifestStore {
 }
 
 /// The manifests and everything that they refer to, each once.
-fn named(kept: &[Kept]) -> BTreeMap<Spot, SlotSpan<'_>> {
+fn named(kept: &[RetainedManifest]) -> BTreeMap<ManifestScrubPosition, SlotSpan<'_>> {
     let mut all = BTreeMap::new();
     for kept in kept {
         let itself = SlotSpan { slots: &[], bytes: 0, checksum: 0 };
-        all.insert(Spot::Manifest(kept.sequence), itself);
-        let maps = kept.maps.spans().map(|span| (Spot::Map(span.slots[0]), span));
+        all.insert(ManifestScrubPosition::Manifest(kept.sequence), itself);
+        let maps = kept.maps.spans().map(|span| (ManifestScrubPosition::Map(span.slots[0]), span));
         all.extend(maps);
         let segments = kept.segments.pages.values().map(super::segments::SegmentPage::span);
-        all.extend(segments.map(|span| (Spot::Segments(span.slots[0]), span)));
+        all.extend(segments.map(|span| (ManifestScrubPosition::Segments(span.slots[0]), span)));
     }
     all
 }
@@ -112,7 +119,7 @@ fn reads(disk: &dyn Disk, sequence: u64) -> Result<(bool, u64), DiskError> {
         file.read_medium(0, &mut bytes).map(|()| bytes)
     });
     match read {
-        Err(error) if error.means_rot() => Ok((false, 0)),
+        Err(error) if error.means_corruption() => Ok((false, 0)),
         read => read.map(|bytes| (format::is_whole(&bytes), bytes.len() as u64)),
     }
 }

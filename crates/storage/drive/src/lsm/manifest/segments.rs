@@ -277,7 +277,7 @@ mod tests {
         let groups = map.groups().values().map(Arc::strong_count);
         assert!(groups.min() > Some(1), "what is kept shares memory with what is used");
         let slot = kept[1].pages[&2].slot;
-        disk.rot(SEGMENTS, u64::from(slot) * SLOT_BYTES + 100, 1);
+        disk.flip_bits(SEGMENTS, u64::from(slot) * SLOT_BYTES + 100, 1);
         let unread = load(&disk, DRIVE, &kept[1].pages).unwrap().1;
         assert!(unread.iter().eq([&slot]));
         let pages = store(&disk, DRIVE, &kept[1].map, kept.iter(), &unread).unwrap();

@@ -33,7 +33,7 @@ impl SlotSpan<'_> {
         let mut bytes = vec![0; self.bytes as usize];
         for (slot, part) in self.slots.iter().zip(bytes.chunks_mut(slot_bytes)) {
             match medium.fill(file, u64::from(*slot) * slot_bytes as u64, part) {
-                Err(error) if error.means_rot() => return Ok(None),
+                Err(error) if error.means_corruption() => return Ok(None),
                 other => other?,
             }
         }

@@ -1,7 +1,7 @@
 //! Manifests on the simulated disk.
 
 use bytes::Bytes;
-use holdfast_drive_api::{RotRange, member::Standing};
+use holdfast_drive_api::{CorruptRange, member::Standing};
 use holdfast_types::{
     Ballot, BucketStamp, HybridTime, Lsn, SetEpoch,
     seam::{Random, SeededRandom},
@@ -10,10 +10,10 @@ use holdfast_types::{
 use crate::{
     device::{
         BLOCK,
-        sim::{Mishap, SimDisk},
+        sim::{InjectedFault, SimDisk},
     },
     log::inventory::SegmentUse,
-    lsm::{checkpoint::DurableFacts, rot::RotRanges, runs::RunMeta},
+    lsm::{checkpoint::DurableFacts, corruption::CorruptRanges, runs::RunMeta},
     value::Extent,
     volume::{blocks::RecordedBlocks, leaf::LEAF_BLOCKS},
 };
@@ -82,17 +82,17 @@ pub(super) fn checkpoint(sequence: u64, random: &SeededRandom) -> Checkpoint {
         ]
         .into_iter()
         .collect(),
-        scrub: crate::value::scrub_book::Book {
+        scrub: crate::value::scrub_state::ScrubState {
             rate: 7,
-            ..crate::value::scrub_book::Book::default()
+            ..crate::value::scrub_state::ScrubState::default()
         },
-        rot: RotRanges::new(vec![RotRange {
+        corruption: CorruptRanges::new(vec![CorruptRange {
             start: Bytes::copy_from_slice(&[1, sequence as u8]),
             end: Bytes::copy_from_slice(&[2]),
             upto: Lsn(sequence),
             highest: ballot(sequence),
             epoch: SetEpoch(sequence),
-            standing: holdfast_drive_api::RotStanding::Open(Lsn(sequence + 1)),
+            standing: holdfast_drive_api::RepairStage::Open(Lsn(sequence + 1)),
         }]),
         runs: vec![run(2), run(1)],
     }
@@ -140,7 +140,7 @@ fn a_crash_at_any_call_leaves_one_that_counts() {
             let written: Vec<_> = (1..=3).map(|n| checkpoint(n, &random)).collect();
             store.store(&written[0]).unwrap();
             store.store(&written[1]).unwrap();
-            disk.plan(call, Mishap::PowerOff);
+            disk.plan(call, InjectedFault::PowerOff);
             let done = store.store(&written[2]).is_ok();
             disk.crash(&SeededRandom::new(seed));
             let (mut store, found) = ManifestStore::open(shared(&disk), DRIVE).unwrap();
@@ -149,7 +149,7 @@ fn a_crash_at_any_call_leaves_one_that_counts() {
             store.store(&next).unwrap();
             let (_, again) = ManifestStore::open(shared(&disk), DRIVE).unwrap();
             assert_eq!(again, next);
-            disk.rot(&path_of(next.sequence), 40, 1);
+            disk.flip_bits(&path_of(next.sequence), 40, 1);
             let (mut store, older) = ManifestStore::open(shared(&disk), DRIVE).unwrap();
             assert_eq!(older, found, "the one before the newest, call {call}");
             let last = checkpoint(store.next_sequence(), &random);
@@ -165,7 +165,7 @@ fn a_crash_at_any_call_leaves_one_that_counts() {
 /// Goal: rot in the newest manifest's own bytes costs a longer replay; with both rotten there is none. Method: rot every byte of it in
 /// turn; then both.
 #[test]
-fn rot_falls_back_to_the_older_one() {
+fn corruption_falls_back_to_the_older_one() {
     let disk = SimDisk::new(1 << 40);
     let random = SeededRandom::new(3);
     let mut store = ManifestStore::create(shared(&disk)).unwrap();
@@ -174,12 +174,12 @@ fn rot_falls_back_to_the_older_one() {
     store.store(&written[1]).unwrap();
     let path = path_of(2);
     for offset in 0..disk.len_of(&path).unwrap() {
-        disk.rot(&path, offset, 0x80);
+        disk.flip_bits(&path, offset, 0x80);
         assert_eq!(ManifestStore::open(shared(&disk), DRIVE).unwrap().1, written[0]);
-        disk.rot(&path, offset, 0x80);
+        disk.flip_bits(&path, offset, 0x80);
     }
-    disk.rot(&path, 9, 1);
-    disk.rot(&path_of(1), 9, 1);
+    disk.flip_bits(&path, 9, 1);
+    disk.flip_bits(&path_of(1), 9, 1);
     let error = ManifestStore::open(shared(&disk), DRIVE).unwrap_err();
     assert!(matches!(error, ManifestError::Unreadable { found: 2, .. }));
 }
@@ -197,7 +197,7 @@ pub(super) fn long(sequence: u64, random: &SeededRandom) -> Checkpoint {
 /// medium, and is named by none of the manifests after it, though it stays. Method: each block of both files in turn; what is lacking
 /// is told anew, as the drive counts it.
 #[test]
-fn rot_in_pages_is_left_behind() {
+fn corruption_in_pages_is_left_behind() {
     let disk = SimDisk::new(1 << 40);
     let random = SeededRandom::new(7);
     let mut store = ManifestStore::create(shared(&disk)).unwrap();
@@ -205,14 +205,15 @@ fn rot_in_pages_is_left_behind() {
     let newest = long(4, &random);
     store.store(&newest).unwrap();
     let whole = |store: &mut ManifestStore| {
-        let looked = store.look(DRIVE, look::Spot::default(), u64::MAX).unwrap();
+        let looked =
+            store.scrub_step(DRIVE, scrub::ManifestScrubPosition::default(), u64::MAX).unwrap();
         (looked.next, looked.unread) == (None, 0)
     };
     let (mut lacking, mut seen) = (0, 0);
     for path in [PAGES, segments::SEGMENTS] {
         for at in (0..disk.len_of(path).unwrap()).step_by(BLOCK) {
             let disk = disk.fork();
-            disk.spoil(path, at);
+            disk.make_sector_unreadable(path, at);
             let (mut store, found) = ManifestStore::open(shared(&disk), DRIVE).unwrap();
             let lacks = (store.lacks_blocks(), store.lacks_segments());
             assert_eq!(lacks == (false, false), found == newest, "{path} {at}");
@@ -360,7 +361,7 @@ fn spoil_what_is_free(disk: &SimDisk, store: &ManifestStore) {
     {
         let blocks = (0..disk.len_of(path).unwrap_or(0)).step_by(BLOCK);
         let is_free = |at: &u64| !named.contains(&((at / slot_bytes) as u32));
-        blocks.filter(is_free).for_each(|at| disk.spoil(path, at));
+        blocks.filter(is_free).for_each(|at| disk.make_sector_unreadable(path, at));
     }
 }
 
@@ -395,7 +396,9 @@ fn pages_are_read_together_and_lost_alone() {
     let before = disk.reads();
     assert_eq!(ManifestStore::open(shared(&disk), DRIVE).unwrap().1, stored);
     assert!(disk.reads() - before < 10, "{} reads", disk.reads() - before);
-    (2 * PAGE_BYTES..7 * PAGE_BYTES).step_by(BLOCK).for_each(|at| disk.spoil(PAGES, at as u64));
+    (2 * PAGE_BYTES..7 * PAGE_BYTES)
+        .step_by(BLOCK)
+        .for_each(|at| disk.make_sector_unreadable(PAGES, at as u64));
     let (store, found) = ManifestStore::open(shared(&disk), DRIVE).unwrap();
     assert_eq!(store.unread.pages, (2..7).collect());
     (2..7).for_each(|page| stored.volumes.give(extent(1, page * PAGE + page, 9)));

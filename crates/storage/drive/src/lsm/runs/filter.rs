@@ -7,7 +7,7 @@
 use holdfast_types::Keyspace;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::device::{DiskFile, salvage::LOST};
+use crate::device::{DiskFile, bad_sectors::LOST};
 
 /// Bits per key. About 1 % of absent keys pass.
 const BITS_PER_KEY: u64 = 12;

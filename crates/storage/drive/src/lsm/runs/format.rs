@@ -53,7 +53,7 @@ pub enum RunPart {
     /// The data block with this number.
     Block(u64),
     /// The separators.
-    FenceKeys,
+    Separators,
     /// The filter.
     Filter,
     /// The footer.
@@ -75,7 +75,7 @@ impl RunSalt {
     pub fn begin(self, place: RunPart) -> PartChecksum {
         let (kind, number) = match place {
             RunPart::Block(number) => (0_u8, number),
-            RunPart::FenceKeys => (1, 0),
+            RunPart::Separators => (1, 0),
             RunPart::Filter => (2, 0),
             RunPart::Footer => (3, 0),
         };
@@ -171,7 +171,7 @@ impl BlockItems {
     }
 
     /// Moves to the next item, and leaves its key in `self.key`. Returns `None` at the end.
-    fn advance(&mut self) -> Result<Option<Passed>, CodecError> {
+    fn advance(&mut self) -> Result<Option<ParsedItem>, CodecError> {
         let rest = &self.block[self.at..];
         if rest.is_empty() {
             return Ok(None);
@@ -190,7 +190,7 @@ impl BlockItems {
     }
 
     /// The content of a parsed item.
-    fn content(&self, passed: &Passed) -> RunContent {
+    fn content(&self, passed: &ParsedItem) -> RunContent {
         match &passed.value {
             Some((highest, at)) => {
                 RunContent::Value { highest: *highest, bytes: self.block.slice(at.clone()) }
@@ -206,7 +206,7 @@ impl BlockItems {
     /// each item stores the longest prefix that it shares with that key. An item that shares more
     /// than `common` is therefore below `start` too, and one that shares less is above. Only a tie
     /// needs a comparison.
-    fn seek(&mut self, start: &[u8]) -> Result<Option<Passed>, CodecError> {
+    fn seek(&mut self, start: &[u8]) -> Result<Option<ParsedItem>, CodecError> {
         let mut input = Reader::new(&self.block);
         let (mut common, mut before) = (0, 0);
         while input.remaining() > 0 {
@@ -251,7 +251,7 @@ impl BlockItems {
 
 /// Parses the fields after an item's key. `input` is the rest of a block of `len` bytes.
 #[inline]
-fn passed(len: usize, input: &mut Reader<'_>) -> Result<Passed, CodecError> {
+fn passed(len: usize, input: &mut Reader<'_>) -> Result<ParsedItem, CodecError> {
     let lsn = Lsn(input.varint()?);
     let value = match input.u8()? {
         FORM_VALUE => {
@@ -263,11 +263,11 @@ fn passed(len: usize, input: &mut Reader<'_>) -> Result<Passed, CodecError> {
         FORM_REMOVED => None,
         _ => return Err(CodecError::Unknown("run item form")),
     };
-    Ok(Passed { lsn, value })
+    Ok(ParsedItem { lsn, value })
 }
 
 /// The fields of an item after its key, with the value left in the block.
-struct Passed {
+struct ParsedItem {
     /// The item's log position.
     lsn: Lsn,
     /// The highest ballot and the value's range in the block; `None` for a removal.
@@ -288,7 +288,7 @@ pub(crate) struct Footer {
     /// Highest log position.
     pub lsn_max: Lsn,
     /// The offset of the separators, and their length including the checksum.
-    pub fences: (u64, u64),
+    pub separators: (u64, u64),
     /// The offset of the filter, and its length including the checksum.
     pub filter: (u64, u64),
     /// Highest ballot.
@@ -309,8 +309,8 @@ impl Footer {
             self.blocks,
             self.lsn_min.0,
             self.lsn_max.0,
-            self.fences.0,
-            self.fences.1,
+            self.separators.0,
+            self.separators.1,
             self.filter.0,
             self.filter.1,
         ];
@@ -340,12 +340,12 @@ impl Footer {
         let run = RunId(number()?);
         let (items, removals, blocks) = (number()?, number()?, number()?);
         let (lsn_min, lsn_max) = (Lsn(number()?), Lsn(number()?));
-        let fences = (number()?, number()?);
+        let separators = (number()?, number()?);
         let filter = (number()?, number()?);
         let highest = Ballot::decode(&mut input)?;
         if (drive, run) != (seal.drive, seal.run) {
             return Err(CodecError::Unknown("run"));
         }
-        Ok(Self { items, removals, blocks, lsn_min, lsn_max, fences, filter, highest })
+        Ok(Self { items, removals, blocks, lsn_min, lsn_max, separators, filter, highest })
     }
 }

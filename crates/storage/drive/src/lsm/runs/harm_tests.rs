@@ -8,18 +8,18 @@ use bytes::Bytes;
 use holdfast_types::{
     Ballot, BucketId, DriveId, Lsn, RegisterKey, VersionId,
     codec::{CodecError, Writer},
-    mutant::{Mutants, rounds, torment},
+    mutant::{Mutants, fuzz_parser, rounds},
 };
 
 use crate::{
     device::{Access, Disk, sim::SimDisk},
-    lsm::rot::RotRanges,
+    lsm::corruption::CorruptRanges,
 };
 
 use super::{
-    fences::{FenceIndex, FencesReader, FencesWriter},
     filter::{FilterBuilder, Probe, filtered_part},
     format::{BlockItems, CHECKSUM_BYTES, FOOTER_BYTES, Footer, RunPart, RunSalt, push_item},
+    separators::{SeparatorIndex, SeparatorsReader, SeparatorsWriter},
     *,
 };
 
@@ -60,7 +60,7 @@ fn read(block: &[u8]) -> Result<Vec<RunItem>, CodecError> {
 fn blocks() {
     let all = items(20);
     let samples = [block(&all), block(&all[..1]), block(&all[5..8])];
-    torment("blocks", 20_000, &samples, |bytes| {
+    fuzz_parser("blocks", 20_000, &samples, |bytes| {
         for item in [&all[0], &all[7]] {
             let _ = BlockItems::new(Bytes::copy_from_slice(bytes)).next_from(&item.key);
         }
@@ -74,10 +74,11 @@ fn blocks() {
 }
 
 /// The fences of blocks that begin with these items, and lie side by side.
-fn fences(items: &[RunItem], last: &[u8]) -> Vec<u8> {
-    let (mut fences, mut out) = (FencesWriter::default(), Vec::new());
-    items.iter().for_each(|item| fences.push(100, &item.key, Ballot::ZERO));
-    let written: Result<(), ()> = fences.write(last, |piece| {
+fn separators(items: &[RunItem], last: &[u8]) -> Vec<u8> {
+    let mut separators = SeparatorsWriter::default();
+    let mut out = Vec::new();
+    items.iter().for_each(|item| separators.push(100, &item.key, Ballot::ZERO));
+    let written: Result<(), ()> = separators.write(last, |piece| {
         out.extend_from_slice(piece);
         Ok(())
     });
@@ -86,22 +87,22 @@ fn fences(items: &[RunItem], last: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn fences_of_blocks() {
+fn separators_of_blocks() {
     const COUNT: usize = 40;
     let all = items(60);
-    let samples = [&all[..COUNT], &all[20..]].map(|items| fences(items, b"\xff"));
-    torment("fences", 20_000, &samples, |bytes| {
-        let mut reader = FencesReader::new(COUNT as u64);
+    let samples = [&all[..COUNT], &all[20..]].map(|items| separators(items, b"\xff"));
+    fuzz_parser("fences", 20_000, &samples, |bytes| {
+        let mut reader = SeparatorsReader::new(COUNT as u64);
         let is_read = bytes.chunks(300).all(|piece| reader.take(piece).is_ok());
-        let Ok(fences) = reader.finish(100 * COUNT as u64) else { return false };
-        let places: Vec<_> = (0..).map_while(|number| fences.place(number)).collect();
-        let mut again = FencesWriter::default();
+        let Ok(separators) = reader.finish(100 * COUNT as u64) else { return false };
+        let places: Vec<_> = (0..).map_while(|number| separators.block_at(number)).collect();
+        let mut again = SeparatorsWriter::default();
         for (number, at) in places.iter().enumerate() {
-            let key = fences.key(number).expect("each has a key");
-            assert_eq!(fences.upto(&key), number + 1);
+            let key = separators.key(number).expect("each has a key");
+            assert_eq!(separators.upto(&key), number + 1);
             again.push(at.len, &key, Ballot::ZERO);
         }
-        assert!(places.len() == COUNT && *again.fences() == fences);
+        assert!(places.len() == COUNT && *again.separators() == separators);
         is_read
     });
 }
@@ -110,7 +111,7 @@ fn fences_of_blocks() {
 #[derive(Clone)]
 struct Parts {
     blocks: Vec<Vec<u8>>,
-    fences: Vec<u8>,
+    separators: Vec<u8>,
     filter: Vec<u8>,
     footer: Vec<u8>,
 }
@@ -125,7 +126,7 @@ impl Parts {
             all.extend(part);
         };
         self.blocks.iter().enumerate().for_each(|(n, block)| add(RunPart::Block(n as u64), block));
-        add(RunPart::FenceKeys, &self.fences);
+        add(RunPart::Separators, &self.separators);
         add(RunPart::Filter, &self.filter);
         add(RunPart::Footer, &self.footer);
         all
@@ -136,17 +137,17 @@ impl Parts {
 fn parts(items: &[RunItem], last: Vec<u8>) -> Parts {
     let firsts = [0, 10, 20].map(|at| &items[at]);
     let blocks = vec![block(&items[..10]), block(&items[10..20]), last];
-    let mut fences = FencesWriter::default();
+    let mut separators = SeparatorsWriter::default();
     let mut filter = FilterBuilder::for_keys(items.len() as u64);
     items.iter().for_each(|item| filter.add(&item.key));
     let mut end = 0;
     for (block, first) in blocks.iter().zip(firsts) {
         let length = block.len() + CHECKSUM_BYTES;
-        fences.push(length as u32, &first.key, Ballot::ZERO);
+        separators.push(length as u32, &first.key, Ballot::ZERO);
         end += length as u64;
     }
     let mut written = Vec::new();
-    let done: Result<(), ()> = fences.write(&items[29].key, |piece| {
+    let done: Result<(), ()> = separators.write(&items[29].key, |piece| {
         written.extend_from_slice(piece);
         Ok(())
     });
@@ -159,12 +160,12 @@ fn parts(items: &[RunItem], last: Vec<u8>) -> Parts {
         blocks: 3,
         lsn_min: Lsn(0),
         lsn_max: Lsn(29),
-        fences: (end, lengths[0]),
+        separators: (end, lengths[0]),
         filter: (end + lengths[0], lengths[1]),
         highest: Ballot::ZERO,
     };
     let footer = footer.to_bytes(SEAL)[..FOOTER_BYTES - CHECKSUM_BYTES].to_vec();
-    Parts { blocks, fences: written, filter, footer }
+    Parts { blocks, separators: written, filter, footer }
 }
 
 /// Goal: as above, and other runs are not harmed. Method: one part of a run is changed; whatever is asked of a run is asked, and it is
@@ -173,13 +174,13 @@ fn parts(items: &[RunItem], last: Vec<u8>) -> Parts {
 fn runs() {
     let (all, mutants) = (items(30), Mutants::new(1));
     let right = parts(&all, block(&all[20..]));
-    let others = [right.fences.clone(), right.filter.clone(), right.footer.clone()];
+    let others = [right.separators.clone(), right.filter.clone(), right.footer.clone()];
     let mut readable = 0;
     for round in 0..rounds("runs", 3_000) {
         let mut harmed = right.clone();
         match round % 4 {
             0 => harmed = parts(&all, mutants.next(&right.blocks)),
-            1 => harmed.fences = mutants.next(&others[..1]),
+            1 => harmed.separators = mutants.next(&others[..1]),
             2 => harmed.filter = mutants.next(&others[1..2]),
             _ => {
                 harmed.footer = mutants.next(&others[2..]);
@@ -194,7 +195,7 @@ fn runs() {
 /// Asks a run of these bytes for everything. Whether it could be read.
 fn ask(items: &[RunItem], bytes: &[u8]) -> bool {
     let disk = Arc::new(SimDisk::new(1 << 30));
-    disk.create_dir(RUNS_FOLDER).unwrap();
+    disk.create_dir(RUNS_DIRECTORY).unwrap();
     disk.create(&RUN.path(), Access::Cached).unwrap().write_at(0, bytes).unwrap();
     let meta = RunMeta {
         id: RUN,
@@ -219,6 +220,6 @@ fn ask(items: &[RunItem], bytes: &[u8]) -> bool {
     assert!(steps < 1_000, "it turns in a circle");
     let _ = run.verify();
     let older = store.write(items.iter().cloned(), 30).unwrap().expect("there are items");
-    let merged = store.merge(&[run.clone(), older], true, &RotRanges::default());
+    let merged = store.merge(&[run.clone(), older], true, &CorruptRanges::default());
     run.is_readable() && merged.is_ok()
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_types::{Lsn, SetEpoch};
 
-use crate::lsm::rot::{RotRange, RotRanges, RotStanding, first_kept};
+use crate::lsm::corruption::{CorruptRange, CorruptRanges, RepairStage, first_kept};
 
 use super::{
     Merge, MergeIter, ReadMode, Run, RunCursor, RunError, RunItem, RunSet, RunStore,
@@ -32,17 +32,17 @@ impl RunSet {
         start: &[u8],
         end: Option<&[u8]>,
     ) -> impl Iterator<Item = Result<RunItem, RunError>> + use<> {
-        let any_block = RotRange {
+        let any_block = CorruptRange {
             start: Bytes::new(),
             end: Bytes::new(),
             upto: Lsn(u64::MAX),
             highest: self.runs().iter().map(|run| run.meta().highest).max().unwrap_or_default(),
             epoch: SetEpoch(0),
-            standing: RotStanding::Hidden,
+            standing: RepairStage::Hidden,
         };
         let runs = self.runs().to_vec();
         let mut items = MergeIter::new(runs, start, end, Merge::DropRemovals, ReadMode::Waits)
-            .around(Arc::new(RotRanges::new(vec![any_block])));
+            .skipping_corrupt(Arc::new(CorruptRanges::new(vec![any_block])));
         std::iter::from_fn(move || items.next_item().transpose())
     }
 
@@ -50,11 +50,11 @@ impl RunSet {
     /// read past the item's key in every run, so the damaged runs are known by now.
     pub(crate) fn confirm(&self, item: RunItem) -> Result<Option<RunItem>, RunError> {
         let probe = Probe::of(filtered_part(&item.key));
-        if self.runs().iter().all(|run| run.is_whole() || !run.may_hold(probe)) {
-            return Ok((!self.rot().voids(&item.key, item.lsn)).then_some(item));
+        if self.runs().iter().all(|run| run.is_intact() || !run.may_hold(probe)) {
+            return Ok((!self.corruption().voids(&item.key, item.lsn)).then_some(item));
         }
         match self.get(&item.key, ReadMode::Waits) {
-            Err(RunError::Rotten(_)) => Ok(None),
+            Err(RunError::Corrupt(_)) => Ok(None),
             other => other,
         }
     }
@@ -65,10 +65,10 @@ impl RunSet {
     /// earlier release has left the corrupt block in place.
     pub(crate) fn unproven_upto(
         &self,
-        range: &RotRange,
+        range: &CorruptRange,
         is_only_drive: bool,
     ) -> Result<Lsn, RunError> {
-        let upto = self.rot().unproven_upto(range);
+        let upto = self.corruption().unproven_upto(range);
         if !is_only_drive {
             return Ok(upto);
         }
@@ -84,16 +84,16 @@ impl RunSet {
 }
 
 /// Whether a run has a corrupt block that spans exactly the keys of `range`.
-fn has_corrupt_block(run: &Arc<Run>, range: &RotRange) -> Result<bool, RunError> {
-    let end = range.behind();
+fn has_corrupt_block(run: &Arc<Run>, range: &CorruptRange) -> Result<bool, RunError> {
+    let end = range.end_key();
     let mut cursor =
         RunCursor::new(run.clone(), &range.start, end.as_deref(), false, ReadMode::Waits);
-    let is_same = |piece: &RotRange| piece.start == range.start && piece.end == range.end;
+    let is_same = |piece: &CorruptRange| piece.start == range.start && piece.end == range.end;
     while let Some(next) = cursor.next_item().transpose() {
         match next {
             Ok(_) => {}
-            Err(RunError::Rotten(met)) => {
-                return Ok(RotRange::from(&met).by_kind().iter().any(is_same));
+            Err(RunError::Corrupt(met)) => {
+                return Ok(CorruptRange::from(&met).by_kind().iter().any(is_same));
             }
             Err(error) => return Err(error),
         }
@@ -106,7 +106,7 @@ impl RunStore {
     /// log position that stays valid. Returns `None` if there are none.
     pub(crate) fn copy_intact(
         &self,
-        ranges: &[RotRange],
+        ranges: &[CorruptRange],
         is_only_drive: bool,
     ) -> Result<Option<Arc<Run>>, RunError> {
         let set = self.set();
@@ -129,13 +129,13 @@ impl RunStore {
 
 fn copies_of<'a>(
     set: &'a RunSet,
-    range: &RotRange,
+    range: &CorruptRange,
     above: Lsn,
 ) -> impl Iterator<Item = Result<RunItem, RunError>> + use<'a> {
     let lsn = first_kept(range);
     let copy = move |item: RunItem| {
         (above < item.lsn && item.lsn < lsn).then_some(RunItem { lsn, ..item })
     };
-    let items = set.intact_items(&range.start, range.behind().as_deref());
+    let items = set.intact_items(&range.start, range.end_key().as_deref());
     items.filter_map(move |item| item.map(copy).transpose())
 }

@@ -1,13 +1,13 @@
 //! Verifies a run by reading it from the medium, past all caches. The scrub does this, and so does
 //! the writer of a new run before anything that the run replaces is deleted (INV-RUN-2).
 
-use crate::device::{DiskError, DiskErrorKind, salvage::tried};
+use crate::device::{DiskError, DiskErrorKind, bad_sectors::tried};
 
 use super::{
-    RottenRange, Run, RunError,
-    fences::BlockAt,
+    CorruptBlockRange, Run, RunError,
     format::{FOOTER_BYTES, Footer, RunPart},
     section::read_section,
+    separators::BlockAt,
 };
 
 /// The result of verifying consecutive blocks.
@@ -18,7 +18,7 @@ pub struct VerifiedBlocks {
     /// The total length of the intact blocks.
     pub bytes: u64,
     /// The key ranges of the corrupt blocks.
-    pub rotten: Vec<RottenRange>,
+    pub corrupt: Vec<CorruptBlockRange>,
     /// The errors of the blocks that could not be read.
     pub failed: Vec<DiskError>,
 }
@@ -31,7 +31,9 @@ impl Run {
         let mut found = VerifiedBlocks { next: from, ..VerifiedBlocks::default() };
         let Some(body) = &self.body else { return found };
         let (mut places, mut len) = (Vec::new(), 0);
-        for at in (from..body.fences.blocks()).map_while(|number| body.fences.place(number)) {
+        for at in
+            (from..body.separators.blocks()).map_while(|number| body.separators.block_at(number))
+        {
             if len > 0 && len + at.len as usize > self.env.sizes.io_bytes {
                 break;
             }
@@ -71,7 +73,7 @@ impl Run {
             }
             _ => match self.recover_block(number) {
                 Ok(Some(_)) => found.bytes += u64::from(at.len),
-                Ok(None) => found.rotten.push(self.range_of(number)),
+                Ok(None) => found.corrupt.push(self.range_of(number)),
                 Err(error) => found.failed.push(error),
             },
         }
@@ -89,7 +91,7 @@ impl Run {
         if self.has_corrupt_frame() {
             return Ok(None);
         }
-        let frame = self.meta.bytes.saturating_sub(body.fences.end());
+        let frame = self.meta.bytes.saturating_sub(body.separators.end());
         let mut bytes = [0; FOOTER_BYTES];
         match body.file.read_medium(self.meta.bytes.saturating_sub(FOOTER_BYTES as u64), &mut bytes)
         {
@@ -97,7 +99,8 @@ impl Run {
             other => other?,
         }
         let Ok(footer) = Footer::from_bytes(&bytes, self.seal) else { return Ok(None) };
-        for (place, span) in [(RunPart::FenceKeys, footer.fences), (RunPart::Filter, footer.filter)]
+        for (place, span) in
+            [(RunPart::Separators, footer.separators), (RunPart::Filter, footer.filter)]
         {
             let piece = self.env.sizes.io_bytes;
             if !read_section(&*body.file, (self.seal, place), span, piece, |_| true)? {
@@ -130,10 +133,10 @@ impl Run {
         if let Some(error) = found.failed.first() {
             return Err(self.unsound(&error.to_string()));
         }
-        if found.rotten.is_empty() {
+        if found.corrupt.is_empty() {
             Ok((found.next, found.bytes))
         } else {
-            Err(self.unsound(ROTTEN))
+            Err(self.unsound(CORRUPT))
         }
     }
 
@@ -147,7 +150,7 @@ impl Run {
         }
         match self.verify_frame() {
             Ok(Some(_)) => Ok(()),
-            Ok(None) => Err(self.unsound(ROTTEN)),
+            Ok(None) => Err(self.unsound(CORRUPT)),
             Err(error) => Err(self.unsound(&error.to_string())),
         }
     }
@@ -181,8 +184,8 @@ impl Run {
                 return Ok(false);
             }
         }
-        let part = (self.seal, RunPart::FenceKeys);
-        read_section(&*body.file, part, spare.fences, self.env.sizes.io_bytes, |_| true)
+        let part = (self.seal, RunPart::Separators);
+        read_section(&*body.file, part, spare.separators, self.env.sizes.io_bytes, |_| true)
     }
 
     /// The verified copy of a block, with its checksum.
@@ -190,7 +193,7 @@ impl Run {
         let Some(body) = self.body.as_ref().filter(|_| self.has_spare(number)) else {
             return Ok(None);
         };
-        let Some((spare, at)) = body.spare.as_ref().zip(body.fences.place(number)) else {
+        let Some((spare, at)) = body.spare.as_ref().zip(body.separators.block_at(number)) else {
             return Ok(None);
         };
         let mut bytes = vec![0; at.len as usize];
@@ -206,4 +209,4 @@ impl Run {
     }
 }
 
-const ROTTEN: &str = "the data on the device differs from what was written";
+const CORRUPT: &str = "the data on the device differs from what was written";

@@ -4,8 +4,8 @@
 //! This module owns their format (docs/internals/format/index.md), and writes, reads and merges
 //! them. A run consists of blocks of items and a *frame*: the separators, the Bloom filter and the
 //! footer. A *separator* is the key at which a block begins. A block that fails its checksum is
-//! never used. The keys from its separator to the next are reported as [`RunError::Rotten`] instead
-//! (INV-RUN-1).
+//! never used. The keys from its separator to the next are reported as [`RunError::Corrupt`]
+//! instead (INV-RUN-1).
 //!
 //! ```text
 //! flush  memtable -> RunWriter -> sync, read back -> RunSet and manifest gain the run
@@ -15,7 +15,7 @@
 //! | Module | Content |
 //! |---|---|
 //! | `format` | The encoding of blocks and the footer |
-//! | `fences` | The separators and offsets of the blocks, in the file and in memory |
+//! | `separators` | The separators and offsets of the blocks, in the file and in memory |
 //! | `section` | Reading separators and filters of any length in pieces |
 //! | `filter` | The Bloom filter, which saves lookups in runs that do not hold a key |
 //! | `cache` | The block cache |
@@ -35,7 +35,6 @@
 
 pub(crate) mod cache;
 mod decoded;
-pub(crate) mod fences;
 pub(crate) mod filter;
 pub(crate) mod format;
 mod intact;
@@ -47,6 +46,7 @@ pub(crate) mod reader;
 mod reframe;
 pub(crate) mod removals;
 pub(crate) mod section;
+pub(crate) mod separators;
 pub mod set;
 mod spare;
 pub(crate) mod store;
@@ -117,7 +117,7 @@ pub struct RunEnv {
 }
 
 /// The directory of a drive's runs.
-pub(crate) const RUNS_FOLDER: &str = "runs";
+pub(crate) const RUNS_DIRECTORY: &str = "runs";
 
 /// The number of a run. Numbers increase, and a drive never uses one twice.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -127,7 +127,7 @@ impl RunId {
     /// The run's path within the drive's directory.
     #[must_use]
     pub fn path(self) -> String {
-        format!("{RUNS_FOLDER}/{:016x}.run", self.0)
+        format!("{RUNS_DIRECTORY}/{:016x}.run", self.0)
     }
 }
 
@@ -193,7 +193,7 @@ pub struct RunMeta {
 
 /// The keys that a drive cannot look up because a block is corrupt, or a run is lost.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct RottenRange {
+pub struct CorruptBlockRange {
     /// The run.
     pub run: RunId,
     /// The first key that may be affected.
@@ -224,7 +224,7 @@ pub enum RunError {
     Disk(#[from] DiskError),
     /// A block is corrupt, so nothing is known about the keys of this range.
     #[error("cannot read run {run}: a key range is corrupt", run = .0.run.0)]
-    Rotten(RottenRange),
+    Corrupt(CorruptBlockRange),
     /// Not a failure: the block must be read from the device, and the mode is
     /// [`ReadMode::InMemory`].
     #[error("read run: it is not in memory")]
@@ -252,7 +252,7 @@ pub enum RunError {
 /// # Errors
 /// When the device fails.
 pub fn sweep(disk: &dyn Disk, is_named: impl Fn(RunId) -> bool) -> Result<Vec<RunId>, DiskError> {
-    let names = match disk.list(RUNS_FOLDER) {
+    let names = match disk.list(RUNS_DIRECTORY) {
         Err(error) if error.is_not_found() => return Ok(Vec::new()),
         other => other?,
     };

@@ -13,21 +13,21 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::device::DiskFile;
 
 use super::{
-    fences::{BlockAt, FENCE_BYTES_MAX, FenceIndex, read_fence},
     format::Footer,
+    separators::{BlockAt, SEPARATOR_BYTES_MAX, SeparatorIndex, read_separator},
 };
 
 /// A longer run gets longer pages. Each page takes about 100 bytes of memory.
 const PAGES_MAX: usize = 8_192;
 
 /// About one sector of separators.
-const PAGE_FENCES_MIN: usize = 64;
+const PAGE_SEPARATORS_MIN: usize = 64;
 
 /// The first separator of each page, and the offsets of the others in the file.
-pub(super) struct PagedFences {
+pub(super) struct PagedSeparators {
     file: Arc<dyn DiskFile>,
-    pages: Vec<FencePage>,
-    page_fences: usize,
+    pages: Vec<SeparatorPage>,
+    page_separators: usize,
     blocks: usize,
     end: u64,
     /// The bytes after the last complete page, and their offset in the file.
@@ -38,7 +38,7 @@ pub(super) struct PagedFences {
     last_end: u64,
 }
 
-struct FencePage {
+struct SeparatorPage {
     first: Bytes,
     offset: u64,
     len: usize,
@@ -48,16 +48,16 @@ struct FencePage {
     is_corrupt: AtomicBool,
 }
 
-impl PagedFences {
+impl PagedSeparators {
     /// Starts to read the separators that are stored at `offset`.
     pub(super) fn new(file: Arc<dyn DiskFile>, footer: &Footer, offset: u64) -> Self {
         let blocks = footer.blocks as usize;
         Self {
             file,
             pages: Vec::new(),
-            page_fences: blocks.div_ceil(PAGES_MAX).max(PAGE_FENCES_MIN),
+            page_separators: blocks.div_ceil(PAGES_MAX).max(PAGE_SEPARATORS_MIN),
             blocks,
-            end: footer.fences.0,
+            end: footer.separators.0,
             rest: Vec::new(),
             rest_offset: offset,
             last_key: Vec::new(),
@@ -70,15 +70,17 @@ impl PagedFences {
         self.rest.extend_from_slice(piece);
         let mut rest = &self.rest[..];
         while !self.is_complete() {
-            let count = self.page_fences.min(self.blocks - self.pages.len() * self.page_fences);
+            let count =
+                self.page_separators.min(self.blocks - self.pages.len() * self.page_separators);
             let mut input = Reader::new(rest);
-            let fences: Result<Vec<_>, _> = (0..count).map(|_| read_fence(&mut input)).collect();
-            let fences = match fences {
-                Ok(fences) => fences,
+            let separators: Result<Vec<_>, _> =
+                (0..count).map(|_| read_separator(&mut input)).collect();
+            let separators = match separators {
+                Ok(separators) => separators,
                 Err(CodecError::Truncated) => break,
                 Err(_) => return false,
             };
-            for &(at, key) in &fences {
+            for &(at, key) in &separators {
                 if at.offset != self.last_end || *key < *self.last_key {
                     return false;
                 }
@@ -86,8 +88,8 @@ impl PagedFences {
                 self.last_end += u64::from(at.len);
             }
             let len = rest.len() - input.remaining();
-            self.pages.push(FencePage {
-                first: Bytes::copy_from_slice(fences[0].1),
+            self.pages.push(SeparatorPage {
+                first: Bytes::copy_from_slice(separators[0].1),
                 offset: self.rest_offset,
                 len,
                 checksum: xxh3_64(&rest[..len]),
@@ -97,25 +99,25 @@ impl PagedFences {
             rest = &rest[len..];
         }
         self.rest = rest.to_vec();
-        self.rest.len() / FENCE_BYTES_MAX <= self.page_fences
+        self.rest.len() / SEPARATOR_BYTES_MAX <= self.page_separators
             && (!self.is_complete() || self.last_end == self.end)
     }
 
     pub(super) fn is_complete(&self) -> bool {
-        self.pages.len() * self.page_fences >= self.blocks
+        self.pages.len() * self.page_separators >= self.blocks
     }
 
     /// The verified bytes of a page; empty if it is corrupt.
-    fn read_page(&self, page: &FencePage) -> Vec<u8> {
+    fn read_page(&self, page: &SeparatorPage) -> Vec<u8> {
         let bytes = self.file.read_new(page.offset, page.len).unwrap_or_default();
         page.is_corrupt.fetch_or(xxh3_64(&bytes) != page.checksum, Ordering::Relaxed);
         if page.is_corrupt.load(Ordering::Relaxed) { Vec::new() } else { bytes }
     }
 
-    fn fence(&self, block: usize) -> Option<(BlockAt, Bytes)> {
-        let page = self.pages.get(block / self.page_fences).filter(|_| block < self.blocks)?;
+    fn separator(&self, block: usize) -> Option<(BlockAt, Bytes)> {
+        let page = self.pages.get(block / self.page_separators).filter(|_| block < self.blocks)?;
         let bytes = self.read_page(page);
-        let found = fences_in(&bytes).nth(block % self.page_fences);
+        let found = separators_in(&bytes).nth(block % self.page_separators);
         Some(match found {
             Some((at, key)) => (at, Bytes::copy_from_slice(key)),
             // A block without room for a checksum never passes verification.
@@ -124,7 +126,7 @@ impl PagedFences {
     }
 }
 
-impl FenceIndex for PagedFences {
+impl SeparatorIndex for PagedSeparators {
     fn blocks(&self) -> usize {
         self.blocks
     }
@@ -133,30 +135,30 @@ impl FenceIndex for PagedFences {
         self.end
     }
 
-    fn place(&self, block: usize) -> Option<BlockAt> {
-        Some(self.fence(block)?.0)
+    fn block_at(&self, block: usize) -> Option<BlockAt> {
+        Some(self.separator(block)?.0)
     }
 
     fn key(&self, block: usize) -> Option<Bytes> {
-        Some(self.fence(block)?.1)
+        Some(self.separator(block)?.1)
     }
 
     fn upto(&self, key: &[u8]) -> usize {
         let pages = self.pages.partition_point(|page| page.first[..] <= *key);
         let Some(number) = pages.checked_sub(1) else { return 0 };
         let bytes = self.read_page(&self.pages[number]);
-        let within = fences_in(&bytes).take_while(|(_, fence)| *fence <= key).count();
-        number * self.page_fences + within.max(1)
+        let within = separators_in(&bytes).take_while(|(_, separator)| *separator <= key).count();
+        number * self.page_separators + within.max(1)
     }
 
     fn memory_bytes(&self) -> usize {
-        self.pages.iter().map(|page| size_of::<FencePage>() + page.first.len()).sum()
+        self.pages.iter().map(|page| size_of::<SeparatorPage>() + page.first.len()).sum()
     }
 }
 
-fn fences_in(page: &[u8]) -> impl Iterator<Item = (BlockAt, &[u8])> {
+fn separators_in(page: &[u8]) -> impl Iterator<Item = (BlockAt, &[u8])> {
     let mut input = Reader::new(page);
-    std::iter::from_fn(move || read_fence(&mut input).ok())
+    std::iter::from_fn(move || read_separator(&mut input).ok())
 }
 
 #[cfg(test)]
@@ -168,7 +170,7 @@ mod tests {
         device::{Access, Disk, sim::SimDisk},
         lsm::runs::{
             BlockCache, ReadMode, Run, RunContent, RunCursor, RunEnv, RunError, RunId, RunItem,
-            RunSizes, RunWriter, fences::FencesWriter, filter::Probe,
+            RunSizes, RunWriter, filter::Probe, separators::SeparatorsWriter,
         },
     };
 
@@ -190,7 +192,7 @@ mod tests {
         let meta = writer.finish().unwrap().unwrap();
         [
             Run::open(env.clone(), meta.clone()),
-            Run::open_paged(env, meta, Box::new(FencesWriter::default())),
+            Run::open_paged(env, meta, Box::new(SeparatorsWriter::default())),
         ]
         .map(|run| Arc::new(run.unwrap()))
     }
@@ -198,7 +200,7 @@ mod tests {
     #[test]
     fn a_paged_run_finds_the_same_keys_with_little_memory() {
         let [resident, paged] = open_both(&SimDisk::new(1 << 30));
-        assert!(paged.block_count() > 3 * PAGE_FENCES_MIN);
+        assert!(paged.block_count() > 3 * PAGE_SEPARATORS_MIN);
         assert!(paged.resident_bytes() * 10 < resident.resident_bytes());
         for number in 0..=KEYS {
             let key = key(number);
@@ -210,11 +212,11 @@ mod tests {
 
     /// INV-RUN-1.
     #[test]
-    fn fences_that_fail_after_the_opening_make_their_keys_corrupt_and_not_absent() {
+    fn separators_that_fail_after_the_opening_make_their_keys_corrupt_and_not_absent() {
         let disk = SimDisk::new(1 << 30);
         let [_, paged] = open_both(&disk);
         let file = disk.open(&RunId(1).path(), Access::Cached).unwrap();
-        file.write_at(paged.body.as_ref().unwrap().fences.end() + 4_000, &[0xbd; 8]).unwrap();
+        file.write_at(paged.body.as_ref().unwrap().separators.end() + 4_000, &[0xbd; 8]).unwrap();
         let mut unreported: Vec<_> = (1..KEYS).step_by(2).map(key).collect();
         let mut found = 0;
         let mut cursor = RunCursor::new(paged, &[], None, false, ReadMode::Waits);
@@ -222,7 +224,7 @@ mod tests {
             found += u32::from(next.is_ok());
             match next {
                 Ok(item) => unreported.retain(|key| *key != item.key),
-                Err(RunError::Rotten(range)) => {
+                Err(RunError::Corrupt(range)) => {
                     unreported.retain(|key| *key < range.start || Some(key) >= range.end.as_ref());
                 }
                 Err(error) => panic!("{error}"),

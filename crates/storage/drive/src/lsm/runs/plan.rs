@@ -54,7 +54,7 @@ fn tier_window(sizes: &[u64], start: usize) -> Range<usize> {
 /// by a factor of two. A large merge, which takes hours, then delays no small ones, and few run at
 /// once.
 #[must_use]
-pub(crate) fn may_begin_beside(under_way: &[u64], bytes: u64) -> bool {
+pub(crate) fn may_merge_concurrently(under_way: &[u64], bytes: u64) -> bool {
     under_way.iter().all(|other| bytes <= other / 2 || bytes / 2 >= *other)
 }
 
@@ -63,7 +63,7 @@ pub(crate) fn may_begin_beside(under_way: &[u64], bytes: u64) -> bool {
 /// all merge at once. With different run sizes, their merges drift further apart the larger they
 /// are.
 #[must_use]
-pub(crate) fn share_of(drive: DriveId, bound: u64) -> u64 {
+pub(crate) fn staggered_limit(drive: DriveId, bound: u64) -> u64 {
     let draw = u128::from(xxh3_64(&drive.to_bytes()));
     let half = bound / 2;
     bound - ((u128::from(half) * draw) >> 64) as u64
@@ -95,9 +95,12 @@ mod tests {
     #[test]
     fn others_begin_beside_a_merge() {
         let sizes = [1, 1, 1, 1, 500, 500, 500, 500];
-        assert_eq!(plan_merge(&sizes, 4, |bytes| may_begin_beside(&[2_000], bytes)), Some(0..4));
-        assert_eq!(plan_merge(&sizes, 4, |bytes| may_begin_beside(&[4], bytes)), Some(4..8));
-        assert_eq!(plan_merge(&sizes, 4, |bytes| may_begin_beside(&[4, 2_000], bytes)), None);
+        assert_eq!(
+            plan_merge(&sizes, 4, |bytes| may_merge_concurrently(&[2_000], bytes)),
+            Some(0..4)
+        );
+        assert_eq!(plan_merge(&sizes, 4, |bytes| may_merge_concurrently(&[4], bytes)), Some(4..8));
+        assert_eq!(plan_merge(&sizes, 4, |bytes| may_merge_concurrently(&[4, 2_000], bytes)), None);
     }
 
     /// Goal: the number of runs and the bytes written stay bounded. Method: 2,000 equal flushes.
@@ -125,7 +128,7 @@ mod tests {
     fn drives_merge_at_different_times() {
         let bound = 32 << 20;
         let drives = (1..=16).map(|n| DriveId(n * 0x1234_5678_9abc_def1));
-        let shares: Vec<u64> = drives.map(|drive| share_of(drive, bound)).collect();
+        let shares: Vec<u64> = drives.map(|drive| staggered_limit(drive, bound)).collect();
         assert!(shares.iter().all(|share| (bound / 2..=bound).contains(share)), "{shares:?}");
         let at_once = |now: u64| {
             let merges = shares.iter().filter(|share| now % (**share * 64) < *share * 6);
@@ -133,6 +136,6 @@ mod tests {
         };
         let most = (2..2_000).map(|step| at_once(step * bound * 4)).max();
         assert!(most.is_some_and(|most| most <= 8), "{most:?} of 16");
-        assert_eq!((share_of(DriveId(1), 0), share_of(DriveId(1), 1)), (0, 1));
+        assert_eq!((staggered_limit(DriveId(1), 0), staggered_limit(DriveId(1), 1)), (0, 1));
     }
 }

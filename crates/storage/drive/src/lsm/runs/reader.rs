@@ -10,30 +10,30 @@ use parking_lot::Mutex;
 
 use crate::{
     device::{Access, DiskError, DiskErrorKind, DiskFile},
-    lsm::rot::RotRanges,
+    lsm::corruption::CorruptRanges,
 };
 
 use super::{
-    ReadMode, RottenRange, RunEnv, RunError, RunItem, RunMeta,
-    fences::{FenceIndex, FenceStore, FencesReader},
+    CorruptBlockRange, ReadMode, RunEnv, RunError, RunItem, RunMeta,
     filter::{Filter, Probe},
     format::{BlockItems, CHECKSUM_BYTES, FOOTER_BYTES, Footer, RunPart, RunSalt},
-    paged::PagedFences,
+    paged::PagedSeparators,
     reframe::rebuild_frame,
     section::{SectionSpan, read_section},
+    separators::{SeparatorIndex, SeparatorStore, SeparatorsReader},
     spare::SpareCopy,
 };
 
 /// An open run. It returns items only from verified blocks. If its blocks cannot be located, it
-/// returns [`RunError::Rotten`] for the whole key range that the manifest has for it.
+/// returns [`RunError::Corrupt`] for the whole key range that the manifest has for it.
 pub struct Run {
     pub(crate) meta: RunMeta,
     pub(crate) seal: RunSalt,
     pub(crate) body: Option<RunFile>,
     pub(crate) env: Arc<RunEnv>,
     /// The corrupt ranges that reads have found, each once.
-    rotten: Mutex<Vec<RottenRange>>,
-    /// Whether it keeps nothing in memory that grows with its length, not even `rotten`.
+    corrupt: Mutex<Vec<CorruptBlockRange>>,
+    /// Whether it keeps nothing in memory that grows with its length, not even `corrupt`.
     is_paged: bool,
     pub(super) scanned: ScannedRemovals,
 }
@@ -49,7 +49,7 @@ pub(crate) struct ScannedRemovals {
 
 pub(crate) struct RunFile {
     pub file: Arc<dyn DiskFile>,
-    pub fences: Box<dyn FenceIndex>,
+    pub separators: Box<dyn SeparatorIndex>,
     filter: Option<RunFilter>,
     pub spare: Option<SpareCopy>,
     /// Whether the frame, or one of two copies of a block, is corrupt on the medium.
@@ -77,7 +77,7 @@ impl Run {
     pub(crate) fn open_paged(
         env: Arc<RunEnv>,
         meta: RunMeta,
-        store: Box<dyn FenceStore>,
+        store: Box<dyn SeparatorStore>,
     ) -> Result<Self, RunError> {
         Self::open_with(env, meta, Some(store))
     }
@@ -85,16 +85,16 @@ impl Run {
     fn open_with(
         env: Arc<RunEnv>,
         meta: RunMeta,
-        store: Option<Box<dyn FenceStore>>,
+        store: Option<Box<dyn SeparatorStore>>,
     ) -> Result<Self, RunError> {
         let is_paged = store.is_some();
         let seal = RunSalt { drive: env.drive, run: meta.id };
         let body = match open_body(&env, seal, &meta, store) {
-            Err(error) if error.means_rot() => None,
+            Err(error) if error.means_corruption() => None,
             other => other?,
         };
         let scanned = ScannedRemovals::default();
-        let run = Self { meta, seal, body, env, rotten: Mutex::default(), is_paged, scanned };
+        let run = Self { meta, seal, body, env, corrupt: Mutex::default(), is_paged, scanned };
         if !run.is_readable() {
             run.note(run.whole_range());
         }
@@ -133,21 +133,21 @@ impl Run {
 
     /// Whether no read has found a corrupt range in it so far.
     #[must_use]
-    pub fn is_whole(&self) -> bool {
-        self.rotten.lock().is_empty()
+    pub fn is_intact(&self) -> bool {
+        self.corrupt.lock().is_empty()
     }
 
     /// Whether all corrupt ranges found in it are recorded in `known`, so that a merge may skip
     /// them.
     #[must_use]
-    pub(crate) fn can_merge(&self, known: &RotRanges) -> bool {
-        self.rotten.lock().iter().all(|met| known.knows(&met.into()))
+    pub(crate) fn can_merge(&self, known: &CorruptRanges) -> bool {
+        self.corrupt.lock().iter().all(|met| known.knows(&met.into()))
     }
 
-    fn note(&self, met: RottenRange) -> RottenRange {
-        let mut rotten = self.rotten.lock();
-        if !self.is_paged && !rotten.contains(&met) {
-            rotten.push(met.clone());
+    fn note(&self, met: CorruptBlockRange) -> CorruptBlockRange {
+        let mut corrupt = self.corrupt.lock();
+        if !self.is_paged && !corrupt.contains(&met) {
+            corrupt.push(met.clone());
         }
         met
     }
@@ -160,7 +160,7 @@ impl Run {
             Some(RunFilter::Resident(filter)) => filter.bytes(),
             _ => 0,
         };
-        body.fences.memory_bytes() + filter
+        body.separators.memory_bytes() + filter
     }
 
     /// Whether the run may hold a key with this probe. Without a filter, it may hold any.
@@ -190,20 +190,20 @@ impl Run {
         if !self.may_hold(probe) {
             return Ok(None);
         }
-        let Some(number) = body.fences.upto(key).checked_sub(1) else { return Ok(None) };
+        let Some(number) = body.separators.upto(key).checked_sub(1) else { return Ok(None) };
         let mut items = BlockItems::new(self.block(number, true, mode)?);
-        let item = items.next_from(key).map_err(|_| RunError::Rotten(self.range_of(number)))?;
+        let item = items.next_from(key).map_err(|_| RunError::Corrupt(self.range_of(number)))?;
         Ok(item.filter(|item| item.key == key))
     }
 
     /// The number of blocks; 0 if they cannot be located.
     #[must_use]
     pub fn block_count(&self) -> usize {
-        self.body.as_ref().map_or(0, |body| body.fences.blocks())
+        self.body.as_ref().map_or(0, |body| body.separators.blocks())
     }
 
     fn body(&self) -> Result<&RunFile, RunError> {
-        self.body.as_ref().ok_or_else(|| RunError::Rotten(self.whole_range()))
+        self.body.as_ref().ok_or_else(|| RunError::Corrupt(self.whole_range()))
     }
 
     /// Block `number`, verified, without its checksum.
@@ -213,7 +213,7 @@ impl Run {
             return Ok(block);
         }
         let body = self.body()?;
-        let at = body.fences.place(number).expect("who asks has looked at the fences");
+        let at = body.separators.block_at(number).expect("who asks has looked at the fences");
         let mut bytes = vec![0; at.len as usize];
         let read = match mode {
             ReadMode::Waits => body.file.read_at(at.offset, &mut bytes).map(|()| true),
@@ -221,7 +221,7 @@ impl Run {
         };
         match read {
             Err(error) if error.kind == DiskErrorKind::Short => {
-                return Err(RunError::Rotten(self.range_of(number)));
+                return Err(RunError::Corrupt(self.range_of(number)));
             }
             Ok(false) => return Err(RunError::NotInMemory),
             other => other?,
@@ -231,7 +231,7 @@ impl Run {
                 return Err(RunError::NotInMemory);
             }
             let copy = self.recover_block(number)?;
-            bytes = copy.ok_or_else(|| RunError::Rotten(self.range_of(number)))?;
+            bytes = copy.ok_or_else(|| RunError::Corrupt(self.range_of(number)))?;
         }
         bytes.truncate(bytes.len() - CHECKSUM_BYTES);
         let block = Bytes::from(bytes);
@@ -242,12 +242,12 @@ impl Run {
     }
 
     /// Notes that block `number` is corrupt. Returns the keys from its separator up to the next.
-    pub(crate) fn range_of(&self, number: usize) -> RottenRange {
+    pub(crate) fn range_of(&self, number: usize) -> CorruptBlockRange {
         let Some(body) = &self.body else { return self.whole_range() };
-        let next = body.fences.key(number + 1);
-        self.note(RottenRange {
+        let next = body.separators.key(number + 1);
+        self.note(CorruptBlockRange {
             run: self.meta.id,
-            start: body.fences.key(number).expect("who asks has looked at the fences"),
+            start: body.separators.key(number).expect("who asks has looked at the fences"),
             end: Some(next.unwrap_or_else(|| just_after(&self.meta.last))),
             highest: self.meta.highest,
             upto: self.meta.lsn_max,
@@ -255,13 +255,13 @@ impl Run {
     }
 
     /// The separator of block `number`: at most its first key, and above all keys before the block.
-    fn fence(&self, number: usize) -> Bytes {
-        let fence = self.body.as_ref().and_then(|body| body.fences.key(number));
-        fence.unwrap_or_else(|| self.meta.first.clone())
+    fn separator(&self, number: usize) -> Bytes {
+        let separator = self.body.as_ref().and_then(|body| body.separators.key(number));
+        separator.unwrap_or_else(|| self.meta.first.clone())
     }
 
-    pub(crate) fn whole_range(&self) -> RottenRange {
-        RottenRange {
+    pub(crate) fn whole_range(&self) -> CorruptBlockRange {
+        CorruptBlockRange {
             run: self.meta.id,
             start: self.meta.first.clone(),
             end: Some(just_after(&self.meta.last)),
@@ -290,11 +290,11 @@ fn open_body(
     env: &RunEnv,
     seal: RunSalt,
     meta: &RunMeta,
-    store: Option<Box<dyn FenceStore>>,
+    store: Option<Box<dyn SeparatorStore>>,
 ) -> Result<Option<RunFile>, DiskError> {
     let file = env.disk.open(&meta.id.path(), Access::Cached)?;
     match read_frame(env, &file, seal, meta, store.is_some()) {
-        Err(error) if error.means_rot() => {}
+        Err(error) if error.means_corruption() => {}
         Ok(None) => {}
         other => return other,
     }
@@ -305,9 +305,9 @@ fn open_body(
     );
     let frame = rebuild_frame(&*file, seal, meta, env.sizes.io_bytes, store)?;
     let has_corrupt_frame = AtomicBool::new(true);
-    Ok(frame.map(|(fences, filter)| RunFile {
+    Ok(frame.map(|(separators, filter)| RunFile {
         file,
-        fences,
+        separators,
         filter: filter.map(RunFilter::Resident),
         spare: None,
         has_corrupt_frame,
@@ -331,27 +331,27 @@ fn read_frame(
     let piece = env.sizes.io_bytes;
     let is_inside =
         |(at, len): SectionSpan| at.checked_add(len).is_some_and(|end| end <= meta.bytes);
-    let read_fences =
-        |span: Option<SectionSpan>| -> Result<Option<Box<dyn FenceIndex>>, DiskError> {
+    let read_separators =
+        |span: Option<SectionSpan>| -> Result<Option<Box<dyn SeparatorIndex>>, DiskError> {
             let Some(span) = span.filter(|span| is_inside(*span)) else { return Ok(None) };
-            let part = (seal, RunPart::FenceKeys);
+            let part = (seal, RunPart::Separators);
             if is_paged {
-                let mut fences = PagedFences::new(file.clone(), &footer, span.0);
+                let mut separators = PagedSeparators::new(file.clone(), &footer, span.0);
                 let is_intact =
-                    read_section(&**file, part, span, piece, |piece| fences.take(piece))?;
-                return Ok((is_intact && fences.is_complete()).then(|| boxed(fences)));
+                    read_section(&**file, part, span, piece, |piece| separators.take(piece))?;
+                return Ok((is_intact && separators.is_complete()).then(|| boxed(separators)));
             }
-            let mut fences = FencesReader::new(footer.blocks);
-            let take = |piece: &[u8]| fences.take(piece).is_ok();
+            let mut separators = SeparatorsReader::new(footer.blocks);
+            let take = |piece: &[u8]| separators.take(piece).is_ok();
             let is_intact = read_section(&**file, part, span, piece, take)?;
-            Ok(fences.finish(footer.fences.0).ok().filter(|_| is_intact).map(boxed))
+            Ok(separators.finish(footer.separators.0).ok().filter(|_| is_intact).map(boxed))
         };
-    let mut fences = read_fences(Some(footer.fences))?;
-    let has_corrupt_fences = fences.is_none();
-    if has_corrupt_fences {
-        fences = read_fences(SpareCopy::fences_span(&footer))?;
+    let mut separators = read_separators(Some(footer.separators))?;
+    let has_corrupt_separators = separators.is_none();
+    if has_corrupt_separators {
+        separators = read_separators(SpareCopy::separators_span(&footer))?;
     }
-    let Some(fences) = fences else { return Ok(None) };
+    let Some(separators) = separators else { return Ok(None) };
     let part = (seal, RunPart::Filter);
     let filter = if !is_inside(footer.filter) {
         None
@@ -368,13 +368,13 @@ fn read_frame(
         let is_intact = read_section(&**file, part, footer.filter, piece, take)?;
         Filter::from_bytes(lines).filter(|_| is_intact).map(RunFilter::Resident)
     };
-    let spare = SpareCopy::plan(&footer, &*fences).filter(|spare| spare.fits(meta.bytes));
-    let has_corrupt_frame = AtomicBool::new(has_corrupt_fences || filter.is_none());
-    Ok(Some(RunFile { file: file.clone(), fences, filter, spare, has_corrupt_frame }))
+    let spare = SpareCopy::plan(&footer, &*separators).filter(|spare| spare.fits(meta.bytes));
+    let has_corrupt_frame = AtomicBool::new(has_corrupt_separators || filter.is_none());
+    Ok(Some(RunFile { file: file.clone(), separators, filter, spare, has_corrupt_frame }))
 }
 
-fn boxed(fences: impl FenceIndex + 'static) -> Box<dyn FenceIndex> {
-    Box::new(fences)
+fn boxed(separators: impl SeparatorIndex + 'static) -> Box<dyn SeparatorIndex> {
+    Box::new(separators)
 }
 
 /// Walks a run's items in key order.
@@ -399,13 +399,13 @@ impl RunCursor {
         keep: bool,
         mode: ReadMode,
     ) -> Self {
-        let after = run.body.as_ref().map_or(0, |body| body.fences.upto(start));
+        let after = run.body.as_ref().map_or(0, |body| body.separators.upto(start));
         let start = Bytes::copy_from_slice(start);
         let end = end.map(Bytes::copy_from_slice);
         Self { run, block: after.saturating_sub(1), items: None, start, end, keep, mode }
     }
 
-    /// The next item. After [`RunError::Rotten`], the cursor continues after the corrupt range.
+    /// The next item. After [`RunError::Corrupt`], the cursor continues after the corrupt range.
     ///
     /// # Errors
     /// [`RunError`].
@@ -428,7 +428,7 @@ impl RunCursor {
                 Ok(Some(_)) | Err(_) => {
                     let range = self.run.range_of(self.block);
                     self.leave_block();
-                    return Err(RunError::Rotten(range));
+                    return Err(RunError::Corrupt(range));
                 }
             }
         }
@@ -441,8 +441,9 @@ impl RunCursor {
     /// Loads the cursor's next block. Returns `false` at the end of the range.
     fn enter_block(&mut self) -> Result<bool, RunError> {
         let run = Arc::clone(&self.run);
-        let blocks = run.body.as_ref().map_or(1, |body| body.fences.blocks());
-        if self.block >= blocks || (self.end.is_some() && self.is_past(&run.fence(self.block))) {
+        let blocks = run.body.as_ref().map_or(1, |body| body.separators.blocks());
+        if self.block >= blocks || (self.end.is_some() && self.is_past(&run.separator(self.block)))
+        {
             return Ok(false);
         }
         // The last block has no keys beyond the run's end. If it were read and found corrupt, a

@@ -10,9 +10,9 @@ use crate::device::{DiskError, DiskFile};
 
 use super::{
     RunMeta,
-    fences::{FenceIndex, FenceStore, FencesWriter, fence_key},
     filter::{Filter, FilterBuilder},
     format::{BLOCK_BYTES_MAX, BlockItems, CHECKSUM_BYTES, RunPart, RunSalt},
+    separators::{SeparatorIndex, SeparatorStore, SeparatorsWriter, separator_key},
 };
 
 /// Reads the whole run. If a block is corrupt too, the following ones cannot be located, so they
@@ -27,21 +27,21 @@ pub(super) fn rebuild_frame(
     salt: RunSalt,
     meta: &RunMeta,
     io_bytes: usize,
-    store: Option<Box<dyn FenceStore>>,
-) -> Result<Option<(Box<dyn FenceIndex>, Option<Filter>)>, DiskError> {
+    store: Option<Box<dyn SeparatorStore>>,
+) -> Result<Option<(Box<dyn SeparatorIndex>, Option<Filter>)>, DiskError> {
     let end = file.len()?.min(meta.bytes);
     let mut blocks = BlockScanner { file, salt, io_bytes, offset: 0, end, window: Bytes::new() };
     let mut filter = store.is_none().then(|| FilterBuilder::for_keys(meta.items.min(end)));
-    let mut fences = store.unwrap_or_else(|| Box::new(FencesWriter::default()));
+    let mut separators = store.unwrap_or_else(|| Box::new(SeparatorsWriter::default()));
     let mut number = 0;
     let mut previous: Option<Bytes> = None;
     while let Some(FoundBlock { len, keys }) = blocks.read_block(number)? {
-        let fence = match &previous {
+        let separator = match &previous {
             None => keys[0].to_vec(),
-            Some(previous) if *previous < keys[0] => fence_key(previous, &keys[0]),
+            Some(previous) if *previous < keys[0] => separator_key(previous, &keys[0]),
             Some(_) => return Ok(None),
         };
-        fences.push(len as u32, &fence);
+        separators.push(len as u32, &separator);
         number += 1;
         if let Some(filter) = &mut filter {
             keys.iter().for_each(|key| filter.add(key));
@@ -49,13 +49,13 @@ pub(super) fn rebuild_frame(
         previous = keys.last().cloned();
         if previous.as_ref() >= Some(&meta.last) {
             let filter = filter.and_then(|filter| Filter::from_bytes(filter.into_bytes()));
-            return Ok(Some((fences.finish(), filter)));
+            return Ok(Some((separators.finish(), filter)));
         }
     }
     let Some(previous) = previous else { return Ok(None) };
     // A block without room for a checksum never passes verification.
-    fences.push(1, &[&previous[..], &[0]].concat());
-    Ok(Some((fences.finish(), None)))
+    separators.push(1, &[&previous[..], &[0]].concat());
+    Ok(Some((separators.finish(), None)))
 }
 
 /// A block that passed its checksum. It has at least one key.

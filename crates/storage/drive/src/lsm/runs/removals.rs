@@ -85,7 +85,7 @@ impl RemovalSieve {
         let probe = Probe::of(filtered_part(key));
         let spans = |run: &&Arc<Run>| run.meta().first[..] <= *key && *key <= run.meta().last[..];
         for run in older.iter().filter(spans) {
-            if !run.is_whole() || run.has_corrupt_frame() {
+            if !run.is_intact() || run.has_corrupt_frame() {
                 return Ok(false);
             }
             if !run.may_hold(probe) {

@@ -2,9 +2,9 @@
 //! from the previous block.
 //!
 //! They stay in memory while the run is open, and there can be millions. Each is therefore as short
-//! as possible ([`fence_key`]), and is stored without the prefix that it shares with the previous
-//! one, so that long keys cost little more than short ones. The first of every [`GROUP`] is stored
-//! in full, for the binary search.
+//! as possible ([`separator_key`]), and is stored without the prefix that it shares with the
+//! previous one, so that long keys cost little more than short ones. The first of every [`GROUP`]
+//! is stored in full, for the binary search.
 
 use bytes::Bytes;
 use holdfast_types::{
@@ -18,10 +18,10 @@ use super::format::{BLOCK_BYTES_MAX, CHECKSUM_BYTES, KEY_BYTES_MAX, shared_bytes
 const GROUP: usize = 16;
 
 /// The longest encoded separator in the file.
-pub(super) const FENCE_BYTES_MAX: usize = KEY_BYTES_MAX + 64;
+pub(super) const SEPARATOR_BYTES_MAX: usize = KEY_BYTES_MAX + 64;
 
 /// The memory of one separator, unless names are long and dissimilar.
-const USUAL_FENCE_BYTES: usize = 24;
+const USUAL_SEPARATOR_BYTES: usize = 24;
 
 /// The most separators that are preallocated from a footer's count, enough for a run of 130 GB. The
 /// buffers grow for more.
@@ -40,7 +40,7 @@ const VERSION_BYTES: usize = 16;
 /// next. Between registers it is the encoded key of the shortest suitable name, so that it still
 /// parses as a key if it becomes the bound of a corrupt range.
 #[must_use]
-pub(crate) fn fence_key(last: &[u8], first: &[u8]) -> Vec<u8> {
+pub(crate) fn separator_key(last: &[u8], first: &[u8]) -> Vec<u8> {
     let is_register = first.first().is_some_and(|kind| Keyspace::try_from(*kind).is_ok());
     let name_end = first.len().checked_sub(VERSION_BYTES + NAME_END.len());
     let Some(name_end) = name_end.filter(|end| is_register && *end >= SCOPE_BYTES) else {
@@ -66,7 +66,7 @@ pub(crate) struct BlockAt {
 }
 
 /// Finds the blocks of a run.
-pub(crate) trait FenceIndex: Send + Sync {
+pub(crate) trait SeparatorIndex: Send + Sync {
     /// The number of blocks.
     fn blocks(&self) -> usize;
 
@@ -74,7 +74,7 @@ pub(crate) trait FenceIndex: Send + Sync {
     fn end(&self) -> u64;
 
     /// Where a block is stored; `None` after the last.
-    fn place(&self, block: usize) -> Option<BlockAt>;
+    fn block_at(&self, block: usize) -> Option<BlockAt>;
 
     /// The separator of a block; `None` after the last.
     fn key(&self, block: usize) -> Option<Bytes>;
@@ -87,18 +87,18 @@ pub(crate) trait FenceIndex: Send + Sync {
 }
 
 /// Collects separators that are rebuilt from a run's blocks.
-pub(crate) trait FenceStore {
+pub(crate) trait SeparatorStore {
     /// Adds the next block, which adjoins the last.
     fn push(&mut self, len: u32, key: &[u8]);
 
     /// The index of the added blocks.
-    fn finish(self: Box<Self>) -> Box<dyn FenceIndex>;
+    fn finish(self: Box<Self>) -> Box<dyn SeparatorIndex>;
 }
 
 /// The separators of a run, in memory.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct FenceKeys {
-    groups: Vec<FenceGroup>,
+pub(crate) struct Separators {
+    groups: Vec<SeparatorGroup>,
     /// For each separator: the block's length (varint), the length of the prefix shared with the
     /// previous separator (varint, 0 for the first of a group), and the rest of the key (blob).
     bytes: Vec<u8>,
@@ -109,18 +109,18 @@ pub(crate) struct FenceKeys {
 
 /// The file offset of a group's first block, and the index of its first separator in `bytes`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct FenceGroup {
+struct SeparatorGroup {
     offset: u64,
     begin: u64,
 }
 
-impl FenceKeys {
+impl Separators {
     /// Adds the next block, which adjoins the last. `key` must be above the previous separator, and
     /// `shared` must be the full length of their common prefix.
     #[inline]
     fn push(&mut self, len: u32, key: &[u8], mut shared: usize) {
         if self.blocks.is_multiple_of(GROUP) {
-            self.groups.push(FenceGroup { offset: self.end, begin: self.bytes.len() as u64 });
+            self.groups.push(SeparatorGroup { offset: self.end, begin: self.bytes.len() as u64 });
             shared = 0;
         }
         let mut out = Writer::from(std::mem::take(&mut self.bytes));
@@ -133,11 +133,11 @@ impl FenceKeys {
     }
 
     /// A cursor whose next `advance` moves to the separator of `block`.
-    fn walk(&self, block: usize) -> FenceCursor<'_> {
+    fn walk(&self, block: usize) -> SeparatorCursor<'_> {
         let number = block / GROUP;
         let group = self.groups.get(number);
         let begin = group.map_or(self.bytes.len(), |group| group.begin as usize);
-        let mut walk = FenceCursor {
+        let mut walk = SeparatorCursor {
             input: Reader::new(&self.bytes[begin..]),
             at: BlockAt { offset: group.map_or(self.end, |group| group.offset), len: 0 },
             key: Vec::new(),
@@ -155,7 +155,7 @@ impl FenceKeys {
     }
 }
 
-impl FenceIndex for FenceKeys {
+impl SeparatorIndex for Separators {
     fn blocks(&self) -> usize {
         self.blocks
     }
@@ -164,7 +164,7 @@ impl FenceIndex for FenceKeys {
         self.end
     }
 
-    fn place(&self, block: usize) -> Option<BlockAt> {
+    fn block_at(&self, block: usize) -> Option<BlockAt> {
         let mut walk = self.walk(block);
         walk.advance().then_some(walk.at)
     }
@@ -175,7 +175,7 @@ impl FenceIndex for FenceKeys {
     }
 
     fn upto(&self, key: &[u8]) -> usize {
-        let whole = |group: &FenceGroup| {
+        let whole = |group: &SeparatorGroup| {
             let mut input = Reader::new(&self.bytes[group.begin as usize..]);
             let held = input.varint().and_then(|_| input.varint()).and_then(|_| input.blob());
             held.expect(SOUND)
@@ -205,7 +205,7 @@ impl FenceIndex for FenceKeys {
     }
 
     fn memory_bytes(&self) -> usize {
-        self.bytes.capacity() + self.groups.capacity() * size_of::<FenceGroup>()
+        self.bytes.capacity() + self.groups.capacity() * size_of::<SeparatorGroup>()
     }
 }
 
@@ -219,7 +219,7 @@ fn read_kept<'a>(input: &mut Reader<'a>) -> (u32, usize, &'a [u8]) {
 }
 
 /// Iterates over separators in order.
-struct FenceCursor<'a> {
+struct SeparatorCursor<'a> {
     input: Reader<'a>,
     /// The current block.
     at: BlockAt,
@@ -227,7 +227,7 @@ struct FenceCursor<'a> {
     key: Vec<u8>,
 }
 
-impl FenceCursor<'_> {
+impl SeparatorCursor<'_> {
     /// Moves to the next separator. Returns `false` at the end.
     fn advance(&mut self) -> bool {
         if self.input.remaining() == 0 {
@@ -243,31 +243,31 @@ impl FenceCursor<'_> {
 
 /// The separators of a run that is being written.
 #[derive(Debug, Default)]
-pub(crate) struct FencesWriter {
-    fences: FenceKeys,
+pub(crate) struct SeparatorsWriter {
+    separators: Separators,
     /// The last separator.
     last: Vec<u8>,
     /// The highest ballot of each block.
     highest: Vec<Ballot>,
 }
 
-impl FencesWriter {
+impl SeparatorsWriter {
     /// Adds the next block.
     pub fn push(&mut self, len: u32, key: &[u8], highest: Ballot) {
-        self.fences.push(len, key, shared_bytes(&self.last, key));
+        self.separators.push(len, key, shared_bytes(&self.last, key));
         key.clone_into(&mut self.last);
         self.highest.push(highest);
     }
 
     /// The separators so far.
-    pub(super) const fn fences(&self) -> &FenceKeys {
-        &self.fences
+    pub(super) const fn separators(&self) -> &Separators {
+        &self.separators
     }
 
     /// The separators in the form that a reader keeps.
-    pub(super) fn into_keys(mut self) -> FenceKeys {
-        self.fences.shrink();
-        self.fences
+    pub(super) fn into_keys(mut self) -> Separators {
+        self.separators.shrink();
+        self.separators
     }
 
     /// Blocks so far.
@@ -286,15 +286,15 @@ impl FencesWriter {
         last: &[u8],
         mut out: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut walk = self.fences.walk(0);
+        let mut walk = self.separators.walk(0);
         for highest in &self.highest {
             assert!(walk.advance(), "one a block");
-            let mut fence = Writer::with_capacity(walk.key.len() + 48);
-            fence.varint(walk.at.offset);
-            fence.varint(walk.at.len.into());
-            fence.blob(&walk.key);
-            highest.encode(&mut fence);
-            out(&fence.into_bytes())?;
+            let mut separator = Writer::with_capacity(walk.key.len() + 48);
+            separator.varint(walk.at.offset);
+            separator.varint(walk.at.len.into());
+            separator.blob(&walk.key);
+            highest.encode(&mut separator);
+            out(&separator.into_bytes())?;
         }
         let mut end = Writer::with_capacity(last.len() + 4);
         end.blob(last);
@@ -302,20 +302,20 @@ impl FencesWriter {
     }
 }
 
-impl FenceStore for FencesWriter {
+impl SeparatorStore for SeparatorsWriter {
     fn push(&mut self, len: u32, key: &[u8]) {
         Self::push(self, len, key, Ballot::ZERO);
     }
 
-    fn finish(self: Box<Self>) -> Box<dyn FenceIndex> {
+    fn finish(self: Box<Self>) -> Box<dyn SeparatorIndex> {
         Box::new(self.into_keys())
     }
 }
 
 /// Parses the separators of a file from pieces of any length.
 #[derive(Debug)]
-pub(crate) struct FencesReader {
-    fences: FenceKeys,
+pub(crate) struct SeparatorsReader {
+    separators: Separators,
     count: u64,
     /// The last separator.
     last: Vec<u8>,
@@ -323,7 +323,7 @@ pub(crate) struct FencesReader {
     rest: Vec<u8>,
 }
 
-impl FencesReader {
+impl SeparatorsReader {
     /// A reader for a run of `count` blocks.
     #[must_use]
     pub fn new(count: u64) -> Self {
@@ -331,9 +331,9 @@ impl FencesReader {
         // separators.
         let expected = count.min(EXPECTED_MAX) as usize;
         let groups = Vec::with_capacity(expected.div_ceil(GROUP));
-        let bytes = Vec::with_capacity(expected * USUAL_FENCE_BYTES);
-        let fences = FenceKeys { groups, bytes, ..FenceKeys::default() };
-        Self { fences, count, last: Vec::new(), rest: Vec::new() }
+        let bytes = Vec::with_capacity(expected * USUAL_SEPARATOR_BYTES);
+        let separators = Separators { groups, bytes, ..Separators::default() };
+        Self { separators, count, last: Vec::new(), rest: Vec::new() }
     }
 
     /// Takes the next piece.
@@ -344,7 +344,7 @@ impl FencesReader {
         let mut rest = std::mem::take(&mut self.rest);
         // Only the start of the piece is copied, to complete `rest`. The remainder is parsed in
         // place.
-        let (head, tail) = piece.split_at(piece.len().min(FENCE_BYTES_MAX));
+        let (head, tail) = piece.split_at(piece.len().min(SEPARATOR_BYTES_MAX));
         rest.extend_from_slice(head);
         let mut left = self.take_whole(&rest)?;
         if !tail.is_empty() {
@@ -357,15 +357,15 @@ impl FencesReader {
     /// Parses the complete separators, and returns the rest, which is at most as long as one.
     fn take_whole<'a>(&mut self, bytes: &'a [u8]) -> Result<&'a [u8], CodecError> {
         let (mut input, mut last) = (Reader::new(bytes), &self.last[..]);
-        while (self.fences.blocks as u64) < self.count {
+        while (self.separators.blocks as u64) < self.count {
             let mut ahead = input.clone();
-            last = match take_fence(&mut ahead, last, &mut self.fences) {
-                Err(CodecError::Truncated) if input.remaining() <= FENCE_BYTES_MAX => break,
+            last = match take_separator(&mut ahead, last, &mut self.separators) {
+                Err(CodecError::Truncated) if input.remaining() <= SEPARATOR_BYTES_MAX => break,
                 other => other?,
             };
             input = ahead;
         }
-        if input.remaining() > FENCE_BYTES_MAX {
+        if input.remaining() > SEPARATOR_BYTES_MAX {
             return Err(CodecError::Trailing);
         }
         self.last = last.to_vec();
@@ -376,38 +376,40 @@ impl FencesReader {
     ///
     /// # Errors
     /// [`CodecError`] if they are incomplete, or their blocks do not end at `end`.
-    pub fn finish(mut self, end: u64) -> Result<FenceKeys, CodecError> {
+    pub fn finish(mut self, end: u64) -> Result<Separators, CodecError> {
         let mut input = Reader::new(&self.rest);
         input.blob()?;
         input.finish()?;
-        if (self.fences.blocks as u64, self.fences.end) != (self.count, end) {
+        if (self.separators.blocks as u64, self.separators.end) != (self.count, end) {
             return Err(CodecError::Unknown("end of blocks"));
         }
-        self.fences.shrink();
-        Ok(self.fences)
+        self.separators.shrink();
+        Ok(self.separators)
     }
 }
 
 /// Reads and adds the separator that follows `last`, and returns its key.
 #[inline]
-fn take_fence<'a>(
+fn take_separator<'a>(
     input: &mut Reader<'a>,
     last: &[u8],
-    fences: &mut FenceKeys,
+    separators: &mut Separators,
 ) -> Result<&'a [u8], CodecError> {
-    let (BlockAt { offset, len }, key) = read_fence(input)?;
+    let (BlockAt { offset, len }, key) = read_separator(input)?;
     let shared = shared_bytes(last, key);
-    let rises = fences.blocks == 0 || last.get(shared) < key.get(shared);
-    if offset != fences.end || !rises {
+    let rises = separators.blocks == 0 || last.get(shared) < key.get(shared);
+    if offset != separators.end || !rises {
         return Err(CodecError::Unknown("fence"));
     }
-    fences.push(len, key, shared);
+    separators.push(len, key, shared);
     Ok(key)
 }
 
 /// Reads one separator as the file encodes it.
 #[inline]
-pub(super) fn read_fence<'a>(input: &mut Reader<'a>) -> Result<(BlockAt, &'a [u8]), CodecError> {
+pub(super) fn read_separator<'a>(
+    input: &mut Reader<'a>,
+) -> Result<(BlockAt, &'a [u8]), CodecError> {
     let offset = input.varint()?;
     let len = input.varint()?;
     let key = input.blob()?;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_drive_api::RotRange;
+use holdfast_drive_api::CorruptRange;
 use holdfast_types::VersionId;
 
-use crate::lsm::{front::register_of, key_range::prefix_end, rot::RotRanges};
+use crate::lsm::{corruption::CorruptRanges, front::register_of, key_range::prefix_end};
 
 use super::{
     ReadMode, Run, RunContent, RunCursor, RunError, RunItem, RunMeta,
@@ -21,26 +21,26 @@ use super::{
 pub struct RunSet {
     runs: Vec<Arc<Run>>,
     /// The corrupt ranges, which determine the void items (INV-FILL-1).
-    rot: Arc<RotRanges>,
+    corruption: Arc<CorruptRanges>,
 }
 
 impl RunSet {
     /// A set of `runs`, newest first.
     #[must_use]
     pub fn new(runs: Vec<Arc<Run>>) -> Self {
-        Self { runs, rot: Arc::default() }
+        Self { runs, corruption: Arc::default() }
     }
 
     /// The same runs with other corrupt ranges.
     #[must_use]
-    pub fn beside(&self, rot: Arc<RotRanges>) -> Self {
-        Self { runs: self.runs.clone(), rot }
+    pub(crate) fn with_corrupt_ranges(&self, corruption: Arc<CorruptRanges>) -> Self {
+        Self { runs: self.runs.clone(), corruption }
     }
 
     /// The corrupt ranges that reads of this set apply.
     #[must_use]
-    pub fn rot(&self) -> &RotRanges {
-        &self.rot
+    pub fn corruption(&self) -> &CorruptRanges {
+        &self.corruption
     }
 
     /// The runs, newest first.
@@ -63,7 +63,7 @@ impl RunSet {
         let mut runs = Vec::with_capacity(self.runs.len() + 1);
         runs.push(run);
         runs.extend(self.runs.iter().cloned());
-        Self { runs, rot: self.rot.clone() }
+        Self { runs, corruption: self.corruption.clone() }
     }
 
     /// The set with the adjoining `inputs` replaced by `merged`, or just removed if that is `None`.
@@ -82,7 +82,7 @@ impl RunSet {
         }
         let mut runs = self.runs.clone();
         runs.splice(at..at + inputs.len(), merged);
-        Some(Self { runs, rot: self.rot.clone() })
+        Some(Self { runs, corruption: self.corruption.clone() })
     }
 
     /// The runs to merge next, if any, and whether they include the oldest run, in which case all
@@ -92,7 +92,7 @@ impl RunSet {
     #[must_use]
     pub(crate) fn next_merge(
         &self,
-        known: &RotRanges,
+        known: &CorruptRanges,
         fan_in: usize,
         is_barred: impl Fn(&Run) -> bool,
         may_begin: impl Fn(u64) -> bool,
@@ -137,11 +137,11 @@ impl RunSet {
             match run.get(key, probe, mode) {
                 Ok(Some(item)) => {
                     // If this item is void, those in older runs are too.
-                    let holds = is_live(&item) && !self.rot.voids(key, item.lsn);
+                    let holds = is_live(&item) && !self.corruption.voids(key, item.lsn);
                     return Ok(holds.then_some(item));
                 }
                 Ok(None) => {}
-                Err(RunError::Rotten(met)) if self.rot.voids(key, met.upto) => {}
+                Err(RunError::Corrupt(met)) if self.corruption.voids(key, met.upto) => {}
                 Err(error) => return Err(error),
             }
         }
@@ -168,14 +168,14 @@ impl RunSet {
         let first = (from != VersionId::NULL).then(|| register_of(prefix, from));
         let start = first.as_deref().unwrap_or(prefix);
         let end = prefix_end(prefix);
-        if let ([holder], true) = (&holders[..], self.rot.is_empty()) {
+        if let ([holder], true) = (&holders[..], self.corruption.is_empty()) {
             // Most keys are in only one run, and need no merge.
             let mut items = RunCursor::new(holder.clone(), start, end.as_deref(), true, mode);
             while items.next_item()?.is_some_and(|item| !is_live(&item) || take(item)) {}
             return Ok(());
         }
         let items = MergeIter::new(holders, start, end.as_deref(), Merge::Read, mode);
-        let mut items = items.around(self.rot.clone());
+        let mut items = items.skipping_corrupt(self.corruption.clone());
         while items.next_item()?.is_some_and(&mut take) {}
         Ok(())
     }
@@ -184,7 +184,7 @@ impl RunSet {
     #[must_use]
     pub fn iter(&self, start: &[u8], end: Option<&[u8]>) -> MergeIter {
         let items = MergeIter::new(self.runs.clone(), start, end, Merge::Read, ReadMode::Waits);
-        items.around(self.rot.clone())
+        items.skipping_corrupt(self.corruption.clone())
     }
 }
 
@@ -206,8 +206,8 @@ pub struct MergeIter {
     started: bool,
     start: Bytes,
     end: Option<Bytes>,
-    /// The recorded corrupt ranges: see [`Self::around`].
-    known: Arc<RotRanges>,
+    /// The recorded corrupt ranges: see [`Self::skipping_corrupt`].
+    known: Arc<CorruptRanges>,
 }
 
 struct CursorHead {
@@ -218,11 +218,11 @@ struct CursorHead {
 impl CursorHead {
     fn next_item(
         &mut self,
-        passes: impl Fn(&RotRange) -> bool,
+        passes: impl Fn(&CorruptRange) -> bool,
     ) -> Result<Option<RunItem>, RunError> {
         loop {
             match self.cursor.next_item() {
-                Err(RunError::Rotten(met)) if passes(&(&met).into()) => {}
+                Err(RunError::Corrupt(met)) if passes(&(&met).into()) => {}
                 other => return other,
             }
         }
@@ -231,11 +231,11 @@ impl CursorHead {
 
 /// Whether an iteration from `start` to `end` may skip the corrupt block `met`. A merge may once
 /// the range is recorded. A read may only if all that the block held within its bounds is void.
-fn passes_by(
+fn may_skip_corrupt_block(
     merge: Merge,
     (start, end): (&[u8], Option<&[u8]>),
-    known: &RotRanges,
-    met: &RotRange,
+    known: &CorruptRanges,
+    met: &CorruptRange,
 ) -> bool {
     if known.is_empty() {
         return false;
@@ -273,7 +273,7 @@ impl MergeIter {
     /// only such items. A merge also skips all other known blocks, because no request is served
     /// from their ranges.
     #[must_use]
-    pub fn around(self, known: Arc<RotRanges>) -> Self {
+    pub(crate) fn skipping_corrupt(self, known: Arc<CorruptRanges>) -> Self {
         Self { known, ..self }
     }
 
@@ -302,7 +302,8 @@ impl MergeIter {
             let Self { heads, merge, known, start, end, .. } = self;
             for head in heads {
                 let span = (&start[..], end.as_deref());
-                head.item = head.next_item(|met| passes_by(*merge, span, known, met))?;
+                head.item =
+                    head.next_item(|met| may_skip_corrupt_block(*merge, span, known, met))?;
             }
         }
         let Some(item) = self.pop_least()? else { return Ok(None) };
@@ -326,7 +327,7 @@ impl MergeIter {
                 continue;
             }
             let span = (&start[..], end.as_deref());
-            let next = head.next_item(|met| passes_by(*merge, span, known, met))?;
+            let next = head.next_item(|met| may_skip_corrupt_block(*merge, span, known, met))?;
             let item = std::mem::replace(&mut head.item, next);
             hides_item = newest.is_some();
             newest = newest.or(item);

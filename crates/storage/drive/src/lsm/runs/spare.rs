@@ -11,15 +11,15 @@ use holdfast_types::Keyspace;
 use crate::device::BLOCK_U64;
 
 use super::{
-    fences::{BlockAt, FenceIndex},
     format::{FOOTER_BYTES, Footer},
     section::SectionSpan,
+    separators::{BlockAt, SeparatorIndex},
 };
 
 /// Where the copies of one run are.
 pub(crate) struct SpareCopy {
     /// The copy of the separators. The copies of the blocks follow it.
-    pub fences: SectionSpan,
+    pub separators: SectionSpan,
     /// The numbers of the copied blocks.
     pub blocks: Range<usize>,
     /// The offsets of their originals.
@@ -28,30 +28,32 @@ pub(crate) struct SpareCopy {
 
 impl SpareCopy {
     /// The span for the copy of the separators. It shares no sector with an original.
-    pub(super) fn fences_span(footer: &Footer) -> Option<SectionSpan> {
+    pub(super) fn separators_span(footer: &Footer) -> Option<SectionSpan> {
         let filter_end = footer.filter.0.checked_add(footer.filter.1)?;
-        Some((filter_end.checked_next_multiple_of(BLOCK_U64)?, footer.fences.1))
+        Some((filter_end.checked_next_multiple_of(BLOCK_U64)?, footer.separators.1))
     }
 
     /// The positions of a run's copies. A block is copied even if it has no cluster record and its
     /// key range only spans them, because its loss would hide those of older runs.
-    pub(super) fn plan(footer: &Footer, fences: &dyn FenceIndex) -> Option<Self> {
-        let first = fences.upto(&[Keyspace::Bucket as u8]).saturating_sub(1);
-        let end = fences.upto(&[Keyspace::Document as u8 + 1]);
-        let offset = |block| fences.place(block).map_or_else(|| fences.end(), |at| at.offset);
+    pub(super) fn plan(footer: &Footer, separators: &dyn SeparatorIndex) -> Option<Self> {
+        let first = separators.upto(&[Keyspace::Bucket as u8]).saturating_sub(1);
+        let end = separators.upto(&[Keyspace::Document as u8 + 1]);
+        let offset =
+            |block| separators.block_at(block).map_or_else(|| separators.end(), |at| at.offset);
         let originals = offset(first)..offset(end);
-        Some(Self { fences: Self::fences_span(footer)?, blocks: first..end, originals })
+        Some(Self { separators: Self::separators_span(footer)?, blocks: first..end, originals })
     }
 
     /// Whether a file of this length has the copies.
     pub(super) fn fits(&self, file_bytes: u64) -> bool {
-        let rest = self.fences.1 + self.originals.end - self.originals.start + FOOTER_BYTES as u64;
-        self.fences.0.checked_add(rest) == Some(file_bytes)
+        let rest =
+            self.separators.1 + self.originals.end - self.originals.start + FOOTER_BYTES as u64;
+        self.separators.0.checked_add(rest) == Some(file_bytes)
     }
 
     /// Where the copy of one of the copied blocks starts.
     pub(super) const fn offset_of(&self, original: BlockAt) -> u64 {
-        self.fences.0 + self.fences.1 + (original.offset - self.originals.start)
+        self.separators.0 + self.separators.1 + (original.offset - self.originals.start)
     }
 }
 

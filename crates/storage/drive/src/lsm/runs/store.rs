@@ -14,12 +14,12 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::{
     device::{Disk, DiskError, discard},
-    lsm::rot::RotRanges,
+    lsm::corruption::CorruptRanges,
 };
 
 use super::{
-    BlockCache, MergeIter, Merging, RUNS_FOLDER, ReadMode, Run, RunEnv, RunError, RunId, RunItem,
-    RunMeta, RunSet, RunSizes, RunWriter, decoded::DecodedValues, set::Merge, sweep,
+    BlockCache, MergeIter, Merging, RUNS_DIRECTORY, ReadMode, Run, RunEnv, RunError, RunId,
+    RunItem, RunMeta, RunSet, RunSizes, RunWriter, decoded::DecodedValues, set::Merge, sweep,
 };
 
 /// The runs of a drive.
@@ -62,7 +62,7 @@ impl RunStore {
         is_named: impl Fn(RunId) -> bool,
         (cache_bytes, sizes): (usize, RunSizes),
     ) -> Result<Self, RunError> {
-        disk.create_dir(RUNS_FOLDER)?;
+        disk.create_dir(RUNS_DIRECTORY)?;
         let named = metas.iter().map(|meta| meta.id).max();
         let swept = sweep(&*disk, |id| is_named(id) || metas.iter().any(|meta| meta.id == id))?;
         let found = highest_file(&*disk)?;
@@ -116,8 +116,11 @@ impl RunStore {
     }
 
     /// Sets the corrupt ranges, so that reads skip void items from now on.
-    pub(crate) fn pass_by(&self, rot: &RotRanges) {
-        self.change(|set| (set.rot() != rot).then(|| set.beside(Arc::new(rot.clone()))));
+    pub(crate) fn set_corrupt_ranges(&self, corruption: &CorruptRanges) {
+        self.change(|set| {
+            (set.corruption() != corruption)
+                .then(|| set.with_corrupt_ranges(Arc::new(corruption.clone())))
+        });
     }
 
     /// A lower bound on the numbers of all runs that are started from now on.
@@ -163,7 +166,7 @@ impl RunStore {
 
     /// The runs to merge next if no merge is in progress; see [`RunSet::next_merge`].
     #[cfg(test)]
-    pub(crate) fn next_merge(&self, known: &RotRanges) -> Option<(Vec<Arc<Run>>, bool)> {
+    pub(crate) fn next_merge(&self, known: &CorruptRanges) -> Option<(Vec<Arc<Run>>, bool)> {
         self.set().next_merge(known, self.env.sizes.fan_in, |_| false, |_| true)
     }
 
@@ -175,11 +178,11 @@ impl RunStore {
         &self,
         inputs: Vec<Arc<Run>>,
         reaches_oldest: bool,
-        known: &RotRanges,
+        known: &CorruptRanges,
     ) -> Merging {
         let merge = if reaches_oldest { Merge::DropRemovals } else { Merge::KeepRemovals };
         let items = MergeIter::new(inputs.clone(), &[], None, merge, ReadMode::Waits);
-        let items = items.around(Arc::new(known.clone()));
+        let items = items.skipping_corrupt(Arc::new(known.clone()));
         Merging::new(self.env.clone(), inputs, self.take_id(), items)
     }
 
@@ -191,7 +194,7 @@ impl RunStore {
         &self,
         inputs: &[Arc<Run>],
         reaches_oldest: bool,
-        known: &RotRanges,
+        known: &CorruptRanges,
     ) -> Result<Option<Arc<Run>>, RunError> {
         let mut merging = self.begin_merge(inputs.to_vec(), reaches_oldest, known);
         while !merging.step(&self.set())? {}
@@ -253,7 +256,7 @@ impl RunStore {
 
 /// The highest number among the run files.
 fn highest_file(disk: &dyn Disk) -> Result<Option<RunId>, DiskError> {
-    let names = disk.list(RUNS_FOLDER)?;
+    let names = disk.list(RUNS_DIRECTORY)?;
     let number = |name: &String| u64::from_str_radix(name.strip_suffix(".run")?, 16).ok();
     Ok(names.iter().filter_map(number).max().map(RunId))
 }

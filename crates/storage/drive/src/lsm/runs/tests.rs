@@ -12,9 +12,9 @@ use holdfast_types::{
 use crate::{
     device::{
         Access,
-        sim::{Mishap, SimDisk},
+        sim::{InjectedFault, SimDisk},
     },
-    lsm::rot::RotRanges,
+    lsm::corruption::CorruptRanges,
 };
 
 use super::{
@@ -153,8 +153,8 @@ fn answer_like_one_map(sizes: RunSizes) {
         model.extend(changes);
     }
     check(&store.set(), &model, &random);
-    while let Some((inputs, oldest)) = store.next_merge(&RotRanges::default()) {
-        let merged = store.merge(&inputs, oldest, &RotRanges::default()).unwrap();
+    while let Some((inputs, oldest)) = store.next_merge(&CorruptRanges::default()) {
+        let merged = store.merge(&inputs, oldest, &CorruptRanges::default()).unwrap();
         assert!(store.install_merged(&inputs, merged));
         check(&store.set(), &model, &random);
         drop(inputs);
@@ -183,9 +183,9 @@ fn a_merge_is_done_in_steps() {
         add(&store, lsn, &changes);
         model.extend(changes);
     }
-    let (inputs, oldest) = store.next_merge(&RotRanges::default()).unwrap();
+    let (inputs, oldest) = store.next_merge(&CorruptRanges::default()).unwrap();
     let bytes: u64 = inputs.iter().map(|run| run.meta().bytes).sum();
-    let mut merging = store.begin_merge(inputs, oldest, &RotRanges::default());
+    let mut merging = store.begin_merge(inputs, oldest, &CorruptRanges::default());
     let (mut steps, mut written, mut most) = (0, 0, 0);
     while !merging.step(&store.set()).unwrap() {
         steps += 1;
@@ -213,8 +213,8 @@ fn what_does_not_read_back_is_not_used() {
         add(&store, lsn, &changes);
         model.extend(changes);
     }
-    let (inputs, oldest) = store.next_merge(&RotRanges::default()).unwrap();
-    let begin = || store.begin_merge(inputs.clone(), oldest, &RotRanges::default());
+    let (inputs, oldest) = store.next_merge(&CorruptRanges::default()).unwrap();
+    let begin = || store.begin_merge(inputs.clone(), oldest, &CorruptRanges::default());
     let is_unsound = |outcome: Result<bool, RunError>| match outcome {
         Err(RunError::Unsound { .. }) => true,
         Ok(is_whole) => {
@@ -227,7 +227,7 @@ fn what_does_not_read_back_is_not_used() {
         assert_eq!(disk.files().len(), 2, "nothing is left of it");
         check(&store.set(), &model, &random);
     };
-    disk.garble(Some(RUNS_FOLDER));
+    disk.garble(Some(RUNS_DIRECTORY));
     let mut merging = begin();
     while !is_unsound(merging.step(&store.set())) {}
     check_nothing_changed();
@@ -235,7 +235,7 @@ fn what_does_not_read_back_is_not_used() {
     assert!(matches!(written, Err(RunError::Unsound { .. })), "{written:?}");
     disk.garble(None);
     check_nothing_changed();
-    let whole = store.merge(&inputs, oldest, &RotRanges::default()).unwrap().unwrap();
+    let whole = store.merge(&inputs, oldest, &CorruptRanges::default()).unwrap().unwrap();
     let len = whole.meta().bytes;
     crate::device::Disk::remove(&disk, &whole.meta().id.path()).unwrap();
     // Blocks behind those that the step reads back which ends the run; fences, filter and footer.
@@ -244,7 +244,7 @@ fn what_does_not_read_back_is_not_used() {
         while disk.len_of(&merging.id().path()) != Some(len) {
             assert!(!merging.step(&store.set()).unwrap());
         }
-        disk.rot(&merging.id().path(), at, 1);
+        disk.flip_bits(&merging.id().path(), at, 1);
         while !is_unsound(merging.step(&store.set())) {}
         check_nothing_changed();
     }
@@ -304,7 +304,7 @@ fn a_key_is_found_with_all_its_versions() {
 /// Goal: INV-INDEX-1 for runs: with any byte of a file rotten every answer is right or an error that
 /// names a range in which the key lies and the ballots it held. Method: rot bytes all over the file.
 #[test]
-fn a_rotten_byte_is_never_an_answer() {
+fn a_corrupt_byte_is_never_an_answer() {
     let disk = SimDisk::new(1 << 40);
     let random = SeededRandom::new(5);
     let model = changes(&random, 2_000);
@@ -314,14 +314,14 @@ fn a_rotten_byte_is_never_an_answer() {
         // The last bytes are the footer, which a random offset would seldom hit.
         let back = if n % 4 == 0 { n % 160 } else { random.next_u64() % meta.bytes };
         let offset = meta.bytes - 1 - back;
-        disk.rot(&meta.id.path(), offset, 0x10);
+        disk.flip_bits(&meta.id.path(), offset, 0x10);
         let dynamic: Arc<dyn crate::device::Disk> = Arc::new(disk.clone());
         let metas = [meta.clone()];
         let store = RunStore::open(dynamic, DRIVE, &metas, |_| false, 1 << 20).unwrap();
         for (key, value) in model.iter().skip((n % 16) as usize).step_by(16) {
             match store.set().get(key, ReadMode::Waits) {
                 Ok(found) => assert_eq!(&found.map(value_of), value),
-                Err(RunError::Rotten(range)) => {
+                Err(RunError::Corrupt(range)) => {
                     assert!(range.start <= key && range.end.as_ref().is_none_or(|end| key < end));
                     assert_eq!(range.highest, ballot(3));
                     ranges.insert(range.start);
@@ -329,7 +329,7 @@ fn a_rotten_byte_is_never_an_answer() {
                 Err(other) => panic!("{other}"),
             }
         }
-        disk.rot(&meta.id.path(), offset, 0x10);
+        disk.flip_bits(&meta.id.path(), offset, 0x10);
     }
     assert!(ranges.len() > 5, "rot in blocks is reported by block: {}", ranges.len());
 }
@@ -337,23 +337,24 @@ fn a_rotten_byte_is_never_an_answer() {
 /// Goal: a cursor goes on behind a rotten block, and a lost file refuses for its whole range.
 /// Method: rot one block of several, then remove the file.
 #[test]
-fn rot_is_bounded_by_its_fences() {
+fn corruption_is_bounded_by_its_separators() {
     let disk = SimDisk::new(1 << 40);
     let random = SeededRandom::new(5);
     let model = changes(&random, 2_000);
     let run = add(&store(&disk), 3, &model);
-    disk.rot(&run.meta().id.path(), 50_000, 1);
+    disk.flip_bits(&run.meta().id.path(), 50_000, 1);
     let mut cursor = RunCursor::new(Arc::clone(&run), b"", None, false, ReadMode::Waits);
-    let (mut seen, mut rotten) = (Vec::new(), Vec::new());
+    let mut seen = Vec::new();
+    let mut corrupt = Vec::new();
     loop {
         match cursor.next_item() {
             Ok(None) => break,
             Ok(Some(item)) => seen.push(item.key),
-            Err(RunError::Rotten(range)) => rotten.push(range),
+            Err(RunError::Corrupt(range)) => corrupt.push(range),
             Err(other) => panic!("{other}"),
         }
     }
-    let [range] = &rotten[..] else { panic!("{rotten:?}") };
+    let [range] = &corrupt[..] else { panic!("{corrupt:?}") };
     let within = |key: &[u8]| key >= &range.start[..] && key < &range.end.as_ref().unwrap()[..];
     let expected: Vec<&Vec<u8>> = model.keys().filter(|key| !within(key)).collect();
     assert!(expected.len() < model.len() && expected.len() > model.len() / 2);
@@ -363,8 +364,8 @@ fn rot_is_bounded_by_its_fences() {
     crate::device::Disk::remove(&disk, &meta.id.path()).unwrap();
     let lost =
         RunStore::open(Arc::new(disk), DRIVE, std::slice::from_ref(&meta), |_| true, 0).unwrap();
-    assert!(matches!(lost.set().get(&meta.last, ReadMode::Waits), Err(RunError::Rotten(_))));
-    assert!(matches!(lost.set().iter(b"", None).next_item(), Err(RunError::Rotten(_))));
+    assert!(matches!(lost.set().get(&meta.last, ReadMode::Waits), Err(RunError::Corrupt(_))));
+    assert!(matches!(lost.set().iter(b"", None).next_item(), Err(RunError::Corrupt(_))));
     assert_eq!(lost.set().get(b"\xff", ReadMode::Waits), Ok(None));
     assert_eq!(all(&lost.set(), b"\xfe", None), []);
 }
@@ -372,21 +373,21 @@ fn rot_is_bounded_by_its_fences() {
 /// Goal: rot in a run's last block says nothing of what is behind the run: a walk from there was sent back into it, and a drive
 /// never opened. Method: bytes are changed from the end on until one of the last block is met, which may be short.
 #[test]
-fn rot_does_not_reach_behind_its_run() {
+fn corruption_does_not_reach_behind_its_run() {
     let disk = SimDisk::new(1 << 40);
     let meta = add(&store(&disk), 3, &changes(&SeededRandom::new(5), 2_000)).meta().clone();
     let behind = [&meta.last[..], b"\0"].concat();
     let in_last_block = |at: &u64| {
-        disk.rot(&meta.id.path(), *at, 1);
+        disk.flip_bits(&meta.id.path(), *at, 1);
         let dynamic: Arc<dyn crate::device::Disk> = Arc::new(disk.clone());
         let metas = std::slice::from_ref(&meta);
         let set = RunStore::open(dynamic, DRIVE, metas, |_| false, 0).unwrap().set();
         let last = set.get(&meta.last, ReadMode::Waits);
-        let is_met = matches!(last, Err(RunError::Rotten(range)) if range.start > meta.first);
+        let is_met = matches!(last, Err(RunError::Corrupt(range)) if range.start > meta.first);
         if is_met {
             assert_eq!(all(&set, &behind, None), []);
         }
-        disk.rot(&meta.id.path(), *at, 1);
+        disk.flip_bits(&meta.id.path(), *at, 1);
         is_met
     };
     let mut offsets = (0..meta.bytes).rev().step_by(50);
@@ -396,24 +397,24 @@ fn rot_does_not_reach_behind_its_run() {
 /// Goal: rot in one run neither loses bytes in a merge nor stops the others from merging, nor is the
 /// merge tried for ever. Method: nine equal runs, the fifth rotten; merge as planned.
 #[test]
-fn merges_go_around_rot() {
+fn merges_go_around_corruption() {
     let disk = SimDisk::new(1 << 40);
     let store = store(&disk);
     let random = SeededRandom::new(8);
     for lsn in 1..=9 {
         add(&store, lsn, &changes(&random, 300));
     }
-    let rotten = store.set().runs()[4].meta().id;
-    disk.rot(&rotten.path(), 700, 1);
+    let corrupt = store.set().runs()[4].meta().id;
+    disk.flip_bits(&corrupt.path(), 700, 1);
     let (mut merges, mut refused) = (0, 0);
-    while let Some((inputs, oldest)) = store.next_merge(&RotRanges::default()) {
-        match store.merge(&inputs, oldest, &RotRanges::default()) {
+    while let Some((inputs, oldest)) = store.next_merge(&CorruptRanges::default()) {
+        match store.merge(&inputs, oldest, &CorruptRanges::default()) {
             Ok(merged) => {
                 assert!(store.install_merged(&inputs, merged));
                 merges += 1;
             }
-            Err(RunError::Rotten(range)) => {
-                assert_eq!(range.run, rotten);
+            Err(RunError::Corrupt(range)) => {
+                assert_eq!(range.run, corrupt);
                 refused += 1;
             }
             Err(other) => panic!("{other}"),
@@ -422,7 +423,7 @@ fn merges_go_around_rot() {
     }
     assert_eq!((merges, refused), (2, 1));
     let left: Vec<_> = store.set().runs().iter().map(|run| run.meta().id).collect();
-    assert!(left.len() == 3 && left[1] == rotten, "{left:?}");
+    assert!(left.len() == 3 && left[1] == corrupt, "{left:?}");
 }
 
 /// Goal: a crash at any call leaves either no run or a whole one, and files that nobody names are
@@ -435,7 +436,7 @@ fn a_crash_while_writing_leaves_nothing_that_counts() {
     loop {
         let disk = SimDisk::new(1 << 40);
         let store = store(&disk);
-        disk.plan(calls, Mishap::PowerOff);
+        disk.plan(calls, InjectedFault::PowerOff);
         let items = model.iter().map(|(key, value)| item(key, 1, value.as_deref()));
         let done = store.write(items, 10);
         disk.crash(&random);
@@ -480,16 +481,22 @@ fn a_corrupt_frame_is_rebuilt_from_the_blocks() {
         let disk = SimDisk::new(1 << 40);
         let written = add(&open_sized(&disk, &[], TINY), 3, &model);
         let meta = written.meta().clone();
-        let fences = &written.body.as_ref().unwrap().fences;
-        disk.rot(&meta.id.path(), fences.end() + (meta.bytes - 1 - fences.end()) * step / 20, 1);
+        let separators = &written.body.as_ref().unwrap().separators;
+        disk.flip_bits(
+            &meta.id.path(),
+            separators.end() + (meta.bytes - 1 - separators.end()) * step / 20,
+            1,
+        );
         let store = open_sized(&disk, &[meta], TINY);
         let listed = |run: &Run| -> Vec<_> {
-            let fences = &run.body.as_ref().unwrap().fences;
-            (0..=fences.blocks()).map(|block| (fences.place(block), fences.key(block))).collect()
+            let separators = &run.body.as_ref().unwrap().separators;
+            (0..=separators.blocks())
+                .map(|block| (separators.block_at(block), separators.key(block)))
+                .collect()
         };
         assert_eq!(listed(&store.set().runs()[0]), listed(&written));
         check(&store.set(), &model, &random);
-        let known = RotRanges::default();
+        let known = CorruptRanges::default();
         let (inputs, oldest) = store.next_merge(&known).expect("the run is written again");
         assert!(store.install_merged(&inputs, store.merge(&inputs, oldest, &known).unwrap()));
         assert!(store.next_merge(&known).is_none());
@@ -504,18 +511,18 @@ fn keys_that_a_rebuilt_frame_cannot_locate_are_never_called_absent() {
     let model = changes(&SeededRandom::new(6), 300);
     let written = add(&store(&disk), 3, &model);
     let meta = written.meta().clone();
-    let fences = &written.body.as_ref().unwrap().fences;
-    let block = fences.blocks() / 2;
-    for at in [fences.place(block).unwrap().offset + 9, meta.bytes - 1] {
-        disk.rot(&meta.id.path(), at, 1);
+    let separators = &written.body.as_ref().unwrap().separators;
+    let block = separators.blocks() / 2;
+    for at in [separators.block_at(block).unwrap().offset + 9, meta.bytes - 1] {
+        disk.flip_bits(&meta.id.path(), at, 1);
     }
     let set = open_sized(&disk, &[meta], TINY).set();
     for (key, value) in &model {
         let found = set.get(key, ReadMode::Waits).map(|found| found.map(value_of));
-        if fences.upto(key) <= block {
+        if separators.upto(key) <= block {
             assert_eq!(found.as_ref(), Ok(value));
         } else {
-            assert!(matches!(found, Err(RunError::Rotten(_))), "{found:?}");
+            assert!(matches!(found, Err(RunError::Corrupt(_))), "{found:?}");
         }
     }
 }
@@ -542,7 +549,7 @@ fn a_merge_drops_only_removals_that_no_older_run_needs() {
             file.write_at(meta.bytes - bytes, &[!byte[0]]).unwrap();
         }
         let store = open_sized(&disk, &written.set().metas(), RunSizes::default());
-        let merge = || store.merge(&store.set().runs()[..1], false, &RotRanges::default());
+        let merge = || store.merge(&store.set().runs()[..1], false, &CorruptRanges::default());
         // The first attempt reports a corrupt block.
         let merged = merge().or_else(|_| merge()).unwrap().unwrap();
         assert_eq!(merged.meta().removals, if before_end.is_some() { 5_000 } else { 50 });

@@ -11,13 +11,13 @@ use crate::{
 };
 
 use super::{
-    RUNS_FOLDER, RunContent, RunEnv, RunError, RunId, RunItem, RunMeta,
-    fences::{FenceKeys, FencesWriter, fence_key},
+    RUNS_DIRECTORY, RunContent, RunEnv, RunError, RunId, RunItem, RunMeta,
     filter::FilterBuilder,
     format::{
         BLOCK_BYTES_TARGET_MAX, Footer, KEY_BYTES_MAX, PartChecksum, RunPart, RunSalt, push_item,
     },
     section::SectionSpan,
+    separators::{Separators, SeparatorsWriter, separator_key},
     spare::SpareCopy,
 };
 
@@ -28,11 +28,11 @@ pub struct RunWriter {
     file: Arc<dyn DiskFile>,
     seal: RunSalt,
     filter: FilterBuilder,
-    fences: FencesWriter,
+    separators: SeparatorsWriter,
     block: Writer,
     block_highest: Ballot,
     /// The separator of the current block.
-    fence: Vec<u8>,
+    separator: Vec<u8>,
     buffer: Vec<u8>,
     /// The bytes that have been written to the file.
     written: u64,
@@ -47,7 +47,7 @@ impl RunWriter {
     /// # Errors
     /// [`RunError::Disk`], also when the file is there already.
     pub fn create(env: Arc<RunEnv>, id: RunId, items_max: u64) -> Result<Self, RunError> {
-        env.disk.create_dir(RUNS_FOLDER)?;
+        env.disk.create_dir(RUNS_DIRECTORY)?;
         let file = env.disk.create(&id.path(), Access::Cached)?;
         let meta = RunMeta {
             id,
@@ -67,10 +67,10 @@ impl RunWriter {
                 true => FilterBuilder::precise_for_keys(items_max),
                 false => FilterBuilder::for_keys(items_max),
             },
-            fences: FencesWriter::default(),
+            separators: SeparatorsWriter::default(),
             block: Writer::new(),
             block_highest: Ballot::ZERO,
-            fence: Vec::new(),
+            separator: Vec::new(),
             buffer: Vec::with_capacity(env.sizes.io_bytes + 2 * env.sizes.block_bytes),
             written: 0,
             synced: 0,
@@ -105,8 +105,8 @@ impl RunWriter {
         if self.block.is_empty() {
             // The first block's separator is the run's first key, unshortened.
             let is_first = self.meta.items == 0;
-            let fence = || fence_key(&self.meta.last, &item.key);
-            self.fence = if is_first { item.key.to_vec() } else { fence() };
+            let separator = || separator_key(&self.meta.last, &item.key);
+            self.separator = if is_first { item.key.to_vec() } else { separator() };
             push_item(&mut self.block, &[], item);
         } else {
             push_item(&mut self.block, &self.meta.last, item);
@@ -128,11 +128,11 @@ impl RunWriter {
 
     fn end_block(&mut self) -> Result<(), RunError> {
         let mut bytes = std::mem::take(&mut self.block).into_bytes();
-        let number = self.fences.blocks();
+        let number = self.separators.blocks();
         self.seal.seal(RunPart::Block(number), &mut bytes);
         let highest = std::mem::take(&mut self.block_highest);
         let len = u32::try_from(bytes.len()).expect("bounded by BLOCK_BYTES_MAX");
-        self.fences.push(len, &self.fence, highest);
+        self.separators.push(len, &self.separator, highest);
         self.meta.highest = self.meta.highest.max(highest);
         self.put(&bytes)
     }
@@ -178,10 +178,10 @@ impl RunWriter {
         if !self.block.is_empty() {
             self.end_block()?;
         }
-        let keys = std::mem::take(&mut self.fences);
+        let keys = std::mem::take(&mut self.separators);
         let last = self.meta.last.clone();
         let blocks = keys.blocks();
-        let fences = self.section(RunPart::FenceKeys, |run, sealing| {
+        let separators = self.section(RunPart::Separators, |run, sealing| {
             keys.write(&last, |piece| {
                 sealing.update(piece);
                 run.put(piece)
@@ -189,7 +189,7 @@ impl RunWriter {
         })?;
         if self.env.sizes.has_spares {
             // The filter limits the loss of a block, so they must not share a sector (INV-FILL-3).
-            let start = (fences.0 + fences.1).next_multiple_of(BLOCK_U64);
+            let start = (separators.0 + separators.1).next_multiple_of(BLOCK_U64);
             self.buffer.resize((start - self.written) as usize, 0);
         }
         let filter = std::mem::replace(&mut self.filter, FilterBuilder::for_keys(0)).into_bytes();
@@ -203,18 +203,18 @@ impl RunWriter {
             blocks,
             lsn_min: self.meta.lsn_min,
             lsn_max: self.meta.lsn_max,
-            fences,
+            separators,
             filter,
             highest: self.meta.highest,
         };
         if self.env.sizes.has_spares {
-            self.write_spares(&footer, keys.fences())?;
+            self.write_spares(&footer, keys.separators())?;
         }
         let footer = footer.to_bytes(self.seal);
         self.buffer.extend_from_slice(&footer);
         self.flush_buffer()?;
         self.file.sync()?;
-        self.env.disk.sync_dir(RUNS_FOLDER)?;
+        self.env.disk.sync_dir(RUNS_DIRECTORY)?;
         assert!(
             self.buffer.is_empty() && self.block.is_empty(),
             "all that was added is in the file"
@@ -223,11 +223,12 @@ impl RunWriter {
         Ok(Some(self.meta))
     }
 
-    fn write_spares(&mut self, footer: &Footer, fences: &FenceKeys) -> Result<(), RunError> {
-        let spare = SpareCopy::plan(footer, fences).expect("a file is far shorter than 2^64 bytes");
-        self.buffer.resize((spare.fences.0 - self.written) as usize, 0);
+    fn write_spares(&mut self, footer: &Footer, separators: &Separators) -> Result<(), RunError> {
+        let spare =
+            SpareCopy::plan(footer, separators).expect("a file is far shorter than 2^64 bytes");
+        self.buffer.resize((spare.separators.0 - self.written) as usize, 0);
         self.flush_buffer()?;
-        self.repeat(footer.fences.0..footer.fences.0 + footer.fences.1)?;
+        self.repeat(footer.separators.0..footer.separators.0 + footer.separators.1)?;
         self.repeat(spare.originals)
     }
 

@@ -22,7 +22,7 @@ use crate::{
     lsm::{
         checkpoint::Checkpoint,
         layers::{Memtable, MemtableEntry},
-        runs::{Run, RunContent, RunItem, plan::share_of},
+        runs::{Run, RunContent, RunItem, plan::staggered_limit},
     },
     state::{
         core::Core,
@@ -31,7 +31,7 @@ use crate::{
 };
 
 use super::{
-    super::{log_compaction::would_free_space, setback::Setback},
+    super::{log_compaction::would_free_space, setback::RetryBackoff},
     Job, LsmOutcome,
 };
 
@@ -58,7 +58,7 @@ pub(crate) struct Checkpoints {
     /// A checkpoint that can be written.
     ready: Option<Flush>,
     /// Delays the retry of a failed checkpoint.
-    setback: Setback,
+    setback: RetryBackoff,
     /// A memtable that has been written to a run, and whose memory is still to be freed.
     written: Option<Arc<Memtable>>,
 }
@@ -101,8 +101,8 @@ impl Checkpoints {
                 volumes: table.usage.recorded.clone(),
                 segments: table.usage.segments.map().clone(),
                 runs: Vec::new(),
-                rot: table.layers.rot().clone(),
-                scrub: table.usage.scrub.settled(),
+                corruption: table.layers.corruption().clone(),
+                scrub: table.usage.scrub.at_restart(),
                 usage: table.bucket_usage.saved().filter(|_| core.level >= ClusterLevel::VERSIONS),
                 footprints: table.footprints.saved().filter(|_| {
                     core.level >= ClusterLevel::RECOVERY && table.bucket_usage.is_complete()
@@ -143,18 +143,18 @@ impl Checkpoints {
         let tail = table.usage.segments.map().above(last.log.segment);
         let age = core.micros().saturating_sub(self.memtable_since);
         let share = if age >= LINGER_MICROS { LINGER_SHARE } else { 1 };
-        let memtable_bytes_max = share_of(core.id(), options.memtable_bytes_max);
-        let tail_max = share_of(core.id(), options.tail_segments_max as u64).max(1) as usize;
+        let memtable_bytes_max = staggered_limit(core.id(), options.memtable_bytes_max);
+        let tail_max = staggered_limit(core.id(), options.tail_segments_max as u64).max(1) as usize;
         let memtable = table.layers.memtable();
         memtable.weight() >= memtable_bytes_max / share
-            || memtable.replay_micros() >= share_of(core.id(), options.replay_micros_max)
+            || memtable.replay_micros() >= staggered_limit(core.id(), options.replay_micros_max)
             || tail.take(tail_max).count() == tail_max
             || would_free_space(core, last.log.segment..core.log.current_segment().unwrap_or(0))
             // No segment is recycled until a manifest says that segment numbers are in log order.
             || !last.log.is_ordered
-            || last.rot != *table.layers.rot()
+            || last.corruption != *table.layers.corruption()
             // Filled ranges are retired only after a manifest has the tally's result.
-            || (!last.rot.is_empty() && table.tallied.is_some_and(|at| at >= last.log.batch))
+            || (!last.corruption.is_empty() && table.tallied.is_some_and(|at| at >= last.log.batch))
     }
 
     /// The job that writes the ready checkpoint, unless a retry must still wait.
@@ -169,7 +169,7 @@ impl Checkpoints {
 
     /// Ends the checkpoint after its manifest was stored, and releases the old memtable.
     pub fn done(&mut self, core: &mut Core) {
-        self.setback = Setback::default();
+        self.setback = RetryBackoff::default();
         self.written = Some(core.table.layers.flushed());
     }
 
@@ -220,7 +220,7 @@ impl Flush {
                 runs.install_newest(run);
             }
         })?;
-        store.keeper.sample(&store.runs, &self.checkpoint.rot);
+        store.keeper.sample(&store.runs, &self.checkpoint.corruption);
         Ok(stored)
     }
 }

@@ -10,7 +10,7 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use holdfast_drive_api::RotRange;
+use holdfast_drive_api::CorruptRange;
 
 use crate::{
     lsm::{
@@ -20,7 +20,7 @@ use crate::{
     state::{core::Core, saved::Stored},
 };
 
-use super::{super::setback::Setback, Job, LsmOutcome};
+use super::{super::setback::RetryBackoff, Job, LsmOutcome};
 
 /// The first and the longest pause after a failure.
 const RETRY_MICROS: RangeInclusive<u64> = 5_000_000..=600_000_000;
@@ -28,9 +28,9 @@ const RETRY_MICROS: RangeInclusive<u64> = 5_000_000..=600_000_000;
 /// The copy that is in progress.
 #[derive(Default)]
 pub(crate) struct IntactKeys {
-    ranges: Vec<RotRange>,
+    ranges: Vec<CorruptRange>,
     stage: IntactStage,
-    setback: Setback,
+    setback: RetryBackoff,
 }
 
 #[derive(Default)]
@@ -53,9 +53,12 @@ impl IntactKeys {
         if !core.keeps_intact_keys() || !is_idle || self.setback.holds(core.micros()) {
             return None;
         }
-        let rot = core.table.layers.rot();
-        let ranges: Vec<RotRange> = rot.of_data().filter(|it| it.is_hidden()).cloned().collect();
-        if *rot != core.saved.last.rot || ranges.iter().all(|it| core.saved.copied.contains(it)) {
+        let corruption = core.table.layers.corruption();
+        let ranges: Vec<CorruptRange> =
+            corruption.of_data().filter(|it| it.is_hidden()).cloned().collect();
+        if *corruption != core.saved.last.corruption
+            || ranges.iter().all(|it| core.saved.copied.contains(it))
+        {
             return None;
         }
         self.ranges.clone_from(&ranges);

@@ -17,8 +17,10 @@ use crate::{
     device::{DiskError, DiskErrorKind},
     lsm::{
         checkpoint::Checkpoint,
-        rot::RotRange,
-        runs::{Merging, Run, RunError, RunId, plan::may_begin_beside, removals::REMOVALS_MIN},
+        corruption::CorruptRange,
+        runs::{
+            Merging, Run, RunError, RunId, plan::may_merge_concurrently, removals::REMOVALS_MIN,
+        },
     },
     state::{
         core::Core,
@@ -27,7 +29,7 @@ use crate::{
 };
 
 use super::{
-    super::{log_compaction::would_free_space, setback::Setback},
+    super::{log_compaction::would_free_space, setback::RetryBackoff},
     Job, LsmOutcome,
     checkpoint::STORE_AGAIN_MICROS,
 };
@@ -38,25 +40,25 @@ const MERGE_AGAIN_MICROS: RangeInclusive<u64> = 60_000_000..=3_600_000_000;
 /// The merges of a drive.
 #[derive(Default)]
 pub(crate) struct Merges {
-    under_way: Vec<UnderWay>,
+    under_way: Vec<RunningMerge>,
     /// The merges that are waiting for their next step.
     resting: Vec<Merging>,
     /// The finished merges that are waiting for their manifest.
     whole: Vec<Merging>,
     /// The inputs of each failed merge, with its backoff.
-    failed: Vec<(Vec<RunId>, Setback)>,
+    failed: Vec<(Vec<RunId>, RetryBackoff)>,
     /// The backoff after a manifest could not be stored.
-    unnamed: Setback,
+    unnamed: RetryBackoff,
     /// The state in which planning last found nothing to merge: the change count of the runs, the
     /// manifest's number, the number of runs to rewrite, and the scanned removals.
     nothing_at: Option<(u64, u64, usize, u64)>,
     /// A merge with inputs of at least this size is followed by an extra manifest.
     tidy_bytes: u64,
     /// One more manifest is due, so that neither names the inputs of the last merge.
-    is_untidy: bool,
+    needs_extra_manifest: bool,
 }
 
-struct UnderWay {
+struct RunningMerge {
     id: RunId,
     inputs: Vec<RunId>,
     bytes: u64,
@@ -112,16 +114,16 @@ impl Merges {
         }
         let under_way: Vec<u64> = self.under_way.iter().map(|merge| merge.bytes).collect();
         // A merge may drop a corrupt block only once its range is durable, so use the manifest's.
-        let plan = |protects: fn(&RotRange) -> bool| {
+        let plan = |protects: fn(&CorruptRange) -> bool| {
             runs.set().next_merge(
-                &last.rot,
+                &last.corruption,
                 runs.sizes().fan_in,
                 |run| self.bars(run.meta().id, now) || is_evidence(core, run, protects),
-                |bytes| may_begin_beside(&under_way, bytes),
+                |bytes| may_merge_concurrently(&under_way, bytes),
             )
         };
         // A merge that reaches the oldest run leaves no outdated item of a filled range below it.
-        let planned = plan(RotRange::is_unfilled).filter(|(_, reaches_oldest)| *reaches_oldest);
+        let planned = plan(CorruptRange::is_unfilled).filter(|(_, reaches_oldest)| *reaches_oldest);
         let planned = planned.or_else(|| plan(|_| true));
         match planned {
             Some((inputs, reaches_oldest)) => self.begin(core, inputs, reaches_oldest),
@@ -136,12 +138,13 @@ impl Merges {
             !self.under_way.iter().any(|merge| merge.inputs.contains(&id))
         };
         assert!(inputs.iter().all(is_free), "a run takes part in one merge");
-        let (runs, rot) = (&core.saved.store.runs, &core.saved.last.rot);
-        let merging = runs.begin_merge(inputs, reaches_oldest, rot);
+        let runs = &core.saved.store.runs;
+        let corruption = &core.saved.last.corruption;
+        let merging = runs.begin_merge(inputs, reaches_oldest, corruption);
         let metas = merging.inputs().iter().map(|run| run.meta());
         let (inputs, bytes) =
             metas.map(|meta| (meta.id, meta.bytes)).unzip::<_, _, Vec<_>, Vec<_>>();
-        self.under_way.push(UnderWay { id: merging.id(), inputs, bytes: bytes.iter().sum() });
+        self.under_way.push(RunningMerge { id: merging.id(), inputs, bytes: bytes.iter().sum() });
         self.resting.push(merging);
     }
 
@@ -158,17 +161,17 @@ impl Merges {
             Merged::Whole(merging) => return self.whole.push(merging),
             Merged::Failed(id, error) => (id, error),
         };
-        if let RunError::Rotten(met) = error {
+        if let RunError::Corrupt(met) = error {
             // No backoff is needed: once the range is recorded, a merge skips the corrupt block.
             self.end(id);
-            core.table.layers.meet(met);
+            core.table.layers.note_corrupt_range(met);
             return;
         }
         tracing::error!(drive = %core.id(), %error, "a merge failed; its runs are kept and it \
              will be retried");
         self.fail(id, core.micros(), error.to_string());
         if let RunError::Disk(error) = error {
-            core.noted::<()>(Err(error));
+            core.check_disk_result::<()>(Err(error));
         }
     }
 
@@ -195,7 +198,7 @@ impl Merges {
         // Only the older manifest needs these segments.
         let held = core.saved.first_segment..core.saved.last.log.first_segment();
         let is_due = core.saved.take_due() || would_free_space(core, held);
-        if !std::mem::take(&mut self.is_untidy) && !is_due {
+        if !std::mem::take(&mut self.needs_extra_manifest) && !is_due {
             return None;
         }
         let (store, last) = (core.saved.store.clone(), core.saved.last.clone());
@@ -206,8 +209,8 @@ impl Merges {
     pub fn named(&mut self, id: RunId, input_bytes: u64) {
         let inputs = self.end(id);
         self.failed.retain(|(failed, _)| !failed.iter().any(|run| inputs.contains(run)));
-        self.unnamed = Setback::default();
-        self.is_untidy = input_bytes >= self.tidy_bytes;
+        self.unnamed = RetryBackoff::default();
+        self.needs_extra_manifest = input_bytes >= self.tidy_bytes;
     }
 
     /// Queues a merge whose manifest could not be stored for a retry. Its output is kept, because
@@ -218,7 +221,7 @@ impl Merges {
     }
 
     /// Schedules a retry after the last manifest could not be stored again.
-    pub fn put_off(&mut self, core: &mut Core) {
+    pub(crate) fn retry_manifest_later(&mut self, core: &mut Core) {
         self.unnamed.meet(core.micros(), &STORE_AGAIN_MICROS, String::new());
         core.saved.renew();
     }
@@ -226,7 +229,7 @@ impl Merges {
     /// Notes that a manifest was stored, which displaces the older one. No extra manifest is
     /// needed.
     pub(crate) const fn tidied(&mut self) {
-        self.is_untidy = false;
+        self.needs_extra_manifest = false;
     }
 
     /// The warning for an operator if merges are failing.
@@ -238,8 +241,8 @@ impl Merges {
 
 /// Whether a run may be needed to tell the current keys of a corrupt range from outdated ones. A
 /// merge would drop the corrupt block and its filter (INV-FILL-3).
-pub(super) fn is_evidence(core: &Core, run: &Run, protects: fn(&RotRange) -> bool) -> bool {
-    core.saved.last.rot.of_data().any(|it| protects(it) && run.meta().lsn_min <= it.upto)
+pub(super) fn is_evidence(core: &Core, run: &Run, protects: fn(&CorruptRange) -> bool) -> bool {
+    core.saved.last.corruption.of_data().any(|it| protects(it) && run.meta().lsn_min <= it.upto)
 }
 
 /// Stores a manifest that lists a merge's output instead of its inputs, and switches lookups to it.
@@ -261,7 +264,7 @@ fn name(store: &StateFiles, merging: Merging, last: Checkpoint) -> LsmOutcome {
     };
     match stored {
         Ok((checkpoint, first_segment)) => {
-            store.keeper.sample(&store.runs, &checkpoint.rot);
+            store.keeper.sample(&store.runs, &checkpoint.corruption);
             let bytes = inputs.iter().map(|run| run.meta().bytes).sum();
             LsmOutcome::MergeNamed(merging.id(), bytes, Stored::Yes(checkpoint, first_segment))
         }

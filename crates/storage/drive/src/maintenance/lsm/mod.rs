@@ -19,7 +19,7 @@ mod retirement;
 
 use std::sync::Arc;
 
-use holdfast_drive_api::RotRange;
+use holdfast_drive_api::CorruptRange;
 
 pub(crate) use self::checkpoint::CHECKPOINT_JOB;
 
@@ -136,7 +136,7 @@ impl LsmUpkeep {
             }
             LsmOutcome::Stored(stored) => {
                 if matches!(stored, Stored::No(_)) {
-                    self.merges.put_off(core);
+                    self.merges.retry_manifest_later(core);
                 }
                 self.stored(core, stored);
             }
@@ -173,11 +173,11 @@ impl LsmUpkeep {
                 }
             }
             Stored::No(SaveFailure::Disk(error)) => {
-                core.noted::<()>(Err(error));
+                core.check_disk_result::<()>(Err(error));
             }
             Stored::No(SaveFailure::Runs(error)) => {
-                if let RunError::Rotten(met) = &error {
-                    core.table.layers.meet(met.clone());
+                if let RunError::Corrupt(met) = &error {
+                    core.table.layers.note_corrupt_range(met.clone());
                 }
                 tracing::error!(drive = %core.id(), %error, "a run was not written");
             }
@@ -189,7 +189,7 @@ impl LsmUpkeep {
     }
 
     /// Takes the corrupt ranges that have no void records left. The caller logs them as healed.
-    pub(crate) fn take_retired(&mut self) -> Option<Vec<RotRange>> {
+    pub(crate) fn take_retired(&mut self) -> Option<Vec<CorruptRange>> {
         self.retirement.take_done()
     }
 

@@ -12,7 +12,7 @@
 
 use std::sync::Arc;
 
-use holdfast_drive_api::{RotRange, RotStanding};
+use holdfast_drive_api::{CorruptRange, RepairStage};
 
 use crate::{
     lsm::runs::{Run, RunId},
@@ -30,7 +30,7 @@ use super::{
 pub(crate) struct Retirement(Option<Retiring>);
 
 struct Retiring {
-    ranges: Vec<RotRange>,
+    ranges: Vec<CorruptRange>,
     /// Runs with a lower ID may contain void records.
     below: RunId,
     /// Whether the index was discarded after the last of those runs was rewritten.
@@ -60,7 +60,7 @@ impl Retirement {
     }
 
     /// Takes the ranges of a finished retirement.
-    pub fn take_done(&mut self) -> Option<Vec<RotRange>> {
+    pub fn take_done(&mut self) -> Option<Vec<CorruptRange>> {
         self.0.take_if(|retiring| retiring.is_done).map(|retiring| retiring.ranges)
     }
 }
@@ -69,8 +69,9 @@ impl Retiring {
     /// Starts to retire the manifest's filled ranges. Every run that is written from now on omits
     /// their void records.
     fn begin(saved: &Saved) -> Option<Self> {
-        let filled = |range: &&RotRange| matches!(range.standing, RotStanding::Filled(_));
-        let ranges: Vec<RotRange> = saved.last.rot.all().iter().filter(filled).cloned().collect();
+        let filled = |range: &&CorruptRange| matches!(range.standing, RepairStage::Filled(_));
+        let ranges: Vec<CorruptRange> =
+            saved.last.corruption.all().iter().filter(filled).cloned().collect();
         let below = saved.store.runs.next_id();
         let begun = Self { ranges, below, is_indexed: false, clean: None, is_done: false };
         (!begun.ranges.is_empty()).then_some(begun)
@@ -79,7 +80,7 @@ impl Retiring {
     /// Whether a run may contain void records of these ranges.
     fn concerns(&self, run: &Run) -> bool {
         let meta = run.meta();
-        let meets = |range: &RotRange| {
+        let meets = |range: &CorruptRange| {
             meta.last >= range.start && (range.end.is_empty() || meta.first < range.end)
         };
         meta.id < self.below && self.ranges.iter().any(meets)
@@ -98,9 +99,9 @@ impl Retiring {
             let run: &Arc<Run> = &set.runs()[at];
             // Wait if the run has corruption that the manifest lacks, or if its last rewrite
             // failed.
-            if run.can_merge(&last.rot)
+            if run.can_merge(&last.corruption)
                 && !merges.bars(run.meta().id, core.micros())
-                && !is_evidence(core, run, RotRange::is_unfilled)
+                && !is_evidence(core, run, CorruptRange::is_unfilled)
             {
                 merges.begin(core, vec![run.clone()], at + 1 == set.runs().len());
             }
@@ -111,7 +112,7 @@ impl Retiring {
         if index.is_rebuilding() {
             return None;
         }
-        if !std::mem::replace(&mut self.is_indexed, true) && store.keeper.begin_anew() {
+        if !std::mem::replace(&mut self.is_indexed, true) && store.keeper.discard_for_rebuild() {
             return None;
         }
         let clean = *self.clean.get_or_insert(last.sequence);

@@ -7,8 +7,8 @@
 //! | The runs that exist after that stage | The key range is recorded as corrupt |
 //! | The manifests and their pages | Both manifests are rewritten |
 //!
-//! The *book* (`value::scrub_book`) stores the pass's progress. Its *ledger* counts the shards that
-//! are still to be read, and a pass is complete only if none remain (INV-SCRUB-1). The book is
+//! The *book* (`value::scrub_state`) stores the pass's progress. Its *ledger* counts the shards
+//! that are still to be read, and a pass is complete only if none remain (INV-SCRUB-1). The book is
 //! logged every ten seconds and stored in every checkpoint. A restart repeats the later steps.
 //!
 //! One step runs at a time. As with a client's read, the space that it reads cannot be reused.
@@ -31,8 +31,8 @@ use crate::{
     log::record::Record,
     lsm::{
         layers::{BaseError, Page},
-        manifest::look::{Looked, Spot},
-        runs::RottenRange,
+        manifest::scrub::{ManifestScrubPosition, ManifestScrubStep},
+        runs::CorruptBlockRange,
     },
     state::{
         core::Core,
@@ -40,7 +40,7 @@ use crate::{
     },
     value::{
         Value,
-        scrub_book::{PLACES_END, RATE_MAX, rate_set},
+        scrub_state::{LOCATIONS_END, RATE_MAX, rate_set},
     },
 };
 
@@ -79,7 +79,7 @@ pub(crate) struct Scrub {
     ready: Option<Box<ScrubQueue>>,
     run: RunAt,
     /// The position in the manifests and their pages.
-    named_from: Spot,
+    named_from: ManifestScrubPosition,
     /// Whether this pass has read the manifests and their pages.
     named_read: bool,
     pace: Pace,
@@ -105,20 +105,20 @@ pub(crate) enum ScrubStep {
         begun: u64,
         cost: u64,
         queue: Box<ScrubQueue>,
-        rotten: Vec<OperationId>,
+        corrupt: Vec<OperationId>,
         token: TurnToken,
     },
     Run {
         begun: u64,
         at: usize,
         bytes: u64,
-        met: Vec<RottenRange>,
+        met: Vec<CorruptBlockRange>,
         end: Option<u64>,
         token: TurnToken,
     },
     Named {
         begun: u64,
-        looked: Result<Looked, DiskError>,
+        looked: Result<ManifestScrubStep, DiskError>,
         token: TurnToken,
     },
 }
@@ -165,7 +165,7 @@ impl Scrub {
         if order != ScrubOrder::Status {
             (self.is_dirty, self.kept_at) = (true, 0);
             // An acknowledged command must survive a crash.
-            let book = Box::new(core.table.usage.scrub.settled());
+            let book = Box::new(core.table.usage.scrub.at_restart());
             basis.add(core.record(&Record::Scrub(book), true)?.batch);
         }
         Ok(DriveReply::Scrub(Box::new(status(core))))
@@ -226,13 +226,13 @@ impl Scrub {
     /// If the scan fails or has to wait. In the second case, it is called again.
     pub fn plan(&mut self, core: &mut Core) -> Result<(), Rejection> {
         let from = core.table.usage.scrub.ledger.from().clone();
-        if from[..] >= PLACES_END[..] {
+        if from[..] >= LOCATIONS_END[..] {
             self.end_of_shards(core);
             return Ok(());
         }
-        match core.table.layers.scan(&from, Some(&PLACES_END), PAGE) {
+        match core.table.layers.scan(&from, Some(&LOCATIONS_END), PAGE) {
             Ok(page) => self.take_step(core, &page),
-            Err(BaseError::Rotten(met)) => self.pass_hidden(core, &from, &met),
+            Err(BaseError::Corrupt(met)) => self.pass_hidden(core, &from, &met),
             Err(error) => return Err(error.into()),
         }
         Ok(())
@@ -240,7 +240,7 @@ impl Scrub {
 
     fn take_step(&mut self, core: &mut Core, page: &Page) {
         let budget = step_budget(core);
-        let mut to = page.next.clone().unwrap_or_else(|| Bytes::from_static(&PLACES_END));
+        let mut to = page.next.clone().unwrap_or_else(|| Bytes::from_static(&LOCATIONS_END));
         let (mut taken, mut read) = (ShardCount::default(), ShardCount::default());
         let mut cost = 0;
         let mut items = VecDeque::new();
@@ -249,15 +249,15 @@ impl Scrub {
                 to = key.clone();
                 break;
             }
-            let (Value::Place(record), Some(operation)) = (&**value, operation_of(key)) else {
+            let (Value::Location(record), Some(operation)) = (&**value, operation_of(key)) else {
                 continue;
             };
-            let len = record.place.len();
-            if record.place.is_none() {
+            let len = record.location.len();
+            if record.location.is_none() {
                 continue;
             }
             taken.add(ShardCount::one(len));
-            if record.rotten {
+            if record.corrupt {
                 // The corruption is known, but a register that refers to the shard may not show it.
                 read.add(ShardCount::one(len));
                 self.owners.want(operation);
@@ -280,17 +280,17 @@ impl Scrub {
     }
 
     /// Skips a corrupt range of locations. Its shards cannot be found, so they stay in the ledger.
-    fn pass_hidden(&mut self, core: &mut Core, from: &Bytes, met: &RottenRange) {
-        core.table.layers.meet(met.clone());
-        let rot = core.table.layers.rot();
-        let is_known = rot.knows(&met.into()) || !rot.has_room();
+    fn pass_hidden(&mut self, core: &mut Core, from: &Bytes, met: &CorruptBlockRange) {
+        core.table.layers.note_corrupt_range(met.clone());
+        let corruption = core.table.layers.corruption();
+        let is_known = corruption.knows(&met.into()) || !corruption.has_room();
         let starts_here = met.start <= *from;
         if !(is_known && starts_here) {
             // The next tick records the range, and the scan then stops before it.
             return;
         }
-        let end = met.end.clone().filter(|end| end[..] < PLACES_END[..] && end > from);
-        let end = end.unwrap_or_else(|| Bytes::from_static(&PLACES_END));
+        let end = met.end.clone().filter(|end| end[..] < LOCATIONS_END[..] && end > from);
+        let end = end.unwrap_or_else(|| Bytes::from_static(&LOCATIONS_END));
         core.table.usage.scrub.ledger.step(end, ShardCount::default());
         core.table.usage.scrub.ledger.close();
         self.is_dirty = true;
@@ -335,18 +335,18 @@ impl Scrub {
         let (store, drive, from) = (core.saved.store.clone(), core.id(), self.named_from);
         let (token, budget) = (self.turn.token(), step_budget(core).min(LOOK_BYTES));
         Job::behind(Priority::Scrub, "scrub manifests", move || {
-            let looked = store.manifests.lock().look(drive, from, budget);
+            let looked = store.manifests.lock().scrub_step(drive, from, budget);
             ScrubStep::Named { begun: now, looked, token }
         })
     }
 
     /// Handles the outcome of [`Self::read_named`], and returns the bytes that it read. If anything
     /// was unreadable, this requests new manifests.
-    fn named_read(&mut self, core: &mut Core, looked: Result<Looked, DiskError>) -> u64 {
+    fn named_read(&mut self, core: &mut Core, looked: Result<ManifestScrubStep, DiskError>) -> u64 {
         let looked = looked.unwrap_or_else(|error| {
             tracing::warn!(drive = %core.id(), %error, "the scrub cannot read data referenced by \
                  the manifests");
-            Looked::default()
+            ManifestScrubStep::default()
         });
         if looked.unread > 0 {
             core.saved.renew();
@@ -359,16 +359,16 @@ impl Scrub {
     /// Handles the outcome of a job.
     pub fn done(&mut self, core: &mut Core, step: ScrubStep) {
         let (begun, cost, pause) = match step {
-            ScrubStep::Shards { begun, cost, queue, rotten, token } => {
+            ScrubStep::Shards { begun, cost, queue, corrupt, token } => {
                 drop(token);
-                rotten.into_iter().for_each(|operation| self.owners.want(operation));
+                corrupt.into_iter().for_each(|operation| self.owners.want(operation));
                 let pause = if queue.tries > 0 { AGAIN_MICROS } else { 0 };
                 self.shards_read(core, queue);
                 (begun, cost, pause)
             }
             ScrubStep::Run { begun, at, bytes, met, end, token } => {
                 drop(token);
-                met.into_iter().for_each(|met| core.table.layers.meet(met));
+                met.into_iter().for_each(|met| core.table.layers.note_corrupt_range(met));
                 self.run_read(core, at, bytes, end);
                 (begun, bytes, 0)
             }
@@ -434,7 +434,7 @@ impl Scrub {
         if !self.is_dirty || (self.kept_at > 0 && since < KEEP_MICROS) {
             return;
         }
-        let book = Box::new(core.table.usage.scrub.settled());
+        let book = Box::new(core.table.usage.scrub.at_restart());
         // If the log cannot take the record now, the next tick retries.
         if core.record(&Record::Scrub(book), false).is_ok() {
             (self.is_dirty, self.kept_at) = (false, now.max(1));

@@ -14,7 +14,7 @@ use crate::{
     device::io_pool::Priority,
     lsm::layers::{Base, BaseError},
     state::core::Core,
-    value::{PLACE_SPACE, RegisterRecord, Value},
+    value::{LOCATION_SPACE, RegisterRecord, Value},
 };
 
 use super::super::{
@@ -90,7 +90,7 @@ impl Owners {
         self.sought = std::mem::take(&mut self.wanted);
         let (sought, (base, _)) = (self.sought.clone(), core.table.layers.base());
         Some(Job::behind(Priority::Scrub, "find the owners of corrupt shards", move || {
-            who_names(&*base, &sought)
+            find_owning_registers(&*base, &sought)
         }))
     }
 
@@ -106,7 +106,7 @@ impl Owners {
                 return;
             }
         };
-        for (key, value) in core.table.layers.above_base(&[1], &[PLACE_SPACE]) {
+        for (key, value) in core.table.layers.above_base(&[1], &[LOCATION_SPACE]) {
             if let Some(Value::Register(record)) = value {
                 names(key, record, &sought, &mut found);
             }
@@ -124,21 +124,21 @@ impl Owners {
 
 /// All registers in the runs that refer to one of the operations. The keys of corrupt blocks are
 /// skipped, because a range can stay lost until an operator accepts it.
-fn who_names(
+fn find_owning_registers(
     base: &dyn Base,
     sought: &BTreeSet<OperationId>,
 ) -> Result<Vec<OwningRegister>, BaseError> {
-    let last = Bytes::from_static(&[PLACE_SPACE]);
+    let last = Bytes::from_static(&[LOCATION_SPACE]);
     let mut found = Vec::new();
     let mut start = Bytes::from_static(&[1]);
     let mut end = last.clone();
     while start < last {
         let page = match base.scan(&start, Some(&end), PAGE) {
-            Err(BaseError::Rotten(met)) if met.start > start => {
+            Err(BaseError::Corrupt(met)) if met.start > start => {
                 end = met.start;
                 continue;
             }
-            Err(BaseError::Rotten(met)) => {
+            Err(BaseError::Corrupt(met)) => {
                 start = met.end.unwrap_or_else(|| last.clone());
                 end = last.clone();
                 continue;

@@ -4,7 +4,7 @@ use holdfast_drive_api::scrub::ScrubPhase;
 
 use crate::{
     state::core::Core,
-    value::scrub_book::{RATE_DEFAULT, rate_for},
+    value::scrub_state::{RATE_DEFAULT, rate_for},
 };
 
 use super::{SHARD_BYTES_MIN, Scrub};

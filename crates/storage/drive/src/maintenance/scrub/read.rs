@@ -8,7 +8,7 @@ use holdfast_types::{ErrorClass, Geometry, OperationId, limits};
 use crate::{
     lsm::runs::Run,
     maintenance::job::TurnToken,
-    value::{Place, PlaceRecord},
+    value::{LocationRecord, ShardLocation},
     volume::read::{Medium, ShardReader},
 };
 
@@ -69,7 +69,8 @@ pub(crate) fn read_shards(
     token: TurnToken,
 ) -> ScrubStep {
     assert!(budget > 0, "a step without a budget reads nothing, for ever");
-    let (mut cost, mut rotten) = (0, Vec::new());
+    let mut cost = 0;
+    let mut corrupt = Vec::new();
     while let Some(item) = queue.items.front_mut().filter(|_| cost < budget) {
         let read = item.read(queue.block);
         let geometry = item.reader.geometry;
@@ -80,7 +81,7 @@ pub(crate) fn read_shards(
             Ok((count, is_headed)) => {
                 // A shard with corrupt headers is reported too, so that `verification` rewrites
                 // them.
-                rotten.extend((!is_headed).then_some(item.operation));
+                corrupt.extend((!is_headed).then_some(item.operation));
                 (queue.block, queue.tries) = (queue.block + count, 0);
                 if queue.block < geometry.stripe_count() {
                     continue;
@@ -88,7 +89,7 @@ pub(crate) fn read_shards(
                 queue.read.add(ShardCount::one(item.len));
             }
             Err(error) if error.class() == ErrorClass::Damaged => {
-                rotten.push(item.operation);
+                corrupt.push(item.operation);
                 queue.read.add(ShardCount::one(item.len));
             }
             Err(_) if queue.tries < TRIES_MAX => {
@@ -102,7 +103,7 @@ pub(crate) fn read_shards(
         (queue.block, queue.tries) = (0, 0);
         queue.items.pop_front();
     }
-    ScrubStep::Shards { begun, cost, queue, rotten, token }
+    ScrubStep::Shards { begun, cost, queue, corrupt, token }
 }
 
 /// Verifies a run's blocks, starting at block `at`. After the last one, it verifies the run's
@@ -121,14 +122,16 @@ pub(crate) fn read_run(
             for error in found.failed {
                 tracing::warn!(%error, run = run.meta().id.0, "the scrub cannot read a run");
             }
-            met.extend(found.rotten);
+            met.extend(found.corrupt);
             (at, bytes) = (found.next, bytes + found.bytes);
             continue;
         }
         match run.verify_frame() {
             Ok(Some(len)) => bytes += len,
-            rotten => {
-                tracing::error!(run = run.meta().id.0, ?rotten, "a run's frame is corrupt");
+            corrupt => {
+                tracing::error!(
+                    run = run.meta().id.0, rotten = ?corrupt, "a run's frame is corrupt"
+                );
                 run.note_corrupt_frame();
             }
         }
@@ -148,10 +151,10 @@ pub(crate) const fn plain(len: u64, block_bytes: u32) -> Geometry {
 const CHECKSUM: u64 = holdfast_types::geometry::CHECKSUM_BYTES as u64;
 
 /// The block size to assume for a shard, unless an extent header gives the real one.
-pub(crate) fn block_guess(record: &PlaceRecord) -> u32 {
-    let inline = matches!(record.place, Place::Inline { .. });
+pub(crate) fn block_guess(record: &LocationRecord) -> u32 {
+    let inline = matches!(record.location, ShardLocation::Inline { .. });
     // An inline shard is always a single block.
-    let len = u32::try_from(record.place.len()).unwrap_or(u32::MAX);
+    let len = u32::try_from(record.location.len()).unwrap_or(u32::MAX);
     if inline { len.max(limits::BLOCK_BYTES) } else { limits::BLOCK_BYTES }
 }
 

@@ -2,17 +2,20 @@
 //! in step with the registers.
 
 use bytes::Bytes;
-use holdfast_drive_api::RotRange;
+use holdfast_drive_api::CorruptRange;
 use holdfast_register::Held;
 use holdfast_types::{BucketPhase, Keyspace, Lsn, OperationId, ShardIndex};
 
 use crate::{
     log::record::{NewShard, Record},
     lsm::layers::BaseError,
-    value::{Extent, Note, PendingPrefix, Place, PlaceRecord, REPAIR_SPACE, RegisterRecord, Value},
+    value::{
+        EntryLocalData, Extent, LocationRecord, PendingPrefix, REPAIR_SPACE, RegisterRecord,
+        ShardLocation, Value,
+    },
 };
 
-use super::{Dropped, KnownBucket, Table, new_repairs::PendingWork, usage::PlaceUsage};
+use super::{Dropped, KnownBucket, Table, new_repairs::PendingWork, usage::ShardSpaceUsage};
 
 impl Table {
     /// Applies a record of `batch`, and returns the shards that it drops. `inline` is the location
@@ -24,7 +27,7 @@ impl Table {
         &mut self,
         batch: u64,
         record: &Record,
-        inline: &Place,
+        inline: &ShardLocation,
     ) -> Result<Vec<Dropped>, BaseError> {
         assert!(
             batch >= self.batch,
@@ -34,8 +37,8 @@ impl Table {
         self.layers.logged(inline.len());
         match record {
             Record::Accept { register, held, note, shard } => {
-                let place = placed(shard, inline);
-                self.accept(batch, register, held, note, place)
+                let location = placed(shard, inline);
+                self.accept(batch, register, held, note, location)
             }
             Record::Settle { register, operation, holders, set_size, drop_below } => {
                 self.settle(register, |r| r.settle(*operation, *holders, *set_size, *drop_below))
@@ -47,8 +50,8 @@ impl Table {
             Record::Move { operation, old, new } => {
                 self.relocate(*operation, old, placed(new, inline))
             }
-            Record::Lost { register, operation, place } => {
-                if !self.condemn(register, *operation, place)? {
+            Record::Lost { register, operation, location } => {
+                if !self.mark_corrupt(register, *operation, location)? {
                     return Ok(Vec::new());
                 }
                 self.change(register, Some(batch), |record| record.lose(*operation))
@@ -71,17 +74,17 @@ impl Table {
         batch: u64,
         register: &Bytes,
         held: &Held,
-        note: &Note,
-        place: Place,
+        note: &EntryLocalData,
+        location: ShardLocation,
     ) -> Result<Vec<Dropped>, BaseError> {
         let operation = held.entry.operation;
         self.highest = self.highest.max(held.entry.ballot);
         let mut dropped = Vec::new();
-        self.tell_census(register, held.entry.data_operations(), true);
-        let mut is_counted = self.counts_already(register, held)?;
-        if !place.is_none() {
+        self.update_census(register, held.entry.data_operations(), true);
+        let mut is_counted = self.is_reference_counted(register, held)?;
+        if !location.is_none() {
             let names = u64::from(!is_counted && held.entry.geometry.has_data());
-            dropped.extend(self.put_place(batch, operation, note, place, names)?);
+            dropped.extend(self.put_location(batch, operation, note, location, names)?);
             is_counted = true;
         }
         for operation in held.entry.data_operations() {
@@ -98,69 +101,71 @@ impl Table {
     /// Whether the entry's shard location already counts a reference from this register. That is
     /// the case if the register was lost in a corrupt range and is now being refilled. Only its own
     /// register refers to an object's shard, so an existing reference must be from there.
-    fn counts_already(&self, register: &Bytes, held: &Held) -> Result<bool, BaseError> {
+    fn is_reference_counted(&self, register: &Bytes, held: &Held) -> Result<bool, BaseError> {
         let operation = held.entry.operation;
         let is_object = register.first() == Some(&(Keyspace::Object as u8));
-        let refilled = self.layers.rot().voids(register, Lsn(0));
+        let refilled = self.layers.corruption().voids(register, Lsn(0));
         if !(is_object && refilled && held.entry.geometry.has_data()) {
             return Ok(false);
         }
         let known = self.register(register)?.0.state.of_operation(operation).is_some();
-        Ok(!known && self.place(operation)?.0.references > 0)
+        Ok(!known && self.location(operation)?.0.references > 0)
     }
 
     /// Stores a shard's location, and adds `names` references to it. Returns the copy that is not
     /// needed: the new one if the drive already has an intact shard, or else the corrupt one that
     /// the new copy replaces (INV-ROT-1).
-    fn put_place(
+    fn put_location(
         &mut self,
         batch: u64,
         operation: OperationId,
-        note: &Note,
-        place: Place,
+        note: &EntryLocalData,
+        location: ShardLocation,
         names: u64,
     ) -> Result<Option<Dropped>, BaseError> {
-        let (mut record, _) = self.place(operation)?;
-        if record.is_whole() {
+        let (mut record, _) = self.location(operation)?;
+        if record.is_intact() {
             if names > 0 {
                 self.refer(operation, names.cast_signed(), note.shard)?;
             }
-            let record = PlaceRecord { shard: note.shard, place, ..PlaceRecord::default() };
+            let record =
+                LocationRecord { shard: note.shard, location, ..LocationRecord::default() };
             return Ok(Some(Dropped { operation, record }));
         }
         let was_absent = record.references == 0;
         record.references += names;
-        let key = PlaceRecord::key(operation).to_vec().into();
-        let was = std::mem::replace(&mut record.place, place);
-        let old = PlaceRecord { shard: record.shard, place: was, ..PlaceRecord::default() };
-        self.usage.goes(&mut self.facts, operation, &old.place, self.batch);
-        self.usage.comes(&mut self.facts, operation, &record.place, self.batch);
+        let key = LocationRecord::key(operation).to_vec().into();
+        let was = std::mem::replace(&mut record.location, location);
+        let old =
+            LocationRecord { shard: record.shard, location: was, ..LocationRecord::default() };
+        self.usage.goes(&mut self.facts, operation, &old.location, self.batch);
+        self.usage.comes(&mut self.facts, operation, &record.location, self.batch);
         record.shard = note.shard;
-        record.rotten = false;
-        self.layers.put(key, Some(Value::Place(record)), batch, was_absent);
-        Ok((!old.place.is_none()).then_some(Dropped { operation, record: old }))
+        record.corrupt = false;
+        self.layers.put(key, Some(Value::Location(record)), batch, was_absent);
+        Ok((!old.location.is_none()).then_some(Dropped { operation, record: old }))
     }
 
-    /// Marks the shard at `place` as corrupt, and keeps its bytes (INV-ROT-1). Returns `false` if
-    /// the shard has been moved or dropped meanwhile.
-    fn condemn(
+    /// Marks the shard at `location` as corrupt, and keeps its bytes (INV-ROT-1). Returns `false`
+    /// if the shard has been moved or dropped meanwhile.
+    fn mark_corrupt(
         &mut self,
         register: &Bytes,
         operation: OperationId,
-        place: &Place,
+        location: &ShardLocation,
     ) -> Result<bool, BaseError> {
-        let (mut record, basis) = self.place(operation)?;
-        if record.place != *place || record.references == 0 {
+        let (mut record, basis) = self.location(operation)?;
+        if record.location != *location || record.references == 0 {
             return Ok(false);
         }
-        if place.is_none() {
+        if location.is_none() {
             // The shard's index was lost with its location, and a healed part does not bring one.
             record.shard = self.register(register)?.0.shard_of(operation).unwrap_or(record.shard);
         }
-        self.usage.scrub.found(!record.rotten);
-        record.rotten = true;
-        let key = PlaceRecord::key(operation).to_vec().into();
-        self.layers.put(key, Some(Value::Place(record)), basis.max(self.batch), false);
+        self.usage.scrub.found(!record.corrupt);
+        record.corrupt = true;
+        let key = LocationRecord::key(operation).to_vec().into();
+        self.layers.put(key, Some(Value::Location(record)), basis.max(self.batch), false);
         Ok(true)
     }
 
@@ -225,7 +230,7 @@ impl Table {
         }
         let mut dropped = Vec::new();
         for held in gone {
-            self.tell_census(register, held.entry.data_operations(), false);
+            self.update_census(register, held.entry.data_operations(), false);
             for operation in held.entry.data_operations() {
                 dropped.extend(self.refer(operation, -1, ShardIndex(0))?);
             }
@@ -275,15 +280,15 @@ impl Table {
         by: i64,
         shard: ShardIndex,
     ) -> Result<Option<Dropped>, BaseError> {
-        let (mut record, basis) = self.place(operation)?;
-        let was_absent = record.references == 0 && record.place.is_none();
+        let (mut record, basis) = self.location(operation)?;
+        let was_absent = record.references == 0 && record.location.is_none();
         if was_absent {
             record.shard = shard;
         }
         record.references = record.references.saturating_add_signed(by);
-        let key: Bytes = PlaceRecord::key(operation).to_vec().into();
+        let key: Bytes = LocationRecord::key(operation).to_vec().into();
         if record.references > 0 {
-            self.layers.put(key, Some(Value::Place(record)), basis, was_absent);
+            self.layers.put(key, Some(Value::Location(record)), basis, was_absent);
             return Ok(None);
         }
         // An unreadable location is removed, because its block may be read again (INV-FILL-3).
@@ -292,8 +297,8 @@ impl Table {
             return Ok(None);
         }
         self.layers.put(key, None, basis, was_absent);
-        self.usage.goes(&mut self.facts, operation, &record.place, self.batch);
-        Ok((!record.place.is_none()).then_some(Dropped { operation, record }))
+        self.usage.goes(&mut self.facts, operation, &record.location, self.batch);
+        Ok((!record.location.is_none()).then_some(Dropped { operation, record }))
     }
 
     /// Moves a shard from `old` to the intact copy at `new`, and drops the old copy. If the shard
@@ -301,41 +306,47 @@ impl Table {
     fn relocate(
         &mut self,
         operation: OperationId,
-        old: &Place,
-        new: Place,
+        old: &ShardLocation,
+        new: ShardLocation,
     ) -> Result<Vec<Dropped>, BaseError> {
-        let (mut record, basis) = self.place(operation)?;
+        let (mut record, basis) = self.location(operation)?;
         // Readers of the new location must wait for this batch, which may contain the bytes. A move
         // of an intact shard between volumes is the exception, because both copies are already
         // durable.
-        let copied = matches!(old, Place::Extents { .. }) && matches!(new, Place::Extents { .. });
-        let basis = if copied && !record.rotten { basis } else { basis.max(self.batch) };
-        if record.place != *old || record.references == 0 {
-            let key = PlaceRecord::key(operation);
-            if record.references == 0 && record.place.is_none() && self.layers.is_hidden(&key) {
+        let copied = matches!(old, ShardLocation::Extents { .. })
+            && matches!(new, ShardLocation::Extents { .. });
+        let basis = if copied && !record.corrupt { basis } else { basis.max(self.batch) };
+        if record.location != *old || record.references == 0 {
+            let key = LocationRecord::key(operation);
+            if record.references == 0 && record.location.is_none() && self.layers.is_hidden(&key) {
                 // The old location must not return if its block is read again (INV-FILL-3).
                 self.layers.put(key.to_vec().into(), None, basis, false);
             }
-            let record = PlaceRecord { shard: record.shard, place: new, ..PlaceRecord::default() };
-            let lost = (!record.place.is_none()).then_some(Dropped { operation, record });
+            let record =
+                LocationRecord { shard: record.shard, location: new, ..LocationRecord::default() };
+            let lost = (!record.location.is_none()).then_some(Dropped { operation, record });
             return Ok(lost.into_iter().collect());
         }
         self.usage.goes(&mut self.facts, operation, old, self.batch);
         self.usage.comes(&mut self.facts, operation, &new, self.batch);
-        let was = PlaceRecord { shard: record.shard, place: old.clone(), ..PlaceRecord::default() };
-        record.place = new;
-        record.rotten = false;
-        let key = PlaceRecord::key(operation).to_vec().into();
-        self.layers.put(key, Some(Value::Place(record)), basis, false);
+        let was = LocationRecord {
+            shard: record.shard,
+            location: old.clone(),
+            ..LocationRecord::default()
+        };
+        record.location = new;
+        record.corrupt = false;
+        let key = LocationRecord::key(operation).to_vec().into();
+        self.layers.put(key, Some(Value::Location(record)), basis, false);
         Ok((!old.is_none()).then_some(Dropped { operation, record: was }).into_iter().collect())
     }
 
     /// Applies a record that changes no register and no shard location.
     fn note(&mut self, batch: u64, record: &Record) {
-        if record.changes_rot() {
+        if record.changes_corruption() {
             // The set of visible records changes, so all counts have to be taken again.
             (self.usage.tally, self.tallied) = (None, None);
-            (self.census, self.is_named_right) = (None, false);
+            (self.census, self.are_references_verified) = (None, false);
             self.bucket_usage.reset();
             self.footprints.reset();
         }
@@ -366,10 +377,10 @@ impl Table {
                 self.facts.floor = self.facts.floor.max(*floor);
                 self.facts.purge_floor = self.facts.purge_floor.max(*purge_floor);
             }
-            Record::Rot(range) => {
+            Record::Corruption(range) => {
                 self.highest = self.highest.max(range.highest);
-                self.usage.scrub.run_rotted();
-                self.layers.hide(RotRange { epoch: self.facts.set_epoch, ..range.clone() });
+                self.usage.scrub.run_is_corrupt();
+                self.layers.hide(CorruptRange { epoch: self.facts.set_epoch, ..range.clone() });
             }
             Record::Fill { epoch, floor } => {
                 self.facts.floor = self.facts.floor.max(*floor);
@@ -379,13 +390,13 @@ impl Table {
                 self.layers.fill(ranges);
             }
             Record::Healed(ranges) => {
-                self.layers.forget_rot(ranges);
+                self.layers.forget_corruption(ranges);
             }
             Record::Recount { pending } => {
                 self.layers.recount(Lsn(batch), *pending);
             }
             Record::Tally(counted) => {
-                counted.tell(&mut self.facts);
+                counted.apply_to(&mut self.facts);
                 self.tallied = Some(batch);
             }
             Record::Scrub(book) => {
@@ -403,7 +414,7 @@ impl Table {
         operation: OperationId,
         references: u64,
     ) -> Result<Vec<Dropped>, BaseError> {
-        let (record, _) = self.place(operation)?;
+        let (record, _) = self.location(operation)?;
         if references == 0 {
             self.disown(operation, &record);
             return Ok(Vec::new());
@@ -414,7 +425,7 @@ impl Table {
     }
 
     /// Reports to a running census that an entry of `register` was added (`comes`) or removed.
-    fn tell_census(
+    fn update_census(
         &mut self,
         register: &[u8],
         operations: impl Iterator<Item = OperationId>,
@@ -426,14 +437,14 @@ impl Table {
     }
 
     /// Removes a shard location without freeing its blocks, because another shard may own them.
-    pub(crate) fn disown(&mut self, operation: OperationId, record: &PlaceRecord) {
-        self.usage.disown(&mut self.facts, operation, &record.place);
-        self.layers.put(PlaceRecord::key(operation).to_vec().into(), None, 0, false);
+    pub(crate) fn disown(&mut self, operation: OperationId, record: &LocationRecord) {
+        self.usage.disown(&mut self.facts, operation, &record.location);
+        self.layers.put(LocationRecord::key(operation).to_vec().into(), None, 0, false);
     }
 
     /// Takes one step of [`super::tally::TallyWalk::compare`]. Returns `false` when none is left.
     pub(crate) fn compare_tally(&mut self) -> bool {
-        let PlaceUsage { tally, recorded, segments, .. } = &mut self.usage;
+        let ShardSpaceUsage { tally, recorded, segments, .. } = &mut self.usage;
         tally.as_mut().is_some_and(|tally| tally.compare(recorded, segments, self.batch))
     }
 
@@ -445,10 +456,10 @@ impl Table {
 }
 
 /// The location of a record's shard. `inline` is its location in the log, if it is stored there.
-fn placed(shard: &NewShard, inline: &Place) -> Place {
+fn placed(shard: &NewShard, inline: &ShardLocation) -> ShardLocation {
     match shard {
-        NewShard::None => Place::None,
+        NewShard::None => ShardLocation::None,
         NewShard::Inline(_) => inline.clone(),
-        NewShard::At(place) => place.clone(),
+        NewShard::At(location) => location.clone(),
     }
 }

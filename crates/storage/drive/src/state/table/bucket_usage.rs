@@ -27,7 +27,7 @@ use crate::{
     value::Value,
 };
 
-use super::latest::{LatestVersions, LiveVersion, Unfound};
+use super::latest::{LatestLookupError, LatestVersions, LiveVersion};
 
 /// The range of all objects' registers.
 pub(super) const OBJECTS: [u8; 1] = [Keyspace::Object as u8];
@@ -93,7 +93,7 @@ impl UsageCounts {
         if self.has_rivals(register) {
             match self.latest.beside(layers, register) {
                 Ok(rival) => self.prepared = Some((register.clone(), rival)),
-                Err(Unfound::Base(waits @ BaseError::Waits(_))) => return Err(waits),
+                Err(LatestLookupError::Base(waits @ BaseError::Waits(_))) => return Err(waits),
                 Err(_) => {}
             }
         }
@@ -142,7 +142,7 @@ impl UsageCounts {
         &mut self,
         layers: &Layers,
         is_deleted: impl Fn(BucketId) -> bool,
-    ) -> Result<(), Unfound> {
+    ) -> Result<(), LatestLookupError> {
         let Some(cursor) = self.cursor.clone() else { return Ok(()) };
         let page = layers.scan(&cursor, Some(&OBJECTS_END), PAGE)?;
         // A key counts as an object once the cursor has entered it, so the key at which the page

@@ -26,7 +26,7 @@ use holdfast_types::OperationId;
 
 use crate::{
     lsm::layers::Page,
-    value::{PLACE_SPACE, PlaceRecord, RegisterRecord, Value},
+    value::{LOCATION_SPACE, LocationRecord, RegisterRecord, Value},
 };
 
 /// The approximate number of operations in a stretch. Their counts take about 40 MB.
@@ -55,7 +55,7 @@ impl CensusWalk {
 
     fn of(first: u128, step: u128) -> Self {
         let last = first.saturating_add(step);
-        let compared = PlaceRecord::key(OperationId(first)).to_vec().into();
+        let compared = LocationRecord::key(OperationId(first)).to_vec().into();
         Self { first, last, step, at: Bytes::from_static(&[1]), compared, names: HashMap::new() }
     }
 
@@ -67,15 +67,15 @@ impl CensusWalk {
 
     /// Whether all registers are scanned, so that the stretch's locations can be compared.
     #[must_use]
-    pub fn is_asked(&self) -> bool {
-        self.at[..] >= [PLACE_SPACE][..]
+    pub(crate) fn has_scanned_registers(&self) -> bool {
+        self.at[..] >= [LOCATION_SPACE][..]
     }
 
     /// The start (inclusive) and end (exclusive) of the stretch's locations that are left to
     /// compare.
     #[must_use]
-    pub fn places(&self) -> (Bytes, Vec<u8>) {
-        let last = PlaceRecord::key(OperationId(self.last));
+    pub fn locations(&self) -> (Bytes, Vec<u8>) {
+        let last = LocationRecord::key(OperationId(self.last));
         (self.compared.clone(), [&last[..], &[0]].concat())
     }
 
@@ -124,7 +124,7 @@ impl CensusWalk {
     #[must_use]
     pub(crate) fn miscounted(&self, page: &Page) -> Vec<(OperationId, u64)> {
         let wrong = page.items.iter().filter_map(|(key, value)| {
-            let (Value::Place(record), Ok(id)) = (&**value, key.get(1..)?.try_into()) else {
+            let (Value::Location(record), Ok(id)) = (&**value, key.get(1..)?.try_into()) else {
                 return None;
             };
             let operation = OperationId::from_bytes(id);
@@ -135,7 +135,7 @@ impl CensusWalk {
     }
 
     /// The number of entries that refer to an operation of the stretch. Valid once
-    /// [`Self::is_asked`].
+    /// [`Self::has_scanned_registers`].
     #[must_use]
     pub fn count(&self, operation: OperationId) -> u64 {
         self.names.get(&operation).copied().unwrap_or(0)

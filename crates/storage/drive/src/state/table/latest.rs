@@ -36,7 +36,7 @@ pub(super) struct LiveVersion {
 
 /// Why the latest version is unknown.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Unfound {
+pub(crate) enum LatestLookupError {
     #[error(transparent)]
     Base(#[from] BaseError),
     /// The lookup stopped at [`READ_MAX`]. It cached its progress, so a retry gets further.
@@ -70,7 +70,7 @@ impl LatestVersions {
         &mut self,
         layers: &Layers,
         register: &Bytes,
-    ) -> Result<Option<LiveVersion>, Unfound> {
+    ) -> Result<Option<LiveVersion>, LatestLookupError> {
         let key = register.slice_ref(key_of(register));
         let own = version_of(register);
         let null = if own.is_null() { None } else { null_of(layers, &key)? };
@@ -83,7 +83,7 @@ impl LatestVersions {
         &mut self,
         layers: &Layers,
         key: &Bytes,
-    ) -> Result<[Option<LiveVersion>; 2], Unfound> {
+    ) -> Result<[Option<LiveVersion>; 2], LatestLookupError> {
         Ok([null_of(layers, key)?, self.newest(layers, key, VersionId::NULL)?])
     }
 
@@ -103,7 +103,7 @@ impl LatestVersions {
         layers: &Layers,
         key: &Bytes,
         except: VersionId,
-    ) -> Result<Option<LiveVersion>, Unfound> {
+    ) -> Result<Option<LiveVersion>, LatestLookupError> {
         let known = self.runs.get(&key[..]).cloned().unwrap_or_default();
         let mut from = VersionId(1);
         let mut run_start = from;
@@ -137,7 +137,7 @@ impl LatestVersions {
                 }
                 None => {
                     self.cache(key, run_start..next, run_length);
-                    return Err(Unfound::TooFar);
+                    return Err(LatestLookupError::TooFar);
                 }
             }
         }

@@ -10,8 +10,8 @@ pub mod census;
 mod first_pending;
 mod footprints;
 pub(crate) mod latest;
-mod naming;
 mod new_repairs;
+mod recounted_keys;
 pub mod tally;
 #[cfg(test)]
 mod tests;
@@ -34,12 +34,12 @@ use crate::{
         layers::{Base, BaseError, Found, Layers},
     },
     state::id_map::IdMap,
-    value::{PlaceRecord, RegisterRecord, Value},
+    value::{LocationRecord, RegisterRecord, Value},
 };
 
 use self::{
     bucket_usage::UsageCounts, census::CensusWalk, first_pending::FirstPending,
-    footprints::Footprints, new_repairs::NewRepairs, usage::PlaceUsage,
+    footprints::Footprints, new_repairs::NewRepairs, usage::ShardSpaceUsage,
 };
 
 /// A bucket's stamp and the batch that records it.
@@ -57,7 +57,7 @@ pub struct Dropped {
     /// The operation that wrote the shard.
     pub operation: OperationId,
     /// The shard's index and location.
-    pub record: PlaceRecord,
+    pub record: LocationRecord,
 }
 
 /// The registers that a lookup found for a key.
@@ -110,7 +110,7 @@ pub struct Table {
     /// The newest known stamp of each bucket.
     pub buckets: IdMap<BucketId, KnownBucket>,
     /// The space that live shards occupy.
-    pub usage: PlaceUsage,
+    pub usage: ShardSpaceUsage,
     /// How much each bucket contains.
     pub(crate) bucket_usage: UsageCounts,
     /// The footprint of each bucket.
@@ -118,7 +118,7 @@ pub struct Table {
     /// The census, while one is in progress.
     pub census: Option<CensusWalk>,
     /// Whether a census has corrected the reference counts since the corrupt ranges last changed.
-    pub is_named_right: bool,
+    pub are_references_verified: bool,
     /// The batch that recorded the last tally. `None` if no tally has ended since the drive opened
     /// or the corrupt ranges last changed.
     pub tallied: Option<u64>,
@@ -144,11 +144,11 @@ impl Table {
             membership: Bytes::new(),
             highest: Ballot::ZERO,
             buckets: IdMap::default(),
-            usage: PlaceUsage::default(),
+            usage: ShardSpaceUsage::default(),
             bucket_usage: UsageCounts::default(),
             footprints: Footprints::default(),
             census: None,
-            is_named_right: false,
+            are_references_verified: false,
             tallied: None,
             first_pending: FirstPending::default(),
             new_repairs: NewRepairs::default(),
@@ -172,19 +172,19 @@ impl Table {
             membership: checkpoint.membership.clone(),
             highest: checkpoint.runs.iter().map(|run| run.highest).max().unwrap_or_default(),
             buckets: buckets.map(|s| (s.id, KnownBucket { stamp: *s, basis: 0 })).collect(),
-            usage: PlaceUsage {
+            usage: ShardSpaceUsage {
                 recorded: checkpoint.volumes.clone(),
                 segments: SegmentInventory::restore(&checkpoint.segments),
                 scrub: checkpoint.scrub.clone(),
-                ..PlaceUsage::default()
+                ..ShardSpaceUsage::default()
             },
             ..Self::new(base)
         };
         // A corrupt range keeps the highest ballot of its block, which a merge may have removed.
-        let rotten = checkpoint.rot.all().iter().map(|range| range.highest).max();
+        let corrupt = checkpoint.corruption.all().iter().map(|range| range.highest).max();
         // The ballots of void records need no such care, because the drive's floor is above them.
-        table.highest = table.highest.max(rotten.unwrap_or_default());
-        table.layers.restore_rot(checkpoint.rot.clone());
+        table.highest = table.highest.max(corrupt.unwrap_or_default());
+        table.layers.restore_corruption(checkpoint.corruption.clone());
         table
     }
 
@@ -224,11 +224,11 @@ impl Table {
     ///
     /// # Errors
     /// If the lookup fails, or has to wait for the device.
-    pub fn place(&self, operation: OperationId) -> Result<(PlaceRecord, u64), BaseError> {
-        let Found { value, basis } = self.layers.get(&PlaceRecord::key(operation))?;
+    pub fn location(&self, operation: OperationId) -> Result<(LocationRecord, u64), BaseError> {
+        let Found { value, basis } = self.layers.get(&LocationRecord::key(operation))?;
         let record = match value.as_deref() {
-            Some(Value::Place(record)) => record.clone(),
-            _ => PlaceRecord::default(),
+            Some(Value::Location(record)) => record.clone(),
+            _ => LocationRecord::default(),
         };
         Ok((record, basis))
     }
@@ -243,36 +243,40 @@ impl Table {
         }
         // These ranges must match the entries that the methods of `RegisterRecord` remove.
         match record {
-            Record::Accept { register, held, .. } => self.ready_places(register, Some(held), |r| {
-                r.at(held.entry.operation).map_or(0..0, |at| at..at + 1)
-            }),
+            Record::Accept { register, held, .. } => {
+                self.ready_locations(register, Some(held), |r| {
+                    r.at(held.entry.operation).map_or(0..0, |at| at..at + 1)
+                })
+            }
             Record::Settle { register, operation, drop_below, .. } => {
-                self.ready_places(register, None, |r| {
+                self.ready_locations(register, None, |r| {
                     let end = r.notes.len();
                     r.at(*operation).filter(|_| *drop_below).map_or(end..end, |at| at + 1..end)
                 })
             }
-            Record::Purge { register, ballot } => self.ready_places(register, None, |r| {
+            Record::Purge { register, ballot } => self.ready_locations(register, None, |r| {
                 r.state.entries.partition_point(|held| held.entry.ballot > *ballot)..r.notes.len()
             }),
-            Record::Erase { register } => self.ready_places(register, None, |r| 0..r.notes.len()),
+            Record::Erase { register } => {
+                self.ready_locations(register, None, |r| 0..r.notes.len())
+            }
             Record::Move { operation, .. } | Record::References { operation, .. } => {
-                self.layers.ready([PlaceRecord::key(*operation)])
+                self.layers.ready([LocationRecord::key(*operation)])
             }
             Record::Lost { register, operation, .. } => {
                 self.register(register)?;
-                self.layers.ready([PlaceRecord::key(*operation)])
+                self.layers.ready([LocationRecord::key(*operation)])
             }
             Record::Named { register } => {
                 let (record, _) = self.register(register)?;
-                self.ready_to_name([&*record].into_iter())
+                self.ready_for_recount([&*record].into_iter())
             }
             Record::Bucket(_)
             | Record::Ceiling(_)
             | Record::Open { .. }
             | Record::Member { .. }
             | Record::Stand { .. }
-            | Record::Rot(_)
+            | Record::Corruption(_)
             | Record::Fill { .. }
             | Record::Filled(_)
             | Record::Healed(_)
@@ -284,7 +288,7 @@ impl Table {
 
     /// Checks that the shard locations are in memory for the `incoming` entry, and for the entries
     /// that the record removes. `goes` returns the indexes of those entries.
-    fn ready_places(
+    fn ready_locations(
         &self,
         register: &[u8],
         incoming: Option<&Held>,
@@ -293,7 +297,7 @@ impl Table {
         let (record, _) = self.register(register)?;
         let entries = record.state.entries[goes(&record)].iter().chain(incoming);
         let operations = entries.flat_map(|held| held.entry.data_operations());
-        self.layers.ready(operations.map(PlaceRecord::key))
+        self.layers.ready(operations.map(LocationRecord::key))
     }
 }
 

@@ -9,7 +9,7 @@ use holdfast_types::{OperationId, ShardIndex};
 
 use crate::{
     lsm::layers::{BaseError, Found},
-    value::{PlaceRecord, RegisterRecord, Value},
+    value::{LocationRecord, RegisterRecord, Value},
 };
 
 use super::{Dropped, Table};
@@ -18,32 +18,37 @@ impl Table {
     /// Whether a register has a shard location or a pending item in a range that is being
     /// recounted.
     #[must_use]
-    pub(crate) fn names_counted(&self, register: &[u8], record: &RegisterRecord) -> bool {
-        !self.counted_names(record).is_empty() || !self.counted_pending(register, record).is_empty()
+    pub(crate) fn has_recounted_keys(&self, register: &[u8], record: &RegisterRecord) -> bool {
+        !self.recounted_operations(record).is_empty()
+            || !self.counted_pending(register, record).is_empty()
     }
 
     /// The operations of a register whose locations are being recounted, once for each entry that
     /// refers to them. Each comes with the index of the shard that the drive should have.
-    fn counted_names(&self, record: &RegisterRecord) -> Vec<(OperationId, ShardIndex)> {
-        let rot = self.layers.rot();
+    fn recounted_operations(&self, record: &RegisterRecord) -> Vec<(OperationId, ShardIndex)> {
+        let corruption = self.layers.corruption();
         let entries = record.state.entries.iter().zip(&record.notes);
         let named = entries.flat_map(|(held, note)| {
             held.entry.data_operations().map(|operation| (operation, note.shard))
         });
-        named.filter(|(operation, _)| rot.counts_anew(&PlaceRecord::key(*operation))).collect()
+        named
+            .filter(|(operation, _)| {
+                corruption.is_being_recounted(&LocationRecord::key(*operation))
+            })
+            .collect()
     }
 
     fn counted_pending(&self, register: &[u8], record: &RegisterRecord) -> Vec<Vec<u8>> {
         let mut pending = record.pending(register);
-        pending.retain(|key| self.layers.rot().counts_anew(key));
+        pending.retain(|key| self.layers.corruption().is_being_recounted(key));
         pending
     }
 
     /// The operations of the entries whose own shard [`Self::name`] will mark as missing.
     #[must_use]
-    pub(crate) fn loses_own(&self, record: &RegisterRecord) -> Vec<OperationId> {
+    pub(crate) fn own_shards_to_lose(&self, record: &RegisterRecord) -> Vec<OperationId> {
         let own = |operation: &OperationId| record.state.of_operation(*operation).is_some();
-        let named = self.counted_names(record).into_iter().map(|(operation, _)| operation);
+        let named = self.recounted_operations(record).into_iter().map(|(operation, _)| operation);
         named.filter(own).collect()
     }
 
@@ -51,13 +56,14 @@ impl Table {
     ///
     /// # Errors
     /// As [`Self::ready_for`].
-    pub(crate) fn ready_to_name<'a>(
+    pub(crate) fn ready_for_recount<'a>(
         &self,
         records: impl Iterator<Item = &'a RegisterRecord>,
     ) -> Result<(), BaseError> {
-        let named = records.flat_map(|record| self.counted_names(record));
-        self.layers
-            .ready_counted(named.map(|(operation, _)| PlaceRecord::key(operation).to_vec().into()))
+        let named = records.flat_map(|record| self.recounted_operations(record));
+        self.layers.ready_counted(
+            named.map(|(operation, _)| LocationRecord::key(operation).to_vec().into()),
+        )
     }
 
     /// Recreates a register's references and pending items in the ranges that are being recounted.
@@ -67,16 +73,16 @@ impl Table {
     /// would have to look up their location, and that lookup fails.
     pub(crate) fn name(&mut self, register: &Bytes) -> Result<Vec<Dropped>, BaseError> {
         let (record, _) = self.register(register)?;
-        let named = self.counted_names(&record);
+        let named = self.recounted_operations(&record);
         for (operation, shard) in &named {
-            let key: Bytes = PlaceRecord::key(*operation).to_vec().into();
+            let key: Bytes = LocationRecord::key(*operation).to_vec().into();
             let Found { value, .. } = self.layers.get_counted(&key)?;
-            let mut place = match value.as_deref() {
-                Some(Value::Place(place)) => place.clone(),
-                _ => PlaceRecord { shard: *shard, ..PlaceRecord::default() },
+            let mut location = match value.as_deref() {
+                Some(Value::Location(location)) => location.clone(),
+                _ => LocationRecord { shard: *shard, ..LocationRecord::default() },
             };
-            place.references += 1;
-            self.layers.put(key, Some(Value::Place(place)), self.batch, false);
+            location.references += 1;
+            self.layers.put(key, Some(Value::Location(location)), self.batch, false);
         }
         if !named.is_empty() {
             let lose = |record: &mut RegisterRecord| {

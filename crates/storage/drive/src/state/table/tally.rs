@@ -23,8 +23,8 @@ use bytes::Bytes;
 
 use crate::{
     log::inventory::SegmentInventory,
-    lsm::checkpoint::Recounted,
-    value::{Extent, Place, REPAIR_SPACE, TOMBSTONE_SPACE, Value},
+    lsm::checkpoint::RecomputedCounters,
+    value::{Extent, REPAIR_SPACE, ShardLocation, TOMBSTONE_SPACE, Value},
     volume::blocks::RecordedBlocks,
 };
 
@@ -41,7 +41,7 @@ const ALL: u32 = u32::MAX;
 #[derive(Default)]
 pub struct TallyWalk {
     at: Bytes,
-    counted: Recounted,
+    counted: RecomputedCounters,
     /// Live inline shards, and their bytes, by segment.
     segments: BTreeMap<u32, (u64, u64)>,
     blocks: RecordedBlocks,
@@ -93,7 +93,7 @@ impl TallyWalk {
 
     /// The counters so far.
     #[must_use]
-    pub const fn counted(&self) -> &Recounted {
+    pub const fn counted(&self) -> &RecomputedCounters {
         &self.counted
     }
 
@@ -107,7 +107,7 @@ impl TallyWalk {
         for (key, value) in items {
             match &**value {
                 Value::Register(_) => self.register(key, false, true),
-                Value::Place(record) => self.place(key, &record.place, true),
+                Value::Location(record) => self.location(key, &record.location, true),
                 Value::Pending => self.item(key, true),
             }
         }
@@ -134,20 +134,20 @@ impl TallyWalk {
     }
 
     /// Counts a shard location that is added (`comes`) or removed.
-    pub(crate) fn place(&mut self, key: &[u8], place: &Place, comes: bool) {
-        if !self.is_behind(key) || place.is_none() {
+    pub(crate) fn location(&mut self, key: &[u8], location: &ShardLocation, comes: bool) {
+        if !self.is_behind(key) || location.is_none() {
             return;
         }
         step(&mut self.counted.shards, 1, comes);
-        step(&mut self.counted.used_bytes, place.len(), comes);
-        match place {
-            Place::None => {}
-            Place::Inline { segment, len, .. } => {
+        step(&mut self.counted.used_bytes, location.len(), comes);
+        match location {
+            ShardLocation::None => {}
+            ShardLocation::Inline { segment, len, .. } => {
                 let live = self.segments.entry(*segment).or_default();
                 step(&mut live.0, 1, comes);
                 step(&mut live.1, u64::from(*len), comes);
             }
-            Place::Extents { extents, .. } => {
+            ShardLocation::Extents { extents, .. } => {
                 for extent in extents {
                     let free = if comes { self.blocks.take(*extent) } else { true };
                     debug_assert!(free, "INV-VOL-1: {extent:?} belongs to two shards");

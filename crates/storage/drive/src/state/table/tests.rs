@@ -9,7 +9,7 @@ use super::*;
 use crate::{
     log::record::NewShard,
     lsm::base::{BasePage, VersionSpan},
-    value::{Note, Place},
+    value::{EntryLocalData, ShardLocation},
 };
 
 fn key(name: &str) -> RegisterKey {
@@ -33,14 +33,14 @@ fn entry(n: u64, geometry: Geometry) -> Entry {
 /// Holds one settled object and its place, and counts how often it is asked.
 struct Counting {
     register: (Bytes, Bytes),
-    place: (Bytes, Bytes),
+    location: (Bytes, Bytes),
     asked: AtomicUsize,
 }
 
 impl Base for Counting {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, BaseError> {
         self.asked.fetch_add(1, Ordering::Relaxed);
-        let held = [&self.register, &self.place].into_iter().find(|(held, _)| held == key);
+        let held = [&self.register, &self.location].into_iter().find(|(held, _)| held == key);
         Ok(held.map(|(_, value)| value.clone()))
     }
 
@@ -73,17 +73,17 @@ impl Base for Counting {
 #[test]
 fn a_delete_looks_up_each_key_once() {
     let register = Bytes::from(key("k").encode_register(VersionId::NULL));
-    let note = Note { shard: ShardIndex(0), set_size: 1, at: 1 };
+    let note = EntryLocalData { shard: ShardIndex(0), set_size: 1, at: 1 };
     let held =
         |entry: Entry, shard| Held { entry, shard, settled: false, holders: HolderMask::default() };
     let mut record = RegisterRecord::default();
     record.accept(held(entry(1, Geometry::new(1, 1, 9)), ShardStatus::Present), note);
     record.settle(OperationId(1), HolderMask::full(1), 1, true);
-    let place = Place::Inline { segment: 1, offset: 512, len: 25 };
-    let place = PlaceRecord { references: 1, place, ..PlaceRecord::default() };
+    let location = ShardLocation::Inline { segment: 1, offset: 512, len: 25 };
+    let location = LocationRecord { references: 1, location, ..LocationRecord::default() };
     let base = Arc::new(Counting {
         register: (register.clone(), record.encode().into()),
-        place: (PlaceRecord::key(OperationId(1)).to_vec().into(), place.encode().into()),
+        location: (LocationRecord::key(OperationId(1)).to_vec().into(), location.encode().into()),
         asked: AtomicUsize::new(0),
     });
     let mut table = Table::new(base.clone());
@@ -98,12 +98,12 @@ fn a_delete_looks_up_each_key_once() {
     let (held, shard) = (held(tombstone, ShardStatus::NoData), NewShard::None);
     let accept = Record::Accept { register: register.clone(), held, note, shard };
     table.ready_for(&accept).unwrap();
-    table.apply(1, &accept, &Place::None).unwrap();
+    table.apply(1, &accept, &ShardLocation::None).unwrap();
     table.register(&register).unwrap();
     let (operation, holders) = (OperationId(2), HolderMask::full(1));
     let settle = Record::Settle { register, operation, holders, set_size: 1, drop_below: true };
     table.ready_for(&settle).unwrap();
-    let dropped = table.apply(2, &settle, &Place::None).unwrap();
+    let dropped = table.apply(2, &settle, &ShardLocation::None).unwrap();
     assert_eq!(dropped.len(), 1, "the old shard goes");
     // The key's registers, and the place of the shard that goes; a tombstone has none.
     assert_eq!(base.asked.load(Ordering::Relaxed), 2);
@@ -114,17 +114,17 @@ fn a_delete_looks_up_each_key_once() {
 #[test]
 fn counters_that_a_tally_left_too_low_stop_at_zero() {
     let asked = AtomicUsize::new(0);
-    let empty = Counting { register: Default::default(), place: Default::default(), asked };
+    let empty = Counting { register: Default::default(), location: Default::default(), asked };
     let mut table = Table::new(Arc::new(empty));
     let register = Bytes::from(key("k").encode_register(VersionId::NULL));
     let entry = entry(1, Geometry::EMPTY);
     let held =
         Held { entry, shard: ShardStatus::NoData, settled: true, holders: HolderMask::full(1) };
-    let note = Note { shard: ShardIndex(0), set_size: 2, at: 1 };
+    let note = EntryLocalData { shard: ShardIndex(0), set_size: 2, at: 1 };
     let accept = Record::Accept { register: register.clone(), held, note, shard: NewShard::None };
     let mut apply = |record: Record| {
         table.ready_for(&record).unwrap();
-        table.apply(1, &record, &Place::None).unwrap();
+        table.apply(1, &record, &ShardLocation::None).unwrap();
         (table.facts.registers, table.facts.repairs)
     };
     assert_eq!(apply(accept), (1, 1));

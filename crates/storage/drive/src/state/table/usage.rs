@@ -1,12 +1,12 @@
-//! [`PlaceUsage`]: the volume blocks and log segments that live shards occupy. Every change of a
-//! shard location passes through here, and is also reported to the scrub and the tally.
+//! [`ShardSpaceUsage`]: the volume blocks and log segments that live shards occupy. Every change of
+//! a shard location passes through here, and is also reported to the scrub and the tally.
 
 use holdfast_types::OperationId;
 
 use crate::{
     log::inventory::SegmentInventory,
-    lsm::{checkpoint::DurableFacts, rot::Contested},
-    value::{Extent, Place, PlaceRecord, scrub_book::Book},
+    lsm::{checkpoint::DurableFacts, corruption::ContestedBlocks},
+    value::{Extent, LocationRecord, ShardLocation, scrub_state::ScrubState},
     volume::blocks::RecordedBlocks,
 };
 
@@ -14,42 +14,42 @@ use super::tally::TallyWalk;
 
 /// The space that live shards occupy. Their number and total size are in [`DurableFacts`].
 #[derive(Default)]
-pub struct PlaceUsage {
+pub struct ShardSpaceUsage {
     /// The volume blocks that shard locations refer to.
     pub recorded: RecordedBlocks,
     /// The log's written segments, and the live shards in each.
     pub segments: SegmentInventory,
     /// The blocks that replay gave to a shard although they still seemed to be allocated.
-    pub contested: Contested,
+    pub contested: ContestedBlocks,
     /// The progress of the scrub.
-    pub scrub: Book,
+    pub scrub: ScrubState,
     /// The tally, while one is in progress.
     pub tally: Option<TallyWalk>,
 }
 
-impl PlaceUsage {
+impl ShardSpaceUsage {
     /// Adds a shard location. Its blocks may still seem allocated if corruption kept replay from
     /// releasing them. In that case, `contested` notes their new owner.
     pub(crate) fn comes(
         &mut self,
         facts: &mut DurableFacts,
         operation: OperationId,
-        place: &Place,
+        location: &ShardLocation,
         batch: u64,
     ) {
-        self.contested.note(operation, place, &self.recorded);
-        if place.is_none() {
+        self.contested.note(operation, location, &self.recorded);
+        if location.is_none() {
             return;
         }
-        facts.used_bytes += place.len();
+        facts.used_bytes += location.len();
         facts.shards += 1;
-        self.tell(operation, place, true);
-        match place {
-            Place::None => {}
-            Place::Inline { segment, .. } => {
-                self.segments.count(*segment, place.len(), true, batch);
+        self.tell(operation, location, true);
+        match location {
+            ShardLocation::None => {}
+            ShardLocation::Inline { segment, .. } => {
+                self.segments.count(*segment, location.len(), true, batch);
             }
-            Place::Extents { extents, .. } => {
+            ShardLocation::Extents { extents, .. } => {
                 for extent in extents {
                     let is_free = self.recorded.take(*extent);
                     let may_seem_taken = !self.contested.is_empty();
@@ -67,32 +67,32 @@ impl PlaceUsage {
         &mut self,
         facts: &mut DurableFacts,
         operation: OperationId,
-        place: &Place,
+        location: &ShardLocation,
         batch: u64,
     ) {
-        if place.is_none() {
+        if location.is_none() {
             return;
         }
-        facts.used_bytes -= place.len();
+        facts.used_bytes -= location.len();
         facts.shards -= 1;
-        self.tell(operation, place, false);
-        match place {
-            Place::None => {}
-            Place::Inline { segment, .. } => {
-                self.segments.count(*segment, place.len(), false, batch);
+        self.tell(operation, location, false);
+        match location {
+            ShardLocation::None => {}
+            ShardLocation::Inline { segment, .. } => {
+                self.segments.count(*segment, location.len(), false, batch);
             }
-            Place::Extents { extents, .. } => {
+            ShardLocation::Extents { extents, .. } => {
                 extents.iter().for_each(|extent| self.recorded.give(*extent));
             }
         }
     }
 
     /// Reports an added or removed location to the tally and the scrub.
-    fn tell(&mut self, operation: OperationId, place: &Place, comes: bool) {
+    fn tell(&mut self, operation: OperationId, location: &ShardLocation, comes: bool) {
         if let Some(tally) = &mut self.tally {
-            tally.place(&PlaceRecord::key(operation), place, comes);
+            tally.location(&LocationRecord::key(operation), location, comes);
         }
-        self.scrub.moved(&PlaceRecord::key(operation), place.len(), comes);
+        self.scrub.moved(&LocationRecord::key(operation), location.len(), comes);
     }
 
     /// Removes a location from the counters, but leaves its blocks allocated, because another shard
@@ -101,11 +101,11 @@ impl PlaceUsage {
         &mut self,
         facts: &mut DurableFacts,
         operation: OperationId,
-        place: &Place,
+        location: &ShardLocation,
     ) {
-        facts.used_bytes -= place.len();
-        facts.shards -= u64::from(!place.is_none());
-        self.scrub.moved(&PlaceRecord::key(operation), place.len(), false);
+        facts.used_bytes -= location.len();
+        facts.shards -= u64::from(!location.is_none());
+        self.scrub.moved(&LocationRecord::key(operation), location.len(), false);
     }
 
     /// Ends the tally, removes the leaked blocks from `recorded`, and returns them.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use holdfast_drive_api::scrub::ShardCount;
 
-use crate::value::PLACE_SPACE;
+use crate::value::LOCATION_SPACE;
 
 /// Counts the shards that a pass still *owes*, that is, has yet to read. The count is always exact,
 /// because every change of a shard location updates it.
@@ -24,7 +24,7 @@ impl Ledger {
     /// Starts a pass that owes all `live` shards.
     #[must_use]
     pub fn begin(live: ShardCount) -> Self {
-        let from = Bytes::from_static(&[PLACE_SPACE]);
+        let from = Bytes::from_static(&[LOCATION_SPACE]);
         Self { ahead: from.clone(), from, step: ShardCount::default(), owed: live }
     }
 
@@ -48,7 +48,7 @@ impl Ledger {
     }
 
     /// Records that a shard location was added.
-    pub fn came(&mut self, key: &[u8], bytes: u64) {
+    pub(crate) fn location_added(&mut self, key: &[u8], bytes: u64) {
         if key >= &self.ahead[..] {
             self.owed.add(ShardCount::one(bytes));
         } else if key >= &self.from[..] {
@@ -57,7 +57,7 @@ impl Ledger {
     }
 
     /// Records that a shard location was removed.
-    pub fn went(&mut self, key: &[u8], bytes: u64) {
+    pub(crate) fn location_removed(&mut self, key: &[u8], bytes: u64) {
         if key >= &self.ahead[..] {
             self.owed.take(ShardCount::one(bytes));
         } else if key >= &self.from[..] {
@@ -90,7 +90,7 @@ impl Ledger {
 
     /// The state to resume from after a restart, which repeats the current step.
     #[must_use]
-    pub(crate) fn settled(&self) -> Self {
+    pub(crate) fn at_restart(&self) -> Self {
         let mut settled = self.clone();
         settled.reopen();
         settled
@@ -102,10 +102,10 @@ mod tests {
     use holdfast_types::codec::{Reader, Writer};
 
     use super::*;
-    use crate::value::scrub_book::{Book, PLACES_END};
+    use crate::value::scrub_state::{LOCATIONS_END, ScrubState};
 
     fn key(n: u8) -> Bytes {
-        Bytes::copy_from_slice(&[PLACE_SPACE, n])
+        Bytes::copy_from_slice(&[LOCATION_SPACE, n])
     }
 
     /// Goal: whatever comes and goes while a pass is under way, at its end exactly the live places are owed
@@ -128,11 +128,11 @@ mod tests {
             live.values().for_each(|bytes| owed.add(ShardCount::one(*bytes)));
             let mut ledger = Ledger::begin(owed);
             let mut skipped = std::collections::BTreeMap::new();
-            while ledger.from()[..] < PLACES_END[..] {
+            while ledger.from()[..] < LOCATIONS_END[..] {
                 let from = ledger.from().clone();
                 let to =
                     key((from.get(1).copied().unwrap_or(0)).saturating_add(1 + draw(20) as u8));
-                let to = if to[1] >= 64 { Bytes::from_static(&PLACES_END) } else { to };
+                let to = if to[1] >= 64 { Bytes::from_static(&LOCATIONS_END) } else { to };
                 let mut taken = ShardCount::default();
                 for (key, bytes) in live.range(from..to.clone()) {
                     if round % 2 == 1 && draw(4) == 0 {
@@ -149,20 +149,22 @@ mod tests {
                     let at = key(draw(64) as u8);
                     match live.remove(&at) {
                         // What was passed by cannot be told from what was read once it goes.
-                        Some(bytes) if !skipped.contains_key(&at) => ledger.went(&at, bytes),
+                        Some(bytes) if !skipped.contains_key(&at) => {
+                            ledger.location_removed(&at, bytes);
+                        }
                         Some(bytes) => drop(live.insert(at, bytes)),
                         None => {
-                            ledger.came(&at, 5);
+                            ledger.location_added(&at, 5);
                             live.insert(at, 5);
                         }
                     }
                 }
                 if draw(5) == 0 {
                     let mut out = Writer::new();
-                    let book = Book { ledger: ledger.clone(), ..Book::default() };
+                    let book = ScrubState { ledger: ledger.clone(), ..ScrubState::default() };
                     book.encode(&mut out);
-                    let back = Book::decode(&mut Reader::new(&out.into_bytes())).unwrap();
-                    assert_eq!(back, book.settled());
+                    let back = ScrubState::decode(&mut Reader::new(&out.into_bytes())).unwrap();
+                    assert_eq!(back, book.at_restart());
                     assert_eq!(back.ledger.owed(), ledger.owed());
                 }
                 ledger.close();

@@ -1,4 +1,4 @@
-//! [`Book`]: the state of a drive's scrub, which is stored in the log and the manifests.
+//! [`ScrubState`]: the state of a drive's scrub, which is stored in the log and the manifests.
 //!
 //! ```text
 //! Idle --started or due--> Shards --all shards read--> Runs --all runs read--> Idle
@@ -25,10 +25,10 @@ use holdfast_types::codec::{CodecError, Reader, Writer};
 pub use holdfast_drive_api::scrub::{ScrubPass, ScrubPhase, ScrubStatus, ShardCount};
 pub use ledger::Ledger;
 
-use crate::value::PLACE_SPACE;
+use crate::value::LOCATION_SPACE;
 
 /// The lowest automatic scrub rate in bytes per second, a tenth of what slow drives can read. In a
-/// [`Book`], this value means that no operator has set a rate: see [`rate_set`].
+/// [`ScrubState`], this value means that no operator has set a rate: see [`rate_set`].
 pub const RATE_DEFAULT: u64 = 16 << 20;
 
 /// The highest rate: faster than any device.
@@ -49,11 +49,11 @@ pub(crate) const fn rate_set(rate: u64) -> u64 {
 }
 
 /// The first key after all shard locations.
-pub(crate) const PLACES_END: [u8; 1] = [PLACE_SPACE + 1];
+pub(crate) const LOCATIONS_END: [u8; 1] = [LOCATION_SPACE + 1];
 
 /// The stored state of a drive's scrub.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Book {
+pub struct ScrubState {
     /// The current phase.
     pub phase: ScrubPhase,
     /// Whether an operator has paused the scrub.
@@ -74,7 +74,7 @@ pub struct Book {
     pub complete: Option<ScrubPass>,
 }
 
-impl Default for Book {
+impl Default for ScrubState {
     fn default() -> Self {
         Self {
             phase: ScrubPhase::Idle,
@@ -90,7 +90,7 @@ impl Default for Book {
     }
 }
 
-impl Book {
+impl ScrubState {
     /// Starts a pass over the `live` shards.
     pub fn begin(&mut self, live: ShardCount, now: u64) {
         assert_eq!(self.phase, ScrubPhase::Idle, "one pass is under way at a time");
@@ -104,7 +104,11 @@ impl Book {
         if self.phase != ScrubPhase::Shards || bytes == 0 {
             return;
         }
-        if comes { self.ledger.came(key, bytes) } else { self.ledger.went(key, bytes) }
+        if comes {
+            self.ledger.location_added(key, bytes);
+        } else {
+            self.ledger.location_removed(key, bytes);
+        }
     }
 
     /// Counts a corrupt shard that the scrub or a reader has found, unless it was known already.
@@ -115,7 +119,7 @@ impl Book {
     /// Marks the pass as incomplete because a corrupt range was recorded while it reads shards. A
     /// replay over that range may keep locations that the ledger has already subtracted, so the
     /// ledger may be too low and proves nothing. The number of missed bytes is unknown.
-    pub(crate) fn run_rotted(&mut self) {
+    pub(crate) fn run_is_corrupt(&mut self) {
         if self.phase == ScrubPhase::Shards {
             self.pass.run_missed = self.pass.run_missed.max(1);
         }
@@ -144,21 +148,21 @@ impl Book {
 
     /// The state to resume from after a restart, in which the current step has not started.
     #[must_use]
-    pub fn settled(&self) -> Self {
-        Self { ledger: self.ledger.settled(), ..self.clone() }
+    pub(crate) fn at_restart(&self) -> Self {
+        Self { ledger: self.ledger.at_restart(), ..self.clone() }
     }
 
     /// Applies a `Scrub` record. A running drive has just logged that record from this state, and
     /// keeps its step in progress. Only replay changes anything.
     pub fn adopt(&mut self, stored: &Self) {
-        if self.settled() != *stored {
+        if self.at_restart() != *stored {
             *self = stored.clone();
         }
     }
 
     /// Appends the encoded state.
     pub fn encode(&self, out: &mut Writer) {
-        let ledger = self.ledger.settled();
+        let ledger = self.ledger.at_restart();
         out.u8(self.phase as u8);
         out.u8(u8::from(self.paused));
         out.varint(self.rate);
@@ -224,19 +228,19 @@ mod tests {
     /// Goal: a book is what was written, or an error. Method: round trip and every cut.
     #[test]
     fn books_round_trip() {
-        let mut book = Book { rate: 5, paused: true, ..Book::default() };
+        let mut book = ScrubState { rate: 5, paused: true, ..ScrubState::default() };
         book.begin(ShardCount { shards: 9, bytes: 900 }, 77);
-        book.ledger.step(Bytes::from_static(&[PLACE_SPACE, 3]), ShardCount::one(100));
+        book.ledger.step(Bytes::from_static(&[LOCATION_SPACE, 3]), ShardCount::one(100));
         book.pass.read = ShardCount::one(100);
         book.last = Some(ScrubPass { pass: 4, run_missed: 1, ..book.pass });
         let mut out = Writer::new();
         book.encode(&mut out);
         let bytes = out.into_bytes();
         let mut input = Reader::new(&bytes);
-        assert_eq!(Book::decode(&mut input), Ok(book.settled()));
+        assert_eq!(ScrubState::decode(&mut input), Ok(book.at_restart()));
         assert!(input.finish().is_ok() && !book.last.unwrap().is_complete());
         for at in 0..bytes.len() {
-            assert!(Book::decode(&mut Reader::new(&bytes[..at])).is_err(), "cut at {at}");
+            assert!(ScrubState::decode(&mut Reader::new(&bytes[..at])).is_err(), "cut at {at}");
         }
     }
 
@@ -256,13 +260,14 @@ mod tests {
     /// Goal: what the log tells does not disturb a step under way, and replaces what a restart forgot.
     #[test]
     fn a_book_is_adopted() {
-        let mut book = Book::default();
+        let mut book = ScrubState::default();
         book.begin(ShardCount { shards: 2, bytes: 20 }, 1);
-        book.ledger.step(Bytes::from_static(&[PLACE_SPACE, 1]), ShardCount::one(10));
-        let (stored, before) = (book.settled(), book.clone());
+        book.ledger.step(Bytes::from_static(&[LOCATION_SPACE, 1]), ShardCount::one(10));
+        let stored = book.at_restart();
+        let before = book.clone();
         book.adopt(&stored);
         assert_eq!(book, before);
-        let mut fresh = Book::default();
+        let mut fresh = ScrubState::default();
         fresh.adopt(&stored);
         assert_eq!(fresh, stored);
     }

@@ -1,5 +1,5 @@
-//! The delete barrier, [`DeleteFence`]: a delete is sent only after all earlier writes have arrived
-//! (INV-FEED-5).
+//! The delete barrier, [`DeleteBarrier`]: a delete is sent only after all earlier writes have
+//! arrived (INV-FEED-5).
 //!
 //! A rename is a write of the new key and a delete of the old one, in any two sets. Without the
 //! barrier, the destination could have the object under neither key.
@@ -55,7 +55,7 @@ const REUSE_MICROS: u64 = 1_000_000;
 const PAGE_RECORDS: usize = 256;
 
 /// The scans for one destination's unsent writes, which all waiting deletes of a lane share.
-pub(super) struct DeleteFence {
+pub(super) struct DeleteBarrier {
     destination: String,
     guard: Arc<ExpiryGuard>,
     scans_begun: AtomicU64,
@@ -82,7 +82,7 @@ struct UnsentWrites {
     gaps: Vec<RangeInclusive<u64>>,
 }
 
-impl DeleteFence {
+impl DeleteBarrier {
     pub(super) fn new(destination: &str, guard: Arc<ExpiryGuard>) -> Self {
         Self {
             destination: destination.to_owned(),

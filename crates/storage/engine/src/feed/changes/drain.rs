@@ -172,7 +172,7 @@ impl BacklogPass {
             ranges.extend(rest);
             for (record, hold) in records {
                 if let Some(micros) = record.deleted_micros()
-                    && lane.fence.blocks(sets, micros).await
+                    && lane.barrier.blocks(sets, micros).await
                 {
                     continue;
                 }

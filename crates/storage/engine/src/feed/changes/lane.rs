@@ -32,7 +32,7 @@ use crate::{
 
 use super::{
     changes_in,
-    fence::DeleteFence,
+    delete_barrier::DeleteBarrier,
     format::encode_changes,
     held::{HeldRecords, RecordHold},
     reach::DestinationReach,
@@ -68,9 +68,9 @@ pub(super) struct ChangeLane {
     pub(super) queue: ChangeQueue,
     pub(super) reach: Arc<DestinationReach>,
     waiting: Arc<Semaphore>,
-    pub(super) fence: DeleteFence,
+    pub(super) barrier: DeleteBarrier,
     /// Limits the deletes that wait at the delete barrier.
-    fenced: Semaphore,
+    waiting_deletes: Semaphore,
     new_window: Arc<Semaphore>,
     pub(super) backlog_window: Arc<Semaphore>,
     /// When the destination was last unavailable, unless it has responded since.
@@ -175,8 +175,8 @@ impl ChangeLane {
             destination: destination.to_owned(),
             queue,
             waiting: Arc::new(Semaphore::new(WAITING_WINDOWS * new)),
-            fence: DeleteFence::new(destination, lanes.guard.clone()),
-            fenced: Semaphore::new(WAITING_WINDOWS * new),
+            barrier: DeleteBarrier::new(destination, lanes.guard.clone()),
+            waiting_deletes: Semaphore::new(WAITING_WINDOWS * new),
             new_window: Arc::new(Semaphore::new(new)),
             backlog_window: Arc::new(Semaphore::new(backlog)),
             outage_micros: Mutex::default(),
@@ -248,8 +248,8 @@ impl ChangeLane {
             drop(permits);
         }
         if let Some(micros) = record.deleted_micros()
-            && let Ok(_fenced) = self.fenced.try_acquire_many(record.changes.len() as u32)
-            && self.fence.wait(&sets, micros).await
+            && let Ok(_waiting) = self.waiting_deletes.try_acquire_many(record.changes.len() as u32)
+            && self.barrier.wait(&sets, micros).await
         {
             let permits = record.permits(&window).await;
             self.send(&sets, record, permits).await;

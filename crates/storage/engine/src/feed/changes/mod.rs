@@ -9,14 +9,14 @@
 //! | this one | the interface for senders, repairs and operators |
 //! | `drain` | the search for this node's records in a backlog |
 //! | `lane` | this node's deliveries to one target |
-//! | `fence` | the delete barrier, at which deletes wait for earlier writes |
+//! | `delete_barrier` | the delete barrier, at which deletes wait for earlier writes |
 //! | `undated` | records from a clock that was ahead |
 //! | `held` | the records that this node is delivering, and its claim on them |
 //! | `reach` | whether this node is cut off from a destination |
 //! | `format` | the names of targets and the stored form of records |
 
+mod delete_barrier;
 mod drain;
-mod fence;
 pub(super) mod format;
 mod held;
 mod lane;
@@ -194,7 +194,7 @@ impl ChangeFeed {
         ignored: &IgnoredWrites,
     ) -> Result<u64, StoreError> {
         let start = self.sets.now_micros();
-        Ok(fence::unsent_span(&self.sets, destination, ignored).await?.0.min(start))
+        Ok(delete_barrier::unsent_span(&self.sets, destination, ignored).await?.0.min(start))
     }
 
     /// Counts the changes that wait for a destination.

@@ -89,7 +89,7 @@ fn report(bucket: &str, outcome: LossKind) -> LossView {
 async fn cluster_stamps(sets: &Sets) -> StampsById {
     let mut merged = Issued::default();
     for set in sets.all() {
-        set.drives.hear_members().await;
+        set.drives.fetch_membership().await;
         tables(set).await.into_values().for_each(|table| merged.absorb(table));
     }
     newest_stamps([&merged])

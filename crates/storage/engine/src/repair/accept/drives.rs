@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_drive_api::{
-    DriveReply, DriveRequest, DriveResult, Issue, Issued, MemberReply, MemberRequest, RotRange,
+    CorruptRange, DriveReply, DriveRequest, DriveResult, Issue, Issued, MemberReply, MemberRequest,
 };
 use holdfast_engine_api::StoreError;
 use holdfast_placement::SetLayout;
@@ -96,7 +96,7 @@ pub(super) async fn tables(set: &Set) -> BTreeMap<usize, Issued> {
 }
 
 /// The corrupt ranges of registers of the drives that respond, by slot.
-pub(super) async fn unfilled_ranges(set: &Set) -> BTreeMap<usize, Vec<RotRange>> {
+pub(super) async fn unfilled_ranges(set: &Set) -> BTreeMap<usize, Vec<CorruptRange>> {
     let mut found = BTreeMap::new();
     for (slot, result) in set.drives.ask_members(MemberRequest::Ranges).await {
         if let Ok(DriveReply::Member(MemberReply::Ranges(mut ranges))) = result {

@@ -28,12 +28,12 @@ use holdfast_types::{
 
 use self::{drives::AllDrives, register::Reconciliation};
 use super::{
-    compare::{Compared, Comparison},
+    compare::{ComparedRegister, IndexMerge},
     redundancy::Comparisons,
 };
 use crate::{
     bucket::Buckets,
-    set::membership::{MembersOf, Membership},
+    set::membership::{Membership, SetMembership},
 };
 
 /// The first register after the objects, uploads and parts.
@@ -115,7 +115,7 @@ impl Acceptance {
         progress: &mut AcceptProgress,
     ) -> Result<(), StoreError> {
         let all = AllDrives { set: self.membership.sets.at(set)?, empty };
-        all.set.drives.hear_members().await;
+        all.set.drives.fetch_membership().await;
         match step {
             AcceptStep::Begin { has_lost_ranges } => {
                 progress.epoch = begin(all, has_lost_ranges).await?.0;
@@ -158,11 +158,11 @@ async fn reconcile(
     let tables = drives::tables(all.set).await;
     all.check_replied(|slot| tables.contains_key(&slot))?;
     let stamps = buckets::newest_stamps(tables.values());
-    let is_deleted = |it: &Compared| {
+    let is_deleted = |it: &ComparedRegister| {
         stamps.get(&it.key.bucket).is_some_and(|stamp| stamp.phase == BucketPhase::Deleted)
     };
     let reconciliation = Reconciliation { all, tables: &tables, names };
-    let mut comparison = Comparison::new(all.set, over);
+    let mut comparison = IndexMerge::new(all.set, over);
     let clock = &all.set.drives.clock;
     let deadline = clock.monotonic_micros() + STEP_MICROS;
     loop {
@@ -189,7 +189,7 @@ async fn reconcile(
 /// Raises the epoch, so that no request from before the loss can complete a quorum.
 async fn begin(all: AllDrives<'_>, has_lost_ranges: bool) -> Result<SetEpoch, StoreError> {
     all.ask(&|_| DriveRequest::Member(MemberRequest::Membership)).await?;
-    let issue = drives::issue_of(&MembersOf(all.set).renew_after_loss(has_lost_ranges).await?);
+    let issue = drives::issue_of(&SetMembership(all.set).renew_after_loss(has_lost_ranges).await?);
     if has_lost_ranges {
         // This voids what older runs hold in the ranges (INV-FILL-1).
         all.ask(&|_| DriveRequest::Member(MemberRequest::Fill(issue.clone()))).await?;
@@ -199,7 +199,7 @@ async fn begin(all: AllDrives<'_>, has_lost_ranges: bool) -> Result<SetEpoch, St
 
 async fn reconcile_keys(
     reconciliation: &Reconciliation<'_>,
-    registers: &[Compared],
+    registers: &[ComparedRegister],
     progress: &mut AcceptProgress,
 ) -> Result<(), StoreError> {
     let keys = registers.chunk_by(|a, b| a.key == b.key);

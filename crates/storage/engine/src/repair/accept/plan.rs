@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_drive_api::{Gap, RotRange};
+use holdfast_drive_api::{CorruptRange, Gap};
 use holdfast_engine_api::StoreError;
 use holdfast_placement::SetLayout;
 use holdfast_register::HolderMask;
@@ -14,10 +14,10 @@ use holdfast_types::{
 use super::{buckets, drives::unfilled_ranges};
 use crate::{
     bucket::Buckets,
-    repair::compare::{Compared, Comparison},
+    repair::compare::{ComparedRegister, IndexMerge},
     set::{
         Set,
-        membership::{Holdings, Membership},
+        membership::{Membership, ReplacedDriveData},
     },
 };
 
@@ -56,7 +56,7 @@ impl Planner<'_> {
 
     async fn add_set(&self, set: &Set, plan: &mut AcceptPlan) {
         let index = set.index();
-        set.drives.hear_members().await;
+        set.drives.fetch_membership().await;
         let ranges = unfilled_ranges(set).await;
         let survey = self.survey(set, &ranges);
         if let Some(node) = survey.silent.first() {
@@ -104,7 +104,7 @@ impl Planner<'_> {
         });
     }
 
-    fn survey(&self, set: &Set, responding: &BTreeMap<usize, Vec<RotRange>>) -> SetSurvey {
+    fn survey(&self, set: &Set, responding: &BTreeMap<usize, Vec<CorruptRange>>) -> SetSurvey {
         let mut survey = SetSurvey::default();
         for slot in 0..usize::from(set.drives.n()) {
             let node = set.drives.node_of(slot).name();
@@ -122,7 +122,7 @@ impl Planner<'_> {
                 [] if found().any(|it| it.is_empty) => survey.empty = survey.empty.with(slot as u8),
                 // If a drive has several copies, none is opened, because only one may ever serve
                 // (INV-MEMBER-4).
-                _ => survey.absent.push(set.drives.place(slot)),
+                _ => survey.absent.push(set.drives.address(slot)),
             }
         }
         survey
@@ -131,7 +131,11 @@ impl Planner<'_> {
     /// Whether the set replaces these drives by itself, now or after its current rebuild.
     async fn can_rebuild(&self, set: &Set, refused: &[InspectedDrive]) -> bool {
         for drive in refused {
-            let check = self.membership.check_replaceable(set.index(), drive.drive, Holdings::Lost);
+            let check = self.membership.check_replaceable(
+                set.index(),
+                drive.drive,
+                ReplacedDriveData::Lost,
+            );
             if matches!(check.await, Err(StoreError::BelowQuorum { .. })) {
                 return false;
             }
@@ -142,7 +146,7 @@ impl Planner<'_> {
 
 /// The cluster records that have too few shards, even if all absent drives return intact.
 async fn lost_documents(set: &Set) -> Vec<LossView> {
-    let is_lost = |compared: &Compared| {
+    let is_lost = |compared: &ComparedRegister| {
         let Some(head) = compared.head().filter(|head| head.settled) else { return false };
         let entries = compared.held.iter().flat_map(|(_, entries)| entries);
         let missing = entries.filter(|it| it.operation == head.operation && !it.is_whole());
@@ -150,7 +154,7 @@ async fn lost_documents(set: &Set) -> Vec<LossView> {
     };
     let space = Keyspace::Document as u8;
     let over = Gap { first: vec![space].into(), end: Some(vec![space + 1].into()) };
-    let mut comparison = Comparison::new(set, over);
+    let mut comparison = IndexMerge::new(set, over);
     let mut lost = Vec::new();
     loop {
         let page = comparison.next().await;
@@ -164,7 +168,11 @@ async fn lost_documents(set: &Set) -> Vec<LossView> {
 }
 
 /// The ranges that cannot be refilled, even if the `absent` drives return intact (INV-FILL-1).
-fn lost_ranges(set: &Set, ranges: &BTreeMap<usize, Vec<RotRange>>, absent: usize) -> Vec<RotRange> {
+fn lost_ranges(
+    set: &Set,
+    ranges: &BTreeMap<usize, Vec<CorruptRange>>,
+    absent: usize,
+) -> Vec<CorruptRange> {
     let knowing = |register: &[u8]| {
         let counting = ranges.iter().filter(|(slot, _)| !set.drives.slot(**slot).rebuilding);
         absent + counting.filter(|(_, own)| !own.iter().any(|it| it.holds(register))).count()
@@ -181,8 +189,8 @@ fn lost_ranges(set: &Set, ranges: &BTreeMap<usize, Vec<RotRange>>, absent: usize
     all().filter(|range| unknown.iter().any(|register| range.holds(register))).cloned().collect()
 }
 
-fn describe_range(range: &RotRange, names: &BTreeMap<String, String>) -> String {
-    let covers = |space: Keyspace| range.meets(&[space as u8], Some(&[space as u8 + 1]));
+fn describe_range(range: &CorruptRange, names: &BTreeMap<String, String>) -> String {
+    let covers = |space: Keyspace| range.overlaps(&[space as u8], Some(&[space as u8 + 1]));
     let mut parts = Vec::new();
     if covers(Keyspace::Object) {
         let first = object_at(&range.start, names).unwrap_or_else(|| "the first".to_owned());

@@ -20,7 +20,7 @@ use holdfast_types::{
 use super::{buckets::was_deleted, drives::AllDrives};
 use crate::{
     drives::placement::Route,
-    repair::compare::Compared,
+    repair::compare::ComparedRegister,
     set::{census::Census, owed::ensure_event},
 };
 
@@ -54,7 +54,7 @@ struct RegisterWork {
 
 impl Reconciliation<'_> {
     /// Whether all drives have the same settled entry, and enough shards of it.
-    pub(super) fn is_agreed(&self, compared: &Compared) -> bool {
+    pub(super) fn is_agreed(&self, compared: &ComparedRegister) -> bool {
         let heads = || compared.held.iter().filter_map(|(_, entries)| entries.first());
         let operation = heads().next().map(|head| head.operation);
         let holds = |slot: usize| compared.held.iter().any(|(holder, _)| *holder == slot);
@@ -67,7 +67,7 @@ impl Reconciliation<'_> {
     /// Reconciles versions of one key, one at a time because a promise covers the whole key.
     pub(super) async fn run(
         &self,
-        versions: &[Compared],
+        versions: &[ComparedRegister],
     ) -> (Vec<LossView>, Result<(), StoreError>) {
         let mut losses = Vec::new();
         for compared in versions {
@@ -80,7 +80,7 @@ impl Reconciliation<'_> {
 
     async fn reconcile(
         &self,
-        compared: &Compared,
+        compared: &ComparedRegister,
         losses: &mut Vec<LossView>,
     ) -> Result<(), StoreError> {
         let mut work = RegisterWork {

@@ -16,12 +16,14 @@
 
 use std::sync::Arc;
 
-use holdfast_drive_api::{DriveReply, Filled, Gap, Issue, MemberReply, MemberRequest, RotRange};
+use holdfast_drive_api::{
+    CorruptRange, DriveReply, Filled, Gap, Issue, MemberReply, MemberRequest,
+};
 use holdfast_engine_api::StoreError;
 use holdfast_jobs::WorkerError;
 use holdfast_types::SetEpoch;
 
-use crate::{background::worker_error, set::membership::MembersOf};
+use crate::{background::worker_error, set::membership::SetMembership};
 
 use super::{Rebuild, plan::RebuildPass};
 
@@ -33,7 +35,7 @@ impl Rebuild {
             return Err(WorkerError::Waiting(why.to_owned()));
         }
         let open = self.open().await.map_err(worker_error)?;
-        let gap = |range: &RotRange| Gap { first: range.start.clone(), end: range.behind() };
+        let gap = |range: &CorruptRange| Gap { first: range.start.clone(), end: range.end_key() };
         let gaps: Vec<Gap> = open.iter().map(gap).collect();
         self.note(|view| view.error.clear());
         self.progress.lock().begin_pass(RebuildPass::All);
@@ -54,12 +56,12 @@ impl Rebuild {
     }
 
     /// Opens the hidden ranges (steps 1 and 2), and returns all open ones.
-    async fn open(&self) -> Result<Vec<RotRange>, StoreError> {
+    async fn open(&self) -> Result<Vec<CorruptRange>, StoreError> {
         self.note(|view| "listing corrupt key ranges".clone_into(&mut view.phase));
         let mut ranges = self.ranges().await?;
         let hidden = ranges.iter().filter(|range| range.is_hidden());
         if let Some(older) = hidden.map(|range| range.epoch).max() {
-            self.order(older).await?;
+            self.open_under_new_epoch(older).await?;
             ranges = self.ranges().await?;
         }
         Ok(ranges.into_iter().filter(|range| !range.is_hidden() && range.is_unfilled()).collect())
@@ -68,18 +70,18 @@ impl Rebuild {
     /// Has min(W, n - 1) other drives adopt an epoch above `older`, and then tells the drive to
     /// open its ranges. A writer can then not complete a quorum with an accept that the drive has
     /// forgotten.
-    async fn order(&self, older: SetEpoch) -> Result<(), StoreError> {
-        let membership = MembersOf(&self.set).renew(older, self.slots[0]).await?;
+    async fn open_under_new_epoch(&self, older: SetEpoch) -> Result<(), StoreError> {
+        let membership = SetMembership(&self.set).renew(older, self.slots[0]).await?;
         let (epoch, bytes) = (membership.epoch, membership.to_bytes().into());
         let issue = Issue { set: self.set.index(), epoch, membership: bytes };
         self.ask(self.slots[0], MemberRequest::Fill(issue)).await.map(drop)
     }
 
     /// The drive's corrupt ranges of registers.
-    async fn ranges(&self) -> Result<Vec<RotRange>, StoreError> {
+    async fn ranges(&self) -> Result<Vec<CorruptRange>, StoreError> {
         match self.ask(self.slots[0], MemberRequest::Ranges).await? {
             DriveReply::Member(MemberReply::Ranges(mut ranges)) => {
-                ranges.retain(RotRange::is_of_registers);
+                ranges.retain(CorruptRange::is_of_registers);
                 Ok(ranges)
             }
             _ => Err(StoreError::Internal {

@@ -3,18 +3,18 @@
 
 use holdfast_drive_api::{DriveReply, DriveRequest, Settle};
 use holdfast_engine_api::{StoreError, error::damaged};
-use holdfast_register::{Candidate, Held, HolderMask, Judgement, Reach, Target, Verdict};
+use holdfast_register::{Candidate, Held, HolderMask, Judgement, ResolveMode, Target, Verdict};
 use holdfast_types::{BucketPhase, BucketStamp, Keyspace, OperationId, RegisterKey};
 
 use crate::{
-    body::stored::RegisterAt,
+    body::stored::RegisterLocator,
     drives::{
         placement::Route,
-        question::{Question, check_scope},
+        read_query::{ReadQuery, check_scope},
     },
-    multipart::{UploadAt, UploadParts, record::UploadPhase},
+    multipart::{UploadLocator, UploadParts, record::UploadPhase},
     repair::{
-        compare::Compared, comparison_record::ComparisonRecord, copies::EntryCopies,
+        compare::ComparedRegister, comparison_record::ComparisonRecord, copies::EntryCopies,
         healer::EntryRepair,
     },
     set::census::Census,
@@ -23,14 +23,14 @@ use crate::{
 use super::Rebuild;
 
 /// The result for one register.
-pub(super) enum Repaired {
+pub(super) enum RebuildOutcome {
     /// It is complete on the new drives. The number is the bytes restored to each, or 0 if nothing
     /// had to be restored.
     Whole(u64),
     /// Every drive has replied, and together they cannot restore what this operation wrote.
     Lost(OperationId, Census, StoreError),
     /// It is not copied: its bucket is deleted, its upload has ended, or it may have been deleted.
-    Void,
+    Skipped,
 }
 
 /// How to proceed with a part whose repair has failed.
@@ -40,17 +40,20 @@ enum PartFate {
     /// Its upload still accepts parts, so a retry can resolve the part.
     Open,
     /// The part's register is not open, so the failure has another cause.
-    Else,
+    NotOpen,
 }
 
 impl Rebuild {
     /// Restores one register on the new drives. Retries if the bucket or the set has changed.
-    pub(super) async fn repair(&self, compared: &Compared) -> Result<Repaired, StoreError> {
+    pub(super) async fn repair(
+        &self,
+        compared: &ComparedRegister,
+    ) -> Result<RebuildOutcome, StoreError> {
         let mut rounds = 0;
         loop {
             let stamp = self.stamps.of(&compared.key);
             if stamp.phase != BucketPhase::Live {
-                return Ok(Repaired::Void);
+                return Ok(RebuildOutcome::Skipped);
             }
             match self.repair_under(stamp, compared).await {
                 Err(StoreError::BucketChanged { current }) if rounds < 2 => {
@@ -61,9 +64,9 @@ impl Rebuild {
                 Err(error) if rounds < 2 && compared.key.space == Keyspace::Part => {
                     rounds += 1;
                     match self.fate_of_part(stamp, &compared.key).await? {
-                        PartFate::Over => return Ok(Repaired::Void),
+                        PartFate::Over => return Ok(RebuildOutcome::Skipped),
                         PartFate::Open => {}
-                        PartFate::Else => return Err(error),
+                        PartFate::NotOpen => return Err(error),
                     }
                 }
                 outcome => return outcome,
@@ -82,12 +85,12 @@ impl Rebuild {
         stamp: BucketStamp,
         part: &RegisterKey,
     ) -> Result<PartFate, StoreError> {
-        match self.set.judged_by_all(stamp, part).await? {
+        match self.set.evaluate_on_all_drives(stamp, part).await? {
             Judgement::Found(found) if found.verdict == Verdict::Open => {}
-            _ => return Ok(PartFate::Else),
+            _ => return Ok(PartFate::NotOpen),
         }
         let (name, upload, _) = part.upload_parts().map_err(|e| damaged(part, &e))?;
-        let at = UploadAt::in_set(&self.set, stamp, &name, upload);
+        let at = UploadLocator::in_set(&self.set, stamp, &name, upload);
         let phase = self.all.uploads.settled(&at).await?;
         if phase == Some(UploadPhase::Open) {
             return Ok(PartFate::Open);
@@ -100,13 +103,13 @@ impl Rebuild {
     }
 
     /// Handles a failed repair of a register that every drive's index has covered. Abandons an
-    /// interrupted write that has too few shards, and returns [`Repaired::Lost`] if the value
+    /// interrupted write that has too few shards, and returns [`RebuildOutcome::Lost`] if the value
     /// cannot be restored. Otherwise it returns an error.
-    pub(super) async fn judge_failed(
+    pub(super) async fn handle_failed_repair(
         &self,
-        compared: &Compared,
+        compared: &ComparedRegister,
         error: StoreError,
-    ) -> Result<Repaired, StoreError> {
+    ) -> Result<RebuildOutcome, StoreError> {
         let Some(head) = compared.head() else { return Err(error) };
         let stamp = self.stamps.of(&compared.key);
         let (key, version) = (&compared.key, compared.version);
@@ -128,7 +131,7 @@ impl Rebuild {
             }
         }
         match Census::take(&self.set, stamp, (key, version), operation).await {
-            Ok(census) if census.is_lost() => Ok(Repaired::Lost(operation, census, error)),
+            Ok(census) if census.is_lost() => Ok(RebuildOutcome::Lost(operation, census, error)),
             _ => Err(error),
         }
     }
@@ -137,9 +140,10 @@ impl Rebuild {
     async fn unrestorable_write(
         &self,
         stamp: BucketStamp,
-        compared: &Compared,
+        compared: &ComparedRegister,
     ) -> Option<Candidate> {
-        let judged = self.set.version_judged_by_all(stamp, &compared.key, compared.version).await;
+        let judged =
+            self.set.evaluate_version_on_all_drives(stamp, &compared.key, compared.version).await;
         let Ok(Judgement::Found(head)) = judged else { return None };
         (head.verdict == Verdict::Open && head.shards.count() < head.entry.data_shards())
             .then_some(head)
@@ -154,7 +158,7 @@ impl Rebuild {
         open: &Candidate,
     ) -> Result<(), StoreError> {
         let route = self.set.drives.route(key)?;
-        let reach = Reach::Abandon(OperationId::draw(self.set.drives.random.as_ref()));
+        let reach = ResolveMode::Abandon(OperationId::draw(self.set.drives.random.as_ref()));
         let target = Target::Version(open.version);
         let value = Box::pin(self.set.resolve(stamp, &route, target, reach)).await?;
         if value.is_none_or(|value| value.entry.operation != open.entry.operation) {
@@ -173,17 +177,17 @@ impl Rebuild {
     async fn repair_under(
         &self,
         scope: BucketStamp,
-        compared: &Compared,
-    ) -> Result<Repaired, StoreError> {
+        compared: &ComparedRegister,
+    ) -> Result<RebuildOutcome, StoreError> {
         self.all.throttle.wait_while_paused().await;
         let drives = &self.set.drives;
         let route = drives.route(&compared.key)?;
         let version = Some(compared.version);
-        let question = Question { scope, route: route.clone(), version, inline: false };
+        let query = ReadQuery { scope, route: route.clone(), version, inline: false };
         // This read is linearizable, so it resolves an open entry first and returns a chosen one.
         // Later writes reach the new drives directly.
-        let Some(found) = self.set.look(&question).await? else {
-            return Ok(Repaired::Whole(0));
+        let Some(found) = self.set.read_with_inline(&query).await? else {
+            return Ok(RebuildOutcome::Whole(0));
         };
         let candidate = found.candidate;
         let mut bytes = candidate.entry.geometry.shard_len();
@@ -195,7 +199,7 @@ impl Rebuild {
         let holders =
             whole.fold(HolderMask::default(), |mask, slot| mask.with(route.shard_of(slot)));
         let holders = shards.iter().copied().fold(holders, HolderMask::with);
-        let register = RegisterAt {
+        let register = RegisterLocator {
             drives: drives.clone(),
             route: route.clone(),
             scope,
@@ -204,12 +208,12 @@ impl Rebuild {
         if self.may_be_purged(&register, compared, &candidate).await? {
             tracing::warn!(key = ?route.key, "not rebuilding a version that may be deleted");
             drives.missed_entries.note(&route.key, candidate.version);
-            return Ok(Repaired::Void);
+            return Ok(RebuildOutcome::Skipped);
         }
         let throttle = Some(&self.all.throttle);
         let entry =
             EntryRepair { set: &self.set, register: &register, candidate: &candidate, throttle };
-        let brought = entry.bring(holders, &shards).await?;
+        let brought = entry.install_with_shards(holders, &shards).await?;
         let parts = entry.parts(&shards).run(&candidate).await;
         for slot in slots.iter().copied().filter(|_| brought.is_some()) {
             if !self.holds(slot, scope, &route, &candidate).await? {
@@ -230,15 +234,15 @@ impl Rebuild {
             });
             drives.ask_slots(slots.into_iter().map(|slot| (slot, settle.clone())).collect()).await;
         }
-        Ok(Repaired::Whole(bytes.max(1)))
+        Ok(RebuildOutcome::Whole(bytes.max(1)))
     }
 
     /// Whether the entry may come from a drive that was rolled back, while the others have deleted
     /// and purged it. The comparison then removes or quarantines it (INV-PURGE-3).
     async fn may_be_purged(
         &self,
-        register: &RegisterAt,
-        compared: &Compared,
+        register: &RegisterLocator,
+        compared: &ComparedRegister,
         candidate: &Candidate,
     ) -> Result<bool, StoreError> {
         let quorum = self.set.quorum();
@@ -294,8 +298,8 @@ impl Rebuild {
     ) -> Result<bool, StoreError> {
         let drives = &self.set.drives;
         let version = Some(candidate.version);
-        let question = Question { scope, route: route.clone(), version, inline: false };
-        let asked = vec![(slot, question.request(drives))];
+        let query = ReadQuery { scope, route: route.clone(), version, inline: false };
+        let asked = vec![(slot, query.request(drives))];
         for (_, result) in drives.ask_slots(asked).await {
             match result {
                 Ok(DriveReply::View { view, .. }) => {

@@ -11,7 +11,7 @@
 //! | `plan` | the key ranges and their stored positions |
 //! | `sharing` | how all nodes work on those ranges |
 //! | `scan`, `key_repair` | one pass over one range, and the repair of one register |
-//! | `progress` | counters and the time to completion |
+//! | `rebuild_progress` | counters and the time to completion |
 //! | `fill` | the same passes for the corrupt key ranges of a counting drive |
 
 mod fill;
@@ -19,7 +19,7 @@ mod fill;
 mod in_tests;
 mod key_repair;
 mod plan;
-mod progress;
+mod rebuild_progress;
 mod scan;
 mod schedule;
 mod sharing;
@@ -46,13 +46,13 @@ use crate::{
 
 use self::{
     plan::{RangeTally, RebuildPass, RebuildPlan},
-    progress::RebuildProgress,
+    rebuild_progress::RebuildProgress,
     scan::{RangeScan, ScanFailures},
     schedule::RebuildCheck,
     sharing::PlanOwner,
 };
 
-use super::{quarantine::Quarantine, stamps::Stamps, throttle::Throttle};
+use super::{quarantine::Quarantine, stamps::StampCache, throttle::Throttle};
 
 /// A node scans one range at a time for each this many registers that it may restore at once. That
 /// is one scan for each core.
@@ -74,7 +74,7 @@ struct Rebuild {
     slots: Vec<usize>,
     /// The drives that were in those slots at the start.
     drives: Vec<DriveId>,
-    stamps: Stamps,
+    stamps: StampCache,
     progress: Arc<Mutex<RebuildProgress>>,
     /// Whether this progress is published in the drives' views. It is not for a shared range, which
     /// is only a part of the rebuild.
@@ -135,8 +135,8 @@ impl Rebuilds {
 
     /// Whether repair work is paused, and its limit in bytes per second.
     #[must_use]
-    pub fn bounds(&self) -> (bool, u64) {
-        self.throttle.bounds()
+    pub fn pause_and_limit(&self) -> (bool, u64) {
+        self.throttle.pause_and_limit()
     }
 
     /// Gives the slot's drive a new view. Returns false if it has an unfinished one.
@@ -180,8 +180,8 @@ impl Rebuilds {
 /// The slots of the drives of `node` that report that they are being rebuilt.
 async fn rebuilding_slots(set: &Set, node: NodeIndex) -> Vec<usize> {
     let standings = Membership::standings(set, set.drives.members.now().of_node(node)).await;
-    let rebuilding = standings.iter().filter(|stands| stands.standing == Standing::Rebuilding);
-    rebuilding.map(|stands| stands.slot).collect()
+    let rebuilding = standings.iter().filter(|drive| drive.standing == Standing::Rebuilding);
+    rebuilding.map(|drive| drive.slot).collect()
 }
 
 impl Rebuild {
@@ -192,7 +192,7 @@ impl Rebuild {
         progress: Arc<Mutex<RebuildProgress>>,
     ) -> Self {
         let drives = slots.iter().map(|slot| set.drives.slot(*slot).drive).collect();
-        let stamps = Stamps::default();
+        let stamps = StampCache::default();
         Self { all, set: set.for_repair(), slots, drives, stamps, progress, is_shown: false }
     }
 

@@ -17,7 +17,7 @@ use prost::Message;
 use crate::{
     drives::{cork, preference},
     repair::{
-        compare::{Compared, Comparison},
+        compare::{ComparedRegister, IndexMerge},
         throttle::Throttle,
     },
     set::{Set, task_documents},
@@ -114,7 +114,7 @@ pub(super) struct RangeTask {
 }
 
 /// The estimated work of restoring a register.
-pub(super) fn restore_work(compared: &Compared) -> u64 {
+pub(super) fn restore_work(compared: &ComparedRegister) -> u64 {
     RESTORE_WORK + compared.head().map_or(0, |head| head.body_bytes)
 }
 
@@ -134,7 +134,7 @@ impl RebuildPlan {
         drives: &[DriveId],
         throttle: &Throttle,
     ) -> Result<Self, StoreError> {
-        let mut comparison = Comparison::new(set, Gap { first: Bytes::new(), end: None });
+        let mut comparison = IndexMerge::new(set, Gap { first: Bytes::new(), end: None });
         for slot in preference::for_page(&set.drives).into_iter().skip(1) {
             comparison.leave_out(slot, "one index is enough");
         }

@@ -1,6 +1,6 @@
 //! [`RebuildProgress`]: what a rebuild has done so far, and how operators see it.
 
-use holdfast_types::view::{RebuildView, ShortView};
+use holdfast_types::view::{DegradedVersionView, RebuildView};
 
 use super::plan::{COMPARE_WORK, RangeTally, RebuildPass, RebuildPlan};
 
@@ -20,7 +20,7 @@ pub(super) struct RebuildProgress {
     /// The versions that the proof has found on all drives.
     whole: u64,
     short_count: u64,
-    short: Vec<ShortView>,
+    short: Vec<DegradedVersionView>,
 }
 
 impl RebuildProgress {
@@ -41,7 +41,7 @@ impl RebuildProgress {
     }
 
     /// Counts a version in the proof. `short` describes it if drives lack it.
-    pub(super) fn count_version(&mut self, short: Option<ShortView>) {
+    pub(super) fn count_version(&mut self, short: Option<DegradedVersionView>) {
         let Some(short) = short else {
             self.whole += 1;
             return;

@@ -7,13 +7,13 @@ use bytes::Bytes;
 use holdfast_drive_api::Gap;
 use holdfast_engine_api::StoreError;
 use holdfast_jobs::WorkerError;
-use holdfast_types::view::ShortView;
+use holdfast_types::view::DegradedVersionView;
 use parking_lot::Mutex;
 
 use crate::{
     background::{REBUILD, is_failure, isolate},
     repair::{
-        compare::{Compared, Comparison},
+        compare::{ComparedRegister, IndexMerge},
         quarantine::QuarantinedVersion,
     },
     task::TaskGroup,
@@ -21,7 +21,7 @@ use crate::{
 
 use super::{
     Rebuild, display_name,
-    key_repair::Repaired,
+    key_repair::RebuildOutcome,
     plan::{COMPARE_WORK, RebuildPass, restore_work},
 };
 
@@ -59,12 +59,12 @@ pub(super) struct ScanFailures {
 }
 
 /// A register that new drives lack.
-struct Lacking {
-    compared: Compared,
+struct MissingRegister {
+    compared: ComparedRegister,
     /// Whether every drive of the set has shown what it holds of it.
     is_shown: bool,
     /// In the proof, describes the register if other drives lack it too.
-    short: Option<ShortView>,
+    short: Option<DegradedVersionView>,
 }
 
 impl RangeScan {
@@ -84,7 +84,7 @@ impl RangeScan {
     pub(super) async fn run(
         self: Arc<Self>,
     ) -> Result<(ScanFailures, Result<(), StoreError>), StoreError> {
-        let mut comparison = Comparison::new(&self.rebuild.set, self.range.clone());
+        let mut comparison = IndexMerge::new(&self.rebuild.set, self.range.clone());
         let mut repairs = TaskGroup::default();
         let scanned = self.scan(&mut comparison, &mut repairs).await;
         while repairs.next().await.is_some() {}
@@ -97,7 +97,7 @@ impl RangeScan {
 
     async fn scan(
         self: &Arc<Self>,
-        comparison: &mut Comparison,
+        comparison: &mut IndexMerge,
         repairs: &mut TaskGroup<()>,
     ) -> Result<(), StoreError> {
         let throttle = &self.rebuild.all.throttle;
@@ -117,14 +117,15 @@ impl RangeScan {
                         || compared.margin() < usual_margin
                         || compared.has_short_write());
                 if !is_due {
-                    self.count(&compared, Repaired::Whole(0), short);
+                    self.count(&compared, RebuildOutcome::Whole(0), short);
                     continue;
                 }
                 let turn = throttle.turn().await;
                 self.check_online(comparison)?;
                 let register = Bytes::from(next.clone());
                 self.state.lock().begin(register.clone());
-                let lacking = Lacking { is_shown: comparison.is_shown(&compared), compared, short };
+                let lacking =
+                    MissingRegister { is_shown: comparison.is_shown(&compared), compared, short };
                 let scan = self.clone();
                 repairs.spawn(async move {
                     Box::pin(scan.restore(register, lacking)).await;
@@ -139,11 +140,11 @@ impl RangeScan {
         Ok(())
     }
 
-    async fn restore(&self, register: Bytes, lacking: Lacking) {
-        let Lacking { compared, is_shown, short } = lacking;
+    async fn restore(&self, register: Bytes, lacking: MissingRegister) {
+        let MissingRegister { compared, is_shown, short } = lacking;
         let repairing = async {
             match self.rebuild.repair(&compared).await {
-                Err(error) if is_shown => self.rebuild.judge_failed(&compared, error).await,
+                Err(error) if is_shown => self.rebuild.handle_failed_repair(&compared, error).await,
                 repaired => repaired,
             }
         };
@@ -177,7 +178,7 @@ impl RangeScan {
 
     /// Fails if a new drive is offline. Every further register would fail too, and the stored
     /// position would move past them.
-    fn check_online(&self, comparison: &Comparison) -> Result<(), StoreError> {
+    fn check_online(&self, comparison: &IndexMerge) -> Result<(), StoreError> {
         let mut failures = comparison.failures();
         failures.retain(|(slot, _)| self.rebuild.slots.contains(slot));
         if failures.is_empty() && self.state.lock().failures.count > 0 {
@@ -194,17 +195,22 @@ impl RangeScan {
         i32::from(self.rebuild.set.quorum().parity()) - self.rebuild.slots.len() as i32
     }
 
-    fn count(&self, compared: &Compared, repaired: Repaired, short: Option<ShortView>) {
+    fn count(
+        &self,
+        compared: &ComparedRegister,
+        repaired: RebuildOutcome,
+        short: Option<DegradedVersionView>,
+    ) {
         let is_proof = self.pass == RebuildPass::Proof;
         let mut progress = self.rebuild.progress.lock();
         progress.tally.seen += 1;
-        let is_restored = matches!(repaired, Repaired::Whole(1..));
+        let is_restored = matches!(repaired, RebuildOutcome::Whole(1..));
         // The margin includes the new drives if the urgent pass has restored the register.
         let was_urgent = compared.margin() < self.usual_margin() + self.rebuild.slots.len() as i32;
         let is_credited = is_restored || (self.pass == RebuildPass::All && !was_urgent);
         progress.tally.work += if is_credited { restore_work(compared) } else { COMPARE_WORK };
         match repaired {
-            Repaired::Whole(bytes) => {
+            RebuildOutcome::Whole(bytes) => {
                 progress.tally.bytes += bytes;
                 progress.tally.restored += u64::from(bytes > 0);
                 if is_proof {
@@ -213,37 +219,46 @@ impl RangeScan {
             }
             // A version that cannot be restored is quarantined, and does not keep the drives from
             // counting.
-            Repaired::Lost(operation, census, error) if is_proof => {
+            RebuildOutcome::Lost(operation, census, error) if is_proof => {
                 let why = format!("too few shards are left to restore it: {error}");
                 let Rebuild { all, set, .. } = &*self.rebuild;
                 let now = set.drives.clock.wall_micros();
                 let entry = QuarantinedVersion::new(operation, now, &census, why.clone());
                 all.quarantine.enter(compared.key.clone(), compared.version, entry);
                 let key = display_name(&compared.key);
-                progress.count_version(Some(ShortView { key, good: census.good.into(), why }));
+                progress.count_version(Some(DegradedVersionView {
+                    key,
+                    good: census.good.into(),
+                    why,
+                }));
             }
-            Repaired::Lost(..) | Repaired::Void => {}
+            RebuildOutcome::Lost(..) | RebuildOutcome::Skipped => {}
         }
     }
 
     /// Describes which drives other than the new ones lack a version, and why. `None` if none does.
-    fn short(&self, comparison: &Comparison, compared: &Compared) -> Option<ShortView> {
+    fn short(
+        &self,
+        comparison: &IndexMerge,
+        compared: &ComparedRegister,
+    ) -> Option<DegradedVersionView> {
         let Rebuild { set, slots, .. } = &*self.rebuild;
         let whole = compared.whole(compared.head()?.operation);
         let lacking = (0..usize::from(set.drives.n()))
             .filter(|slot| !slots.contains(slot) && !whole.contains(slot));
         let why: Vec<String> = lacking
             .map(|slot| {
-                let cause =
-                    comparison.silence(slot, compared).unwrap_or("its shard is not there yet");
-                format!("{}: {cause}", set.drives.place(slot))
+                let cause = comparison
+                    .why_not_covered(slot, compared)
+                    .unwrap_or("its shard is not there yet");
+                format!("{}: {cause}", set.drives.address(slot))
             })
             .collect();
         if why.is_empty() {
             return None;
         }
         let good = u32::from(set.drives.n()) - why.len() as u32;
-        Some(ShortView { key: display_name(&compared.key), good, why: why.join("; ") })
+        Some(DegradedVersionView { key: display_name(&compared.key), good, why: why.join("; ") })
     }
 }
 

@@ -20,7 +20,7 @@ use crate::{
     set::{
         Set,
         actor::repairs::RepairJob,
-        membership::{Membership, Stands},
+        membership::{DriveStanding, Membership},
     },
     task::{self, TaskGroup},
 };
@@ -72,15 +72,15 @@ impl RepairJob for RebuildCheck {
         let slots = set.drives.members.now().of_node(self.node);
         let standings = Membership::standings(set, slots.clone()).await;
         // An idle node would otherwise learn of a new drive only much later.
-        if let Some(epoch) = standings.iter().map(|stands| stands.epoch).max() {
+        if let Some(epoch) = standings.iter().map(|drive| drive.epoch).max() {
             set.drives.refresh(epoch).await;
         }
         self.rebuilding.try_next();
         self.assisting.try_next();
         self.filling.retain(|_, task| task.try_next().is_none());
         let mut outcome = Ok(());
-        for stands in &standings {
-            outcome = outcome.and(self.look_after(&rebuilds, set, stands).await);
+        for drive in &standings {
+            outcome = outcome.and(self.maintain_counting_drive(&rebuilds, set, drive).await);
         }
         let count = |wanted| standings.iter().filter(|it| it.standing == wanted).count();
         let rebuilding = count(Standing::Rebuilding);
@@ -121,13 +121,13 @@ impl RebuildCheck {
 
     /// For a counting drive, starts to refill its corrupt key ranges, or updates the membership if
     /// a crash interrupted the end of its rebuild.
-    async fn look_after(
+    async fn maintain_counting_drive(
         &mut self,
         rebuilds: &Rebuilds,
         set: &Set,
-        stands: &Stands,
+        drive: &DriveStanding,
     ) -> Result<(), StoreError> {
-        let Stands { slot, standing, unfilled, .. } = *stands;
+        let DriveStanding { slot, standing, unfilled, .. } = *drive;
         let member = set.drives.slot(slot);
         if standing != Standing::Counting {
             return Ok(());

@@ -140,7 +140,7 @@ impl RangeWorker {
     /// Starts on ranges that are free or stalled, in random order so that nodes rarely compete.
     fn take_ranges(&mut self) {
         let Some(slots) = self.plan.ready_slots(&self.set) else { return };
-        if self.all.throttle.bounds().0 {
+        if self.all.throttle.pause_and_limit().0 {
             return;
         }
         let pass = self.pass();
@@ -230,7 +230,7 @@ async fn work_on(
         task.tally = progress.lock().tally;
         task.has_clients = all.throttle.has_local_clients();
         // A paused node leaves its range to those that are not.
-        task.worker.take_if(|_| scanned.is_some() || all.throttle.bounds().0);
+        task.worker.take_if(|_| scanned.is_some() || all.throttle.pause_and_limit().0);
         match &scanned {
             // Registers that have failed are left to the proof.
             Some(Ok(_)) => {
@@ -271,9 +271,9 @@ impl PlanOwner<'_> {
     async fn new_plan(&self) -> Result<RebuildPlan, StoreError> {
         let slots = self.0.set.membership().rebuilding().collect();
         let mut drives: BTreeSet<DriveId> = self.0.drives.iter().copied().collect();
-        for stands in Membership::standings(&self.0.set, slots).await {
-            if stands.standing == Standing::Rebuilding {
-                drives.insert(self.0.set.drives.slot(stands.slot).drive);
+        for drive in Membership::standings(&self.0.set, slots).await {
+            if drive.standing == Standing::Rebuilding {
+                drives.insert(self.0.set.drives.slot(drive.slot).drive);
             }
         }
         RebuildPlan::create(&self.0.set, &Vec::from_iter(drives), &self.0.all.throttle).await
@@ -291,10 +291,10 @@ impl PlanOwner<'_> {
             self.0.check_drives().await?;
             plans += u32::from(followed.is_ok());
             match followed {
-                Ok(Followed::Finished) => return Ok(true),
-                Ok(Followed::Stuck) => break,
-                Ok(Followed::Replaced) => plan = self.find_plan().await?,
-                Ok(Followed::Outdated) => plan = self.new_plan().await?,
+                Ok(PlanEnd::Finished) => return Ok(true),
+                Ok(PlanEnd::Stuck) => break,
+                Ok(PlanEnd::Replaced) => plan = self.find_plan().await?,
+                Ok(PlanEnd::Outdated) => plan = self.new_plan().await?,
                 Err(error) => {
                     tracing::debug!(%error, "cannot store the plan of a rebuild");
                     let since = *failed_since.get_or_insert(task::after(Duration::ZERO));
@@ -308,7 +308,7 @@ impl PlanOwner<'_> {
         Ok(false)
     }
 
-    async fn store_and_follow(&self, plan: &RebuildPlan) -> Result<Followed, StoreError> {
+    async fn store_and_follow(&self, plan: &RebuildPlan) -> Result<PlanEnd, StoreError> {
         let stored = RebuildPlan::read(&self.0.set).await?;
         if stored.as_ref() != Some(plan) {
             plan.store(&self.0.set, stored.as_ref()).await?;
@@ -318,24 +318,24 @@ impl PlanOwner<'_> {
     }
 
     /// Reports the progress of all nodes, and takes ranges while no other node does.
-    async fn follow(&self, mut worker: RangeWorker) -> Followed {
+    async fn follow(&self, mut worker: RangeWorker) -> PlanEnd {
         let mut is_first = true;
         let mut ready_at = task::after(Duration::ZERO);
         let mut paused_at = ready_at;
         loop {
             if self.0.check_drives().await.is_err() {
-                return Followed::Replaced;
+                return PlanEnd::Replaced;
             }
             match worker.refresh().await {
                 Ok(true) => self.report(&worker, std::mem::take(&mut is_first)),
-                Ok(false) => return Followed::Replaced,
+                Ok(false) => return PlanEnd::Replaced,
                 Err(error) => tracing::debug!(%error, "cannot read the ranges of a rebuild"),
             }
             if worker.pass() == RebuildPass::Proof {
-                return Followed::Finished;
+                return PlanEnd::Finished;
             }
             let now = task::after(Duration::ZERO);
-            if self.0.all.throttle.bounds().0 {
+            if self.0.all.throttle.pause_and_limit().0 {
                 paused_at = now;
             }
             if worker.plan.ready_slots(&self.0.set).is_some() {
@@ -343,11 +343,11 @@ impl PlanOwner<'_> {
             }
             // A new drive of another node has gone offline, or was finished.
             if now - ready_at > STALL_TIME {
-                return Followed::Outdated;
+                return PlanEnd::Outdated;
             }
             let changed_at = worker.tasks.iter().map(|it| it.1).fold(paused_at, Instant::max);
             if now - changed_at > GIVE_UP_TIME {
-                return Followed::Stuck;
+                return PlanEnd::Stuck;
             }
             if node_count(&self.0.set) == 1 || now - worker.helped_at > OWNER_WAIT {
                 worker.take_ranges();
@@ -373,7 +373,7 @@ impl PlanOwner<'_> {
 }
 
 /// Why an owner has stopped following a plan.
-enum Followed {
+enum PlanEnd {
     /// All ranges are ready for the proof.
     Finished,
     /// Another plan was stored, or the owner's drives have changed.

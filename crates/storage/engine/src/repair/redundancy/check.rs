@@ -11,13 +11,13 @@ use holdfast_types::{
 };
 
 use crate::{
-    body::stored::RegisterAt,
+    body::stored::RegisterLocator,
     repair::{
         comparison_record::Shortfall,
         copies::{DISPUTED, EntryCopies, EntryFate},
         healer::EntryRepair,
         quarantine::{Quarantine, QuarantinedVersion},
-        stamps::Stamps,
+        stamps::StampCache,
         throttle::Throttle,
     },
     set::{Set, census::Census},
@@ -62,7 +62,7 @@ pub(super) struct ShardSurplus {
 }
 
 /// The result of a check.
-pub(super) struct Checked {
+pub(super) struct CheckResult {
     pub(super) outcome: Outcome,
     /// Before and after healing; `None` for deleted entries.
     pub(super) shards: Option<[ShardSurplus; 2]>,
@@ -75,7 +75,7 @@ pub(super) struct Checked {
 pub(super) struct RegisterCheck<'a> {
     pub(super) set: &'a Set,
     pub(super) quarantine: &'a Quarantine,
-    pub(super) stamps: &'a Stamps,
+    pub(super) stamps: &'a StampCache,
     pub(super) throttle: &'a Arc<Throttle>,
     pub(super) trigger: Trigger,
 }
@@ -86,12 +86,12 @@ impl RegisterCheck<'_> {
         &self,
         key: &RegisterKey,
         version: VersionId,
-    ) -> Result<Option<Checked>, StoreError> {
-        let attempt = |register: RegisterAt| async move { self.attempt(&register).await };
+    ) -> Result<Option<CheckResult>, StoreError> {
+        let attempt = |register: RegisterLocator| async move { self.attempt(&register).await };
         with_register(self.set, self.stamps, key, version, attempt).await
     }
 
-    async fn attempt(&self, register: &RegisterAt) -> Result<Option<Checked>, StoreError> {
+    async fn attempt(&self, register: &RegisterLocator) -> Result<Option<CheckResult>, StoreError> {
         let Some((copies, mut fate)) = EntryCopies::evaluate(self.set, register).await? else {
             return Ok(None);
         };
@@ -107,7 +107,7 @@ impl RegisterCheck<'_> {
             return Ok(None);
         }
         let before = self.count(register, entry).await?;
-        let mut checked = Checked {
+        let mut checked = CheckResult {
             outcome: Outcome::Intact,
             shards: None,
             was_unrecorded: forgetful & before.heard.0 & !before.whole.0 != 0,
@@ -115,7 +115,7 @@ impl RegisterCheck<'_> {
         };
         if fate == EntryFate::Purged {
             if self.repeat_delete(register, &copies).await? {
-                return Ok(Some(Checked { outcome: Outcome::Removed, ..checked }));
+                return Ok(Some(CheckResult { outcome: Outcome::Removed, ..checked }));
             }
             fate = EntryFate::Disputed;
         }
@@ -146,7 +146,7 @@ impl RegisterCheck<'_> {
     /// Repairs the entry. Returns the reason to report if shards are still missing afterwards.
     async fn heal(
         &self,
-        register: &RegisterAt,
+        register: &RegisterLocator,
         copies: &EntryCopies,
         whole: HolderMask,
         lacking: HolderMask,
@@ -173,7 +173,7 @@ impl RegisterCheck<'_> {
 
     fn report_failure(
         &self,
-        register: &RegisterAt,
+        register: &RegisterLocator,
         entry: &Entry,
         fate: EntryFate,
         census: &Census,
@@ -195,10 +195,10 @@ impl RegisterCheck<'_> {
     /// drives refuse because it has an object lock.
     async fn repeat_delete(
         &self,
-        register: &RegisterAt,
+        register: &RegisterLocator,
         copies: &EntryCopies,
     ) -> Result<bool, StoreError> {
-        let RegisterAt { drives, route, version, .. } = register;
+        let RegisterLocator { drives, route, version, .. } = register;
         let deleted = &copies.head.entry;
         if self.quarantine.contains(&route.key, *version) {
             return Ok(false);
@@ -228,7 +228,7 @@ impl RegisterCheck<'_> {
         Ok(is_done)
     }
 
-    async fn count(&self, register: &RegisterAt, entry: &Entry) -> Result<Census, StoreError> {
+    async fn count(&self, register: &RegisterLocator, entry: &Entry) -> Result<Census, StoreError> {
         let place = (&register.route.key, register.version);
         Census::take(self.set, register.scope, place, entry.operation).await
     }
@@ -237,10 +237,10 @@ impl RegisterCheck<'_> {
 /// Runs `work`, and retries if the bucket or the set has changed. `None` in a deleted bucket.
 pub(super) async fn with_register<T, F: Future<Output = Result<Option<T>, StoreError>>>(
     set: &Set,
-    stamps: &Stamps,
+    stamps: &StampCache,
     key: &RegisterKey,
     version: VersionId,
-    work: impl Fn(RegisterAt) -> F,
+    work: impl Fn(RegisterLocator) -> F,
 ) -> Result<Option<T>, StoreError> {
     let drives = &set.drives;
     let mut attempts = 0;
@@ -251,7 +251,9 @@ pub(super) async fn with_register<T, F: Future<Output = Result<Option<T>, StoreE
         }
         let route = drives.route(key)?;
         attempts += 1;
-        match Box::pin(work(RegisterAt { drives: drives.clone(), route, scope, version })).await {
+        match Box::pin(work(RegisterLocator { drives: drives.clone(), route, scope, version }))
+            .await
+        {
             Err(error) if attempts == ATTEMPTS_MAX => return Err(error),
             Err(StoreError::BucketChanged { current }) => stamps.learn(current),
             Err(StoreError::SetChanged { current }) => drives.refresh(current).await,
@@ -260,7 +262,7 @@ pub(super) async fn with_register<T, F: Future<Output = Result<Option<T>, StoreE
     }
 }
 
-fn shards(register: &RegisterAt, census: &Census) -> ShardSurplus {
+fn shards(register: &RegisterLocator, census: &Census) -> ShardSurplus {
     let need = census.need.max(1);
     let all = HolderMask::full(register.drives.n());
     let holders = all.iter().filter(|shard| census.whole.has(*shard) || !census.heard.has(*shard));

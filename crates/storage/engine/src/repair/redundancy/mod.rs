@@ -50,7 +50,7 @@ use self::{
 };
 use super::{
     comparison_record::ComparisonRecord, copies::purge_floors, quarantine::Quarantine,
-    stamps::Stamps, throttle::Throttle,
+    stamps::StampCache, throttle::Throttle,
 };
 
 /// How long a view of the cluster waits for a record. Health checks wait a second for the view.
@@ -156,7 +156,7 @@ impl Comparisons {
             let set = &self.buckets.set_of(&live, key).await?.for_repair();
             let key = RegisterKey::object(live.stamp.id, key.to_vec());
             let version = register_of(set, live.stamp, &key, version).await?;
-            let stamps = &Stamps::default();
+            let stamps = &StampCache::default();
             stamps.learn(live.stamp);
             let quarantine = &self.quarantine;
             let throttle = &self.throttle;

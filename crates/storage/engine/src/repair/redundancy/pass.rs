@@ -15,18 +15,18 @@ use parking_lot::Mutex;
 use crate::{
     background::{COMPARISON, isolate},
     repair::{
-        compare::{Compared, Comparison},
+        compare::{ComparedRegister, IndexMerge},
         comparison_record::{ComparisonRecord, PassRecord},
         quarantine::Quarantine,
         rebuild::display_name,
-        stamps::Stamps,
+        stamps::StampCache,
         throttle::Throttle,
     },
     set::Set,
 };
 
 use super::{
-    check::{Checked, Outcome, RegisterCheck, Trigger},
+    check::{CheckResult, Outcome, RegisterCheck, Trigger},
     sample::{SampleResult, ShardSampler},
     suspects::{follow_scrubs, scrubbed_since},
 };
@@ -162,10 +162,10 @@ impl ComparisonPass<'_> {
 
     /// Lists the next page. Each page starts a new merge, so that a drive that has returned is
     /// included again.
-    async fn list_page(&self) -> Result<(Comparison, Vec<Compared>), StoreError> {
+    async fn list_page(&self) -> Result<(IndexMerge, Vec<ComparedRegister>), StoreError> {
         let drives = &self.set.drives;
         let first = self.progress.lock().position.clone().into();
-        let mut comparison = Comparison::new(self.set, Gap { first, end: None });
+        let mut comparison = IndexMerge::new(self.set, Gap { first, end: None });
         for slot in unusable_slots(self.set) {
             comparison.leave_out(slot, "it is offline or being rebuilt");
         }
@@ -181,13 +181,14 @@ impl ComparisonPass<'_> {
 
     /// Returns true if the indexes alone show that the register needs no check, and then records
     /// its spare shards.
-    fn count_if_intact(&self, comparison: &Comparison, compared: &Compared) -> bool {
+    fn count_if_intact(&self, comparison: &IndexMerge, compared: &ComparedRegister) -> bool {
         // A write that is not settled yet is the resolver's work.
         let Some(head) = compared.head().filter(|head| head.settled) else { return true };
         // An index covers only the first parts of an object.
         let has_parts = head.data_shards > 0 && head.shard != ShardStatus::Present;
         let whole = compared.whole(head.operation);
-        let lacks = |slot| !whole.contains(&slot) && comparison.silence(slot, compared).is_none();
+        let lacks =
+            |slot| !whole.contains(&slot) && comparison.why_not_covered(slot, compared).is_none();
         if has_parts || (0..usize::from(self.set.drives.n())).any(lacks) {
             return false;
         }
@@ -197,9 +198,9 @@ impl ComparisonPass<'_> {
     }
 
     /// Returns whether any register was healed.
-    async fn check_all(&self, registers: Vec<Compared>) -> bool {
+    async fn check_all(&self, registers: Vec<ComparedRegister>) -> bool {
         let Self { set, quarantine, throttle, .. } = *self;
-        let stamps = &Stamps::default();
+        let stamps = &StampCache::default();
         let check = &RegisterCheck { set, quarantine, stamps, throttle, trigger: Trigger::Pass };
         let checks = stream::iter(registers).map(|compared| async move {
             let _turn = throttle.turn().await;
@@ -226,7 +227,7 @@ impl ComparisonPass<'_> {
     }
 }
 
-fn note_checked(pass: &mut PassRecord, compared: &Compared, checked: &Checked) {
+fn note_checked(pass: &mut PassRecord, compared: &ComparedRegister, checked: &CheckResult) {
     note_unseen(pass, checked.unseen);
     match &checked.outcome {
         Outcome::Intact => {}
@@ -247,7 +248,7 @@ fn note_checked(pass: &mut PassRecord, compared: &Compared, checked: &Checked) {
     }
 }
 
-fn note_degraded(pass: &mut PassRecord, compared: &Compared, why: &str) {
+fn note_degraded(pass: &mut PassRecord, compared: &ComparedRegister, why: &str) {
     pass.totals.degraded += 1;
     let error = format!("{}: {why}", display_name(&compared.key));
     pass.totals.error = error.chars().take(ERROR_CHARS_MAX).collect();

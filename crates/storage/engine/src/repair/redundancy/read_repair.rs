@@ -8,7 +8,7 @@ use holdfast_types::{RegisterKey, SetIndex, VersionId};
 
 use crate::{
     background::{isolate, keep_worst},
-    repair::{comparison_record::ComparisonRecord, stamps::Stamps},
+    repair::{comparison_record::ComparisonRecord, stamps::StampCache},
     set::{Set, actor::repairs::RepairJob},
 };
 
@@ -34,7 +34,7 @@ impl RepairJob for ReadRepair {
             return Ok(());
         }
         let set = &comparisons.sets.every()[self.set.get()].for_repair();
-        let stamps = &Stamps::default();
+        let stamps = &StampCache::default();
         let mut worst = None;
         for (key, version) in set.drives.missed_entries.take() {
             let repairing = repair(&comparisons, set, stamps, &key, version);
@@ -52,7 +52,7 @@ impl RepairJob for ReadRepair {
 async fn repair(
     comparisons: &Comparisons,
     set: &Set,
-    stamps: &Stamps,
+    stamps: &StampCache,
     key: &RegisterKey,
     version: VersionId,
 ) -> Result<(), StoreError> {

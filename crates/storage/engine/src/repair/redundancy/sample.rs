@@ -7,8 +7,8 @@ use holdfast_register::HolderMask;
 use holdfast_types::{limits::INLINE_SHARD_BYTES_MAX, view::ShardState};
 
 use crate::{
-    body::stored::RegisterAt,
-    repair::{compare::Compared, copies::EntryCopies, stamps::Stamps},
+    body::stored::RegisterLocator,
+    repair::{compare::ComparedRegister, copies::EntryCopies, stamps::StampCache},
     set::Set,
 };
 
@@ -44,7 +44,7 @@ impl<'a> ShardSampler<'a> {
         self.balance.iter().filter(|balance| **balance < 0).count() as u8
     }
 
-    pub(super) fn pick(&mut self, page: &[Compared]) -> Vec<Compared> {
+    pub(super) fn pick(&mut self, page: &[ComparedRegister]) -> Vec<ComparedRegister> {
         let mut kinds = [Vec::new(), Vec::new()];
         for compared in page {
             if let Some(head) = compared.head().filter(|it| it.settled && it.data_shards > 0) {
@@ -66,10 +66,10 @@ impl<'a> ShardSampler<'a> {
         samples
     }
 
-    pub(super) async fn read(&mut self, samples: Vec<Compared>) -> SampleResult {
-        let stamps = &Stamps::default();
+    pub(super) async fn read(&mut self, samples: Vec<ComparedRegister>) -> SampleResult {
+        let stamps = &StampCache::default();
         let mut result = SampleResult::default();
-        for Compared { key, version, held } in samples {
+        for ComparedRegister { key, version, held } in samples {
             let states = match with_register(self.set, stamps, &key, version, read_stripe).await {
                 Ok(states) => states.unwrap_or_default(),
                 Err(_) => held.iter().map(|(slot, _)| (*slot, ShardState::Unknown)).collect(),
@@ -93,7 +93,9 @@ impl<'a> ShardSampler<'a> {
 
 /// Verifies one random stripe on every drive that claims to have its shard. Returns the states by
 /// slot.
-async fn read_stripe(register: RegisterAt) -> Result<Option<Vec<(usize, ShardState)>>, StoreError> {
+async fn read_stripe(
+    register: RegisterLocator,
+) -> Result<Option<Vec<(usize, ShardState)>>, StoreError> {
     let Some(EntryCopies { head, .. }) = EntryCopies::read(&register).await? else {
         return Ok(None);
     };

@@ -42,7 +42,7 @@ pub(super) async fn follow_scrubs(
     for slot in record.suspect_slots().iter().map(usize::from) {
         // Starting a scrub would also end an operator's pause.
         if scrubs[slot].is_some_and(|scrub| scrub.phase == ScrubPhase::Idle && !scrub.paused) {
-            let drive = set.drives.place(slot);
+            let drive = set.drives.address(slot);
             tracing::warn!(set = %set.index(), drive, "found corrupt shards; scrubbing the drive");
             starts.push((slot, DriveRequest::Scrub(ScrubOrder::Start)));
         }

@@ -159,7 +159,7 @@ impl Reencoder {
         if self.backup.lock().is_some_and(|(is_backing_up, _)| is_backing_up) {
             return Some(backup::OBSTACLE);
         }
-        self.throttle.bounds().0.then_some("healing is paused; run `adminctl heal resume`")
+        self.throttle.pause_and_limit().0.then_some("healing is paused; run `adminctl heal resume`")
     }
 
     /// Whether a backup is in progress, as of at most [`backup::CHECK_EVERY`] ago.

@@ -21,9 +21,9 @@ use crate::{
         reupload::Uploader,
     },
     bucket::{LiveBucket, backup},
-    drives::question::Question,
+    drives::read_query::ReadQuery,
     multipart::{
-        UploadAt, UploadParts,
+        UploadLocator, UploadParts,
         staging::{draw_staging_id, staged_metadata},
         uploads_with_parts,
     },
@@ -65,7 +65,7 @@ impl NarrowVersion<'_> {
         let _lock = self.reencoder.keys.take(self.key, KEY_WAIT).await;
         let mut is_changed = false;
         loop {
-            let (question, found) = self.as_owner(|stamp| self.look(stamp)).await?;
+            let (query, found) = self.as_owner(|stamp| self.look(stamp)).await?;
             let is_narrow =
                 |it: &FoundValue| Footprint::of_version(0, &it.candidate.entry).narrow_versions > 0;
             let Some(found) = found.filter(is_narrow) else { return Ok(is_changed) };
@@ -77,9 +77,9 @@ impl NarrowVersion<'_> {
                 return Ok(false);
             }
             if found.candidate.entry.parts.is_empty() {
-                return self.replace_body(&question, found).await;
+                return self.replace_body(&query, found).await;
             }
-            if !self.replace_parts(&question, found).await? {
+            if !self.replace_parts(&query, found).await? {
                 return Ok(false);
             }
             is_changed = true;
@@ -113,35 +113,27 @@ impl NarrowVersion<'_> {
         uploads.buckets.with_live(self.bucket, checked).await
     }
 
-    async fn look(self, scope: BucketStamp) -> Result<(Question, Option<FoundValue>), StoreError> {
+    async fn look(self, scope: BucketStamp) -> Result<(ReadQuery, Option<FoundValue>), StoreError> {
         let route = self.set.drives.route(self.key)?;
-        let question = Question { scope, route, version: Some(self.version), inline: true };
-        let found = self.set.look(&question).await?;
-        Ok((question, found))
+        let query = ReadQuery { scope, route, version: Some(self.version), inline: true };
+        let found = self.set.read_with_inline(&query).await?;
+        Ok((query, found))
     }
 
     /// Stores the whole body again, in one piece.
-    async fn replace_body(
-        self,
-        question: &Question,
-        found: FoundValue,
-    ) -> Result<bool, StoreError> {
+    async fn replace_body(self, query: &ReadQuery, found: FoundValue) -> Result<bool, StoreError> {
         let old = found.candidate.entry.clone();
-        let (draft, _memory) = self.encode(question, found, 0..old.body_len(), self.key).await?;
+        let (draft, _memory) = self.encode(query, found, 0..old.body_len(), self.key).await?;
         self.commit(&old, draft).await
     }
 
     /// Replaces the next narrow parts of an object.
-    async fn replace_parts(
-        self,
-        question: &Question,
-        found: FoundValue,
-    ) -> Result<bool, StoreError> {
+    async fn replace_parts(self, query: &ReadQuery, found: FoundValue) -> Result<bool, StoreError> {
         let Self { set, key, .. } = self;
         let uploads = &self.reencoder.uploads;
         // An interrupted completion recognizes its object by the operation ID, which is about to
         // change. Finish such completions first.
-        let earlier = uploads_with_parts(set, question.scope, &key.name).await?;
+        let earlier = uploads_with_parts(set, query.scope, &key.name).await?;
         for at in &earlier {
             uploads.settled(at).await?;
         }
@@ -149,9 +141,9 @@ impl NarrowVersion<'_> {
         // Older nodes would free staged parts without a seal.
         let is_replaced = if entry.parts.len() > 1 && uploads.sets.level() >= ClusterLevel::RECOVERY
         {
-            self.replace_batch(question, &found.candidate).await?
+            self.replace_batch(query, &found.candidate).await?
         } else if entry.body_len() <= limits::STORED_BODY_BYTES_MAX {
-            self.replace_body(question, found).await?
+            self.replace_body(query, found).await?
         } else {
             return Err(deferred("it is larger than 5 GiB; run `adminctl level raise`"));
         };
@@ -165,10 +157,10 @@ impl NarrowVersion<'_> {
     /// Stages some parts, commits them, and frees their registers. To *stage* a part is to store
     /// its new encoding as a part of an upload that has no register. After a crash at any point the
     /// version is intact, and a sweep frees the registers.
-    async fn replace_batch(self, question: &Question, old: &Candidate) -> Result<bool, StoreError> {
+    async fn replace_batch(self, query: &ReadQuery, old: &Candidate) -> Result<bool, StoreError> {
         let Self { set, key, .. } = self;
         let sets = &self.reencoder.uploads.sets;
-        let at = &UploadAt::in_set(set, question.scope, &key.name, draw_staging_id(sets));
+        let at = &UploadLocator::in_set(set, query.scope, &key.name, draw_staging_id(sets));
         let replace = async {
             let end = task::after(set.drives.knobs.reencode_batch);
             let mut parts = old.entry.parts.to_vec();
@@ -183,7 +175,7 @@ impl NarrowVersion<'_> {
                 if !is_first && task::until(end).is_zero() {
                     break;
                 }
-                match self.stage(question, old, range, (at, part.number)).await {
+                match self.stage(query, old, range, (at, part.number)).await {
                     Ok(staged) => *part = staged,
                     // Committing the parts so far frees their old encodings.
                     Err(StoreError::Full { .. }) if !is_first => break,
@@ -196,7 +188,7 @@ impl NarrowVersion<'_> {
         };
         let outcome = replace.await;
         let free = |stamp| async move {
-            UploadParts { set, at: &UploadAt { stamp, ..at.clone() } }.free_staged().await
+            UploadParts { set, at: &UploadLocator { stamp, ..at.clone() } }.free_staged().await
         };
         log_leftovers(self.as_owner(free).await);
         outcome
@@ -205,15 +197,15 @@ impl NarrowVersion<'_> {
     /// Stores `range` of the body as a staged part, with a shard on every drive.
     async fn stage(
         self,
-        question: &Question,
+        query: &ReadQuery,
         old: &Candidate,
         range: Range<u64>,
-        (at, number): (&UploadAt, u16),
+        (at, number): (&UploadLocator, u16),
     ) -> Result<PartRef, StoreError> {
         let set = self.set;
         let key = &at.part(number);
         let found = FoundValue { candidate: old.clone(), inline: Vec::new() };
-        let (draft, _memory) = self.encode(question, found, range, key).await?;
+        let (draft, _memory) = self.encode(query, found, range, key).await?;
         let draft = Draft { metadata: staged_metadata(self.version), ..draft };
         let route = &set.drives.route(key)?.unguarded();
         let write = |stamp| set.write_on(stamp, route, VersionId::NULL.into(), draft.clone());
@@ -221,7 +213,8 @@ impl NarrowVersion<'_> {
         // A write does not wait for its slowest drives.
         let end = task::after(set.drives.knobs.settle_without);
         while !task::until(end).is_zero() {
-            if let Judgement::Found(part) = self.as_owner(|it| set.judged_by_all(it, key)).await?
+            if let Judgement::Found(part) =
+                self.as_owner(|it| set.evaluate_on_all_drives(it, key)).await?
                 && let Entry { operation, geometry, .. } = part.entry
                 && operation == draft.operation
                 && part.shards == HolderMask::full(set.drives.n())
@@ -238,7 +231,7 @@ impl NarrowVersion<'_> {
     /// streamed are on every drive, and were read back (INV-ENCODE-1).
     async fn encode(
         self,
-        question: &Question,
+        query: &ReadQuery,
         found: FoundValue,
         range: Range<u64>,
         to: &RegisterKey,
@@ -255,7 +248,7 @@ impl NarrowVersion<'_> {
         };
         let scope = self.as_owner(|stamp| async move { Ok(stamp) }).await?;
         let operation = reencoder.uploads.sets.draw_operation();
-        let body = hashed(set.open_found(question, found, range).await?);
+        let body = hashed(set.open_found(query, found, range).await?);
         let received = set.bodies.receive(scope, to, operation, body, Some(size)).await?;
         assert_eq!(received.size, size, "a body keeps its size");
         if let Data::Uploaded(shards) = &received.data {
@@ -315,7 +308,7 @@ pub(super) async fn check_space(set: &Set, size: u64) -> Result<(), StoreError> 
     if DriveBytes::of_body(set, size).fits_in(space.spare(FREE_PERCENT_MIN)) {
         return Ok(());
     }
-    let drive = set.drives.place(space.fullest_slot());
+    let drive = set.drives.address(space.fullest_slot());
     let message =
         format!("drive {drive} is nearly full; run `adminctl pool add`, or delete objects");
     Err(StoreError::Full { message })

@@ -28,7 +28,7 @@ use holdfast_placement::{Layout, SetLayout};
 
 use crate::{
     drives::{SetDrives, members::MembershipChanges, report::SetReport, state::SetState, watch},
-    seams::Seams,
+    seams::EngineContext,
     task,
 };
 
@@ -54,7 +54,7 @@ impl SetActor {
     /// Starts the actor of `set`, and returns it with its view. Must be called within a tokio
     /// runtime.
     pub(super) fn launch(
-        seams: &Seams,
+        seams: &EngineContext,
         layout: &Arc<Layout>,
         set: &SetLayout,
         changes: &MembershipChanges,
@@ -104,7 +104,7 @@ impl SetActor {
             }
             watch::probe(&drives).await;
             if queries_membership && drives.health.down_count() > 0 {
-                drives.hear_members().await;
+                drives.fetch_membership().await;
             }
         };
         // Without further probes, a drive that is down would never come back.

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::*;
 use crate::{
-    bucket::Ruling,
+    bucket::ReplacementDecision,
     tests::matrix::{table, tables, variant},
 };
 
@@ -42,12 +42,12 @@ fn matrix(first: Change) -> Vec<String> {
     let name = |change: &Change| {
         let name = variant(&change.state) + if change.is_settling { "*" } else { "" };
         match &change.state {
-            BucketAwaited::Deciding(_, outcome, error) => {
+            BucketStep::Deciding(_, outcome, error) => {
                 let mark = if error.is_some() { "!" } else { "" };
                 format!("{name}{mark} {:?}", outcome.stamp.phase)
             }
-            BucketAwaited::Closing(outcome) => format!("{name} {:?}", outcome.stamp.phase),
-            BucketAwaited::Informing(creating, _) | BucketAwaited::Confirming(creating, _)
+            BucketStep::Closing(outcome) => format!("{name} {:?}", outcome.stamp.phase),
+            BucketStep::Informing(creating, _) | BucketStep::Confirming(creating, _)
                 if creating.stamp.id != BucketId(7) =>
             {
                 name + " other"
@@ -99,13 +99,13 @@ fn only_one_of_two_simultaneous_deletions_succeeds() {
         let reply = match change.command() {
             BucketCommand::Read => BucketReply::Registered(stored),
             BucketCommand::Replace(replacement) => match replacement.decide(stored) {
-                Ruling::Write => {
+                ReplacementDecision::Write => {
                     let Replacement { to, .. } = replacement;
                     stored = (to.stamp.phase != BucketPhase::Deleted).then_some(to);
                     BucketReply::Replaced
                 }
-                Ruling::Stands => BucketReply::Replaced,
-                Ruling::Overtaken => BucketReply::Registered(stored),
+                ReplacementDecision::AlreadyApplied => BucketReply::Replaced,
+                ReplacementDecision::Overtaken => BucketReply::Registered(stored),
             },
             BucketCommand::Install(_) => BucketReply::Installed,
             BucketCommand::List(_) => BucketReply::Listed { is_empty: true },

@@ -36,9 +36,9 @@ fn matrix(first: Change) -> Vec<String> {
     ];
     let name = |change: &Change| {
         let mark = match &change.state {
-            UploadAwaited::Sealing(_, after)
-            | UploadAwaited::Finishing(_, _, after)
-            | UploadAwaited::Reopening(_, after) => match after {
+            UploadStep::Sealing(_, after)
+            | UploadStep::Finishing(_, _, after)
+            | UploadStep::Reopening(_, after) => match after {
                 After::Read => "",
                 After::Refused => "?",
                 After::Unknown(_) => "!",

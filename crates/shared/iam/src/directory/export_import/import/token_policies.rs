@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::{EntryOutcome, ExportFiles, Imported, ImportedKind, meaning};
+use super::{EntryOutcome, ExportFiles, ImportedEntry, ImportedKind, meaning};
 use crate::directory::{Directory, DistinguishedName};
 
 /// MinIO's releases differ in these actions of their built-in policies.
@@ -19,7 +19,7 @@ pub(super) fn check(
     files: &ExportFiles,
     here: &BTreeMap<String, Option<String>>,
     directory: &Directory,
-) -> Vec<Imported> {
+) -> Vec<ImportedEntry> {
     let of_sso = files
         .federated_policies
         .iter()
@@ -36,7 +36,7 @@ pub(super) fn check(
             "SSO tokens name this policy, and {effect}; give it another name at the source and at \
              the identity provider, or go on with --skip-users and change the provider's claim"
         ));
-        Some(Imported { kind: ImportedKind::Policy, name: name.to_owned(), outcome })
+        Some(ImportedEntry { kind: ImportedKind::Policy, name: name.to_owned(), outcome })
     };
     named.into_iter().filter_map(problem).collect()
 }

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     EntryOutcome, ExportedGroup, ExportedKey, ImportedKind, Importing, Mapping, failed, is_enabled,
-    own_policy, says, skipped,
+    is_equivalent, own_policy, skipped,
 };
-use crate::directory::{AccessKey, Change, DistinguishedName, Holder};
+use crate::directory::{AccessKey, Change, DistinguishedName, UserOrGroup};
 
 const LEFTOVER: &str = "the source does not have it; remove it, or pass --prune-users";
 const OLDER: &str = "it differs from the source's, but existed before the import began; change it";
@@ -74,7 +74,7 @@ impl<'a> Importing<'a, '_> {
             let names = [name.clone(), format!("{name}-imported")];
             let Some(here) = names.iter().find(|name| self.owns_policy(name)) else { continue };
             let known = self.edit.directory.policy(here);
-            if !known.is_some_and(|known| says(known.policy.text(), document)) {
+            if !known.is_some_and(|known| is_equivalent(known.policy.text(), document)) {
                 self.edit.dialect = files.policy_dialect(name);
                 let put = Change::PutPolicy { policy: here.clone(), text: document.to_string() };
                 self.update(ImportedKind::Policy, here, put);
@@ -135,14 +135,14 @@ impl<'a> Importing<'a, '_> {
         let directory = &self.edit.directory;
         let users = files.users.keys().filter(|name| self.owns_user(name)).filter_map(|name| {
             Some((
-                Holder::User(name.clone()),
+                UserOrGroup::User(name.clone()),
                 &directory.user(name)?.policies,
                 files.user_policies.get(name),
             ))
         });
         let groups = files.groups.keys().filter(|name| self.owns_group(name)).filter_map(|name| {
             Some((
-                Holder::Group(name.clone()),
+                UserOrGroup::Group(name.clone()),
                 &directory.group(name)?.policies,
                 files.group_policies.get(name),
             ))
@@ -170,8 +170,8 @@ impl<'a> Importing<'a, '_> {
         let holders = self.edit.directory.external().holders();
         for (holder, held) in holders.filter(|(_, held)| self.owns(held.created_micros)) {
             let (kind, wanted) = match holder {
-                Holder::User(_) => (ImportedKind::UserPolicies, users.get(&held.dn.key())),
-                Holder::Group(_) => (ImportedKind::GroupPolicies, groups.get(&held.dn.key())),
+                UserOrGroup::User(_) => (ImportedKind::UserPolicies, users.get(&held.dn.key())),
+                UserOrGroup::Group(_) => (ImportedKind::GroupPolicies, groups.get(&held.dn.key())),
             };
             if wanted.is_none() && !prunes {
                 leftovers.push((kind, held.dn.to_string()));
@@ -202,11 +202,11 @@ impl<'a> Importing<'a, '_> {
         by_dn
     }
 
-    fn detach(&mut self, detached: Vec<(Holder, Vec<String>)>) {
+    fn detach(&mut self, detached: Vec<(UserOrGroup, Vec<String>)>) {
         for (holder, policies) in detached {
             let (kind, name) = match &holder {
-                Holder::User(name) => (ImportedKind::UserPolicies, name.clone()),
-                Holder::Group(name) => (ImportedKind::GroupPolicies, name.clone()),
+                UserOrGroup::User(name) => (ImportedKind::UserPolicies, name.clone()),
+                UserOrGroup::Group(name) => (ImportedKind::GroupPolicies, name.clone()),
             };
             self.update(kind, &name, Change::Detach { holder, policies });
         }
@@ -263,7 +263,7 @@ impl<'a> Importing<'a, '_> {
 fn is_same(known: &AccessKey, key: &ExportedKey) -> bool {
     let has_same_policy = match (&known.policy, own_policy(key)) {
         (None, Ok(None)) => true,
-        (Some(policy), Ok(Some(_))) => says(policy.text(), &key.session_policy),
+        (Some(policy), Ok(Some(_))) => is_equivalent(policy.text(), &key.session_policy),
         _ => false,
     };
     has_same_policy

@@ -17,7 +17,7 @@ type LocalNames = BTreeMap<String, Option<String>>;
 impl ScreenedFiles {
     /// Checks the `result` of an import. Returns whether the files have changed, so that the import
     /// must be undone and repeated. `users` are those who are the same on both sides.
-    pub(in crate::directory::exchange) fn withhold_for_lost_denials(
+    pub(in crate::directory::export_import) fn withhold_for_lost_denials(
         &mut self,
         result: &Directory,
         names: &LocalNames,

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, fmt::Write as _, mem};
 
 use super::{ImportedKind, ScreenedFiles, denials::BLOCKING_POLICY, has_effect, withheld};
-use crate::directory::{DistinguishedName, exchange::files::Mapping};
+use crate::directory::{DistinguishedName, export_import::files::Mapping};
 
 /// By the key of each DN that has policies, the spelling that MinIO uses, if that is certain.
 type UsedSpellings = BTreeMap<String, Option<String>>;

@@ -13,7 +13,7 @@ use serde_json::Value;
 pub(super) use self::openid::IMPORTED_CLAIM;
 use super::{
     files::ExportFiles,
-    outcome::{EntryOutcome, Imported, ImportedKind},
+    outcome::{EntryOutcome, ImportedEntry, ImportedKind},
 };
 use crate::directory::Directory;
 
@@ -27,7 +27,7 @@ const UNVERIFIED_CLAIM: &str = "holdfastUnverified";
 /// A rewritten archive, and the report of the access that was removed from it.
 pub(super) struct ScreenedFiles {
     pub(super) files: ExportFiles,
-    pub(super) withheld: Vec<Imported>,
+    pub(super) withheld: Vec<ImportedEntry>,
 }
 
 impl ScreenedFiles {
@@ -107,8 +107,8 @@ impl ScreenedFiles {
     }
 }
 
-fn withheld(kind: ImportedKind, name: &str, why: &str) -> Imported {
-    Imported { kind, name: name.to_owned(), outcome: EntryOutcome::Withheld(why.to_owned()) }
+fn withheld(kind: ImportedKind, name: &str, why: &str) -> ImportedEntry {
+    ImportedEntry { kind, name: name.to_owned(), outcome: EntryOutcome::Withheld(why.to_owned()) }
 }
 
 fn is_off(status: &str) -> bool {

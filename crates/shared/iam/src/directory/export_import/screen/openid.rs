@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::{ImportedKind, ScreenedFiles, withheld};
 use crate::directory::{
     Directory, DistinguishedName, ExternalUser,
-    exchange::{
+    export_import::{
         external::describe_owner,
         files::{ExportedKey, Mapping},
     },
@@ -20,7 +20,7 @@ use crate::directory::{
 
 /// Marks a record that an import created. Repeated imports update such a record until a sign-in
 /// replaces its claims.
-pub(in crate::directory::exchange) const IMPORTED_CLAIM: &str = "holdfast:imported";
+pub(in crate::directory::export_import) const IMPORTED_CLAIM: &str = "holdfast:imported";
 
 pub(super) fn convert_keys(screened: &mut ScreenedFiles, directory: &Directory, now: u64) {
     let files = &screened.files;

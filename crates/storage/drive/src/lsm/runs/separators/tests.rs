@@ -27,15 +27,15 @@ fn keys(random: &SeededRandom, count: usize) -> Vec<Vec<u8>> {
 /// Goal: a fence parts its block from the one before, is no longer than the first key, and of registers reads as a
 /// key. Method: neighbours among random keys with the bytes that names escape.
 #[test]
-fn a_fence_parts_two_blocks() {
+fn a_separator_is_between_two_blocks() {
     let keys = keys(&SeededRandom::new(3), 4_000);
     let mut shorter = 0;
     for two in keys.windows(2) {
-        let fence = fence_key(&two[0], &two[1]);
-        assert!(two[0] < fence && fence <= two[1], "{two:?}: {fence:?}");
+        let separator = separator_key(&two[0], &two[1]);
+        assert!(two[0] < separator && separator <= two[1], "{two:?}: {separator:?}");
         let is_register = two[1][0] == 1;
-        assert!(!is_register || RegisterKey::decode(&mut Reader::new(&fence)).is_ok());
-        shorter += usize::from(fence.len() < two[1].len());
+        assert!(!is_register || RegisterKey::decode(&mut Reader::new(&separator)).is_ok());
+        shorter += usize::from(separator.len() < two[1].len());
     }
     assert!(shorter > keys.len() / 2, "{shorter} of {}", keys.len());
 }
@@ -43,11 +43,11 @@ fn a_fence_parts_two_blocks() {
 /// Goal: fences find what a sorted list finds, and are in the file what they are in memory, whatever pieces it is read
 /// in. Method: numbers of fences around a group's, every key and its neighbours, pieces of several lengths.
 #[test]
-fn fences_find_their_blocks() {
+fn separators_find_their_blocks() {
     let random = SeededRandom::new(5);
     for count in [1, 2, 15, 16, 17, 100, 400] {
         let keys = keys(&random, count);
-        let mut writer = FencesWriter::default();
+        let mut writer = SeparatorsWriter::default();
         keys.iter().enumerate().for_each(|(n, key)| {
             writer.push(100 + n as u32, key, Ballot::ZERO);
         });
@@ -57,32 +57,35 @@ fn fences_find_their_blocks() {
             Ok(())
         });
         written.unwrap();
-        for piece in [1, 7, 100, FENCE_BYTES_MAX + 1, 100_000] {
-            let mut reader = FencesReader::new(keys.len() as u64);
+        for piece in [1, 7, 100, SEPARATOR_BYTES_MAX + 1, 100_000] {
+            let mut reader = SeparatorsReader::new(keys.len() as u64);
             file.chunks(piece).for_each(|piece| reader.take(piece).unwrap());
-            let read = reader.finish(writer.fences.end).unwrap();
-            assert_eq!((&read.bytes, &read.groups), (&writer.fences.bytes, &writer.fences.groups));
+            let read = reader.finish(writer.separators.end).unwrap();
+            assert_eq!(
+                (&read.bytes, &read.groups),
+                (&writer.separators.bytes, &writer.separators.groups)
+            );
         }
-        let fences = &writer.fences;
+        let separators = &writer.separators;
         for (n, key) in keys.iter().enumerate() {
-            assert_eq!(fences.key(n).as_deref(), Some(&key[..]));
+            assert_eq!(separators.key(n).as_deref(), Some(&key[..]));
             let before: u64 = (0..n as u64).map(|n| 100 + n).sum();
             let at = BlockAt { offset: before, len: 100 + n as u32 };
-            assert_eq!(fences.place(n), Some(at));
+            assert_eq!(separators.block_at(n), Some(at));
             let above = [&key[..], &[0]].concat();
             for near in [key.clone(), above, key[..key.len() - 1].to_vec()] {
-                assert_eq!(fences.upto(&near), keys.partition_point(|key| *key <= near));
+                assert_eq!(separators.upto(&near), keys.partition_point(|key| *key <= near));
             }
         }
-        assert_eq!((fences.key(keys.len()), fences.upto(&[])), (None, 0));
-        assert_eq!(fences.place(keys.len()), None);
+        assert_eq!((separators.key(keys.len()), separators.upto(&[])), (None, 0));
+        assert_eq!(separators.block_at(keys.len()), None);
     }
 }
 
 /// Goal: fences that are cut off, or of other numbers, are no fences. Method: each cut of a few.
 #[test]
-fn cut_fences_are_none() {
-    let mut writer = FencesWriter::default();
+fn truncated_separators_are_rejected() {
+    let mut writer = SeparatorsWriter::default();
     (0..20_u8).for_each(|n| writer.push(50, &[0x81, n], Ballot::ZERO));
     let mut file = Vec::new();
     let written: Result<(), ()> = writer.write(&[0x81, 99], |piece| {
@@ -91,7 +94,7 @@ fn cut_fences_are_none() {
     });
     written.unwrap();
     let read = |bytes: &[u8], count, end| {
-        let mut reader = FencesReader::new(count);
+        let mut reader = SeparatorsReader::new(count);
         reader.take(bytes).and_then(|()| reader.finish(end))
     };
     assert!(read(&file, 20, 1_000).is_ok());
@@ -102,16 +105,16 @@ fn cut_fences_are_none() {
 
 /// Goal: fences whose keys do not rise are no fences, also where a piece ends between them. Method: pairs of keys.
 #[test]
-fn fences_rise() {
+fn separators_must_ascend() {
     let keys: [&[u8]; 5] = [b"a", b"alike begin", b"alike beginning", b"alike begun", b"b"];
     for (one, two) in keys.iter().flat_map(|one| keys.map(|two| (*one, two))) {
-        let mut reader = FencesReader::new(2);
+        let mut reader = SeparatorsReader::new(2);
         let taken = [(0, one), (50, two)].map(|(offset, key)| {
-            let mut fence = Writer::new();
-            [offset, 50].into_iter().for_each(|number| fence.varint(number));
-            fence.blob(key);
-            Ballot::ZERO.encode(&mut fence);
-            reader.take(&fence.into_bytes()).is_ok()
+            let mut separator = Writer::new();
+            [offset, 50].into_iter().for_each(|number| separator.varint(number));
+            separator.blob(key);
+            Ballot::ZERO.encode(&mut separator);
+            reader.take(&separator.into_bytes()).is_ok()
         });
         assert_eq!(taken, [true, one < two], "{one:?}, {two:?}");
     }
