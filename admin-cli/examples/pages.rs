@@ -1,4 +1,5 @@
-//! Writes the man pages and shell completions of `holdfastd` and `adminctl` into a folder, for packages.
+//! Writes the man pages and shell completions of `holdfastd` and `adminctl` into a directory, for
+//! packages.
 //!
 //! An example, so that neither program carries what only packaging needs.
 

@@ -40,7 +40,7 @@ fn a_node_that_is_not_there_is_named_with_a_cure() {
 }
 
 /// Goal: scripts learn from the exit code whether a machine is fit, and from JSON what it lacks; nothing needs a node or
-/// keys. Method: a folder that is nobody's drive, and volumes that are none.
+/// keys. Method: a directory that is nobody's drive, and volumes that are none.
 #[test]
 fn preflight_tells_by_its_code() {
     let directory = tempfile::tempdir().expect("a folder");
@@ -57,7 +57,7 @@ fn preflight_tells_by_its_code() {
 }
 
 /// Goal: the unit that has root read drives and cards leaves them where nodes look. Method: its own command, with a file of
-/// ours, and one in a folder that is not there.
+/// ours, and one in a directory that is not there.
 #[test]
 fn the_unit_reads_drives_and_cards() {
     let unit = include_str!("../../packaging/systemd/holdfast-hardware.service");

@@ -1,5 +1,6 @@
 //! Goal: the real binary starts, serves, ends and starts again as an operator expects. Method: child
-//! processes on loopback ports and temporary folders, a small signed S3 client over plain sockets.
+//! processes on loopback ports and temporary directories, a small signed S3 client over plain
+//! sockets.
 
 mod client;
 mod cluster;

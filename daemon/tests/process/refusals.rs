@@ -41,8 +41,9 @@ fn refusals_are_two_lines_and_exit_1() {
     assert!(said.contains("find this node"), "{said}");
 }
 
-/// Goal: two processes never write to the same folders (INV-DISK-1), and the folders are free when one
-/// of them ended, however. Method: a second daemon while the first serves; then kill, and start again.
+/// Goal: two processes never write to the same directories (INV-DISK-1), and the directories are
+/// free when one of them ended, however. Method: a second daemon while the first serves; then kill,
+/// and start again.
 #[test]
 fn directories_in_use_are_refused() {
     let dir = tempfile::tempdir().expect("a folder");

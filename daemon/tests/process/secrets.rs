@@ -227,8 +227,9 @@ fn the_loudest_log_holds_no_secrets() {
     ["Signature=", "signature="].iter().for_each(|mark| search(mark, &all[..2]));
 }
 
-/// Goal: strangers do not fill disks with lines. Method: many requests without a signature, and with a wrong one, at a
-/// node with the log level of the README: the log reports some of the refusals, not each.
+/// Goal: unauthenticated clients do not fill disks with lines. Method: many requests without a
+/// signature, and with a wrong one, at a node with the log level of the README: the log reports
+/// some of the refusals, not each.
 #[test]
 fn anonymous_clients_do_not_fill_the_log() {
     let dir = tempfile::tempdir().expect("a folder");

@@ -150,8 +150,8 @@ fn a_drive_that_is_not_mounted_is_missed_alone() {
 }
 
 /// Goal: a node serves without a drive that was wiped, and takes it in again under a new identity: a drive without its
-/// memory must not vote with its old one. Method: remove one of four drives' folders while the node is stopped; objects
-/// are read and written at once; then all drives are healthy.
+/// memory must not vote with its old one. Method: remove one of four drives' directories while the
+/// node is stopped; objects are read and written at once; then all drives are healthy.
 #[test]
 fn a_wiped_drive_is_somebody_new_and_the_node_serves() {
     let dir = tempfile::tempdir().expect("a folder");
@@ -192,8 +192,8 @@ fn a_wiped_drive_is_somebody_new_and_the_node_serves() {
     assert!(log.contains("blank") && log.contains("faulty"), "{log}");
 }
 
-/// The story: another process had a drive's folder when the node started, and the drive stayed down long after that
-/// process had ended. Method: this test has the folder, and lets go of it.
+/// The story: another process had a drive's directory when the node started, and the drive stayed
+/// down long after that process had ended. Method: this test has the directory, and lets go of it.
 #[test]
 fn a_drive_whose_directory_was_in_use_is_opened_when_it_is_free() {
     let dir = tempfile::tempdir().expect("a folder");

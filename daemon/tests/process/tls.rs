@@ -19,7 +19,7 @@ use crate::{
 
 const SECRET: (&str, &str) = ("HOLDFAST_CLUSTER_SECRET", "a secret of sixteen or more");
 
-/// A certificates folder for loopback, and a client's configuration that trusts it.
+/// A certificates directory for loopback, and a client's configuration that trusts it.
 fn certificates(dir: &Path, authority: &Authority) -> (String, Arc<ClientConfig>) {
     let certs = dir.join("certs");
     let issued = authority.issue(&["127.0.0.1"], 30);
@@ -165,7 +165,7 @@ fn a_peer_that_cannot_be_spoken_to_is_explained() {
 }
 
 /// Goal: bad certificates are refused before anything is done, in two lines. Method: the binary with a
-/// folder that is missing, expired, of other names, without authorities.
+/// directory that is missing, expired, of other names, without authorities.
 #[test]
 fn bad_certificates_are_refused_at_the_start() {
     let dir = tempfile::tempdir().expect("a folder");

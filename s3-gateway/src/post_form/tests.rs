@@ -202,8 +202,8 @@ async fn pieces_do_not_matter_and_ends_do() {
     }
 }
 
-/// Goal: whatever a stranger sends, the gateway neither panics nor holds more than it reserved, and stores only what the policy allows.
-/// Method: a signed form, changed at random.
+/// Goal: whatever an anonymous client sends, the gateway neither panics nor holds more than it
+/// reserved, and stores only what the policy allows. Method: a signed form, changed at random.
 #[tokio::test]
 async fn harmful_forms() {
     const PIECE: usize = 500;

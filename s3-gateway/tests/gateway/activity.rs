@@ -102,7 +102,8 @@ async fn clients_that_leave_early_are_counted_as_such() {
     assert_eq!((request.status, request.is_complete), (499, false));
 }
 
-/// Goal: a stranger takes little of the node's memory by what is told and remembered. Method: a request with long texts.
+/// Goal: an anonymous client takes little of the node's memory by what is told and remembered.
+/// Method: a request with long texts.
 #[tokio::test]
 async fn long_texts_are_cut() {
     let (harness, activity) = harness();
@@ -254,7 +255,8 @@ async fn orders_are_told_with_whom_they_are_about() {
     }
 }
 
-/// Goal: an upload by a form is found by its key. Method: a stranger's form to a bucket that takes it.
+/// Goal: an upload by a form is found by its key. Method: an anonymous client's form to a bucket
+/// that takes it.
 #[tokio::test]
 async fn uploads_by_forms_are_told_with_their_keys() {
     let (harness, activity) = harness();
@@ -270,7 +272,8 @@ async fn uploads_by_forms_are_told_with_their_keys() {
     assert_eq!((request.bucket.as_str(), request.key.as_str()), ("bkt", "photos/a"));
 }
 
-/// Goal: of who asks for temporary keys it is told why he got them, or not. Method: a user, one of his temporary keys, and a stranger.
+/// Goal: of who asks for temporary keys it is told why he got them, or not. Method: a user, one of
+/// his temporary keys, and an anonymous client.
 #[tokio::test]
 async fn temporary_keys_are_told_with_why() {
     let (harness, activity) = harness();

@@ -59,7 +59,8 @@ async fn who_has_no_key_keeps_nobody_out() {
     let unsigned = Request::put("/bkt/k").body(silent(b"x")).unwrap();
     let answer = tokio::time::timeout(Duration::from_secs(1), exchange(&harness, unsigned)).await;
     assert_eq!(answer.expect("at once").0, 403);
-    // Of unknown length: so many are waited for at a time, none of a stranger, and a request more is served beside them.
+    // Of unknown length: so many are waited for at a time, none of an anonymous client, and a
+    // request more is served beside them.
     for (secret, expected) in [("wrong", [0, 0, 200]), (crate::support::SECRET_KEY, [64, 136, 0])] {
         let service = harness.service.clone();
         let slow: Vec<_> = (0..200)
@@ -123,7 +124,7 @@ async fn who_reads_slowly_holds_no_place() {
     assert_eq!((unread.status().as_u16(), began.elapsed()), (200, Duration::ZERO));
 }
 
-/// What a stranger asks, with a body that may come late.
+/// What an anonymous client asks, with a body that may come late.
 fn unsigned(method: &str, path: &str, body: s3s::Body) -> Request<s3s::Body> {
     let request = Request::builder().method(method).uri(path).header("host", "gateway.test");
     request.body(body).unwrap()
@@ -135,8 +136,9 @@ async fn publish(harness: &Harness) {
     public("/bkt/k", "public-read").body("x").send(harness).await.ok();
 }
 
-/// Goal: strangers who do not read their answers keep nobody out who signs. The story: such answers counted as anybody's, so that
-/// slow public downloads took all there is. Method: room for 16 answers; more strangers who do not read, and a user.
+/// Goal: anonymous clients who do not read their answers keep nobody out who signs. The story: such
+/// answers counted as anybody's, so that slow public downloads took all there is. Method: room for
+/// 16 answers; more anonymous clients who do not read, and a user.
 #[tokio::test(start_paused = true)]
 async fn slow_anonymous_readers_do_not_block_signed_requests() {
     let harness = Harness::with(|config| config.requests_max = 1);
@@ -154,8 +156,9 @@ async fn slow_anonymous_readers_do_not_block_signed_requests() {
     assert_eq!(read().await.status(), 200, "their places are free again");
 }
 
-/// Goal: strangers wait for their turn, as others do, and nobody else waits for them. Method: one is worked on at a time; he takes
-/// ten seconds to send his byte, and another one and a user come meanwhile.
+/// Goal: anonymous clients wait for their turn, as others do, and nobody else waits for them.
+/// Method: one is worked on at a time; he takes ten seconds to send his byte, and another one and a
+/// user come meanwhile.
 #[tokio::test(start_paused = true)]
 async fn anonymous_clients_wait_for_each_other() {
     let harness = Harness::with(|config| config.requests_max = 4);

@@ -56,8 +56,8 @@ async fn policies_are_kept_as_they_were_written() {
     get(&harness, "/none?policy").await.refused(404, "NoSuchBucket");
 }
 
-/// Goal: blocked public access keeps new public policies out, and strangers out of buckets that have one. Method: each switch; what
-/// the configuration answers.
+/// Goal: blocked public access keeps new public policies out, and anonymous clients out of buckets
+/// that have one. Method: each switch; what the configuration answers.
 #[tokio::test]
 async fn public_access_can_be_blocked() {
     let harness = Harness::with_bucket().await;
@@ -219,8 +219,8 @@ async fn regions_are_the_clusters() {
     }
 }
 
-/// Goal: who signs learns what to change when a policy refuses him, beside AWS's message; strangers learn nothing. Method: a read by
-/// a user and by nobody.
+/// Goal: who signs learns what to change when a policy refuses him, beside AWS's message; anonymous
+/// clients learn nothing. Method: a read by a user and by nobody.
 #[tokio::test]
 async fn refusals_say_why_to_who_signs() {
     let harness = Harness::with_bucket().await;
@@ -240,8 +240,9 @@ async fn refusals_say_why_to_who_signs() {
     assert_eq!(reported, ("Access Denied".to_owned(), String::new()));
 }
 
-/// Goal: strangers get what is public as it is, and nothing that an operator did not mean. Method: headers of the answer asked for
-/// in the query; settings under a policy that allows everything; requests to the service.
+/// Goal: anonymous clients get what is public as it is, and nothing that an operator did not mean.
+/// Method: headers of the answer asked for in the query; settings under a policy that allows
+/// everything; requests to the service.
 #[tokio::test]
 async fn anonymous_clients_read_and_change_no_settings() {
     let harness = Harness::with_bucket().await;
@@ -264,8 +265,9 @@ async fn anonymous_clients_read_and_change_no_settings() {
     anonymous("PUT", "/new").await.refused(404, "NoSuchBucket");
 }
 
-/// Goal: strangers read the versions of objects when they may, and not because they may read the objects (S3 API, GetObject,
-/// "Permissions"). Method: each rule that makes an object public, with and without a version.
+/// Goal: anonymous clients read the versions of objects when they may, and not because they may
+/// read the objects (S3 API, GetObject, "Permissions"). Method: each rule that makes an object
+/// public, with and without a version.
 #[tokio::test]
 async fn anonymous_clients_need_permission_to_read_versions() {
     let harness = Harness::with_bucket().await;

@@ -30,8 +30,9 @@ async fn signed_requests_pass_and_others_do_not() {
     anonymous.refused(403, "AccessDenied");
 }
 
-/// The story: 15 KB of `&` in a header came back as 78 KB, which a stranger left untaken. Goal: a refusal is short,
-/// whatever it repeats of the request, and names the request. Method: long values where errors show them.
+/// The story: 15 KB of `&` in a header came back as 78 KB, which an anonymous client left untaken.
+/// Goal: a refusal is short, whatever it repeats of the request, and names the request. Method:
+/// long values where errors show them.
 #[tokio::test]
 async fn refusals_of_unauthenticated_requests_are_short() {
     let harness = Harness::with_bucket().await;

@@ -21,7 +21,7 @@ fn body(size: usize) -> Vec<u8> {
     (0..size).map(|i| (i.wrapping_mul(31) ^ (i >> 8)) as u8).collect()
 }
 
-/// Opens the blocks of one stripe, rotten ones as lost.
+/// Opens the blocks of one stripe, corrupt ones as lost.
 fn open_all(salts: &[Salt], stripe: u64, blocks: &[Bytes]) -> Vec<Option<Bytes>> {
     let open = |(salt, block): (&Salt, &Bytes)| {
         let payload: Result<&[u8], BlockError> = open_block(salt, stripe, block);
@@ -36,7 +36,7 @@ fn joined(pieces: &[Bytes]) -> Vec<u8> {
 
 /// Goal: INV-CODE-1 for every code there is. Method: for all 136 pairs k <= n <= 16 and every pattern
 /// of up to n - k damaged shards (a million patterns) decode a small stripe whose length leaves
-/// padding; damaged shards are lost or rotten in turn. The first lost shard is restored, too.
+/// padding; damaged shards are lost or corrupt in turn. The first lost shard is restored, too.
 #[test]
 fn every_pattern_of_lost_and_corrupt_shards_is_restored() {
     for n in 1..=16_u8 {
@@ -207,8 +207,8 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     /// Goal: the whole way of a streamed body. Method: random code, size and chunking; cut, encode,
-    /// lose or rot random shards of each stripe within the code's means, restore and seal one of
-    /// them, decode.
+    /// lose or corrupt random shards of each stripe within the code's means, restore and seal one
+    /// of them, decode.
     #[test]
     fn a_streamed_body_survives(
         n in 1..=16_u8,
@@ -248,7 +248,7 @@ proptest! {
     }
 }
 
-/// Empties or rots `count` distinct blocks, and names one of them.
+/// Empties or corrupts `count` distinct blocks, and names one of them.
 fn damage(blocks: &mut [Bytes], seed: u64, count: u8) -> Option<usize> {
     let n = blocks.len();
     let start = (seed % n as u64) as usize;

@@ -310,8 +310,9 @@ fn harmful_streams_are_errors() {
     });
 }
 
-/// Goal: strangers who shake hands make no reader panic, and no changed signature is taken for a right one. Method: the messages
-/// of both sides, and the headers of a signed call, a line each.
+/// Goal: unauthenticated clients who shake hands make no reader panic, and no changed signature is
+/// taken for a right one. Method: the messages of both sides, and the headers of a signed call, a
+/// line each.
 #[test]
 fn harmful_handshakes_are_errors() {
     let id = || value::id([7; 16]);

@@ -6,8 +6,8 @@ fn from(place: &ConnectionPermit) -> bool {
     place.0.clients.present.lock().staying.contains_key(&place.0.number)
 }
 
-/// Goal: strangers who hold all places keep nobody out, and busy clients stay. Method: one address takes all
-/// places, some of them busy; others come from two more.
+/// Goal: unauthenticated clients who hold all places keep nobody out, and busy clients stay.
+/// Method: one address takes all places, some of them busy; others come from two more.
 #[tokio::test(start_paused = true)]
 async fn whoever_has_most_makes_room() {
     let clients = ClientConnections::new(64);

@@ -209,8 +209,9 @@ impl RawHttp2 {
     }
 }
 
-/// The story: strangers who took none of their refusals held all places, and the memory of a thousand refusals each.
-/// Goal: such a connection ends as soon as one that sends no request. Method: a window of 0, and answers to pings.
+/// The story: unauthenticated clients who took none of their refusals held all places, and the
+/// memory of a thousand refusals each. Goal: such a connection ends as soon as one that sends no
+/// request. Method: a window of 0, and answers to pings.
 #[tokio::test(start_paused = true)]
 async fn who_takes_no_answer_is_not_kept() {
     let (address, _stop) = serving(8).await;

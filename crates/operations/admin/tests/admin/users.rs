@@ -375,7 +375,8 @@ async fn orders_do_what_they_say_once() {
     assert_eq!((users[0].user.as_str(), users[0].access_keys), ("alice", 1));
 }
 
-/// Goal: people learn what decides about a request. Method: questions about users, strangers and root.
+/// Goal: people learn what decides about a request. Method: questions about users, anonymous
+/// clients and root.
 #[tokio::test(start_paused = true)]
 async fn decisions_are_explained() {
     let on = gateway();

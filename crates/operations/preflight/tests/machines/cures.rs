@@ -85,7 +85,8 @@ fn a_missing_route_is_told() {
     assert!(cure.ends_with("\nip route get 10.0.2.2") && !cure.contains("ufw"), "{cure}");
 }
 
-/// Goal: nobody is told to name what was named. Method: folders on a machine that shows no data drives.
+/// Goal: nobody is told to name what was named. Method: directories on a machine that shows no data
+/// drives.
 #[test]
 fn volumes_that_were_named_are_not_asked_for() {
     for name in ["drives-alike", "drive-health"] {

@@ -1,6 +1,6 @@
 //! Goal: every check tells good machines from bad ones, on both architectures. Method: texts in `tests/machines` say
 //! which files a machine has below `/proc`, `/sys` and `/etc`, and what its programs and its network answer. They are
-//! written out into a folder, which is gathered and judged like a machine.
+//! written out into a directory, which is gathered and judged like a machine.
 
 use std::fs;
 
@@ -282,7 +282,8 @@ fn mounts_are_judged_by_their_lines() {
     }
 }
 
-/// Goal: who forgets a drive, or mistypes its folder, learns it before the cluster begins. Method: sound machines with such volumes.
+/// Goal: who forgets a drive, or mistypes its directory, learns it before the cluster begins.
+/// Method: sound machines with such volumes.
 #[test]
 fn volumes_name_what_is_prepared() {
     for text in SOUND {

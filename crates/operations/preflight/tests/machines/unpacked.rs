@@ -1,4 +1,4 @@
-//! Machines of text, written out into a folder and gathered from there.
+//! Machines of text, written out into a directory and gathered from there.
 
 use std::{
     collections::BTreeMap,

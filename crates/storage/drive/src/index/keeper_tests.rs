@@ -131,8 +131,8 @@ impl Rig {
 
 /// Goal: index and runs answer alike, through merges, faults, rebuilds and reopening; a sample never
 /// accuses an index that is right, and always one that lies. Method: checkpoints with the twin, each with
-/// its sample; now and then the medium rots, lies, crashes or is wiped, and the keeper is opened anew;
-/// after each step all keys and a scan are compared with the model.
+/// its sample; now and then the medium is corrupted, lies, crashes or is wiped, and the keeper is
+/// opened anew; after each step all keys and a scan are compared with the model.
 #[test]
 fn index_and_runs_answer_alike_whatever_happens_to_the_index() {
     let mut lies = 0;
@@ -290,7 +290,7 @@ fn what_is_void_is_not_answered() {
     rig.check(&keeper);
 }
 
-/// Goal: the same with sled on a real folder: fed, deleted under it, rebuilt, opened again.
+/// Goal: the same with sled on a real directory: fed, deleted under it, rebuilt, opened again.
 #[test]
 fn sled_is_fed_and_rebuilt() {
     let directory = tempfile::tempdir().unwrap();

@@ -231,7 +231,7 @@ mod tests {
 
     /// Goal: what a decision asks again is not looked up again, what it puts is seen at once, and nothing is kept for the
     /// next one or across a change of the base. Method: a base that counts; a key's registers once, one of them and a
-    /// place thrice each, then put and removed; again; then another base.
+    /// location thrice each, then put and removed; again; then another base.
     #[test]
     fn a_base_is_asked_once_for_a_decision() {
         let bases = [Arc::new(Counting::default()), Arc::new(Counting::default())];
@@ -258,8 +258,8 @@ mod tests {
     }
 
     /// Goal: a record that is in the log can be applied, whatever has left memory since it was found ready: a drive that cannot
-    /// is fenced. Method: the places of 10,000 parts are ready by what is in memory; the base turns cold, as after a merge; each
-    /// is read, written and read again.
+    /// is fenced. Method: the locations of 10,000 parts are ready by what is in memory; the base
+    /// turns cold, as after a merge; each is read, written and read again.
     #[test]
     fn what_was_ready_stays_so_for_the_decision() {
         let base = Arc::new(Counting::default());

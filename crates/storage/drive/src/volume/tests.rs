@@ -55,8 +55,9 @@ fn a_drive_filled_again_takes_shards_as_an_empty_one() {
     }
 }
 
-/// Goal: a drive whose folder of volumes is gone, as a repair of its file system may leave it, makes volumes anew, under other numbers.
-/// Method: a real folder without it; shards are on record in volume 3.
+/// Goal: a drive whose directory of volumes is gone, as a repair of its file system may leave it,
+/// makes volumes anew, under other numbers. Method: a real directory without it; shards are on
+/// record in volume 3.
 #[test]
 fn volumes_come_back_where_all_are_gone() {
     let directory = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! How soon a drive knows again what rot hid.
+//! How soon a drive knows again what corruption hid.
 
 use holdfast_drive::value::LOCATION_SPACE;
 use holdfast_drive_api::{CorruptRange, MemberReply};
@@ -7,7 +7,7 @@ use holdfast_register::KeyExtent;
 use super::{locations::corrupt_block, *};
 
 /// Goal: a count goes on as soon as a part of it is done, not with the next tick: that made hours on a large drive. Method: sixty
-/// thousand registers and a rotten block of places; ticks until these are known again.
+/// thousand registers and a corrupt block of locations; ticks until these are known again.
 #[test]
 fn a_count_does_not_wait_for_ticks() {
     let mut rig = Rig::with(at_level_4(patient()));

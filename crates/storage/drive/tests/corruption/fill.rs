@@ -1,5 +1,5 @@
-//! Ranges of rot that are filled again (INV-FILL-1): what the drive does when the others bring back
-//! what it lost. The engine's part is tested there.
+//! Ranges of corruption that are filled again (INV-FILL-1): what the drive does when the others
+//! bring back what it lost. The engine's part is tested there.
 
 use bytes::Bytes;
 use holdfast_drive::drive::run_jobs;
@@ -104,7 +104,8 @@ impl Rig {
     }
 
     /// Three layers of registers, in two runs and the log: objects; every third of them deleted and purged,
-    /// the others overwritten; a few overwritten once more. The second run rots in its second block.
+    /// the others overwritten; a few overwritten once more. The second run is corrupted in its
+    /// second block.
     fn layered(options: holdfast_drive::DriveOptions) -> Self {
         let mut rig = Self::with(options);
         EPOCH.set(1);
@@ -153,7 +154,8 @@ fn holds(view: &KeyView, object: &Object) -> bool {
 /// or accepted at or below what was, the keys count as unknown, and walks say so; what is installed is shown;
 /// once filled they count; and then the range leaves the record with every trace of what it hid, so that no
 /// deleted key comes back. Over restarts at each step, with and without an index.
-/// Method: three layers of 1,500 objects, the middle one rots; every second key is brought back.
+/// Method: three layers of 1,500 objects, the middle one is corrupted; every second key is brought
+/// back.
 #[test]
 fn a_range_is_opened_filled_and_leaves_the_record() {
     for (options, keeps) in
@@ -298,8 +300,9 @@ fn check(
 }
 
 /// Goal: INV-REG-4 and the floor of INV-FILL-1: what the drive promised or accepted while its range was open
-/// is kept, its memory of before is unknown, and a second rotten block in a run written since hides its keys
-/// again without the others. Method: a promise and an acceptance; restarts; a checkpoint, and rot in it.
+/// is kept, its memory of before is unknown, and a second corrupt block in a run written since
+/// hides its keys again without the others. Method: a promise and an acceptance; restarts; a
+/// checkpoint, and corruption in it.
 #[test]
 fn newer_records_are_kept_and_may_be_corrupted_again() {
     let mut rig = Rig::layered(patient());
@@ -338,7 +341,7 @@ fn newer_records_are_kept_and_may_be_corrupted_again() {
         assert!(holds(&rig.view(&object(*n, 100)).unwrap(), &above(*n)));
     }
     let opened = rig.ranges();
-    // The runs written since are rotten from their first block on.
+    // The runs written since are corrupt from their first block on.
     let files = rig.sim.files();
     let fresh = files.iter().filter(|path| path.ends_with(".run") && !before.contains(path));
     fresh.for_each(|path| rig.sim.flip_bits(path, 1000, 0x10));

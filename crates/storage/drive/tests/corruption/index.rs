@@ -1,4 +1,4 @@
-//! The index beside ranges of rot: it may hold what is void (INV-FILL-1).
+//! The index beside ranges of corruption: it may hold what is void (INV-FILL-1).
 
 use holdfast_drive::drive::run_jobs;
 use holdfast_drive_api::DriveReply;
@@ -18,7 +18,8 @@ fn upload(n: u64) -> Object {
 
 /// Goal: INV-FILL-1: the index, which held all that is void, is built anew before a range leaves the record.
 /// Method: a list asks it when the range is gone; nothing was brought back, so none of its names may be there.
-/// Once with an index that is trusted all the while, once with one that has to be built while rot is in the runs.
+/// Once with an index that is trusted all the while, once with one that has to be built while
+/// corruption is in the runs.
 #[test]
 fn the_index_forgets_what_is_void_before_a_range_goes() {
     for wiped in [false, true] {

@@ -194,7 +194,7 @@ fn corrupt_locations_cost_only_their_own_shards() {
 }
 
 /// Goal: one bad sector does not take a block and its filter. Method: a run so short that its
-/// blocks and fences end in the first sector, and whose first block spans all objects.
+/// blocks and separators end in the first sector, and whose first block spans all objects.
 #[test]
 fn a_bad_sector_spares_the_filter_of_its_blocks() {
     let (mut rig, _) = three_layers();

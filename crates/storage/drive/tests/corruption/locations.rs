@@ -1,4 +1,5 @@
-//! Ranges of places and pending items that rot hid, found out anew from the registers (INV-FILL-2).
+//! Ranges of locations and pending items that corruption hid, found out anew from the registers
+//! (INV-FILL-2).
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -24,7 +25,7 @@ thread_local! {
     static OBJECTS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
 }
 
-/// Some ten blocks of places.
+/// Some ten blocks of locations.
 const MANY: u64 = 1500;
 
 /// Objects of two parts each.
@@ -218,11 +219,12 @@ fn check_whole(rig: &mut Rig) {
     rig.drive.audit_blocks().unwrap();
 }
 
-/// Goal: INV-FILL-2: a hidden range of places is known again from the registers, by the drive alone: what was
-/// named in it is missing and listed for repair, for parts of objects and open entries, too; nothing else is;
-/// what had been overwritten or deleted stays so; and once the shards are brought all counters, references,
-/// pending items and blocks are what there is, so that nothing leaks. Over restarts, with an index and without.
-/// Method: two layers of objects in log and volumes; a block of places rots, in the newer run or the older.
+/// Goal: INV-FILL-2: a hidden range of locations is known again from the registers, by the drive
+/// alone: what was named in it is missing and listed for repair, for parts of objects and open
+/// entries, too; nothing else is; what had been overwritten or deleted stays so; and once the
+/// shards are brought all counters, references, pending items and blocks are what there is, so that
+/// nothing leaks. Over restarts, with an index and without. Method: two layers of objects in log
+/// and volumes; a block of locations is corrupted, in the newer run or the older.
 #[test]
 fn a_range_of_locations_is_known_again() {
     for (options, nth) in
@@ -297,8 +299,8 @@ fn a_healed_part_outlives_its_own_register() {
     assert!(healed > 0);
 }
 
-/// Goal: as above for pending items: every pending item follows from its register. Method: a block of pending items rots; all
-/// tombstones are listed again, and no repair is.
+/// Goal: as above for pending items: every pending item follows from its register. Method: a block
+/// of pending items is corrupted; all tombstones are listed again, and no repair is.
 #[test]
 fn a_range_of_pending_items_is_known_again() {
     let mut rig = Rig::with(patient());
@@ -357,7 +359,8 @@ fn the_tally_waits_until_all_registers_are_refilled() {
 
 /// Goal: after a range of registers is filled, what nobody names any more goes, parts of objects among them, and
 /// pending items of registers that did not come back; whatever is written meanwhile. Method: objects of parts whose own
-/// registers are purged, some open; a block of registers rots; every second object comes back; the audit.
+/// registers are purged, some open; a block of registers is corrupted; every second object comes
+/// back; the audit.
 #[test]
 fn what_nobody_names_after_a_fill_goes() {
     let mut rig = Rig::with(patient());
@@ -410,8 +413,9 @@ fn what_nobody_names_after_a_fill_goes() {
     }
 }
 
-/// Goal: INV-BUCKET-4: what of a deleted bucket names a hidden place goes once the place is known again. Method: a
-/// block of places rots, is met, and the bucket is deleted before anything is counted.
+/// Goal: INV-BUCKET-4: what of a deleted bucket names a hidden location goes once the location is
+/// known again. Method: a block of locations is corrupted, is met, and the bucket is deleted before
+/// anything is counted.
 #[test]
 fn a_deleted_bucket_is_erased_once_its_locations_are_known() {
     let mut rig = Rig::with(patient());
@@ -453,9 +457,10 @@ fn a_deleted_bucket_is_erased_once_its_locations_are_known() {
 }
 
 /// Goal: INV-FILL-2 over crashes: whatever step the power goes after, the drive goes on from there, to the same end.
-/// Method: a disk with a rotten block of places, copied; power goes after so many steps, log batches, look-ups
-/// and jobs being one each, for every number of them until all is done; new objects are written behind each. Where the rot is on
-/// record, the pages that both manifests name are gone, too (INV-MANIFEST-2).
+/// Method: a disk with a corrupt block of locations, copied; power goes after so many steps, log
+/// batches, look-ups and jobs being one each, for every number of them until all is done; new
+/// objects are written behind each. Where the corruption is on record, the pages that both
+/// manifests name are gone, too (INV-MANIFEST-2).
 fn crash_at_any_step_of_a_count(jobs_first: bool) {
     let rig = Rig::two_layers(patient(), 500);
     corrupt_block(&rig.sim, LOCATION_SPACE..=LOCATION_SPACE, 1);
@@ -516,7 +521,7 @@ fn a_crash_at_any_step_of_a_count_with_jobs_first_is_gone_on_from() {
 }
 
 impl Rig {
-    /// Lets the pages of the manifests rot, if the drive opens without them.
+    /// Lets the pages of the manifests are corrupted, if the drive opens without them.
     fn lose_pages(&mut self) -> bool {
         let (spoilt, pages) = (self.sim.fork(), "manifest/pages");
         let blocks = (0..spoilt.len_of(pages).unwrap()).step_by(BLOCK);

@@ -1,5 +1,6 @@
-//! Rot on a drive: found out when a reader complains, recorded, survived, healed. The drive takes
-//! nobody's word for it, and what is left of a rotten shard stays until another copy is there.
+//! Corruption on a drive: found out when a reader complains, recorded, survived, healed. The drive
+//! takes nobody's word for it, and what is left of a corrupt shard stays until another copy is
+//! there.
 
 mod abandoned;
 mod counting;
@@ -360,9 +361,9 @@ impl Rig {
     }
 }
 
-/// Goal: a rotten shard, inline or in a volume, is recorded as missing: it holds no more, is listed for
-/// repair, and stays so over a restart; its good blocks are still served; and a new copy makes it
-/// whole and gives the old blocks back. Method: both kinds, one bit flipped on the medium.
+/// Goal: a corrupt shard, inline or in a volume, is recorded as missing: it holds no more, is
+/// listed for repair, and stays so over a restart; its good blocks are still served; and a new copy
+/// makes it whole and gives the old blocks back. Method: both kinds, one bit flipped on the medium.
 #[test]
 fn corruption_is_recorded_and_healed() {
     for (n, len) in [(1, 9_000), (2, 700_000)] {
@@ -414,10 +415,10 @@ fn made_of(n: u64, parts: &[Object]) -> Object {
     Object { entry: Entry { parts, ..bare.entry }, ..bare }
 }
 
-/// Goal: rot in a part makes the object that names it short, settled or (with the next report) settled
-/// since: it is listed for repair, over restarts, too, and neither an Install nor one of two lost parts
-/// makes it whole, only both. Method: an object of an inline part and one in a volume, both rot, one
-/// before the object is settled.
+/// Goal: corruption in a part makes the object that names it short, settled or (with the next
+/// report) settled since: it is listed for repair, over restarts, too, and neither an Install nor
+/// one of two lost parts makes it whole, only both. Method: an object of an inline part and one in
+/// a volume, both are corrupted, one before the object is settled.
 #[test]
 fn corruption_in_a_part_makes_its_object_short_until_all_parts_are_here() {
     let mut rig = Rig::new();
@@ -481,8 +482,9 @@ fn a_false_alarm_changes_nothing() {
     assert_eq!(rig.verify(&unknown), Ok(DriveReply::Done), "an operation that nobody names");
 }
 
-/// Goal: rot in an old segment of the log, behind manifest and checkpoint, is a missing inline shard
-/// and nothing worse. Method: a checkpoint, a restart, one shard of three rots; the others stay.
+/// Goal: corruption in an old segment of the log, behind manifest and checkpoint, is a missing
+/// inline shard and nothing worse. Method: a checkpoint, a restart, one shard of three is
+/// corrupted; the others stay.
 #[test]
 fn corruption_in_an_old_segment_is_a_missing_inline_shard() {
     let mut rig = Rig::new();

@@ -1,4 +1,4 @@
-//! Rot in runs: ranges about which the drive is silent, and nothing worse.
+//! Corruption in runs: ranges about which the drive is silent, and nothing worse.
 
 use bytes::Bytes;
 use holdfast_drive::{device::Disk, drive::run_jobs};
@@ -25,7 +25,7 @@ impl Rig {
                         None => return (keys, gaps),
                     }
                 }
-                // Rot that is met for the first time: on record from then on.
+                // Corruption that is met for the first time: on record from then on.
                 Err(DriveError::Failed { class: ErrorClass::Damaged, .. }) => {}
                 other => panic!("{other:?}"),
             }
@@ -64,9 +64,9 @@ impl Rig {
     }
 }
 
-/// Goal: INV-RUN-1: a rotten run block is never an answer, and an operator is told. Keys between its
-/// fences fail, all others are answered and written, the index names no whole walk, and the drive says
-/// so. Method: 1,500 objects in runs, a bit of one register block flipped; reads of all,
+/// Goal: INV-RUN-1: a corrupt run block is never an answer, and an operator is told. Keys between
+/// its separators fail, all others are answered and written, the index names no whole walk, and the
+/// drive says so. Method: 1,500 objects in runs, a bit of one register block flipped; reads of all,
 /// before and after a restart.
 #[test]
 fn a_corrupt_run_block_is_silence_for_its_keys_and_is_told() {
@@ -102,13 +102,13 @@ fn newer(n: u64, by: u64) -> Object {
     Object { key: object(n, 100).key, ..object(n + by, 100) }
 }
 
-/// Goal: INV-RUN-1 while a drive opens, and INV-VOL-1: replay goes on over rot; what it hides is refused,
-/// over restarts, too, all else is right, in particular every shard whose blocks replay met as taken, for
-/// their former owner was let go by a record that rot hides; such an owner has no claim any more.
-/// Then newer runs are merged while the damaged one is kept (INV-FILL-3), and pending items are
-/// listed. Method: 1,500 objects in volumes, in runs;
-/// all overwritten in the tail of the log, so that each takes the blocks of one before; a register block
-/// rots; restart, more objects, merges.
+/// Goal: INV-RUN-1 while a drive opens, and INV-VOL-1: replay goes on over corruption; what it
+/// hides is refused, over restarts, too, all else is right, in particular every shard whose blocks
+/// replay met as taken, for their former owner was let go by a record that corruption hides; such
+/// an owner has no claim any more. Then newer runs are merged while the damaged one is kept
+/// (INV-FILL-3), and pending items are listed. Method: 1,500 objects in volumes, in runs; all
+/// overwritten in the tail of the log, so that each takes the blocks of one before; a register
+/// block is corrupted; restart, more objects, merges.
 #[test]
 fn replay_and_merges_go_on_over_corruption() {
     let mut rig = Rig::with(patient());
@@ -179,7 +179,8 @@ fn a_lost_run_is_a_range() {
 }
 
 /// Goal: walks go past a range and say so: every key is either shown or in a gap, and none is both
-/// (INV-MEMBER-1, INV-LIST-1). Method: 1,500 objects, a rotten block of registers; the index in pages of 16, scans in pages of every size from one on.
+/// (INV-MEMBER-1, INV-LIST-1). Method: 1,500 objects, a corrupt block of registers; the index in
+/// pages of 16, scans in pages of every size from one on.
 #[test]
 fn walks_go_past_a_range_and_say_so() {
     let mut rig = Rig::with(patient());
@@ -206,7 +207,7 @@ fn walks_go_past_a_range_and_say_so() {
             let hidden = gaps.iter().any(|gap| gap.holds(&object.key.name));
             assert_eq!(names.contains(&object.key.name), !hidden, "{limit}");
         }
-        // The fences are keys themselves: the first behind the gap is cut by it.
+        // The separators are keys themselves: the first behind the gap is cut by it.
         let unshown = objects.iter().filter(|o| !names.contains(&o.key.name)).count();
         assert!((lost.len()..=lost.len() + 1).contains(&unshown), "{limit}: {unshown}");
     }

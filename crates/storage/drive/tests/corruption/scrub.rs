@@ -68,9 +68,10 @@ pub(super) fn of_every_kind(rig: &mut Rig) -> (Vec<Object>, Object) {
     (all, whole)
 }
 
-/// Goal: whatever shard rots, wherever it lies, is found, recorded as missing and counted, and the pass
-/// counts all that the drive's table counts as live; without rot it finds none. Method: shards of every
-/// kind, in memory, in runs, after a restart; each of them rots; passes before and after.
+/// Goal: whatever shard is corrupted, wherever it lies, is found, recorded as missing and counted,
+/// and the pass counts all that the drive's table counts as live; without corruption it finds none.
+/// Method: shards of every kind, in memory, in runs, after a restart; each of them is corrupted;
+/// passes before and after.
 #[test]
 fn every_corrupt_shard_is_found() {
     for (checkpoint, restart) in [(false, false), (true, false), (true, true)] {
@@ -114,9 +115,10 @@ fn every_corrupt_shard_is_found() {
 }
 
 /// Goal: what is written, deleted and moved while a pass is under way, and restarts, do not make it miss
-/// anything, nor count wrong; the ledger is what a walk over all places counts, at every step. Method: slow passes over many
-/// shards with changes and restarts between their steps; in the end every shard that was there from the
-/// beginning, and rotted before the pass came by, is found.
+/// anything, nor count wrong; the ledger is what a walk over all locations counts, at every step.
+/// Method: slow passes over many shards with changes and restarts between their steps; in the end
+/// every shard that was there from the beginning, and was corrupted before the pass came by, is
+/// found.
 #[test]
 fn a_pass_is_exact_whatever_goes_on_meanwhile() {
     let mut rig = Rig::new();
@@ -163,7 +165,8 @@ fn a_pass_is_exact_whatever_goes_on_meanwhile() {
 }
 
 /// The story: steps waited for the next tick, nobody made up for that, and a pass of five days took eight. Goal: a pass reads at its
-/// rate, no slower and no faster. Method: shards smaller and larger than a step, whose places lie in a run that is not in memory.
+/// rate, no slower and no faster. Method: shards smaller and larger than a step, whose locations
+/// lie in a run that is not in memory.
 #[test]
 fn a_pass_reads_at_its_rate() {
     const RATE: u64 = 2 << 20;
@@ -229,8 +232,8 @@ fn an_order_outlives_a_crash() {
     assert_eq!(rig.drive.scrub_status().rate, 5 << 20);
 }
 
-/// Goal: a rotten block of a run is found though nobody asks for its keys, goes on record, and makes the
-/// pass one that is not complete. Method: a run of registers, a bit of its second block.
+/// Goal: a corrupt block of a run is found though nobody asks for its keys, goes on record, and
+/// makes the pass one that is not complete. Method: a run of registers, a bit of its second block.
 #[test]
 fn corruption_in_a_run_is_found_and_no_pass_over_it_is_complete() {
     let mut rig = Rig::with(patient());
@@ -285,9 +288,10 @@ fn passes_are_due() {
     assert_eq!(rig.drive.scrub_status().last.unwrap().pass, 2);
 }
 
-/// Goal: the header of an extent that rots, or is another's, is found and written anew, and the shard behind it
-/// is none the worse; without rot none is written. Method: shards of one and of several extents, in memory and
-/// in runs, of an object and of a part of one; one bit of a header, and a header of elsewhere.
+/// Goal: the header of an extent that is corrupted, or is another's, is found and written anew, and
+/// the shard behind it is none the worse; without corruption none is written. Method: shards of one
+/// and of several extents, in memory and in runs, of an object and of a part of one; one bit of a
+/// header, and a header of elsewhere.
 #[test]
 fn headers_of_extents_are_written_anew() {
     for runs in [false, true] {

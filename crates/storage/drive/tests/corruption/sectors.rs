@@ -1,5 +1,6 @@
-//! Sectors that the medium does not give back, in each kind of file (INV-DISK-2): they are the rot that wrong bytes are, and
-//! no more. The drive serves, and a device that reads nothing at all is told from them.
+//! Sectors that the medium does not give back, in each kind of file (INV-DISK-2): they are the
+//! corruption that wrong bytes are, and no more. The drive serves, and a device that reads nothing
+//! at all is told from them.
 
 use holdfast_drive::{
     DriveFault,
@@ -29,7 +30,7 @@ impl Rig {
         Drive::open(disk, self.options.clone(), Arc::new(self.clock.clone()))
     }
 
-    /// The last file of a folder, by its name.
+    /// The last file of a directory, by its name.
     fn last_in(&self, directory: &str, suffix: &str) -> String {
         let files = self.sim.files().into_iter();
         let found =
@@ -210,8 +211,9 @@ fn the_scrub_goes_on_behind_bad_sectors() {
     assert!(rig.drive.facts().state.serves());
 }
 
-/// Goal: a device that reads nothing at all is no place full of rot: its drive is faulty at once and says why, no shard of it is
-/// called missing, and when the device is back everything is there. Method: every read fails, a reader complains.
+/// Goal: a device that reads nothing at all is no place full of corruption: its drive is faulty at
+/// once and says why, no shard of it is called missing, and when the device is back everything is
+/// there. Method: every read fails, a reader complains.
 #[test]
 fn a_device_that_reads_nothing_is_faulty() {
     let mut rig = Rig::new();
@@ -297,8 +299,9 @@ fn a_bad_region_of_a_run_hides_what_lay_in_it_alone() {
     assert!(lost > 100 && lost * blocks < 2500 * 60, "{lost} of 2500 in {blocks} blocks");
 }
 
-/// Goal: pages that both manifests name are read while the drive runs, and are named by none any more once they rot. Method: every
-/// sector of them; the scrub; then the manifests there are.
+/// Goal: pages that both manifests name are read while the drive runs, and are named by none any
+/// more once they are corrupted. Method: every sector of them; the scrub; then the manifests there
+/// are.
 #[test]
 fn the_scrub_leaves_corrupt_pages_of_manifests_behind() {
     let mut rig = Rig::new();

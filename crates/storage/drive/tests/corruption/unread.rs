@@ -1,4 +1,5 @@
-//! What cannot be read for the moment is no rot: nobody loses his good name for it (INV-DISK-2).
+//! What cannot be read for the moment is no corruption: nobody loses his good name for it
+//! (INV-DISK-2).
 
 use holdfast_drive::value::scrub_state::RATE_MAX;
 use holdfast_types::ScrubOrder;

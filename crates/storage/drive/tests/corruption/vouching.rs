@@ -24,9 +24,10 @@ fn prepared(rig: &mut Rig, object: &Object, tick: u64) -> KeyView {
     }
 }
 
-/// Goal: a shard that rots before its entry is settled takes the drive's memory of it along: whoever finishes
-/// that write is not told that it was accepted here. What was settled is remembered on.
-/// Method: one object accepted, one settled; the shard of each rots and is found out.
+/// Goal: a shard that is corrupted before its entry is settled takes the drive's memory of it
+/// along: whoever finishes that write is not told that it was accepted here. What was settled is
+/// remembered on. Method: one object accepted, one settled; the shard of each is corrupted and is
+/// found out.
 #[test]
 fn a_shard_corrupted_before_it_was_settled_is_not_remembered() {
     for (n, settled) in [(1, false), (2, true)] {
@@ -50,8 +51,8 @@ fn a_shard_corrupted_before_it_was_settled_is_not_remembered() {
     }
 }
 
-/// Goal: the same for shards whose places rot hid (INV-FILL-2). Method: objects accepted and not settled; a block of
-/// places rots while the drive serves, and is met.
+/// Goal: the same for shards whose locations corruption hid (INV-FILL-2). Method: objects accepted
+/// and not settled; a block of locations is corrupted while the drive serves, and is met.
 #[test]
 fn what_lost_its_location_before_it_was_settled_is_not_remembered() {
     let mut rig = Rig::with(DriveOptions { run_cache_bytes: 8 << 10, ..patient() });

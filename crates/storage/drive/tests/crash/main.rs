@@ -112,7 +112,7 @@ fn every_crash_point_of_a_sequence() {
 }
 
 /// Goal: the same where the manifests' table of segments lies in pages, of which each writes what changed. Method: a disk whose log has
-/// more than a thousand segments, which come and go; every fifth sequence ends in rot.
+/// more than a thousand segments, which come and go; every fifth sequence ends in corruption.
 #[test]
 fn a_long_table_of_segments_survives_any_crash() {
     let disk = long_log();
@@ -136,8 +136,8 @@ fn holes_survive_any_crash() {
     });
 }
 
-/// Rot: an open drive answers right bytes or an error; a drive whose memory is incomplete does not
-/// open. It never shows an older state.
+/// Corruption: an open drive answers right bytes or an error; a drive whose memory is incomplete
+/// does not open. It never shows an older state.
 #[test]
 fn corruption_is_an_error_never_another_answer() {
     run_all(10, |seed| World::new(seed, Plan::Corruption).run());
@@ -147,8 +147,9 @@ fn corruption_is_an_error_never_another_answer() {
     assert!(!many || recounted > 100, "sequences have to meet rot in runs");
 }
 
-/// Goal: a pass of the scrub under which a run rots is not called complete. Method: two sequences beyond those of CI. In the
-/// first the pass owes shards that rot took. In the second it owed too little, and was called complete.
+/// Goal: a pass of the scrub under which a run is corrupted is not called complete. Method: two
+/// sequences beyond those of CI. In the first the pass owes shards that corruption took. In the
+/// second it owed too little, and was called complete.
 #[test]
 fn no_pass_during_which_a_run_is_corrupted_is_complete() {
     for seed in [1_006_847, 1_091_983] {

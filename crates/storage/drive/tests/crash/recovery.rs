@@ -37,7 +37,7 @@ pub static WITH_HOLES: AtomicU64 = AtomicU64::new(0);
 pub static SEGMENTS_GONE: AtomicU64 = AtomicU64::new(0);
 /// passes of the scrub that crashes found on their way,
 pub static SCRUBS: AtomicU64 = AtomicU64::new(0);
-/// and audits after rot in a run: so that the test can tell that it meets these.
+/// and audits after corruption in a run: so that the test can tell that it meets these.
 pub static RECOUNTED: AtomicU64 = AtomicU64::new(0);
 
 impl World {
@@ -75,7 +75,7 @@ impl World {
         }
     }
 
-    /// What both manifests name can be rotten at any start, and is told anew (INV-MANIFEST-2).
+    /// What both manifests name can be corrupt at any start, and is told anew (INV-MANIFEST-2).
     fn spoil_pages(&self) {
         for pages in ["manifest/pages", "manifest/segments"] {
             let len = self.disk.len_of(pages).unwrap_or(0);
@@ -210,7 +210,7 @@ impl World {
         let done = Box::new(move |reader| *filled.lock().unwrap() = Some(reader));
         self.drive().open_shard(&read, done);
         self.look_up();
-        // What a count said of the place may not be durable yet.
+        // What a count said of the location may not be durable yet.
         self.drive().flush();
         let reader = slot.lock().unwrap().take().expect("nothing waits after recovery");
         let reader = reader.map_err(|e| e.to_string())?;
@@ -218,13 +218,14 @@ impl World {
     }
 
     /// Flips bits in files of a drive that was closed in order, spoils a sector, or loses a file, and looks at what it says: right answers
-    /// or none, over restarts, checkpoints and merges; and rot of runs keeps no drive from opening.
+    /// or none, over restarts, checkpoints and merges; and corruption of runs keeps no drive from
+    /// opening.
     pub fn corrupt_at_random(&mut self) {
         self.drive().flush();
         self.drive = None;
         let truth = self.model().clone();
-        // One at a time: rot of the last batch alone cannot be told from a torn one, and the last batch
-        // of a drive that was just opened changes nothing.
+        // One at a time: corruption of the last batch alone cannot be told from a torn one, and the
+        // last batch of a drive that was just opened changes nothing.
         let all = self.disk.files();
         let runs: Vec<String> = all.iter().filter(|path| path.ends_with(".run")).cloned().collect();
         let in_runs = !runs.is_empty() && self.one_in(2);
@@ -261,12 +262,13 @@ impl World {
     }
 
     /// What the drive can find out by itself is found out (INV-FILL-2). Then the ranges of registers are filled by
-    /// others that hold nothing: what is counted is what there is, for rot leaves nothing behind.
+    /// others that hold nothing: what is counted is what there is, for corruption leaves nothing
+    /// behind.
     fn is_known_again(&mut self) {
         let seed = self.seed;
         for epoch in 1.. {
-            // Rot in a small block may not have been met by anybody: whoever walks over all there is meets the first, and behind what
-            // is filled the next.
+            // Corruption in a small block may not have been met by anybody: whoever walks over all
+            // there is meets the first, and behind what is filled the next.
             let _ = self.drive().audit();
             self.background();
             let ranges = self.ranges();
@@ -342,8 +344,8 @@ impl World {
         Scope { set_epoch, ..self.current_scope() }
     }
 
-    /// The ledger of a pass that was under way when a run rotted may differ from what there is. Such a pass proves nothing, and
-    /// says so at its end (INV-SCRUB-1).
+    /// The ledger of a pass that was under way when a run was corrupted may differ from what there
+    /// is. Such a pass proves nothing, and says so at its end (INV-SCRUB-1).
     fn pass_ends_incomplete(&mut self) {
         let (seed, pass) = (self.seed, self.drive().scrub_status().pass.pass);
         self.drive().handle(DriveRequest::Scrub(ScrubOrder::Resume), Box::new(|_| ()));
@@ -394,8 +396,8 @@ impl World {
     }
 
     /// A shard may be `Missing` that was there when `corrupt_shards`, for moving it has found it
-    /// out, and when its place was lost, so that it cannot be read. An object may be short of a
-    /// part that never came: whoever counts places anew finds that out, too.
+    /// out, and when its location was lost, so that it cannot be read. An object may be short of a
+    /// part that never came: whoever counts locations anew finds that out, too.
     fn compare_what_is_answered(&mut self, truth: &Model, corrupt_shards: bool) {
         let read = |(operation, shard): (&OperationId, &Bytes)| {
             self.read_shard(*operation, shard.len()).is_ok().then_some(*operation)

@@ -210,7 +210,8 @@ impl World {
     /// calls there were up to that end.
     fn stretch(&mut self) -> u64 {
         if self.plan == Plan::Corruption {
-            // Long enough for a small memtable to be written out: there are more runs that can rot.
+            // Long enough for a small memtable to be written out: there are more runs that can be
+            // corrupted.
             self.clock.advance_micros(61_000_000);
         }
         // Runs that do not read back as they were written count for nothing, wherever the power goes (INV-RUN-2).

@@ -1,4 +1,5 @@
-//! A process that has no descriptor left: nothing is wrong with any device, nothing rots, and nothing is remembered of it.
+//! A process that has no descriptor left: nothing is wrong with any device, nothing is corrupted,
+//! and nothing is remembered of it.
 
 use std::sync::Arc;
 

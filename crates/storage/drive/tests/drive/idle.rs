@@ -1,4 +1,4 @@
-//! An idle log: rot of its last records is seen (docs/internals/drive.md).
+//! An idle log: corruption of its last records is seen (docs/internals/drive.md).
 
 use std::sync::Arc;
 
@@ -38,9 +38,9 @@ fn idle(rig: &mut Rig, micros: u64) {
     }
 }
 
-/// Goal: rot of the batch that holds the last acknowledged record is lost memory, not the end of the
-/// log, once the log has been idle for a while; an idle log does not grow. Method: a write, an idle
-/// while, rot of each block of the last batches in turn, open.
+/// Goal: corruption of the batch that holds the last acknowledged record is lost memory, not the
+/// end of the log, once the log has been idle for a while; an idle log does not grow. Method: a
+/// write, an idle while, corruption of each block of the last batches in turn, open.
 #[test]
 fn corruption_of_the_last_records_is_lost_memory() {
     let (disk, mut rig) = Rig::sim();

@@ -1,4 +1,5 @@
-//! A drive end to end on the simulated disk and on a real folder: answers, survival, cost in syncs.
+//! A drive end to end on the simulated disk and on a real directory: answers, survival, cost in
+//! syncs.
 
 mod descriptors;
 mod erase;
@@ -53,7 +54,7 @@ use holdfast_types::{
 use rig::*;
 
 /// Goal: what was answered is there after a restart, on a simulated disk that loses what was not
-/// synced and on a real folder. Method: small and large bodies, settled and not, then reopen.
+/// synced and on a real directory. Method: small and large bodies, settled and not, then reopen.
 fn everything_answered_survives(mut rig: Rig, crash: impl Fn()) {
     let small = b"tiny body".repeat(50);
     let large: Vec<u8> = (0..900_000_u32).map(|i| ((i * 31) >> 3) as u8).collect();

@@ -55,9 +55,11 @@ fn check(rig: &mut Rig) {
     }
 }
 
-/// Goal: bad sectors in what both manifests name cost no drive: what they said is told by the places, as it is counted otherwise, and
-/// the next manifests say it again. The story: one such sector and a restart were lost memory; the drive's files were set aside, though
-/// log, runs and volumes were whole. Method: all pages of the maps, all of the segments, both; the drive goes on, and opens again.
+/// Goal: bad sectors in what both manifests name cost no drive: what they said is told by the
+/// locations, as it is counted otherwise, and the next manifests say it again. The story: one such
+/// sector and a restart were lost memory; the drive's files were set aside, though log, runs and
+/// volumes were whole. Method: all pages of the maps, all of the segments, both; the drive goes on,
+/// and opens again.
 #[test]
 fn pages_shared_by_both_manifests_may_be_corrupt() {
     let (disk, rig) = long_log();

@@ -1,4 +1,4 @@
-//! The node on real folders: actors, log threads, I/O threads and carrier together.
+//! The node on real directories: actors, log threads, I/O threads and carrier together.
 
 use std::{
     collections::BTreeSet,
@@ -86,7 +86,7 @@ pub(crate) fn config(seats: Vec<Seat>, clock: &ManualClock) -> NodeConfig {
     }
 }
 
-/// `count` formatted folders, drives 1 and up.
+/// `count` formatted directories, drives 1 and up.
 fn directories(root: &Path, count: u128) -> Vec<Seat> {
     let make = |n: u128| {
         let path = root.join(format!("drive{n}"));
@@ -143,7 +143,7 @@ async fn each_drive_decides_on_its_own_arbiter() {
     }
 }
 
-/// The local carrier passes the suite of its trait. On four folders, one Arbiter and two.
+/// The local carrier passes the suite of its trait. On four directories, one Arbiter and two.
 #[tokio::test]
 async fn the_local_node_conforms() {
     for arbiters in [1, 2] {
@@ -282,9 +282,9 @@ async fn concurrent_accepts_share_syncs_and_survive_a_restart() {
     assert!(node.shutdown(TIMEOUT).await);
 }
 
-/// Copies a folder, the manifests before all else: what either names is not changed (INV-MANIFEST-1), so a
-/// checkpoint that ends while the rest is copied does no harm, as it would if its manifest came with an
-/// older log.
+/// Copies a directory, the manifests before all else: what either names is not changed
+/// (INV-MANIFEST-1), so a checkpoint that ends while the rest is copied does no harm, as it would
+/// if its manifest came with an older log.
 fn copy_tree(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     let mut items: Vec<_> = std::fs::read_dir(from).unwrap().map(Result::unwrap).collect();
@@ -300,8 +300,8 @@ fn copy_tree(from: &Path, to: &Path) {
 }
 
 /// Goal: what was answered is on the media at that moment, as for a process that is killed. Method:
-/// writers go on while the folders are copied under the running node, drive after drive; what had
-/// been answered before the copies began is all there in a node on the copies.
+/// writers go on while the directories are copied under the running node, drive after drive; what
+/// had been answered before the copies began is all there in a node on the copies.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_answered_survives_a_kill() {
     let (root, copies) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());

@@ -434,9 +434,9 @@ async fn a_drive_that_panics_is_opened_again() {
     assert!(stage.node.shutdown(TIMEOUT).await);
 }
 
-/// Goal: there is never a second drive in a folder, which would write over the first one's log. The story: a drive that died was closed
-/// and opened again, and who looked after it meanwhile had it opened, too. Method: it panics, and is asked for again and again until it
-/// is back.
+/// Goal: there is never a second drive in a directory, which would write over the first one's log.
+/// The story: a drive that died was closed and opened again, and who looked after it meanwhile had
+/// it opened, too. Method: it panics, and is asked for again and again until it is back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drive_that_died_is_opened_once() {
     let stage = stage(1_000).await;
@@ -472,8 +472,9 @@ async fn open_count(node: &NodeHandle) -> Option<u64> {
     (facts.state == DriveState::Healthy).then_some(facts.open_count)
 }
 
-/// Goal: who reads from his own process need not verify what the drive has; rot he is given as it lies, for him to find and to tell of
-/// (INV-BLOCK-1), and who is elsewhere verifies all. Method: a shard of three blocks, in chunks of two; a byte of the last rots.
+/// Goal: who reads from his own process need not verify what the drive has; corruption he is given
+/// as it lies, for him to find and to tell of (INV-BLOCK-1), and who is elsewhere verifies all.
+/// Method: a shard of three blocks, in chunks of two; a byte of the last is corrupted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn blocks_are_verified_on_their_way_out_for_who_asks() {
     let stage = stage(limits::BATCH_REQUESTS_MAX).await;

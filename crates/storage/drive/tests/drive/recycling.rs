@@ -98,9 +98,10 @@ fn shards_are_moved_a_part_at_a_time() {
     rig.drive.audit().unwrap();
 }
 
-/// Goal: a free segment that could not be given its next number keeps the one it had. The story: the folder had no room for the new
-/// name; the drive took note of the new number all the same, found no such file the next time, and was fenced. Method: the rename
-/// fails for want of space, once; the log goes on in that segment.
+/// Goal: a free segment that could not be given its next number keeps the one it had. The story:
+/// the directory had no room for the new name; the drive took note of the new number all the same,
+/// found no such file the next time, and was fenced. Method: the rename fails for want of space,
+/// once; the log goes on in that segment.
 #[test]
 fn a_segment_that_keeps_its_number_is_used_again() {
     let disk = SimDisk::new(1 << 30);

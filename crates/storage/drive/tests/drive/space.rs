@@ -269,8 +269,9 @@ fn spare_segments_are_for_deletes() {
     rig.put("k2", n, &body(n, 1000)).unwrap();
 }
 
-/// Goal: a segment with a rotten batch is read once, not with every tick. Method: sparse segments beyond
-/// the soft limit, one live shard rots in place; reads of the device are counted while nothing happens.
+/// Goal: a segment with a corrupt batch is read once, not with every tick. Method: sparse segments
+/// beyond the soft limit, one live shard is corrupted in place; reads of the device are counted
+/// while nothing happens.
 #[test]
 fn a_corrupt_batch_is_not_read_again_and_again() {
     let disk = SimDisk::new(1 << 30);
@@ -379,9 +380,9 @@ fn moves_keep_their_rate() {
     assert!((5..=11).contains(&moved), "{moved} in ten seconds");
 }
 
-/// Goal: a reader in flight on the old place reads right bytes to its end, and the old place is not used
-/// again before (INV-VOL-1). Method: readers are opened on all survivors before the moves, much is
-/// written after them, then they read.
+/// Goal: a reader in flight on the old location reads right bytes to its end, and the old location
+/// is not used again before (INV-VOL-1). Method: readers are opened on all survivors before the
+/// moves, much is written after them, then they read.
 #[test]
 fn readers_stay_on_the_old_location() {
     let (_, mut rig) = fragmented();
@@ -402,8 +403,9 @@ fn readers_stay_on_the_old_location() {
     check_survivors(&mut rig);
 }
 
-/// Goal: a shard that is rotten when it is to be moved is recorded as missing and stays where it is; it
-/// is never copied (INV-ROT-1). Method: each survivor in turn rots on the medium, before any move.
+/// Goal: a shard that is corrupt when it is to be moved is recorded as missing and stays where it
+/// is; it is never copied (INV-ROT-1). Method: each survivor in turn is corrupted on the medium,
+/// before any move.
 #[test]
 fn a_corrupt_shard_is_recorded_not_moved() {
     let (disk, mut rig) = fragmented();
@@ -432,8 +434,9 @@ fn a_corrupt_shard_is_recorded_not_moved() {
     assert_eq!(held.shard, holdfast_register::ShardStatus::Missing);
 }
 
-/// Goal: INV-VOL-4: no shard leaves its place for a copy that is not what was written. Method: the device stores something else
-/// than what moves write, and says nothing; then it is right again.
+/// Goal: INV-VOL-4: no shard leaves its location for a copy that is not what was written. Method:
+/// the device stores something else than what moves write, and says nothing; then it is right
+/// again.
 #[test]
 fn a_copy_that_does_not_read_back_moves_nothing() {
     let (disk, mut rig) = fragmented();

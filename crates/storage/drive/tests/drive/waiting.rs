@@ -131,8 +131,9 @@ fn a_look_up_of_an_earlier_base_is_made_again() {
 }
 
 /// Goal: memory that goes in the midst of a decision fences no drive. A merge or the kernel takes blocks away after a record was
-/// found ready, and the record has to be applied all the same. Method: an object of 40 parts, whose places lie in a run, is
-/// overwritten; the disk turns cold after none of the reads, after one, and so on.
+/// found ready, and the record has to be applied all the same. Method: an object of 40 parts, whose
+/// locations lie in a run, is overwritten; the disk turns cold after none of the reads, after one,
+/// and so on.
 #[test]
 fn memory_may_go_at_any_moment_of_a_decision() {
     const PARTS: u64 = 40;
@@ -219,8 +220,8 @@ fn what_waits_is_bounded() {
 }
 
 /// Goal: what is written into a file whose name was not made durable by the process that made it is
-/// not lost with the name (seed 2518 of the crash test found it). Method: the folder fsync of a new
-/// segment fails, the process ends, the next one writes into that segment, then the power goes.
+/// not lost with the name (seed 2518 of the crash test found it). Method: the directory fsync of a
+/// new segment fails, the process ends, the next one writes into that segment, then the power goes.
 #[test]
 fn the_names_of_segments_are_durable_before_they_are_used() {
     let disk = SimDisk::new(1 << 30);
@@ -233,7 +234,7 @@ fn the_names_of_segments_are_durable_before_they_are_used() {
         }
         rig.put("fill", rig.syncs() + 10, &[7; 9_000]).unwrap();
     };
-    // An unfinished one is looked for; create, zeros, fdatasync, rename; then the folder.
+    // An unfinished one is looked for; create, zeros, fdatasync, rename; then the directory.
     disk.plan(5, InjectedFault::Fail);
     drop(job.run());
     assert_eq!(disk.files().len(), files + 1, "the segment is there, its name is not durable");
@@ -374,7 +375,7 @@ fn what_is_not_durable_yet_is_read_from_memory() {
     assert_eq!(inline[0].bytes, expected);
 }
 
-/// Goal: a batch of Settles waits once for its registers and once for the places that it frees,
+/// Goal: a batch of Settles waits once for its registers and once for the locations that it frees,
 /// however many it has, and survives a restart. Method: 100 overwritten keys in a cold run.
 #[test]
 fn a_batch_of_settles_shares_its_lookups() {

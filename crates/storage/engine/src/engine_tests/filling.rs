@@ -1,4 +1,4 @@
-//! Ranges that rot hid are filled from the other drives (INV-FILL-1).
+//! Ranges that corruption hid are filled from the other drives (INV-FILL-1).
 
 use std::sync::Arc;
 
@@ -68,11 +68,11 @@ async fn check(world: &World) {
     }
 }
 
-/// Goal: INV-FILL-1: a drive is whole again in a range that rot hid, without a drive being replaced: it holds
-/// what was chosen, of what was deleted nothing comes back, and what only it holds no more is found at the
-/// others; under a newer epoch that the others have adopted, and above a floor. Method: sets of 2 to 5 drives;
-/// a range of deleted, overwritten and other keys; the count of index entries; then as many others down as a
-/// set can do without.
+/// Goal: INV-FILL-1: a drive is whole again in a range that corruption hid, without a drive being
+/// replaced: it holds what was chosen, of what was deleted nothing comes back, and what only it
+/// holds no more is found at the others; under a newer epoch that the others have adopted, and
+/// above a floor. Method: sets of 2 to 5 drives; a range of deleted, overwritten and other keys;
+/// the count of index entries; then as many others down as a set can do without.
 #[tokio::test(start_paused = true)]
 async fn a_range_is_filled_from_the_others() {
     for nodes in [2, 3, 4, 5] {
@@ -191,8 +191,8 @@ async fn what_is_begun_is_taken_up() {
     }
 }
 
-/// Goal: operators are told of rot, and not of more than there is. Method: what the cluster's view says of each drive before a
-/// range is hidden, meanwhile, and when it is filled.
+/// Goal: operators are told of corruption, and not of more than there is. Method: what the
+/// cluster's view says of each drive before a range is hidden, meanwhile, and when it is filled.
 #[tokio::test(start_paused = true)]
 async fn operators_are_told_of_corruption() {
     let world = filled_world(4).await;

@@ -87,9 +87,10 @@ async fn healed_shards_serve() {
     }
 }
 
-/// Goal: rot is found by a reader, recorded by the drive that has it, healed from the others, and the
-/// client never notices. Method: the shard that a GET reads first rots, or is lost, time after time, on
-/// 4 x 1 and 4 x 4; a GET, a moment, one pass of the workers of that drive's node, and all is whole.
+/// Goal: corruption is found by a reader, recorded by the drive that has it, healed from the
+/// others, and the client never notices. Method: the shard that a GET reads first is corrupted, or
+/// is lost, time after time, on 4 x 1 and 4 x 4; a GET, a moment, one pass of the workers of that
+/// drive's node, and all is whole.
 #[tokio::test(start_paused = true)]
 async fn corruption_is_recorded_and_healed() {
     for (nodes, drives) in [(4, 1), (4, 4)] {
@@ -303,9 +304,10 @@ async fn a_cluster_catches_up_by_itself() {
     assert!(status.iter().all(|worker| worker.error.is_empty()), "{status:?}");
 }
 
-/// Goal: rot that nobody reads is found by the scrub of every drive of every node, told of by one of them,
-/// and healed; a node that is away is named, and the others are told. Method: objects of every kind, one
-/// shard of each rots on another node; a scrub; one pass of the workers of each node.
+/// Goal: corruption that nobody reads is found by the scrub of every drive of every node, told of
+/// by one of them, and healed; a node that is away is named, and the others are told. Method:
+/// objects of every kind, one shard of each is corrupted on another node; a scrub; one pass of the
+/// workers of each node.
 #[tokio::test(start_paused = true)]
 async fn what_nobody_reads_is_scrubbed_and_healed() {
     let world = World::new(4, 2);

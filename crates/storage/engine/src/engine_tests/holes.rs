@@ -1,4 +1,4 @@
-//! Drives that rot keeps from saying what they hold of some keys: others answer for them.
+//! Drives that corruption keeps from saying what they hold of some keys: others answer for them.
 
 use std::sync::Arc;
 

@@ -227,7 +227,8 @@ async fn a_drive_is_given_up_when_the_set_can_do_without() {
     let gone = can(1, ReplacedDriveData::Lost).await.unwrap_err().to_string();
     assert!(gone.contains("longer a member"), "{gone}");
 
-    // Two that failed do not wait for each other; what rot hid from one may lie on the other alone.
+    // Two that failed do not wait for each other; what corruption hid from one may lie on the other
+    // alone.
     let world = World::new(6, 1);
     fill(&world).await;
     let drives = world.drives();
@@ -315,7 +316,7 @@ async fn a_set_is_recovered_by_an_operators_word() {
     let before = world.engine.sets().all()[0].membership().epoch;
     let after = world.engine.membership.recover_set(SET, &ids).await.unwrap();
     assert!(after.epoch > before && after.rebuilding().count() == 4 && after.counting() == 4);
-    // Their nodes find blank folders, and take the slots over one by one.
+    // Their nodes find blank directories, and take the slots over one by one.
     for (n, (node, old)) in lost.iter().enumerate() {
         let slot = world.engine.sets().all()[0].membership();
         let slot = slot.drives.iter().find(|slot| {

@@ -45,7 +45,7 @@ async fn drives_are_found_where_they_are() {
         assert_ne!(drive.node, drive.moved_from[..drive.node.len()], "{drive:?}");
     }
 
-    // One goes home, into a folder whose drive is gone.
+    // One goes home, into a directory whose drive is gone.
     other.carry(mine[0], one);
     one.set_down(theirs[0], true);
     world.engine.membership.locate_drives([location(0, &mine[0], 0)].into()).await;

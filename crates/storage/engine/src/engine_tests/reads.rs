@@ -1,4 +1,4 @@
-//! Reads when shards are rotten, gone or late, and while writes go on.
+//! Reads when shards are corrupt, gone or late, and while writes go on.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use crate::testing::{MemoryNode, pattern};
 
 const SIZES: [usize; 3] = [10_240, 200_000, 3 << 20];
 
-/// Goal: up to m rotten or lost shards cost nothing but time; more are an error, never wrong bytes.
-/// Method: rot shards one by one on 4 x 1 (k = 2, m = 2).
+/// Goal: up to m corrupt or lost shards cost nothing but time; more are an error, never wrong
+/// bytes. Method: corrupt shards one by one on 4 x 1 (k = 2, m = 2).
 #[tokio::test(start_paused = true)]
 async fn corrupt_shards_are_read_around() {
     for size in SIZES {
@@ -271,8 +271,8 @@ async fn a_healthy_get_costs_one_round_and_the_blocks_it_wants() {
     }
 }
 
-/// Goal: a range is read around what is rotten, gone or late, as a whole body is. Method: the same ranges
-/// with each data shard of 4 x 1 harmed in turn.
+/// Goal: a range is read around what is corrupt, gone or late, as a whole body is. Method: the same
+/// ranges with each data shard of 4 x 1 harmed in turn.
 #[tokio::test(start_paused = true)]
 async fn ranges_are_read_around_harm() {
     for harm in 0..3 {
@@ -298,10 +298,10 @@ async fn ranges_are_read_around_harm() {
     }
 }
 
-/// Goal: a rotten block costs its shard that block alone: a body of whose every stripe k blocks are good
-/// is read, in whole and in ranges, and the healer restores every shard of it, from the one it restores,
-/// too (INV-ROT-1). Method: 4 x 1 (k = 2): two blocks of each stripe rot, in rising order of drives, so
-/// that no drive keeps a whole shard.
+/// Goal: a corrupt block costs its shard that block alone: a body of whose every stripe k blocks
+/// are good is read, in whole and in ranges, and the healer restores every shard of it, from the
+/// one it restores, too (INV-ROT-1). Method: 4 x 1 (k = 2): two blocks of each stripe are
+/// corrupted, in rising order of drives, so that no drive keeps a whole shard.
 #[tokio::test(start_paused = true)]
 async fn shards_corrupt_in_different_stripes_are_read_and_heal() {
     let world = World::new(4, 1);

@@ -389,9 +389,10 @@ async fn uploads_are_listed() {
     assert_eq!((page.uploads.len(), page.prefixes.len()), (4, 1));
 }
 
-/// Goal: rot in a part of a completed object is served around, recorded at the object, and healed by the
-/// workers, though the part's own register is gone; an Install alone does not make it whole. Method: the
-/// shard of a part that a GET reads rots, or is lost, part after part; one pass of the drive's node.
+/// Goal: corruption in a part of a completed object is served around, recorded at the object, and
+/// healed by the workers, though the part's own register is gone; an Install alone does not make it
+/// whole. Method: the shard of a part that a GET reads is corrupted, or is lost, part after part;
+/// one pass of the drive's node.
 #[tokio::test(start_paused = true)]
 async fn corruption_in_a_part_of_an_object_heals() {
     let (engine, nodes) = with_bucket().await;

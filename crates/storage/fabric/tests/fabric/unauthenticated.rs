@@ -133,9 +133,10 @@ async fn a_replayed_handshake_is_refused() {
     assert!(second.message().contains("is a replay"), "{}", second.message());
 }
 
-/// The story: a handshake that was captured on its way to one node made a stranger's connection to another one a peer's,
-/// which may stay and has no place among clients. Goal: only who has the key of a session counts as a peer. Method: a
-/// handshake as it may be captured, and the call that only its author can make next.
+/// The story: a handshake that was captured on its way to one node made an unauthenticated client's
+/// connection to another one a peer's, which may stay and has no place among clients. Goal: only
+/// who has the key of a session counts as a peer. Method: a handshake as it may be captured, and
+/// the call that only its author can make next.
 #[tokio::test]
 async fn a_handshake_alone_makes_no_peer() {
     let server = Server::start().await;
@@ -281,7 +282,8 @@ async fn calls_and_streams_without_a_session_are_refused() {
     assert_eq!(server.node.calls.load(Ordering::SeqCst), 0);
 }
 
-/// A request of a stranger whose body comes byte by byte and never ends. The channel has to live as long as it is to be held.
+/// A request of an unauthenticated client whose body comes byte by byte and never ends. The channel
+/// has to live as long as it is to be held.
 async fn held_open(channel: &mut Channel, path: &str, key: &CallKey, bytes: usize) -> Held {
     let begun = Bytes::from_static(&[0, 0, 0, 0x0f, 0]).into_iter().chain([7; 1000]).take(bytes);
     let pieces = begun.map(|byte| Ok::<_, Status>(Frame::data(Bytes::from(vec![byte]))));
@@ -302,8 +304,9 @@ fn connect(server: &Server) -> Channel {
     Endpoint::from_shared(format!("http://{}", server.address)).expect("a URL").connect_lazy()
 }
 
-/// A stranger's body once took room among the calls of peers before anybody looked at its signature. Goal: who knows no session is
-/// refused on its headers. Method: calls of which not a byte comes.
+/// An unauthenticated client's body once took room among the calls of peers before anybody looked
+/// at its signature. Goal: who knows no session is refused on its headers. Method: calls of which
+/// not a byte comes.
 #[tokio::test]
 async fn unauthenticated_request_is_refused_before_its_body() {
     let server = Server::start().await;
@@ -318,8 +321,9 @@ async fn unauthenticated_request_is_refused_before_its_body() {
     }
 }
 
-/// Handshakes are read of anybody. Goal: those of strangers keep no peer out, whatever they hold back. Method: more of them held
-/// open than there are places, for calls or for openings; then a peer that connects and calls.
+/// Handshakes are read of anybody. Goal: those of unauthenticated clients keep no peer out,
+/// whatever they hold back. Method: more of them held open than there are places, for calls or for
+/// openings; then a peer that connects and calls.
 #[tokio::test]
 async fn handshakes_held_open_keep_no_peer_out() {
     let server = Server::start().await;

@@ -22,7 +22,7 @@ fn good() -> Layout {
 }
 
 /// Goal: planning gives a layout in the order of the arguments, and the document brings it back.
-/// Method: two pools; and a single node of four folders, which is one set of four.
+/// Method: two pools; and a single node of four directories, which is one set of four.
 #[test]
 fn layouts_are_planned_and_come_back() {
     let layout = good();

@@ -1,4 +1,4 @@
-//! What shards that rot away do to judging, to memory and to who finishes.
+//! What shards that are lost to corruption do to judging, to memory and to who finishes.
 
 use super::*;
 
@@ -76,9 +76,9 @@ fn nothing_is_lost_while_a_drive_is_silent() {
 ///
 /// The story, `testbed model --part corruption` with seed 8032752 as it was: a version was chosen
 /// by drives 1 and 2, and read. Its writer finished meanwhile: drive 0 promised, answered the next
-/// reader that it held nothing, and accepted the version. The shard of drive 1 rotted. The write
-/// was begun again in another shape, which all three accepted, and drive 1 answered the reader: by
-/// the ballot that drive 0 had shown, it seemed to have missed the version for good.
+/// reader that it held nothing, and accepted the version. The shard of drive 1 was corrupted. The
+/// write was begun again in another shape, which all three accepted, and drive 1 answered the
+/// reader: by the ballot that drive 0 had shown, it seemed to have missed the version for good.
 ///
 /// Method: the third drive shows a promise and an entry above what two hold with one shard.
 #[test]
@@ -143,8 +143,8 @@ fn a_late_repetition_brings_nothing_back_below_a_promise() {
 ///
 /// The story, `testbed model --part corruption` with seeds 111 and 231 as they were: a write was
 /// accepted by two of three drives, chosen but not acknowledged, and refused by the third. One of
-/// the two lost it to rot, and remembered it. A sweeper found too little of it and sealed the
-/// register by a tombstone; the finishing writer took the tombstone for "deleted since" and
+/// the two lost it to corruption, and remembered it. A sweeper found too little of it and sealed
+/// the register by a tombstone; the finishing writer took the tombstone for "deleted since" and
 /// answered success.
 ///
 /// Method: all three hold the tombstone above what is left. The drive without its shard remembers nothing;

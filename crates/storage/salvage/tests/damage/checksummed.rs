@@ -47,7 +47,7 @@ impl ChecksummedRange {
         if path.starts_with("runs/") {
             let footer = bytes.len() - FOOTER_BYTES;
             let mut start = 0;
-            // The blocks, the fences and the filter follow each other.
+            // The blocks, the separators and the filter follow each other.
             let salt = |kind: u8, number: u64| {
                 [&bytes[footer + 8..footer + 32], &[kind], &number.to_be_bytes()].concat()
             };

@@ -112,7 +112,8 @@ fn a_crash_within_step_two_is_completed_and_a_wiped_drive_stays_blank() {
     assert_eq!(found(&directories)[1], DirectoryContents::Blank);
 }
 
-/// Goal: folders with other files are not used. Method: a stray file; a file in the folder's place.
+/// Goal: directories with other files are not used. Method: a stray file; a file in the directory's
+/// place.
 #[test]
 fn directories_with_other_files_are_not_touched() {
     let (dir, directories, document) = rig();
@@ -146,8 +147,9 @@ fn the_root_file_system_is_refused_unless_allowed() {
     assert!(!Path::new(&path).exists(), "nothing is left behind");
 }
 
-/// Goal: an empty folder asks for a bucket only where settings of MinIO are in use and MinIO has no data, and a second
-/// start changes nothing. Method: blank folders, one with data of MinIO, and a drive, each started on twice.
+/// Goal: an empty directory asks for a bucket only where settings of MinIO are in use and MinIO has
+/// no data, and a second start changes nothing. Method: blank directories, one with data of MinIO,
+/// and a drive, each started on twice.
 #[test]
 fn directories_ask_for_buckets_where_minio_would_have_them() {
     let (dir, drives, document) = rig();

@@ -2,8 +2,8 @@ use std::path::PathBuf;
 
 use super::*;
 
-/// Goal: one folder is one drive, by whatever name. Method: folders, one of them also by a link and by a detour,
-/// and one that is missing.
+/// Goal: one directory is one drive, by whatever name. Method: directories, one of them also by a
+/// link and by a detour, and one that is missing.
 #[test]
 fn two_names_of_one_directory_are_refused() {
     let dir = tempfile::tempdir().expect("a folder");
@@ -119,8 +119,9 @@ fn expected(line: Option<usize>, has_note: bool) -> ExpectedMount {
 }
 
 /// The story: no disk of a node was mounted, and an empty cluster was served from their mount points on a data partition.
-/// Method: a folder of a partition, as the only drive, among others, and beside folders that have drives; then in a
-/// container, where an engine mounts the volume, for a single node and for one of several.
+/// Method: a directory of a partition, as the only drive, among others, and beside directories that
+/// have drives; then in a container, where an engine mounts the volume, for a single node and for
+/// one of several.
 #[test]
 fn drives_that_share_a_file_system_form_no_cluster_unasked() {
     let directory = ground("/srv", "/d1", DATA);
@@ -206,15 +207,15 @@ fn what_lies_below_a_missing_disk_is_not_its_drive() {
 }
 
 /// The story: a container whose host had not mounted the disks formed an empty cluster on the host's system disk.
-/// Method: binds of folders and of a whole file system, of one drive and of several, on the disk of the container's own
-/// files and on another, which may be the system's as well.
+/// Method: binds of directories and of a whole file system, of one drive and of several, on the
+/// disk of the container's own files and on another, which may be the system's as well.
 #[test]
 fn a_directory_of_the_host_is_no_disk() {
     let container = MachineEnvironment { is_container: true, has_systemd: false, ..host() };
     let reported = MachineEnvironment { rules: EVENTS_SHOWN, ..container.clone() };
     let disk = ground("/srv/d1", "/", DATA);
     assert_eq!(vacancy(&disk, PreviousDrive::NoCluster).missing(&container), None);
-    // The folder, and whether a new drive may be there: as one of several, and as the only one.
+    // The directory, and whether a new drive may be there: as one of several, and as the only one.
     let table = [
         ("/var/lib/docker/volumes/a/_data", true, true),
         ("/docker/volumes/a/_data/d1", true, true),
@@ -260,8 +261,9 @@ fn a_directory_of_the_host_is_no_disk() {
     assert!(was_disk.missing(&container).is_some(), "the host did not mount it");
 }
 
-/// The story: machines that systemd runs in containers were told to start with `-v`. Method: a folder of the root, on a
-/// machine, on one that looks like a container, and in a container of an engine.
+/// The story: machines that systemd runs in containers were told to start with `-v`. Method: a
+/// directory of the root, on a machine, on one that looks like a container, and in a container of
+/// an engine.
 #[test]
 fn who_mounts_its_own_disks_is_told_how() {
     let layer = ground("/", "/srv/d1", SYSTEM);
@@ -276,9 +278,9 @@ fn who_mounts_its_own_disks_is_told_how() {
     }
 }
 
-/// Goal: a single node in a container starts on the folders that compose files have, and not where a disk is missing.
-/// Method: folders of the host, of one drive and of several, on one file system and on more; one that took the place of
-/// another.
+/// Goal: a single node in a container starts on the directories that compose files have, and not
+/// where a disk is missing. Method: directories of the host, of one drive and of several, on one
+/// file system and on more; one that took the place of another.
 #[test]
 fn a_single_node_takes_directories_of_the_host() {
     let rules = DirectoryRules { is_single: true, ..DirectoryRules::default() };
@@ -317,8 +319,8 @@ fn a_single_node_takes_directories_of_the_host() {
     assert_eq!(full.missing(&container), None, "the drive came along");
 }
 
-/// Goal: folders that a node makes are told from mount points without their disks. Method: drives in new folders of one folder, in
-/// folders of their own, and below these.
+/// Goal: directories that a node makes are told from mount points without their disks. Method:
+/// drives in new directories of one directory, in directories of their own, and below these.
 #[test]
 fn new_directories_are_no_mount_points() {
     let dir = tempfile::tempdir().expect("a folder");

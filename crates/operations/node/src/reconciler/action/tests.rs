@@ -12,11 +12,11 @@ use crate::{
 
 const ME: NodeIndex = NodeIndex(0);
 
-/// Three nodes with two folders each.
+/// Three nodes with two directories each.
 struct World {
     layout: Layout,
     incarnations: Incarnations,
-    /// What is in the folders, by node; `None`: it is silent.
+    /// What is in the directories, by node; `None`: it is silent.
     nodes: Vec<Option<[DirectoryContents; 2]>>,
     is_timed_out: bool,
     is_covered: bool,
@@ -92,7 +92,7 @@ impl World {
         self.act_with(seat, None, None)
     }
 
-    /// The action for the first folder when it is not served.
+    /// The action for the first directory when it is not served.
     fn first(&self) -> SeatAction {
         self.act(&seat(Some(self.planned(0, 1)), false, SeatProblem::Other))
     }
@@ -116,8 +116,8 @@ fn explains(action: &SeatAction, part: &str) -> bool {
     matches!(action, SeatAction::Explain(reason) if reason.contains(part))
 }
 
-/// Goal: the table of the module's drawing, for drives that stay at their node. Method: every kind of folder under a
-/// seat that serves and one that does not.
+/// Goal: the table of the module's drawing, for drives that stay at their node. Method: every kind
+/// of directory under a seat that serves and one that does not.
 #[test]
 fn what_is_done_about_a_seat() {
     let mut world = World::new();
@@ -205,7 +205,8 @@ fn a_snapshot_from_before_a_rebuild_is_replaced_unless_the_new_drive_is_beside_i
 }
 
 /// The story: the disks of a node were mounted late, and the cure was to set their files aside. Method: a drive of another
-/// cluster in a folder that was mounted over and in one that was not, while the drive below serves and after.
+/// cluster in a directory that was mounted over and in one that was not, while the drive below
+/// serves and after.
 #[test]
 fn a_disk_that_was_mounted_late_is_never_set_aside() {
     let mut world = World::new();
@@ -226,9 +227,9 @@ fn a_disk_that_was_mounted_late_is_never_set_aside() {
     }
 }
 
-/// Goal: INV-MEMBER-4. Method: a drive of the second node in a folder of this one: while its node answers, is
-/// silent, is silent for long; with a copy left behind; moved on, as a third node reports; back home after it was
-/// elsewhere.
+/// Goal: INV-MEMBER-4. Method: a drive of the second node in a directory of this one: while its
+/// node answers, is silent, is silent for long; with a copy left behind; moved on, as a third node
+/// reports; back home after it was elsewhere.
 #[test]
 fn a_drive_of_another_node_is_served_here_unless_it_is_there_too() {
     let mut world = World::new();
@@ -257,8 +258,9 @@ fn a_drive_of_another_node_is_served_here_unless_it_is_there_too() {
     assert!(explains(&world.act(&older), "later opened at http://n3:9000"), "nothing is wiped");
 }
 
-/// Goal: a new drive takes the slot of a missing drive, never of one that is elsewhere. Method: a folder is free
-/// while its drive is in another one; while another drive is missing for it; while nodes are silent.
+/// Goal: a new drive takes the slot of a missing drive, never of one that is elsewhere. Method: a
+/// directory is free while its drive is in another one; while another drive is missing for it;
+/// while nodes are silent.
 #[test]
 fn a_free_directory_goes_to_the_drive_that_is_missing() {
     let mut world = World::new();
@@ -294,8 +296,9 @@ fn a_free_directory_goes_to_the_drive_that_is_missing() {
     assert_eq!(world.first(), replace(&world, world.planned(2, 1)));
 }
 
-/// Goal: after the folders of a node were renamed, each free one gets another of the missing drives. Method: a node
-/// with other paths than the layout has, with one and both of its folders free; a drive of another node is missing.
+/// Goal: after the directories of a node were renamed, each free one gets another of the missing
+/// drives. Method: a node with other paths than the layout has, with one and both of its
+/// directories free; a drive of another node is missing.
 #[test]
 fn free_directories_that_the_layout_does_not_know_get_the_missing_drives_of_their_node() {
     let mut world = World::new();

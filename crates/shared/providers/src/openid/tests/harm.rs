@@ -1,6 +1,8 @@
-//! Goal: tokens of strangers, and keys and claims of providers that mean harm, never make a reader panic, nor take much more memory than
-//! they are long; nothing is believed that no key signed. Method: right ones are changed at random, by a seed, and read.
-//! `HOLDFAST_FUZZ_ROUNDS=1000000` goes on for long, and `HOLDFAST_FUZZ_ONLY=claims` with these alone.
+//! Goal: tokens of unauthenticated clients, and keys and claims of providers that mean harm, never
+//! make a reader panic, nor take much more memory than they are long; nothing is believed that no
+//! key signed. Method: right ones are changed at random, by a seed, and read.
+//! `HOLDFAST_FUZZ_ROUNDS=1000000` goes on for long, and `HOLDFAST_FUZZ_ONLY=claims` with these
+//! alone.
 
 use holdfast_types::mutant::{CountingAllocator, fuzz_parser};
 use serde_json::json;

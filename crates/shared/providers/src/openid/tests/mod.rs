@@ -1,4 +1,5 @@
-//! Tokens of a provider that the tests run, and what strangers and broken providers try.
+//! Tokens of a provider that the tests run, and what unauthenticated clients and broken providers
+//! try.
 
 mod harm;
 mod provider;
@@ -167,9 +168,9 @@ async fn good_signatures_are_not_enough() {
     }
 }
 
-/// Goal: strangers cannot have the provider asked more than once in ten seconds, and keep nobody else from his keys.
-/// Method: many tokens of unknown keys at once, some from callers who hang up, and one after the other; a token of a
-/// known key among them.
+/// Goal: unauthenticated clients cannot have the provider asked more than once in ten seconds, and
+/// keep nobody else from his keys. Method: many tokens of unknown keys at once, some from callers
+/// who hang up, and one after the other; a token of a known key among them.
 #[tokio::test]
 async fn storms_of_unknown_keys_end_here() {
     let known = es256();

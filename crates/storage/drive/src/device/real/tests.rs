@@ -1,4 +1,4 @@
-//! The folder of a drive on whatever file system the temporary folder is on.
+//! The directory of a drive on whatever file system the temporary directory is on.
 
 use crate::device::{read_file, replace_file};
 
@@ -36,8 +36,8 @@ fn a_process_without_descriptors_blames_no_device() {
     disk.open("a", Access::Direct).unwrap();
 }
 
-/// The story: a disk was unmounted under its drive, which went on writing into the mount point below. Method: another folder takes
-/// the name of one that is in use.
+/// The story: a disk was unmounted under its drive, which went on writing into the mount point
+/// below. Method: another directory takes the name of one that is in use.
 #[test]
 fn a_directory_stays_the_one_that_was_opened() {
     let directory = tempfile::tempdir().unwrap();
@@ -54,7 +54,7 @@ fn a_directory_stays_the_one_that_was_opened() {
     assert_eq!(fs::read(away.join("id")).unwrap(), b"one");
 }
 
-/// The real disk keeps its contract on whatever file system the temporary folder is on: names,
+/// The real disk keeps its contract on whatever file system the temporary directory is on: names,
 /// direct and cached writes read back, replacement of files.
 #[test]
 fn a_directory_keeps_what_is_written() {
@@ -129,7 +129,8 @@ fn the_medium_is_read_past_the_cache() {
 }
 
 /// Goal: bytes that a medium refuses are told from a device that fails, and a device that reads elsewhere from one that does not.
-/// Method: errors of reads and of a write; a folder without a log, one with a segment, one whose only segment gives nothing.
+/// Method: errors of reads and of a write; a directory without a log, one with a segment, one whose
+/// only segment gives nothing.
 #[test]
 fn a_bad_place_is_told_from_a_failed_device() {
     let kind = |errno: Errno| not_read("read", "f", &errno.into()).kind;

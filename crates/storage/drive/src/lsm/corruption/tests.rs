@@ -90,7 +90,8 @@ fn a_second_block_raises_what_is_known() {
     assert_eq!(ranges.all(), [expected]);
 }
 
-/// Goal: registers, places and pending items are ranges of their own. Method: one range over all of them.
+/// Goal: registers, locations and pending items are ranges of their own. Method: one range over all
+/// of them.
 #[test]
 fn ranges_are_cut_where_kinds_meet() {
     let mut ranges = CorruptRanges::default();
@@ -104,8 +105,9 @@ fn ranges_are_cut_where_kinds_meet() {
 }
 
 /// Goal: INV-FILL-1: the states of a range. Only what was recorded under an older epoch opens; from then on what
-/// is older is void, rot in it is none, rot in what was written since hides its keys again, and nothing else;
-/// only what still stands as it was named is filled. Method: one range through all of them.
+/// is older is void, corruption in it is none, corruption in what was written since hides its keys
+/// again, and nothing else; only what still stands as it was named is filled. Method: one range
+/// through all of them.
 #[test]
 fn a_range_opens_is_filled_and_goes() {
     let mut ranges = CorruptRanges::default();
@@ -118,14 +120,14 @@ fn a_range_opens_is_filled_and_goes() {
     assert!(ranges.voids(b"c", Lsn(19)) && !ranges.voids(b"c", Lsn(20)));
     assert!(!ranges.voids(b"k", Lsn(1)) && !ranges.voids_all(b"b", Some(b"kk"), Lsn(1)));
     assert!(ranges.voids_all(b"b", Some(b"k"), Lsn(19)));
-    // Rot in what is void.
+    // Corruption in what is void.
     ranges.add(CorruptRange { upto: Lsn(19), ..range("a", "c") });
     let standing = RepairStage::Open(Lsn(20));
     let table = |rows: &[(&str, &str, RepairStage)]| -> Vec<(String, String, RepairStage)> {
         rows.iter().map(|(a, b, s)| ((*a).to_owned(), (*b).to_owned(), *s)).collect()
     };
     assert_eq!(reported(&ranges), table(&[("a", "b", RepairStage::Hidden), ("b", "k", standing)]));
-    // Rot in what was written since.
+    // Corruption in what was written since.
     ranges.add(CorruptRange { upto: Lsn(20), ..range("d", "e") });
     let cut = [
         ("a", "b", RepairStage::Hidden),

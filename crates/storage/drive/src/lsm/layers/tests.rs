@@ -43,7 +43,7 @@ impl Base for Below {
     }
 }
 
-/// From here on keys are pending items, in two spaces behind that of places.
+/// From here on keys are pending items, in two spaces behind that of locations.
 const PENDING: u8 = 25;
 
 fn key(number: u8) -> Bytes {

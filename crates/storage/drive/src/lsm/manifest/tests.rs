@@ -129,7 +129,8 @@ fn the_newest_comes_back_and_two_are_kept() {
 }
 
 /// Goal: INV-MANIFEST-1: after a crash at any call the old or the new checkpoint stands, and the one
-/// before it as well. Method: power off at every call of the third store; rot the newest after it.
+/// before it as well. Method: power off at every call of the third store; corrupt the newest after
+/// it.
 #[test]
 fn a_crash_at_any_call_leaves_one_that_counts() {
     let random = SeededRandom::new(2);
@@ -162,8 +163,8 @@ fn a_crash_at_any_call_leaves_one_that_counts() {
     }
 }
 
-/// Goal: rot in the newest manifest's own bytes costs a longer replay; with both rotten there is none. Method: rot every byte of it in
-/// turn; then both.
+/// Goal: corruption in the newest manifest's own bytes costs a longer replay; with both corrupt
+/// there is none. Method: corrupt every byte of it in turn; then both.
 #[test]
 fn corruption_falls_back_to_the_older_one() {
     let disk = SimDisk::new(1 << 40);
@@ -193,9 +194,10 @@ pub(super) fn long(sequence: u64, random: &SeededRandom) -> Checkpoint {
     }
 }
 
-/// Goal: INV-MANIFEST-2: rot in pages, which both manifests name, hides what they said and nothing else, is seen by a look at the
-/// medium, and is named by none of the manifests after it, though it stays. Method: each block of both files in turn; what is lacking
-/// is told anew, as the drive counts it.
+/// Goal: INV-MANIFEST-2: corruption in pages, which both manifests name, hides what they said and
+/// nothing else, is seen by a look at the medium, and is named by none of the manifests after it,
+/// though it stays. Method: each block of both files in turn; what is lacking is told anew, as the
+/// drive counts it.
 #[test]
 fn corruption_in_pages_is_left_behind() {
     let disk = SimDisk::new(1 << 40);

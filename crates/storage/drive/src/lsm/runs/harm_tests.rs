@@ -73,7 +73,7 @@ fn blocks() {
     });
 }
 
-/// The fences of blocks that begin with these items, and lie side by side.
+/// The separators of blocks that begin with these items, and lie side by side.
 fn separators(items: &[RunItem], last: &[u8]) -> Vec<u8> {
     let mut separators = SeparatorsWriter::default();
     let mut out = Vec::new();

@@ -343,7 +343,7 @@ impl SeparatorsReader {
     pub fn take(&mut self, piece: &[u8]) -> Result<(), CodecError> {
         let mut rest = std::mem::take(&mut self.rest);
         // Only the start of the piece is copied, to complete `rest`. The remainder is parsed in
-        // place.
+        // location.
         let (head, tail) = piece.split_at(piece.len().min(SEPARATOR_BYTES_MAX));
         rest.extend_from_slice(head);
         let mut left = self.take_whole(&rest)?;

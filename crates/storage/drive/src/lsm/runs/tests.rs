@@ -61,8 +61,8 @@ fn store(disk: &SimDisk) -> RunStore {
     RunStore::open(Arc::new(disk.clone()), DRIVE, &[], |_| false, 1 << 20).unwrap()
 }
 
-/// With these a run of some hundred items has the borders of one of a billion: many groups of fences, sections in many
-/// pieces, merges in many steps.
+/// With these a run of some hundred items has the borders of one of a billion: many groups of
+/// separators, sections in many pieces, merges in many steps.
 const TINY: RunSizes =
     RunSizes { block_bytes: 100, io_bytes: 300, step_bytes: 5_000, fan_in: 2, has_spares: false };
 
@@ -202,7 +202,7 @@ fn a_merge_is_done_in_steps() {
 
 /// Goal: a run that does not read back from its medium is never used, whatever part of it that is, nothing of it is left, and what it
 /// was to replace answers on. Method: every write of a merge, then of a new run, is stored wrongly; then one byte of a
-/// merged run rots before it is read back.
+/// merged run is corrupted before it is read back.
 #[test]
 fn what_does_not_read_back_is_not_used() {
     let (disk, random) = (SimDisk::new(1 << 40), SeededRandom::new(13));
@@ -238,7 +238,8 @@ fn what_does_not_read_back_is_not_used() {
     let whole = store.merge(&inputs, oldest, &CorruptRanges::default()).unwrap().unwrap();
     let len = whole.meta().bytes;
     crate::device::Disk::remove(&disk, &whole.meta().id.path()).unwrap();
-    // Blocks behind those that the step reads back which ends the run; fences, filter and footer.
+    // Blocks behind those that the step reads back which ends the run; separators, filter and
+    // footer.
     for at in (20_000..len).step_by(len as usize / 50).chain([len - 161, len - 1]) {
         let mut merging = begin();
         while disk.len_of(&merging.id().path()) != Some(len) {
@@ -301,8 +302,9 @@ fn a_key_is_found_with_all_its_versions() {
     assert_eq!(found, [(a.clone(), 0, 4), (a.clone(), 1, 5), (a, 2, 6)]);
 }
 
-/// Goal: INV-INDEX-1 for runs: with any byte of a file rotten every answer is right or an error that
-/// names a range in which the key lies and the ballots it held. Method: rot bytes all over the file.
+/// Goal: INV-INDEX-1 for runs: with any byte of a file corrupt every answer is right or an error
+/// that names a range in which the key lies and the ballots it held. Method: corrupt bytes all over
+/// the file.
 #[test]
 fn a_corrupt_byte_is_never_an_answer() {
     let disk = SimDisk::new(1 << 40);
@@ -334,8 +336,8 @@ fn a_corrupt_byte_is_never_an_answer() {
     assert!(ranges.len() > 5, "rot in blocks is reported by block: {}", ranges.len());
 }
 
-/// Goal: a cursor goes on behind a rotten block, and a lost file refuses for its whole range.
-/// Method: rot one block of several, then remove the file.
+/// Goal: a cursor goes on behind a corrupt block, and a lost file refuses for its whole range.
+/// Method: corrupt one block of several, then remove the file.
 #[test]
 fn corruption_is_bounded_by_its_separators() {
     let disk = SimDisk::new(1 << 40);
@@ -370,8 +372,9 @@ fn corruption_is_bounded_by_its_separators() {
     assert_eq!(all(&lost.set(), b"\xfe", None), []);
 }
 
-/// Goal: rot in a run's last block says nothing of what is behind the run: a walk from there was sent back into it, and a drive
-/// never opened. Method: bytes are changed from the end on until one of the last block is met, which may be short.
+/// Goal: corruption in a run's last block says nothing of what is behind the run: a walk from there
+/// was sent back into it, and a drive never opened. Method: bytes are changed from the end on until
+/// one of the last block is met, which may be short.
 #[test]
 fn corruption_does_not_reach_behind_its_run() {
     let disk = SimDisk::new(1 << 40);
@@ -394,8 +397,8 @@ fn corruption_does_not_reach_behind_its_run() {
     assert!(offsets.any(|at| in_last_block(&at)));
 }
 
-/// Goal: rot in one run neither loses bytes in a merge nor stops the others from merging, nor is the
-/// merge tried for ever. Method: nine equal runs, the fifth rotten; merge as planned.
+/// Goal: corruption in one run neither loses bytes in a merge nor stops the others from merging,
+/// nor is the merge tried for ever. Method: nine equal runs, the fifth corrupt; merge as planned.
 #[test]
 fn merges_go_around_corruption() {
     let disk = SimDisk::new(1 << 40);

@@ -30,7 +30,7 @@ fn entry(n: u64, geometry: Geometry) -> Entry {
     }
 }
 
-/// Holds one settled object and its place, and counts how often it is asked.
+/// Holds one settled object and its location, and counts how often it is asked.
 struct Counting {
     register: (Bytes, Bytes),
     location: (Bytes, Bytes),
@@ -67,9 +67,9 @@ impl Base for Counting {
     }
 }
 
-/// The story: a delete looked up the register twice and the place of its bytes twice below the memtable,
-/// each time through runs; two thirds of a drive's thread went there. Method: what a drive does for a
-/// delete, over a base that counts: one look-up for the key, one for the place.
+/// The story: a delete looked up the register twice and the location of its bytes twice below the
+/// memtable, each time through runs; two thirds of a drive's thread went there. Method: what a
+/// drive does for a delete, over a base that counts: one look-up for the key, one for the location.
 #[test]
 fn a_delete_looks_up_each_key_once() {
     let register = Bytes::from(key("k").encode_register(VersionId::NULL));
@@ -105,7 +105,7 @@ fn a_delete_looks_up_each_key_once() {
     table.ready_for(&settle).unwrap();
     let dropped = table.apply(2, &settle, &ShardLocation::None).unwrap();
     assert_eq!(dropped.len(), 1, "the old shard goes");
-    // The key's registers, and the place of the shard that goes; a tombstone has none.
+    // The key's registers, and the location of the shard that goes; a tombstone has none.
     assert_eq!(base.asked.load(Ordering::Relaxed), 2);
 }
 

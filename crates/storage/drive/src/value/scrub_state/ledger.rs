@@ -108,9 +108,10 @@ mod tests {
         Bytes::copy_from_slice(&[LOCATION_SPACE, n])
     }
 
-    /// Goal: whatever comes and goes while a pass is under way, at its end exactly the live places are owed
-    /// that it passed by, and none when it passed by none (INV-SCRUB-1). Method: random changes of a set of places
-    /// between and within the steps of a pass that skips some of them, restarts included.
+    /// Goal: whatever comes and goes while a pass is under way, at its end exactly the live
+    /// locations are owed that it passed by, and none when it passed by none (INV-SCRUB-1). Method:
+    /// random changes of a set of locations between and within the steps of a pass that skips some
+    /// of them, restarts included.
     #[test]
     fn what_is_passed_by_is_owed() {
         let mut state = 7_u64;

@@ -1,4 +1,4 @@
-//! Fence keys in memory and in the file.
+//! Separators in memory and in the file.
 
 use std::collections::BTreeSet;
 
@@ -24,8 +24,8 @@ fn keys(random: &SeededRandom, count: usize) -> Vec<Vec<u8>> {
     keys.into_iter().collect()
 }
 
-/// Goal: a fence parts its block from the one before, is no longer than the first key, and of registers reads as a
-/// key. Method: neighbours among random keys with the bytes that names escape.
+/// Goal: a separator parts its block from the one before, is no longer than the first key, and of
+/// registers reads as a key. Method: neighbours among random keys with the bytes that names escape.
 #[test]
 fn a_separator_is_between_two_blocks() {
     let keys = keys(&SeededRandom::new(3), 4_000);
@@ -40,8 +40,9 @@ fn a_separator_is_between_two_blocks() {
     assert!(shorter > keys.len() / 2, "{shorter} of {}", keys.len());
 }
 
-/// Goal: fences find what a sorted list finds, and are in the file what they are in memory, whatever pieces it is read
-/// in. Method: numbers of fences around a group's, every key and its neighbours, pieces of several lengths.
+/// Goal: separators find what a sorted list finds, and are in the file what they are in memory,
+/// whatever pieces it is read in. Method: numbers of separators around a group's, every key and its
+/// neighbours, pieces of several lengths.
 #[test]
 fn separators_find_their_blocks() {
     let random = SeededRandom::new(5);
@@ -82,7 +83,8 @@ fn separators_find_their_blocks() {
     }
 }
 
-/// Goal: fences that are cut off, or of other numbers, are no fences. Method: each cut of a few.
+/// Goal: separators that are cut off, or of other numbers, are no separators. Method: each cut of a
+/// few.
 #[test]
 fn truncated_separators_are_rejected() {
     let mut writer = SeparatorsWriter::default();
@@ -103,7 +105,8 @@ fn truncated_separators_are_rejected() {
     assert!(read(&file, 20, 1_001).is_err());
 }
 
-/// Goal: fences whose keys do not rise are no fences, also where a piece ends between them. Method: pairs of keys.
+/// Goal: separators whose keys do not rise are no separators, also where a piece ends between them.
+/// Method: pairs of keys.
 #[test]
 fn separators_must_ascend() {
     let keys: [&[u8]; 5] = [b"a", b"alike begin", b"alike beginning", b"alike begun", b"b"];
