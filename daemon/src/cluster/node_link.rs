@@ -11,7 +11,7 @@ use holdfast_drive_api::{
 };
 use holdfast_fabric::RemoteNode;
 use holdfast_macros::dyn_async;
-use holdfast_node::cluster::nodes::NodeLink;
+use holdfast_node::cluster::nodes::RedirectableNode;
 use holdfast_types::DriveId;
 
 /// A node at its newest address. Addresses form a list that only grows, so a request finds the
@@ -22,7 +22,7 @@ pub(crate) struct MovableNode {
 }
 
 impl MovableNode {
-    pub(crate) fn link(remote: Arc<RemoteNode>) -> Arc<dyn NodeLink> {
+    pub(crate) fn link(remote: Arc<RemoteNode>) -> Arc<dyn RedirectableNode> {
         Arc::new(Self::new(remote))
     }
 
@@ -35,7 +35,7 @@ impl MovableNode {
     }
 }
 
-impl NodeLink for MovableNode {
+impl RedirectableNode for MovableNode {
     fn current(&self) -> &Arc<RemoteNode> {
         &self.last().remote
     }

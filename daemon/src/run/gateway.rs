@@ -308,9 +308,8 @@ impl Process {
         admin.local_site = Some(self.start_site(&config, &sources, replicator, reports.clone()));
         admin.pools = Some(pools.clone());
         if sources.drives.is_some() {
-            let turns =
-                BucketAssignment::following(authority_of(&here.node), admin.other_nodes.clone());
-            self.start_jobs(&config, &sources.services, turns);
+            let own = BucketAssignment::following(&sources.server, admin.other_nodes.clone());
+            self.start_jobs(&config, &sources.services, own);
         }
         let admin = holdfast_admin::install(&gateway, admin);
         self.start_admin_workers(&admin, &sources);

@@ -501,18 +501,15 @@ impl RequestAuthorizer {
             Some(found) if found.is_of(&sender) => Some(DecisionReason::Writer),
             _ => None,
         };
-        match list.filter(|_| lists_count) {
-            Some(why) => AccessVerdict { effect: Effect::Allowed, why, wants_tags },
+        let (effect, why) = match list.filter(|_| lists_count) {
+            Some(why) => (Effect::Allowed, why),
             None if is_restricted => {
                 let why = "public access to the bucket is blocked".to_owned();
-                AccessVerdict {
-                    effect: Effect::Unmentioned,
-                    why: DecisionReason::Text(why),
-                    wants_tags,
-                }
+                (Effect::Unmentioned, DecisionReason::Text(why))
             }
-            None => AccessVerdict { effect, why, wants_tags },
-        }
+            None => (effect, why),
+        };
+        AccessVerdict { effect, why, wants_tags }
     }
 
     /// Whether `asked` sets the ACL of an object as part of uploading it to a publicly writable

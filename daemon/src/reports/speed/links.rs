@@ -41,7 +41,7 @@ const BURST_BYTES_MIN: u64 = 1 << 20;
 const BURST_MAX: Duration = Duration::from_secs(10);
 
 /// The number of requests that measure a link's latency.
-const QUESTIONS: usize = 9;
+const PROBES: usize = 9;
 
 /// The time that each round allows for those requests.
 const QUESTIONS_TIME: Duration = Duration::from_millis(100);
@@ -109,8 +109,8 @@ async fn look(
     ends: Instant,
     link: &mut NodeLink,
 ) -> Result<(), String> {
-    let mut asked = Vec::with_capacity(QUESTIONS);
-    for _ in 0..QUESTIONS {
+    let mut asked = Vec::with_capacity(PROBES);
+    for _ in 0..PROBES {
         asked.push(ask_time(peer, clock).await?);
     }
     link.latency_micros = median(asked.iter().map(|(latency, _)| *latency));
@@ -151,8 +151,8 @@ async fn ask_time(peer: &RemoteNode, clock: &Arc<dyn Clock>) -> Result<(u64, i64
 async fn pull(peer: &RemoteNode, bytes: u64) -> Result<(), String> {
     let share = bytes.div_ceil(BULK_CONNECTIONS as u64);
     let one = || async {
-        let question = text(&NodeQuery::Payload(share));
-        let mut parts = peer.report_in_bulk(question).await.map_err(DriveError::into_message)?;
+        let query = text(&NodeQuery::Payload(share));
+        let mut parts = peer.report_in_bulk(query).await.map_err(DriveError::into_message)?;
         let mut left = share;
         while let Some(part) = parts.next().await {
             left = left.saturating_sub(part.map_err(DriveError::into_message)?.len() as u64);
@@ -162,8 +162,8 @@ async fn pull(peer: &RemoteNode, bytes: u64) -> Result<(), String> {
     try_join_all((0..BULK_CONNECTIONS).map(|_| one())).await.map(drop)
 }
 
-fn text(question: &NodeQuery) -> String {
-    serde_json::to_string(question).expect("questions are plain values")
+fn text(query: &NodeQuery) -> String {
+    serde_json::to_string(query).expect("queries are plain values")
 }
 
 #[cfg(test)]

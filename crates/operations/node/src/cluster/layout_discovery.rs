@@ -57,7 +57,7 @@ pub(crate) const REPORT_MICROS: u64 = 10_000_000;
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the JSON documents of one of this node's reports, or why there are none.
-pub type Reporter = Box<dyn Fn(&NodeQuery) -> Result<ReportParts, String> + Send + Sync>;
+pub type ReportHandler = Box<dyn Fn(&NodeQuery) -> Result<ReportParts, String> + Send + Sync>;
 
 type ReportParts = BoxStream<'static, Result<Bytes, String>>;
 
@@ -80,12 +80,12 @@ pub struct LocalStartup {
     /// Records an admin request that another node has received. Returns whether to refuse it.
     pub witness: Box<dyn Fn(&str) -> bool + Send + Sync>,
     /// Produces this node's reports. It is set once the node serves.
-    pub reports: OnceLock<Reporter>,
+    pub reports: OnceLock<ReportHandler>,
 }
 
 impl LocalStartup {
     /// Starts to serve reports. Panics if it is called twice.
-    pub fn report_by(&self, reports: Reporter) {
+    pub fn report_by(&self, reports: ReportHandler) {
         assert!(self.reports.set(reports).is_ok(), "a node has one source of reports");
     }
 
@@ -197,13 +197,13 @@ impl Startup for LocalStartup {
         (self.witness)(order)
     }
 
-    fn report(&self, question: &str) -> Result<ReportParts, DriveError> {
+    fn report(&self, query: &str) -> Result<ReportParts, DriveError> {
         let failed = |class, message| DriveError::failed(DriveId::NIL, class, message);
         let starting = || failed(ErrorClass::Unavailable, "the node is starting".to_owned());
         let reports = self.reports.get().ok_or_else(starting)?;
         let unknown = |_| failed(ErrorClass::Invalid, "this release has no such report".to_owned());
-        let question = serde_json::from_str(question).map_err(unknown)?;
-        reports(&question).map_err(|message| failed(ErrorClass::Internal, message))
+        let query = serde_json::from_str(query).map_err(unknown)?;
+        reports(&query).map_err(|message| failed(ErrorClass::Internal, message))
     }
 }
 
@@ -356,15 +356,15 @@ impl StartupNode {
     /// Why the node has sent none within `timeout`.
     pub async fn report<T: DeserializeOwned>(
         &self,
-        question: &NodeQuery,
+        query: &NodeQuery,
         timeout: Duration,
     ) -> Result<T, String> {
-        let question = serde_json::to_string(question).expect("questions are plain values");
+        let query = serde_json::to_string(query).expect("queries are plain values");
         let first = async {
             let mut report = match self {
-                Self::Me(local) => local.report(&question).map_err(DriveError::into_message)?,
+                Self::Me(local) => local.report(&query).map_err(DriveError::into_message)?,
                 Self::Peer(peer) => peer
-                    .report(question)
+                    .report(query)
                     .await
                     .map_err(DriveError::into_message)?
                     .map_err(DriveError::into_message)

@@ -18,7 +18,7 @@ use crate::cluster::peers::Peers;
 
 /// The link to a node whose address can change. The daemon implements it, because every request to
 /// that node's drives passes through it and this crate is optimised for size.
-pub trait NodeLink: Node {
+pub trait RedirectableNode: Node {
     /// The link to the newest address.
     fn current(&self) -> &Arc<RemoteNode>;
 
@@ -26,8 +26,8 @@ pub trait NodeLink: Node {
     fn switch_to(&self, remote: Arc<RemoteNode>);
 }
 
-/// Creates a [`NodeLink`] that starts at the given address.
-pub type NewLink = fn(Arc<RemoteNode>) -> Arc<dyn NodeLink>;
+/// Creates a [`RedirectableNode`] that starts at the given address.
+pub type NewLink = fn(Arc<RemoteNode>) -> Arc<dyn RedirectableNode>;
 
 /// The nodes of a layout. They change while the process runs.
 pub struct ClusterNodes {
@@ -36,7 +36,7 @@ pub struct ClusterNodes {
     /// The other nodes that have drives in a pool that is not retired.
     pub others: PeerList,
     local: Option<(NodeIndex, Arc<dyn Node>)>,
-    links: Mutex<BTreeMap<NodeIndex, Arc<dyn NodeLink>>>,
+    links: Mutex<BTreeMap<NodeIndex, Arc<dyn RedirectableNode>>>,
     new_link: NewLink,
 }
 

@@ -197,7 +197,7 @@ mod tests {
         Arc::new(Value::Location(LocationRecord::default()))
     }
 
-    /// A base that counts its questions. Once it is cold, nothing of it is in memory.
+    /// A base that counts its lookups. Once it is cold, none of its data is in memory.
     #[derive(Default)]
     struct Counting(AtomicUsize, AtomicBool);
 

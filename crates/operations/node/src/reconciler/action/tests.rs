@@ -154,17 +154,6 @@ fn what_is_done_about_a_seat() {
     let given_up = seat(Some(mine), false, SeatProblem::Lasting);
     assert_eq!(world.act(&given_up), SeatAction::Nothing, "it would not help");
     assert_eq!(world.act(&amnesic), replace(true));
-    let mut alone = World::new();
-    let mine_alone = alone.planned(0, 1);
-    let sets = alone.layout.pools.iter_mut().flat_map(|pool| &mut pool.sets);
-    sets.for_each(|set| set.drives.retain(|slot| slot.drive == mine_alone));
-    let forgetful = seat(Some(mine_alone), false, SeatProblem::Amnesic);
-    let SeatAction::AwaitAccept(why) = alone.act(&forgetful) else {
-        panic!("its files are all there is")
-    };
-    assert!(why.contains("no other copy exists"));
-    let wanted = alone.act_with(&forgetful, None, Some(DesiredState::Replace));
-    assert!(matches!(wanted, SeatAction::Replace { set_aside: true, .. }), "a person decides");
     let before = seat(Some(DriveId(9)), false, SeatProblem::Other);
     assert_eq!(world.act(&before), SeatAction::Reseat(mine));
 
@@ -190,6 +179,21 @@ fn what_is_done_about_a_seat() {
     assert_eq!(world.act(&busy), SeatAction::Nothing, "its folder is not free");
     let unnamed = SeatReport { path: "/elsewhere".to_owned(), ..amnesic };
     assert!(explains(&world.act(&unnamed), "no drive is missing"));
+}
+
+#[test]
+fn the_only_drive_of_a_set_is_replaced_only_on_request() {
+    let mut alone = World::new();
+    let mine_alone = alone.planned(0, 1);
+    let sets = alone.layout.pools.iter_mut().flat_map(|pool| &mut pool.sets);
+    sets.for_each(|set| set.drives.retain(|slot| slot.drive == mine_alone));
+    let forgetful = seat(Some(mine_alone), false, SeatProblem::Amnesic);
+    let SeatAction::AwaitAccept(why) = alone.act(&forgetful) else {
+        panic!("its files are all there is")
+    };
+    assert!(why.contains("no other copy exists"));
+    let wanted = alone.act_with(&forgetful, None, Some(DesiredState::Replace));
+    assert!(matches!(wanted, SeatAction::Replace { set_aside: true, .. }), "a person decides");
 }
 
 #[test]
