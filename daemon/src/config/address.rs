@@ -68,8 +68,8 @@ fn address_of(host: &str) -> Result<IpAddr, String> {
 mod tests {
     use super::*;
 
-    /// Goal: a node listens where its operator says, in any form that MinIO takes. Method: addresses, a name of every
-    /// machine, none; then what is no place of this machine.
+    /// Goal: a node listens on the configured address, in any form that MinIO accepts. Method: IP
+    /// addresses, `localhost` and an empty host; then malformed and unresolvable addresses.
     #[test]
     fn addresses_and_names() {
         let ip = |text: &str| Some(text.parse::<IpAddr>().expect("an address"));
@@ -83,7 +83,7 @@ mod tests {
         ] {
             assert_eq!(parse(text), Ok(Listen { ip, port: 9001 }), "{text}");
         }
-        // No server of names is asked for one that is too long.
+        // A name that is too long fails without a DNS query.
         let nobody = format!("{}:9001", "a".repeat(64));
         for (text, why) in [
             ("9001", "not HOST:PORT"),

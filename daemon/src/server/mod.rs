@@ -6,6 +6,7 @@
 //! | [`router`] | routes requests to S3 or to the fabric |
 //! | [`connections`] | the limits on the number and idle time of client connections |
 //! | [`idle_timeout`] | the timeout for clients that stop reading |
+//! | `gathered_body` | several pieces of a response in one vectored write |
 //! | `console`, `console_redirect` | the web console's listener, and the redirect to it |
 //! | [`health`] | health checks |
 //! | [`rollout`] | whether a node should get clients, and whether it may stop |

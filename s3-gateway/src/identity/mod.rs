@@ -6,15 +6,15 @@
 //! bucket settings -------'        `- evaluates user policies, the bucket policy and ACLs
 //! ```
 //!
-//! Every way of reaching an operation gets the same decision, because an operation has only a store
-//! whose authorization hook is its request's [`RequestAuthorizer`]. The *user directory*
-//! (`Directory`) is a snapshot of the cluster's users, groups, keys and policies.
+//! Every way of reaching an operation gets the same decision: the operation's only access to data
+//! is a store that calls the request's [`RequestAuthorizer`] as its authorization hook. The *user
+//! directory* (`Directory`) is a snapshot of the cluster's users, groups, keys and policies.
 //!
 //! | module | holds |
 //! |---|---|
 //! | [`site`] | the permissions of the other site of a pair |
 //! | `throttle` | the rate limit for failed sign-ins |
-//! | [`rules`] | [`BucketRules`], a bucket's parsed settings, and the names of the settings |
+//! | [`rules`] | `BucketRules`, a bucket's parsed settings, and the names of the settings |
 //! | [`asks`] | the actions that each request needs |
 //! | [`authority`] | [`RequestAuthorizer`], which makes the decisions |
 //! | `verdict` | the outcome of a decision, and its reason |

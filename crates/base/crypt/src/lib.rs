@@ -15,6 +15,7 @@
 //! | [`segments`] | where a plaintext byte is in the stored body |
 //! | [`stream`] | Tink's AES-GCM-HKDF streaming AEAD |
 //! | `envelope` | [`Envelope`]: an object key, wrapped and bound to its object |
+//! | `error` | why ciphertext or a key ring could not be read |
 //! | [`key_ring`] | the document that holds the wrapped ring keys |
 
 mod envelope;

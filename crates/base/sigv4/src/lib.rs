@@ -11,6 +11,7 @@
 //! | [`sent`] | verifying a signature against the request as it was received |
 //! | [`chunks`] | the chained signatures of chunks and trailers |
 //! | [`sign`] | signing requests and chunks as a client |
+//! | `key` | the signing key that is derived from a secret key |
 //! | [`text`] | the canonical forms of paths, queries and requests |
 //! | [`date`] | timestamps such as `20130524T000000Z` |
 //! | [`token`] | bearer tokens for metrics scrapers, signed with a secret key |

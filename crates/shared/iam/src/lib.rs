@@ -15,6 +15,8 @@
 //! | Module | Contents |
 //! |---|---|
 //! | `policy` | Policy documents and their statements |
+//! | `json`, `error` | The JSON form of policy documents, and the errors in them |
+//! | `ask` | The input of a decision: principal, action, resource and condition keys |
 //! | `condition` | Condition operators, and the values that they compare |
 //! | `pattern` | Wildcards and policy variables |
 //! | `decide` | The order in which policies are evaluated |

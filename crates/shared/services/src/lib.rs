@@ -3,6 +3,7 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | `services`, `config` | [`Services`], and the configuration that the daemon passes to it |
 //! | [`users`] | [`Users`], the directory of users |
 //! | `caller`, `credentials` | the sender of a request; root's keys and the cluster secrets |
 //! | `external` | [`LdapDirectory`], and the records of users who sign in elsewhere |

@@ -66,7 +66,7 @@ pub struct Knobs {
     pub restored_bytes_max: usize,
     /// The number of registers that a rebuild works on at once while there are no client requests.
     pub rebuilt_at_once: usize,
-    /// The parts of an object that were re-encoded in this time are committed together. It limits
+    /// Re-encoding commits the finished parts of an object at this interval. The interval limits
     /// the work that a crash repeats, and the space that both encodings take.
     pub reencode_batch: Duration,
     /// The most writes that were acknowledged and still wait for some drives. Beyond this or
@@ -79,8 +79,8 @@ pub struct Knobs {
     pub window_registers: usize,
     /// The shortest time between two windows of a bucket.
     pub window_every: Duration,
-    /// A key with more bytes left to copy is not copied during a freeze. It gets a window of its
-    /// own later, so that only the requests for this key wait for it.
+    /// A key with more than this many bytes left to copy is not copied during a freeze. It gets a
+    /// window of its own later, so that only the requests for this key wait for it.
     pub frozen_key_bytes: u64,
     /// The least work, in bytes, that a mover offers to other nodes as one task.
     pub move_task_bytes: u64,

@@ -16,14 +16,15 @@
 //!                            `- Keep: with traces, seal the register first -> Kept
 //! ```
 //!
-//! A failed round leaves *traces* if any drive may have accepted it, so that a reader could still
-//! adopt it. With traces, each Prepare first checks whether an earlier attempt took effect, or is
-//! the head and can be adopted. If so, the write succeeds. If not, it is decided again, unless it
-//! needs a new rank among the key's versions: then it is sealed, and fails as
+//! A failed round leaves *traces* if any drive may have accepted its entry, which a reader could
+//! then still adopt. With traces, each Prepare first checks whether an earlier attempt took effect,
+//! or is the head and can be adopted. If so, the write succeeds. If not, it is decided again,
+//! unless it needs a new rank among the key's versions: then it is sealed, and fails as
 //! [`Failure::Overtaken`].
 //!
-//! A withdrawn write succeeds only if its own round chose it. If it was never chosen, it is sealed
-//! and fails as [`Failure::Withdrawn`].
+//! The caller can *withdraw* a write in flight (`Machine::withdraw`). A withdrawn write succeeds
+//! only if its own round chose it. If it was never chosen, it is sealed and fails as
+//! [`Failure::Withdrawn`].
 
 mod again;
 mod behind;
@@ -108,7 +109,8 @@ pub struct Conditional {
     /// The register of the last Accept.
     version: VersionId,
     subject: Subject,
-    /// Replies must reach this version, because shorter ones allowed no conclusion.
+    /// The next Prepare requests the versions down to this one, because earlier replies had too few
+    /// versions to evaluate the condition.
     through: VersionId,
     successors: Option<behind::Successors>,
     seal: OperationId,
@@ -117,7 +119,8 @@ pub struct Conditional {
     attempts: Vec<Attempt>,
     /// The current encoding, after [`Self::again`].
     shape: Option<again::RetryEncoding>,
-    /// The last operation that it adopted before a decision. Another adoption would add no shard.
+    /// The last operation that this machine adopted before a decision. Adopting that operation
+    /// again would add no shard.
     resolved: Option<OperationId>,
     /// Whether the register may have traces. If so, [`Decision::Keep`] seals it first.
     dirty: bool,
@@ -365,9 +368,9 @@ impl Conditional {
         let is_due =
             |head: &Candidate| head.verdict == Verdict::Open || self.drives.can_add_spare(head);
         match self.judge(&round, ignored) {
-            // More replies may show that the head is settled. If R < W, R replies alone never show
-            // that for an entry that no drive has marked, so adopting at once would only lead to
-            // the next adoption, until the attempts run out.
+            // More replies may show that the head is settled. If R < W, R replies alone cannot show
+            // that unless a drive has flagged the entry as settled. Adopting at once would then
+            // only lead to the next adoption, until the attempts run out.
             Judgement::Found(head) if is_due(&head) && !idle && !grace_over => {
                 self.wait(round, ballot, Step::Grace)
             }
@@ -450,8 +453,9 @@ impl Conditional {
         }
     }
 
-    /// Whether an attempt deletes a version, and the register shows that it was never chosen. This
-    /// needs no memory: no client replaces the tombstone of a version, so it would be the head.
+    /// Whether an attempt deletes a version, and the register shows that it was never chosen. The
+    /// head alone shows this: no client replaces the tombstone of a version, so a chosen tombstone
+    /// would still be the head.
     fn is_lost_deletion(&self, head: &Judgement, index: usize) -> bool {
         let own = &self.attempts[index].entry;
         self.subject == Subject::Register

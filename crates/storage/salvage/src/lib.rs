@@ -13,6 +13,7 @@
 //! | `body` | verifying and decoding shards |
 //! | `merge` | the registers of all drives in key order |
 //! | `drives` | the given drives, their sets, and which of them are outdated |
+//! | `error` | errors that end a salvage, and errors that concern one object |
 //! | `report`, `names`, `target` | the output: reports, file names and files |
 
 mod body;

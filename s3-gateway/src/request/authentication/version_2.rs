@@ -285,8 +285,9 @@ mod tests {
     use super::*;
     use crate::{activity::shown::OF_LISTS, request::allow_list};
 
-    /// Goal: the holder of a URL cannot turn it into another operation. Method: every parameter
-    /// that an operation takes. Those of listings need the same permission whatever their values.
+    /// Goal: the holder of a URL cannot turn it into another operation. Method: check that every
+    /// parameter of every operation is signed. Listing parameters are exempt, because a listing
+    /// needs the same permission whatever their values.
     #[test]
     fn what_chooses_an_operation_is_signed() {
         for name in allow_list::all_parameters() {
@@ -295,7 +296,8 @@ mod tests {
         }
     }
 
-    /// Goal: a signature is for one bucket, wherever it stands. Method: hosts that may begin with one, and a long one.
+    /// Goal: a signature covers one bucket, whether the host or the path names it. Method: hosts
+    /// that may begin with a bucket name, and a very long host.
     #[test]
     fn buckets_that_hosts_may_begin_with() {
         let of = |host: &str, path| signed_paths(host, path).collect::<Vec<_>>().join(" ");

@@ -163,7 +163,8 @@ fn pool_status(
         drives: drives as u32,
         ..PoolView::default()
     });
-    // The volumes have the pool's current addresses, and also name the cluster's first pools.
+    // Prefer the argument from the volumes setting to the one in the layout. The setting has the
+    // pool's current addresses, and also has arguments for the pools that the cluster began with.
     let is_its = |spec: &&PoolSpec| {
         let is_slot = |drive: &Endpoint| {
             let node = layout.node_of(drive);

@@ -73,8 +73,9 @@ pub struct RealDisk {
 #[derive(Debug)]
 struct Device {
     root: PathBuf,
-    /// The directory's path through its descriptor. If the file system is detached from `root`, the
-    /// drive therefore cannot acknowledge writes that went to the bare mount point.
+    /// The path that reaches the directory through its open descriptor. All I/O uses this path, so
+    /// that writes cannot go to the bare mount point, and be acknowledged, if the file system is
+    /// detached from `root`.
     held: PathBuf,
     /// Owns the descriptor that `held` goes through, and so must live as long as `held` is used.
     claim: Arc<DirectoryLock>,
@@ -427,7 +428,7 @@ impl DiskFile for RealFile {
             }
         }
         // Evict the clean pages, so that they are read again. The range is widened to whole blocks,
-        // because the kernel keeps pages that it covers only in part.
+        // because the kernel does not evict a page that is only partly within the range.
         let len = NonZeroU64::new(end - start);
         let _ = rustix::fs::fadvise(&self.cached, start, len, Advice::DontNeed);
         self.read_at(offset, buf)

@@ -157,14 +157,14 @@ impl Drive {
         }
     }
 
-    /// Runs a component's step. If it needs data that is not in memory, it is parked and run again
-    /// after the lookup. A step that may be abandoned there must leave nothing behind that its
-    /// component waits for. Any other step needs a cleanup, and calls `Parked::work` itself.
+    /// Runs a component's step. If the step needs data that is not in memory, it is parked and run
+    /// again after the lookup. A parked step can also be abandoned, and this method then runs no
+    /// cleanup. A step that needs a cleanup must call `Parked::work` directly.
     fn work(&mut self, work: impl FnMut(&mut Parts) -> Result<(), Rejection> + Send + 'static) {
         self.parked.work(&mut self.parts, work, |_, _| ());
     }
 
-    /// Does the work that a job of the defragmentation has left.
+    /// Runs the part of a defragmentation step that needs lookups, after its I/O job has finished.
     fn defragment(&mut self, next: DefragmentationNext) {
         let next = Arc::new(next);
         let abandoned = next.clone();

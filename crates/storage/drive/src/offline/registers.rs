@@ -28,7 +28,8 @@ pub struct OfflineRegister {
     pub record: RegisterRecord,
     /// The log position at which it had this state.
     pub position: Lsn,
-    /// The operation that its last log record settles. The entry itself may have been in a gap.
+    /// The operation that its last log record settles. The record that accepted this operation may
+    /// be in a part of the log that is lost.
     pub last_settled: Option<OperationId>,
 }
 
@@ -140,7 +141,8 @@ impl Iterator for OfflineRegisters<'_> {
     }
 }
 
-/// `None` unless the entries have distinct operations and falling ballots, as changes assume.
+/// Returns `None` unless the entries have distinct operations and descending ballots. The methods
+/// that apply log records to a register rely on both.
 fn decode_record(value: &[u8]) -> Option<RegisterRecord> {
     let record = RegisterRecord::decode(value).ok()?;
     let mut pairs = record.state.entries.iter().map(|held| &held.entry).tuple_combinations();

@@ -36,11 +36,12 @@ use crate::{
     },
 };
 
-/// The blocks, 1 MiB, in the first extent of a shard of unknown length. Each further one doubles.
+/// The length of the first extent of a shard of unknown length, in 4 KiB units (1 MiB). Each
+/// further extent is twice as long, up to [`EXTENT_BLOCKS_MAX`].
 const FIRST_EXTENT_BLOCKS: u32 = 256;
 
-/// The blocks, 64 MiB, in the longest extent. Longer shards are split, so that fragmented volumes
-/// can store them.
+/// The length of the longest extent, in 4 KiB units (64 MiB). Longer shards are split, so that
+/// fragmented volumes can store them.
 pub(crate) const EXTENT_BLOCKS_MAX: u32 = 16_384;
 
 /// A finished upload is dropped if no Accept names it within this time, which is longer than any
@@ -357,7 +358,8 @@ impl VolumeUpload {
             };
             grown.map_err(|error| {
                 self.shared.volumes.refused(&error);
-                // As in the background, any failure of the device fences (INV-DRIVE-FENCE).
+                // A device failure fences the drive, as it does when a background job adds a volume
+                // (INV-DRIVE-FENCE). A full file system does not.
                 self.shared.report(&error, error.kind != DiskErrorKind::Full)
             })?;
         };

@@ -42,7 +42,8 @@ impl KeyRing {
         self.store()?.require_level(ClusterLevel::RECOVERY, feature).await
     }
 
-    /// Fails unless new objects can be encrypted with this key now. Creates the default key.
+    /// Fails unless new objects can be encrypted with this key now. If `name` is the default key
+    /// and does not exist yet, it is created.
     ///
     /// # Errors
     /// [`StoreError::NoSuchKmsKey`], or why the key cannot be unwrapped.
@@ -250,8 +251,8 @@ impl KeyRing {
     /// Gives a key a current version that was never stored unprotected (INV-CRYPT-6).
     ///
     /// A rewrap is not enough, because the drives may keep the earlier document for a long time. So
-    /// the rewrap marks each version as exposed, and a rotation follows. Every write checks its
-    /// version, which finishes the work after a crash.
+    /// the rewrap marks each version as exposed, and a rotation follows. If a crash prevents the
+    /// rotation, the next [`Self::for_writing`] finds the exposed version and rotates the key.
     async fn protect_key(&self, name: &str) -> Result<(), StoreError> {
         let _changing = self.changing.lock().await;
         let Some(ring) = self.read().await?.content else { return Ok(()) };
@@ -317,7 +318,8 @@ impl KeyRing {
             match self.unwrap(ring, name, version).await {
                 Ok(_) => return Ok(()),
                 Err(error) if error.is_outage() => return Err((name.to_owned(), error)),
-                // A refused key may still exist, so a later error must not hide it.
+                // Keep reporting the KMS's refusal instead of a later error, because a key that the
+                // KMS refuses may still exist.
                 Err(_) if matches!(outcome, Err((_, RootKeyError::Refused(_)))) => {}
                 Err(error) => outcome = Err((name.to_owned(), error)),
             }

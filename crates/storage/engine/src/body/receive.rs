@@ -73,9 +73,10 @@ impl Bodies {
         Ok(Received { data: Data::Uploaded(uploaded), size, digest: body.digest(), permit })
     }
 
-    /// Makes a body that the set `first` has received usable for an entry in this set. An uploaded
-    /// body is uploaded again if its key has moved here, or if the upload is spent. The permit is
-    /// for the new copy, and must be held until that is written.
+    /// Prepares a body for an entry in this set. `first` is the set that received the body. An
+    /// uploaded body is uploaded again if its key has moved here, or if its operation ID must not
+    /// be used again (see `Data::mark_spent`). The permit is for the new copy, and must be held
+    /// until that is written.
     ///
     /// Later attempts reuse the new upload. During a move, the bucket's epoch changes faster than a
     /// large body can be sent, so a write that sent it for each attempt would never end.

@@ -50,7 +50,7 @@ impl<'s, 'a> UploadSource<'s, 'a> {
         self.replay.is_none() && self.has_client_ended
     }
 
-    /// Returns the memory of `bytes` that were encoded.
+    /// Releases the memory that was reserved for `bytes` bytes, once they are encoded.
     pub(super) fn release(&mut self, bytes: usize) {
         if let Some(client) = &mut self.client {
             client.release(bytes);

@@ -94,8 +94,8 @@ const BUCKETS_AT_ONCE: usize = 4;
 const LARGE_BODIES_MIN: usize = 4;
 const LARGE_BODIES_MAX: usize = 32;
 
-/// A node copies one large body at a time for each this many bytes of its body buffers. Each copy
-/// takes a few stripes of memory.
+/// The body buffer bytes that a node needs for each large body that it copies concurrently. Each
+/// copy takes a few stripes of memory.
 const BUFFER_BYTES_PER_BODY: usize = 64 << 20;
 
 /// This process' part in moving data between pools.
@@ -168,7 +168,7 @@ impl Moves {
         Ok(self.finish_if_done(goal).await?.is_empty())
     }
 
-    /// Copies for another node's mover, for as long as that offers tasks.
+    /// Copies keys for another node's mover, for as long as that mover offers tasks.
     pub(crate) async fn assist(&self) -> Result<(), StoreError> {
         sharing::assist(self).await
     }
@@ -189,7 +189,8 @@ impl Moves {
         Ok(())
     }
 
-    /// Whether all nodes understand workers, windows over several ranges, and compressed records.
+    /// Whether all nodes support copying for another node's mover, windows over several ranges, and
+    /// compressed records.
     fn has_recovery_level(&self) -> bool {
         self.sets.level() >= ClusterLevel::RECOVERY
     }

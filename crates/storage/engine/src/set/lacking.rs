@@ -24,7 +24,8 @@ pub(super) async fn other_lacking_slot(
     among(drives, &others, 0).await
 }
 
-/// Finds a version that more than `spare` of the drives in `slots` lack, and returns one of them.
+/// Finds a version that more than `spare` of the drives in `slots` lack, and returns the slot of
+/// one of those drives.
 ///
 /// # Errors
 /// The slot of a drive that does not list its repair records.

@@ -2,8 +2,8 @@
 //! key by key.
 //!
 //! Drives skip settled tombstones, and report the ranges in which they did. A name that no page
-//! shows is deleted. If one page shows a name that another drive may have skipped, the name is read
-//! from that drive before it is evaluated (INV-LIST-3).
+//! shows counts as deleted. If one page shows a name that another drive may have skipped, the name
+//! is read from that drive before it is evaluated (INV-LIST-3).
 //!
 //! A *gap* is a range that a drive cannot report, usually because of corruption. The drive counts
 //! as silent there. A *spare* is a drive that is queried only if others are late or fail.
@@ -86,7 +86,8 @@ pub(super) struct Scanning<'a> {
     pub(super) range: ScanRange,
 }
 
-/// A drive that sent a page. These fields say what it means if the page lacks a name.
+/// A drive that sent a page. `counts` and `gaps` decide how a name that is absent from the page is
+/// evaluated.
 struct CoveringDrive {
     slot: usize,
     counts: bool,
@@ -236,7 +237,7 @@ impl Scanning<'_> {
     }
 
     /// Fetches pages until at least R counting drives cover every name. If drives are late, it
-    /// queries spares, but only as many as it lacks pages, because a page costs a drive up to a
+    /// queries one spare for each missing page and no more, because a page costs a drive up to a
     /// thousand keys.
     ///
     /// With `digests`, only the first drive and the spares send their keys.

@@ -1,4 +1,6 @@
-//! The records of one set and target that this node is delivering, and its one claim on them.
+//! The feed records of one set and target that this node is delivering. If that takes long, the
+//! node stores one *claim* for all of them, which tells other nodes not to send them too (see
+//! `feed::claims`).
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -21,7 +23,8 @@ pub(super) struct HeldRecords {
     ids: Mutex<Option<BTreeSet<u64>>>,
 }
 
-/// Keeps all other tasks and nodes away from a record until it is dropped.
+/// While this guard lives, no other task of this node delivers the record. Other nodes skip the
+/// record only once it is claimed.
 pub(super) struct RecordHold {
     records: Arc<HeldRecords>,
     pub(super) id: u64,
@@ -53,7 +56,8 @@ impl HeldRecords {
         ids.get_or_insert_default().insert(id).then(|| RecordHold { records: self.clone(), id })
     }
 
-    /// Claims the records that are held at two checks in a row, until none is held.
+    /// Claims all held records as soon as one is held at two checks in a row, and renews the claim
+    /// until no record is held.
     async fn keep_claimed(self: Arc<Self>, sets: Arc<Sets>) {
         let mut claim = None;
         let mut claimed = BTreeSet::new();
