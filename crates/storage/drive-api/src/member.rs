@@ -66,7 +66,7 @@ pub struct Issue {
 /// The state that a drive reports when it adopts a set epoch.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Issued {
-    /// The highest ballot it promised or accepted, for any key.
+    /// The highest ballot that the drive has promised or accepted, for any key.
     pub floor: Ballot,
     /// Its purge floor.
     pub purge_floor: Ballot,
@@ -264,8 +264,9 @@ mod tests {
 
     use super::*;
 
-    /// Goal: merging keeps the newest stamp of each bucket, and does not take quadratic time.
-    /// Method: two overlapping tables of 200,000 buckets, which took 10^10 comparisons.
+    /// Merging keeps the newest stamp of each bucket, and does not take quadratic time. The two
+    /// overlapping tables have 200,000 buckets each, so a quadratic merge would need 10^10
+    /// comparisons.
     #[test]
     fn large_bucket_tables_merge_to_the_newest_stamps() {
         let stamp = |id, epoch| BucketStamp {

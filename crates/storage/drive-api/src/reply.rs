@@ -44,9 +44,10 @@ pub struct ScanPage {
     /// The ranges of names, in ascending order, in which settled tombstones were left out. For a
     /// name in one of them, the page does not distinguish a tombstone from no entry (INV-LIST-3).
     pub skipped: Vec<Gap>,
-    /// Set when the page ends early: it covers the names below this one, even if it has no keys.
+    /// Set when the page ends early. The page then covers the names below this one, even if it has
+    /// no keys.
     pub next: Option<Bytes>,
-    /// The page also covers the versions below this one of the key `next`.
+    /// Of the key `next`, the page also covers the versions whose IDs are below this one.
     pub next_version: VersionId,
     /// The XXH3-128 of the keys' [`crate::DigestInput`]. If it is set, `keys` is empty.
     pub digest: Option<[u8; 16]>,
@@ -70,7 +71,8 @@ pub struct PendingItem {
 }
 
 impl PendingItem {
-    /// A page of [`crate::PendingKind::Narrow`], which continues at `next`.
+    /// A page of [`crate::PendingKind::Narrow`]. If `next` is set, the page ends with a placeholder
+    /// item that only carries `next` as its cursor.
     #[must_use]
     pub fn narrow_page(
         versions: impl Iterator<Item = (RegisterKey, VersionId)>,
@@ -135,13 +137,14 @@ pub struct DeviceFacts {
     pub shared_free_bytes: u64,
     /// Whether the file system has free bytes but no inodes to create files with.
     pub lacks_inodes: bool,
-    /// The part of [`DriveFacts::free_bytes`] that large shards are sure to find. `None` from older
-    /// releases.
+    /// The part of [`DriveFacts::free_bytes`] that is certain to be available for large shards.
+    /// `None` from older releases.
     pub volume_free_bytes: Option<u64>,
     /// Bytes that background work may add to the log without stopping clients' writes. Small shards
     /// cannot use the free blocks of volumes. `None` from older releases.
     pub log_spare_bytes: Option<u64>,
-    /// The footprint of the drive's objects. `None` while it is counting, and from older releases.
+    /// The footprint of the drive's objects. `None` while the drive is still adding it up, and from
+    /// older releases.
     pub footprint: Option<Footprint>,
     /// For how long its log or its reads have waited for the device without any completion. `None`
     /// from older releases.
@@ -166,7 +169,8 @@ pub enum DriveReply {
     Pending(Vec<PendingItem>),
     /// The drive's status.
     Facts(DriveFacts),
-    /// The usage of each bucket asked for. `None` while the drive is counting or being rebuilt.
+    /// The usage of each requested bucket. `None` while the drive is still adding up the usage, or
+    /// is being rebuilt.
     Usage(Option<Vec<BucketUsage>>),
     /// The status of the scrub.
     Scrub(Box<ScrubStatus>),
@@ -179,6 +183,6 @@ pub enum DriveReply {
 /// The result of one request to one drive.
 pub type DriveResult = Result<DriveReply, DriveError>;
 
-// Requests and results are moved often. At twice these sizes, memory copies take a fifth of the
-// cost of a delete, and many of those copies are such moves.
+// Requests and results are moved often, so they must stay small. At twice these sizes, memory
+// copies take a fifth of the cost of a delete, and many of the copies are moves of these types.
 const _: () = assert!(size_of::<DriveRequest>() <= 176 && size_of::<DriveResult>() <= 160);

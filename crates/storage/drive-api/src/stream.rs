@@ -44,8 +44,8 @@ pub struct ShardRead {
     /// Whether the drive verifies the blocks as it reads them. This is only for a reader in the
     /// drive's own process, and is never sent to another node.
     pub verify: bool,
-    /// The bytes that are needed of a single block. The node may still send the whole block: older
-    /// nodes always do, and all nodes do if it is corrupt.
+    /// The bytes that are needed, if the read is for a single block. The node may still send the
+    /// whole block: older nodes always do, and all nodes do if the block is corrupt.
     pub excerpt: Option<Excerpt>,
 }
 
@@ -66,8 +66,9 @@ impl Excerpt {
         self.offset as usize..self.offset as usize + self.len as usize
     }
 
-    /// The block number that salts its checksum. No stored block has that number, and neither has
-    /// an excerpt that begins elsewhere in the shard (INV-BLOCK-1).
+    /// The block number that salts the excerpt's checksum. It differs from the number of every
+    /// stored block, and from that of every excerpt that begins elsewhere in the shard
+    /// (INV-BLOCK-1).
     #[must_use]
     pub const fn checksum_number(self, geometry: &Geometry, block: u64) -> u64 {
         1 << 63 | (geometry.block_offset(block) + self.offset as u64)

@@ -1,6 +1,7 @@
 //! [`Adopting`]: the round of Accept that writes a register's value again under a new ballot.
 //!
-//! Unconditional writes, conditional writes and resolutions share it, also to seal a register.
+//! Unconditional writes, conditional writes and resolutions all use it, both to adopt an entry and
+//! to seal a register.
 //!
 //! ```text
 //! begin -> Accept on every online drive, with restored shards where they are missing
@@ -33,7 +34,7 @@ pub(crate) struct Adopting {
     has_omitted: bool,
 }
 
-/// How an adoption with too few holders continues, if its entry only has to be read.
+/// The next step of an adoption that got too few holders, when its entry only needs to be readable.
 pub(crate) enum Fallback {
     /// The entry is chosen, and every drive that could add a spare shard is offline or full.
     Thin,
@@ -59,7 +60,8 @@ pub(crate) enum AdoptionProgress {
     Grace,
     /// `A_v` drives hold the entry, and the wait for more is over.
     Chosen,
-    /// The entry cannot get `A_v` holders under its ballot. The next ballot must exceed this one.
+    /// The entry cannot get `A_v` holders under its ballot. The next attempt needs a ballot above
+    /// the one given here.
     Refused(Ballot),
     /// Every drive has replied, and too few hold the entry.
     Short(TooFew),
@@ -109,8 +111,9 @@ impl Adopting {
         }
     }
 
-    /// Continues after [`AdoptionProgress::Short`]. Full drives accept the entry without their
-    /// shards only after `k_v` others hold theirs under this ballot, so what is chosen is readable.
+    /// Continues after [`AdoptionProgress::Short`]. Full drives are sent the entry without their
+    /// shards, but only after `k_v` other drives hold their shards under this ballot. An entry that
+    /// is chosen this way is therefore readable.
     pub(crate) fn fall_back(&mut self, drives: Drives) -> Fallback {
         let Candidate { version, entry, .. } = &self.candidate;
         let full = self.round.full;
@@ -149,7 +152,8 @@ impl Adopting {
         Candidate { holders, shards, verdict: Verdict::Settled, ..self.candidate.clone() }
     }
 
-    /// Its ballot, if so many drives refused, or were never asked, that it chooses nothing.
+    /// The adoption's ballot, if so many drives refused, or were never asked, that the round cannot
+    /// choose the entry.
     pub(crate) fn failed_ballot(&self, quorum: Quorum) -> Option<Ballot> {
         self.round.has_failed(quorum).then_some(self.candidate.entry.ballot)
     }

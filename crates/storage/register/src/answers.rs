@@ -88,8 +88,9 @@ mod tests {
         })
     }
 
-    /// Goal: a caller is told what was written, not what was decided last. Method: two decisions, the second one in two shapes, and
-    /// then one to keep; each of them may be what was done.
+    /// The caller gets the result of the decision that took effect, which need not be the last one.
+    /// The test records two decisions to write, the second in two encodings, and then a decision to
+    /// keep. It tries each of them as the outcome.
     #[test]
     fn the_answer_is_that_of_what_was_written() {
         let decided = || {

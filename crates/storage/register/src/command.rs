@@ -251,7 +251,8 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// What a withdrawn write reports instead, so that its caller does not retry it as it is.
+    /// The failure that a withdrawn write reports in place of `self`, so that its caller does not
+    /// retry the same operation. An unknown outcome stays unknown.
     pub(crate) const fn of_withdrawn(self) -> Self {
         if matches!(self, Self::Unknown { .. }) { self } else { Self::Withdrawn }
     }
@@ -281,7 +282,7 @@ pub trait Machine {
     /// replies with [`Command::refusal_of_accept`] instead.
     fn withdraw(&mut self) {}
 
-    /// The registers that its present Read or Prepare asks for.
+    /// The registers that the machine's current Read or Prepare requests.
     fn extent(&self) -> KeyExtent;
 
     /// The Settle that may be sent now, including the holders from late replies. `None` if nothing

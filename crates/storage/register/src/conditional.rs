@@ -174,7 +174,7 @@ impl Conditional {
         Self { dirty: true, ..self }
     }
 
-    /// The register of its last Accept.
+    /// The register of this write's last Accept.
     #[must_use]
     pub const fn version(&self) -> VersionId {
         self.version
@@ -369,8 +369,9 @@ impl Conditional {
             |head: &Candidate| head.verdict == Verdict::Open || self.drives.can_add_spare(head);
         match self.judge(&round, ignored) {
             // More replies may show that the head is settled. If R < W, R replies alone cannot show
-            // that unless a drive has flagged the entry as settled. Adopting at once would then
-            // only lead to the next adoption, until the attempts run out.
+            // that unless a drive has flagged the entry as settled. If the head were adopted at
+            // once, the next Prepare would find it open again, and so on until the attempts run
+            // out.
             Judgement::Found(head) if is_due(&head) && !idle && !grace_over => {
                 self.wait(round, ballot, Step::Grace)
             }
@@ -446,7 +447,8 @@ impl Conditional {
         match (unknown, idle) {
             (true, true) => self.fail(self.drives.quorum.read(), round.counting()),
             (true, false) => self.wait(round, ballot, Step::Wait),
-            // A seal would restore the previous value's shards for drives that have not replied.
+            // Wait for all replies, because a seal would restore the previous value's shards for
+            // every drive that has not replied.
             (false, false) if self.is_withdrawn => self.wait(round, ballot, Step::Wait),
             (false, _) if self.ends_with_seal() => self.send_seal(round, ballot, None),
             (false, _) => self.after_judging(round, ballot, &mine, grace_over),

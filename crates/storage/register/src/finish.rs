@@ -25,7 +25,8 @@ pub(crate) enum OperationEffect {
 }
 
 /// A writer's own rounds of Accept that chose nothing, because too many drives refused or were
-/// never asked. The replies to a Prepare cannot show this while a drive is offline.
+/// never asked. The writer records them, because the replies to a Prepare cannot prove that a round
+/// failed while a drive is offline.
 #[derive(Clone, Default, Debug, Hash)]
 pub(crate) struct FailedRounds {
     ballots: Vec<Ballot>,
@@ -61,8 +62,9 @@ impl FailedRounds {
     }
 
     /// Whether the replies to a Prepare show nothing but failed writes since the first of a
-    /// writer's `own` ballots. This needs no memory: one of the drives would show a chosen entry,
-    /// or whatever replaced it, and a purge would have left no entry at all (INV-PURGE-1).
+    /// writer's `own` ballots. This check does not need the drives' memory. If an entry had been
+    /// chosen, one of the drives would show that entry or its replacement, and a purge would have
+    /// left no entry at all (INV-PURGE-1).
     pub(crate) fn explain_all(
         &self,
         quorum: Quorum,
@@ -85,11 +87,12 @@ impl FailedRounds {
 /// Evaluates the replies to a Prepare whose `since` is the time of the operation's first ballot.
 ///
 /// A drive has accepted the operation under a ballot if it remembers that, or holds the entry under
-/// that ballot with its shard. It has not if it does neither, counts, and has a complete memory.
+/// that ballot with its shard. A drive has certainly not accepted it if neither is true, and the
+/// drive is a counting drive with a complete memory.
 ///
-/// Every other drive is uncertain, including one that only holds the entry without its shard. So
-/// few shards may have been left that other coordinators did not treat the operation as chosen, and
-/// later writes may depend on that.
+/// Every other drive is uncertain, including a drive that only holds the entry without its shard.
+/// In that case, the operation may have had so few shards left that other coordinators did not
+/// treat it as chosen, and later writes may depend on their conclusion.
 #[must_use]
 pub(crate) fn effect(
     quorum: Quorum,
@@ -129,10 +132,12 @@ pub(crate) fn effect(
 /// Whether the replies to a Prepare show that a new version was never chosen. This needs no memory,
 /// because only a tombstone removes an entry from a version's register.
 ///
-/// `seal` is the writer's own tombstone. An adoption's ballot replaces the one under which the
-/// entry may have been chosen, so a failed adoption counts only if its Prepare ruled that out.
+/// `seal` is the writer's own tombstone. An adoption replaces an entry's ballot, and so hides
+/// whether the entry was chosen under the earlier ballot. A failed adoption is therefore evidence
+/// only if its own Prepare had shown that the entry was not chosen.
 ///
-/// The key of a withdrawn write may have moved to another set, which also empties the register.
+/// For a withdrawn write, an empty register proves nothing, because the key may have moved to
+/// another set.
 pub(crate) fn is_unchosen(
     quorum: Quorum,
     answers: &[Answer],
@@ -166,8 +171,9 @@ pub(crate) fn is_unchosen(
 /// first of a writer's `own` ballots. This needs no memory: a chosen entry, or whatever replaced
 /// it, would be the head.
 ///
-/// `order` is below that ballot if the writer keeps an older order. `seal` is its tombstone, which
-/// it sends only after it has found that its write was not chosen.
+/// `order` is the order of the writer's entry, which is below that first ballot if the entry keeps
+/// an older order. `seal` is the writer's tombstone, which the writer sends only after it has found
+/// that its write was not chosen.
 pub(crate) fn is_unchanged_since(
     quorum: Quorum,
     answers: &[Answer],

@@ -16,8 +16,9 @@ use crate::{
 /// Finds the latest version of a key: the live one of the highest rank. An open register above it
 /// is returned instead, because it must be resolved first.
 ///
-/// The result is also marked as open if too few replies have a common bound, or reach far enough.
-/// The caller then resolves the key, and its Prepare fixes both.
+/// The result is also reported as open if too few replies have a common bound, or if too few reach
+/// far enough down the versions. The caller then resolves the key, and the Prepare of that
+/// resolution fixes both problems.
 #[must_use]
 pub fn judge_latest(basis: Basis, quorum: Quorum, answers: &[Answer]) -> Judgement {
     judge_latest_without(basis, quorum, answers, &[])
@@ -51,8 +52,9 @@ pub(crate) fn judge_among_versions(
     if views(answers).all(|view| knows(view, walk.newest)) {
         return walk.latest(answers);
     }
-    // One drive may show a version that was adopted late, and another may have replied before it
-    // accepted one that outranks it. Only replies with a common bound show one state of the key.
+    // One drive may show a version that was adopted late, while another drive replied before it
+    // accepted a version of higher rank. Only replies with a common bound show a consistent state
+    // of the key.
     let common = |answer: &Answer| match answer {
         Answer::View(view) if knows(view, walk.newest) => answer.clone(),
         _ => Answer::None,
@@ -183,7 +185,8 @@ impl VersionWalk {
         if views(answers).all(|view| view.covers(self.reach)) {
             return None;
         }
-        // A drive that missed many deletions catches up with the longest reply at once.
+        // Request at least as much as the longest reply, so that a drive that missed many deletions
+        // needs only one more request.
         let longest = views(answers).map(KeyView::end).max().unwrap_or_default();
         let reach = if self.reach == VersionId::LAST { longest } else { self.reach };
         Some(reach.max(longest).max(self.through))

@@ -76,8 +76,8 @@ pub fn marked_over(current: &Entry, metadata: &[u8]) -> Option<Bytes> {
     needs_mark.then(|| ObjectLock::default().prepend_to(metadata))
 }
 
-/// A retention ends late by the largest clock difference that nodes tolerate, so that a single fast
-/// clock cannot end it early.
+/// Whether the retention still protects its version. It ends late by the largest clock difference
+/// that nodes tolerate, so that a single fast clock cannot end it early.
 fn is_active(retention: Retention, now_micros: u64) -> bool {
     now_micros < retention.until_micros.saturating_add(limits::CLOCK_SKEW_MICROS_MAX)
 }
@@ -184,7 +184,8 @@ mod tests {
         assert_eq!(refused, Err(LockViolation::Compliance));
     }
 
-    /// INV-LOCK-2. The drive missed the revision that removed the lock.
+    /// A drive that missed the revision that removed the lock accepts a tombstone with the mark,
+    /// and refuses a tombstone without it (INV-LOCK-2).
     #[test]
     fn drives_insist_on_the_mark_and_on_nothing_else() {
         let mut state = KeyState::default();

@@ -15,8 +15,9 @@ use holdfast_types::{Ballot, Quorum, VersionId, WriterId};
 
 use crate::judge::{Answer, firm_candidates};
 
-/// The upper half of the writer id in the ballots of unconditional writes. An entry's order keeps
-/// it through adoptions. Other ballots, and all ballots of older releases, have random bits there.
+/// The upper half of the writer ID in the ballots of unconditional writes. An entry's order keeps
+/// this value through adoptions. Other ballots, and all ballots of older releases, have random bits
+/// there.
 const UNCONDITIONAL: u128 = u64::from_be_bytes(*b"lastwins") as u128;
 
 /// Marks a ballot as that of a client's unconditional write.
@@ -30,7 +31,7 @@ const fn is_unconditional(order: Ballot) -> bool {
     order.writer.0 >> 64 == UNCONDITIONAL
 }
 
-/// What a writer has learned that lets it recognize a write that overwrote its own.
+/// The ballots that a writer needs to recognize that another write has overwritten its own.
 #[derive(Clone, Copy, Debug, Default, Hash)]
 pub(crate) struct OverwriteCheck {
     /// Nothing that was chosen before this write began has a higher ballot.
@@ -62,7 +63,8 @@ impl OverwriteCheck {
         };
         let mut highest: Vec<Ballot> = answers.iter().filter_map(highest_of).collect();
         highest.sort_unstable();
-        // Any read quorum gives a valid bound. The drives that are furthest behind give the lowest.
+        // Any read quorum gives a valid value for `before_start`. The drives that are furthest
+        // behind give the lowest value.
         if let Some(bound) = highest.get(usize::from(quorum.read()).saturating_sub(1)) {
             self.lower_bound_to(*bound);
         }

@@ -40,8 +40,9 @@ mod tests {
 
     use super::*;
 
-    /// Goal: nothing that may have been chosen is passed over. Method: the table of what others may show, operations named by
-    /// their ballots, and what the drive holds.
+    /// A drive must hold every entry that may have been chosen. Each case lists the entries on all
+    /// drives, the operations that this drive holds, and whether it lacks any. An operation's ID is
+    /// the time of its ballot.
     #[test]
     fn what_may_have_been_chosen_is_lacked() {
         let entry = |(time, settled): &(u64, bool)| Indexed {
@@ -54,11 +55,11 @@ mod tests {
             (&[(5, true)], &[5], false),
             (&[(5, true)], &[], true),
             (&[(5, true), (9, false)], &[5], true),
-            // An acknowledged write below an open one that the drive took itself.
+            // The drive lacks 7, an acknowledged write below the open write 9 that it accepted.
             (&[(5, true), (7, false), (9, false)], &[5, 9], true),
             (&[(7, false), (9, false)], &[9], true),
             (&[(5, true), (7, false), (9, false)], &[5, 7, 9], false),
-            // Replaced.
+            // The settled entry 5 has replaced the older entries.
             (&[(3, false), (4, true), (5, true)], &[5], false),
         ];
         for (shown, held, expected) in cases {

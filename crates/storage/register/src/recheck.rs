@@ -15,8 +15,8 @@ use holdfast_types::{Ballot, OperationId};
 
 use crate::decide::DriveContext;
 
-/// Rechecks in progress on one drive. Only abandoned ones accumulate; at the limit all are dropped,
-/// and their healers rewrite the entries instead.
+/// The most rechecks in progress on one drive. Only abandoned rechecks accumulate. At the limit,
+/// all rechecks are dropped, and their healers rewrite the entries instead.
 const RECHECKS_MAX: usize = 4096;
 
 /// The step of a recheck that an Install belongs to. The healer draws a new id for each recheck.
@@ -39,8 +39,8 @@ impl<R> Default for Rechecks<R> {
 }
 
 impl<R: Clone + Ord> Rechecks<R> {
-    /// The context in which to decide an Install of an entry at `ballot`: without the purge floor
-    /// if the Install completes a recheck. Notes a recheck that begins.
+    /// The context in which to decide an Install of an entry at `ballot`. It has no purge floor if
+    /// the Install completes a recheck. If the Install begins a recheck, its ID is recorded.
     pub fn context(
         &mut self,
         drive: DriveContext,

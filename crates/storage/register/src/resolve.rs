@@ -31,8 +31,8 @@ pub enum ResolveMode {
     /// still thin if too many drives are offline or full.
     Open,
     /// For the resolver: leaves no unsettled entry behind (INV-REG-8). It also adopts a chosen head
-    /// that has fewer than `A_v` holders, or remains above it. If the register has only remains, it
-    /// is sealed by a tombstone with this new operation ID.
+    /// that has fewer than `A_v` holders, or that has the remains of a failed write above it. If
+    /// the register has only remains, it is sealed by a tombstone with this new operation ID.
     Sweep(OperationId),
     /// As [`ResolveMode::Sweep`], but adopts the head in every case. The healer uses this when a
     /// drive cannot install an old entry under its original ballot. So does the writer of a part,
@@ -67,7 +67,8 @@ enum ResolvePhase {
 }
 
 impl Resolve {
-    /// A resolution of `target`. Every reach but [`ResolveMode::Open`] needs a [`Target::Version`].
+    /// A resolution of `target`. Every mode except [`ResolveMode::Open`] needs a
+    /// [`Target::Version`].
     #[must_use]
     pub fn new(drives: Drives, target: Target, reach: ResolveMode) -> Self {
         debug_assert!(matches!((target, reach), (Target::Version(_), _) | (_, ResolveMode::Open)));
@@ -138,8 +139,8 @@ impl Resolve {
                     None => self.adopt(round, ballot, head),
                 }
             }
-            // A drive that missed the Settle must get another, which names all holders. R replies
-            // do not show them all.
+            // A drive that missed the Settle must get another Settle, which names all holders. Wait
+            // for every reply, because R replies do not show all holders.
             Judgement::Found(_) if !idle && matches!(self.reach, ResolveMode::Sweep(_)) => {
                 self.wait(round, ballot, Step::Wait)
             }
@@ -186,7 +187,8 @@ impl Resolve {
             return self.end(LateReplies::default(), Ok(None));
         };
         if !has_remains(&round.answers, version, None) {
-            // The drive that has the remains may always be among the last to reply.
+            // A sweep waits for every reply, because the drive that has the remains may be among
+            // the last to reply every time.
             if !round.waiting.is_empty() && matches!(self.reach, ResolveMode::Sweep(_)) {
                 return self.wait(round, ballot, Step::Wait);
             }

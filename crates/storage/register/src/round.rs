@@ -71,7 +71,7 @@ impl AcceptRound {
 
     /// How many of the drives that accepted `entry` count towards its acknowledgement. An entry
     /// without data of its own adds no bytes, so a drive counts even if it lacks a shard of the
-    /// parts. It is not named as a holder, and is healed.
+    /// parts. Such a drive is not named as a holder, and is healed later.
     pub(crate) fn acknowledging(&self, entry: &Entry) -> u8 {
         if entry.data_shards() == 0 { self.accepted.count() } else { self.whole.count() }
     }

@@ -1,8 +1,8 @@
 //! [`UnconditionalWrite`]: an unconditional write, which normally takes one round of Accept.
 //!
-//! A failed round leaves *traces* if any drive may have accepted it. A reader could adopt them, so
-//! the writer cannot simply write again. It *finishes* the write: it sends a Prepare to learn
-//! whether the write took effect (see `finish.rs`).
+//! A failed round leaves *traces* if any drive may have accepted its entry. A reader could adopt
+//! that entry, so the writer cannot simply write again. It *finishes* the write: it sends a Prepare
+//! to learn whether the write took effect (see `finish.rs`).
 //!
 //! ```text
 //! start -> Ballot -> Accept on all online drives
@@ -52,7 +52,7 @@ pub struct Written {
     pub entry: Entry,
 }
 
-/// The outcome of a [`UnconditionalWrite`] write.
+/// The outcome of an [`UnconditionalWrite`].
 pub type WriteOutcome = Result<Written, Failure>;
 
 /// One unconditional write.
@@ -88,7 +88,8 @@ enum UnconditionalPhase {
     },
     /// Accept of the writer's own entry.
     Writing(AcceptRound),
-    /// Read, to learn whether the write was overwritten. If not, it draws a ballot above `winner`.
+    /// Read, to learn whether the write was overwritten. If not, the writer draws a ballot above
+    /// `winner`.
     Reading {
         round: ViewRound,
         winner: Ballot,
@@ -141,7 +142,7 @@ impl UnconditionalWrite {
         Self { overwrite: is_null.then(OverwriteCheck::default), ..self }
     }
 
-    /// The register of its last Accept.
+    /// The register of this write's last Accept.
     #[must_use]
     pub const fn version(&self) -> VersionId {
         self.version
@@ -165,7 +166,8 @@ impl UnconditionalWrite {
             own_ballots: self.own_ballots,
             overwrite: self.overwrite,
             is_withdrawn: self.is_withdrawn,
-            // The caller limits the retries. Each one may draw all its ballots.
+            // The caller limits the number of retries, so each retry gets a new allowance of
+            // ballots.
             attempt: self.attempt.min(1),
             round: self.round,
             version: self.version,
@@ -201,7 +203,8 @@ impl UnconditionalWrite {
     /// Continues after `winner` outbid this write. A Read comes first where the last writer wins,
     /// because unlike a Prepare it does not make the other writers fail.
     fn after_refusal(&mut self, winner: Ballot, finish: bool) -> Step<WriteOutcome> {
-        // One refusal by all drives is usual after a drive restart, and a second Accept is cheaper.
+        // After a drive restart, it is normal that all drives refuse the first Accept. A second
+        // Accept is then cheaper than a Read.
         if self.overwrite.is_none() || winner == Ballot::ZERO || (!finish && self.attempt == 1) {
             return self.ask_ballot(winner, finish);
         }
@@ -343,7 +346,8 @@ impl UnconditionalWrite {
         if have < need && idle {
             return self.fail(Failure::Unknown { need, have });
         }
-        // A seal would restore the previous value's shards for the drives that have not replied.
+        // A withdrawn write waits for all replies, because a seal would restore the previous
+        // value's shards for every drive that has not replied.
         if have < need || (self.is_withdrawn && !idle) {
             self.phase = UnconditionalPhase::Asking { round, ballot };
             return Step::Wait;
@@ -471,9 +475,9 @@ impl UnconditionalWrite {
                 self.fail_undetermined(&round)
             }
             Judgement::Found(head) if !head.is_firm(quorum) => self.adopt(round, ballot, head),
-            // The write was chosen and then replaced. No coordinator can have declared it lost: a
-            // drive that loses the shard stops reporting the write (INV-REG-4), and W drives still
-            // do.
+            // The write was chosen and then replaced. No coordinator can have declared it lost,
+            // because a drive that loses the shard stops reporting the write (INV-REG-4), and W
+            // drives still report it.
             _ => {
                 let entry = self.entry.clone();
                 self.end(LateReplies::default(), Ok(Written { entry }))

@@ -33,7 +33,7 @@ use crate::{
 const NAMES_MAX: usize = 100_000;
 
 /// This many of the newest segments, 1 GiB by default, are searched even if no shard location
-/// points to them. Those locations may have been in the corrupt block too.
+/// points to them, because the locations of their shards may have been in the corrupt block too.
 const NEWEST_SEGMENTS: usize = 64;
 
 /// The most operations that the filter is sized for, which takes 96 MiB. On a drive with more, some
@@ -45,7 +45,8 @@ const CACHE_BYTES: usize = 1 << 20;
 /// The lost registers that could be identified.
 #[derive(Debug, Default)]
 pub struct LostKeys {
-    /// The encoded registers. A client may have deleted one of them in the corrupt block.
+    /// The encoded keys of the registers. The list may include a register that a client had
+    /// deleted, if the deletion was recorded only in the corrupt block.
     pub registers: BTreeSet<Bytes>,
     /// Whether the search ended before it had read all traces.
     pub is_cut_short: bool,
@@ -97,7 +98,8 @@ fn open_runs(disk: &Arc<dyn Disk>, drive: DriveId) -> Result<RunSet, SearchEnd> 
         let env = Arc::new(RunEnv { disk: disk.clone(), drive, cache, sizes: RunSizes::default() });
         let runs = manifest.runs.into_iter().map(|meta| Run::open(env.clone(), meta).map(Arc::new));
         let runs = runs.collect::<Result<Vec<_>, _>>()?;
-        // A file that a merge has just removed is not lost.
+        // A run may be unreadable only because a merge has just removed its file. If there is a
+        // newer manifest by now, start again with that manifest.
         let is_newest = |sequence| sequence == manifest.sequence;
         if runs.iter().all(|run| run.is_readable())
             || newest_readable(&**disk, Some(drive)).is_none_or(|it| is_newest(it.sequence))
@@ -134,7 +136,8 @@ impl KeySearch<'_> {
         if self.ranges.is_empty() {
             return Ok(());
         }
-        // Lookups must reach the corrupt blocks and the void items of open ranges.
+        // Use the runs without their list of corrupt ranges, because lookups must reach the corrupt
+        // blocks and the void items of ranges that are being repaired.
         self.set = RunSet::new(self.set.runs().to_vec());
         self.search_runs()?;
         let segments = list_segments(self.disk).map_err(RunError::from)?;

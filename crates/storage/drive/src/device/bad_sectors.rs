@@ -16,7 +16,7 @@
 //! either, in which case the device has failed.
 //!
 //! Errors of writes and syncs are passed on unchanged, and never retried (INV-DRIVE-FENCE). A bad
-//! block that is rewritten leaves the list, because devices remap it.
+//! block is removed from [`Sectors`] when it is rewritten, because the device then remaps it.
 
 use std::{
     collections::BTreeSet,
@@ -34,8 +34,8 @@ use crate::device::{
 pub(crate) const LOST: u8 = 0xbd;
 
 /// After this many unreadable blocks, a read treats the rest of its range as lost without trying
-/// it, because a hard disk spends seconds on each. They make up 128 KiB, one ordinary block of a
-/// shard.
+/// it, because a hard disk spends seconds on each bad block. This many blocks are 128 KiB, the size
+/// of one ordinary block of a shard.
 const LOST_MAX: usize = 32;
 
 /// Given the result of a read at `offset`, returns how many of its bytes were actually tried, and
@@ -317,9 +317,9 @@ mod tests {
 
     use super::{LOST, LOST_MAX};
 
-    /// Goal: a bad sector loses one block of any range that covers it, until it is rewritten; a
-    /// device that can read nothing fails instead, and reports that. Method: a file of 64 blocks
-    /// with one bad block, read in every way; then many bad blocks; then all.
+    /// A read that covers a bad sector loses only that block, until the block is rewritten. A
+    /// device that can read nothing fails instead, and reports its failure. The test reads a file
+    /// of 64 blocks with one bad block, then with many, and then with all reads failing.
     #[test]
     fn a_bad_sector_costs_one_block() {
         let disk = SimDisk::new(1 << 20);
@@ -354,8 +354,8 @@ mod tests {
         assert_eq!(disk.health().failure, Some(failed.to_string()));
     }
 
-    /// Goal: a file whose inode cannot be read is lost, and no other; what its device does then tells the two apart, too. Method: it
-    /// is opened, looked at, moved and removed; then nothing can be read.
+    /// A file whose inode is unreadable is lost, and other files still work. If the device can read
+    /// nothing else either, the same error means that the device has failed.
     #[test]
     fn a_lost_file_costs_itself() {
         let disk = SimDisk::new(1 << 20);

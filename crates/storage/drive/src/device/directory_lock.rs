@@ -74,8 +74,8 @@ pub fn is_taken(directory: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// Goal: only one process can lock a directory, but it can do so repeatedly; the lock ends with
-    /// its last holder. Method: a lock on a separate descriptor stands for the other process.
+    /// Only one process can lock a directory, but it can do so repeatedly. The lock is released
+    /// with its last holder. A lock on a separate descriptor stands for the other process.
     #[test]
     fn a_directory_belongs_to_one_process() {
         let directory = tempfile::tempdir().expect("a folder");

@@ -156,8 +156,9 @@ impl Identity {
     }
 }
 
-/// Whether a newer version wrote the file, so that an older `copy` must not replace it. The
-/// checksum covers the level, so a file with the copy's checksum has only a corrupt level.
+/// Whether a newer release wrote the file, so that an older `copy` must not replace it. The
+/// checksum covers the level. If the file has an unknown level but the same checksum as the copy,
+/// its level byte is therefore corrupt, not newer.
 fn is_of_another_version(bytes: &[u8], copy: &[u8]) -> bool {
     bytes.last_chunk::<16>() != copy.last_chunk()
         && bytes
@@ -174,9 +175,8 @@ mod tests {
     use super::*;
     use crate::device::sim::SimDisk;
 
-    /// Goal: a stored identity survives a crash. A corrupt byte or a bad sector is repaired from
-    /// the copy. If the copy is corrupt too, loading fails and never returns another identity.
-    /// Method: store, crash, load; then flip each byte.
+    /// A stored identity survives a crash. A corrupt byte or a bad sector is repaired from the
+    /// copy. If the copy is corrupt too, loading fails and never returns another identity.
     #[test]
     fn an_identity_is_whole_or_an_error() {
         let disk = SimDisk::new(1 << 20);

@@ -175,7 +175,8 @@ impl IoWorker {
 }
 
 impl Drop for IoWorker {
-    /// Killing a simulated node drops its tasks. Queued jobs would keep their drive in memory.
+    /// Closes the pool. Killing a simulated node drops its workers, and the queued jobs would
+    /// otherwise keep their drive in memory.
     fn drop(&mut self) {
         self.0.close();
     }
@@ -248,8 +249,8 @@ mod tests {
 
     use super::*;
 
-    /// Goal: foreground before heal before scrub, and full queues refuse. Method: one thread is held
-    /// while jobs queue up.
+    /// Jobs run in the order of their priorities, and a full queue rejects a job. The pool's only
+    /// thread is blocked while the jobs are queued.
     #[test]
     fn priorities_and_bounds() {
         let pool = IoPool::start("test", 1, 2).unwrap();
@@ -282,8 +283,8 @@ mod tests {
         assert_eq!(pool.submit(Priority::Heal, async {}), Err(PoolRefusal::Closed));
     }
 
-    /// Goal: background work never takes the last thread, and a panic costs no thread. Method: two
-    /// threads, one held by a background job, another one queued.
+    /// Background jobs never take the last thread, and a job that panics does not end its thread.
+    /// One background job blocks one of two threads, and a second background job is queued.
     #[test]
     fn clients_find_a_thread() {
         let pool = IoPool::start("test", 2, 8).unwrap();

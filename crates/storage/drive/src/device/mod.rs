@@ -225,9 +225,9 @@ pub trait DiskFile: Send + Sync {
     /// Preallocates a range of whole blocks, so that later writes to it cannot run out of space.
     /// The range reads as zeros, and is durable after [`Self::sync`].
     ///
-    /// Unless the device can zero blocks by itself, they are only reserved, so that each is not
-    /// written twice. In return, the sync after a block's first write also waits for the file
-    /// system's journal.
+    /// Unless the device can zero blocks by itself, the blocks are only reserved, which avoids
+    /// writing each block twice. The cost is that the sync after a block's first write also waits
+    /// for the file system's journal.
     ///
     /// # Errors
     /// As [`Self::write_at`].

@@ -1,10 +1,10 @@
 //! [`OpenFiles`]: a cache of open files, so that the number of descriptors does not grow with the
 //! amount of data.
 //!
-//! Callers get a *handle*, which is a [`DiskFile`] that opens its file when a call needs it. At the
-//! limit, that closes another file which was not used recently. A changed file stays open until it
-//! is synced, because the kernel reports a failed writeback only to descriptors that were open at
-//! the time (INV-DRIVE-FENCE).
+//! Callers get a *handle*, which is a [`DiskFile`] that opens its file when a call needs it. If the
+//! cache is full, opening a file closes another file that was not used recently. A changed file
+//! stays open until it is synced, because the kernel reports a failed writeback only to descriptors
+//! that were open at the time (INV-DRIVE-FENCE).
 //!
 //! Handles are cheap, so they can be kept or created where they are needed. If the file cannot be
 //! opened, the call that needed it fails. For lack of descriptors the error is
@@ -97,8 +97,8 @@ impl OpenFiles {
         drop(closed);
     }
 
-    /// Returns the file, and opens it if necessary. `changes` is added to its counter under the
-    /// lock, so that it cannot be closed in between.
+    /// Returns the file, and opens it if necessary. `changes` is added to the file's counter under
+    /// the lock, so that the file cannot be closed before the change is counted.
     fn open(&self, path: &Arc<str>, access: Access, changes: u64) -> Result<Arc<Open>, DiskError> {
         loop {
             let let_go = {
@@ -277,8 +277,8 @@ mod tests {
         file.read_at(0, &mut byte).map(|()| byte[0])
     }
 
-    /// Goal: however many files are used, few are open; those that are used again and again stay open, and so do those with
-    /// changes that no sync has seen. Method: a hundred files, eight of them open; the disk counts.
+    /// Only eight of a hundred files are open at a time. A file that is used constantly stays open,
+    /// and so does a file with unsynced changes.
     #[test]
     fn few_files_are_open() {
         let disk = disk_with(100);
@@ -295,7 +295,7 @@ mod tests {
             assert!(files.if_open("f50").is_some(), "its change is not synced");
         }
         changed.sync().unwrap();
-        // One that is not open is not read by who must not wait.
+        // A non-blocking read does not open a closed file.
         assert_eq!(all[2].try_read_at(0, &mut [0]), Ok(false));
         assert_eq!(all[99].try_read_at(0, &mut [0]), Ok(true));
         (0..40).for_each(|n| assert_eq!(first_byte(&*all[n]), Ok(n as u8)));
@@ -303,7 +303,7 @@ mod tests {
         assert_eq!(first_byte(&**changed), Ok(200));
     }
 
-    /// Goal: a name that goes to another file shows the other one. Method: read, let go, another file of that name.
+    /// After `close_file`, a handle opens the file that has its name now.
     #[test]
     fn a_name_that_is_let_go_is_opened_anew() {
         let disk = disk_with(2);
@@ -318,8 +318,9 @@ mod tests {
         assert!(first_byte(&*file).unwrap_err().is_not_found());
     }
 
-    /// Goal: when the process has no descriptor left, files that are open and idle give theirs; else the call is told so, as
-    /// something that is no fault of the device. Method: a disk that gives three.
+    /// When the process has no descriptor left, idle files are closed to free some. If no file is
+    /// idle, the call fails as `Exhausted`, which does not blame the device. The disk allows three
+    /// open files.
     #[test]
     fn idle_files_give_their_descriptors() {
         let disk = disk_with(5);

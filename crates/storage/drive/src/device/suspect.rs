@@ -364,8 +364,9 @@ mod tests {
         suspicion
     }
 
-    /// Goal: the drawing of the module: slow against siblings for a while, never for one burst, not
-    /// when all are slow, back when calm, no flicker between. Method: a table of windows.
+    /// Checks the module's diagram. A drive becomes suspect if it stays slower than its siblings,
+    /// but not after one burst or if all drives are slow. It becomes healthy again when it is calm,
+    /// and does not flap between the two thresholds.
     #[test]
     fn slow_against_siblings_with_hysteresis() {
         let fresh = Suspicion::default();
@@ -390,9 +391,8 @@ mod tests {
         );
     }
 
-    /// Goal: on a quiet node whose device is busy with other things a drive is not suspect, and does not stay so: it happened
-    /// that one was for minutes, for its few writes took 65 ms and its siblings had none in those seconds. Method: windows
-    /// without busy siblings; calm ones with others between that are neither slow nor calm.
+    /// A drive whose few writes take 65 ms while its siblings are idle does not become suspect, and
+    /// does not stay suspect. Windows that are neither slow nor calm do not restart its recovery.
     #[test]
     fn who_cannot_be_compared_is_not_slow() {
         let (quick, idle) = ([of(1_000); 3], [Latency::default(); 3]);
@@ -404,7 +404,8 @@ mod tests {
         assert!(!back.is_suspect);
     }
 
-    /// Goal: a hang is seen at once, with or without siblings; of two drives the slow one is found.
+    /// A hang makes a drive suspect at once, with or without siblings. Of two drives, only the
+    /// slower one becomes suspect.
     #[test]
     fn a_hang_is_seen_at_once() {
         let hung = Latency { calls: 0, quantile_micros: 0, oldest_micros: HANG_MICROS };
@@ -437,7 +438,8 @@ mod tests {
         assert_eq!(meter.stalled_micros(), 0);
     }
 
-    /// Goal: the meter covers the quantile, forgets each window, and sees what is under way.
+    /// The meter reports each window's percentile, starts every window empty, and includes the
+    /// calls in progress.
     #[test]
     fn the_meter_measures() {
         let clock = ManualClock::at(1_000_000);

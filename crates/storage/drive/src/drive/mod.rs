@@ -96,8 +96,8 @@ impl Drive {
         self.handle_by(request, None, deadline, done);
     }
 
-    /// As [`Self::handle`], with the result of [`RunSearcher::search`], however old. A request that
-    /// still waits at `deadline` on the monotonic clock is not carried out.
+    /// As [`Self::handle`], with the result of [`RunSearcher::search`], which may be of any age. A
+    /// request that still waits at `deadline` on the monotonic clock is not carried out.
     pub fn handle_by(
         &mut self,
         request: DriveRequest,
@@ -108,7 +108,7 @@ impl Drive {
         self.parked.request(&mut self.parts, request, searched.unwrap_or_default(), done, deadline);
     }
 
-    /// Searches this drive's runs on any thread, for as long as the drive is open.
+    /// A searcher for this drive's runs. It works on any thread, for as long as the drive is open.
     #[must_use]
     pub fn run_searcher(&self) -> RunSearcher {
         RunSearcher(self.parts.core.table.layers.published_base())
@@ -133,8 +133,8 @@ impl Drive {
         self.parked.take_jobs()
     }
 
-    /// Delivers the result of a lookup, and retries the requests that waited for it or behind
-    /// those.
+    /// Delivers the result of a lookup. Retries the requests that waited for it, and the requests
+    /// that were queued behind them.
     pub fn on_loaded(&mut self, outcome: LoadOutcome) {
         self.parked.on_loaded(&mut self.parts, outcome);
         if self.parts.recount.goes_on() && self.parts.core.commits.fenced().is_none() {
@@ -147,12 +147,13 @@ impl Drive {
         self.parked.load_refused(&mut self.parts, number);
     }
 
-    /// Reads that wait for the device: run each on an I/O thread.
+    /// Takes the reads that have to wait for the device. Run each on an I/O thread.
     pub fn take_read_jobs(&mut self) -> Vec<ReadJob> {
         std::mem::take(&mut self.parts.read_jobs)
     }
 
-    /// From now on replies wait for [`Self::take_replies`]. For an owner that locks the drive.
+    /// Holds back decided replies until [`Self::take_replies`], so that an owner that locks the
+    /// drive can send them after unlocking.
     pub(crate) fn defer_replies(&mut self) {
         self.parts.deferred.get_or_insert_default();
     }
@@ -170,7 +171,7 @@ impl Drive {
         self.parts.core.uploads.clone()
     }
 
-    /// Whether [`Self::take_batch`] has one.
+    /// Whether [`Self::take_batch`] would return a batch.
     #[must_use]
     pub fn is_batch_due(&self) -> bool {
         let core = &self.parts.core;

@@ -199,7 +199,7 @@ fn recover(
     run_corruption::disown(&mut table, &volumes, &saved.store.runs.set())
         .map_err(|e| runs_fault(&*disk, &e))?;
     if table.layers.is_corrupt() {
-        // Replay has taken corrupt registers for empty ones.
+        // Replay has treated corrupt registers as empty, so these counts may be wrong.
         table.bucket_usage.reset();
         table.footprints.reset();
     }
@@ -277,10 +277,10 @@ fn next_open_count(last: u64, options: &DriveOptions) -> u64 {
     if options.accepts_loss { last.max(options.opened_before) + 2 } else { last + 1 }
 }
 
-/// The drive's initial memory of promises and Accepts. After a restart it is complete only from
-/// `now` on, so the drive can deny having accepted an operation only if that is later by more than
-/// the clock skew. A founding drive of a set has forgotten nothing at its first opening, so it can
-/// deny any operation at once.
+/// The drive's initial memory of promises and Accepts. After a restart, the memory is complete only
+/// from `now` on. The drive can then deny having accepted an operation only if the operation began
+/// after `now` by more than the clock skew. A founding drive of a set has forgotten nothing at its
+/// first opening, so it can deny any operation at once.
 fn memory(facts: &DurableFacts, open_count: u64, now: HybridTime) -> Promises {
     let memory = Promises::new(facts.floor.max(facts.ceiling), now);
     let is_new = open_count == 1 && facts.standing == Standing::Counting;
@@ -383,9 +383,9 @@ fn runs_fault(disk: &dyn Disk, error: &BaseError) -> DriveFault {
     }
 }
 
-/// Converts a manifest error. Without a manifest, the drive's content is unknown. If there is none,
-/// the drive is amnesic. If none is readable, because of bad sectors or because a newer version
-/// wrote them, an operator decides what happens to the files.
+/// Converts a manifest error. Without a manifest, the drive's content is unknown. If no manifest
+/// exists, the drive is amnesic. If manifests exist but are unreadable, because of bad sectors or
+/// because a newer release wrote them, an operator decides what happens to the files.
 fn manifest_fault(disk: &dyn Disk, error: ManifestError) -> DriveFault {
     let path = disk.name().to_owned();
     match error {

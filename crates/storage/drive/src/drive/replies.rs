@@ -36,7 +36,8 @@ pub(super) struct DecidedReply {
 }
 
 impl DecidedReply {
-    /// Sends it as soon as its batch is durable. Returns a job if it has to wait for the device.
+    /// Sends the reply as soon as its batch is durable. Returns a job if the reply has to wait for
+    /// a read from the device.
     pub(super) fn send(self, commits: &Arc<CommitWaiters>) -> Option<ReadJob> {
         let Self { body, basis, done, span } = self;
         let _within = span.enter();

@@ -35,7 +35,7 @@ const CAPACITY_BYTES: u64 = 1 << 40;
 const TICK_MICROS: u64 = TICK.as_micros() as u64;
 
 /// The most missed rounds that a drive catches up on after it was idle. Erasing a bucket takes
-/// three.
+/// three rounds.
 const MISSED_TICKS_MAX: u64 = 3;
 
 /// A drive, with ways to inspect and damage what it stores. Its methods panic if the drive fails.
@@ -292,7 +292,8 @@ impl SimDrive {
         }
     }
 
-    /// Promises every key at `ballot`, as a restart does with the promise ceiling.
+    /// Promises `ballot` for every key. A restart does the same with the promise ceiling, which is
+    /// the durable upper limit of the drive's promises.
     pub fn promise_all(&mut self, ballot: Ballot) {
         self.record(&Record::Ceiling(ballot));
         self.drive.parts.core.promises.floor = self.floor().max(ballot);

@@ -181,7 +181,8 @@ impl Drive {
         });
     }
 
-    /// Logs that a shard is corrupt. If that is abandoned, the shard is checked again later.
+    /// Writes a log record that a shard is corrupt. If this step is abandoned, the shard is checked
+    /// again later.
     fn record_loss(&mut self, lost: LostShard) {
         let operation = lost.operation;
         let work = move |parts: &mut Parts| parts.verification.record_loss(&mut parts.core, &lost);

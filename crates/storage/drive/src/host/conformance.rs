@@ -343,7 +343,8 @@ impl Rig {
         }
     }
 
-    /// An excerpt has its own checksum (INV-BLOCK-1). An impossible one gets the whole block.
+    /// Checks that an excerpt has its own checksum (INV-BLOCK-1), and that a request for an empty
+    /// or out-of-range excerpt returns the whole block.
     async fn check_excerpts(&self, sample: &SampleVersion, shard: usize) {
         let read = self.shard_read(sample, shard, 1, 1);
         let fetch = async |excerpt| {

@@ -25,8 +25,8 @@ use tokio::{
 
 use crate::log::commits::Completion;
 
-/// The permits that admitted a batch to the node. They are released together unless the replies
-/// come in parts, because the whole node contends for the semaphores.
+/// The permits that admitted a batch to the node. The whole node contends for their semaphores, so
+/// they are released together unless the replies come in parts.
 pub struct BatchPermits {
     /// One for each request.
     pub(crate) operations: OwnedSemaphorePermit,
@@ -173,8 +173,8 @@ impl PendingReplies {
         loop {
             let wait = self.look_at.min(self.until);
             let is_over = timeout_at(wait, &mut self.complete).await.is_ok() || wait == self.until;
-            // Checks are at 1, 2, 4, ... times `SIBLINGS_WAIT`. After the first, a reply therefore
-            // waits for other drives no longer than it took itself.
+            // Checks are at 1, 2, 4, ... times `SIBLINGS_WAIT`. A reply that arrives after the
+            // first check therefore waits for other drives no longer than it took to arrive.
             self.look_at += self.look_again;
             self.look_again *= 2;
             let mut part = self.gather.take();
@@ -257,9 +257,9 @@ mod tests {
         (*place, result.as_ref().err().map(DriveError::class))
     }
 
-    /// Goal: every request has exactly one answer, whatever happens to it, and those that are there wait for a late one
-    /// no longer than they took, or a moment. Method: one is answered at once, one dropped after 90 ms, one late; the clock
-    /// is tokio's.
+    /// Every request gets exactly one reply. A reply that has arrived waits for a late one no
+    /// longer than it took to arrive, or `SIBLINGS_WAIT` if that is longer. One request is answered
+    /// at once, one is dropped after 90 ms, and one misses the deadline.
     #[tokio::test(start_paused = true)]
     async fn answers_do_not_wait_for_a_late_one() {
         let (gathering, gather) = PendingReplies::new(DRIVES, None, within(1_000));
@@ -293,8 +293,8 @@ mod tests {
         third.answer(Ok(DriveReply::Done));
     }
 
-    /// Goal: in the ordinary case there is one part, at once; what admitted a request is given back with its answer, or when
-    /// the caller goes. Method: permits are counted.
+    /// Normally all replies come at once, in one part. A request's permits are released with its
+    /// reply, or when the caller stops waiting.
     #[tokio::test(start_paused = true)]
     async fn permits_come_back_with_answers_or_with_the_caller() {
         let room = Arc::new(Semaphore::new(3));

@@ -17,7 +17,8 @@ use holdfast_drive_api::ShardRead;
 
 use crate::volume::read::Medium;
 
-/// Reads that a drive remembers. With shards of 1 MiB that is more than its share of a page cache.
+/// The number of reads that a drive remembers. With shards of 1 MiB, they cover more data than the
+/// drive's share of a page cache.
 const SLOTS: usize = 1 << 16;
 
 /// Shorter reads always use the page cache, because neighbouring ranges share their blocks.
@@ -34,7 +35,8 @@ const SPEED_SCORE_MAX: u8 = 32;
 
 /// The last reads of one drive.
 pub(crate) struct RecentReads {
-    /// A collision only makes one read use the less suitable method.
+    /// A hash table with the fingerprints of recent reads. A collision only makes one read use the
+    /// less suitable method.
     fingerprints: Box<[AtomicU32]>,
     speed_score: AtomicU8,
 }

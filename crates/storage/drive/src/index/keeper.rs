@@ -1,8 +1,9 @@
 //! [`IndexKeeper`]: manages one drive's index, and decides whether scans may use it.
 //!
 //! The index becomes *trusted* when it is opened with a certificate at or after the manifest's log
-//! position, or when it has been rebuilt from the runs. Any [`IndexError`], or a sample that
-//! differs from the runs, ends that. While no index is trusted, the runs serve all scans.
+//! position, or when it has been rebuilt from the runs. It stops being trusted after any
+//! [`IndexError`], or if a sample differs from the runs. While no index is trusted, the runs serve
+//! all scans.
 //!
 //! A checkpoint makes its run durable, *feeds* it to the index ([`IndexKeeper::apply`]), stores the
 //! manifest, and then drops the memtable. The index is therefore never behind the runs that serve

@@ -238,7 +238,8 @@ mod tests {
         index
     }
 
-    /// Goal: replay is idempotent and never goes back. Method: old puts and removes over newer ones.
+    /// A put or remove from an older log position does not change a newer value, so updates can be
+    /// repeated.
     #[test]
     fn the_higher_position_wins() {
         let index = filled(&MemoryMedium::new());
@@ -252,8 +253,9 @@ mod tests {
         assert_eq!(of_k(), []);
     }
 
-    /// Goal: INV-INDEX-1 at opening. Method: crash with changes half kept, cut, flip, wipe; each is
-    /// refused; a crash that keeps nothing, or a clean end, is not.
+    /// Opening refuses an index that differs from its certificate (INV-INDEX-1): after a crash that
+    /// kept uncertified changes, a truncation, a wipe or a flipped bit. The index still opens after
+    /// a clean close, or after a crash that kept no uncertified change.
     #[test]
     fn an_index_that_is_not_the_certified_one_is_refused() {
         let medium = MemoryMedium::new();

@@ -35,9 +35,9 @@ pub use self::{
     sled::SledIndex,
 };
 
-/// The largest value that is stored in the index. For a larger one, the index notes that it is in
-/// the runs. A leaf of sled should have many records, and sled stores values above about 128 KiB in
-/// files that it does not sync.
+/// The largest value that is stored in the index. For a larger value, the index only records that
+/// it is in the runs. The limit is low because a leaf of sled should have many records, and because
+/// sled stores values above about 128 KiB in files that it does not sync.
 pub(crate) const INDEX_VALUE_BYTES_MAX: usize = 4 << 10;
 
 /// The most records in one page of a scan, which also limits the work between two progress reports.

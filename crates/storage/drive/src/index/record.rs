@@ -174,7 +174,7 @@ impl Certificate {
 mod tests {
     use super::*;
 
-    /// Goal: no cut, flipped bit or foreign key passes for a record. Method: try each.
+    /// A record is rejected if it is truncated, has a flipped bit, or is read under another key.
     #[test]
     fn only_the_record_sealed_under_the_key_opens() {
         let record = seal(b"key", Lsn(7), b"value");
@@ -191,7 +191,7 @@ mod tests {
         }
     }
 
-    /// Goal: long values become pointers. Method: one byte on either side of the border.
+    /// A value of exactly the size limit is stored, and one byte more makes it `InRuns`.
     #[test]
     fn values_beyond_the_limit_are_pointers() {
         let long = vec![9; INDEX_VALUE_BYTES_MAX + 1];
@@ -201,7 +201,7 @@ mod tests {
         assert!(matches!(opened, IndexValue::Value { bytes, .. } if bytes == fits));
     }
 
-    /// Goal: a certificate is read back whole or not at all. Method: round trip, every cut and bit.
+    /// A certificate round-trips, and every truncation or flipped bit is rejected.
     #[test]
     fn certificates_round_trip_and_refuse_corruption() {
         let digest = Digest { count: 5, sum: 1 << 100 };

@@ -11,7 +11,8 @@ use crate::lsm::runs::{RunContent, RunItem};
 
 use super::{INDEX_VALUE_BYTES_MAX, IndexScanPage, IndexValue, span::SPANS};
 
-/// The number of records in a sample. They take a few milliseconds, whereas a merge takes seconds.
+/// The number of records in a sample. Comparing them takes a few milliseconds, whereas a merge
+/// takes seconds.
 pub(crate) const SAMPLE_RECORDS: usize = 512;
 
 /// A cursor that cycles through all keys of the index, one stretch at a time.
@@ -136,8 +137,9 @@ mod tests {
         (0..count).map(|_| (key(random()), (random() % 50, value(random())))).collect()
     }
 
-    /// Goal: what agrees is never accused, and one lost, added, stale or other record always is, when it
-    /// lies within what both pages show. Method: random models, the pages cut at random, one change.
+    /// Equal pages never disagree. A lost, added, stale or altered record is always found if it is
+    /// in the range that both pages cover. The test makes one change to random contents, with
+    /// random page limits.
     #[test]
     fn one_change_is_found_and_none_is_not() {
         for seed in 0..2_000 {
@@ -160,7 +162,7 @@ mod tests {
                     Some(key)
                 }
                 _ => {
-                    // Of a value that lies in the runs the index knows no more than the position.
+                    // Use a short value, because the index stores only the position of a long one.
                     wrong.get_mut(&key).expect("there").1 = vec![7; 9];
                     Some(key)
                 }
@@ -173,7 +175,7 @@ mod tests {
         }
     }
 
-    /// Goal: the stretches go through all spans, and begin again. Method: a walk of a few.
+    /// The sampler goes through all spans, and then starts again with the first.
     #[test]
     fn stretches_go_round() {
         let mut sampler = Sampler::default();

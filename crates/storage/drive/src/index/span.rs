@@ -42,8 +42,8 @@ mod tests {
     use super::*;
     use crate::value::{LOCATION_SPACE, TOMBSTONE_SPACE, UNSETTLED_SPACE};
 
-    /// Goal: held is every keyspace but that of objects, and of a drive's own records the repairs alone.
-    /// Method: every first byte.
+    /// The index covers every keyspace except that of objects. Of the drive's own records, it
+    /// covers only the repair records.
     #[test]
     fn queues_and_tables_are_held() {
         for byte in 0..=u8::MAX {
@@ -56,7 +56,7 @@ mod tests {
         }
     }
 
-    /// Goal: a range is held only as a whole. Method: ranges on either side of each border.
+    /// A range counts as covered only if it is completely within one span.
     #[test]
     fn ranges_are_held_whole() {
         assert!(holds_range(&[2], Some(&[7])) && holds_range(&[3, 1], Some(&[3, 2])));

@@ -99,7 +99,7 @@ impl BatchHeader {
 mod tests {
     use super::*;
 
-    /// Goal: no header with a flipped bit is taken for a header. Method: flip every bit.
+    /// A header with any one bit flipped is rejected.
     #[test]
     fn a_flipped_bit_is_never_a_header() {
         let header = BatchHeader {

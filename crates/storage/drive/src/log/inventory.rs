@@ -26,8 +26,9 @@ const MOVE_BYTES: u64 = 40;
 /// The share of a completely live segment. Shares are in units of 1/1024.
 pub(crate) const WHOLE: u16 = 1024;
 
-/// A segment with a larger live share is compacted only after a shard in it was dropped. Otherwise
-/// a drive that has just filled up would rewrite its whole log to gain the padding of its batches.
+/// A segment with a larger live share than this, if it was started since the drive was opened, is
+/// compacted only after one of its shards was dropped. Otherwise a drive that has just filled up
+/// would rewrite its whole log only to reclaim the padding of its batches.
 const DENSE: u16 = WHOLE / 10 * 9;
 
 /// The usage of one segment, as a manifest stores it.
@@ -42,7 +43,8 @@ pub struct SegmentUse {
 }
 
 impl SegmentUse {
-    /// The bytes that compaction would gain. An empty segment is freed without it.
+    /// The bytes that compaction would gain. This is 0 for an empty segment, which is freed without
+    /// compaction.
     const fn dead_bytes(&self) -> u64 {
         let moved = self.live_bytes + self.live_shards * MOVE_BYTES;
         if self.live_shards == 0 { 0 } else { self.bytes.saturating_sub(moved) }
@@ -352,8 +354,8 @@ impl SegmentInventory {
         self.free.first().map(|(bytes, _)| *bytes)
     }
 
-    /// The sparsest segment below a number with a live share of at most `share_max`, and at most
-    /// `live_bytes_max` to move.
+    /// The sparsest segment with a number below `id`, a live share of at most `share_max`, and at
+    /// most `live_bytes_max` to move.
     #[must_use]
     pub(crate) fn sparsest_below(
         &self,
@@ -391,7 +393,7 @@ impl SegmentInventory {
 
     /// Drops the segments whose files are gone, because they were removed or renumbered while free.
     /// If such a segment still seems to have live shards, for example because corruption hid the
-    /// drop of one, it is marked as missing instead.
+    /// record that dropped a shard, it is marked as missing instead.
     pub fn retain(&mut self, is_there: impl Fn(u32) -> bool) {
         let gone = self.map.iter().filter(|(id, _)| !is_there(*id));
         let gone: Vec<(u32, bool)> = gone.map(|(id, used)| (id, used.live_shards == 0)).collect();
@@ -411,8 +413,9 @@ impl SegmentInventory {
 mod tests {
     use super::*;
 
-    /// Goal: what is kept in order is what a walk would find, whatever happens in which order; and a copy of the map stays as
-    /// it was. Method: shards come and go at random over some segments; after each step all is compared with plain counts.
+    /// The sorted sets always agree with a search of all segments, and a clone of the map does not
+    /// see later changes. The test adds and drops shards at random, and compares the inventory with
+    /// plain counts after each step.
     #[test]
     fn the_order_is_that_of_a_walk() {
         let mut inventory = SegmentInventory::default();
@@ -463,8 +466,8 @@ mod tests {
         assert_eq!(inventory.map().above(1058).collect::<Vec<_>>(), [1059, 3000]);
     }
 
-    /// Goal: padding alone does not get a dense segment compacted, and one deleted shard does.
-    /// Method: a segment that is 95 % live, before and after it loses a small shard.
+    /// Padding alone does not get a dense segment compacted, but one deleted shard does. The
+    /// segment is 95 % live.
     #[test]
     fn dense_segment_is_offered_only_after_a_delete() {
         let mut inventory = SegmentInventory::default();
@@ -481,7 +484,7 @@ mod tests {
         assert!(!inventory.has_sparse_in(1..2, DENSE));
     }
 
-    /// Goal: free segments are counted, and the shortest that is long enough is taken. Method: three lengths.
+    /// Free segments are counted, and the shortest one that is long enough is taken.
     #[test]
     fn free_segments_are_taken_by_length() {
         let mut inventory = SegmentInventory::default();
@@ -497,8 +500,8 @@ mod tests {
         assert_eq!((inventory.free(), inventory.free_bytes(), inventory.len()), (1, 20, 1));
     }
 
-    /// Goal: a segment whose file is gone is neither read, moved nor used again, and what seems to live there can still be
-    /// dropped. Method: one with a shard, one without.
+    /// A segment whose file is gone is never read, compacted or reused. The shards that it still
+    /// seems to hold can be dropped.
     #[test]
     fn what_is_gone_is_never_free() {
         let mut inventory = SegmentInventory::default();
@@ -514,7 +517,8 @@ mod tests {
         assert_eq!(inventory.len(), 0);
     }
 
-    /// Goal: what was read out is not offered again until it is told to be. Method: a sparse segment.
+    /// A segment that is marked as compacted is not offered for compaction again until that flag is
+    /// cleared.
     #[test]
     fn what_was_read_out_is_left_alone() {
         let mut inventory = SegmentInventory::default();

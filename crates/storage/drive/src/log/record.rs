@@ -159,8 +159,8 @@ pub enum Record {
         /// Every key counts as promised at this ballot or higher.
         floor: Ballot,
     },
-    /// These open ranges are complete again. It also opens a hidden range with its intact keys: see
-    /// `CorruptRanges::fill`.
+    /// Marks these open ranges as filled. The record can also name a hidden range, which is then
+    /// opened and keeps its intact keys: see `CorruptRanges::fill`.
     Filled(Vec<CorruptRange>),
     /// These filled ranges have no void item left in the runs or the index, and are forgotten.
     Healed(Vec<CorruptRange>),
@@ -176,7 +176,7 @@ pub enum Record {
         /// The encoded register key.
         register: Bytes,
     },
-    /// The drive's counters as the tally has recomputed them, exact as of this record.
+    /// The drive's counters as `state::table::tally` has recomputed them, exact as of this record.
     Tally(RecomputedCounters),
     /// Sets the number of entries that refer to an operation.
     References {

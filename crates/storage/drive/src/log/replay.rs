@@ -53,7 +53,8 @@ pub(crate) struct Replay<'a> {
 }
 
 /// Applies every record from `start` to the end of the chain, checks that no later batch exists,
-/// and makes the replayed batches durable. If `start` is ordered, earlier segments are not opened.
+/// and makes the replayed batches durable. If `start.is_ordered` is set, segment numbers increase
+/// along the log, so segments before `start` are not opened.
 ///
 /// # Errors
 /// - [`DriveFault::Amnesic`] if batches are missing.
@@ -222,11 +223,12 @@ impl ReplayWalk {
     }
 
     /// Finds a segment with unreadable sectors where the next batch may be stored. That batch may
-    /// have been acknowledged. A torn write is no such case, because it is readable, and bad
-    /// sectors elsewhere are in space that the chain has not reached.
+    /// have been acknowledged. A torn write does not count, because it is readable. Bad sectors
+    /// elsewhere do not count either, because the chain has not reached them.
     fn lost_end(&mut self) -> Result<Option<u32>, DiskError> {
         let LogPosition { segment, offset, batch, is_ordered, .. } = self.at;
-        // The batch may also start the next segment, or a segment that has its header.
+        // The batch may also be at the start of the next segment, or of a segment whose first
+        // header has the batch's number.
         let next = self.files.range(segment + 1..).next().map(|(id, _)| *id);
         let unclear = next.filter(|id| is_ordered && self.unclear.contains(id));
         let shown = self.first.iter().filter(|(_, header)| header.number == batch);

@@ -78,7 +78,8 @@ fn sync_names(disk: &dyn Disk, directory: &str) -> Result<(), DiskError> {
 }
 
 /// Prepares a free segment for reuse by renaming it to a number above all others, because segment
-/// numbers increase along the log. Its old content has lower batch numbers than anything to come.
+/// numbers increase along the log. Its old content is harmless, because its batch numbers are lower
+/// than those of all future batches.
 ///
 /// 1. Check the file. A lost file keeps its number, because it can be neither renamed nor written.
 /// 2. Rename it and fsync the directory. After a crash it is free under either number.
@@ -161,13 +162,12 @@ mod tests {
         sim::{InjectedFault, SimDisk},
     };
 
-    /// Goal: a file that an open finds is safe before anything relies on it. The crash test found a
-    /// volume that was renamed by a process that died before it synced the directory: the next one
-    /// put
-    /// acknowledged bytes into it, and then the power went, and the volume with it.
+    /// A file that `list_numbered` returns survives a power cut, even if the process that renamed
+    /// it died before it synced the directory. Otherwise, acknowledged bytes could be lost with the
+    /// file's name.
     ///
-    /// Method: the creation fails at each of its calls; what the next open finds is written and synced;
-    /// then the power goes, in many ways.
+    /// The test makes each call of the creation fail in turn. It then writes and syncs the file
+    /// that it finds, and cuts the power with several seeds.
     #[test]
     fn a_file_found_is_safe() {
         let mut found_once = false;

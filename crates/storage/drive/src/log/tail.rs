@@ -25,7 +25,8 @@ use crate::{
 pub struct LostTail {
     /// The number of batches from the gap to the last one that was found. 0 if there is no gap.
     pub batches: u64,
-    /// The encoded keys of the registers that these batches changed, as far as intact ones show.
+    /// The encoded keys of the registers that these batches changed. Only intact batches
+    /// contribute.
     pub registers: BTreeSet<Bytes>,
     /// The segments to erase, each with its first offset and its end.
     extents: Vec<(u32, u64, u64)>,
@@ -65,7 +66,8 @@ impl LostTail {
                     tail.read_batch(&mut reader, offset, &header, &kept)?;
                 }
             }
-            // In a log that is not ordered, any other segment may hold live shards.
+            // If segment numbers do not increase along the log, any other segment may hold live
+            // shards. Bad sectors then justify erasing only the segment in which the chain ends.
             let has_bad_sectors = reader.has_lost && (end.is_ordered || id == end.segment);
             if first < reader.len && (has_batches || has_bad_sectors) {
                 tail.extents.push((id, first, reader.len));

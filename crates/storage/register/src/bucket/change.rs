@@ -29,8 +29,8 @@
 //! Relisting also marks the drives that it queries, so a write that the listing does not show can
 //! never be chosen (INV-BUCKET-3). A crash after each step has these effects:
 //!
-//! - Marking, Spreading: writes wait until the deletion is overdue. The next request that finds it
-//!   then continues from Spreading.
+//! - Marking, Spreading: writes wait until the deletion is overdue. The next request that finds the
+//!   overdue deletion continues from Spreading.
 //! - Deciding: the outcome is final, and drives learn it from the next request.
 //! - Informing: drives know a bucket whose creation no client has seen succeed.
 //! - Setting: some requests still use the old settings. No client has seen the change succeed.
@@ -128,7 +128,8 @@ enum BucketGoal {
     Settle,
 }
 
-/// The step whose reply is awaited. Two registrations are the states before and after a change.
+/// The step whose reply is awaited. In a variant with two registrations, they are the states before
+/// and after the change.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 enum BucketStep<E> {
     Reading,
@@ -260,7 +261,8 @@ impl<E> BucketChange<E> {
                 let outcome = next(deleting, phase, now_micros);
                 self.go_on(BucketStep::Deciding(deleting, outcome, None))
             }
-            // Another request has ended the deletion. The reply to this write shows the outcome.
+            // Another request has ended the deletion. The reply to the next `Replace` shows how it
+            // ended.
             (BucketStep::Relisting(deleting), BucketReply::Outdated) => {
                 let outcome = next(deleting, BucketPhase::Live, now_micros);
                 self.go_on(BucketStep::Deciding(deleting, outcome, None))
@@ -292,8 +294,8 @@ impl<E> BucketChange<E> {
                 self.go_on(BucketStep::Deciding(deleting, outcome, Some(error)))
             }
             BucketStep::Enforcing(_) => ControlFlow::Break(BucketOutcome::Unenforced(error)),
-            // The mark already keeps out requests of the old epoch. The final stamp would only have
-            // saved them a wait.
+            // Drives already refuse requests of the old epoch, because they know the `Deleting`
+            // stamp. The final stamp would only have saved those requests a wait.
             BucketStep::Closing(outcome) if outcome.stamp.phase == BucketPhase::Deleted => {
                 self.on_deletion(outcome.stamp.id, true)
             }

@@ -61,8 +61,8 @@ impl<E> FollowedBucket<E> {
         self.refused.take()
     }
 
-    /// The newest stamp that a drive has named in a refusal. Earlier decisions are not valid for
-    /// it.
+    /// The newest stamp that a drive has named in a refusal. Decisions that were made under an
+    /// older stamp are not valid for this stamp.
     pub const fn changed(&self) -> Option<BucketStamp> {
         self.newest
     }
@@ -96,8 +96,9 @@ mod tests {
         Refusal::BucketOutdated { current: stamp(epoch) }
     }
 
-    /// Goal: a round goes out under the newest bucket that any drive named, and each is decided on once. Method: drives that know
-    /// different ones; a decision that was taken for one that is newer yet.
+    /// Each round uses the newest stamp that any drive has named, and the write is decided only
+    /// once for each stamp. The test has drives name different stamps, and records a decision for a
+    /// stamp that is newer than all of them.
     #[test]
     fn rounds_follow_the_newest_stamp() {
         let mut bucket = FollowedBucket::<()>::new(stamp(1));
@@ -116,7 +117,8 @@ mod tests {
         assert!(bucket.refused().is_some() && bucket.changed() == Some(stamp(6)));
     }
 
-    /// Goal: nobody is told that nothing was written when something may have been. Method: each failure after a change.
+    /// After a bucket change, a request is retried only if its failure guarantees that nothing was
+    /// written.
     #[test]
     fn a_change_explains_what_was_not_written() {
         let (need, have) = (3, 1);

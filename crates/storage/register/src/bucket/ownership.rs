@@ -68,8 +68,8 @@ pub enum WindowState {
     Clearing = 3,
 }
 
-/// The range that is being moved. It concerns only the keys that `from` placed when it was opened,
-/// and of those only the ones whose set differs between its two maps.
+/// The range that is being moved. A key in the range moves only if it had the map `from` when the
+/// window was opened, and if `from` and `to` place it in different sets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MoveWindow {
     /// The keys.
@@ -170,8 +170,8 @@ impl Ownership {
         Some((KeyRange { start: start.max(cursor).clone(), end }, *map))
     }
 
-    /// Opens a window for the keys of `range` that have the map of its first key, unless one is
-    /// open. A range with several maps needs cluster level 4.
+    /// Opens a window for those keys of `range` that have the same map as its first key. Returns
+    /// `None` if a window is already open. A range with several maps needs cluster level 4.
     #[must_use]
     pub fn opened(&self, range: KeyRange, to: u32, mover: OperationId) -> Option<Self> {
         if self.window.is_some() {
@@ -182,7 +182,9 @@ impl Ownership {
         Some(Self { ranges: self.ranges.clone(), window: Some(window) })
     }
 
-    /// Within `range`, replaces the map of its first key by one that places every key alike.
+    /// Gives the map `to` to those keys of `range` that have the same map as its first key, without
+    /// moving them. Both maps must place every key in the same set. Returns `None` if a window is
+    /// open.
     #[must_use]
     pub fn relabelled(&self, range: &KeyRange, to: u32) -> Option<Self> {
         let from = self.map_of(&range.start);
@@ -423,8 +425,9 @@ mod tests {
     }
 
     proptest! {
-        /// The model checker follows one key. This shows that each key of a bucket is such a key:
-        /// its map changes only when a window that contains it is handed over with it.
+        /// The model checker follows only one key. This test shows that every key of a bucket
+        /// behaves like that key: its map changes only when a window that contains the key is
+        /// handed over, and the key is not left behind.
         #[test]
         fn ranges_place_keys_like_a_table_of_all_keys(
             windows in vec((2_u32..5, 0_usize..20, 0_usize..24, any::<u32>()), 1..12),

@@ -14,7 +14,8 @@
 use holdfast_types::{BucketEpoch, BucketId, BucketPhase, BucketStamp, OperationId};
 
 /// The time after which a creation or deletion is overdue, and any request may complete it. It is
-/// longer than the clock skew limit and the calls of either change, and shorter than clients wait.
+/// longer than the clock skew limit and than the calls that either change makes, but shorter than
+/// the timeouts of clients.
 pub const STEP_MICROS: u64 = 15_000_000;
 
 /// The part of a bucket's record that the protocol depends on. Two equal registrations stand for
@@ -95,9 +96,10 @@ impl Replacement {
     pub fn decide(&self, current: Option<Registration>) -> ReplacementDecision {
         let is_claim = self.from.is_none();
         let is_end = self.to.stamp.phase == BucketPhase::Deleted;
-        // Two deletions in one microsecond write equal `Deleting` registrations, and only the one
-        // that wrote it may report success. The conditional write recognizes its own entry by the
-        // operation ID.
+        // Two deletions in the same microsecond produce equal `Deleting` registrations, and only
+        // the request whose write took effect may report success. An equal registration therefore
+        // does not count as already applied. The conditional write recognizes its own entry by the
+        // operation ID instead.
         let is_mark = self.to.stamp.phase == BucketPhase::Deleting;
         match current {
             _ if current == self.from => ReplacementDecision::Write,
@@ -124,7 +126,8 @@ mod tests {
         Registration { stamp: BucketStamp { phase, ..fresh.stamp }, ..fresh }
     }
 
-    /// Goal: the table of legal transitions is the drawing above. Method: the whole matrix.
+    /// Tries every pair of phases, and checks that only the transitions in the module's diagram are
+    /// legal.
     #[test]
     fn the_matrix_of_transitions() {
         use BucketPhase::{Creating, Deleted, Deleting, Live};
@@ -147,9 +150,10 @@ mod tests {
         assert_eq!((marked.stamp.epoch.0, marked.settings), (3, settings), "they stay with it");
     }
 
-    /// Goal: of two that meet the same registration one is carried out, and a change is never taken back by who
-    /// began it. Method: every replacement against nothing, the expected, the outcome, another epoch of
-    /// the same incarnation, and another incarnation.
+    /// Of two replacements that start from the same registration, only one is carried out, and a
+    /// request never undoes its own change. Each replacement is decided against no bucket, the
+    /// expected registration, the new one, other epochs of the same incarnation, and another
+    /// incarnation.
     #[test]
     fn the_matrix_of_replacements() {
         use ReplacementDecision::{AlreadyApplied, Overtaken, Write};

@@ -37,9 +37,10 @@ impl BucketRequest {
 
 /// Whether the stamps that a set's drives know for an incarnation show that it was deleted.
 ///
-/// Its data is erased only if this holds and the registry does not know the incarnation either
-/// (INV-BUCKET-4). A lost registry therefore erases nothing. Neither does a reverted deletion that
-/// drives still show as `Deleting`, because the registry still has that bucket.
+/// The bucket's data is erased only if this is true and the registry does not know the incarnation
+/// either (INV-BUCKET-4). Losing the registry therefore erases nothing. A reverted deletion that
+/// drives still show as `Deleting` erases nothing either, because the registry still has that
+/// bucket.
 #[must_use]
 pub fn is_deleted(known: impl IntoIterator<Item = BucketStamp>) -> bool {
     let newest = known.into_iter().max_by_key(|stamp| stamp.epoch);
@@ -56,7 +57,7 @@ mod tests {
         BucketStamp { id: BucketId(7), epoch: BucketEpoch(epoch), phase }
     }
 
-    /// Goal: only a live bucket serves, and a request does not begin again for ever. Method: every phase; count.
+    /// Requests get a stamp only for a live bucket, and their retries are limited.
     #[test]
     fn requests_go_to_live_buckets_alone() {
         use BucketPhase::{Creating, Deleted, Deleting, Live};
@@ -72,7 +73,7 @@ mod tests {
         assert_eq!(begun, CHANGES_MAX as usize);
     }
 
-    /// Goal: the newest word of the drives decides. Method: the table.
+    /// Only the stamp with the highest epoch decides whether the bucket was deleted.
     #[test]
     fn the_newest_stamp_tells_of_a_deletion() {
         use BucketPhase::{Deleted, Deleting, Live};

@@ -52,8 +52,9 @@ impl Conditional {
         self.shape.as_ref().is_some_and(|shape| shape.earlier.contains(&operation))
     }
 
-    /// If `head` is an earlier encoding, sends the current one with the same order (INV-REG-5). The
-    /// earlier one, chosen or not, cannot get enough holders on the remaining drives.
+    /// If `head` is an earlier encoding, sends the current encoding with the same order
+    /// (INV-REG-5). Whether or not the earlier encoding was chosen, it cannot get enough holders on
+    /// the remaining drives.
     pub(super) fn replace_earlier_encoding(
         &mut self,
         ballot: Ballot,

@@ -1,9 +1,10 @@
 //! [`Subject::Behind`](super::Subject::Behind): a write to an old version that depends on the
 //! newest ones.
 //!
-//! A key may have any number of versions between those, so each ballot has two Prepares: one for
-//! the versions down to the anchor, then one for the register. A promise covers the whole key, so
-//! what the first one showed still holds when the Accept is chosen (INV-VERSION-7).
+//! A key may have any number of versions between the newest ones and the written one, so each
+//! ballot has two Prepares: the first for the versions down to the anchor, and the second for the
+//! written register. A promise covers the whole key, so the result of the first Prepare is still
+//! valid when the Accept is chosen (INV-VERSION-7).
 
 use holdfast_types::{Ballot, Quorum, VersionId};
 
@@ -17,11 +18,13 @@ use crate::{
 pub(super) struct Successors {
     /// The live versions from the newest down to the anchor; none if the anchor is gone.
     pub(super) live: Vec<Candidate>,
-    /// The highest ballot among them, tombstones included.
+    /// The highest ballot among the heads of the key's other registers in the replies, including
+    /// tombstones.
     pub(super) newest: Ballot,
 }
 
-/// The position through which a front is extended so that it ends at a live `anchor`.
+/// The version ID just before `anchor`. A front that is extended through this ID ends at `anchor`,
+/// if that version is settled and live.
 pub(super) const fn before(anchor: VersionId) -> VersionId {
     VersionId(anchor.0 - 1)
 }

@@ -156,9 +156,11 @@ impl Conditional {
         }
     }
 
-    /// Decides on a thin entry if no drive can add a shard, so that a full set can delete it.
+    /// Handles an adoption that got too few holders. If no drive can add a shard, the write
+    /// continues with the thin entry, so that objects can still be deleted from a full set.
     fn fall_back(&mut self, mut adopting: Adopting, short: TooFew) -> Step<DecideOutcome> {
-        // Only an expiry adopts a chosen entry twice, because it needs firm successors.
+        // Only an expiry adopts a chosen entry twice, because it needs the newer versions to be
+        // firm. It must fail if one of them is still thin.
         let is_repeated = self.has_resolved(adopting.candidate());
         match adopting.fall_back(self.drives) {
             Fallback::Thin if !is_repeated => self.adopted(adopting, AfterAdoption::Resolved),

@@ -116,8 +116,9 @@ pub fn written_by(current: Option<Candidate>, operation: OperationId) -> Option<
 mod tests {
     use super::*;
 
-    /// Goal: the parts named are chosen, the last mention of a number counts, and each mismatch is told apart.
-    /// Method: the table, over parts 1, 2 and 5 with tags.
+    /// The listed parts are selected, the last of several items with one number counts, and each
+    /// kind of mismatch has its own error. The upload has the parts 1, 2 and 5, with a letter in
+    /// place of each ETag.
     #[test]
     fn the_parts_named_make_the_object() {
         let frozen = BTreeMap::from([(1, 'a'), (2, 'b'), (5, 'e')]);

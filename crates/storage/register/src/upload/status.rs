@@ -222,8 +222,9 @@ mod tests {
         UploadStatus::Completing { operation, request: Bytes::new(), deadline_micros: 9 }
     }
 
-    /// Goal: the table of legal transitions is the drawing above. Method: every transition of operation 1 from
-    /// nothing, Open, its own completion, another's, and Completed before and after the answer's time.
+    /// Only the transitions in the module's diagram are legal, plus a Finish of a reopened upload
+    /// by its own coordinator. Each transition of operation 1 is tried on no upload, on `Open`, on
+    /// its own completion, on another completion, and on `Completed` before and after its deadline.
     #[test]
     fn the_matrix_of_transitions() {
         let completed = |deadline_micros| UploadStatus::Completed {
@@ -272,8 +273,8 @@ mod tests {
         }
     }
 
-    /// Goal: drives tell the phases apart by prefix alone, and completions of different operations
-    /// from each other. Method: hold every prefix against every phase; there and back.
+    /// The prefix alone lets a drive distinguish the phases, and also the completions of different
+    /// operations. The test compares every prefix with every stored phase, and decodes each phase.
     #[test]
     fn prefixes_match_their_phase_alone() {
         let phases = [

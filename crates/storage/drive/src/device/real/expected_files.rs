@@ -15,8 +15,8 @@ use parking_lot::Mutex;
 /// The files in these directories stay open for a long time.
 const DIRECTORIES: [&str; 3] = ["log/", "volumes/", "runs/"];
 
-/// The names that one call checks. With a call every second, the 15,000 volumes of a large drive
-/// take four minutes.
+/// The number of names that one call checks. With a call every second, checking the 15,000 volumes
+/// of a large drive takes four minutes.
 const NAMES_PER_CHECK: usize = 64;
 
 /// The data files that were opened, and that the drive has not removed.
@@ -31,7 +31,7 @@ struct ExpectedNames {
 }
 
 impl ExpectedFiles {
-    /// Expects a file that was just opened, unless the drive has removed it since.
+    /// Adds a data file that was just opened, unless the drive has removed it since.
     pub(super) fn add(&self, root: &Path, path: &str) {
         if is_data_file(path) {
             let mut expected = self.0.lock();

@@ -213,7 +213,8 @@ impl SimDisk {
         self.shared.state.lock().capacity = capacity;
     }
 
-    /// Lets every call hang until [`Self::resume`]. In a simulation, only its [`Delay`] hangs.
+    /// Makes every call hang until [`Self::resume`]. In a simulation, calls cannot block, so only
+    /// the disk's [`Delay`] hangs.
     pub fn hang(&self) {
         self.shared.state.lock().hung = true;
     }

@@ -85,7 +85,7 @@ impl DriveParts {
         self.io.close_and_join().await;
         self.reads.close_and_join().await;
         self.log.close_and_join().await;
-        // That thread catches its own panics.
+        // The thread that drops a dead drive catches its own panics.
         if let Some(falling) = self.falling {
             falling.join().await;
         }
@@ -115,9 +115,9 @@ fn flush_and_checkpoint(mut drive: Drive) {
 /// Receives the parts of a released drive, or `None` if there was no drive.
 pub type Released = Box<dyn FnOnce(Option<DriveParts>) + Send>;
 
-/// The most requests to one drive that a caller processes on its own thread. For more, the switch
-/// to the actor's thread is negligible, and bulk deletes of twenty keys cost 20 % more on the
-/// caller's thread.
+/// The most requests to one drive that a caller processes on its own thread. For a larger batch,
+/// the cost of switching to the actor's thread is negligible. Bulk deletes of twenty keys even cost
+/// 20 % more on the caller's thread.
 const IN_PLACE_MAX: usize = 4;
 
 /// Most requests to a drive for which a caller searches the runs. This limits how long a large
@@ -163,7 +163,8 @@ impl SharedDrive {
             }
             searched
         };
-        // Processing the request then runs into the same panic, which has the drive reopened.
+        // A panic here can be ignored. Processing the request runs into the same panic, and the
+        // drive is then reopened.
         catch_unwind(AssertUnwindSafe(search)).unwrap_or_default()
     }
 
@@ -230,8 +231,8 @@ impl DriveHandle {
         Self { shared, queue: Arc::default() }
     }
 
-    /// Records a health check that is about to be queued. Returns for how long an earlier one has
-    /// waited while the actor took no batch at all. This needs no lock.
+    /// Records a health check that is about to be queued. Returns for how long an earlier health
+    /// check has waited without the actor taking any batch, or 0 if none has. This needs no lock.
     pub(crate) fn begin_health_check(&self, now_micros: u64) -> u64 {
         let checked = &self.queue.checked_micros;
         let earlier = checked.compare_exchange(0, now_micros, Ordering::Relaxed, Ordering::Relaxed);
@@ -241,8 +242,8 @@ impl DriveHandle {
     /// Processes requests on the caller's thread, which saves two thread switches.
     ///
     /// # Errors
-    /// Returns them for the actor when another thread works on the drive or waits for it, or when
-    /// they may take long.
+    /// Returns the requests, to be queued for the actor, if another thread works on the drive or
+    /// waits for it, or if the requests may take long.
     pub fn try_handle<R>(&self, requests: R, deadline: u64) -> Result<(), QueuedRequests>
     where
         R: AsRef<[(DriveRequest, Completion)]> + IntoIterator<Item = (DriveRequest, Completion)>,

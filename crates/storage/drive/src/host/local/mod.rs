@@ -35,8 +35,8 @@ use crate::host::{
 /// of a call's deadline.
 const PERMIT_WAIT: Duration = Duration::from_millis(500);
 
-/// An actor that takes no batch for this long hangs. A sender checks a late drive every 0.5 s, so
-/// it learns that 3 s after its request, as it does for a hung device.
+/// An actor counts as hung if it takes no batch for this long. A sender checks a late drive every
+/// 0.5 s, so it learns of the hang 3 s after its request, as it does for a hung device.
 const ACTOR_STALL_MICROS: u64 = 2_400_000;
 
 /// The error message for a request that was not admitted in time.
@@ -98,7 +98,8 @@ impl LocalNode {
         Ok(Some(BatchPermits { operations, log_bytes: Some((permit, by_request)) }))
     }
 
-    /// A drive whose lock or actor hangs cannot report that itself, so the check fails here.
+    /// Fails a health check if the drive's lock or actor hangs, because such a drive cannot report
+    /// the hang itself.
     fn admit_health_check(&self, route: &DriveRoute, drive: DriveId) -> Result<(), DriveError> {
         let now_micros = self.shared.clock.monotonic_micros();
         if route.drive.begin_health_check(now_micros) < ACTOR_STALL_MICROS {
@@ -195,7 +196,8 @@ impl LocalNode {
     }
 }
 
-/// Whether a drive has several requests in a short batch. A batch about one key has one for each.
+/// Whether a drive has several requests in the batch, which must be short. A batch about one key
+/// has only one request for each drive.
 fn repeats_a_drive(batch: &[(DriveId, DriveRequest)]) -> bool {
     (1..batch.len()).any(|at| batch[..at].iter().any(|(drive, _)| *drive == batch[at].0))
 }

@@ -29,11 +29,13 @@ use crate::{
     volume::read::{Medium, ShardReader},
 };
 
-/// While this many reads of a drive have missed the page cache and are unfinished, no other tries
-/// it. A miss may start I/O, which would block once a hung device's queue is full (INV-ACTOR-1).
+/// While this many reads of a drive have missed the page cache and are unfinished, further reads go
+/// straight to the I/O threads. A miss may start I/O, which would block the reader's thread once a
+/// hung device's queue is full (INV-ACTOR-1).
 const CACHE_MISSES_MAX: usize = 4;
 
-/// A read of several chunks has three in memory at a time, so they are no longer than this.
+/// The longest chunk of a read that needs several chunks. Such a read keeps three chunks in memory
+/// at a time.
 const STREAMED_CHUNK_BYTES_MAX: usize = 512 << 10;
 
 /// The stream fails if the drive delivers no chunk for this long.
@@ -133,7 +135,8 @@ struct Chunks {
     unread: Range<u64>,
     chunk_blocks: u64,
     cached_chunk_blocks: u64,
-    /// Once a stream has needed the I/O threads, it stays with them.
+    /// The next chunk, which was submitted in advance. Once a stream has needed the I/O threads,
+    /// they read all its remaining chunks.
     ahead: Option<SubmittedChunk>,
 }
 

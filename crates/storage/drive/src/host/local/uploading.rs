@@ -42,15 +42,17 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 const _: () = assert!(TIMEOUT.as_micros() < PROGRESS.as_micros());
 
-/// Bytes that are written at once. The other half of a target's window fills meanwhile.
+/// Bytes that are written at once. This is half of a target's buffer, so that the other half can
+/// fill during the write.
 const RUN_BYTES: usize = TARGET_BYTES / 2;
 
-/// A short run is written when it has not grown for this long, or at most twice as long.
+/// The interval of the checks for a paused sender. A short run is written once it has not grown for
+/// between one and two intervals.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Short runs are held back only while at least 1/`RESERVE_SHARE` of the drive's and of the node's
-/// stream memory is free. Whenever a sender has to wait for memory, writes that free it are
-/// therefore in progress.
+/// stream memory is free. This ensures that a sender waits for memory only while writes that will
+/// free some are in progress.
 const RESERVE_SHARE: usize = 4;
 
 type ShardEnd = Result<UploadHandle, DriveError>;
@@ -418,8 +420,9 @@ impl ShardUpload for LocalUpload {
 mod tests {
     use super::*;
 
-    /// Goal: a node soon gives up drives by itself only where the sender cannot do without the node, and then its part. Method: 16
-    /// drives on 16, 8, 5, 4, 2 nodes and one, then while two are down, and a shape that is none.
+    /// A node gives up drives early only if the sender cannot do without the whole node, and then
+    /// only its share. The cases are 16 drives on 16, 8, 5, 4, 2 and 1 nodes, the same with two
+    /// drives offline, and an invalid geometry.
     #[test]
     fn a_node_leaves_its_part_behind() {
         let shape = |data| Geometry::new(data, 16, 64 << 20);
@@ -429,8 +432,8 @@ mod tests {
         assert_eq!(share_of_spare(1, &Geometry::EMPTY), 1);
     }
 
-    /// Goal: a disk below all drives that stands still for seconds fails no upload. The story: each of four nodes gave up two of its
-    /// four drives, and eight were too many. Method: what hangs and what is lost already, soon and late.
+    /// An upload waits if several drives stall together for seconds, as they do on a shared disk.
+    /// If each of four nodes gave up two of its four drives, the upload would lose eight and fail.
     #[test]
     fn drives_that_stand_still_together_are_waited_for() {
         let of_four = |hanging, lost, waited| are_few(hanging, lost, 1, 4, waited);

@@ -139,7 +139,7 @@ pub struct NodeConfig {
     pub seats: Vec<Seat>,
     /// The options of each drive whose seat has none of its own.
     pub options: DriveOptions,
-    /// The progress that others have seen of a drive.
+    /// Looks up the progress mark that the nodes store for a drive.
     pub remembered: KnownProgress,
     /// The limits of the node.
     pub limits: NodeLimits,
@@ -149,7 +149,7 @@ pub struct NodeConfig {
     pub clock: Arc<dyn Clock>,
 }
 
-/// The progress that others have seen of a drive: see [`DriveOptions::opened_before`].
+/// Returns the progress mark that the nodes store for a drive: see [`DriveOptions::opened_before`].
 pub type KnownProgress = Arc<dyn Fn(DriveId) -> DriveProgress + Send + Sync>;
 
 /// The state of a seat; see the module's drawing.

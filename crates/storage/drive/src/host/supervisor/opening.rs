@@ -228,8 +228,9 @@ pub(crate) fn spawn(
 mod tests {
     use super::*;
 
-    /// The story: a full disk was called a fenced drive, with the advice to replace it. Method: the same fault with room
-    /// and without, and one that room does not cure.
+    /// A full disk is reported with the advice to free space, not to replace the drive. The test
+    /// tries the same fault with and without free space or inodes, and a fault that free space does
+    /// not fix.
     #[test]
     fn a_full_disk_is_told_from_a_broken_drive() {
         let path = || "/d1".to_owned();
@@ -250,8 +251,8 @@ mod tests {
         assert_eq!(of(amnesic(), 0), amnesic().into());
     }
 
-    /// Goal: every request that is admitted to a drive fits into its queues. Method: the limits of
-    /// a small node, and of one whose clients request a hundred times as much.
+    /// Every request that is admitted to a drive fits into its queues, both on a small node and on
+    /// a node that admits over a hundred times as many requests.
     #[test]
     fn who_is_admitted_finds_a_place() {
         let waiting_max = |operations| {
@@ -261,8 +262,8 @@ mod tests {
         assert_eq!((waiting_max(2_000), waiting_max(262_144)), (4_096, 65_536));
     }
 
-    /// The story: a drive whose manifests a newer version had written counted as one with bad sectors, and was given up after
-    /// a while. Method: bad sectors in the log, and whatever else cannot be read.
+    /// Only bad sectors in the log count as `Unread`, which can get the drive replaced
+    /// automatically. Unreadable manifests do not, because a newer release may have written them.
     #[test]
     fn only_bad_sectors_of_the_log_may_cost_a_drive() {
         let trouble = |is_log| {

@@ -39,7 +39,7 @@ pub struct StreamResources {
     pub reads: IoPool,
     /// Times these threads' calls to the device.
     pub meter: Arc<Meter>,
-    /// Admits bytes of streams to this drive: its share of the node's.
+    /// Limits the bytes of this drive's streams to its share of the node's stream memory.
     pub bytes: Arc<Semaphore>,
     /// Tells first reads from repeated ones.
     pub(crate) recent_reads: Arc<RecentReads>,

@@ -1,6 +1,6 @@
-//! The index fault suite (docs/internals/drive.md): over sled, the in-memory twin and the runs,
-//! each fault ends as "detected, and right after a rebuild" or as "right answers": never as a wrong
-//! answer, and never as a panic that escapes.
+//! The index fault suite (docs/internals/drive.md), which damages sled, the in-memory index and the
+//! runs. After each fault, either the results are still correct, or the fault is detected and a
+//! rebuild fixes it. No fault may cause a wrong result or an uncaught panic.
 
 use std::{
     collections::BTreeMap,
@@ -27,7 +27,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// Keys as a drive has them, values of a few sizes; some are too long for the index.
+/// Sample keys in a drive's format, with values of various sizes. Some values are too long for the
+/// index.
 fn model(count: u64) -> Model {
     let random = SeededRandom::new(count);
     let key = |n: u64| [&[1_u8][..], format!("{:04}/{n}", n % 97).as_bytes()].concat();
@@ -50,7 +51,8 @@ fn matches(held: &IndexValue, value: &[u8]) -> bool {
     }
 }
 
-/// Every answer is right, or an error. Returns whether there was an error.
+/// Scans the whole index, and panics if a result differs from `model`. Returns whether the scan
+/// ended with an error.
 fn check(index: &dyn MetaIndex, model: &Model) -> bool {
     let mut expected = model.iter();
     let mut start = Vec::new();
@@ -131,7 +133,8 @@ fn largest(root: &Path) -> PathBuf {
     files(&root.join("index")).into_iter().max_by_key(size).unwrap()
 }
 
-/// sled keeps what it was told, over reopening, replay and removal. Method: the trait's contract.
+/// The index in sled follows the contract of `MetaIndex` across reopening, repeated updates and
+/// removals.
 #[test]
 fn sled_keeps_the_contract() {
     let model = model(800);
@@ -157,8 +160,8 @@ fn sled_keeps_the_contract() {
     assert_eq!(SledIndex::open(directory.path(), TIMEOUT).unwrap().certified(), Some(Lsn(11)));
 }
 
-/// Goal: a cut tail is found, though sled may open it as an older or empty database. Method: cut the
-/// file of pages at many lengths.
+/// A truncated file is detected, although sled may open it as an older or empty database. The test
+/// truncates sled's largest file to eight different lengths.
 #[test]
 fn a_cut_tail() {
     let model = model(1_200);
@@ -176,7 +179,7 @@ fn a_cut_tail() {
     assert!(rebuilt >= 5, "{rebuilt} of 8 cuts were noticed");
 }
 
-/// Goal: flipped bytes are found or harmless. Method: flip some in every file, many places.
+/// Flipped bits in the index's files are either detected or harmless.
 #[test]
 fn flipped_bytes() {
     let model = model(600);
@@ -199,9 +202,9 @@ fn flipped_bytes() {
     assert!(rebuilt > 0, "no flip was noticed");
 }
 
-/// Goal: the drive gets a correct index, whatever the directory contains. Method: no directory, no
-/// certificate, an older certificate, a torn snapshot, a file instead of the directory, and zeroed
-/// pages.
+/// The drive gets a correct index, whatever the directory contains. The cases are no directory, no
+/// certificate, an older certificate, no sled files, a file instead of sled's directory, zeroed
+/// pages and a torn snapshot.
 #[test]
 fn scribbled_directories() {
     let model = model(300);
@@ -235,8 +238,8 @@ fn scribbled_directories() {
     open_or_rebuild(copy.path(), &model);
 }
 
-/// Goal: a store that makes no progress is given up, one that makes some is waited for. Method: work
-/// that never ends, and work of many steps, each within patience.
+/// Work that makes no progress is abandoned. Slow work completes if each of its steps is shorter
+/// than the timeout, and a panic becomes an error.
 #[test]
 fn a_hang_is_given_up() {
     let (hold, held) = std::sync::mpsc::channel::<()>();
@@ -259,8 +262,8 @@ fn a_hang_is_given_up() {
     assert!(matches!(panicked, Err(IndexError::Failed { .. })));
 }
 
-/// Goal: the twin is hurt by the same faults and found out the same way. Method: each fault, then
-/// either an error or right answers.
+/// The in-memory index detects the same faults when it is opened: a flipped bit, a truncation and a
+/// wipe.
 #[test]
 fn the_twin_under_the_same_faults() {
     let model = model(300);
@@ -278,8 +281,8 @@ fn the_twin_under_the_same_faults() {
     }
 }
 
-/// Goal: a lookup in a corrupt run returns the correct value, or an error with the key's range.
-/// Method: corrupt one byte at a time in a run of the same model.
+/// A lookup in a corrupt run returns the correct value, or an error with the key's range. The test
+/// corrupts one byte of the run at a time.
 #[test]
 fn the_runs_under_the_same_faults() {
     let model = model(1_500);
