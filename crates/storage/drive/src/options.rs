@@ -49,13 +49,13 @@ pub struct DriveOptions {
     pub scale: u32,
     /// Bytes of the cache of run blocks.
     pub run_cache_bytes: usize,
-    /// The most recent Accepts that the drive remembers, so that it can tell a coordinator whether
-    /// it accepted an operation. Beyond this number the oldest are forgotten early.
+    /// The number of recent Accepts that the drive remembers, so that it can tell a coordinator
+    /// whether it accepted an operation. Beyond this number, the oldest are forgotten early.
     pub accepts_max: usize,
     /// Sizes of runs and of the steps of their merges.
     pub runs: RunSizes,
-    /// The time from the start of one scrub to the automatic start of the next. With `None`, a
-    /// scrub is never started by the schedule.
+    /// The time from the start of one scrub to the automatic start of the next. With `None`, only
+    /// an operator starts a scrub.
     pub scrub_every_micros: Option<u64>,
     /// The store for the index. Without one, all listings are served from the sorted runs.
     pub index: IndexBackend,

@@ -10,12 +10,12 @@ pub struct DriveProgress {
 }
 
 impl DriveProgress {
-    /// The batch at which a skipped open count ends. A drive skips a count to void all earlier
-    /// records of its progress.
+    /// The batch number in the mark of an open count that the drive has skipped. A drive skips a
+    /// count to invalidate all earlier records of its progress.
     pub const SKIPPED: u64 = u64::MAX;
 
-    /// The mark at which the opening before `open_count` ended, for a drive whose log was recovered
-    /// up to `self`.
+    /// The mark at which the incarnation before `open_count` ended, for a drive whose log was
+    /// recovered up to `self`.
     pub(crate) const fn before_opening(self, open_count: u64) -> Self {
         if self.open_count + 1 == open_count {
             return self;

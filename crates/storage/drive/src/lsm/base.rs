@@ -20,7 +20,8 @@ use crate::{
 /// much as reading this many.
 const PASSED_MAX: usize = 16;
 
-/// Removed keys at which a page ends, even if it is empty: about a millisecond.
+/// A page ends after this many removed keys, even if it is empty. Reading them takes about a
+/// millisecond.
 pub const REMOVED_MAX: usize = 4096;
 
 /// The fewest consecutive removed or deleted keys that are worth a seek.
@@ -112,10 +113,10 @@ pub struct BasePage {
 pub struct RemovedKeys {
     /// How many there were.
     pub count: usize,
-    /// The first and last key of each long stretch, in ascending order. The numbers of such a pair
-    /// add up to the stretch's length.
+    /// The first and last key of each long stretch of removed keys, in ascending order. The first
+    /// key has the count 1, and the last key has the rest of the stretch's length.
     pub marks: Vec<(Bytes, usize)>,
-    /// Set if they ended the page: the first key that it does not cover.
+    /// If the removed keys ended the page early, the first key that the page does not cover.
     pub stopped_at: Option<Bytes>,
 }
 
@@ -150,7 +151,8 @@ impl RemovedCounter {
         }
     }
 
-    /// Whether the page has used its budget, and `key` is not a further version of the last key.
+    /// Whether the page must end before `key`: it has passed [`REMOVED_MAX`] removed keys, and
+    /// `key` is not another version of the last removed key.
     fn is_spent_before(&self, key: &[u8]) -> bool {
         self.keys.count >= REMOVED_MAX
             && self.stretch.as_ref().is_none_or(|(_, last, _)| key_of(last) != key_of(key))
@@ -384,7 +386,8 @@ impl Base for RunsBase {
                     page.more = true;
                     break;
                 }
-                // Only between keys, because a listing of fronts cannot continue within one.
+                // End the page only between keys, because a listing of fronts cannot continue
+                // within a key.
                 None if removed.is_spent_before(&item.key) => {
                     return Ok(removed.finish(page, Some(item.key)));
                 }

@@ -3,7 +3,7 @@
 //!
 //! A checkpoint takes four steps (docs/internals/drive.md):
 //!
-//! 1. The drive's owner switches to a new memtable, and copies its facts as of the end of batch P.
+//! 1. The drive switches to a new memtable, and copies its facts as of the end of batch P.
 //! 2. The old memtable is written as a sorted run and synced. A crash leaves an unreferenced file.
 //! 3. A manifest with the run, P, the facts and the bitmaps is stored. Replay now starts after P.
 //! 4. Log segments without live shards are freed if they precede the *older* of the two manifests.
@@ -111,10 +111,10 @@ pub struct Checkpoint {
     pub corruption: CorruptRanges,
     /// The state of the scrub.
     pub scrub: ScrubState,
-    /// The usage of the buckets that are not empty. `None` if it is unknown, and below the cluster
-    /// level that allows a manifest to contain it.
+    /// The usage of the buckets that are not empty. `None` if the usage is unknown, or if the
+    /// cluster level is too low for a manifest to contain it.
     pub usage: Option<Vec<(BucketId, CountedBucket)>>,
-    /// The same for their footprints. A manifest contains them only together with the usage.
+    /// The footprints of those buckets. A manifest contains them only together with the usage.
     pub footprints: Option<Vec<(BucketId, Footprint)>>,
 }
 
@@ -123,7 +123,8 @@ pub struct Checkpoint {
 pub struct CountedBucket {
     /// Its usage.
     pub usage: BucketUsage,
-    /// Whether it may have versions other than `null`. Counting needs no lookups if not.
+    /// Whether the bucket may have versions other than `null`. If it has none, counting its objects
+    /// needs no lookups.
     pub has_versions: bool,
 }
 

@@ -1,7 +1,7 @@
 //! [`DigestedPage`]: a page of the base, reduced to what the digest of a listing needs.
 //!
-//! All drives of a read quorum but one send only a digest. For them, keeping a decoded value for
-//! each key would be most of the work.
+//! All drives of a read quorum but one send only a digest. Keeping a decoded value for each key
+//! would be most of the work of those drives, so this page keeps only the digest's input.
 
 use std::ops::Range;
 

@@ -14,8 +14,8 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
 
-    /// Goal: a prefix's end excludes nothing that begins with it and includes nothing else.
-    /// Method: the corner bytes.
+    /// The range up to a prefix's end contains exactly the keys with that prefix, also if the
+    /// prefix is empty or ends in 0xff.
     #[test]
     fn prefix_end_is_the_next_key_without_the_prefix() {
         assert_eq!(prefix_end(b"a"), Some(b"b".to_vec()));

@@ -21,7 +21,7 @@ use crate::{
 /// The base's results for the decisions of one request.
 #[derive(Default, Debug)]
 pub struct Prefetched {
-    /// The generation of the base, as of before the base was read.
+    /// The generation that the base had before it was read.
     generation: u64,
     keys: BTreeMap<Bytes, Option<Arc<Value>>>,
     /// At most one for each attempt to decide.
@@ -229,9 +229,9 @@ mod tests {
         }
     }
 
-    /// Goal: what a decision asks again is not looked up again, what it puts is seen at once, and nothing is kept for the
-    /// next one or across a change of the base. Method: a base that counts; a key's registers once, one of them and a
-    /// location thrice each, then put and removed; again; then another base.
+    /// A decision looks up each key in the base only once, and sees its own writes immediately. No
+    /// result is kept for the next decision, or after the base has changed. The test counts the
+    /// lookups of two decisions on each of two bases.
     #[test]
     fn a_base_is_asked_once_for_a_decision() {
         let bases = [Arc::new(Counting::default()), Arc::new(Counting::default())];
@@ -257,9 +257,9 @@ mod tests {
         }
     }
 
-    /// Goal: a record that is in the log can be applied, whatever has left memory since it was found ready: a drive that cannot
-    /// is fenced. Method: the locations of 10,000 parts are ready by what is in memory; the base
-    /// turns cold, as after a merge; each is read, written and read again.
+    /// Keys that `ready` has confirmed stay available for the whole decision, even if the base's
+    /// blocks leave memory, as they do after a merge. Otherwise, a logged record could not be
+    /// applied, and the drive would be fenced. The test uses the shard locations of 10,000 parts.
     #[test]
     fn what_was_ready_stays_so_for_the_decision() {
         let base = Arc::new(Counting::default());

@@ -110,7 +110,8 @@ impl Defragmentation {
         let unwritten = self.copying.as_ref()?.copy.unwritten_bytes();
         let fill = self.victim.as_ref().and_then(|victim| core.volumes.fill(victim.volume));
         if unwritten > 0 && !fill.is_some_and(|fill| fill.closed) {
-            // Uploads have needed the victim's free blocks, so they need those of the copy too.
+            // The victim was reopened because uploads needed its free blocks. Cancel the copy,
+            // because they need its blocks too.
             self.copying = None;
             return None;
         }
@@ -335,8 +336,8 @@ impl Defragmentation {
     }
 }
 
-/// A shard is always moved completely, even if little of it is in the victim. For a long shard,
-/// that is worthwhile only if nothing else frees the space, and the copy must fit.
+/// A shard is always moved completely, even if little of it is in the victim. A long shard is
+/// therefore moved only if nothing else can free the space, and if the copy fits.
 fn is_worth_moving(core: &Core, len: u64) -> bool {
     len <= STEP_BYTES || (core.must_empty_volumes() && len < core.volumes.open_blocks() * BLOCK_U64)
 }

@@ -67,7 +67,7 @@ impl Turn {
 mod tests {
     use super::*;
 
-    /// Goal: work that is dropped unfinished does not keep the next from its turn.
+    /// Work that is dropped unfinished ends its turn, so that the next work can start.
     #[test]
     fn a_turn_ends_with_its_work() {
         let turn = Turn::default();

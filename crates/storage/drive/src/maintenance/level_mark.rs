@@ -1,4 +1,5 @@
-//! [`LevelMark`]: marks the identity of an open drive when the cluster level rises (INV-LEVEL-1).
+//! [`LevelMark`]: writes the cluster level into the identity file of an open drive when the level
+//! rises (INV-LEVEL-1). This module calls the stored level the *mark*.
 
 use std::ops::RangeInclusive;
 
@@ -36,7 +37,8 @@ impl LevelMark {
         let disk = core.disk.clone();
         Some(Job::new("mark the cluster level", move || {
             let _in_progress = token;
-            // Always written, because a file that reads right may not be durable after a failure.
+            // Write the file even if it already shows this level, because it may not be durable
+            // after a failed attempt.
             identity.store(&*disk, level).map(|()| level)
         }))
     }

@@ -13,7 +13,8 @@
 //! cannot be reused until all copies were read back (INV-VOL-4). A crash forgets which copies are
 //! still unchecked, but replay reads those that are newer than the last manifest.
 //!
-//! The rate is limited in favour of clients, except on a full drive, where they wait for the space.
+//! The rate is limited in favour of clients. A full drive has no limit, because its clients are
+//! waiting for the space.
 
 use std::{ops::Range, sync::Arc};
 
@@ -133,7 +134,8 @@ impl LogCompaction {
             not_before: 0,
             is_given_up: false,
         });
-        // It need not be chosen again: a shard that cannot be moved now cannot be read either.
+        // Exclude the segment from later compactions. Any shard that stays behind is unreadable, so
+        // another attempt could not move it either.
         core.table.usage.segments.set_compacted(segment, true);
         self.next_job(core)
     }
@@ -270,8 +272,9 @@ pub(crate) fn would_free_space(core: &Core, ids: Range<u32>) -> bool {
     core.is_full() && core.table.usage.segments.has_sparse_in(ids, share_max(core))
 }
 
-/// The live bytes that the log can take from one segment. The spare segments hold those of any
-/// segment of the current size. An older, longer one could use up the log before it is free.
+/// The most live bytes that compaction may move out of one segment. The spare segments can take the
+/// live bytes of any segment of the current size. Moving those of an older, longer segment could
+/// fill the log before that segment becomes free.
 fn movable_bytes(core: &Core) -> u64 {
     let free = core.room.device.free_bytes + core.table.usage.segments.free_bytes();
     free.saturating_sub(core.saved.run_bytes()).max(core.options.segment_bytes)

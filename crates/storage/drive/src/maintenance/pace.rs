@@ -41,8 +41,8 @@ pub(crate) fn rate(core: &Core) -> u64 {
 mod tests {
     use super::*;
 
-    /// Goal: over time a rate is kept, whatever the steps are, and no time is lost between them. Method: steps of all lengths for a
-    /// minute, looked at five times a second.
+    /// The work reaches its average rate and does not exceed it, whatever the size of its steps.
+    /// The test checks the pace five times a second for a minute.
     #[test]
     fn a_rate_is_kept_over_time() {
         for step in [100, 90_000, 3_000_000] {

@@ -13,9 +13,10 @@
 //! 3. The *tally* recomputes the drive's counters and used space (`Record::Tally`), and frees the
 //!    blocks that no location has. See `state::table::tally`.
 //!
-//! The recount must be separate, because healing depends on it, whereas the other two must wait for
-//! healing. They start only when no entry lacks a shard whose location was lost (`unlocated`), and
-//! all registers are refilled. The census and the tally are separate for three reasons:
+//! The recount must be separate, because healing depends on it, whereas the census and the tally
+//! must wait for healing. Those two start only when all registers are refilled, and every shard
+//! whose location was lost is healed or deleted (`unlocated`). They are separate from each other
+//! for three reasons:
 //!
 //! - The tally must count a location only after the census has corrected it. The census removes a
 //!   location without freeing its blocks or notifying a tally, which must find them unreferenced.
@@ -179,8 +180,9 @@ impl Recount {
             ShardNeed::Needed => return Ok(None),
             ShardNeed::Unneeded => {}
         }
-        // Both walks need all registers. Until those are refilled, the extra references keep the
-        // shards of the ones that may still return, and a tally would miss the hidden ones.
+        // The census and the tally need all registers. Before the refill ends, a census would
+        // remove the shards of registers that may still return, and a tally would miss the hidden
+        // registers.
         let mut ranges = core.table.layers.corruption().all().iter();
         if ranges.any(|range| range.is_of_registers() && range.is_unfilled()) {
             return Ok(None);

@@ -21,8 +21,8 @@ const STEP_RECORDS: usize = 1024;
 /// The steps in one tick. They read 80,000 records a second, which is more than a drive deletes.
 const STEPS_AT_ONCE: usize = 16;
 
-/// Records among live keys that are read for each new tombstone. Scattered deletes form no ranges,
-/// and this limits the work spent on finding that out.
+/// The records that a survey may read in pages with live keys, for each new tombstone. Scattered
+/// deletes form no ranges, and this limits the work spent on finding that out.
 const RECORDS_PER_TOMBSTONE: usize = 4;
 
 /// Runs one survey at a time.
@@ -47,7 +47,7 @@ impl TombstoneSurvey {
         if self.turn.is_taken() {
             return None;
         }
-        // Steps are left over only when a read failed.
+        // Steps are left over only after a failed read. Such a survey is dropped.
         let current = self.current.take().filter(|survey| survey.steps_left == 0);
         let survey = current.or_else(|| Survey::of_unread(layers))?;
         self.current = Some(Survey { steps_left: STEPS_AT_ONCE, ..survey });
@@ -72,7 +72,8 @@ impl TombstoneSurvey {
 }
 
 impl Survey {
-    /// Starts at the end of the previous range of the bucket, so that no hole is left behind it.
+    /// Starts a survey of one bucket's unread tombstones. It begins at the end of the bucket's
+    /// previous cached range, so that the new ranges can adjoin that range.
     fn of_unread(layers: &mut Layers) -> Option<Self> {
         let unread = layers.deleted.take_unread()?;
         let scope = unread.first.get(..SCOPE_BYTES)?;

@@ -18,8 +18,8 @@ use crate::{
 /// Registers that are checked at once.
 const PAGE: usize = 256;
 
-/// The references of an unlocated shard until the census counts them. The true number is lost, and
-/// one that is too low would free the healed shard while an entry still needs it.
+/// The reference count that an unlocated shard gets until the census corrects it. The true count is
+/// lost, and a count that is too low would free the healed shard while an entry still needs it.
 const UNCOUNTED: u64 = 1 << 40;
 
 /// Repeats passes over all registers, until a pass finds no entry with an unlocated shard.
@@ -29,7 +29,8 @@ pub(crate) struct UnlocatedShards {
     ranges: Vec<CorruptRange>,
     /// Where the pass continues; `None` after its end.
     next: Option<Bytes>,
-    /// The last register that lacks a shard. The next pass waits until that changes.
+    /// The last register that was found to lack a shard. The next pass waits until this register
+    /// changes.
     lacking: Option<Bytes>,
     /// The durable batch when that register was last checked.
     checked_at: u64,
@@ -64,7 +65,8 @@ impl UnlocatedShards {
         let durable = core.commits.durable();
         if durable != self.checked_at {
             let (record, _) = core.table.register(register)?;
-            // An entry that lacks a part can be marked only once it is settled.
+            // Start a new pass if the register lacks nothing, or if a shard can now be marked as
+            // missing. An entry that lacks a part can be marked only once it is settled.
             let lacking = unlocated(core, &record)?;
             if lacking.is_empty() || lacking.iter().any(|it| record.claims_shard(*it)) {
                 self.restart(core);
@@ -133,7 +135,8 @@ fn unlocated(core: &Core, record: &RegisterRecord) -> Result<Vec<OperationId>, R
     Ok(found)
 }
 
-/// Whether an unlocated shard still needs [`UNCOUNTED`]. Otherwise `Recount` has its references.
+/// Whether an unlocated shard's reference count still has to be set to [`UNCOUNTED`]. A drive that
+/// keeps no intact keys never needs that, because its recount restores the counts.
 fn is_uncounted(core: &Core, operation: OperationId) -> Result<bool, Rejection> {
     Ok(core.keeps_intact_keys() && core.table.location(operation)?.0.references < UNCOUNTED / 2)
 }

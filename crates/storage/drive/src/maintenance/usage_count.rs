@@ -60,7 +60,8 @@ impl UsageCount {
     }
 }
 
-/// Corrupt ranges of registers must be refilled first.
+/// Whether counts are missing and can be taken now. Counting waits until all corrupt ranges of
+/// registers are refilled.
 fn is_due(table: &Table) -> bool {
     let mut ranges = table.layers.corruption().all().iter();
     (!table.bucket_usage.is_complete() || table.footprints.total().is_none())

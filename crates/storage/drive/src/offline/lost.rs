@@ -56,7 +56,8 @@ mod tests {
 
     use super::*;
 
-    /// INV-SALVAGE-2 and INV-SALVAGE-3. The keyspace between the damaged ones stays known.
+    /// Joined ranges still cover every added range, but not the keyspace between the two damaged
+    /// keyspaces (INV-SALVAGE-2, INV-SALVAGE-3).
     #[test]
     fn many_ranges_become_fewer_that_cover_them_all() {
         let range = |number: u16| {

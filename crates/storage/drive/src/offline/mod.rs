@@ -1,4 +1,4 @@
-//! Reads a stopped drive for `holdfastd bad_sectors`, whatever is damaged, and never writes to it.
+//! Reads a stopped drive for `holdfastd salvage`, whatever is damaged, and never writes to it.
 //!
 //! Everything that it returns has passed a checksum, except shards, which the caller verifies. It
 //! also returns values that may be outdated; [`OfflineDrive::knows`] tells them apart.

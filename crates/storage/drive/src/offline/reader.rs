@@ -169,8 +169,9 @@ impl OfflineDrive {
         self.lost.borrow().iter().flat_map(|it| [it.start.clone(), it.end.clone()]).collect()
     }
 
-    /// The registers from `start` to `end`. With `search`, those of corrupt ranges are also taken
-    /// from the older log, which is then read once in full.
+    /// The registers from `start` to `end`. With `search`, the registers of corrupt ranges are also
+    /// taken from the log before the tail. On a damaged drive, the first such call reads the whole
+    /// log.
     #[must_use]
     pub fn registers(&self, start: &[u8], end: &[u8], search: bool) -> OfflineRegisters<'_> {
         let logs = search.then(|| self.old_log()).into_iter().chain([&self.tail_changes]);

@@ -6,7 +6,8 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-/// A temporary file's last bytes stay in memory up to this length, so a short one is never created.
+/// The last bytes of a temporary file stay in memory up to this length, so a shorter file is never
+/// created on disk.
 const BUFFER_BYTES: usize = 32 << 10;
 
 /// An open file that has no name.

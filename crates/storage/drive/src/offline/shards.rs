@@ -69,7 +69,8 @@ impl FoundExtents {
         Self(SortedTable::new(scratch))
     }
 
-    /// Reads the volumes. A header has no length, so an extent is taken to end at the next one.
+    /// Searches the volumes for extent headers. A header has no length, so an extent is assumed to
+    /// end at the next header.
     pub fn search(
         disk: &dyn Disk,
         volumes: impl Iterator<Item = u32>,

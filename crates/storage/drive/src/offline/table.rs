@@ -181,7 +181,8 @@ mod tests {
 
     use super::*;
 
-    /// The row counts need no file, a last merge only, and an earlier merge too.
+    /// The row counts cover three cases: no file is needed, only the final merge is needed, and an
+    /// earlier merge is needed too.
     #[test]
     fn rows_are_sorted_stably_and_found() {
         let space = ScratchSpace::new(|| Ok(Box::new(tempfile::tempfile()?)));

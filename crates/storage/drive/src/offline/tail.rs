@@ -53,10 +53,12 @@ impl OfflineTail {
         let mut is_last_corrupt = false;
         let batches = batches_from(disk, drive, &segments, start, scratch);
         let batches = batches.rows_from(&[]).filter_map(|row| BatchLocation::from_bytes(&row.1));
-        // The next opening reuses the number of a torn batch.
+        // After a crash, the drive reuses the number of a torn batch. Keep only the newest batch
+        // with each number.
         for batch in batches.dedup_by(|one, other| one.header.number == other.header.number) {
             let BatchHeader { number, generation, .. } = batch.header;
-            // A later opening went on without this batch.
+            // Skip a batch of an earlier incarnation, because a later one has continued the log
+            // without it.
             if generation < tail.facts.open_count {
                 continue;
             }
@@ -110,7 +112,8 @@ impl OfflineTail {
     }
 }
 
-/// The batches from `start` on, by number and then from the newest opening down.
+/// The batches from `start` on, sorted by number. Among batches with the same number, the newest
+/// incarnation comes first.
 fn batches_from(
     disk: &dyn Disk,
     drive: DriveId,

@@ -47,7 +47,8 @@ impl Decide for Accept {
         let register = found.state.registers.get(&version);
         let incoming = IncomingShard::of(core, entry, self.shard, &self.source)?;
         let incoming = incoming.with_parts(core, register, entry)?;
-        // The ballot is checked first, because a sender retries only if it learns of a higher one.
+        // Check the ballot before the shard, because a sender retries only if it learns of a higher
+        // ballot.
         let view = core.view(&self.scope);
         let verdict = decide_accept(&found.state, &view, version, entry, incoming.status)?;
         if self.source == ShardSource::Held && incoming.status == ShardStatus::Missing {
@@ -59,10 +60,12 @@ impl Decide for Accept {
             return Ok(DriveReply::Accepted(held_status(&found.state, version, entry)));
         }
         core.check_write_backlog()?;
-        // Completing a multipart upload only names parts that are stored already. If it were
-        // refused, the upload would stay frozen and could not be aborted for a while.
+        // Completing a multipart upload may use the reserve, because it only refers to parts that
+        // are stored already. If it were refused, the upload would stay frozen and could not be
+        // aborted for a while.
         let is_completion = self.guard.is_some() && !entry.parts.is_empty();
-        // Reads, listings and conditional deletes of a key wait for the adoption of its entry.
+        // An adoption that adds no shard may use the reserve too, because reads, listings and
+        // conditional deletes of the key wait for it.
         let is_held = register.is_some_and(|it| it.of_operation(entry.operation).is_some());
         let is_adoption = is_held || (self.source == ShardSource::Missing && entry.is_rewritten());
         let class = if is_completion || (is_adoption && matches!(incoming.shard, NewShard::None)) {
@@ -202,7 +205,8 @@ fn settle(core: &mut Core, quorum: Quorum, item: &SettleItem) -> Result<(), Reje
         SettleVerdict::Ignore if note.set_size == set_size => return Ok(()),
         SettleVerdict::Ignore => false,
     };
-    // A shared register would be copied instead of changed in place.
+    // Release this reference first. Otherwise, the register would be copied instead of changed in
+    // place.
     drop(record);
     let register = item.register.clone();
     core.record(&Record::Settle { register, operation, holders, set_size, drop_below }, false)?;

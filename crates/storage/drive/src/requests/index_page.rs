@@ -119,7 +119,8 @@ impl Decide for RepairPart {
         let (known, _) = core.table.location(self.operation)?;
         let old = known.location;
         if known.references == 0 || (old.is_none() && known.shard != self.shard) {
-            // The drive would drop the shard or misread it, until it has found the part's entry.
+            // Until the drive has found the entry that refers to the part, it would drop the new
+            // shard or read it under the wrong index.
             let message = "repair part: the drive is still checking lost shard locations; retry";
             return Err(Rejection::Failed(ErrorClass::Overloaded, message.to_owned()));
         }

@@ -178,8 +178,9 @@ fn unfilled(core: &Core) -> usize {
     ranges.filter(|range| range.is_of_registers() && range.is_unfilled()).count()
 }
 
-/// Refuses the proof that the drive lacks nothing if the set's epoch has risen since the proof
-/// began, because the proof may then have missed writes.
+/// Checks a request that claims that the drive lacks nothing. `epoch` is the set epoch at which the
+/// sender began to verify that claim. If the epoch has risen since, the request is refused, because
+/// the sender may have missed writes.
 fn check_proof(core: &Core, epoch: SetEpoch) -> Result<(), Rejection> {
     let current = core.table.facts.set_epoch;
     if epoch < current { Err(Refusal::SetOutdated { current }.into()) } else { Ok(()) }

@@ -46,7 +46,8 @@ impl Decide for ListPending {
         loop {
             // Items in corrupt ranges are left out. The other drives list the same work.
             let page = core.table.layers.scan(&start, Some(&end), self.limit as usize)?;
-            // Noted after each page, so that a retry after a wait does not read it again.
+            // Advance the start after each page, so that a retry after a wait does not read the
+            // page again.
             has_met_none = has_met_none && advance_first_pending(&mut core.table, space, &page);
             let register_at = if space == REPAIR_SPACE { 1 } else { 9 };
             // Request all registers together, so that one I/O job loads them.
@@ -98,7 +99,8 @@ fn take_new_repairs(table: &mut Table, limit: u32) -> DriveDecision {
         let cursor = Bytes::from([&[REPAIR_SPACE][..], &register[..]].concat());
         pending.extend(item(&cursor, register, &record));
     }
-    // Last, because a request that waits for a lookup is decided again (INV-WAIT-1).
+    // Remove the registers last, because a request that waits for a lookup is decided again from
+    // the start (INV-WAIT-1).
     for register in &taken {
         table.new_repairs.remove(register);
     }

@@ -208,8 +208,9 @@ impl FoundKeys {
             if let Some(stop) = stop.take_if(|_| walk.deleted_read() >= budget.max(1)) {
                 return self.stop_at(stop);
             }
-            // Where many keys are deleted, a page of `limit` records holds few that are not. Pages
-            // also grow with each wait, because the walk starts again after it.
+            // Read more records where many keys are deleted, because a page of `limit` records has
+            // few live keys there. Also read more after each wait, because the walk then starts
+            // again.
             let grown = (8 * walk.deleted_read()).max(16 << (2 * layers.pages_prefetched().min(3)));
             let wanted = (self.limit + 1 - self.count).max(grown);
             let (step, batch) = match (walk.step(layers, wanted), stop) {
@@ -320,7 +321,8 @@ impl FoundKeys {
         Ok(true)
     }
 
-    /// Notes that tombstones were left out of a range, as part of the previous one if `extends`.
+    /// Records a range from which tombstones were left out. With `extends`, it is joined to the
+    /// previous range.
     fn skip(&mut self, range: Gap, extends: bool) {
         if let Some(previous) = self.skipped.last_mut() {
             if extends {
@@ -333,8 +335,8 @@ impl FoundKeys {
         self.skipped.push(range);
     }
 
-    /// The name and version at which a page ends that has read up to `position`; `None` if the
-    /// next page would begin where this one did.
+    /// The name and version before which the page ends if reading stops at `position`. `None` if
+    /// the next page would then begin where this one did.
     fn stop_before(&self, position: &Bytes) -> Result<Option<(Bytes, VersionId)>, Rejection> {
         let key = RegisterKey::decode(&mut Reader::new(position)).map_err(unreadable)?;
         let version = self.scan.versions_from.and_then(|_| {

@@ -48,7 +48,8 @@ impl RunSearcher {
 }
 
 impl<'a> WantedRecords<'a> {
-    /// `None` for Settle and Purge too, because their register is usually in the memtable.
+    /// `None` for requests that need no search. That includes Settle and Purge, whose register is
+    /// usually in the memtable.
     fn of(request: &'a DriveRequest) -> Option<Self> {
         let reading = |key, extent, inline| Self { key, extent, inline, incoming: None };
         let storing = |key, version, entry| Self {

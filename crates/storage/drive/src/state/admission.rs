@@ -12,8 +12,9 @@ use super::{
     decision::{BasisBatch, Rejection},
 };
 
-/// How far ahead of the clock the promise ceiling is set. At half the clock skew limit, writers
-/// with correct clocks can exceed the ceiling within their retries after the drive restarts.
+/// How far ahead of the clock the promise ceiling is set. After a restart, the drive refuses
+/// ballots up to the ceiling. This lead is half the clock skew limit, so writers with correct
+/// clocks can exceed the ceiling within their retries.
 const CEILING_LEAD_MICROS: u64 = limits::CLOCK_SKEW_MICROS_MAX / 2;
 
 impl Core {

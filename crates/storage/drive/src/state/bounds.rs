@@ -1,9 +1,9 @@
 //! [`BallotBounds`]: the highest ballot that a key may hold in its older versions.
 //!
-//! A drive refuses ballots below the highest one that it accepted for a key (INV-REG-2), but reads
-//! only the key's newest versions. A version's first write has a lower ballot than those. Later
-//! writes to it, such as its deletion, can have the key's highest ballot, so they are tracked here
-//! (INV-VERSION-4).
+//! A drive refuses ballots below the highest one that it accepted for a key (INV-REG-2), but it
+//! reads only the key's newest versions. The write that created an older version has a lower ballot
+//! than the newest versions, so it can be ignored. A later write to an older version, such as its
+//! deletion, can have the key's highest ballot, so such writes are tracked here (INV-VERSION-4).
 
 use std::{collections::HashMap, mem};
 
@@ -16,8 +16,8 @@ const KEYS_MAX: usize = 50_000;
 
 /// Ballots of the writes to existing versions.
 pub(crate) struct BallotBounds {
-    /// The bound of the keys in neither generation, which also covers writes before the drive
-    /// opened.
+    /// The bound of all keys that are in neither `newer` nor `older`. It also covers the writes
+    /// from before the drive opened.
     floor: Ballot,
     /// By the hash of the encoded key. A collision only raises a bound.
     newer: HashMap<u64, Ballot>,
@@ -67,8 +67,8 @@ mod tests {
 
     use super::*;
 
-    /// Goal: a key's bound never falls when it is forgotten, and recent writes do not affect other
-    /// keys. Method: write to more keys than both generations hold.
+    /// A key's bound never falls when the key is forgotten, and recent writes do not affect other
+    /// keys. The test writes to more keys than both generations hold.
     #[test]
     fn forgotten_keys_are_covered_by_the_floor() {
         let ballot = |n: usize| Ballot { time: HybridTime(n as u64), ..Ballot::ZERO };

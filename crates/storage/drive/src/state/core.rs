@@ -116,9 +116,9 @@ impl Core {
         self.identity.drive
     }
 
-    /// Whether it keeps the provably current keys of a corrupt range (INV-FILL-3). While its node
-    /// can still be rolled back, a drive of a larger set refills ranges as the previous release
-    /// does.
+    /// Whether the drive keeps the provably current keys of a corrupt range (INV-FILL-3). The only
+    /// drive of a set always does. Other drives do so from [`ClusterLevel::INTEGRITY`] on, because
+    /// below that level their node can still be rolled back to the previous release.
     pub(crate) fn keeps_intact_keys(&self) -> bool {
         self.options.is_only_drive || self.level >= ClusterLevel::INTEGRITY
     }
@@ -195,7 +195,7 @@ impl Core {
         }
     }
 
-    /// Adds the segments that the log writer has moved on to to the segment inventory.
+    /// Updates the segment inventory with the segments that the log writer has started or skipped.
     pub(crate) fn note_begun(&mut self) {
         for begun in self.log.take_begun() {
             self.table.usage.segments.begin(begun.id, begun.bytes);

@@ -75,7 +75,8 @@ impl<T> ChunkedQueue<T> {
 mod tests {
     use super::*;
 
-    /// Goal: it is a queue, and gives its memory back. Method: beside a plain one, over the borders of pieces.
+    /// The queue behaves like a `VecDeque` across the borders of its pieces, and frees the pieces
+    /// that it has emptied.
     #[test]
     fn pieces_are_a_queue() {
         let mut pieces = ChunkedQueue::new();

@@ -123,7 +123,8 @@ impl Pins {
 mod tests {
     use super::*;
 
-    /// Goal: a shard that is dropped while two leases name it stays until the last of them ends, and renewing one lets nothing go.
+    /// A shard that is dropped while two leases pin it stays until both have ended. Renewing a
+    /// lease frees nothing.
     #[test]
     fn a_shard_stays_until_nobody_names_it() {
         let (mut pins, operation) = (Pins::default(), OperationId(7));

@@ -12,9 +12,9 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::{id_map::IdMap, pieces::ChunkedQueue};
 
-/// The most promises that are kept per key, which limits their memory to about 20 MB. At the limit,
-/// they are replaced by one floor for the whole drive. An Accept removes its promise, so only
-/// abandoned writes accumulate.
+/// The most keys with a promise of their own, which limits the memory to about 20 MB. At the limit,
+/// all promises are replaced by one floor for the whole drive. An Accept removes its promise, so
+/// only abandoned writes accumulate.
 const PROMISES_MAX: usize = 100_000;
 
 /// The default limit on remembered accepts: about 70 MB, regardless of the length of the keys.
@@ -285,8 +285,8 @@ mod tests {
         assert!(state.forgot < at(999));
     }
 
-    /// Goal: what was accepted is remembered for its time, and the room for it is given back afterwards. Method: a burst of
-    /// keys, looked at within the time and behind it.
+    /// Accepts are remembered until they expire, and the memory that a burst of them needed is
+    /// freed afterwards.
     #[test]
     fn room_for_a_burst_is_given_back() {
         let begun = 1_000_000;
@@ -305,8 +305,8 @@ mod tests {
         assert!(left <= 8 * ROOM_MIN, "room for {left}");
     }
 
-    /// Goal: an Accept is judged by all that matters to it. Method: accepts of one key whose ballots do not come in order, some of
-    /// them lost; each, and one that never was, beside the whole memory.
+    /// `complete_at` finds an accept exactly if the key's complete memory has it. The test uses one
+    /// key whose ballots arrive out of order, and some of whose shards are lost.
     #[test]
     fn an_accept_is_known_among_those_as_late() {
         let mut promises = Promises::new(Ballot::default(), HybridTime::default());
@@ -327,9 +327,9 @@ mod tests {
         assert_eq!(whole.len(), 300 - 34);
     }
 
-    /// Goal: with more accepts than there is memory for, a drive still knows of the last ones that it knows all about their keys,
-    /// and of none that was forgotten that it never was. Method: ten times as many as fit, on some thousand keys; each key's
-    /// memory, with what it says it forgot, beside all there was.
+    /// With more accepts than fit, the drive still knows the latest ones, and treats an evicted
+    /// accept as unknown instead of denying it. The test adds ten times as many accepts as fit, on
+    /// about 500 keys.
     #[test]
     fn what_has_no_room_is_unknown_not_denied() {
         let mut promises = Promises::new(Ballot::default(), HybridTime::default());
@@ -342,14 +342,15 @@ mod tests {
             let state = state(&promises, &key(n));
             let knows = state.memory.contains(&remembered(n));
             assert_eq!(knows, n > count - 2_000, "{n}");
-            // Asked since its ballot: a memory without it would deny it, were it called complete.
+            // `forgot` must cover an evicted accept. Otherwise, the memory would count as complete,
+            // and the drive would deny the accept.
             assert!(knows || at(n) <= state.forgot, "{n} is denied");
             assert!(n <= count - 2_000 || at(n) > state.forgot, "{n} is of the last ones");
         }
     }
 
-    /// Goal: a key that is written all the time costs its writers no more than others, and what was lost is not vouched for.
-    /// Method: a thousand accepts of one key.
+    /// For a key with 1,000 accepts, only the last `MEMORY_MAX` are reported, so a busy key costs
+    /// its writers no more than other keys. An accept whose shard was lost is not reported.
     #[test]
     fn of_a_busy_key_the_last_accepts_are_told() {
         let mut promises = Promises::new(Ballot::default(), HybridTime::default());

@@ -14,9 +14,9 @@
 //! runs, manifests and spare segments. Free segments beyond the spare ones count as free bytes.
 //! Below the volume floor, free blocks of volumes are returned to the file system.
 //!
-//! INV-SPACE-1. The floors rise with the runs, so there is always space for the last merge, which
-//! turns deletes into free space. The device's free bytes are a second old at most, and segments
-//! created since are subtracted.
+//! INV-SPACE-1: the floors rise with the size of the runs, so there is always space for a merge of
+//! all runs, which turns deletes into free space. The device's free bytes are measured every
+//! second, and segments that were created since are subtracted.
 
 use holdfast_types::{ClusterLevel, Entry, EntryKind, ErrorClass, Keyspace, limits};
 
@@ -47,9 +47,11 @@ impl SpaceClass {
             return Self::Essential;
         }
         match space {
-            // There are only a few documents: memberships, users, the lifecycle calendar.
+            // Documents may use the reserve because there are only a few: memberships, users, the
+            // lifecycle calendar.
             Keyspace::Document => Self::of_record(entry),
-            // A delete is acknowledged only after its event is stored.
+            // Events may use the reserve, because a delete is acknowledged only after its event is
+            // stored.
             Keyspace::Feed => Self::of_record(entry),
             // Deleting a bucket, changing its settings and ending an upload rewrite a record.
             Keyspace::Bucket | Keyspace::Upload if is_update => Self::of_record(entry),
@@ -116,7 +118,8 @@ impl Core {
         self.room.device.free_bytes < floor + self.volumes.least_bytes()
     }
 
-    /// Whether free blocks can return to the file system only by emptying volumes, and must.
+    /// Whether the file system is short of space, and free blocks can return to it only by emptying
+    /// volumes, because holes cannot be punched.
     pub(crate) fn must_empty_volumes(&self) -> bool {
         self.is_tight() && !self.volumes.can_punch()
     }
@@ -128,7 +131,8 @@ impl Core {
         (is_below && self.volumes.can_punch() && self.volumes.free_blocks() > 0).then_some(floor)
     }
 
-    /// Whether compacting the log would free more than is free now.
+    /// Whether the drive is full, or compacting the log would free more bytes than clients can use
+    /// now.
     pub(crate) fn needs_log_space(&self) -> bool {
         self.is_full() || self.table.usage.segments.dead_bytes() > self.puttable_bytes()
     }
@@ -139,7 +143,8 @@ impl Core {
         self.table.usage.segments.dead_bytes() + blocks * BLOCK_U64
     }
 
-    /// Refuses a write whose class has used up its share of the device, or makes it wait.
+    /// Refuses a write whose class has used up its share of the device. Makes any other write wait
+    /// while compaction needs the log's last segments.
     pub(crate) fn check_space(&self, class: SpaceClass) -> Result<(), Rejection> {
         if self.is_full_for(class) {
             let message = if self.lacks_inodes() {
@@ -183,8 +188,10 @@ impl Core {
         Ok(())
     }
 
-    /// Whether a rollback would lose a write. The previous release ignores the log record that
-    /// opens a range with its intact keys, so writes wait until a manifest has the open range.
+    /// Whether a range has been opened with its intact keys, but no manifest records that yet. The
+    /// previous release ignores the log record that opens such a range, so a rollback now would
+    /// lose new writes to it. This applies only to the only drive of a set, below
+    /// `ClusterLevel::INTEGRITY`.
     fn is_opening_range(&self) -> bool {
         let mut hidden = self.saved.last.corruption.of_data().filter(|range| range.is_hidden());
         self.options.is_only_drive
@@ -205,7 +212,8 @@ impl Core {
         });
     }
 
-    /// A replacement for a full drive of the same size needs some slack to hold the same data.
+    /// The class of uploads into volumes. A drive that is being rebuilt uses the repair class,
+    /// because it needs some slack to hold the data of a full drive of the same size.
     fn upload_class(&self) -> SpaceClass {
         if self.counts() { SpaceClass::Client } else { SpaceClass::Repair }
     }

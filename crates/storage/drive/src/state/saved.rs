@@ -32,7 +32,8 @@ pub(crate) struct StateFiles {
 pub(crate) enum Stored {
     /// The content of the new manifest, and the first log segment that a replay may still need.
     Yes(Checkpoint, u32),
-    /// The manifest was not stored, and the previous one stays in effect.
+    /// The job failed. After a disk error, the new manifest may have reached the disk anyway. After
+    /// any other failure, the previous manifest stays in effect.
     No(SaveFailure),
 }
 

@@ -12,8 +12,8 @@ use crate::{
 
 /// Blocks that were still marked as allocated when a replayed record allocated them, because
 /// corruption kept the replay from releasing them. The last operation to allocate a block owns it,
-/// and any other location with that block is invalid. So is a location in a volume that has been
-/// removed, because a volume is removed only when it is empty.
+/// and any other location with that block is invalid. A location in a removed volume is invalid
+/// too, because a volume is removed only when it is empty.
 #[derive(Clone, Default, Debug)]
 pub struct ContestedBlocks {
     taken: Vec<(Extent, OperationId)>,

@@ -44,8 +44,8 @@ pub use holdfast_drive_api::corruption::{CorruptRange, RepairStage};
 
 use crate::lsm::runs::{CorruptBlockRange, RunId};
 
-/// The ranges that one new range may add. It is cut at the borders between kinds of records, and
-/// may split an existing range in two.
+/// The number of entries that recording one range may add to the list. The range is cut at the
+/// borders between kinds of records, and may split an existing range in two.
 const PIECES_MAX: usize = 4;
 
 impl From<&CorruptBlockRange> for CorruptRange {
@@ -186,16 +186,17 @@ impl CorruptRanges {
         self.ranges.len() + PIECES_MAX <= RANGES_MAX
     }
 
-    /// Whether there is capacity to record `range`, which the ranges that it spans cut into pieces.
+    /// Whether there is capacity to record `range`, counting the pieces into which the existing
+    /// ranges cut it.
     pub(crate) fn has_room_for(&self, range: &CorruptRange) -> bool {
         let mut after = self.clone();
         after.add(range.clone());
         self.has_room() && after.ranges.len() <= RANGES_MAX
     }
 
-    /// Hides a range. A hidden range that overlaps it takes on the higher log position, ballot and
-    /// epoch. An open or filled one keeps its state if everything that the block held of it is
-    /// void.
+    /// Hides a range. An overlapping hidden range takes on the higher log position, ballot and
+    /// epoch. An overlapping open or filled range keeps its state if all items that the corrupt
+    /// block held for it are void. Otherwise, the overlap is hidden again.
     pub fn add(&mut self, range: CorruptRange) {
         let mut left = CorruptRange { standing: RepairStage::Hidden, ..range.clone() }.by_kind();
         let mut ranges = Vec::with_capacity(self.ranges.len() + PIECES_MAX);
@@ -368,8 +369,8 @@ impl CorruptRanges {
     }
 
     /// Marks an open range as filled if it is within a `named` range that was opened at the same
-    /// position. A hidden range is opened with its intact keys if it is named in exactly that
-    /// state.
+    /// position. Opens a hidden range with its intact keys if `named` contains the result of
+    /// [`with_intact_keys`] for that range.
     pub fn fill(&mut self, named: &[CorruptRange]) {
         for range in &mut self.ranges {
             let kept = with_intact_keys(range);
@@ -385,7 +386,8 @@ impl CorruptRanges {
         }
     }
 
-    /// Removes the filled ranges within the `named` ones, once no void item of them is left.
+    /// Removes the filled ranges within the `named` ones. Call it only when no void item of those
+    /// ranges is left.
     pub fn forget(&mut self, named: &[CorruptRange]) {
         let is_named = |range: &CorruptRange| {
             named.iter().any(|n| n.standing == range.standing && range.is_within(n))

@@ -1,15 +1,16 @@
 //! Skipping deleted keys in scans.
 //!
-//! Tombstones cannot be purged while a drive of the set is offline, so millions may stand before
-//! the first live key. [`DeletedRanges`] caches where a walk found nothing else, and [`LiveWalk`]
-//! jumps over these ranges and adds new ones.
+//! Tombstones cannot be purged while a drive of the set is offline, so millions may precede the
+//! first live key. [`DeletedRanges`] caches the ranges in which a scan found only tombstones. A
+//! [`LiveWalk`] is a scan that jumps over these ranges and adds new ones.
 //!
 //! ```text
 //! registers   x x x x x x x x L x x x x x x x x x x L L x L     x: settled tombstone, L: other
 //! ranges      [-----)[------)   [-----)[-----)[---)
 //! ```
 //!
-//! A write into a range drops it. Ranges are short, so the next walk reads few records again.
+//! A write into a range drops that range from the cache, unless it leaves a settled tombstone.
+//! Ranges are short, so the next walk has to reread only a few records.
 //!
 //! Removed keys that no merge has dropped yet count as tombstones. Walks that also skip the keys
 //! behind delete markers have a cache of their own.
@@ -35,16 +36,18 @@ use super::{
     successor,
 };
 
-/// Tombstones of one range, until the cache is full.
+/// The usual number of tombstones in one range. Ranges become longer when the cache is full.
 const RANGE_TOMBSTONES: usize = 256;
 
-/// Memory of all ranges: some 5 million tombstones before ranges are joined.
+/// The memory limit for all ranges. It covers some 5 million tombstones before ranges have to be
+/// joined.
 const RANGES_BYTES_MAX: usize = 4 << 20;
 
 /// Memory of a range in addition to its keys.
 const SLOT_BYTES: usize = 96;
 
-/// New tombstones of a bucket that may wait for its deletes to pause: a few milliseconds of a scan.
+/// The most new tombstones of a bucket that stay unread while its deletes continue. A scan reads
+/// this many in a few milliseconds.
 const DEFERRED_TOMBSTONES_MAX: usize = 16_384;
 
 /// Buckets whose new tombstones are tracked at once.
@@ -53,7 +56,8 @@ const UNREAD_MAX: usize = 64;
 /// Ranges of registers that hold nothing but settled tombstones. In memory only.
 #[derive(Default)]
 pub(crate) struct DeletedRanges {
-    /// By their start. They do not overlap, and each bound begins with an encoded key.
+    /// The ranges by their start. They do not overlap, and each start and end begins with an
+    /// encoded key.
     ranges: BTreeMap<Bytes, DeletedRange>,
     bytes: usize,
     /// The batch that replies must wait for if they depend on these ranges.
@@ -89,7 +93,8 @@ pub(crate) enum WalkItem {
     Deleted { start: Bytes, end: Bytes },
 }
 
-/// A walk over the registers of one bucket. It reports no gaps, so no range may be corrupt.
+/// A walk over the registers of one bucket. It reports no gaps, so it must not be used while the
+/// drive has corrupt ranges.
 pub(crate) struct LiveWalk {
     depth: Depth,
     /// `None` at the end.
@@ -125,9 +130,9 @@ fn settled_head(value: &Value) -> Option<&Held> {
 /// Whether a key's whole front is a skipped tombstone, or a settled delete marker with at most an
 /// older, settled `null`.
 ///
-/// A marker below a tombstone is shown, because that tombstone may be the only sign that a marker
-/// on another drive was deleted (INV-LIST-5). So is a marker that is `null` itself, because its
-/// tombstone would be skipped.
+/// A marker below a tombstone is not skipped, because that tombstone may be the only sign that a
+/// marker on another drive was deleted (INV-LIST-5). A marker whose version is `null` is not
+/// skipped either, because walks would also skip the tombstone that deletes it.
 fn is_deleted_key(front: &[(Bytes, Option<Arc<Value>>)]) -> bool {
     if let [(register, Some(value))] = front {
         return is_deleted(register, value);
@@ -139,7 +144,8 @@ fn is_deleted_key(front: &[(Bytes, Option<Arc<Value>>)]) -> bool {
         version_of(register).is_null()
             && head.is_some_and(|held| VersionId::NULL.rank(held.entry.order) > version)
     };
-    // A front can also end at a version that was purged since, and then says nothing of the rest.
+    // A front can also end at a version that has since been purged. Such a cut says nothing about
+    // the older versions, so the cut must be at the marker itself.
     cut == register
         && settled_head(marker).is_some_and(|held| held.entry.kind == EntryKind::DeleteMarker)
         && before.iter().all(is_older_null)
@@ -153,8 +159,8 @@ impl DeletedRanges {
         }
     }
 
-    /// Drops the range of a changed register, unless that has become a skipped tombstone. Returns
-    /// whether the register was in a range.
+    /// Drops the range that contains a changed register, unless the register has become a skipped
+    /// tombstone. Returns whether the register was in a range.
     pub(super) fn invalidate(
         &mut self,
         register: &Bytes,
@@ -240,7 +246,8 @@ impl DeletedRanges {
         Some(end.clone())
     }
 
-    /// Adds a range that overlaps no other. False when it is too short to be of use.
+    /// Adds a range that overlaps no other. Returns `false`, and adds nothing, if the range is
+    /// short and adjoins no other.
     fn add(&mut self, mut start: Bytes, mut range: DeletedRange) -> bool {
         let before = self.last_from(&start).filter(|(_, before)| before.end == start);
         let before = before.map(|(start, before)| (start.clone(), before.tombstones));
@@ -280,7 +287,7 @@ impl DeletedRanges {
         Some(range)
     }
 
-    /// Joins adjoining ranges in pairs. Drops all if that frees too little.
+    /// Joins adjoining ranges in pairs. Drops all ranges if that frees too little memory.
     fn shrink(&mut self) {
         let mut ranges = mem::take(&mut self.ranges).into_iter().peekable();
         self.bytes = 0;
@@ -317,7 +324,7 @@ impl LiveWalk {
         self.position.clone()
     }
 
-    /// Deleted and removed keys that it read one by one.
+    /// The number of deleted and removed keys that the walk has read instead of jumping over them.
     pub(crate) const fn deleted_read(&self) -> usize {
         self.deleted_read
     }
@@ -350,8 +357,8 @@ impl LiveWalk {
         self.end.as_ref().is_none_or(|end| start < end).then(|| start.clone())
     }
 
-    /// Jumps over known ranges, or reads about `wanted` records up to the next range. Returns what
-    /// it passed, and the batch that a reply must wait for if it depends on that.
+    /// Jumps over known ranges, or reads about `wanted` records up to the next range. Returns the
+    /// items that it passed, and their basis.
     ///
     /// # Errors
     /// As [`Layers::scan`]. The walk stays where it was.
@@ -397,7 +404,8 @@ impl LiveWalk {
         builder: &mut RangeBuilder<'_>,
     ) -> Vec<WalkItem> {
         let mut passed = Vec::with_capacity(page.items.len());
-        // A removed register is sorted before its whole key, of which a front shows only a part.
+        // Sort a removed register at the start of its key, because the page may have only the front
+        // of that key.
         let marks = mem::take(&mut page.removed_marks).into_iter();
         let mut marks = marks.map(|(register, count)| (key_start(&register), count)).peekable();
         let mut items = page.take_with_cuts().peekable();
@@ -413,7 +421,8 @@ impl LiveWalk {
             }
             let Some(key) = key else { return passed };
             front.extend(items.peeking_take_while(|(register, _)| key_of(register) == key));
-            // Ranges with delete markers consist of whole keys, so that any write drops them.
+            // A range with delete markers must cover whole keys, so that a write to any version
+            // drops it.
             let marked_end = (self.skips_markers && key >= *from && is_deleted_key(&front))
                 .then(|| Bytes::from(after_key(&front[0].0)))
                 .filter(|end| self.position.as_ref().is_none_or(|next| end <= next));
@@ -499,8 +508,9 @@ fn end_between_keys(page: &mut Page, from: &Bytes) {
 mod tests {
     use super::*;
 
-    /// Goal: the cache stays within its memory, and does not lose or invent a range by joining.
-    /// Method: ten times as many ranges as fit, adjoining but for one hole; then as many apart.
+    /// The cache stays within its memory limit, and joining ranges neither loses nor invents a
+    /// range. The test adds ten times as many ranges as fit, which adjoin except for one hole, and
+    /// then as many ranges that do not adjoin.
     #[test]
     fn a_full_cache_joins_adjoining_ranges() {
         let bound = |n: u32| Bytes::from(format!("{n:0500}"));

@@ -2,7 +2,8 @@
 //!
 //! In a scan, the base decides where a front ends from its own content. If a memtable has deleted
 //! the version at that end, the merged front still ends there, before it reaches a live version.
-//! That is valid, because a reply says where it ends.
+//! Such a short front is valid, because the reply tells the reader that older versions were left
+//! out.
 
 use std::{borrow::Cow, ops::ControlFlow, sync::Arc};
 
@@ -83,7 +84,7 @@ impl Layers {
             let above = if first.is_none() && self.memtables().all(|it| it.is_unversioned(key)) {
                 Either::Left(self.memtables().find_map(|it| it.null_register(key)).into_iter())
             } else {
-                // No end is given, because finding it would cost a second search.
+                // Pass no end key, because finding its position would cost a second search.
                 Either::Right(self.above(first.as_deref().unwrap_or(key), None))
             };
             let above = above.take_while(|(register, _)| {
@@ -129,7 +130,7 @@ impl Layers {
         self.note_if_corrupt(self.base.try_key(span))?.map(Cow::Owned).ok_or_else(waits)
     }
 
-    /// What the memtables hold in a range: the newer one's entry for each key.
+    /// The entries of both memtables in a range. If both have a key, the newer memtable wins.
     pub(super) fn above<'a>(
         &'a self,
         start: &[u8],

@@ -127,7 +127,8 @@ impl Layers {
         if self.corruption.hides(key) {
             return Ok(None);
         }
-        // A key that needs no corrupt block is replayed exactly, so it can be kept (INV-FILL-3).
+        // Keys that need no corrupt block are looked up normally. Their replay is then exact, so
+        // the drive can keep them as intact keys (INV-FILL-3).
         match self.note_if_corrupt(self.base.get(key)) {
             Err(BaseError::Corrupt(_)) if self.is_met(key) => Ok(None),
             other => other,

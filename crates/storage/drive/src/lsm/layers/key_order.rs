@@ -1,7 +1,8 @@
 //! [`KeyOrder`]: the numbers of a memtable's slots, sorted by their keys.
 //!
 //! The keys of a bucket share long prefixes, and reading a key is a cache miss. Each leaf therefore
-//! stores the four bytes that follow its common prefix, and a search reads a key only on a tie.
+//! stores, for each key, the four bytes that follow the leaf's common prefix. This module calls
+//! those bytes the key's *head*. A search reads the key itself only if the heads are equal.
 
 use super::slots::Slots;
 

@@ -11,7 +11,8 @@ use holdfast_types::VersionId;
 
 use super::Found;
 
-/// Keys that are searched linearly: enough for the shard locations of a register and of a guard.
+/// The most keys that are searched linearly. It suffices for the shard locations of a register and
+/// of a guard.
 const SINGLES_MAX: usize = 16;
 
 /// Bytes of a version at the end of a register's key.

@@ -91,15 +91,15 @@ impl Default for Memtable {
     }
 }
 
-/// A key and its hash. It is split where a register's version begins, so that a register can be
-/// found without encoding it.
+/// A key and its hash. The key is split where a register's version begins, so that a register can
+/// be found from its encoded key and version without concatenating them.
 struct HashedKey<'a> {
     space: u8,
     parts: (&'a [u8], &'a [u8]),
     hash: u32,
 }
 
-/// The table uses both the lowest and the highest bits of a hash.
+/// Repeats the hash in both halves, because the table uses both its lowest and its highest bits.
 const fn widen(hash: u32) -> u64 {
     (hash as u64) << 32 | hash as u64
 }

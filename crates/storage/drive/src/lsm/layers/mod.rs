@@ -47,8 +47,9 @@ const PAGE_RECORDS: usize = 1024;
 /// times that a request may wait for them.
 pub(crate) const PAGES_MAX: usize = 16;
 
-/// A request that cannot end early doubles the budget of removed keys with each further page, up
-/// to this many times. Its rounds then cover ten million of them.
+/// After [`PAGES_MAX`] pages, a request that cannot end early doubles the number of removed keys
+/// that each further page may pass, up to this many times. The request can then pass ten million
+/// removed keys before it has waited too often.
 const BUDGET_DOUBLINGS_MAX: usize = 6;
 
 /// The result of a lookup.
@@ -185,8 +186,8 @@ impl Layers {
         self.publisher.subscribe()
     }
 
-    /// Starts or ends a decision by swapping in what was loaded for it. That is discarded if it is
-    /// from an earlier generation (INV-SEARCH-1). Returns the previous value.
+    /// Starts or ends a decision by swapping in the data that was loaded for it, and returns the
+    /// previous data. Data from an earlier generation of the base is discarded (INV-SEARCH-1).
     pub(crate) fn swap_prefetched(&mut self, prefetched: Prefetched) -> Prefetched {
         self.forget_lookups();
         let is_current = prefetched.generation() == self.generation;
@@ -236,7 +237,8 @@ impl Layers {
             value => Arc::new(value),
         });
         if value.is_none() && !self.replaying && key.first() <= Some(&LOCATION_SPACE) {
-            // The memtable may drop the key altogether, and a new lookup in the base might wait.
+            // Cache the removal, because the memtable may drop the key altogether, and a new lookup
+            // in the base might have to wait for the device.
             self.looked_up.get_mut().note(&key, &Found { value: None, basis });
         }
         self.memtable.put(key, value, basis, was_absent && !self.replaying);
@@ -292,8 +294,8 @@ impl Layers {
         self.flushing.is_some()
     }
 
-    /// Drops the flushing memtable from the layers, now that the base has its run. It is returned
-    /// because freeing it takes a while.
+    /// Drops the flushing memtable from the layers, now that the base has its run. Returns the
+    /// memtable so that another thread can free it, which takes a while.
     ///
     /// # Panics
     /// If no flush is in progress.
@@ -336,7 +338,8 @@ impl Layers {
         held.map(|bytes| self.base.decode(key, &bytes)).transpose()
     }
 
-    /// The base's page of a range. After replay only I/O threads read one, as it has many blocks.
+    /// The base's page of a range. After replay, only I/O threads read pages, because a page spans
+    /// many blocks.
     fn base_page(
         &self,
         depth: Depth,

@@ -15,7 +15,8 @@ use crate::{
 
 use super::{BaseError, Depth, Layers, Missing, PAGE_RECORDS};
 
-/// A request for the first `wanted` registers of a range. No range of the drive may be corrupt.
+/// A request for the first `wanted` registers of a range. It must not be used while the drive has
+/// corrupt ranges.
 pub(crate) struct PlainScan<'a> {
     pub layers: &'a Layers,
     pub start: Bytes,
@@ -51,7 +52,7 @@ impl<'a> PlainScan<'a> {
         }
         if let Some(page) = layers.prefetched.page(&self.start, end, Depth::Fronts) {
             let below = page.items.iter().map(|(key, value)| (key, PlainValue::Decoded(value)));
-            // The general path caches long stretches of removed keys.
+            // Leave long stretches of removed keys to the general path, which caches them.
             let is_plain = page.removed.marks.is_empty();
             return Ok(is_plain.then(|| self.merge(below, page.next())).flatten());
         }
@@ -63,7 +64,8 @@ impl<'a> PlainScan<'a> {
         if layers.base.is_empty() {
             return Ok(in_memtables());
         }
-        // The general path cannot use a digested page, and would read the base again.
+        // Request a digested page only if the memtables are plain too. The general path cannot use
+        // such a page, and would have to read the base again.
         if self.digest && layers.pages_prefetched() == 0 && in_memtables().is_some() {
             let start = self.start.clone();
             return Err(BaseError::Waits(Missing::Digest { start, end: self.end.clone(), limit }));
@@ -93,7 +95,7 @@ impl<'a> PlainScan<'a> {
             });
         }
         let is_complete = registers.len() == self.wanted || is_base_whole;
-        // In a short loop of their own, the cache misses of many values overlap.
+        // Check the values in a separate short loop, so that their cache misses overlap.
         let all_plain = registers.iter().all(|(key, value)| match value {
             PlainValue::Decoded(value) => {
                 matches!(&***value, Value::Register(record) if is_plain(key, &record.state))

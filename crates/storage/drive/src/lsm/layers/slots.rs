@@ -1,4 +1,5 @@
-//! [`Slots`]: the keys and entries of a memtable, under numbers that its indexes refer to.
+//! [`Slots`]: the storage of a memtable. Each key and its entry occupy a numbered *slot*, and the
+//! memtable's indexes refer to these numbers.
 
 use std::ops::{Index, IndexMut};
 

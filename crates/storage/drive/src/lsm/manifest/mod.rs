@@ -247,8 +247,8 @@ impl ManifestStore {
 
     /// Durably removes the manifests that are not retained. Call it before deleting anything that
     /// only they refer to, because an unreadable manifest may be readable at the next open and take
-    /// effect. If one that is newer than `newest` is too damaged to be removed, `newest` is stored
-    /// again under a higher number.
+    /// effect. If a manifest with a higher number than `newest` is too damaged to be removed,
+    /// `newest` is stored again under an even higher number.
     ///
     /// # Errors
     /// As [`Self::store`].
@@ -269,12 +269,13 @@ impl ManifestStore {
         Ok(())
     }
 
-    /// Removes the stale manifests. One that cannot be removed stays in the list, unless it is lost
-    /// and older than the newest retained one.
+    /// Removes the stale manifests. A manifest that cannot be removed stays in the list, unless its
+    /// file is missing, or is damaged and older than the newest retained manifest.
     fn unlink_stale(&mut self) -> Result<(), DiskError> {
         let newest = self.kept.last().map_or(0, |kept| kept.sequence);
         while let Some(&sequence) = self.stale.last() {
-            // A lost file cannot be removed. If it is the newest, it would win once it is readable.
+            // A damaged file may be impossible to remove. That matters only if it has the highest
+            // number, because it would take effect if it became readable again.
             let is_harmless = |error: &DiskError| {
                 error.means_corruption() && (error.is_not_found() || sequence < newest)
             };

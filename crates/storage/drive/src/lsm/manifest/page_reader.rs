@@ -124,8 +124,8 @@ fn read_pages(
         match page.at.span() {
             None => known.fill(if page.at.base == PageBase::Taken { 0xff } else { 0 }),
             Some(span) if checksum(drive, known) == span.checksum => {}
-            // Retry alone, because a long read gives up after many bad sectors or at the file's
-            // end.
+            // Read this page again on its own, because the long read may not have reached it. A
+            // long read gives up after many bad sectors, or at the file's end.
             Some(span) => match span.read((file, PAGE_BYTES), Medium::Device, drive)? {
                 Some(whole) if whole.len() == known.len() => known.copy_from_slice(&whole),
                 _ => {

@@ -252,9 +252,9 @@ mod tests {
         SegmentTable { pages, map: map.clone() }
     }
 
-    /// Goal: only the changed pages of a long table are written, the previous manifest's pages stay
-    /// intact, and a short table needs no file. Method: 5,000 segments in five groups, of which one
-    /// changes each time; then a page is corrupted.
+    /// Only the changed pages of a long table are written, the previous manifest's pages stay
+    /// intact, and a short table needs no file. The test stores 5,000 segments in five groups,
+    /// changes one group at a time, and then corrupts a page.
     #[test]
     fn of_a_long_table_the_changes_are_written() {
         let disk = SimDisk::new(1 << 30);

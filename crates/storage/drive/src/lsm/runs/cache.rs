@@ -10,7 +10,8 @@ use super::RunId;
 /// The memory of a block's map and queue entries.
 const ENTRY_OVERHEAD_BYTES: usize = 96;
 
-/// The smallest part of the cache, so that each holds many blocks of any usual length.
+/// The cache is split into *parts*. This is their minimum size, so that each holds many blocks of
+/// any usual length.
 const PART_BYTES_MIN: usize = 4 << 20;
 
 /// The most parts. Each has its own lock, because many threads use a large cache at once.
@@ -130,8 +131,8 @@ impl CacheShard {
 mod tests {
     use super::*;
 
-    /// Goal: the budget holds, what is used stays. Method: ten times the budget, one block asked for
-    /// between all others.
+    /// The cache stays within its budget and keeps a block that is in use. The test adds ten times
+    /// the budget, and reads the first block before each addition.
     #[test]
     fn the_budget_holds_and_used_blocks_stay() {
         let cache = BlockCache::new(100_000);
@@ -149,8 +150,9 @@ mod tests {
         assert!(cache.get(RunId(2), 0).is_none(), "one block must not drive all others out");
     }
 
-    /// Goal: a large cache is used in all its parts, and stays within its budget over runs that come and go, whose
-    /// places in the queue stay behind. Method: 64 MiB, twice as much of each of ten runs.
+    /// A large cache uses all its parts and stays within its budget while runs are added and
+    /// removed, although removed runs leave entries in the queue. The test adds 128 MiB from each
+    /// of ten runs to a cache of 64 MiB.
     #[test]
     fn a_large_cache_is_used_whole() {
         let budget = 64 << 20;

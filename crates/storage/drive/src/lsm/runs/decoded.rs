@@ -12,12 +12,13 @@ use crate::value::Value;
 /// A register of this length has some 50 parts. Shorter ones decode in about a microsecond.
 const VALUE_BYTES_MIN: usize = 4 << 10;
 
-/// Values by the address and length of their stored bytes. The cache keeps those immutable bytes
-/// alive, so no other value can get their address, and nothing is ever invalidated.
+/// Decoded values, by the address and length of their stored bytes. The cache keeps those immutable
+/// bytes alive, so no other value can get their address, and no entry ever has to be invalidated.
 #[derive(Debug)]
 pub struct DecodedValues {
     cached: RwLock<FifoCache<(usize, usize), (Bytes, Arc<Value>)>>,
-    /// A value also keeps the rest of its block in memory.
+    /// The size of a block. It is charged for each value, because a value keeps its whole block in
+    /// memory.
     block_bytes: usize,
 }
 

@@ -15,7 +15,8 @@ const BITS_PER_KEY: u64 = 12;
 /// A precise filter is this many times larger: a few in a million absent keys pass.
 const PRECISE_FACTOR: u64 = 5;
 
-/// A filter is not enlarged beyond 1 MiB. The blocks of a larger run span fewer keys of other runs.
+/// The number of keys that a filter of 1 MiB is sized for. A precise filter is not enlarged beyond
+/// that, because each block of a larger run spans fewer keys of other runs.
 const PRECISE_KEYS_MAX: u64 = (8 << 20) / BITS_PER_KEY;
 
 /// Bytes of a line. All bits of a key are in one line.
@@ -89,8 +90,8 @@ impl FilterBuilder {
         }
     }
 
-    /// A larger filter for the only drive of a set, where a false positive in the range of a
-    /// corrupt block costs an intact key (INV-FILL-3).
+    /// A larger filter for the only drive of a set. If a block is corrupt, the drive has to give up
+    /// each older key in its range that passes the filter, even as a false positive (INV-FILL-3).
     pub(crate) fn precise_for_keys(keys: u64) -> Self {
         Self::for_keys(keys.max((keys * PRECISE_FACTOR).min(PRECISE_KEYS_MAX)))
     }
@@ -151,7 +152,7 @@ mod tests {
 
     use super::*;
 
-    /// Goal: what was added always passes, what was not seldom does. Method: 10,000 of each.
+    /// All 10,000 added keys pass the filter, and few of 10,000 absent keys do.
     #[test]
     fn held_keys_pass_and_few_others_do() {
         let key = |n: u32| RegisterKey::object(BucketId(1), n.to_be_bytes().to_vec());
@@ -166,7 +167,7 @@ mod tests {
         assert!(wrong < 300, "{wrong} of 10,000 absent keys pass");
     }
 
-    /// Goal: only register keys lose their last bytes. Method: one of each kind.
+    /// Only register keys are filtered without their last bytes.
     #[test]
     fn other_keys_are_filtered_whole() {
         let key = RegisterKey::object(BucketId(1), &b""[..]);

@@ -61,8 +61,8 @@ impl RunSet {
 
     /// The log position up to which no item of a hidden range is provably current.
     ///
-    /// The only drive of a set has no other source for these items, so it checks whether an
-    /// earlier release has left the corrupt block in place.
+    /// The only drive of a set has no other source for these items. It therefore checks whether the
+    /// merges of an earlier release have left the corrupt block in place, and returns 0 if so.
     pub(crate) fn unproven_upto(
         &self,
         range: &CorruptRange,
@@ -102,8 +102,9 @@ fn has_corrupt_block(run: &Arc<Run>, range: &CorruptRange) -> Result<bool, RunEr
 }
 
 impl RunStore {
-    /// Writes the current items that opening these hidden ranges would void to a new run, with a
-    /// log position that stays valid. Returns `None` if there are none.
+    /// Copies the current items that opening these hidden ranges would void to a new run. The
+    /// copies get a log position high enough not to become void. Returns `None` if there are no
+    /// such items.
     pub(crate) fn copy_intact(
         &self,
         ranges: &[CorruptRange],

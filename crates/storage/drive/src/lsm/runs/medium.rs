@@ -87,7 +87,7 @@ impl Run {
     /// When the device fails.
     pub(crate) fn verify_frame(&self) -> Result<Option<u64>, DiskError> {
         let Some(body) = &self.body else { return Ok(None) };
-        // The spans of a footer that was rejected at opening may point anywhere.
+        // If the footer was rejected when the run was opened, its offsets may point anywhere.
         if self.has_corrupt_frame() {
             return Ok(None);
         }
@@ -161,7 +161,8 @@ impl Run {
         spare.is_some_and(|spare| spare.blocks.contains(&number))
     }
 
-    /// Reads a corrupt block from its copy, if that is intact, and has the run written again.
+    /// Reads a corrupt block from its copy, if the copy is intact, and then flags the run for a
+    /// rewrite.
     pub(super) fn recover_block(&self, number: usize) -> Result<Option<Vec<u8>>, DiskError> {
         let block = self.read_spare(number)?;
         if block.is_some() && !self.has_corrupt_frame() {

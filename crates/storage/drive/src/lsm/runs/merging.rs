@@ -71,8 +71,8 @@ impl Merging {
 
     /// Does the next step, with blocking I/O. Returns `true` once the merge is complete.
     ///
-    /// `set` is the drive's current one. A merge does not keep the older runs between its steps,
-    /// because their files could not be removed then.
+    /// `set` is the drive's current set of runs. A merge holds only its inputs between steps,
+    /// because holding the older runs would keep their files from being removed.
     ///
     /// # Errors
     /// [`RunError`]. The new file is removed, and the inputs are unchanged.

@@ -81,8 +81,8 @@ pub struct RunSizes {
     /// Bytes written or read at once, which balances system calls against memory.
     pub io_bytes: usize,
     /// Bytes of one step of a merge, and the interval at which a run's writer syncs. The log's
-    /// syncs queue behind that sync, and so wait only some tenths of a second on the slowest
-    /// devices.
+    /// syncs queue behind the writer's, and this size limits their wait to some tenths of a second
+    /// on the slowest devices.
     pub step_bytes: u64,
     /// The number of runs of one tier that are merged into one. Each item is rewritten about
     /// log(items) times, with this as the base.
@@ -119,7 +119,7 @@ pub struct RunEnv {
 /// The directory of a drive's runs.
 pub(crate) const RUNS_DIRECTORY: &str = "runs";
 
-/// The number of a run. Numbers increase, and a drive never uses one twice.
+/// The number of a run. A new run gets a higher number than all existing run files.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct RunId(pub u64);
 

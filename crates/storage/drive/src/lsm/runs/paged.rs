@@ -17,7 +17,8 @@ use super::{
     separators::{BlockAt, SEPARATOR_BYTES_MAX, SeparatorIndex, read_separator},
 };
 
-/// A longer run gets longer pages. Each page takes about 100 bytes of memory.
+/// The separators are read in groups, called *pages*. This is the most pages of a run, so a longer
+/// run gets longer pages. Each page takes about 100 bytes of memory.
 const PAGES_MAX: usize = 8_192;
 
 /// About one sector of separators.
@@ -43,8 +44,8 @@ struct SeparatorPage {
     offset: u64,
     len: usize,
     checksum: u64,
-    /// Whether it has failed once. Its blocks then all fail their checksums, and the range of the
-    /// last one covers the whole page (INV-RUN-1).
+    /// Whether a read of the page has ever failed its checksum. All its blocks then count as
+    /// corrupt, and the key range of the last block covers the whole page (INV-RUN-1).
     is_corrupt: AtomicBool,
 }
 
@@ -180,7 +181,7 @@ mod tests {
         format!("key{number:06}").into()
     }
 
-    /// A run with the odd keys, as a node and as a salvage open it.
+    /// Writes a run with the odd keys, and opens it twice: as a node does, and as a salvage does.
     fn open_both(disk: &SimDisk) -> [Arc<Run>; 2] {
         let sizes = RunSizes { block_bytes: 30, io_bytes: 700, ..RunSizes::default() };
         let disk = Arc::new(disk.clone());

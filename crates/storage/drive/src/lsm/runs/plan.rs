@@ -15,8 +15,8 @@ const TIER_RATIO: u64 = 2;
 pub const RUNS_MAX: usize = 24;
 
 /// Chooses a window of at least `fan_in` runs, and at least two. `sizes` are in bytes, newest
-/// first. Returns `None` if no window is worth merging, or if `may_begin` refuses the bytes of
-/// each.
+/// first. Returns `None` if no window is worth merging, or if `may_begin`, which gets a window's
+/// total size, refuses all that are.
 ///
 /// The runs must adjoin, because the merged run takes their position in the order of age.
 #[must_use]
@@ -50,9 +50,9 @@ fn tier_window(sizes: &[u64], start: usize) -> Range<usize> {
     start..end
 }
 
-/// Whether a merge of `bytes` may start while the merges `under_way` run. Their sizes must differ
-/// by a factor of two. A large merge, which takes hours, then delays no small ones, and few run at
-/// once.
+/// Whether a merge of `bytes` may start while the merges `under_way` run. Its size must differ from
+/// each of theirs by at least a factor of two. A large merge, which takes hours, then delays no
+/// small ones, and few merges run at once.
 #[must_use]
 pub(crate) fn may_merge_concurrently(under_way: &[u64], bytes: u64) -> bool {
     under_way.iter().all(|other| bytes <= other / 2 || bytes / 2 >= *other)
@@ -79,7 +79,7 @@ mod tests {
         plan_merge(sizes, FAN_IN, |_| true)
     }
 
-    /// Goal: equal runs merge when there are four, a large old one is left alone. Method: tables.
+    /// Four runs of equal size are merged, and a much larger, older run is left alone.
     #[test]
     fn tiers() {
         assert_eq!(plan(&[]), None);
@@ -91,7 +91,7 @@ mod tests {
         assert_eq!(plan_merge(&[10, 10, 100], 2, |_| true), Some(0..2));
     }
 
-    /// Goal: a merge that may not begin keeps no other waiting. Method: small runs above large ones.
+    /// A merge that may not start yet does not block a merge of another size.
     #[test]
     fn others_begin_beside_a_merge() {
         let sizes = [1, 1, 1, 1, 500, 500, 500, 500];
@@ -103,7 +103,7 @@ mod tests {
         assert_eq!(plan_merge(&sizes, 4, |bytes| may_merge_concurrently(&[4, 2_000], bytes)), None);
     }
 
-    /// Goal: the number of runs and the bytes written stay bounded. Method: 2,000 equal flushes.
+    /// The number of runs and the bytes written stay bounded over 2,000 flushes of equal size.
     #[test]
     fn runs_stay_few_and_writes_amplify_little() {
         let mut sizes: Vec<u64> = Vec::new();
@@ -122,8 +122,9 @@ mod tests {
         assert!(written / 200_000 <= 12, "each byte was merged {} times", written / 200_000);
     }
 
-    /// Goal: drives of a set do not write their runs out, and so do not merge them, at one moment, and no drive exceeds
-    /// the bound. Method: the times of a hundred large merges of sixteen drives that take in the same, ten of a hundred long.
+    /// The drives of a set merge at different times, and no drive's limit exceeds `bound`. The test
+    /// models 16 drives that get the same writes, each of which spends about a tenth of its time on
+    /// large merges.
     #[test]
     fn drives_merge_at_different_times() {
         let bound = 32 << 20;

@@ -33,7 +33,8 @@ pub struct Run {
     pub(crate) env: Arc<RunEnv>,
     /// The corrupt ranges that reads have found, each once.
     corrupt: Mutex<Vec<CorruptBlockRange>>,
-    /// Whether it keeps nothing in memory that grows with its length, not even `corrupt`.
+    /// Whether the run was opened with [`Self::open_paged`]. It then leaves `corrupt` empty,
+    /// because that list could grow with the run's length.
     is_paged: bool,
     pub(super) scanned: ScannedRemovals,
 }
@@ -41,9 +42,9 @@ pub struct Run {
 /// How often scans have read past the removals of one run since it was opened.
 #[derive(Default, Debug)]
 pub(crate) struct ScannedRemovals {
-    /// Those that hid an item of an older run.
+    /// Removals that hid an item of an older run.
     pub hiding: AtomicU64,
-    /// Those that hid nothing.
+    /// Removals that hid nothing.
     pub needless: AtomicU64,
 }
 
@@ -118,7 +119,7 @@ impl Run {
         self.body.as_ref().is_some_and(|body| body.has_corrupt_frame.load(Ordering::Relaxed))
     }
 
-    /// Has the run rewritten while its separators are still in memory.
+    /// Flags the run for a rewrite, which must happen while its separators are still in memory.
     pub(crate) fn note_corrupt_frame(&self) {
         if let Some(body) = &self.body {
             body.has_corrupt_frame.store(true, Ordering::Relaxed);
@@ -446,8 +447,9 @@ impl RunCursor {
         {
             return Ok(false);
         }
-        // The last block has no keys beyond the run's end. If it were read and found corrupt, a
-        // scan would continue at the end of that range, which is before `start`, and loop forever.
+        // Skip the last block if the range starts after the run's last key. If that block were
+        // corrupt, a scan would continue at the end of its range, which is before `start`, and loop
+        // forever.
         if self.start > run.meta.last {
             return Ok(false);
         }

@@ -15,9 +15,9 @@ use super::{
     separators::{SeparatorIndex, SeparatorStore, SeparatorsWriter, separator_key},
 };
 
-/// Reads the whole run. If a block is corrupt too, the following ones cannot be located, so they
-/// all become one last block that fails its checksum. There is no filter in that case, because it
-/// would call the keys of that block absent (INV-RUN-1).
+/// Reads the whole run. If a block is corrupt too, the following blocks cannot be located, so they
+/// all become one last block that fails its checksum. No filter is built in that case, because it
+/// would report the keys of that block as absent (INV-RUN-1).
 ///
 /// With a `store`, the separators go there instead of into memory, and no filter is built.
 ///

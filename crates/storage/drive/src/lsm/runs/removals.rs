@@ -1,4 +1,5 @@
-//! Removals in sorted runs: which of them a merge can drop, and when a merge pays for that.
+//! Removals in sorted runs: which of them a merge can drop, and when dropping them is worth a
+//! merge.
 //!
 //! A removal only hides the items of its key in older runs. Scans have to read past it and past
 //! those items, so a run with many removals is merged before its size tier requires it.
@@ -16,13 +17,15 @@ use super::{
 /// Bytes that a merge may rewrite for one removal: about one object's records.
 const BYTES_PER_REMOVAL: u64 = 512;
 
-/// Scans that keep meeting a removal raise those bytes by up to this factor.
+/// If scans keep reading past a removal, [`BYTES_PER_REMOVAL`] rises by up to this factor.
 const SCANNED_FACTOR_MAX: u64 = 16;
 
-/// Fewer removals cost scans less than a merge and its manifest.
+/// The fewest removals that are worth a merge. Fewer cost the scans less than a merge and its
+/// manifest would.
 pub(crate) const REMOVALS_MIN: u64 = 256;
 
-/// A merge may make one lookup that keeps a removal for every this many removals that it drops.
+/// For every this many removals that a merge drops, it may make one lookup that finds a removal
+/// still needed.
 const DROPS_PER_LOOKUP: u64 = 8;
 
 /// The number of such lookups that a merge may make before it has dropped any.
@@ -38,11 +41,12 @@ pub(crate) struct RemovalLoad {
     pub needless: u64,
 }
 
-/// Chooses the longest window of adjoining runs, newest first, whose removals pay for its merge.
+/// Chooses a window of adjoining runs whose removals pay for its merge, at [`BYTES_PER_REMOVAL`]
+/// each. It prefers the window that starts at the newest run, and then the longest.
 ///
-/// The removals of a window's oldest run count only as far as scans found them needless, because
-/// the others would stay. A removal therefore pays at most once for each run that is older than
-/// its own, which bounds write amplification.
+/// The removals of a window's oldest run count only as far as scans found that they hide nothing,
+/// because the merge would keep the others. A removal therefore pays at most once for each run that
+/// is older than its own, which bounds write amplification.
 pub(crate) fn plan_removal_merge(
     runs: &[RemovalLoad],
     may_begin: impl Fn(u64) -> bool,
@@ -65,7 +69,7 @@ pub(crate) fn plan_removal_merge(
 
 /// Decides which removals a merge drops (INV-RUN-3).
 pub(super) struct RemovalSieve {
-    /// In units of dropped removals.
+    /// The budget for lookups, counted in dropped removals. See [`DROPS_PER_LOOKUP`].
     lookup_credit: u64,
 }
 
@@ -77,7 +81,7 @@ impl RemovalSieve {
     /// Whether none of the `older` runs can hold `key`.
     ///
     /// A filter passes some absent keys, and all versions of a key that the run has. A lookup
-    /// decides those cases, for as long as enough removals turn out to be needless.
+    /// decides those cases while `lookup_credit` lasts. Without credit, the removal is kept.
     ///
     /// # Errors
     /// When a lookup fails or finds a corrupt block.

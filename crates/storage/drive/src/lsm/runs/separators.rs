@@ -48,7 +48,8 @@ pub(crate) fn separator_key(last: &[u8], first: &[u8]) -> Vec<u8> {
     };
     let same = shared_bytes(last, first);
     let ends_well = first[name_end..name_end + NAME_END.len()] == NAME_END;
-    // Another version of the same name, or a key that begins with the last one.
+    // The name cannot be shortened if it is the last key's name too, or if `first` begins with the
+    // last key.
     if !ends_well || same >= name_end || same >= last.len() {
         return first.to_vec();
     }
@@ -343,7 +344,7 @@ impl SeparatorsReader {
     pub fn take(&mut self, piece: &[u8]) -> Result<(), CodecError> {
         let mut rest = std::mem::take(&mut self.rest);
         // Only the start of the piece is copied, to complete `rest`. The remainder is parsed in
-        // location.
+        // place.
         let (head, tail) = piece.split_at(piece.len().min(SEPARATOR_BYTES_MAX));
         rest.extend_from_slice(head);
         let mut left = self.take_whole(&rest)?;

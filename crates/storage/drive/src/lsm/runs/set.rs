@@ -229,8 +229,9 @@ impl CursorHead {
     }
 }
 
-/// Whether an iteration from `start` to `end` may skip the corrupt block `met`. A merge may once
-/// the range is recorded. A read may only if all that the block held within its bounds is void.
+/// Whether an iteration from `start` to `end` may skip the corrupt block `met`. A merge may skip it
+/// once its range is recorded. A read may skip it only if all items that the block held between
+/// `start` and `end` are void.
 fn may_skip_corrupt_block(
     merge: Merge,
     (start, end): (&[u8], Option<&[u8]>),

@@ -33,8 +33,8 @@ impl SpareCopy {
         Some((filter_end.checked_next_multiple_of(BLOCK_U64)?, footer.separators.1))
     }
 
-    /// The positions of a run's copies. A block is copied even if it has no cluster record and its
-    /// key range only spans them, because its loss would hide those of older runs.
+    /// The positions of a run's copies. A block without cluster records is copied too if its key
+    /// range spans them, because its loss would hide the cluster records of older runs.
     pub(super) fn plan(footer: &Footer, separators: &dyn SeparatorIndex) -> Option<Self> {
         let first = separators.upto(&[Keyspace::Bucket as u8]).saturating_sub(1);
         let end = separators.upto(&[Keyspace::Document as u8 + 1]);
@@ -92,7 +92,8 @@ mod tests {
         writer.finish().unwrap().unwrap()
     }
 
-    /// The last two runs have no records, but a block that spans them.
+    /// The last two runs of the test have no cluster records, but have a block whose key range
+    /// spans them.
     #[test]
     fn no_bad_sector_hides_records_and_each_is_noticed() {
         let all = &[1, 4, 5, 0x81][..];

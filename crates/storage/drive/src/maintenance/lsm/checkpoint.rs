@@ -1,14 +1,14 @@
 //! [`Checkpoints`]: a *checkpoint* writes the memtable to a new run and stores a manifest that
 //! lists it, so that replay can start later in the log.
 //!
-//! 1. The drive's owner seals the pending batch and starts a new memtable. The old memtable, and a
-//!    copy of the drive's counters and block maps, have the state at the end of that batch.
+//! 1. The drive closes the pending batch and starts a new memtable. The old memtable, and a copy of
+//!    the drive's counters and block maps, have the state at the end of that batch.
 //! 2. When the batch is durable, an I/O thread writes the run and reads it back from the medium. If
 //!    that fails, the file is removed and the step is retried. After a crash, the unlisted file is
 //!    removed when the drive opens.
 //! 3. The run is added to the index. The index can thus be ahead of the manifest, so replay never
 //!    reads it.
-//! 4. The manifest is stored. From now on, replay starts after the sealed batch.
+//! 4. The manifest is stored. From now on, replay starts after the batch of step 1.
 //! 5. The run starts to serve lookups. Then the old memtable is freed, and segments are recycled.
 //!
 //! After each checkpoint and merge, a sample of the index is compared with the runs (INV-INDEX-1).
@@ -112,8 +112,9 @@ impl Checkpoints {
             run: None,
         };
         self.memtable_since = core.micros();
-        // The manifest needs the batch's checksum, which only the log writer has. `commits` reports
-        // the batch as durable before the writer gets that checksum.
+        // The manifest needs the batch's checksum, which only the log writer has. Check the writer
+        // and not `commits`, which reports the batch as durable before the writer gets that
+        // checksum.
         if core.log.is_idle() {
             self.ready = Some(flush);
         } else {
@@ -173,8 +174,8 @@ impl Checkpoints {
         self.written = Some(core.table.layers.flushed());
     }
 
-    /// The job that frees the old memtable. With up to a million entries, that would delay
-    /// requests.
+    /// The job that frees the old memtable. Freeing up to a million entries under the drive's lock
+    /// would delay requests.
     pub(crate) fn freeing_job(&mut self) -> Option<Job<LsmOutcome>> {
         let written = self.written.take()?;
         Some(Job::new("free a memtable", move || {

@@ -63,7 +63,8 @@ impl IntactKeys {
         }
         self.ranges.clone_from(&ranges);
         self.stage = IntactStage::Busy;
-        // No range may open meanwhile, because the copy would hide its new writes.
+        // Keep all ranges from being opened during the copy, because the copied items would hide
+        // new writes to an open range.
         core.saved.copied.clear();
         let runs = core.saved.store.runs.clone();
         let is_only_drive = core.options.is_only_drive;

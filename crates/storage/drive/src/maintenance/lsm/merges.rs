@@ -54,7 +54,8 @@ pub(crate) struct Merges {
     nothing_at: Option<(u64, u64, usize, u64)>,
     /// A merge with inputs of at least this size is followed by an extra manifest.
     tidy_bytes: u64,
-    /// One more manifest is due, so that neither names the inputs of the last merge.
+    /// Whether one more manifest is due, so that neither retained manifest names the inputs of the
+    /// last merge.
     needs_extra_manifest: bool,
 }
 
@@ -113,7 +114,8 @@ impl Merges {
             return;
         }
         let under_way: Vec<u64> = self.under_way.iter().map(|merge| merge.bytes).collect();
-        // A merge may drop a corrupt block only once its range is durable, so use the manifest's.
+        // Use the corrupt ranges of the last manifest, because a merge may drop a corrupt block
+        // only once its range is durable.
         let plan = |protects: fn(&CorruptRange) -> bool| {
             runs.set().next_merge(
                 &last.corruption,
@@ -122,7 +124,8 @@ impl Merges {
                 |bytes| may_merge_concurrently(&under_way, bytes),
             )
         };
-        // A merge that reaches the oldest run leaves no outdated item of a filled range below it.
+        // A merge may include the runs of a filled range only if it reaches the oldest run, because
+        // no outdated item of that range is then left below its output.
         let planned = plan(CorruptRange::is_unfilled).filter(|(_, reaches_oldest)| *reaches_oldest);
         let planned = planned.or_else(|| plan(|_| true));
         match planned {

@@ -94,11 +94,12 @@ impl Retiring {
     ) -> Option<Job<LsmOutcome>> {
         let (last, store) = (&core.saved.last, &core.saved.store);
         let set = store.runs.set();
-        // Oldest first, so that a corrupt block outlives the outdated items below it (INV-FILL-3).
+        // Rewrite the oldest run first, so that a corrupt block is dropped only after the outdated
+        // items below it (INV-FILL-3).
         if let Some(at) = set.runs().iter().rposition(|run| self.concerns(run)) {
             let run: &Arc<Run> = &set.runs()[at];
-            // Wait if the run has corruption that the manifest lacks, or if its last rewrite
-            // failed.
+            // Wait if the run has corruption that the manifest lacks, if its last rewrite failed,
+            // or if a range that is not filled yet still needs it.
             if run.can_merge(&last.corruption)
                 && !merges.bars(run.meta().id, core.micros())
                 && !is_evidence(core, run, CorruptRange::is_unfilled)
@@ -107,7 +108,7 @@ impl Retiring {
             }
             return None;
         }
-        // The corruption that made an index rebuild fail is gone now.
+        // Any corruption that made an index rebuild fail is gone now, so allow a retry.
         index.rebuild_again();
         if index.is_rebuilding() {
             return None;

@@ -9,7 +9,8 @@
 //!
 //! The *book* (`value::scrub_state`) stores the pass's progress. Its *ledger* counts the shards
 //! that are still to be read, and a pass is complete only if none remain (INV-SCRUB-1). The book is
-//! logged every ten seconds and stored in every checkpoint. A restart repeats the later steps.
+//! logged every ten seconds and stored in every checkpoint. After a restart, the steps since then
+//! are repeated.
 //!
 //! One step runs at a time. As with a client's read, the space that it reads cannot be reused.
 
@@ -279,7 +280,8 @@ impl Scrub {
         }));
     }
 
-    /// Skips a corrupt range of locations. Its shards cannot be found, so they stay in the ledger.
+    /// Skips a corrupt range of locations. Its shards cannot be found, so the ledger keeps counting
+    /// them as unread.
     fn pass_hidden(&mut self, core: &mut Core, from: &Bytes, met: &CorruptBlockRange) {
         core.table.layers.note_corrupt_range(met.clone());
         let corruption = core.table.layers.corruption();

@@ -9,13 +9,14 @@ use crate::{
 
 use super::{SHARD_BYTES_MIN, Scrub};
 
-/// The limits of a step's size in bytes. A step makes at least one read. At most, it occupies an
-/// I/O thread for some tenths of a second, or for a second or two of a hard disk's seeks.
+/// The limits of a step's size in bytes. The smallest step is one read. The largest occupies an I/O
+/// thread for some tenths of a second, or for a second or two if a hard disk has to seek.
 const STEP_BYTES: std::ops::RangeInclusive<u64> = 256 << 10..=64 << 20;
 
 impl Scrub {
     /// Starts a pass if the interval has passed since the last one started or the drive was
-    /// formatted, or if the drive has requested a pass.
+    /// formatted, or if the drive has requested a pass. Starts none if the scrub is paused or has
+    /// no interval.
     pub(super) fn begin_when_due(&mut self, core: &mut Core) {
         let Some(every) = core.options.scrub_every_micros else { return };
         let book = &core.table.usage.scrub;

@@ -162,7 +162,7 @@ pub(crate) fn block_guess(record: &LocationRecord) -> u32 {
 mod tests {
     use super::*;
 
-    /// Goal: the plain shape has shards of the given length. Method: lengths of shards of real shapes.
+    /// The geometry from `plain` has the same shard length and stripe count as the real one.
     #[test]
     fn a_plain_shape_is_as_long() {
         for size in [1_u64, 100, 128 << 10, (128 << 10) - 16, 3 << 20, (700 << 20) + 5] {

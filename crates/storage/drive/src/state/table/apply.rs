@@ -159,7 +159,8 @@ impl Table {
             return Ok(false);
         }
         if location.is_none() {
-            // The shard's index was lost with its location, and a healed part does not bring one.
+            // The shard's index was lost with its location. Restore it from the register, because
+            // the record that heals a part contains no index.
             record.shard = self.register(register)?.0.shard_of(operation).unwrap_or(record.shard);
         }
         self.usage.scrub.found(!record.corrupt);
@@ -291,7 +292,8 @@ impl Table {
             self.layers.put(key, Some(Value::Location(record)), basis, was_absent);
             return Ok(None);
         }
-        // An unreadable location is removed, because its block may be read again (INV-FILL-3).
+        // A location that was unreadable counts as absent, but still gets a removal below.
+        // Otherwise, it would return if its block became readable again (INV-FILL-3).
         if !was_absent && self.layers.is_hidden(&key) {
             // In a corrupt range, the count may be too low, so nothing is freed.
             return Ok(None);

@@ -48,7 +48,8 @@ pub struct UsageCounts {
 }
 
 impl UsageCounts {
-    /// The counts of a manifest; `None` if it has none.
+    /// Restores the counts from a manifest. `saved` is `None` if the manifest has none, and the
+    /// walk then starts from the beginning.
     pub(super) fn restore(saved: Option<&[(BucketId, CountedBucket)]>) -> Self {
         Self {
             buckets: saved.into_iter().flatten().copied().collect(),

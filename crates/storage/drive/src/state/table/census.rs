@@ -150,7 +150,7 @@ fn named_by(record: &RegisterRecord) -> impl Iterator<Item = OperationId> + '_ {
 mod tests {
     use super::*;
 
-    /// Goal: the stretches cover every operation once. Method: drives of all sizes; borders of stretches.
+    /// The stretches cover every operation ID exactly once, on drives of any size.
     #[test]
     fn stretches_cover_all_operations_once() {
         for shards in [0, 1, STRETCH, 3 * STRETCH + 1, 1000 * STRETCH] {
@@ -173,7 +173,8 @@ mod tests {
         }
     }
 
-    /// Goal: what comes and goes behind the walk changes the count, what does ahead of it does not.
+    /// A change to a register that the scan has passed updates the count. A change ahead of the
+    /// scan does not.
     #[test]
     fn what_changes_behind_the_walk_is_counted() {
         let mut census = CensusWalk::new(1);

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
     use crate::value::{REPAIR_SPACE, UNSETTLED_SPACE};
 
-    /// Goal: a pending item that comes below what was passed is found. Method: each order of the two.
+    /// A new pending item below the known start lowers the start, and an item above it does not.
     #[test]
     fn what_comes_below_is_found() {
         let key = |at: u8| Bytes::copy_from_slice(&[UNSETTLED_SPACE, at]);

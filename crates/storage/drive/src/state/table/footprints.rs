@@ -39,7 +39,8 @@ pub struct Footprints {
 }
 
 impl Footprints {
-    /// The counts of a manifest; `None` if it has none.
+    /// Restores the counts from a manifest. `saved` is `None` if the manifest has none, and the
+    /// walk then starts from the beginning.
     pub(crate) fn restore(saved: Option<&[(BucketId, Footprint)]>) -> Self {
         let mut total = Footprint::default();
         saved.into_iter().flatten().for_each(|(_, footprint)| total += *footprint);
@@ -120,7 +121,8 @@ impl Footprints {
     }
 
     /// Up to `limit` narrow registers from `start` on, and the position at which the search
-    /// continues. It reads at most one page, and only of a bucket that has narrow versions.
+    /// continues. It reads at most one page, and only of a bucket that has narrow versions. Until
+    /// the counts are complete, it returns only cached registers.
     ///
     /// # Errors
     /// When the scan fails or has to wait.

@@ -180,7 +180,8 @@ impl Table {
             },
             ..Self::new(base)
         };
-        // A corrupt range keeps the highest ballot of its block, which a merge may have removed.
+        // Include the highest ballots of corrupt blocks, because a merge may have dropped those
+        // blocks from the runs.
         let corrupt = checkpoint.corruption.all().iter().map(|range| range.highest).max();
         // The ballots of void records need no such care, because the drive's floor is above them.
         table.highest = table.highest.max(corrupt.unwrap_or_default());
@@ -188,9 +189,9 @@ impl Table {
         table
     }
 
-    /// The registers of the encoded `key` that a decision about `extent` needs. For a single
-    /// register, these are also `null` and the newest version, which have the highest ballots
-    /// unless [`crate::state::bounds::BallotBounds`] knows a higher one.
+    /// The registers of the encoded `key` that a decision about `extent` needs. If `extent` is a
+    /// single register, the result also has `null` and the newest version. Those two have the key's
+    /// highest ballots, unless [`crate::state::bounds::BallotBounds`] knows a higher one.
     ///
     /// # Errors
     /// If the lookup fails, or has to wait for the device.
