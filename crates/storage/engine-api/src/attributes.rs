@@ -120,7 +120,8 @@ impl ObjectAttributes {
     }
 
     /// A hash by which two clusters compare the attributes of a version. It leaves out the owner
-    /// and a replica's default retention, because their users and defaults may differ.
+    /// and a replica's default retention, because the clusters may have different users and
+    /// defaults.
     #[must_use]
     pub fn digest(&self) -> String {
         let retention = self.lock.retention.filter(|_| !self.has_replica_retention);

@@ -48,8 +48,8 @@ impl BucketLock {
     #[must_use]
     pub fn default_for(self, created_micros: u64) -> Option<Retention> {
         let (mode, period) = self.default_retention?;
-        // Responses show the date in milliseconds. A client that sends that date back must not
-        // thereby shorten the retention.
+        // Round down to milliseconds, the precision in which responses show the date. Otherwise, a
+        // client that sends that date back would be asking to shorten the retention.
         let start_micros = created_micros - created_micros % 1000;
         let days = period.days_from(start_micros / DAY_MICROS);
         Some(Retention { mode, until_micros: start_micros + days * DAY_MICROS })

@@ -41,7 +41,8 @@ pub struct DocumentCopy<T> {
     pub content: T,
     /// Changes with every write; nil if the document does not exist.
     pub version: OperationId,
-    /// The boot time at which the read began. The copy has every write that finished earlier.
+    /// When the read began, by `Clock::boottime_micros`. The copy has every write that finished
+    /// earlier.
     pub read_micros: u64,
     read_number: u64,
 }
@@ -79,7 +80,8 @@ impl<T: Clone + Send + Sync> CachedDocument<T> {
         self.read_unless(owner, |copy| copy.read_number > begun).await
     }
 
-    /// The document, from a read that began at the boot time `since_micros` or later.
+    /// The document, from a read that began at `since_micros` (by `Clock::boottime_micros`) or
+    /// later.
     ///
     /// # Errors
     /// When the copy is older, and the document cannot be read or decoded.

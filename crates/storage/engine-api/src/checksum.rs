@@ -83,8 +83,9 @@ impl Algorithm {
         }
     }
 
-    /// Whether a multipart upload may use this algorithm for a `COMPOSITE` checksum, or else for a
-    /// `FULL_OBJECT` one. CRC64NVME is always `FULL_OBJECT`, and only CRCs can be.
+    /// Whether a multipart upload may use this algorithm for a `COMPOSITE` checksum or, if
+    /// `composite` is false, for a `FULL_OBJECT` one. Only CRCs allow `FULL_OBJECT`, and CRC64NVME
+    /// allows nothing else.
     #[must_use]
     pub const fn allows(self, composite: bool) -> bool {
         match self {
@@ -191,7 +192,7 @@ fn crc_value(bytes: &[u8]) -> u64 {
 pub struct BodyDigest {
     /// MD5 in hex.
     pub etag: String,
-    /// The additional checksum to store, when the client asked for one.
+    /// The additional checksum to store, if one was computed.
     pub checksum: Option<Checksum>,
 }
 
@@ -308,8 +309,8 @@ mod tests {
         PartSum { size: bytes.len() as u64, value: hasher.finish(algorithm) }
     }
 
-    /// Goal: the CRC of a whole body follows from its parts'. Method: cut a body everywhere, empty
-    /// parts included, and compare with the CRC over all bytes.
+    /// Goal: the CRC of a whole body can be combined from the CRCs of its parts. Method: split a
+    /// body at several offsets, also into empty parts, and compare with the CRC over all bytes.
     #[test]
     fn crcs_of_parts_combine_to_the_crc_of_the_whole() {
         let body: Vec<u8> = (0..200_u32).map(|i| (i * 37 + i / 7) as u8).collect();
@@ -360,9 +361,10 @@ mod tests {
         assert_eq!(sum(Algorithm::Sha256, b"").value.len(), Algorithm::Sha256.value_len());
     }
 
-    /// Goal: SHA-256 is right on whatever processor this is, however many blocks come at once: it has code of its own for
-    /// one, for some and for eight. Method: the standard's million of `a`, and every length up to twenty blocks, whole
-    /// and block by block.
+    /// Goal: SHA-256 is correct on this processor, however many blocks are hashed at once. There
+    /// are separate code paths for one block, for several and for eight. Method: the standard's
+    /// test vector of a million `a`, and every length up to twenty blocks, hashed both at once and
+    /// block by block.
     #[test]
     fn sha_256_is_the_standards() {
         let million = sum(Algorithm::Sha256, &vec![b'a'; 1_000_000]).value;

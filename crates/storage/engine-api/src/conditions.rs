@@ -91,8 +91,8 @@ mod tests {
         ObjectMeta { etag: "e".to_owned(), modified_micros, ..ObjectMeta::default() }
     }
 
-    /// Goal: conditions of writes answer as S3 does (ceph/s3-tests `test_put_object_if_match`).
-    /// Method: the table.
+    /// Goal: conditional writes have the same results as in S3 (ceph/s3-tests
+    /// `test_put_object_if_match`). Method: a table of conditions, each with and without an object.
     #[test]
     fn the_table_of_conditional_writes() {
         let object = object();
@@ -112,7 +112,8 @@ mod tests {
         }
     }
 
-    /// Goal: reads answer in the order of RFC 9110: a tag beats a date. Method: the table.
+    /// Goal: the conditions of reads are evaluated in the order of RFC 9110, in which an ETag takes
+    /// precedence over a date. Method: a table of conditions and results.
     #[test]
     fn the_table_of_conditional_reads() {
         let object = object();

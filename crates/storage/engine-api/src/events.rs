@@ -84,7 +84,7 @@ pub struct Event {
     pub sequencer: String,
     /// When the write was made, in microseconds since the Unix epoch.
     pub time_micros: u64,
-    /// The object's size. It and the following fields are empty for deletes.
+    /// The object's size. This field and the following ones are empty for deletes.
     pub size: u64,
     /// Its ETag, without quotes.
     pub etag: String,
@@ -96,7 +96,8 @@ pub struct Event {
     pub headers: BTreeMap<String, String>,
 }
 
-/// The sequencer of an event that is not stored, and therefore has a time but no order.
+/// The sequencer of an event that is not stored. Such an event has no entry, and so no order, so
+/// its sequencer is derived from its time.
 #[must_use]
 pub fn sequencer_at(micros: u64) -> String {
     format!("{:016X}{:032X}", HybridTime::from_micros(micros).0, 0)

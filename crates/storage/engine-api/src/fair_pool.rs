@@ -1,9 +1,9 @@
 //! [`FairPool`] shares a limited resource, such as memory, among users. Waiting users are served
 //! round-robin.
 //!
-//! A user gets more only while they hold at most [`HELD_PER_FREE`] times the amount that would stay
-//! free. A single user can therefore take about three quarters, and the next user does not have to
-//! wait.
+//! A user who already holds something gets more only while they hold at most [`HELD_PER_FREE`]
+//! times the amount that would stay free. With small requests, a single user can therefore take
+//! about three quarters, and the next user does not have to wait.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -93,7 +93,8 @@ impl UserSlots {
 }
 
 impl FairPool {
-    /// A pool of `capacity` units, for which at most `waiting_max` requests wait.
+    /// A pool of `capacity` units. Once `waiting_max` requests wait, a new request is refused if
+    /// its user already has one waiting.
     pub fn new(capacity: usize, waiting_max: usize) -> Arc<Self> {
         assert!(capacity > 0, "a pool has something to grant");
         let ledger = Mutex::new(PoolLedger { free: capacity, ..PoolLedger::default() });

@@ -2,8 +2,8 @@
 //! engine and its callers both use.
 //!
 //! The gateway, the services and the background jobs depend on this crate and not on the engine, so
-//! they compile beside it, and the engine can use the worker runner. Nothing here knows of drives,
-//! erasure sets or HTTP.
+//! they compile beside it, and the engine can use the worker runner. Nothing here accesses drives
+//! or erasure sets, or speaks HTTP.
 //!
 //! | module | holds |
 //! |---|---|

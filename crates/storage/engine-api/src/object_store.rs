@@ -67,7 +67,7 @@ pub trait ObjectStore: Send + Sync + 'static {
     async fn bucket(&self, name: &str) -> Result<BucketInfo, StoreError>;
 
     /// The latest settings of a bucket, from the registry. They are also sent to the drives, in
-    /// case the change was interrupted.
+    /// case the last change of settings was interrupted.
     async fn settings(&self, name: &str) -> Result<Arc<BucketSettings>, StoreError>;
 
     /// The settings of a bucket from this node's cache, which may be outdated. A request that is
@@ -135,7 +135,7 @@ pub trait ObjectStore: Send + Sync + 'static {
         replica: &Replica,
     ) -> Result<Deleted, StoreError>;
 
-    /// S3: HeadObject, GetObjectAttributes. `wanted` is resolved to a range as GET would.
+    /// S3: HeadObject, GetObjectAttributes. `get.wanted` is resolved to a byte range as for a GET.
     async fn head_object(&self, get: GetObject) -> Result<ObjectRead, StoreError>;
 
     /// S3: GetObject.
@@ -164,7 +164,8 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// Permanently deletes a version or delete marker, if it `is_due` at the moment of the write.
     ///
     /// An `anchor` is a newer version that must still exist. The versions between the two are then
-    /// not read, and `is_due` gets only those down to the anchor, followed by this one.
+    /// not read: `is_due` gets the versions from the newest down to the anchor, followed by
+    /// `version`.
     ///
     /// # Panics
     /// If the anchor is not newer than the version, or one of them is `null`.
@@ -222,8 +223,9 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// S3: ListObjects, ListObjectsV2. A key whose latest version is a delete marker is left out.
     async fn list_objects(&self, list: ListObjects) -> Result<ObjectPage, StoreError>;
 
-    /// S3: ListObjectVersions. The version marker of the next page is a position: for the version
-    /// `null` of a key with other versions, it is an ID that no version has.
+    /// S3: ListObjectVersions. The version marker of the next page is a position in the listing,
+    /// and not always a version's ID. If a page ends at the version `null` of a key that has other
+    /// versions, the marker is an ID that no version has.
     async fn list_versions(&self, list: ListVersions) -> Result<VersionPage, StoreError>;
 
     /// S3: CreateMultipartUpload.

@@ -19,8 +19,9 @@ impl ReplicaSender {
 }
 
 impl Replica {
-    /// The replica's order. If its ID has no order of its own, the ID serves as the writer ID, so
-    /// that versions with equal times do not collide.
+    /// The replica's order. If its version ID does not encode an order, the order is built from the
+    /// time that was sent. The version ID then serves as the writer ID, so that versions with equal
+    /// times do not collide.
     #[must_use]
     pub fn ballot(&self) -> Ballot {
         let sent = Ballot { generation: 0, time: self.order, writer: WriterId(self.version.0) };

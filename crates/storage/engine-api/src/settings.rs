@@ -120,7 +120,7 @@ impl BucketSettings {
         self.get(REPLICA_WRITERS).unwrap_or_default().lines()
     }
 
-    /// Whether the bucket has the mark [`IMPORTING`].
+    /// Whether the bucket has the setting [`IMPORTING`].
     #[must_use]
     pub fn is_importing(&self) -> bool {
         self.texts.contains_key(IMPORTING)

@@ -8,13 +8,14 @@ use crate::{
     settings::{REPLICATION, SITE},
 };
 
-/// The setting with a random ID that a bucket has at both sites, because names are reused.
+/// The setting with a random ID that identifies a bucket at both sites. The bucket's name is not
+/// enough, because names are reused.
 pub const SITE_BUCKET: &str = "site-bucket";
 
 /// The setting in which a standby's bucket has the ID of the primary's settings that it copied.
 pub const SITE_SOURCE: &str = "site-source";
 
-/// The setting of a bucket that has no role and is not copied to the other site.
+/// The setting of a bucket that has no site role and is not copied to the other site.
 pub const SITE_LOCAL: &str = "site-local";
 
 /// Whether a setting is the same at both sites. Each cluster has its own destinations.

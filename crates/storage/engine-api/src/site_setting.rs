@@ -26,7 +26,7 @@ pub enum SiteRole {
 pub struct SiteSetting {
     /// The role of this site.
     pub role: SiteRole,
-    /// It rises whenever the other site becomes the primary.
+    /// A counter that rises whenever the two sites change which of them is the primary.
     pub term: u64,
     /// The destination ID of the standby; empty if there is none.
     pub destination: String,
@@ -37,7 +37,8 @@ pub struct SiteSetting {
 }
 
 impl SiteSetting {
-    /// Reads the setting. One that cannot be read makes the bucket read-only.
+    /// Reads the setting. If its text cannot be parsed, the bucket counts as a standby's, and so is
+    /// read-only.
     #[must_use]
     pub fn of(texts: &BTreeMap<String, String>) -> Option<Self> {
         let standby = |_| Self { role: SiteRole::Standby, ..Self::default() };

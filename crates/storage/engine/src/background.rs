@@ -14,8 +14,9 @@ pub(crate) const COMPARISON: &str = "comparison";
 pub(crate) const EVENT_DELIVERY: &str = "event-delivery";
 pub(crate) const REPLICATION_DELIVERY: &str = "replication-delivery";
 
-/// Whether an error is a failure of the worker that met it. Offline or full drives, overload, an
-/// unfinished upgrade and lost races only make it wait, and `adminctl status` reports them itself.
+/// Whether an error counts as a failure of the worker that got it. Offline or full drives,
+/// overload, an unfinished upgrade and lost races only make the worker wait. `adminctl status`
+/// reports such conditions separately.
 pub(crate) const fn is_failure(error: &StoreError) -> bool {
     matches!(error.class(), ErrorClass::Internal | ErrorClass::Invalid)
         || matches!(error, StoreError::Unsupported { .. })
@@ -26,7 +27,8 @@ pub(crate) fn worker_error(error: StoreError) -> WorkerError {
     if is_failure(&error) { error.into() } else { WorkerError::Waiting(error.to_string()) }
 }
 
-/// Keeps the latest error of a round's items, except that a wait does not replace a failure.
+/// Keeps the latest error of a round's items, except that an error that only makes the worker wait
+/// does not replace a failure (see [`is_failure`]).
 pub(crate) fn keep_worst(worst: &mut Option<StoreError>, error: StoreError) {
     if is_failure(&error) || !worst.as_ref().is_some_and(is_failure) {
         *worst = Some(error);

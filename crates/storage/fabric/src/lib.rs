@@ -3,8 +3,8 @@
 //! [`RemoteNode`] implements [`holdfast_drive_api::node::Node`] on the client's side, and
 //! [`FabricService`] serves a local node to its peers. A peer is another node or a gateway.
 //!
-//! A *session* begins with a handshake, which yields the key that signs its requests. It has three
-//! kinds of connections, so that shard data never delays small requests:
+//! A *session* begins with a handshake, which yields the key that signs its requests. A session has
+//! three kinds of connections, so that streamed shards never delay small requests:
 //!
 //! - An *exchange* is a long-lived stream of *calls*. A call is a batch of requests to drives.
 //! - A *read stream* is a long-lived stream that carries many shard reads.

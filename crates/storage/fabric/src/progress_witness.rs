@@ -3,7 +3,8 @@
 use holdfast_proto::v1;
 
 /// A node's record of how far the cluster's drives have written. A new session is used only after
-/// each side has received the other's stored marks (INV-MEMBER-3). Calls must not block.
+/// each side has received the other's stored progress marks (INV-MEMBER-3). The methods must not
+/// block.
 pub trait ProgressWitness: Send + Sync {
     /// The marks that this node stores.
     fn stored(&self) -> Vec<v1::ProgressMark>;

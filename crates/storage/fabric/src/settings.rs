@@ -42,11 +42,12 @@ pub(crate) const READ_CONNECTIONS: usize = 4;
 /// The window of a read is how far the peer may send ahead of the reader.
 pub(crate) const READ_SHARING_BYTES: u64 = 2 << 20;
 
-/// When the windows of a connection's reads add up to more, they shrink. Many reads keep the link
-/// busy together: a session then still has at least 8 MiB in flight, 0.3 ms of 200 Gbit/s.
+/// When the windows of a connection's reads add up to more than this, each window shrinks. The
+/// reads together still keep the link busy: a session then has at least 8 MiB in flight, which
+/// takes 0.3 ms at 200 Gbit/s.
 pub(crate) const READ_CONNECTION_BYTES: u64 = 4 << 20;
 
-/// No window shrinks below that of a small node.
+/// No window shrinks below this size, which is the full window on a node with little memory.
 pub(crate) const READ_WINDOW_BYTES_MIN: u64 = 2 * limits::CHUNK_BYTES as u64;
 
 /// The HTTP/2 window of a read stream. It is never used up, because credits limit the memory.
@@ -58,12 +59,12 @@ pub(crate) const READ_COMMANDS_QUEUED: usize = 16_384;
 /// The most credit that one command gives. A window has far fewer blocks.
 pub(crate) const READ_CREDIT_BLOCKS_MAX: u32 = 1 << 16;
 
-/// A read that gets no credit for this long is ended. Its reader may have waited [`STREAM_IDLE`]
-/// for another shard.
+/// A read that gets no credit for this long is ended. The time exceeds [`STREAM_IDLE`], because the
+/// reader may wait that long for another shard before it takes more blocks of this one.
 pub(crate) const READ_CREDIT_WAIT: Duration = STREAM_IDLE.saturating_mul(2);
 
-/// The HTTP/2 window of any other response. It limits the memory of bytes that were received but
-/// not yet consumed.
+/// The HTTP/2 window of a response other than a read stream. It limits the memory of bytes that
+/// were received but not yet consumed.
 pub(crate) const fn response_window_bytes(chunk_bytes: u32) -> u32 {
     2 * chunk_bytes
 }
@@ -86,7 +87,8 @@ pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// add up to less than `STREAM_IDLE`, so a dead connection is found before its streams time out.
 pub const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The time allowed to connect and open a session. A caller waits at most twice as long for one.
+/// The time allowed to connect and open a session. A caller waits at most twice as long for a
+/// session.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The first pause before an unreachable peer is tried again. It doubles up to [`BACK_OFF_MAX`].
@@ -110,7 +112,7 @@ pub(crate) const UPLOAD_SILENCE: Duration = Duration::from_secs(3600);
 /// peer's message arrives within a few round trips.
 pub(crate) const FIRST_MESSAGES_MAX: usize = 4096;
 
-/// The most bytes that those messages hold together: twice the longest message.
+/// The most bytes that all those first messages hold together: twice the longest message.
 pub(crate) const FIRST_MESSAGE_BYTES_MAX: usize = 2 * (limits::CONTROL_MESSAGE_BYTES_MAX + 5);
 
 /// The longest handshake, which has only IDs, numbers and a URL. Any client can send one.
@@ -129,8 +131,9 @@ pub(crate) const CALL_BYTES_MAX: usize = 512 << 20;
 /// Each has a limited number of bytes in flight, so this also limits their memory.
 pub(crate) const STREAMS_MAX: usize = 1024;
 
-/// The most exchanges and read streams that a node serves: those of 4,096 sessions. Every runtime
-/// of every peer has a session, so they must not use up the limit for shard streams.
+/// The most exchanges and read streams that a node serves: those of 4,096 sessions. They have a
+/// limit of their own, because every runtime of every peer has a session, and their streams would
+/// otherwise use up [`STREAMS_MAX`].
 pub(crate) const EXCHANGES_MAX: usize = 4096 * (CONTROL_CONNECTIONS + READ_CONNECTIONS);
 
 /// The longest message of an upload or a read: one of the largest blocks, or several smaller ones.

@@ -51,8 +51,9 @@ mod tests {
         SharedSettings(of.iter().map(|(name, value)| (*name, (*value).to_owned())).collect())
     }
 
-    /// Goal: settings that differ are named, and those that only one release knows are not. Method: one setting alike,
-    /// one not, one that only this node has and one that only the other has.
+    /// Goal: settings that differ are reported, and those that only one release knows are not.
+    /// Method: one equal setting, one that differs, one that only this node has, and one that only
+    /// the peer has.
     #[test]
     fn only_what_both_know_can_differ() {
         let key = CallKey::of_secret(b"sixteen bytes or more");

@@ -1,5 +1,5 @@
-//! The values in the memtable, the runs and the index: a register's entries, the location of an
-//! operation's shard, and pending items. docs/internals/format/log.md specifies them under
+//! The values in the memtable, the sorted runs and the index: a register's entries, the location of
+//! an operation's shard, and pending items. docs/internals/format/log.md specifies them under
 //! "Values".
 //!
 //! ```text
@@ -37,7 +37,7 @@ pub use holdfast_drive_api::corruption::{
 pub struct RegisterRecord {
     /// The entries, by descending ballot.
     pub state: RegisterState,
-    /// One for each entry, in the same order.
+    /// The drive's local data about each entry, in the same order as the entries.
     pub notes: Vec<EntryLocalData>,
 }
 
@@ -161,8 +161,8 @@ impl RegisterRecord {
         gone
     }
 
-    /// Marks the entries that claim the operation's shard, as their own or a part's, as missing it.
-    /// No entry is removed, so the result is always empty.
+    /// Sets the shard status `Missing` in each entry that claims the operation's shard, as its own
+    /// shard or as that of a part. No entry is removed, so the result is always empty.
     pub fn lose(&mut self, operation: OperationId) -> Vec<Held> {
         for held in &mut self.state.entries {
             if claims_shard(held, operation) {
@@ -178,7 +178,8 @@ impl RegisterRecord {
         self.state.entries.iter().any(|held| claims_shard(held, operation))
     }
 
-    /// The index of the shard that the drive should hold of an operation that an entry refers to.
+    /// The index of the shard of `operation` that this drive should hold. `None` if no entry refers
+    /// to the operation.
     pub(crate) fn shard_of(&self, operation: OperationId) -> Option<ShardIndex> {
         let mut entries = self.state.entries.iter().zip(&self.notes);
         let naming =
@@ -186,8 +187,8 @@ impl RegisterRecord {
         naming.map(|(_, note)| note.shard)
     }
 
-    /// The shards of the settled entry that some drive lacks. Those of other drives are known only
-    /// once a Settle has reported the set's size.
+    /// The shards of the settled entry that some drive lacks. The shards that other drives lack are
+    /// known only once a Settle has reported the set's size.
     #[must_use]
     pub fn missing(&self) -> HolderMask {
         let entries = self.state.entries.iter().zip(&self.notes);
@@ -208,7 +209,8 @@ impl RegisterRecord {
         self.pending_prefixes().into_iter().flatten().map(|prefix| prefix.key(register)).collect()
     }
 
-    /// The key prefixes of those items: the unsettled head or tombstone, then the repair record.
+    /// The key prefixes of this register's pending items: first that of an unsettled head or a
+    /// settled tombstone, then that of the repair record.
     pub(crate) fn pending_prefixes(&self) -> [Option<PendingPrefix>; 2] {
         let (Some(head), Some(note)) = (self.state.head(), self.notes.first()) else {
             return [None; 2];
@@ -232,9 +234,9 @@ fn claims_shard(held: &Held, operation: OperationId) -> bool {
     is_own || lacks_by_part(held, operation)
 }
 
-/// Whether losing the shard of a part marks this entry as missing. That applies only to a settled
-/// entry, because an unsettled one marked `Missing` might never reach the holders that it needs.
-/// The next reader reports the loss again.
+/// Whether this entry gets the status `Missing` if the shard of the part `operation` is lost. That
+/// applies only to a settled entry, because an unsettled entry with that status might never reach
+/// the holders that it needs. In that case, the next reader reports the loss again.
 fn lacks_by_part(held: &Held, operation: OperationId) -> bool {
     held.settled
         && held.shard == ShardStatus::NoData
@@ -298,7 +300,7 @@ pub(crate) fn decode_held(input: &mut Reader<'_>) -> Result<(Held, EntryLocalDat
     Ok((Held { entry, shard, settled, holders }, note))
 }
 
-/// Contiguous blocks in a volume.
+/// Contiguous 4 KiB units in a volume. The code for volumes calls these units *blocks*.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Extent {
     /// The volume.

@@ -43,7 +43,7 @@ impl BlockAssembler {
         Self { salt, block_bytes, verified: 0, partial: None }
     }
 
-    /// Takes from `bytes` until a block is whole. `None` when they run out first.
+    /// Consumes `bytes` until a block is complete. Returns `None` if they run out first.
     ///
     /// # Errors
     /// `Damaged` when the block's checksum is wrong.
@@ -105,7 +105,7 @@ mod tests {
     const SALT: Salt = Salt { operation: OperationId(1), drive: DriveId(2), shard: ShardIndex(3) };
     const BLOCK_BYTES: usize = 2 * BLOCK;
 
-    /// A block in memory that begins `shift` bytes behind an aligned address.
+    /// A block in memory that begins `shift` bytes after an aligned address.
     fn block(number: u64, len: usize, shift: usize) -> Bytes {
         let mut buffer = aligned_buffer(shift + len);
         buffer.resize(shift, 0);

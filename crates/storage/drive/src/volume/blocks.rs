@@ -264,8 +264,8 @@ mod tests {
         Extent { volume, block, blocks }
     }
 
-    /// Goal: extents over the border of leaves are taken and given whole, and a volume that holds nothing is not held.
-    /// Method: a few by hand.
+    /// Goal: an extent that spans several leaves is taken and freed completely, and a volume
+    /// without taken blocks has no entry. Method: a few hand-picked extents.
     #[test]
     fn extents_cross_leaves() {
         let mut blocks = RecordedBlocks::default();
@@ -285,7 +285,8 @@ mod tests {
         assert!(blocks.volumes().map(|(id, _)| id).eq([700]));
     }
 
-    /// Goal: a copy stays as it was, and shares what has not changed since. Method: one extent comes after it.
+    /// Goal: a clone is unaffected by later changes, and shares all parts that have not changed.
+    /// Method: take one more extent after cloning.
     #[test]
     fn copies_share_what_stays() {
         let mut blocks = RecordedBlocks::default();

@@ -29,7 +29,7 @@ pub(super) struct VolumeFiles {
 
 impl VolumeFiles {
     /// Finds the existing volumes, and removes unfinished ones. Also returns the number and the
-    /// length in blocks of each volume that is not lost.
+    /// length in blocks of each volume whose file is not corrupt.
     ///
     /// # Errors
     /// When the device fails.
@@ -58,7 +58,8 @@ impl VolumeFiles {
                     sizes => sizes?,
                 };
             lengths.push((id, u32::try_from(len / BLOCK_U64).unwrap_or(u32::MAX)));
-            // The file's own metadata can hide a few blocks of holes, which the reserve covers.
+            // The file's own metadata counts as allocated, so this check can miss a few blocks of
+            // holes. The drive's reserve of free space covers those blocks.
             if allocated < len {
                 files.sparse_at_open.push(id);
             }

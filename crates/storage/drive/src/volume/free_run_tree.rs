@@ -18,7 +18,7 @@ pub(crate) struct FreeRunTree {
     /// The children of node `n` are `2n` and `2n + 1`. Slot `s` is node `width + s`.
     nodes: Vec<u32>,
     width: usize,
-    /// The first slot and the number of each volume. Both ascend.
+    /// For each volume, its first slot and its volume number. Both ascend.
     firsts: Vec<(usize, u32)>,
     /// The number of slots that are assigned to volumes.
     used: usize,

@@ -7,8 +7,9 @@
 //! Only blocks that an upload could have taken are punched, so INV-VOL-1 covers them. A hole counts
 //! as taken until it is allocated again, so no write depends on free space (INV-VOL-5).
 //!
-//! Holes are not recorded. When a drive opens, all free blocks of a sparse volume count as holes,
-//! and are punched again in the background. A crash at any step therefore loses no space.
+//! Holes are not recorded. When a drive opens, all free blocks of a sparse volume count as holes.
+//! These *assumed holes* may still occupy space, and are punched again in the background. A crash
+//! at any step therefore loses no space.
 
 use std::{collections::BTreeSet, sync::atomic::Ordering};
 
@@ -56,9 +57,9 @@ impl VolumeSet {
         Ok(free + self.punch_free_runs(wanted, RANGES_PER_STEP)?)
     }
 
-    /// Frees space for an upload that found neither blocks nor space for a volume. Runs that are
-    /// too short for it are punched out, so that a new volume can be created from their space. The
-    /// caller holds `resizing`.
+    /// Frees file system space for an upload that found neither free blocks nor space for a new
+    /// volume. Free runs that are too short for the upload are punched out, so that a new volume
+    /// can be created from their space. The caller holds `resizing`.
     pub(super) fn make_space_for_volume(&self, floor: u64) -> Result<(), DiskError> {
         let least = self.least_bytes().max(USEFUL_RUN_BYTES);
         loop {
@@ -77,8 +78,8 @@ impl VolumeSet {
         }
     }
 
-    /// Allocates up to `bytes` of holes that any shard can use. Returns whether there were any.
-    /// The caller holds `resizing`.
+    /// Allocates up to `bytes` of the holes that are long enough for any shard. Returns whether it
+    /// allocated any. The caller holds `resizing`.
     pub(super) fn fill_holes(&self, bytes: u64) -> Result<bool, DiskError> {
         let mut left = bytes / BLOCK_U64;
         let mut volumes = BTreeSet::new();
@@ -137,8 +138,8 @@ impl VolumeSet {
         self.sync_all(volumes)
     }
 
-    /// Syncs volumes whose holes have changed. Some file systems free a hole's space only at a
-    /// commit, and a changed file stays open until it is synced.
+    /// Syncs volumes whose holes have changed. Some file systems free a hole's space only when
+    /// their journal commits, and a changed file stays open until it is synced.
     fn sync_all(&self, volumes: BTreeSet<u32>) -> Result<(), DiskError> {
         for volume in volumes {
             match self.sync(volume) {
@@ -152,7 +153,7 @@ impl VolumeSet {
         Ok(())
     }
 
-    /// Punches a range that the maps have as a hole. Returns whether it is one now.
+    /// Punches a range that the allocator already counts as a hole. Returns whether it was punched.
     fn punch(&self, hole: Extent) -> Result<bool, DiskError> {
         let (offset, len) = byte_range(hole);
         match self.file(hole.volume).and_then(|file| file.punch_hole(offset, len)) {
@@ -166,8 +167,9 @@ impl VolumeSet {
         }
     }
 
-    /// A call that failed may have been done in part, so the range is punched again later. A lost
-    /// volume is not an error.
+    /// Handles a failure to punch or fill a hole. The call may have been done in part, so the range
+    /// is punched again later. If the volume's file is corrupt or gone, allocations in it stop
+    /// instead, and no error is returned.
     fn note_failed_hole(&self, hole: Extent, error: DiskError) -> Result<(), DiskError> {
         if error.means_corruption() {
             self.lose(hole.volume);

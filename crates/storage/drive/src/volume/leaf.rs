@@ -317,7 +317,7 @@ fn runs_of(words: &BitmapWords) -> impl Iterator<Item = Range<u32>> + '_ {
     std::iter::successors(run_from(0), move |run| run_from(run.end))
 }
 
-/// The runs of ones, if there are fewer than [`RUNS_FEW`]. This takes a single optimized pass,
+/// The runs of ones, if there are fewer than [`RUNS_FEW`]. It is optimized to make a single pass,
 /// because a full drive loads 57,000 leaves when it opens.
 fn few_runs(words: &BitmapWords) -> Option<Vec<TakenRange>> {
     // The starts and ends of the runs, alternating.
@@ -388,8 +388,9 @@ fn starts(words: &BitmapWords, range: Range<u32>) -> u32 {
 mod tests {
     use super::*;
 
-    /// Goal: both forms, and the way from one to the other, say what a plain row of blocks says. Method: some thousand
-    /// drawn changes, first of short ranges, so that there are more runs than a leaf keeps, then of ever longer ones.
+    /// Goal: in both forms, and across switches between them, a leaf agrees with a plain array of
+    /// blocks. Method: thousands of random changes, first of short ranges, so that there are too
+    /// many runs for the list form, and then of ever longer ranges.
     #[test]
     fn both_forms_agree_with_a_plain_row() {
         let mut leaf = Leaf::default();
@@ -415,8 +416,9 @@ mod tests {
         assert!(forms[0] > 4000 && forms[1] > 4000, "{forms:?}");
     }
 
-    /// Goal: a leaf comes back from a manifest as it was, at the borders of words, of the leaf and of the two forms, and from the
-    /// shorter bytes of older manifests. Method: single blocks, one fewer and as many as make bits the form.
+    /// Goal: a leaf is read back unchanged from a manifest, at the boundaries of words and of the
+    /// leaf and at the threshold between the forms. The shorter bitmaps of older manifests are read
+    /// too. Method: take 0, 1, `RUNS_FEW - 1` and `RUNS_FEW` separate blocks.
     #[test]
     fn a_leaf_is_read_at_every_border() {
         for count in [0, 1, RUNS_FEW - 1, RUNS_FEW] {

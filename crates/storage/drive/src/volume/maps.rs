@@ -75,7 +75,8 @@ pub struct VolumeMaps {
     fullness: Fullness,
     /// The volumes and leaves that may have a hole of [`USEFUL_RUN_BLOCKS`].
     long_holes: BTreeSet<(u32, usize)>,
-    /// For each volume with holes that may still occupy space, the first block of those.
+    /// For each volume with holes that may still occupy space, the block from which on they must be
+    /// punched.
     assumed_holes: BTreeMap<u32, u32>,
 }
 
@@ -305,8 +306,9 @@ mod tests {
         Extent { volume, block, blocks }
     }
 
-    /// Goal: blocks come from the first run that is long enough, else from the longest; nothing comes from a closed volume,
-    /// and nothing is given twice. Method: by hand, over volumes whose last leaves are cut.
+    /// Goal: blocks come from the first run that is long enough, or else from the longest run. No
+    /// block comes from a closed volume or is allocated twice. Method: hand-picked allocations in
+    /// volumes whose last leaves are partial.
     #[test]
     fn the_first_run_that_fits_is_taken() {
         let mut recorded = RecordedBlocks::default();
@@ -336,7 +338,8 @@ mod tests {
         assert_eq!(maps.fullness().free(), 0);
     }
 
-    /// Goal: nothing is put into a volume that has lost a part. Method: one as long as what is recorded of it, and a shorter one.
+    /// Goal: nothing is allocated in a truncated volume. Method: one volume that is just long
+    /// enough for its recorded blocks, and one that is a block shorter.
     #[test]
     fn a_volume_that_was_cut_takes_nothing() {
         let mut recorded = RecordedBlocks::default();
@@ -347,7 +350,8 @@ mod tests {
         assert_eq!(cut.fullness().blocks(), 20);
     }
 
-    /// Goal: what both maps say the same of is held once. Method: a checkpoint's map after uploads became shards.
+    /// Goal: a leaf that is equal in the allocator and in a checkpoint's map is in memory only
+    /// once. Method: share leaves with a map in which all allocations but one are recorded.
     #[test]
     fn maps_share_what_they_say_the_same_of() {
         let mut recorded = RecordedBlocks::default();

@@ -1,11 +1,12 @@
 //! Volumes: large preallocated files that store the shards which are too large for the log
 //! (docs/internals/format/volume.md).
 //!
-//! This module owns the files in `volumes/`, and the in-memory map of their blocks. A block is
-//! *taken* if it is allocated. It is *recorded* if the drive's records assign it to a shard, which
-//! follows from the log and the manifest, never from the index. In this module, a *run* is a range
-//! of consecutive blocks, not a sorted run. A volume is *closed* if nothing may be allocated in it,
-//! because it is being emptied.
+//! This module owns the files in `volumes/`, and the in-memory map of their blocks. In that map, a
+//! *block* is a 4 KiB unit of a volume, not the checksummed block of a shard. A block is *taken* if
+//! it is allocated. It is *recorded* if the drive's records assign it to a shard, which follows
+//! from the log and the manifest, never from the index. In this module, a *run* is a range of
+//! consecutive blocks, not a sorted run. A volume is *closed* if nothing may be allocated in it,
+//! because it is being emptied. It is *lost* if its file is gone or corrupt.
 //!
 //! - INV-VOL-1: blocks are reused only after the record that freed them is durable and no reader is
 //!   using them.
@@ -115,7 +116,7 @@ pub struct VolumeSizes {
 pub(crate) struct VolumeLimits {
     /// Bytes that a new volume leaves free.
     pub floor: u64,
-    /// The same for a volume that a document of the cluster needs.
+    /// As `floor`, for a volume that is created to store a cluster document.
     pub document_floor: u64,
     /// Whether all uploads except those of documents are refused.
     pub is_full: bool,
@@ -123,8 +124,8 @@ pub(crate) struct VolumeLimits {
     pub allows_holes: bool,
 }
 
-/// A new volume is at least 1/`SMALLEST_SHARE` of the largest one. Otherwise the last space of a
-/// nearly full file system would be split into more and more small files.
+/// A new volume has at least 1/`SMALLEST_SHARE` of the size of the largest one. Otherwise the last
+/// space of a nearly full file system would be split into more and more small files.
 const SMALLEST_SHARE: u64 = 64;
 
 /// The volumes of a drive; shared by its owner and by the threads that move bytes.
@@ -135,8 +136,9 @@ pub(crate) struct VolumeSet {
     files: VolumeFiles,
     /// Held while a volume is created, and while holes are punched or filled.
     resizing: Mutex<()>,
-    /// The failure of the device that ended all growth. Other uploads may run before the drive is
-    /// fenced, and must not repeat a failed sync (INV-DRIVE-FENCE).
+    /// The device failure after which no blocks are added any more. It is kept because other
+    /// uploads may run before the drive is fenced, and must not repeat a failed sync
+    /// (INV-DRIVE-FENCE).
     growth_failure: OnceLock<DiskError>,
     /// See [`VolumeLimits::allows_holes`].
     allows_holes: AtomicBool,
@@ -205,7 +207,8 @@ impl VolumeSet {
         self.inner.lock().maps.allocate(wanted, least)
     }
 
-    /// Whether a volume once existed and has been removed. The highest one never is (INV-VOL-3).
+    /// Whether a volume once existed and has been removed. The volume with the highest number is
+    /// never removed (INV-VOL-3).
     #[must_use]
     pub(crate) fn was_removed(&self, volume: u32) -> bool {
         !self.files.has(volume) && volume < self.inner.lock().highest
@@ -223,8 +226,8 @@ impl VolumeSet {
     }
 
     /// Frees a run of leaked blocks, which no record refers to. The run may span several former
-    /// extents. If any of them is still being read, the whole run stays taken until the next
-    /// opening.
+    /// extents. If any of them is still being read, the whole run stays taken until the drive is
+    /// opened again.
     pub(crate) fn reclaim(&self, run: Extent) {
         let mut inner = self.inner.lock();
         let inside = |(volume, block): &(u32, u32)| {
@@ -330,14 +333,14 @@ impl VolumeSet {
     /// call blocks. If several threads call it, one does the work and the others wait.
     ///
     /// # Errors
-    /// [`DiskErrorKind::Full`] if it would need the reserve, or another kind if the device fails.
-    /// The caller must then fence the drive.
+    /// [`DiskErrorKind::Full`] if it would need the reserve. Any other kind means that the device
+    /// has failed, and the caller must fence the drive.
     pub fn grow(&self) -> Result<(), DiskError> {
         self.grow_within(self.reserve.load(Ordering::Relaxed), u64::MAX)
     }
 
-    /// Like [`Self::grow`], for a document of the cluster such as the users' directory. On a full
-    /// drive it takes the smallest possible volume from the reserve.
+    /// Like [`Self::grow`], for a cluster document such as the users. On a full drive it takes the
+    /// smallest possible volume from the reserve.
     pub(crate) fn grow_for_document(&self) -> Result<(), DiskError> {
         match self.grow() {
             Err(error) if error.kind == DiskErrorKind::Full => {
@@ -348,7 +351,8 @@ impl VolumeSet {
         }
     }
 
-    /// Like [`Self::grow`], before an upload needs it: it uses only space that is free already.
+    /// Like [`Self::grow`], but called before an upload needs the blocks. It uses only space that
+    /// is already free in the file system, and punches no holes.
     pub(crate) fn grow_ahead(&self) -> Result<(), DiskError> {
         self.grow_by(|| self.add_blocks(self.reserve.load(Ordering::Relaxed), u64::MAX))
     }

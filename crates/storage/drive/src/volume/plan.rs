@@ -3,9 +3,9 @@
 //!
 //! The parameter `tight` means that the file system has no space for another volume.
 //!
-//! INV-VOL-3: the volume with the highest number is never chosen. The next volume's number follows
-//! from it, so no number is used twice. It also serves as the preallocated spare, because blocks
-//! are taken from the lowest volume first.
+//! INV-VOL-3: the volume with the highest number is never chosen. The next volume's number is
+//! derived from that number, so no number is used twice. That volume also serves as the
+//! preallocated spare, because blocks are taken from the lowest volume first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,8 +40,8 @@ impl Fill {
     }
 }
 
-/// A volume is worth emptying if at most this share of it is taken. Far less is then moved than the
-/// file system gets back.
+/// A volume is worth emptying if at most this percentage of it is taken. The data to be moved is
+/// then much smaller than the space that the file system gets back.
 const SPARSE_PERCENT: u8 = 60;
 
 /// The same limit when the file system has no space for another volume.
@@ -176,7 +176,8 @@ impl Fullness {
         if tight { self.largest() / 4 } else { self.largest() }
     }
 
-    /// Whether another volume is due: less than a quarter of the largest one's size is free.
+    /// Whether another volume is due: the free blocks of all volumes add up to less than a quarter
+    /// of the largest volume's size.
     #[must_use]
     pub(crate) fn wants_more(&self) -> bool {
         self.free * 4 < self.largest()
@@ -239,15 +240,16 @@ mod tests {
     fn fullness(taken: &[u32]) -> Fullness {
         let mut fullness = Fullness::default();
         for (volume, taken) in (1..).zip(taken) {
-            // As it comes to be: empty, then with something in it.
+            // As on a real drive, a volume is added empty and filled later.
             fullness.set(Fill { volume, blocks: 100, taken: 0, closed: false });
             fullness.set(Fill { volume, blocks: 100, taken: *taken, closed: false });
         }
         fullness
     }
 
-    /// Goal: what goes is empty, not the last, and a whole volume's worth stays free; what is emptied
-    /// is sparse and fits the rest. Method: cases by hand, one for each clause.
+    /// Goal: a volume is removed only if it is empty, is not the last, and a whole volume's worth
+    /// of blocks stays free. A volume is emptied only if it is sparse and its shards fit into the
+    /// others. Method: a hand-picked case for each condition.
     #[test]
     fn volumes_go_when_they_are_not_missed() {
         assert_eq!(fullness(&[0, 0, 0]).surplus(false), Some(1));
@@ -273,8 +275,8 @@ mod tests {
         assert!(!fullness(&[]).wants_more(), "the first volume comes with the first upload");
     }
 
-    /// Goal: for a volume of any size no more is moved than some GiB while there is room, and what it takes when there is
-    /// none. Method: volumes of 64 GiB.
+    /// Goal: emptying a volume of any size moves at most 4 GiB while the file system has space, and
+    /// has no such limit when it has none. Method: volumes of 64 GiB.
     #[test]
     fn what_is_moved_is_bounded() {
         let blocks = 16 << 20;
@@ -298,7 +300,7 @@ mod tests {
         assert_eq!(fullness(&[99; 200]).victim_when_full(|_| false), None, "too little to gain");
     }
 
-    /// Goal: totals are those of the volumes there are. Method: volumes come, change and go.
+    /// Goal: the totals match the current volumes. Method: add, change and remove volumes.
     #[test]
     fn totals_follow_each_change() {
         let mut fullness = fullness(&[10, 20, 30]);

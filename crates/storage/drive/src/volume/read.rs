@@ -99,7 +99,7 @@ impl HeldLocation {
             if medium == Medium::Cache {
                 return file.read_new(at, len).map(Bytes::from);
             }
-            // Whole blocks, so that the device reads straight into the memory that is returned.
+            // Read whole 4 KiB units, so that the device reads straight into the returned memory.
             let skip = (at % BLOCK_U64) as usize;
             let mut blocks = ReadBuffer::take((skip + len).next_multiple_of(BLOCK));
             file.read_medium(at - skip as u64, blocks.as_mut())?;
@@ -253,8 +253,8 @@ impl ShardReader {
         self.source.read(Medium::Cache, offset, buf)
     }
 
-    /// Reads the extent headers from the device. Returns the first one that is valid for this
-    /// shard, and whether all are. An inline shard gives `(None, true)`.
+    /// Reads the extent headers from the device. Returns the first header that is valid for this
+    /// shard, and whether all headers are valid. An inline shard gives `(None, true)`.
     ///
     /// # Errors
     /// As [`Self::read`], except that corruption is not an error.
@@ -279,7 +279,7 @@ impl ShardReader {
 
     /// Rewrites the headers that are not valid for this shard, and returns their number. Call it
     /// only after the shard was verified. The writes are not synced, because serving never depends
-    /// on a header, and one that is lost is found and rewritten again.
+    /// on a header. If a crash loses such a write, the invalid header is found and rewritten again.
     ///
     /// # Errors
     /// When the device fails.
@@ -338,7 +338,7 @@ impl ShardReader {
     }
 
     /// Verifies a block, and returns an excerpt with its own checksum. `None` if the block is
-    /// corrupt, or the excerpt is not a proper part of its payload.
+    /// corrupt, or if the excerpt is empty, is the whole payload, or extends beyond the payload.
     pub(crate) fn cut_excerpt(&self, block: u64, sealed: &[u8], excerpt: Excerpt) -> Option<Bytes> {
         let payload = open_block(&self.salt, block, sealed).ok()?;
         let is_proper = |part: &&[u8]| (1..payload.len()).contains(&part.len());

@@ -1,11 +1,12 @@
-//! [`ReadBuffer`]: reused memory for reads of shards. A new buffer has to be cleared first, and is
-//! not in the processor's cache.
+//! [`ReadBuffer`]: reused memory for reads of shards. Reuse is faster, because a new buffer would
+//! have to be zeroed first, and would not be in the processor's cache.
 
 use bytes::Bytes;
 
 use crate::device::{AlignedBuf, BufPool};
 
-/// Shorter buffers are allocated exactly, so that none holds more than four times its length.
+/// Shorter buffers are allocated with their exact length, so that no buffer takes more than four
+/// times the memory that it needs.
 pub(super) const POOLED_BYTES_MIN: usize = 32 << 10;
 
 /// Pools for 128 KiB to 1 MiB, which all drives share. They grow with the reads in flight, and an

@@ -15,7 +15,8 @@ impl VolumeSet {
         self.allows_holes.store(limits.allows_holes, Ordering::Relaxed);
     }
 
-    /// Whether the drive is so full that uploads are refused, because their Accepts would be too.
+    /// Whether the drive is so full that it refuses uploads, because it would refuse their Accepts
+    /// too. Uploads of cluster documents are exempt.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.full.load(Ordering::Relaxed)
@@ -90,7 +91,8 @@ impl VolumeSet {
     /// The volume stays if a resize is in progress, or if it has the highest number (INV-VOL-3).
     ///
     /// This is safe in a crash. The volume's blocks are free, so the records that dropped its
-    /// shards are durable (INV-VOL-1), and a replay from either manifest includes those records.
+    /// shards are durable (INV-VOL-1). Recovery sees those records, whichever of the drive's
+    /// manifests it starts from.
     pub(crate) fn take_out(&self, volume: u32) -> bool {
         let mut inner = self.inner.lock();
         let fullness = inner.maps.fullness();

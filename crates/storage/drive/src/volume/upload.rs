@@ -101,8 +101,8 @@ impl PortShared {
         }
     }
 
-    /// As [`Self::report`], for a call to one volume. If the volume is lost, allocations in it
-    /// stop.
+    /// As [`Self::report`], for a disk call on one volume. If the error shows that the volume is
+    /// lost, allocations in that volume stop.
     fn report_of(&self, volume: u32, error: &DiskError, fence: bool) -> DriveError {
         if error.means_corruption() {
             self.volumes.lose(volume);

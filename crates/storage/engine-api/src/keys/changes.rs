@@ -1,8 +1,9 @@
 //! Changes of the key ring.
 //!
-//! A state of the ring that was read but never acknowledged can be lost with one drive. A change
-//! therefore takes two writes: the first adds a key version, and the second activates it once the
-//! first is acknowledged (INV-CRYPT-3). A crash in between leaves a version that nothing uses.
+//! A write of the ring that was never acknowledged can be read, and still disappear when one drive
+//! is lost. A change therefore takes two writes: the first adds a key version, and the second
+//! activates that version once the first write is acknowledged (INV-CRYPT-3). A crash in between
+//! leaves a version that nothing uses.
 
 use std::sync::Arc;
 
@@ -70,8 +71,8 @@ impl KeyRing {
         Ok((id, self.key(name, id).await?))
     }
 
-    /// Several nodes may create the default key at once. It does not matter whose write takes
-    /// effect, so an unknown outcome is retried instead of failing the client's request.
+    /// Creates the default key. Several nodes may do so at once. It does not matter whose write
+    /// takes effect, so an unknown outcome is retried once instead of failing the client's request.
     async fn create_on_first_use(&self, name: &str) -> Result<bool, StoreError> {
         match self.create(name).await {
             Err(StoreError::Unknown { .. }) => self.create(name).await,
@@ -129,8 +130,8 @@ impl KeyRing {
         self.edit(activate).await
     }
 
-    /// Wraps the ring with the first root key, in one write. Lost versions that can be unwrapped
-    /// become active again. The caller makes sure that every node has that root key.
+    /// Wraps the ring with the first configured root key, in one write. Lost versions that can be
+    /// unwrapped become active again. The caller makes sure that every node has that root key.
     ///
     /// # Errors
     /// When a KMS is unavailable, no version can be unwrapped, or one cannot be wrapped. The ring
@@ -303,7 +304,8 @@ impl KeyRing {
             return Ok((known, RingDocument::new(root.id()), root));
         };
         let root = self.root(&ring.root).map_err(unavailable)?;
-        // Two KMS servers can have the same ID. Unwrapping a version proves that this one is right.
+        // Two KMS servers can have the same ID. Unwrapping a version proves that this node uses the
+        // server that wrapped the ring.
         self.opens_any(&ring).await.map_err(|(name, error)| error.for_key(&name))?;
         Ok((known, ring, root))
     }

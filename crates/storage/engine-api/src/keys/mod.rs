@@ -1,7 +1,9 @@
 //! The key ring: named keys in a cluster document, wrapped by a root key (`docs/encryption.md`).
 //!
 //! Each named key has versions, and its *current* version wraps the keys of new objects. To *open*
-//! the ring is to unwrap its versions with the root key.
+//! the ring is to unwrap its versions with the root key. A version is *lost* if an operator has
+//! declared its root key lost. It is *unprotected* if it is wrapped by the publicly known root key
+//! [`LocalRootKey::unprotected`], and *exposed* if it ever was.
 //!
 //! | module | holds |
 //! |---|---|

@@ -76,8 +76,8 @@ pub async fn restore(keys: &KeyRing, name: &str) -> Result<(usize, usize), Store
 /// Fails unless [`reset`] can be called.
 ///
 /// # Errors
-/// When this node can open the ring, an outage or a refusal of the KMS leaves that unknown, or the
-/// level is too low.
+/// When this node can open the ring, when an outage or a refusal of the KMS leaves it unknown
+/// whether the node can, or when the cluster level is too low.
 #[dyn_async]
 pub async fn check_reset(keys: &KeyRing) -> Result<(), StoreError> {
     read_lost(keys).await.map(drop)
@@ -93,7 +93,8 @@ pub async fn reset(keys: &KeyRing) -> Result<(), StoreError> {
     let _changing = keys.changing.lock().await;
     let (known, mut ring) = read_lost(keys).await?;
     ring.reset(keys.first_root()?.id());
-    // A lost write is not retried, because another node has changed the ring, and so can open it.
+    // A write that conflicts with another is not retried. Another node has then changed the ring,
+    // which shows that it can open the ring.
     keys.write(&known, &ring).await?.then_some(()).ok_or_else(|| keys.document.contended())?;
     keys.read().await.map(drop)
 }

@@ -98,8 +98,8 @@ async fn move_version(
     }
 }
 
-/// Wraps a key, and then unwraps and compares it, because the result replaces the only copy. `old`
-/// is the key's present wrapped form, if `target` produced that too.
+/// Wraps a key. The result replaces the only copy, so it is verified by unwrapping it again. `old`
+/// is the key's present wrapped form, if `target` produced that form too.
 async fn wrap_verified(
     target: &dyn RootKey,
     name: &str,

@@ -73,7 +73,7 @@ pub struct KeyRing {
     pub(super) clock: Arc<dyn Clock>,
     settings: RwLock<Arc<KeySettings>>,
     pub(super) document: CachedDocument<StoredRing>,
-    /// When a write last tried to read the document, by boot time.
+    /// When an object write last tried to read the document, by `Clock::boottime_micros`.
     tried_micros: AtomicU64,
     unwrapped: RwLock<HashMap<KeyVersionId, Unwrapped>>,
     /// One request unwraps a key, and the others wait for its result.
@@ -88,7 +88,8 @@ pub(super) type StoredRing = Option<Arc<RingDocument>>;
 /// The result of one read of the ring.
 pub(super) type KnownRing = DocumentCopy<StoredRing>;
 
-/// The cached key and last failure of one key version, each with its boot time.
+/// The cached key and last failure of one key version, each with its time by
+/// `Clock::boottime_micros`.
 #[derive(Default)]
 struct Unwrapped {
     key: Option<(Key, u64)>,
@@ -115,7 +116,7 @@ impl KeyRing {
         self.store.get_or_init(|| Arc::downgrade(&store));
     }
 
-    /// Sets the root keys, and forgets what earlier ones unwrapped.
+    /// Sets the root keys, and empties the cache of unwrapped keys.
     pub fn configure(&self, settings: KeySettings) {
         if let Some(store) = self.store.get() {
             settings.roots.iter().for_each(|root| root.attach(store.clone()));

@@ -13,10 +13,10 @@ pub enum RootKeyError {
     /// The KMS is unreachable or sealed. Cached keys stay in use until they expire.
     #[error("{0}")]
     Unavailable(String),
-    /// The KMS refuses this key. It is dropped from the cache at once.
+    /// The KMS refuses this key. The key is dropped from the cache at once.
     #[error("{0}")]
     Refused(String),
-    /// The KMS has no key of this name. It is dropped from the cache at once.
+    /// The KMS has no key of this name. The key is dropped from the cache at once.
     #[error("{0}")]
     Deleted(String),
     /// Another root key has wrapped this key.

@@ -24,7 +24,7 @@ pub enum ChangeKind {
     Revised = 1,
     /// It was deleted permanently.
     Removed = 2,
-    /// A comparison found it missing or different at the destination.
+    /// A verification of the destination found the version missing or different there.
     Repair = 3,
 }
 
@@ -51,8 +51,8 @@ pub struct VersionChange {
     pub is_delete_marker: bool,
     /// The last lock, attribute times and origin of a version that was deleted by its ID.
     pub removed: Option<Box<ObjectMeta>>,
-    /// When a sender found that the version was deleted, or that the operator had unblocked it,
-    /// before it reached the destination. Otherwise 0.
+    /// The time at which a sender found that the version had been deleted, or unblocked by the
+    /// operator, before it reached the destination. 0 if that has not happened.
     pub gone_micros: u64,
     /// The order of the current object that a lifecycle rule has deleted or hidden.
     pub expired_order: Option<HybridTime>,
@@ -118,13 +118,13 @@ impl ChangeQueue {
 /// The result of sending a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SendOutcome {
-    /// It has arrived, or is no longer needed.
+    /// The change has arrived, or is no longer needed.
     Done,
-    /// It is retried later. Other changes are still sent.
+    /// The change is retried later. Other changes are still sent.
     Failed,
     /// The destination accepts nothing, so it is only probed until it does.
     Unavailable,
-    /// It turns out to need a large body, and moves to [`ChangeQueue::Large`].
+    /// The change turns out to need a large body, and moves to [`ChangeQueue::Large`].
     TooLarge,
     /// The version has changed at the source meanwhile. This correction replaces the change in the
     /// feed.
@@ -175,8 +175,8 @@ pub struct IgnoredWrites {
 }
 
 impl VersionChange {
-    /// If the change may remove or hide an object, it must wait until all writes from before the
-    /// returned time have arrived.
+    /// For a change that may remove or hide an object, a time: the change must wait until all
+    /// writes from before that time have arrived. `None` for other changes.
     #[must_use]
     pub fn deleted_micros(&self) -> Option<u64> {
         (self.kind == ChangeKind::Removed || self.is_delete_marker || self.gone_micros > 0)
@@ -194,8 +194,8 @@ impl VersionChange {
     }
 }
 
-/// The order of a version: from its register's ID, or from its entry if the ID is `null`. The entry
-/// of a replica with an ID has only the order of the local write.
+/// The order of a version: from its register's version ID, or from its entry if the ID is `null`.
+/// The ID takes precedence, because the entry of a replica has only the order of the local write.
 pub fn order_of(register: VersionId, entry: &Entry) -> HybridTime {
     register.order().unwrap_or(entry.order).time
 }

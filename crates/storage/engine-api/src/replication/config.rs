@@ -45,7 +45,7 @@ pub struct BucketDestination {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MirrorScope {
-    /// The keys that begin with this.
+    /// The mirror gets the keys that begin with this prefix.
     pub prefix: String,
     /// Whether it gets deletes.
     pub deletes: bool,
@@ -63,9 +63,9 @@ pub struct ReplicationRule {
     pub is_enabled: bool,
     /// Of the matching rules for one destination, the one with the highest priority applies.
     pub priority: i32,
-    /// It matches the keys that begin with this.
+    /// The rule matches the keys that begin with this prefix.
     pub prefix: String,
-    /// It matches the versions that have all of these. Delete markers have none.
+    /// The rule matches the versions that have all of these tags. Delete markers have no tags.
     pub tags: Tags,
     /// Whether new delete markers are sent.
     pub delete_markers: bool,

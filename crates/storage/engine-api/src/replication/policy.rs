@@ -101,8 +101,8 @@ impl ReplicationPolicy {
         meta.retain_statuses(|id| self.config.destination(id).is_some());
     }
 
-    /// All destinations, including the standby. That counts as a mirror of all keys, because like a
-    /// mirror it has no replication status in versions.
+    /// All destinations, including the standby site. The standby counts as a mirror of all keys,
+    /// because versions store no replication status for it, as for a mirror.
     pub(super) fn destinations(&self) -> impl Iterator<Item = Cow<'_, BucketDestination>> {
         let standby = self.site.as_ref().map(|site| BucketDestination {
             id: site.destination.clone(),
@@ -153,8 +153,8 @@ impl ReplicationPolicy {
 
 impl ReplicatedWrite<'_> {
     /// The note for this change to a version, or `None` if no destination gets it. Marks the
-    /// version as pending for each destination that gets it through a rule. `removal` describes a
-    /// deleted version, because its tombstone does not.
+    /// version as pending for each destination that gets it through a rule. For a delete, `removal`
+    /// describes the deleted version, because the tombstone does not.
     pub fn note(
         &self,
         key: &[u8],
@@ -191,7 +191,7 @@ impl ReplicatedWrite<'_> {
             _ if self.cause == WriteCause::ForcedDelete => false,
             ObjectChange::Created | ObjectChange::Tags => true,
             ObjectChange::MarkerCreated => mirror.deletes,
-            // An older version may become the current one.
+            // Deleting a version may make an older one current, which the mirror must then get.
             ObjectChange::Removed => mirror.deletes || self.policy.has_versions,
             ObjectChange::Acl | ObjectChange::Retention | ObjectChange::LegalHold => false,
         }
@@ -211,12 +211,14 @@ impl ReplicatedWrite<'_> {
             (WriteCause::Client, ObjectChange::Created) => true,
             (WriteCause::Client, ObjectChange::MarkerCreated) => rule.delete_markers,
             (WriteCause::Client, ObjectChange::Removed) => rule.deletes,
-            // A replica write has this change only if a lock has refused a replica delete.
+            // A replica write has the change `Retention` only if a lock has refused a replica
+            // delete.
             (WriteCause::Client, _) | (WriteCause::Replica, ObjectChange::Retention) => {
                 rule.replica_changes || meta.origin.is_none()
             }
-            // The destination may have the version from this bucket, which may have sent it back or
-            // passed it on in a repair.
+            // The destination may have a copy of the version that came from this bucket: this
+            // bucket may have sent the version back, or passed it on in a repair. So the delete is
+            // sent there too.
             (WriteCause::Replica, ObjectChange::Removed) if rule.deletes => {
                 tracing::debug!(rare_path = "replica echo", "a replica delete is sent back");
                 !self.policy.is_importing && !planted(Bug::ReplicaDeleteNotEchoed)

@@ -20,7 +20,8 @@ impl ObjectMeta {
         }
     }
 
-    /// Its status for one destination; `None` if no rule has selected it for that one.
+    /// The version's status for one destination; `None` if no rule has selected the version for
+    /// that destination.
     #[must_use]
     pub fn status_at(&self, destination: &str) -> Option<ReplicationStatus> {
         self.replication.as_ref()?.get_statuses(destination)
@@ -32,9 +33,9 @@ impl ObjectMeta {
         state.insert_statuses(destination.to_owned(), ReplicationStatus::Pending);
     }
 
-    /// This record with the new status of a version that was sent with the record `sent`. `None` if
-    /// nothing is to be written, for example because the version has changed since, or another
-    /// sender has completed it.
+    /// Returns this record with `status` for `destination`. `sent` is the record that the version
+    /// had when it was sent. `None` if nothing is to be written, for example because the version
+    /// has changed since, or another sender has completed it.
     pub fn with_status(
         &self,
         destination: &str,

@@ -5,13 +5,14 @@
 //! elsewhere, in the gateway.
 //!
 //! Each [`MemoryUse`] has its own pool, so reads never wait for uploads, nor small requests for
-//! large ones. Any request may also take from a shared pool, but none waits for that. Two further
-//! uses have separate limits: *kept* bodies, which stay in memory in case they must be uploaded
-//! again, and shards that are being restored.
+//! large ones. Any request may also take memory from a shared pool, but no request waits for that
+//! pool. Two further uses have separate limits: *kept* bodies, which stay in memory in case they
+//! must be uploaded again, and shards that are being restored.
 //!
-//! There is no deadlock, because an upload always waits in the same order: for a slot, for
+//! There is no deadlock, because an upload always waits in the same order: for an upload slot, for
 //! `Receiving`, and then for `Sending` or `InlineWrite`. A stripe that is being sent depends only
-//! on the drives. The read of a copy releases its memory when the upload stops taking bytes.
+//! on the drives. In a copy, the read of the source releases its memory when the upload stops
+//! taking bytes.
 
 use std::sync::{
     Arc,
@@ -41,11 +42,11 @@ const SMALL_NODE_BYTES_PER_SLOT: usize = 768 << 10;
 /// Enough for one user to have 200 uploads in progress.
 const SMALL_NODE_SLOTS: usize = 320;
 
-/// Kept bodies may use the memory for bodies divided by this, in addition to the pools.
+/// The limit on kept bodies is the memory for bodies divided by this. It comes on top of the pools.
 const KEPT_SHARE: usize = 8;
 
-/// Adoptions have the memory for restored shards divided by this to themselves. That is enough,
-/// because each takes at most two stripes, and few run at once.
+/// The memory for restored shards, divided by this, is reserved for adoptions. That is enough,
+/// because each adoption takes at most two stripes, and few run at once.
 const ADOPTED_SHARE: usize = 4;
 
 /// The typical memory use of one streamed body.
@@ -54,7 +55,8 @@ const STREAM_BYTES: usize = 4 << 20;
 /// The read-ahead budget of all GETs together is the memory for bodies divided by this.
 const READ_AHEAD_SHARE: usize = 256;
 
-/// The size of one permit of a [`WaitQueue`]. Counting bytes would limit it to 4 GiB.
+/// The bytes that one permit of a [`WaitQueue`] stands for. With one permit for each byte, a queue
+/// would be limited to 4 GiB.
 const UNIT_BYTES: usize = 1 << 10;
 
 /// Memory that is returned when the last clone is dropped. The default holds none.
@@ -87,7 +89,7 @@ pub(crate) enum MemoryUse {
 /// Why missing shards are restored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum RestorePurpose {
-    /// To adopt another coordinator's write, for a request that waits for that.
+    /// To adopt another coordinator's write, while a request waits for the adoption.
     Adoption,
     /// To heal or rebuild a drive.
     Repair,
@@ -117,7 +119,7 @@ pub(crate) struct Admission {
 }
 
 /// Totals of the writes that were acknowledged but still wait for some drives. No request waits for
-/// this limit, so it needs no queue.
+/// the limit on these totals, so it needs no queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Stragglers {
     pub(crate) writes: usize,
@@ -260,7 +262,7 @@ impl Admission {
         let units = units(bytes);
         let line = match purpose {
             RestorePurpose::Repair => &self.repaired,
-            // Adoptions use their own share only when that of repairs is exhausted.
+            // Adoptions use their own share only when the share of repairs is exhausted.
             RestorePurpose::Adoption => match self.repaired.try_enter(units) {
                 Some(room) => return Ok(room),
                 None => &self.adopted,
@@ -338,7 +340,8 @@ mod tests {
         }
     }
 
-    /// Goal: the bound holds, is given back, and a wait ends. Method: take all, ask again.
+    /// Goal: the limit is enforced, a wait times out, and released memory can be taken again.
+    /// Method: take all memory, and request more before and after releasing it.
     #[tokio::test(start_paused = true)]
     async fn what_finds_no_room_in_time_is_refused() {
         let admission = Admission::new(&Knobs { body_bytes_max: 100 << 10, ..Knobs::default() });
@@ -350,8 +353,9 @@ mod tests {
         assert!(admission.ask(MemoryUse::StreamedRead, 1).await.is_ok());
     }
 
-    /// Goal: a short body does not stand behind long ones, whose line may be long, but not endless. Method: long bodies take
-    /// all room, so many wait as may; a short one and one more long one come.
+    /// Goal: a short body does not wait behind long ones, and the queue of long ones is limited.
+    /// Method: long bodies take all their memory and fill their queue. Then a short body and one
+    /// more long body arrive.
     #[tokio::test(start_paused = true)]
     async fn short_bodies_do_not_wait_for_long_ones() {
         let knobs = Knobs { body_bytes_max: 8 << 20, streams_waiting_max: 3, ..Knobs::default() };
@@ -404,8 +408,8 @@ mod tests {
         assert!(waited.is_err() && all.is_ok(), "nobody gave room back");
     }
 
-    /// Goal: while nothing is repaired, one large adoption keeps no small one waiting. Method: both at once, the large one larger than
-    /// the room of adoptions.
+    /// Goal: while no repair runs, a large adoption does not make a small one wait. Method: run
+    /// both at once, with the large one larger than the share of adoptions.
     #[tokio::test(start_paused = true)]
     async fn a_large_adoption_takes_the_room_of_repairs() {
         let admission = Admission::new(&Knobs { restored_bytes_max: 16 << 20, ..Knobs::default() });
@@ -416,8 +420,8 @@ mod tests {
         assert_eq!(began.elapsed(), Duration::ZERO);
     }
 
-    /// Goal: a node with much memory uses it. The story: the room was counted in bytes, and a semaphore gives no more than
-    /// 4 GiB of them at a time. Method: 1,500 bodies of which each needs 48 MiB, in 128 GiB.
+    /// Goal: a node with much memory can use it, and is not limited to the 4 GiB of a semaphore
+    /// that counts bytes. Method: 1,500 bodies of 48 MiB each, with a limit of 128 GiB.
     #[tokio::test(start_paused = true)]
     async fn large_machines_have_large_rooms() {
         let admission = Admission::new(&Knobs { body_bytes_max: 128 << 30, ..Knobs::default() });

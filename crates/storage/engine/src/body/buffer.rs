@@ -141,8 +141,8 @@ impl Buffer {
         tokio::time::timeout(timeout, drained).await.is_ok()
     }
 
-    /// Requests that the body be pinned, because no open stream keeps the drives from freeing the
-    /// rest of it.
+    /// Requests that the body be pinned. Called when no stream is open any more, so that nothing
+    /// else keeps the drives from freeing the rest of the body.
     pub(super) fn ask_for_pins(&self) {
         self.0.unheld.notify_one();
     }

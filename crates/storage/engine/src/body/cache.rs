@@ -36,7 +36,7 @@ const ENTRY_BYTES: u64 = 1 << 10;
 const HEAVY_BYTES: u64 = 2 << 20;
 
 /// A first read may evict a stripe that was not read for this long. Otherwise, once the cache is
-/// full, no second read would ever be a hit.
+/// full, a stripe would be cached only at its second read, and be a hit only at its third.
 const IDLE_AFTER: Duration = Duration::from_secs(600);
 
 /// Verified data blocks of one stripe, in order.
@@ -122,8 +122,9 @@ impl ReadCache {
         ReadCacheStats { capacity_bytes: self.capacity_bytes, ..self.state.lock().stats }
     }
 
-    /// Whether a small range should be read without the cache, as it is on its first read. Its key
-    /// is then remembered, so that the next read fetches and caches the whole blocks.
+    /// Whether a small range should be read without the cache, which is the case on its first read.
+    /// The range's key is then remembered, so that the next read fetches and caches the whole
+    /// blocks.
     pub(super) fn bypass_first_read(&self, key: &StripeKey) -> bool {
         if key.memory_bytes() > self.capacity_bytes {
             return true;
@@ -160,8 +161,9 @@ impl ReadCache {
         };
         let shared = fetched.wait_for(Option::is_some).await.ok().and_then(|done| done.clone());
         let stats = &mut self.state.lock().stats;
-        // The other reader failed. Fetch without a ticket, because otherwise the waiting readers
-        // would retry one after the other, each waiting for all before it.
+        // If `shared` is `None`, the other reader has failed. Fetch without a ticket, because
+        // otherwise the waiting readers would retry one after the other, each waiting for all
+        // before it.
         let Some(blocks) = shared else {
             stats.miss_bytes += key.payload_bytes();
             return CacheLookup::Miss(None);

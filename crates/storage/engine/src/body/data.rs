@@ -54,7 +54,8 @@ pub(crate) struct UploadedShards {
     /// The body, if it was kept.
     pub(crate) body: Option<Arc<KeptBody>>,
     pub(crate) lease: Arc<UploadLease>,
-    /// The upload that replaces this one, if it is spent or its key has moved. All clones share it.
+    /// The upload that replaces this one, with its set, if this one is spent or its key has moved.
+    /// All clones share the field.
     pub(super) moved: Arc<Mutex<Option<(SetIndex, Self)>>>,
 }
 

@@ -12,7 +12,7 @@ const BURST_BLOCKS: u64 = 64;
 /// The budget of one erasure set.
 #[derive(Default)]
 pub(crate) struct HedgeBudget {
-    /// The ordinary blocks that have to be read until all hedges are paid for.
+    /// How many more ordinary blocks must be read to make up for the hedges so far.
     debt: AtomicU64,
 }
 

@@ -58,7 +58,7 @@ impl<'a> InlineBody<'a> {
     }
 
     /// Returns `range` of the body. `came` are the shards from the replies to the query. If they
-    /// are too few, other drives are queried, and one more for each that is late.
+    /// are too few, other drives are queried. For each drive that is late, one more is queried.
     ///
     /// # Errors
     /// [`StoreError::BelowQuorum`] when fewer than k shards can be read.
@@ -70,7 +70,7 @@ impl<'a> InlineBody<'a> {
         let k = usize::from(self.candidate.entry.geometry.data_shards);
         let some_came = !came.is_empty();
         self.take(came);
-        // If the replies included shards, a holder that sent none probably cannot read it.
+        // If the replies included shards, a holder that sent none probably cannot read its shard.
         let silent = self.candidate.shards.iter().filter(|shard| !self.heard.has(*shard));
         silent.filter(|_| some_came).for_each(|shard| self.suspect(shard));
         if self.payloads.iter().flatten().count() < k {
@@ -85,8 +85,9 @@ impl<'a> InlineBody<'a> {
         Ok(pieces)
     }
 
-    /// Queries further drives until `k` shards have arrived. The drives are chosen node by node,
-    /// because decoding a small shard costs less than another message.
+    /// Queries further drives until `k` shards have arrived. The drives are chosen from as few
+    /// nodes as possible, even if they have parity shards, because decoding a small body costs less
+    /// than another message.
     async fn fetch_missing(&mut self, k: usize) -> Result<(), StoreError> {
         let mut others = preference::for_key(self.drives, &self.query.route);
         let all = HolderMask::full(self.drives.n());

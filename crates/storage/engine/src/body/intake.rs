@@ -1,9 +1,9 @@
 //! Receives a client's bytes, and accounts for their memory until they are encoded.
 //!
 //! Bytes are charged to the shared pool as they arrive. Uploads with partial stripes could fill
-//! that pool and wait for each other forever, so no upload waits for it. An upload that finds it
-//! full waits for a *reservation* from another pool instead, which covers the whole rest of its
-//! stripe.
+//! that pool and wait for each other forever, so no upload waits for it. An upload that finds the
+//! shared pool full waits for a *reservation* from another pool instead. The reservation covers the
+//! whole rest of the upload's current stripe.
 //!
 //! Small bodies are also kept while there is memory for them, so that they can be uploaded again.
 
@@ -22,15 +22,16 @@ use super::{
     data::KeptBody,
 };
 
-/// Memory is charged in steps of one connection buffer. A body that fits into one is charged only
-/// when it is complete.
+/// Memory is charged in steps of this size, which is that of a connection's buffer. A body that
+/// fits into one step is charged only when it is complete.
 const STEP_BYTES: usize = 64 << 10;
 
 /// An inline body takes this many times its size: itself, its shards and their parity.
 const INLINE_COPIES: usize = 3;
 
-/// While other requests wait for its reservation, a client may send nothing for this many times
-/// `client_pause`.
+/// While other requests wait for the pool of an upload's reservation, the upload fails if its
+/// client sends nothing for this many times `client_pause`, unless its bytes fit into the shared
+/// pool.
 const PAUSES_MAX: u32 = 5;
 
 /// How much of a body has to arrive before it can be encoded.
@@ -133,8 +134,8 @@ impl<'a> Intake<'a> {
         self.buffered += bytes;
     }
 
-    /// Returns the memory of a stripe that was encoded. What is left of the last chunk is charged
-    /// again before the next one is read.
+    /// Releases the memory of a stripe that was encoded. The unencoded rest of the last chunk is
+    /// charged again before the next chunk is read.
     pub(super) fn release(&mut self, bytes: usize) {
         self.buffered = self.buffered.saturating_sub(bytes);
         self.shared = None;

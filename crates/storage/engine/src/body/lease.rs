@@ -1,5 +1,5 @@
-//! A writer's claim on the shards that it uploaded. Dropping it frees those that no entry refers
-//! to.
+//! A writer's claim on the shards that it uploaded. Dropping the claim frees the shards that no
+//! entry refers to. A *pin* makes a drive keep a shard even if its entry is replaced.
 
 use std::sync::{
     Arc,
@@ -46,7 +46,8 @@ impl UploadLease {
         self.is_stored.store(true, Relaxed);
     }
 
-    /// Does not wait for the replies. Pins and uploads expire on a drive that misses the message.
+    /// Sends a Pin request to all online drives, and does not wait for the replies. On a drive that
+    /// misses the message, pins and uploads expire by themselves.
     fn send(&self, ttl_micros: u64, discards_uploads: bool) {
         let operations = vec![self.operation];
         let pin = Pin { operations, lease: self.operation, ttl_micros, discards_uploads };

@@ -5,8 +5,8 @@
 //!
 //! If the client does not take a stripe within `client_pause`, the run ends and the buffer is
 //! cleared. The next run starts when the client wants more, and is one block long. Each further run
-//! is twice as long if the client took the last one promptly, and a run after one that was longer
-//! than a stripe covers all the rest again.
+//! is twice as long if the client took the last one promptly. Once the client has kept up with a
+//! run that is longer than a stripe, the next run covers all the rest again.
 //!
 //! A paused client therefore holds no memory, no share of the bytes in flight and no stream,
 //! however many clients pause. The body is *pinned* meanwhile: the drives keep its bytes even if it
@@ -39,14 +39,15 @@ const STRIPES_IN_MEMORY: u64 = 4;
 /// The most stripes that are ready for the client while the next one is read.
 const STRIPES_READY: u64 = 2;
 
-/// The next part is opened when this many stripes of a part are left. The drives have sent those by
-/// then, and streams that were opened earlier could time out.
+/// The next part is opened when this many stripes of the current part are left. The drives have
+/// sent those stripes by then. If the next part's streams were opened earlier, they could time out.
 const STRIPES_OVERLAP: u64 = 4;
 
 /// A client takes a response of up to this size at once, because it fits into the socket buffers.
 const SHORT_BYTES: u64 = 1 << 20;
 
-/// A body of one piece is pinned only if reading it takes longer than this.
+/// A range within a single [`Piece`] is pinned only if reading it takes longer than this, or if its
+/// streams are closed early.
 const PIN_AFTER: Duration = Duration::from_millis(250);
 
 impl Bodies {
@@ -123,7 +124,8 @@ impl BodyReader {
         }
     }
 
-    /// Renews the body's pins until the client has been idle for too long, and returns that error.
+    /// Renews the body's pins until the client has been idle for too long, and then returns a
+    /// timeout error.
     async fn keep(&self, all: &[Piece], buffer: &Buffer) -> StoreError {
         let lease = self.drives().knobs.pin_lease;
         let silence = limits::READER_IDLE;
@@ -144,8 +146,8 @@ impl BodyReader {
     /// Pins the body's operations, so that an overwrite does not free the unread bytes. A `lease`
     /// of zero releases the pins. Does not wait for the replies.
     ///
-    /// All online drives are pinned, because other drives may be needed after a pause than before
-    /// it.
+    /// The pins go to all online drives, because the read may continue from other drives after a
+    /// pause.
     fn pin(&self, all: &[Piece], lease: Duration) {
         let pin = Pin {
             operations: all.iter().map(|piece| piece.operation).collect(),
@@ -194,8 +196,9 @@ impl BodyReader {
         }
     }
 
-    /// Waits for the memory that a run needs. Only the first run has a time limit for that, because
-    /// every holder of memory either makes progress or soon releases it.
+    /// Waits for the memory that a run needs. Only the first run has a time limit for the wait.
+    /// Later runs need none, because every holder of memory either makes progress or soon releases
+    /// it.
     async fn room(&self, run: &[Piece], is_first: bool) -> Result<Permit, StoreError> {
         let widest = run.iter().map(|piece| piece.geometry.stripe_bytes()).max();
         let wanted: u64 = run.iter().map(|piece| piece.range.end - piece.range.start).sum();
@@ -232,7 +235,8 @@ impl BodyReader {
                 return Ok(false);
             }
             next = readers.next();
-            // Other readers may wait for the stripe that is read ahead, so it is polled to its end.
+            // Other readers may wait in the cache for the stripe that is read ahead, so its fetch
+            // is polled until it ends.
             let ahead = async {
                 if let Some(next) = &mut next {
                     next.read_ahead(buffer).await;
@@ -271,7 +275,8 @@ impl BodyReader {
             reader.deliver_stripe(buffer).await?;
             let stripe = reader.stripe_bytes();
             let share = self.bodies.admission.read_ahead_share();
-            // Even if the share has shrunk, the client has to take only about one stripe in time.
+            // Even if the share has shrunk, the client has to take only about one stripe within
+            // `pause`.
             let least = buffer.buffered_bytes().saturating_sub(stripe + stripe / 4).max(stripe / 2);
             if !buffer.drains_to(share.max(least).min(STRIPES_READY * stripe), pause).await {
                 return Ok(false);

@@ -118,8 +118,8 @@ impl RestoreSources {
         let drives = body.drives();
         let up = |shard: &u8| !drives.health.is_down(body.slot_of(*shard));
         let mut spares: Vec<u8> = (0..drives.n()).filter(up).collect();
-        // The remains of the wanted shards are the last choice (INV-ROT-1). Local shards are
-        // preferred, because they cost no traffic.
+        // The wanted shards themselves may still have intact blocks, but are the last choice
+        // (INV-ROT-1). Local shards are preferred, because they cost no traffic.
         spares.sort_by_cached_key(|shard| {
             let slot = drives.slot(body.slot_of(*shard));
             (wanted.contains(shard), slot.rebuilding, Some(slot.node) != drives.local)

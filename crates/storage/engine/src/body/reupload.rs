@@ -33,7 +33,8 @@ use super::{
 /// The most restarts of one upload: one for each node of a set in a rolling restart.
 const RESTARTS_MAX: u32 = 16;
 
-/// How many restarts may follow a timeout. Each makes the client wait, and clients give up at 60 s.
+/// The most restarts of one upload that may follow a timeout. Each timeout makes the client wait,
+/// and clients give up after 60 s.
 const STALLS_MAX: u32 = 2;
 
 /// Uploads bodies for one key.

@@ -167,7 +167,7 @@ impl StoredBody {
         };
         let mut opened = drives.node_of(slot).read_shard(read(bucket)).await;
         // The epochs of both the set and the bucket may have changed since the read began. That
-        // does not affect the body's bytes, so retry under the new ones.
+        // does not affect the body's bytes, so retry under the new epochs.
         for _ in 0..2 {
             match &opened {
                 Err(DriveError::Refused { refusal: Refusal::SetOutdated { current }, .. }) => {

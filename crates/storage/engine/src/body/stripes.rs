@@ -205,7 +205,7 @@ impl StripeReader {
         self.last + 1 - self.stripe
     }
 
-    /// Reads the next stripe and keeps it, while the piece before this one is still delivered.
+    /// Reads the next stripe and keeps it, while the previous piece is still being delivered.
     pub(super) async fn read_ahead(&mut self, buffer: &Buffer) {
         self.ahead = Some(self.read_stripe(self.stripe, buffer).await);
     }
@@ -231,9 +231,9 @@ impl StripeReader {
     /// Delivers the next verified blocks of a large stripe before the stripe is complete.
     ///
     /// Nothing is delivered until enough streams are open. Drives keep the shards of open streams,
-    /// so an overwrite cannot then cut the response short. Nor is anything delivered early while a
-    /// shard or drive is known to be missing, so that the client gets an error status if the stripe
-    /// cannot be decoded.
+    /// so an overwrite cannot then cut the response short. Nor is anything delivered early after a
+    /// shard has failed or while a drive is down, so that the client gets an error status if the
+    /// stripe cannot be decoded.
     fn deliver_early(
         &mut self,
         stripe: u64,
@@ -305,15 +305,16 @@ impl StripeReader {
         Ok(trim(blocks, start, &self.wanted))
     }
 
-    /// Whether the piece is a small range whose drives are healthy.
+    /// Whether the piece is at most half a block long, and all data shards that it needs are
+    /// sources.
     fn suits_excerpts(&self, stripe: u64) -> bool {
         let wanted = self.wanted.end - self.wanted.start;
         2 * wanted <= u64::from(self.body.geometry.payload_len(stripe))
             && self.needed(stripe).all(|shard| self.ready.iter().any(|s| s.shard == shard))
     }
 
-    /// Fetches only the wanted bytes of a stripe. If that is late or fails, whole blocks are
-    /// fetched, which also reports a failure.
+    /// Fetches only the wanted bytes of a stripe. If they are late or their fetch fails, whole
+    /// blocks are fetched instead. Only that second fetch reports a shard that cannot be read.
     async fn fetch_excerpts(
         &mut self,
         stripe: u64,
@@ -404,7 +405,8 @@ impl StripeReader {
     }
 
     /// Moves the fetches that are late for `stripe` to tasks of their own. Other requests may wait
-    /// for resources that they hold, so they must not depend on this body's client.
+    /// for resources that these fetches hold, so their progress must not depend on this body's
+    /// client.
     ///
     /// Each time a shard is late, it is left out for twice as many stripes. Otherwise, a drive that
     /// is always late would delay every second stripe.
@@ -428,7 +430,7 @@ impl StripeReader {
     }
 
     /// Reinstates late shards as sources once they have replied. They replace parity shards first,
-    /// because those require decoding.
+    /// because reading a parity shard requires decoding.
     fn reinstate_late_sources(&mut self, stripe: u64) {
         for mut late in std::mem::take(&mut self.late) {
             if stripe < late.back_at {
@@ -598,8 +600,9 @@ const BLOCKS_AHEAD: u64 = 16;
 /// Larger stripes are decoded on a blocking thread, so that they do not stall a runtime worker.
 const HEAVY_BYTES: u64 = 256 << 10;
 
-/// The first of `blocks` from a source, verified. A new stream is opened for all of them, and
-/// `opened` counts the source once its stream is open.
+/// Fetches and verifies the first of `blocks` from a source. Unless the source's stream is at that
+/// block, a new stream is opened for all of `blocks`. `opened` is incremented once the stream is
+/// open.
 fn fetch(
     body: Arc<StoredBody>,
     source: ShardStream,

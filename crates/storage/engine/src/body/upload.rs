@@ -170,8 +170,8 @@ impl BodyUpload {
         }
     }
 
-    /// Sends a stripe, if there is one. Returns the shards that were lost. The stripe's memory is
-    /// released here, because the next stripe may be waiting for it.
+    /// Sends a stripe, if there is one. Returns the shards that could not be sent. The stripe's
+    /// memory is released here, because the next stripe may be waiting for it.
     async fn send_stripe(&mut self, stripe: Option<EncodedStripe>) -> Vec<u8> {
         let Some(EncodedStripe { blocks, .. }) = &stripe else { return Vec::new() };
         let need = self.needed();
@@ -185,9 +185,9 @@ impl BodyUpload {
         lost.into_iter().flat_map(|(shards, _)| shards).collect()
     }
 
-    /// Watches the streams, and returns when the upload must restart. Noticing that only at the
-    /// next stripe could be too late, because a client may pause for longer than it takes to
-    /// restart two nodes.
+    /// Watches the streams, and returns when the upload must restart. Noticing a closed stream only
+    /// at the next stripe could be too late: a client may pause for so long that two nodes are
+    /// restarted meanwhile.
     async fn until_restart(&mut self) {
         while !self.must_restart() {
             let watches = self.lanes.iter_mut().map(|lane| Box::pin(lane.closed()));
@@ -196,8 +196,9 @@ impl BodyUpload {
         }
     }
 
-    /// Whether the upload cannot be acknowledged any more, or has lost a node and could not be read
-    /// back after the loss of another one.
+    /// Whether the upload must restart. That is the case if too few drives are left to acknowledge
+    /// it. It is also the case if a node was lost, and the loss of one more would leave too few
+    /// shards to read the body back.
     fn must_restart(&self) -> bool {
         let open = self.lanes.iter().filter(|lane| lane.stream.is_some());
         let sizes = open.map(|lane| lane.shards.len() as u8);

@@ -29,8 +29,9 @@ pub(crate) struct LiveBucket {
     pub(crate) replication: Option<Arc<ReplicationPolicy>>,
     /// `None` if the first map places all keys.
     pub(super) routing: Option<Arc<Routing>>,
-    /// The layout's generation when the record was read. The record is read again when that
-    /// changes, because its sets may have been retired, and then no drive would refuse its stamp.
+    /// The layout's generation when the record was read. The record is read again when the
+    /// generation changes. The bucket's sets may have been retired then, so no drive would be left
+    /// to refuse the outdated stamp.
     pub(super) generation: u32,
 }
 
@@ -39,7 +40,8 @@ pub(crate) struct LiveBucket {
 pub(super) struct Routing {
     pub(super) name: String,
     pub(super) ownership: Ownership,
-    /// The stamp that followed this one, for the requests that waited for its frozen window.
+    /// The stamp that follows this one. The requests that wait for the end of a move's freeze under
+    /// this stamp share it (see `moves`).
     pub(super) after_freeze: OnceCell<Result<BucketStamp, StoreError>>,
 }
 
@@ -83,7 +85,7 @@ pub(super) struct BucketCache(RwLock<BucketsByName>);
 #[derive(Default)]
 struct BucketsByName {
     by_name: HashMap<String, LiveBucket>,
-    /// When some of them were last checked against the registry, in microseconds.
+    /// When each bucket was last checked against the registry, in microseconds, if that is known.
     checked_at: HashMap<String, u64>,
     settings_bytes: usize,
 }
@@ -159,8 +161,8 @@ mod tests {
         LiveBucket { settings, ..BucketStamp { id, epoch, phase: BucketPhase::Live }.into() }
     }
 
-    /// Goal: what is remembered is the newest, and bounded by its bytes. Method: an older state after a newer one, and
-    /// more settings than there is room for.
+    /// Goal: the cache keeps the newest state of a bucket, and limits the bytes of settings.
+    /// Method: put an older state after a newer one, and then more settings than fit.
     #[test]
     fn the_newest_within_a_bound() {
         let remembered = BucketCache::default();

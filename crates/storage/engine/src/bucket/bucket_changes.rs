@@ -207,8 +207,9 @@ impl Buckets {
         let operation = self.sets.draw_operation();
         let is_gone = replacement.to.stamp.phase == BucketPhase::Deleted;
         let kind = if is_gone { EntryKind::Tombstone } else { EntryKind::Put };
-        // INV-MOVE-6. The bucket's record exists by now. Any goal newer than the one read here is
-        // stored later, so its movers will find the bucket.
+        // INV-MOVE-6: a new bucket gets the newest map, the goal. The bucket's record exists by
+        // now. Any goal newer than the one read here is stored later, so the movers for that goal
+        // will find the bucket.
         let born_as = match from.filter(|from| from.stamp.phase == BucketPhase::Creating) {
             Some(_) => Some(Ownership::uniform(self.sets.read_layout().await?.goal().0)),
             None => None,
@@ -360,9 +361,9 @@ impl Buckets {
     }
 }
 
-/// Whether the replies of all drives show a settled tombstone or nothing, for a key that a scan of
-/// R drives could not prove to exist. It resolves nothing, because nothing may be written to a
-/// bucket that is marked as deleting.
+/// Whether a key is gone: the replies of all drives show a settled tombstone or nothing. It is used
+/// for keys that a scan of R drives could not prove to exist. An open register is not resolved,
+/// because nothing may be written to a bucket that is being deleted.
 ///
 /// # Errors
 /// When the register is still open with the replies of all drives, or too few drives reply.

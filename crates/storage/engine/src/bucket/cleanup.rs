@@ -147,7 +147,8 @@ async fn known_buckets(drives: &Arc<SetDrives>, slot: usize) -> Vec<BucketId> {
 
 /// Whether the newest stamp that the set's drives have for the bucket is `Deleting` or `Deleted`.
 async fn drives_show_deletion(drives: &Arc<SetDrives>, bucket: BucketId) -> bool {
-    // This is below every epoch, so a drive that knows the bucket refuses it with its own stamp.
+    // This epoch is below every real one, so a drive that knows the bucket refuses the read, and
+    // reports its own stamp.
     let epoch = BucketEpoch(0);
     let stamp = BucketStamp { id: bucket, epoch, phase: BucketPhase::Live };
     let request = |slot: usize| {

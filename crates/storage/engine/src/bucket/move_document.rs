@@ -2,7 +2,8 @@
 //! settings, the counters, and the leases on the buckets that are being moved.
 //!
 //! A bucket has a lease here from before its first copy until its last window is closed, even if
-//! the lease has expired. That is how the purger finds the open windows (INV-MOVE-4).
+//! the lease has expired. That is how the purger finds the open windows (INV-MOVE-4). The `moves`
+//! module defines movers, windows and the goal.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -20,7 +21,7 @@ const DOCUMENT: &str = "move";
 /// The most attempts at an edit. Conflicts are common, because all movers write the document.
 const EDIT_ATTEMPTS_MAX: u64 = 4;
 
-/// The longest pause after the first conflict. It is long, so that the others can finish.
+/// The longest pause after the first conflict. It is long, so that the other writers can finish.
 const CONFLICT_PAUSE_MICROS: u64 = 1_000_000;
 
 /// The stored document. Never reuse a field number. Times are microseconds since the Unix epoch.
@@ -59,8 +60,8 @@ pub(crate) struct MoveDocument {
     /// The IDs of the offline drives whose shards count as lost. From cluster level 4 on.
     #[prost(string, repeated, tag = "13")]
     pub(crate) lost_drives: Vec<String>,
-    /// The lost drives that were not serving at all. Each stops counting as lost when it serves
-    /// again.
+    /// The drives in `lost_drives` that were not serving when their loss was accepted. Each is
+    /// removed from both lists when it serves again.
     #[prost(string, repeated, tag = "14")]
     pub(crate) stopped_drives: Vec<String>,
     /// The time limit of the backup that was started and not finished, or 0. From level 5 on.
@@ -102,7 +103,7 @@ pub(crate) struct MoverLease {
     pub(crate) counts: MoveCounts,
     #[prost(uint64, tag = "7")]
     pub(crate) bytes_per_second: u64,
-    /// Whether the holder only keeps its window open until a pause ends.
+    /// Whether the mover is paused, and holds the lease only to keep its window open.
     #[prost(bool, tag = "8")]
     pub(crate) is_idle: bool,
 }
@@ -119,7 +120,8 @@ pub(crate) struct Blocker {
     /// The bucket is not tried again before this time.
     #[prost(uint64, tag = "4")]
     pub(crate) retry_micros: u64,
-    /// Whether the target is full. An older release ignores this field, and drops it.
+    /// Whether the cause is that the target set is full. An older release ignores this field, and
+    /// drops it.
     #[prost(bool, optional, tag = "5")]
     pub(crate) is_about_space: Option<bool>,
 }

@@ -27,7 +27,7 @@ pub(super) struct QuotaMeters(Mutex<HashMap<BucketId, Arc<QuotaMeter>>>);
 
 #[derive(Default)]
 struct QuotaMeter {
-    /// Locked while it is renewed, so that all waiting writers share one query.
+    /// Locked while the sum is renewed, so that all waiting writers share one query.
     sum: tokio::sync::Mutex<Sum>,
     /// How many renewals have begun.
     renewals: AtomicU64,
@@ -58,8 +58,8 @@ impl Drop for Reservation {
     }
 }
 
-/// Fails unless `bytes` more fit into the bucket's quota. An imported bucket is exempt until its
-/// import ends.
+/// Fails unless `bytes` more fit into the bucket's quota. A bucket is exempt while it is being
+/// imported.
 pub(crate) async fn check_quota(
     buckets: &Buckets,
     name: &str,

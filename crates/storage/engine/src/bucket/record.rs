@@ -49,11 +49,12 @@ pub(crate) struct BucketRecord {
     /// The stored form of an [`Ownership`]; empty if the first map places all keys.
     #[prost(bytes = "bytes", tag = "9")]
     pub(crate) ownership: Bytes,
-    /// The map of the latest loss of sets that this record accounts for; 0 for none.
+    /// The number of the map that recorded the latest loss of erasure sets that this record
+    /// accounts for; 0 for none.
     #[prost(uint32, tag = "14")]
     pub(crate) loss_known: u32,
-    /// As `loss_known`, but set only once the copies of the lost keys were removed from the
-    /// bucket's window.
+    /// As `loss_known`, but set only once the copies of the lost keys were removed from the window
+    /// of the bucket's move (see `moves`).
     #[prost(uint32, tag = "15")]
     pub(crate) loss_cleared: u32,
 }
@@ -62,7 +63,8 @@ pub(crate) struct BucketRecord {
 /// read the record. They would ignore the settings, and drop them when they rewrite it.
 const WITH_SETTINGS: u32 = 16;
 
-/// Added instead for a bucket with versioning, because a release without it would overwrite `null`.
+/// Added instead of [`WITH_SETTINGS`] for a bucket with versioning, because a release without
+/// versioning would overwrite the version `null`.
 const WITH_VERSIONS: u32 = 32;
 
 /// Also added for a bucket with an `ownership`, because a release without pools would look for its
@@ -106,8 +108,8 @@ impl BucketRecord {
         Ownership::from_bytes(&self.ownership).expect("checked when it was read")
     }
 
-    /// The map that a process must know before it uses the bucket. It then also knows the sets
-    /// that were lost until that map (INV-LOSS-3).
+    /// The map that a process must know before it uses the bucket. The process then also knows all
+    /// sets that were lost up to that map (INV-LOSS-3).
     pub(crate) fn newest_map(&self) -> u32 {
         self.ownership().newest_map().max(self.loss_known)
     }
@@ -227,8 +229,8 @@ pub(super) fn damaged(name: &str, error: CodecError) -> StoreError {
 mod tests {
     use super::*;
 
-    /// Goal: a damaged record is an error, never a panic. Method: every cut of a record that carries
-    /// the id, and fields out of range.
+    /// Goal: a corrupt record is an error, never a panic. Method: records with an ID that is too
+    /// short, or a phase that is out of range.
     #[test]
     fn damaged_records_are_errors() {
         let record = BucketRecord::creating(BucketId(7), "eu", 10);
@@ -253,8 +255,9 @@ mod tests {
         assert!(BucketRecord::from_bytes(&without_map.to_bytes()).is_err());
     }
 
-    /// Goal: no release that knows nothing of settings serves a bucket against them. Method: what is stored with and
-    /// without settings, read by the rule of the first release: phases 1 to 4.
+    /// Goal: a release that does not know settings never serves a bucket that has some. Method:
+    /// check that the stored phase of such a bucket is outside 1 to 4, the only phases that the
+    /// first release accepts.
     #[test]
     fn settings_are_not_for_releases_that_know_none() {
         let plain = BucketRecord::creating(BucketId(7), "eu", 10);

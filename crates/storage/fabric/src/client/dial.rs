@@ -1,8 +1,8 @@
 //! Connections to a peer, which count their bytes.
 //!
 //! A busy node replies late, but it still sends bytes, such as other replies and window updates. A
-//! node that is paused, cut off or stopped sends nothing. [`PeerActivity`] distinguishes the two by
-//! counting over all connections to the peer.
+//! node that is paused, cut off or stopped sends nothing. [`PeerActivity`] distinguishes the two
+//! cases by counting the traffic on all connections to the peer.
 
 use std::{
     io,

@@ -8,7 +8,7 @@
 //! ```
 //! A call that never left the queue was certainly not sent. Once it has left, its outcome is
 //! unknown until its reply arrives. If the reply has several parts, the call is pending until the
-//! last one.
+//! last part arrives.
 
 use std::{
     collections::HashMap,
@@ -191,7 +191,7 @@ impl Exchange {
         let part = FramePart::new(number, PartKind::Call, call);
         let (sender, answer) = oneshot::channel();
         let forget = ForgetCall(&self.pending, number);
-        // A closed queue drops what is sent to it, which reports the call as not sent.
+        // A closed queue drops the call, and its dropped `ReplySender` reports it as not sent.
         let _ = self
             .queue
             .send(Ok(QueuedCall { part, number, answer: ReplySender(Some(sender)) }))

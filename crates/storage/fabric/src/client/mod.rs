@@ -52,7 +52,8 @@ pub struct LocalNodeInfo {
     pub cluster: Option<ClusterId>,
     /// The generation of its layout.
     pub layout_generation: u32,
-    /// The level that it marks its drives with. Peers of builds below that level are refused.
+    /// The cluster level that it stores on its drives. Peers whose release does not support that
+    /// level are refused.
     pub level: SharedLevel,
     /// Settings that must be the same on all nodes. Peers get fingerprints of their values.
     pub settings: SharedSettings,
@@ -94,7 +95,8 @@ impl RemoteNode {
         Self::start_with_runtimes(config, &[])
     }
 
-    /// As [`Self::start`]. Calls and streams from each of the `others` get their own connections.
+    /// As [`Self::start`]. Calls and streams from each tokio runtime in `others` get their own
+    /// connections.
     #[must_use]
     pub fn start_with_runtimes(config: RemoteConfig, others: &[Handle]) -> Self {
         let (config, heard) = (Arc::new(config), PeerActivity::default());
@@ -191,7 +193,7 @@ impl RemoteNode {
         answer.map(|witnessed| witnessed.known)
     }
 
-    /// Sends the newest marks of this node's drives.
+    /// Sends the newest progress marks of this process's own drives.
     ///
     /// # Errors
     /// When the node cannot be reached.
@@ -204,7 +206,7 @@ impl RemoteNode {
     /// Queries the node's cluster level, or raises it.
     ///
     /// # Errors
-    /// When the node is unreachable, or could not mark a drive.
+    /// When the node is unreachable, or could not store the level on a drive.
     #[dyn_async]
     pub async fn level(&self, request: v1::LevelRequest) -> Result<v1::LevelReply, DriveError> {
         self.startup(|mut client| async move { client.level(request).await }).await

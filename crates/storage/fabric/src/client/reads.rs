@@ -7,8 +7,9 @@
 //! ```
 //!
 //! Commands that wait together share a frame, so a GET sends one request to each node. The peer
-//! sends only blocks that it has credit for. The stream's task therefore never waits for a reader,
-//! and a paused reader delays no other.
+//! sends only blocks for which the reader has given it *credit*. The stream's task therefore never
+//! waits for a reader, and a paused reader delays no other. The *window* of a read is the limit on
+//! its credit: how far the peer may send ahead of the reader.
 
 use std::{
     collections::HashMap,
@@ -60,7 +61,7 @@ pub(super) struct ReadStreams {
 struct ReadConnection {
     channel: Channel,
     stream: tokio::sync::Mutex<Option<Arc<ReadStream>>>,
-    /// The sum of the full windows of its reads.
+    /// The connection's *load*: the sum of the windows of its reads, before any shrinking.
     load_bytes: Arc<AtomicU64>,
 }
 
@@ -167,7 +168,8 @@ impl Credit {
         Self { block_count, block_bytes, full_window_bytes, granted: 0, taken: 0 }
     }
 
-    /// The further blocks to grant after the reader took some, given its connection's load.
+    /// Returns the additional credit, in blocks, after the reader has taken `taken_bytes`. The
+    /// window shrinks as the connection's load grows.
     fn renew(&mut self, taken_bytes: usize, load_bytes: u64) -> u32 {
         self.taken += (taken_bytes as u64).div_ceil(self.block_bytes);
         // A power of two keeps the window a whole number of chunks.
@@ -312,7 +314,8 @@ impl Drop for RemoteRead {
         if let Ok(readers) = &mut *self.stream.readers.lock() {
             readers.remove(&self.number);
         }
-        // If the queue is full, the peer ends the read when it gets no more credit.
+        // If the queue is full, the cancel is dropped. The peer then ends the read when its wait
+        // for credit times out.
         let cancel = self.part(&v1::ReadCommand { cancel: true, ..Default::default() });
         let _ = self.stream.commands.try_send(Ok(cancel));
     }

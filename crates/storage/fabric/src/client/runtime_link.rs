@@ -1,9 +1,9 @@
 //! An additional session with a peer, for the calls of one tokio runtime. Its connections and tasks
 //! run on that runtime, and the peer serves it with tasks of its own.
 //!
-//! The [`Link`] alone decides whether the peer is up. An additional session is opened when its
-//! runtime first calls, and ends with the link's session. Calls never wait for it: they use the
-//! link's session meanwhile.
+//! The [`Link`] alone decides whether the peer is up. An additional session is opened at its
+//! runtime's first call, and ends with the link's session. Calls never wait for it to open: they
+//! use the link's session meanwhile.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ pub(super) struct RuntimeLink {
 #[derive(Default)]
 struct SessionSlot {
     session: RwLock<Option<Arc<ClientSession>>>,
-    /// A call found no session.
+    /// Notified when a call finds no session.
     wanted: Notify,
 }
 

@@ -113,8 +113,8 @@ impl ClientSession {
         let (exchanges, ()) = futures::future::try_join(exchanges, compared).await?;
         let bulk = (0..settings::BULK_CONNECTIONS)
             .map(|_| BulkConnection { channel: dial(), streams: Arc::default() });
-        // Frames are as large as a message, because a chunk that arrives in two frames has to be
-        // copied.
+        // HTTP/2 frames may be as large as a message, because a chunk that arrives in two frames
+        // has to be copied.
         let for_reads = endpoint
             .clone()
             .initial_stream_window_size(settings::READ_STREAM_WINDOW_BYTES)
@@ -205,8 +205,8 @@ fn endpoint(url: &str, chunk_bytes: u32) -> Result<Endpoint, Status> {
         .tcp_nodelay(true))
 }
 
-/// INV-MEMBER-3: when this returns, both nodes have closed the drives that the other one's marks
-/// show to be stale.
+/// INV-MEMBER-3: when this returns, each node has closed those of its drives that are stale
+/// according to the other node's progress marks.
 async fn compare_progress(channel: SignedChannel, config: &RemoteConfig) -> Result<(), Status> {
     if let Some(witness) = &config.progress {
         let report = v1::ProgressReport { own: Vec::new(), stored: witness.stored() };

@@ -40,8 +40,8 @@ struct RemoteUpload {
     answer: MessageReader<Body>,
     /// The error that ended the stream early. Every later call returns it.
     ended: Option<DriveError>,
-    /// One permit, which joined blocks hold until they are written to the socket. Without it,
-    /// HTTP/2 would queue several such messages, and no limit accounts for that memory.
+    /// A single permit, which joined blocks hold until they are written to the socket. Without it,
+    /// HTTP/2 would queue several such messages, whose memory no limit would account for.
     joined_turn: Arc<Semaphore>,
     _place: StreamPermit,
 }
@@ -260,8 +260,9 @@ mod tests {
     use holdfast_drive_api::Scope;
     use http_body_util::Full;
 
-    /// The story: a node that answered before the end of the stream was sent counted as down, and its shard as lost.
-    /// Goal: its answer counts. Method: a node that takes the last message, answers, and takes no more.
+    /// Goal: a node's reply counts even if it arrives before the end of the stream was sent.
+    /// Otherwise the node would count as down, and its shard as not stored. Method: a node that
+    /// takes the last message, replies, and takes nothing more.
     #[tokio::test]
     async fn an_answer_may_come_before_the_stream_ends() {
         let target = UploadTarget {

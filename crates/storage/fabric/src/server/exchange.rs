@@ -184,7 +184,7 @@ impl ServedExchange {
         let span = holdfast_trace::incoming(&context, span);
         let asked = batch.len();
         let is_heavy = is_heavy(&batch);
-        // The node's own span begins here.
+        // The span that the node opens for these requests becomes a child of `span`.
         let answers = span.in_scope(|| node.ask(deadline, batch));
         let _held = (room, permit);
         let called =

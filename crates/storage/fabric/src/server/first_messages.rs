@@ -135,8 +135,9 @@ impl FirstMessages {
 mod tests {
     use super::*;
 
-    /// Goal: waiting messages are bounded by number and bytes, and the newest finds room. Method: more messages than
-    /// there may be; then some that hold much.
+    /// Goal: waiting messages are limited in number and in bytes, and the newest one is always
+    /// admitted. Method: add more messages than the limit allows, and then one that takes all the
+    /// memory.
     #[test]
     fn who_waits_longest_makes_room() {
         let mut waiting = WaitingMessages::default();

@@ -40,7 +40,7 @@ const REFUSAL_LOG_INTERVAL_MICROS: u64 = 5_000_000;
 #[dyn_async]
 pub trait Startup: Send + Sync + 'static {
     /// Lists the state of this node's drives, after durably storing the incarnations of the
-    /// caller's.
+    /// caller's drives.
     async fn survey(
         &self,
         incarnations: Vec<v1::DriveIncarnation>,
@@ -56,8 +56,8 @@ pub trait Startup: Send + Sync + 'static {
     /// Returns whether it was already recorded.
     fn witness(&self, order: &str) -> bool;
 
-    /// Checks that this node belongs to the request's cluster, and marks its open drives durably
-    /// with the request's level.
+    /// Checks that this node belongs to the request's cluster, and durably stores the request's
+    /// cluster level on its open drives.
     async fn mark_level(&self, request: &v1::LevelRequest) -> Result<(), DriveError>;
 
     /// The node's record of the progress of drives.
@@ -185,7 +185,7 @@ impl Host {
         self.draining.subscribe()
     }
 
-    /// Reports this node's cluster level, after it has marked its drives as the request says.
+    /// Reports this node's cluster level, after storing the request's level on its drives.
     ///
     /// # Errors
     /// Those of [`Startup::mark_level`].
@@ -240,7 +240,8 @@ impl Host {
         self.call_bytes.clone().try_acquire_many_owned(bytes).map_err(busy)
     }
 
-    /// Uploads have their own limit, so that slow ones never cause a read to be refused.
+    /// Reserves a slot for one upload. Uploads have their own limit, so that slow ones never cause
+    /// a read to be refused.
     pub(crate) fn admit_upload(&self) -> Result<OwnedSemaphorePermit, Status> {
         let busy = |_| refusal(ErrorClass::Overloaded, "too many concurrent uploads from peers");
         self.uploads.clone().try_acquire_owned().map_err(busy)
@@ -329,9 +330,9 @@ impl Host {
         check_cluster(here.cluster, asked)?;
         let peer = SessionPeer { name: asked.name.clone(), protocol };
         self.check_level(&peer)?;
-        // Adopt the peer's level, because the peer may send what only that level allows. This node
-        // misses a raise if all its drives were offline during it, and it has restarted since
-        // (INV-LEVEL-1).
+        // Raise this node's level to the peer's, because the peer may send what only that level
+        // allows. This node's level can be too low if all its drives were offline when the level
+        // was raised, and it has restarted since (INV-LEVEL-1).
         let is_member = here.cluster.is_some() && !asked.cluster.is_empty();
         if is_member {
             let levels = (ClusterLevel::FIRST.0..=ClusterLevel::NEWEST.0).map(ClusterLevel);
@@ -438,9 +439,9 @@ mod tests {
     }
 
     /// INV-LEVEL-2: a peer of the previous level's protocol is reported while it is connected. Once
-    /// the level is raised, its next frame ends its exchange, and it cannot open another one. The
-    /// session is opened without a handshake, which refuses that protocol if it is below
-    /// `PROTOCOL_MIN`.
+    /// the level is raised, the peer's next frame ends its exchange, and it cannot open another
+    /// one. The test opens the session directly, because a handshake would refuse that protocol if
+    /// it is below `PROTOCOL_MIN`.
     #[tokio::test]
     async fn older_peers_are_reported_and_then_refused() {
         let key = CallKey::of_secret(b"the secret of this cluster");

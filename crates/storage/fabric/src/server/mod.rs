@@ -52,7 +52,7 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Marks the response to a caller that has proved that it knows the cluster secret. A handshake is
 /// not such proof, because one that was captured on its way to another node can be replayed here. A
-/// replay does not yield the session's key, so any later request is proof.
+/// replay does not yield the session's key, so any valid request within the session is proof.
 #[derive(Debug, Clone, Copy)]
 pub struct AuthenticatedPeer;
 
@@ -84,7 +84,7 @@ impl FabricService {
     }
 
     /// Checks the headers, the size of the first message and its signature, and then dispatches the
-    /// request. Each check passes before the next one uses any memory (INV-FAB-4).
+    /// request. A request that fails one check uses no memory for the next check (INV-FAB-4).
     async fn handle<B>(self, request: http::Request<B>) -> Result<http::Response<Body>, Status>
     where
         B: HttpBody<Data = Bytes> + Send + Unpin + 'static,

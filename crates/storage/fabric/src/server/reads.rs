@@ -228,7 +228,8 @@ impl ServedRead {
         stream::unfold(Some(Box::new(self)), traced).boxed()
     }
 
-    /// The next blocks. The first result is empty if they are not ready when the shard is open.
+    /// The next blocks. The first call opens the shard, and returns no bytes if no blocks are ready
+    /// yet, so that the reader learns at once that the shard is open.
     async fn next_chunk(&mut self) -> Result<Bytes, DriveError> {
         let chunk = if let Some(blocks) = &mut self.blocks {
             let payment = self.credit.acquire_many(self.blocks_unpaid);

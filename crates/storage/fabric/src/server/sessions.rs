@@ -1,5 +1,6 @@
 //! The sessions that peers have opened with this node, and the protection against replays
-//! (INV-FAB-3). Its memory is limited: a peer whose session was evicted opens a new one.
+//! (INV-FAB-3). The number of sessions is limited: a peer whose session was evicted opens a new
+//! one.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -34,8 +35,8 @@ struct ServerSession {
     peer: Arc<SessionPeer>,
     /// The highest number seen.
     highest: u64,
-    /// Bit `n % WINDOW_CALLS` for the numbers in (highest - window, highest]. Grows on use: most
-    /// sessions are idle.
+    /// A bitmap of the numbers seen in (highest - window, highest], with number `n` at bit `n %
+    /// WINDOW_CALLS`. It is allocated at the session's first request.
     seen: Vec<u64>,
     last_used: u64,
 }
@@ -106,7 +107,8 @@ impl Sessions {
     /// The key that signs call `number` of a session.
     ///
     /// # Errors
-    /// [`AuthError::UnknownSession`]; [`AuthError::Replayed`] for a call that was admitted.
+    /// [`AuthError::UnknownSession`]; [`AuthError::Replayed`] if the number was already admitted,
+    /// or is too old.
     pub fn key(&self, session: u128, number: u64) -> Result<CallKey, AuthError> {
         let state = self.open.get(&session).ok_or(AuthError::UnknownSession)?;
         if state.may_admit(number) { Ok(state.key.clone()) } else { Err(AuthError::Replayed) }
@@ -148,7 +150,7 @@ impl ServerSession {
         true
     }
 
-    /// Moves the window up to `number`, clearing the bits it takes over.
+    /// Moves the window up to `number`, and clears the bits that are reused for the new numbers.
     fn forget_up_to(&mut self, number: u64) {
         if number - self.highest >= WINDOW_CALLS {
             self.seen.fill(0);
@@ -206,8 +208,9 @@ mod tests {
         assert!(matches!(late, Err(AuthError::Skewed { .. })));
     }
 
-    /// Goal: a flood neither grows memory nor permits replays. Method: fill the memory of handshakes; the next is
-    /// refused until time has passed.
+    /// Goal: a flood of handshakes neither grows memory without limit nor permits replays. Method:
+    /// fill the table of handshakes, and check that the next one is refused until they have
+    /// expired.
     #[test]
     fn a_flood_of_handshakes_is_bounded_and_passes() {
         let mut sessions = Sessions::default();

@@ -183,8 +183,9 @@ pub enum Direction {
 /// Signs or verifies the frames of one direction of one stream. A MAC covers the frame's position,
 /// so no frame can be changed, repeated, dropped or moved to another stream (INV-FAB-3).
 pub struct FrameMac {
-    /// The stream's key, for keyed BLAKE3. Frames carry the shards of small objects, and on
-    /// processors without SHA extensions an HMAC would cost more than all their other processing.
+    /// The stream's key, for keyed BLAKE3. BLAKE3 is used because frames carry the shards of small
+    /// objects. On processors without SHA extensions, an HMAC of those bytes would cost more than
+    /// all their other processing.
     key: [u8; 32],
     next: u64,
 }
@@ -203,8 +204,9 @@ impl FrameMac {
 
     /// The MAC of the next frame.
     pub fn sign(&mut self, time_micros: u64, content: &[u8]) -> [u8; MAC_BYTES] {
-        // BLAKE3 hashes 16 chunks of 1 KiB side by side, but only if an update starts at a multiple
-        // of that. Copying the beginning costs much less than hashing it chunk by chunk.
+        // BLAKE3 hashes 16 chunks of 1 KiB in parallel, but only if an update starts at a multiple
+        // of 16 KiB. So the number, the time and the start of the content are copied into one
+        // update of that size, which costs much less than hashing them chunk by chunk.
         let (first, rest) = content.split_at(content.len().min((16 << 10) - 2 * size_of::<u64>()));
         let first = [&self.next.to_be_bytes()[..], &time_micros.to_be_bytes(), first].concat();
         self.next += 1;
@@ -278,8 +280,8 @@ mod tests {
         headers
     }
 
-    /// Goal: a signature holds for exactly what was signed. Method: verify it against each field
-    /// changed in turn.
+    /// Goal: a signature is valid only for exactly what was signed. Method: change each field in
+    /// turn, and verify the signature.
     #[test]
     fn a_signature_covers_key_method_stamp_and_message() {
         let key = CallKey::of_secret(b"the secret of this cluster");

@@ -55,7 +55,8 @@ fn blocks_head(others: &impl Message, field: u32, blocks: usize) -> Bytes {
     frame.freeze()
 }
 
-/// The frame of a reply without blocks, extended so that `blocks` bytes of them can follow.
+/// The head of a reply's frame, after which `blocks` bytes of blocks must be sent. `reply` has the
+/// other fields.
 pub(crate) fn reply_head(reply: &v1::BlocksReply, blocks: usize) -> Bytes {
     blocks_head(reply, 4, blocks)
 }
@@ -337,8 +338,8 @@ where
                 let kept = piece.split_to(piece.len().min(wanted - message.len()));
                 hold(kept.len())?;
                 message.extend_from_slice(&kept);
-                // The remaining bytes belong to this message, if only its header was wanted so far,
-                // or to the next one.
+                // The rest of the piece is kept for later. It is the body of this message if only
+                // the header was wanted so far, and otherwise the start of the next message.
                 self.received.push(piece);
             }
             if wanted > HEADER_BYTES {
@@ -443,8 +444,8 @@ mod tests {
         message_frame(&v1::BlocksReply { blocks: Bytes::from(vec![1; 100]), ..Default::default() })
     }
 
-    /// Goal: a stream may be silent between messages, but not within one. Method: a message, a pause, and another that
-    /// breaks off, with time that passes by itself.
+    /// Goal: a stream may be silent between messages, but not within one. Method: on a simulated
+    /// clock, send a message, pause, and send another with a pause in its middle.
     #[tokio::test(start_paused = true)]
     async fn silence_between_messages_is_borne_where_it_is_expected() {
         let message = message_frame(&v1::UploadMessage { target: 3, ..Default::default() });
@@ -468,8 +469,9 @@ mod tests {
         assert!(broken.message().contains("no progress"), "{broken}");
     }
 
-    /// Goal: heads that are written by hand are as prost writes them, and messages are the same however the network
-    /// cuts them. Method: hand-made frames for several targets, cut in every step, decoded by prost.
+    /// Goal: heads that are encoded by hand are valid protobuf, and messages are the same however
+    /// the network splits them. Method: encode frames for several targets, split them into pieces
+    /// of various sizes, and decode them with prost too.
     #[tokio::test]
     async fn handmade_messages_are_protobuf_however_they_are_cut() {
         let blocks = Bytes::from(vec![9; 300]);
@@ -510,8 +512,9 @@ mod tests {
         assert!(reader(&compressed.into(), 64).next(1000).await.is_err());
     }
 
-    /// Goal: the first message is the same however it is cut, nothing behind it is lost, and it takes no more memory
-    /// than its length. Method: two messages in every step; then one that is too long, cut, or refused by `hold`.
+    /// Goal: the first message is the same however it is split, no bytes after it are lost, and it
+    /// takes no more memory than its length. Method: two messages in pieces of various sizes; then
+    /// a first message that is too long, truncated, or refused by `hold`.
     #[tokio::test]
     async fn an_opening_is_whole_and_leaves_the_rest() {
         let first = blocks_frame();

@@ -22,7 +22,7 @@ use super::{
     values::{operation, read_source, source},
 };
 
-/// The most operations of one [`Pin`]: the parts of a completed object.
+/// The most operations of one [`Pin`]: all parts of a completed object, and its own operation.
 const PIN_OPERATIONS_MAX: usize = limits::PARTS_MAX + 1;
 
 /// A call's deadline and requests, as received.
@@ -443,7 +443,8 @@ impl DecodedRecords {
     }
 }
 
-/// The highest limit that a request may set on its results, because memory is reserved for them.
+/// Checks the limit that a request sets on its results. A limit that is too high is refused,
+/// because memory is reserved for the results.
 fn read_limit(limit: u32) -> Result<u32, WireError> {
     let most = limits::BATCH_REQUESTS_MAX as u32;
     if limit <= most { Ok(limit) } else { Err(WireError::TooLong("limit")) }

@@ -1,6 +1,7 @@
 //! The frames of an exchange, and of the commands on a read stream. A *part* is one call, reply or
-//! command. All parts that are queued when the stream can send form one gRPC message. Its *seal* is
-//! the sender's time and a MAC.
+//! command. The parts that are queued when the stream can send form one *frame*, which is one gRPC
+//! message, up to a size limit. A frame's *seal* is the sender's time and a MAC, and is unrelated
+//! to the sealing of a register.
 //!
 //! ```text
 //! 0 | length u32 | 1: time fixed64 | 2: mac 32 bytes | 3: content = parts
@@ -54,7 +55,7 @@ pub enum PartKind {
     Read = 5,
 }
 
-/// One call or reply on its way into a frame.
+/// One call, reply or command on its way into a frame.
 #[derive(Debug)]
 pub struct FramePart {
     /// The encoded part after [`HEAD_BYTES_MAX`] free bytes, so it can become a frame in place.
@@ -100,7 +101,7 @@ impl FrameSigner {
         Self { mac, clock }
     }
 
-    /// One frame of at least one part, in the buffer of the first.
+    /// Builds one signed frame from at least one part, reusing the buffer of the first part.
     pub fn seal(&mut self, parts: Vec<FramePart>) -> Bytes {
         let content: usize = parts.iter().map(|part| part.encoded().len()).sum();
         let mut parts = parts.into_iter();
@@ -142,7 +143,8 @@ pub fn open(mac: &mut FrameMac, message: Bytes) -> Result<(u64, Vec<v1::Exchange
     Ok((frame.time_micros, content.parts))
 }
 
-/// An item in the queue of a body: a future part, or the status that ends the stream.
+/// An item in the queue of a body: a value that will become a part, or the status that ends the
+/// stream.
 pub type QueuedPart<T> = Result<T, Status>;
 
 /// Turns a queued item into a part at the moment when it is sent.
@@ -165,7 +167,7 @@ pub(crate) struct FrameBody<L: PartMaker> {
 }
 
 impl<L: PartMaker> FrameBody<L> {
-    /// The body of `queue`, after `opening`.
+    /// A body that sends `opening`, if there is one, and then the items of `queue` in frames.
     pub const fn new(
         opening: Option<Bytes>,
         queue: mpsc::Receiver<QueuedPart<L::Item>>,
@@ -245,9 +247,10 @@ mod tests {
         (part, v1::ExchangePart { number, content })
     }
 
-    /// Goal: frames that are written by hand are as prost reads them, in order, and nothing else verifies: no changed
-    /// bit, no frame again, none left out, none of the other direction or stream. Method: seal three frames, open them
-    /// whole, damaged, again and out of order.
+    /// Goal: prost can read the frames that are encoded by hand, and they verify only unchanged and
+    /// in order. Verification fails for a changed bit, a repeated frame, a gap, and a frame of
+    /// another direction or stream. Method: sign three frames, and verify them intact, corrupted,
+    /// repeated and out of order.
     #[test]
     fn frames_open_once_in_order_and_unchanged() {
         let (mac, mut theirs) = macs();
@@ -287,8 +290,9 @@ mod tests {
         }
     }
 
-    /// Goal: waiting parts share a frame, a single part leaves alone, and an end comes after the parts that were queued
-    /// before it. Method: a body polled by hand.
+    /// Goal: parts that are queued together share a frame, a single part is sent without waiting,
+    /// and the end of the stream follows the parts that were queued before it. Method: poll a body
+    /// by hand.
     #[tokio::test]
     async fn what_waits_together_leaves_together() {
         use http_body_util::BodyExt;

@@ -1,5 +1,6 @@
 //! [`ShardSpaceUsage`]: the volume blocks and log segments that live shards occupy. Every change of
-//! a shard location passes through here, and is also reported to the scrub and the tally.
+//! a shard location passes through here. Additions and removals are also reported to the scrub and
+//! to the *tally*, which recomputes the drive's counters after corruption (see `tally`).
 
 use holdfast_types::OperationId;
 
@@ -62,7 +63,7 @@ impl ShardSpaceUsage {
         }
     }
 
-    /// Removes a shard location. `batch` has the record that removes it.
+    /// Removes a shard location. `batch` is the log batch with the record that removes it.
     pub(crate) fn goes(
         &mut self,
         facts: &mut DurableFacts,

@@ -76,7 +76,7 @@ impl Ledger {
         self.step = taken;
     }
 
-    /// Completes the step. Shards that were added to its range meanwhile count as behind the pass.
+    /// Completes the step. Shards that were added to its range meanwhile count as covered.
     pub fn close(&mut self) {
         self.from = self.ahead.clone();
         self.step = ShardCount::default();
@@ -108,10 +108,10 @@ mod tests {
         Bytes::copy_from_slice(&[LOCATION_SPACE, n])
     }
 
-    /// Goal: whatever comes and goes while a pass is under way, at its end exactly the live
-    /// locations are owed that it passed by, and none when it passed by none (INV-SCRUB-1). Method:
-    /// random changes of a set of locations between and within the steps of a pass that skips some
-    /// of them, restarts included.
+    /// Goal: however locations are added and removed during a pass, at its end it owes exactly the
+    /// live locations that it skipped (INV-SCRUB-1). Method: change a set of locations at random
+    /// during the steps of a pass, which skips some locations in every second round. The state for
+    /// a restart is checked too.
     #[test]
     fn what_is_passed_by_is_owed() {
         let mut state = 7_u64;
@@ -149,7 +149,8 @@ mod tests {
                 for _ in 0..draw(4) {
                     let at = key(draw(64) as u8);
                     match live.remove(&at) {
-                        // What was passed by cannot be told from what was read once it goes.
+                        // Skipped locations are never removed, because the ledger cannot tell the
+                        // removal of a skipped location from that of one that was read.
                         Some(bytes) if !skipped.contains_key(&at) => {
                             ledger.location_removed(&at, bytes);
                         }

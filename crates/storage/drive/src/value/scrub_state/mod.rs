@@ -11,7 +11,7 @@
 //! incomplete. Shards written behind the pass do not count.
 //!
 //! ```text
-//! book  phase u8 (0 idle, 1 shards, 2 runs) | paused u8 | rate varint | current pass
+//! state phase u8 (0 idle, 1 shards, 2 runs) | paused u8 | rate varint | current pass
 //!         | first key not yet covered, blob | shards and bytes still to read, varints
 //!         | next run, last run varint
 //!         | last pass, last complete pass: each a u8 and, if that is 1, a pass
@@ -64,9 +64,10 @@ pub struct ScrubState {
     pub pass: ScrubPass,
     /// The shards that the pass has yet to read.
     pub ledger: Ledger,
-    /// The next run to be read, by number.
+    /// The number of the next sorted run to be read.
     pub next_run: u64,
-    /// The last run that the pass reads. Later ones were written after it had read the shards.
+    /// The last sorted run that the pass reads. Later runs were written after the pass had read the
+    /// shards.
     pub last_run: u64,
     /// The last pass.
     pub last: Option<ScrubPass>,
@@ -116,9 +117,10 @@ impl ScrubState {
         self.pass.found += u64::from(is_new && self.phase != ScrubPhase::Idle);
     }
 
-    /// Marks the pass as incomplete because a corrupt range was recorded while it reads shards. A
-    /// replay over that range may keep locations that the ledger has already subtracted, so the
-    /// ledger may be too low and proves nothing. The number of missed bytes is unknown.
+    /// Marks the pass as incomplete if it is reading shards. Called when a corrupt range is
+    /// recorded. A replay over that range may keep locations that the ledger has already
+    /// subtracted, so the ledger's count may be too low and proves nothing. The number of missed
+    /// bytes is unknown.
     pub(crate) fn run_is_corrupt(&mut self) {
         if self.phase == ScrubPhase::Shards {
             self.pass.run_missed = self.pass.run_missed.max(1);
@@ -152,8 +154,9 @@ impl ScrubState {
         Self { ledger: self.ledger.at_restart(), ..self.clone() }
     }
 
-    /// Applies a `Scrub` record. A running drive has just logged that record from this state, and
-    /// keeps its step in progress. Only replay changes anything.
+    /// Applies a `Scrub` record, which changes something only during replay. A running drive has
+    /// just logged the record from this very state, so the state, with its step in progress, is
+    /// kept.
     pub fn adopt(&mut self, stored: &Self) {
         if self.at_restart() != *stored {
             *self = stored.clone();
@@ -182,7 +185,7 @@ impl ScrubState {
     /// The inverse of [`Self::encode`].
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes are not a book.
+    /// [`CodecError`] if the bytes are malformed.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let phase = ScrubPhase::from_number(input.u8()?)?;
         let paused = input.u8()? != 0;
@@ -225,7 +228,8 @@ mod tests {
 
     use super::*;
 
-    /// Goal: a book is what was written, or an error. Method: round trip and every cut.
+    /// Goal: decoding returns the encoded state, or an error. Method: a round trip, and a
+    /// truncation at every length.
     #[test]
     fn books_round_trip() {
         let mut book = ScrubState { rate: 5, paused: true, ..ScrubState::default() };
@@ -244,8 +248,9 @@ mod tests {
         }
     }
 
-    /// Goal: a pass is over before the next is due, however large the drive. The story: at 16 MiB/s one of 15 TB took 10.6 days,
-    /// and one is due each 7. Method: drives of three sizes, their rates and what they come to.
+    /// Goal: a pass ends before the next is due, however large the drive. At a fixed 16 MiB/s, a
+    /// drive of 15 TB would take 10.6 days, but a pass is due every 7 days. Method: compute the
+    /// rate and the duration of a pass for four drive sizes.
     #[test]
     fn passes_fit_the_time_between_them() {
         const DAY: u64 = 86_400 * 1_000_000;
@@ -257,7 +262,8 @@ mod tests {
         assert_ne!(rate_set(RATE_DEFAULT), RATE_DEFAULT);
     }
 
-    /// Goal: what the log tells does not disturb a step under way, and replaces what a restart forgot.
+    /// Goal: applying a logged state does not disturb a step in progress, and restores the state
+    /// after a restart.
     #[test]
     fn a_book_is_adopted() {
         let mut book = ScrubState::default();
