@@ -158,7 +158,7 @@ impl Engine {
         })
     }
 
-    /// Starts the worker that refreshes the key ring, once that has its root keys. Must be called
+    /// Starts the worker that refreshes the key ring. Call it once the ring has its root keys, and
     /// within a tokio runtime.
     pub fn start_key_refresh(&self) {
         let worker = KeyRefresh { keys: Arc::downgrade(&self.keys), has_failed: false };
@@ -213,7 +213,8 @@ impl Engine {
         LostSets { sets: self.membership.sets.clone(), buckets: self.store.buckets.clone() }
     }
 
-    /// The set in which the registry was last found. The layout names it only after its move.
+    /// The set in which the registry was last found. If the registry moves, the layout names its
+    /// new set only after the move has finished.
     #[must_use]
     pub fn registry_set(&self) -> SetIndex {
         self.membership.sets.registry_index()
@@ -244,8 +245,8 @@ impl Engine {
         self.membership.sets.read_level().await
     }
 
-    /// Stores a cluster level, which enables its features. Every node must have marked its drives
-    /// with that level first (INV-LEVEL-1).
+    /// Stores a cluster level, which enables its features. Every node must have recorded that level
+    /// on its drives first (INV-LEVEL-1).
     ///
     /// # Errors
     /// When the registry's set has no write quorum.

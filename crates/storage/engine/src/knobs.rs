@@ -14,7 +14,7 @@ pub struct Knobs {
     /// pauses of a busy node, and far below [`Self::stuck_after`].
     pub silent_after: Duration,
     /// A late drive that makes no progress for this long counts as down until it replies to a
-    /// probe. It is below [`Self::call`], so that a hung node does not delay later writers.
+    /// probe. This is at most [`Self::call`], so that a hung node does not delay later writers.
     pub stuck_after: Duration,
     /// How long a write that has enough holders waits for the remaining drives.
     pub ack_grace: Duration,
@@ -47,7 +47,7 @@ pub struct Knobs {
     /// A read's pins expire after this time unless they are renewed, for example if its node dies.
     pub pin_lease: Duration,
     /// A client that does not take a stripe within this time counts as paused, and gets no more
-    /// read-ahead. An upload that sends nothing for as long makes way for others.
+    /// read-ahead. An upload that sends nothing for as long makes way for other uploads.
     pub client_pause: Duration,
     /// The limit on the bytes of bodies and shards in memory, over all requests.
     pub body_bytes_max: usize,

@@ -70,7 +70,8 @@ impl Buckets {
         let clock = self.sets.seams.clock.clone();
         let cache = self.remembered.clone();
         self.sets.start_in_every_set(move |set| {
-            // The only set of a cluster cannot be abandoned, so this begins with the second.
+            // The only set of a cluster cannot be abandoned, so the check starts once there is a
+            // second set.
             if set.index() == SetIndex(1) {
                 set.drives.runner.start(SuspensionCheck {
                     heartbeat: heartbeat.clone(),
@@ -112,7 +113,7 @@ impl Buckets {
     }
 
     /// As [`Self::client_of`], for a write whose register or content depends on the settings of
-    /// `decided`. It is withdrawn under settings that would have it written differently.
+    /// `decided`. The write is withdrawn if newer settings would change its register or content.
     pub(crate) fn writer_of(&self, bucket: &str, decided: &LiveBucket) -> Arc<dyn WriteClient> {
         let decided = Some(decided.clone());
         Arc::new(BucketClient { buckets: self.clone(), bucket: bucket.to_owned(), decided })
@@ -179,7 +180,8 @@ impl Buckets {
         self.live(name).await
     }
 
-    /// As [`Self::newest`] once a second, and as [`Self::live`] in between or if that fails.
+    /// Checks the registry at most once a second, as [`Self::newest`] does. Between checks, or if
+    /// the registry cannot be read, this falls back to [`Self::live`].
     pub(crate) async fn recent(&self, name: &str) -> Result<LiveBucket, StoreError> {
         let now = self.sets.now_micros();
         if self.remembered.checked_at(name).is_none_or(|at| now.abs_diff(at) > CHECK_VALID_MICROS) {
@@ -193,10 +195,12 @@ impl Buckets {
     }
 
     /// Reads a bucket's settings from the registry, and puts them into effect by sending their
-    /// stamp to the drives. The node that changed them may have died before it did so.
+    /// stamp to the drives. The node that changed the settings may have died before it sent the
+    /// stamp.
     ///
-    /// A read quorum of each set is enough if no more drives reply. No write can use older settings
-    /// then, and the settings stay readable as long as small objects do.
+    /// If fewer than W drives of a set reply, a read quorum is enough, because it already keeps any
+    /// write from using older settings. The settings thus stay readable as long as small objects
+    /// do.
     pub(crate) async fn settings_in_force(&self, name: &str) -> Result<BucketSettings, StoreError> {
         let record = self.checked(name).await?;
         let settings = record.settings();
@@ -311,8 +315,8 @@ impl Buckets {
     }
 }
 
-/// Sends a stamp to all drives of a set, and waits for W of them. Fails if fewer than `need` have
-/// it in the end.
+/// Sends a stamp to all drives of a set, and waits for W of them. Fails if fewer than `need` drives
+/// have the stamp once all have replied or timed out.
 pub(crate) async fn install(
     drives: &Arc<SetDrives>,
     stamp: BucketStamp,
@@ -332,7 +336,8 @@ pub(crate) async fn install(
         for (slot, result) in results {
             match result {
                 Ok(_) => have += 1,
-                // The drive has a newer stamp, so it refuses all requests that this one would.
+                // The drive has a newer stamp, so it already refuses every request that it would
+                // refuse under this stamp.
                 Err(DriveError::Refused { refusal: Refusal::BucketOutdated { .. }, .. }) => {
                     have += 1;
                 }
@@ -381,8 +386,8 @@ impl WriteClient for BucketClient {
             // The bucket was deleted and recreated, so the write was deleted with the old one.
             return Err(StoreError::NoSuchBucket { bucket: name.clone() });
         }
-        // INV-MOVE-1. The key has moved, so the write must be withdrawn. It has moved with the key
-        // only if the old set had chosen it.
+        // INV-MOVE-1. The key has moved, so the write must be withdrawn. The move has copied the
+        // write only if the old set had chosen it.
         if owner != set {
             return Err(StoreError::BucketChanged { current: stamp });
         }

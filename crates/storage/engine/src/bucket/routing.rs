@@ -1,4 +1,5 @@
-//! Which set owns a key, and what a request does while the key is being handed over.
+//! Finds the set that owns a key, and makes requests wait while a move hands the key over to
+//! another set. `moves` defines *window*, *freeze* and *hand-over*.
 
 use std::time::Duration;
 
@@ -103,8 +104,9 @@ impl Buckets {
         }
     }
 
-    /// Waits until the frozen record has changed, and returns the error that restarts the request.
-    /// One request polls the registry for all that wait.
+    /// Waits until the bucket's stamp is no longer `frozen`, and returns the error that restarts
+    /// the request. One request polls the registry for all that wait, and thaws the window if the
+    /// freeze is overdue.
     async fn wait_for_hand_over(&self, frozen: BucketStamp, routing: &Routing) -> StoreError {
         let Routing { name, ownership, .. } = routing;
         let limit = ownership.frozen_window().map(freeze_limit).unwrap_or_default();
@@ -127,7 +129,8 @@ impl Buckets {
         outcome.map_or_else(|error| error, |current| StoreError::BucketChanged { current })
     }
 
-    /// Takes the next step of a live bucket's move, unless its record has changed since `seen`.
+    /// Stores `ownership` in a live bucket's record under the next epoch, which is one step of a
+    /// move. Does nothing if the record's stamp is no longer `seen`.
     pub(crate) async fn change_ownership(
         &self,
         name: &str,

@@ -1,7 +1,8 @@
 //! Detects that this process was suspended, as in a paused virtual machine.
 //!
-//! Its sets may have been abandoned meanwhile. Their drives do not know that, and would accept the
-//! stamps that the process has cached, so it has to read the registry again (INV-LOSS-3).
+//! An operator may have abandoned sets meanwhile. The drives of such a set do not know that, and
+//! would accept the stamps that the process has cached. The process therefore has to read the
+//! registry again (INV-LOSS-3).
 
 use std::{
     sync::{

@@ -51,7 +51,7 @@ pub(crate) async fn usage_of_all(
 /// The usage of each of `buckets`.
 ///
 /// # Errors
-/// [`StoreError::Overloaded`] when no drive of some set knows it.
+/// [`StoreError::Overloaded`] when no drive of some set reports the usage.
 async fn usage_of(sets: &Sets, buckets: &[BucketId]) -> Result<Vec<BucketUsage>, StoreError> {
     let mut sums = vec![BucketUsage::default(); buckets.len()];
     if buckets.is_empty() {
@@ -70,8 +70,9 @@ async fn usage_of(sets: &Sets, buckets: &[BucketId]) -> Result<Vec<BucketUsage>,
     Ok(sums)
 }
 
-/// The size of a bucket. Drives also count a mover's copies. If the sum `is_too_much`, the bucket's
-/// open window is therefore scanned, and the copies in it are subtracted.
+/// The size of a bucket. During a move, the drives' counts include the copies that the mover has
+/// made in its current window. If the sum `is_too_much`, that window is therefore scanned, and the
+/// copies are subtracted.
 pub(super) async fn bytes_of(
     buckets: &Buckets,
     live: &LiveBucket,
@@ -88,7 +89,7 @@ pub(super) async fn bytes_of(
         while let Some(start) = next {
             let end = window.range.end.clone();
             let page = set.scan_registers(live.stamp, Keyspace::Object, start, end).await;
-            // The caller reads the record again before it refuses a write.
+            // The caller reads the bucket's record again before it refuses a write.
             let Ok(page) = page else { return Ok(before) };
             for (key, found) in &page.registers {
                 if buckets.owner(live, &key.name).index() != set.index() {
@@ -129,8 +130,8 @@ async fn counts_of_set(
                 Ok(DriveReply::Usage(Some(usage))) if usage.len() == buckets.len() => {
                     counts.push(usage);
                 }
-                // The drive is still counting, or has an older release, which replies with its
-                // facts.
+                // The drive is still counting, or it runs an older release that replies with
+                // `Facts` instead.
                 Ok(_) => "its drives are still counting".clone_into(&mut cause),
                 Err(error) => cause = describe(&error),
             }

@@ -46,7 +46,7 @@ struct CorkQueue {
     held: Vec<CorkedCall>,
 }
 
-/// Holds calls back until all operations under it wait.
+/// Holds calls back until none of the operations that run under it adds another call.
 #[derive(Default)]
 pub(crate) struct Cork {
     queues: Mutex<BTreeMap<CorkLane, CorkQueue>>,

@@ -62,7 +62,8 @@ impl UnreadableShard {
             let answers = tokio::time::timeout(drives.deadline(Wait::Transport), call).await;
             let found = answers.unwrap_or_default().into_iter().next();
             if matches!(found, Some(Ok(DriveReply::Done))) {
-                // A drive without the entry cannot record that it lacks the shard.
+                // The drive lacks the entry too, so it cannot record that it lacks the shard. Leave
+                // the register to read repair.
                 drives.missed_entries.note(&key, version);
             }
             let set = drives.index;

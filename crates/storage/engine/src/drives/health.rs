@@ -1,13 +1,14 @@
 //! The health of a set's drives as requests see it, and how long they wait for a drive.
 //!
 //! Health is only advice: a drive believed to be up may be silent, and one believed to be down may
-//! be back. It affects the width of new versions and the time to a response, and no guarantee.
-//! The set's actor decides it, and requests read the [`HealthView`] that it published last.
+//! be back. Health affects the width of new versions and the time to a response, but no guarantee
+//! depends on it. The set's actor decides the health, and requests read the [`HealthView`] that the
+//! actor published last.
 //!
 //! Every deadline after which a drive counts as slow is a [`Wait`]:
 //!
 //! ```text
-//! Spare < Sign < Stuck < Call < Carrier     Stream: time without a byte
+//! Spare < Liveness < Stuck < Call < Transport     Stream: time without a byte
 //! ```
 
 use std::{
@@ -34,7 +35,8 @@ use crate::knobs::Knobs;
 
 use super::{health_view::HealthView, latency::SharedLatencies};
 
-/// A reply is late at the latest after this multiple of the usual threshold of the set's drives.
+/// Caps the time after which a reply is late, as a multiple of the median threshold of the set's
+/// drives that are up.
 const SPREAD: u32 = 4;
 
 /// The deadlines for waiting on a drive.
@@ -56,13 +58,13 @@ pub(crate) enum Wait {
 
 /// The health of the drives of one set, by slot.
 pub(crate) struct SetHealth {
-    /// A [`HealthView`]. Reading it writes to no memory that requests share.
+    /// The bits of a [`HealthView`]. Requests read it without a lock, so they do not contend.
     view: AtomicU64,
     away_confirmed_at: Mutex<Option<Instant>>,
     /// By slot and [`ReplyKind`]. Requests record these statistics themselves.
     latencies: Vec<[SharedLatencies; 3]>,
     knobs: Arc<Knobs>,
-    /// Notified when drives go down or come back.
+    /// Notified whenever a new view is published.
     changed: Notify,
 }
 
@@ -154,8 +156,9 @@ impl SetHealth {
         late.min(SPREAD * usual).max(self.knobs.hedge_min)
     }
 
-    /// If some drives went away well before others, they may have been restarted since. Returns the
-    /// time by which a probe will have found them.
+    /// The time by which probes will have shown whether the drives that are away are back. `None`
+    /// unless some of them went away well before others, because then the earlier ones may have
+    /// been restarted since.
     pub(crate) fn away_confirmed_at(&self) -> Option<Instant> {
         *self.away_confirmed_at.lock()
     }

@@ -6,9 +6,10 @@
 //!  any --no progress for long------> stuck --------a probe-------------> up
 //! ```
 //!
-//! A drive that is down, away or stuck is left out of requests. One that is away is known not to
-//! serve. The others may only be busy, so writers that need them wait a while. A drive whose device
-//! hangs still replies from memory, which is why only a probe brings a stuck drive back.
+//! A drive that is down, away or stuck is left out of requests. A drive that is away is known not
+//! to serve. A drive that is down or stuck may only be busy, so writers that need it wait a while.
+//! A drive whose device hangs still replies from memory, which is why only a probe brings a stuck
+//! drive back, even if it is also away.
 
 use holdfast_drive_api::{DriveError, DriveResult};
 use holdfast_types::{ErrorClass, quorum::DRIVES_MAX};

@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 /// The number of samples that are kept, which is a few seconds of a busy drive.
 const WINDOW: usize = 256;
 
-/// The samples needed for a threshold. One reply in five exceeds the longest of so few. But a node
-/// requests few pages from each remote drive, and until it has a threshold it requests every slow
-/// page twice.
+/// The samples needed for a threshold. With so few, the threshold is the longest sample, which one
+/// reply in five exceeds. A higher minimum would cost more: a node requests few pages of scans from
+/// each remote drive, and until it has a threshold it requests every slow page twice.
 const SAMPLES_MIN: usize = 4;
 
 /// The quantile is recomputed after this many samples, or after each one while there are few.
@@ -86,7 +86,8 @@ fn quantile(micros: &[u32]) -> u32 {
 mod tests {
     use super::*;
 
-    /// Goal: late is a quantile of what was seen, and follows it. Method: known distributions.
+    /// Goal: the threshold is a quantile of the samples, and follows changes in them. Method: known
+    /// distributions.
     #[test]
     fn late_is_the_observed_quantile() {
         let latencies = SharedLatencies::default();
@@ -96,7 +97,7 @@ mod tests {
         assert_eq!(latencies.late(), None, "too few");
         latencies.sample(Duration::from_micros(1));
         assert_eq!(latencies.late(), Some(Duration::from_micros(2)), "the longest of few");
-        // 97 fast ones and 3 slow ones of every 100: the slow ones are late by their own measure only.
+        // If 3 of every 100 replies are slow, their latency becomes the threshold.
         for at in 0..400_u64 {
             latencies.sample(Duration::from_micros(if at % 100 < 97 { 100 } else { 9_000 }));
         }

@@ -2,17 +2,17 @@
 //! the facts of the node's drives, which takes no drive I/O.
 //!
 //! ```text
-//! no reply for Wait::Sign --> request Facts --no bytes for as long--> all its drives are stuck
-//!                                |   `--no reply, but other bytes--> it is busy: wait again
-//!                                `--any reply--> it is alive: its drives are slow, or hang
+//! no reply for Wait::Liveness --> request Facts --no bytes for as long--> all its drives are stuck
+//!                                    |   `--no reply, but other bytes--> it is busy: wait again
+//!                                    `--any reply--> it is alive: its drives are slow, or hang
 //! ```
 //!
 //! Time counts only while this process runs, because on an overloaded machine the reply may have
-//! arrived without being read yet. A node whose drives have all replied late just before is short
-//! of CPU time rather than paused, and may be silent until [`Wait::Stuck`].
+//! arrived without being read yet. If all of a node's drives have recently replied late, the node
+//! is taken to be short of CPU time rather than paused, and may stay silent until [`Wait::Stuck`].
 //!
-//! Without the probe, a writer would wait for such a node as long as for a slow device, although it
-//! could encode the body for the other drives.
+//! Without the probe, a writer would wait for a paused or dead node as long as for a slow device,
+//! although the writer could encode the body for the other drives.
 
 use std::{sync::Arc, time::Duration};
 
@@ -54,8 +54,8 @@ pub(super) async fn probe(drives: Arc<SetDrives>, slots: Vec<usize>) {
     drives.report(SetReport::LivenessProbed { slot: first });
 }
 
-/// Returns once all drives in `slots` are stuck. It requests liveness probes of their nodes,
-/// because waiting on a stream does not.
+/// Returns once all drives in `slots` are stuck. Meanwhile it requests liveness probes of their
+/// nodes, because a caller that waits on a stream triggers none.
 pub(crate) async fn all_stuck(drives: &SetDrives, slots: &[usize]) {
     loop {
         tokio::time::sleep(drives.deadline(Wait::Liveness)).await;

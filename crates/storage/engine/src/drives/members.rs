@@ -4,8 +4,9 @@
 //! Requests use this copy, which may be outdated. Drives with a newer epoch then refuse them, and
 //! `SetDrives::refresh` fetches the newer membership.
 //!
-//! A drive's node and path have no epoch. The node that hosts the drive reports them, and requests
-//! go there. A request to the former node finds no such drive, so it does no harm.
+//! A drive's node and path can change without a new epoch. The node that hosts the drive reports
+//! them, and requests go there. A request to the former node finds no such drive, so it does no
+//! harm.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -78,7 +79,8 @@ impl LocatedMembership {
         Self { epoch: set.epoch, set, slots }
     }
 
-    /// The membership of `set`, if that is newer, has as many drives and names only known nodes.
+    /// The membership that follows from `set`. `None` unless `set` is a newer membership of the
+    /// same set, has as many drives, and names only known nodes.
     pub(super) fn succeeded_by(&self, set: &SetLayout, nodes: usize) -> Option<Self> {
         let fits = set.index == self.set.index
             && set.drives.len() == self.set.drives.len()

@@ -227,8 +227,8 @@ impl SetDrives {
         messages.into_iter().map(send).collect()
     }
 
-    /// Fetches the membership from all drives after one has named the epoch `current`, unless that
-    /// epoch is known by now.
+    /// Fetches the membership from all drives after one of them has named the epoch `current`. Does
+    /// nothing if this process has learned that epoch meanwhile.
     pub(crate) async fn refresh(&self, current: SetEpoch) {
         if self.members.epoch() >= current {
             return;
@@ -361,8 +361,8 @@ impl SentMessage {
             }
             let (results, again) = self.take(part, Duration::from_micros(took));
             if std::mem::take(&mut self.has_reported) {
-                // The request picks its next drives and its data shards by the view, so update it
-                // first.
+                // The caller uses the health view to pick its next drives and its number of data
+                // shards, so update the view first.
                 self.drives.flush_reports().await;
             }
             let round = self.round;

@@ -1,4 +1,4 @@
-//! The registers whose entry a read has missed on some drive. Read repair checks them.
+//! The registers in which a read found that some drive lacks the entry. Read repair checks them.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,8 @@ use holdfast_register::{Answer, Candidate};
 use holdfast_types::{EntryKind, RegisterKey, VersionId};
 use parking_lot::Mutex;
 
-/// Further registers are dropped. One confirmed loss starts a comparison, which finds all others.
+/// The most registers that wait for read repair. Further ones are dropped, because one confirmed
+/// loss starts a comparison, which finds all others.
 const WAITING_MAX: usize = 64;
 
 #[derive(Default)]
@@ -20,8 +21,8 @@ impl MissedEntries {
         }
     }
 
-    /// Notes the register if a reply lacks the settled entry although its drive is recorded as a
-    /// holder, so that no repair record exists.
+    /// Adds the register if a drive lacks the settled entry although it is recorded as a holder. No
+    /// repair record exists for such a drive.
     pub(crate) fn check_replies(&self, key: &RegisterKey, found: &Candidate, replies: &[Answer]) {
         if !found.flagged || found.entry.kind == EntryKind::Tombstone {
             return;

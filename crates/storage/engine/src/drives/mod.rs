@@ -101,7 +101,7 @@ pub(crate) struct SetDrives {
     placement: Placement,
     /// When this process last healed anything in the set, on the monotonic clock, or 0 if never.
     healed_micros: AtomicU64,
-    /// Whether the set's pool is in service. The drives of other pools are not probed.
+    /// Whether the set's pool is in service. If it is not, the set's drives are not probed.
     is_active: AtomicBool,
     /// Whether the set was abandoned. Requests for it fail without being sent.
     is_lost: AtomicBool,
@@ -287,7 +287,7 @@ impl SetDrives {
     /// next probes, because in a rolling restart the previous node may be back before this process
     /// has noticed.
     pub(crate) async fn writable(&self) -> Result<(), StoreError> {
-        // A write that is retried has just reported the drives that it lost.
+        // A write that is being retried has just reported the drives that failed it.
         self.flush_reports().await;
         if self.is_writable() {
             return Ok(());
@@ -347,7 +347,7 @@ impl SetDrives {
     }
 }
 
-/// The reason given for a drive whose page has a gap.
+/// The reason given for a drive that cannot list a range of keys because of corruption.
 pub(crate) const HIDDEN: &str = "its metadata is corrupt";
 
 /// Describes a drive's error for logs and error messages, with its kind and its cause.

@@ -30,8 +30,8 @@ pub(crate) struct Route {
     heard: Option<HolderMask>,
 }
 
-/// An upload that a completion has frozen: the guard under which the completion may change parts,
-/// and the drives that hold the frozen upload, whose parts are therefore final.
+/// An upload that a completion has frozen. It has the guard under which the completion may change
+/// parts, and the drives that know of the freeze. The parts on those drives are final.
 #[derive(Clone, Debug)]
 pub(crate) struct FrozenUpload {
     pub(crate) guard: Guard,
@@ -80,8 +80,9 @@ impl Route {
     }
 
     /// The route for the completion that has frozen the key's upload. Only that completion may
-    /// change parts, and it queries only frozen drives. A drive that missed the freeze could still
-    /// accept a part that others accepted earlier, and so make it chosen after it was evaluated.
+    /// change parts, and it queries only the drives that know of the freeze. Any other drive could
+    /// still accept a part that some drives accepted earlier. That part would then become chosen
+    /// after the completion has evaluated it.
     pub(crate) fn of_completion(self, frozen: &FrozenUpload) -> Self {
         assert!(self.is_guarded(), "a completion freezes parts, whose changes are conditional");
         Self { guard: Some(frozen.guard.clone()), heard: Some(frozen.slots), ..self }
@@ -120,7 +121,7 @@ pub(crate) fn shard_in(order: &[usize], slot: usize) -> u8 {
     found.expect("an order is a permutation of the slots") as u8
 }
 
-/// The usual guard of a part, which requires its upload to be open.
+/// The usual guard of a part, which requires its upload to be in [`UploadPhase::Open`].
 fn part_guard(key: &RegisterKey) -> Result<Option<Guard>, CodecError> {
     if key.space != Keyspace::Part {
         return Ok(None);

@@ -55,7 +55,8 @@ mod tests {
 
     use super::*;
 
-    /// Goal: a drive that answers is not called missing, and one that is missing is. Method: the table of answers.
+    /// Goal: contention is reported only if no drive is absent or full. Method: combinations of
+    /// drive errors.
     #[test]
     fn who_answers_is_there() {
         let drive = DriveId(1);

@@ -1,7 +1,7 @@
 //! How requests report to their set's actor.
 //!
-//! A report is sent only if it would change the published view, so the replies of healthy drives,
-//! and of drives that are known to be down, never reach the mailbox.
+//! A reply causes a report only if it would change the published view. The replies of healthy
+//! drives, and the failures of drives that are known to be down, therefore stay out of the mailbox.
 
 use std::sync::{
     Arc,
@@ -42,7 +42,8 @@ pub(crate) enum SetReport {
     },
     /// A membership, which may be newer than the known one.
     Membership(SetLayout),
-    /// An epoch that a drive has named. No drive may have its membership, if its issuer is gone.
+    /// An epoch that a drive has named. If the node that issued the epoch is gone, it is possible
+    /// that no drive has the matching membership.
     Epoch(SetEpoch),
     /// The current node and path of drives.
     DriveLocations(Arc<DriveLocations>),

@@ -1,9 +1,10 @@
 //! Tracks restarts of a set's drives, because writes need an extra read shortly after one.
 //!
-//! Ballots are ahead of the clocks then, so a writer's first one can be below the key's previous
-//! write. If another drive stops at that moment, the replies look as if the new write had been
-//! chosen and replaced, and restarted drives cannot rule that out. Writers therefore read the key's
-//! ballots first. No guarantee depends on this.
+//! Just after a restart, ballots are ahead of the clocks, so a writer's first ballot can be below
+//! that of the key's previous write. If another drive stops at that moment, the replies look as if
+//! the new write had been chosen and then replaced. A restarted drive no longer has the in-memory
+//! state that would rule this out. Writers therefore read the key's ballots first. No guarantee
+//! depends on this.
 
 use std::{
     collections::BTreeMap,
@@ -19,8 +20,9 @@ use parking_lot::Mutex;
 
 use super::{SetDrives, health::Wait, messages::Calls, placement::Route, read_query::ReadQuery};
 
-/// A drive's memory covers ballots from one skew limit after its restart, and a writer's clock may
-/// be behind by another.
+/// How long a restart counts as recent: twice the limit on clock skew. A drive's in-memory state
+/// covers only ballots from one such limit after its restart, and a writer's clock may be behind by
+/// as much again.
 const RECENT_MICROS: u64 = 2 * limits::CLOCK_SKEW_MICROS_MAX;
 
 /// The restarts of a set's drives that this process has noticed.

@@ -20,7 +20,8 @@ pub(crate) struct SizeHint {
 }
 
 impl SizeHint {
-    /// A single other object does not change the prediction.
+    /// Whether the next GET is probably for a medium object. At the highest score, a single GET of
+    /// another object does not change the prediction.
     pub(crate) fn expects_medium(&self) -> bool {
         self.score.load(Relaxed) >= SCORE_MAX - PENALTY
     }

@@ -78,8 +78,8 @@ async fn check_progress(drives: Arc<SetDrives>, slot: usize, watch: Weak<StallWa
 }
 
 /// Requests the drive's facts. While the reply is late, this has the node's liveness probed and
-/// repeats the request. If the drive's lock hangs, the first request waits for it, and the node
-/// fails a later one.
+/// repeats the request. Repeating helps if the drive's lock hangs: the first request then waits for
+/// the lock, but the node fails a later request.
 async fn ask_facts(drives: &SetDrives, slot: usize) -> DriveResult {
     let mut calls = FuturesUnordered::new();
     loop {
@@ -94,9 +94,10 @@ async fn ask_facts(drives: &SetDrives, slot: usize) -> DriveResult {
     }
 }
 
-/// For how long the device has completed no I/O. `None` if it seems to hang but reports no
-/// duration: the request for its facts timed out, or an older release reports it as suspect or its
-/// queue as full. The caller then uses the time that requests have waited.
+/// For how long the device has completed no I/O. Returns `None` if the device seems to hang but no
+/// duration is reported, and the caller then uses the time that requests have waited. This happens
+/// if the request for the facts timed out, or if an older release reports the drive as suspect or
+/// its queue as full.
 fn stalled_for(drives: &SetDrives, slot: usize, reply: &DriveResult) -> Option<Duration> {
     let seems_hung = match reply {
         Ok(DriveReply::Facts(facts)) => match facts.device.stalled_micros {

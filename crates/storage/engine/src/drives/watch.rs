@@ -35,7 +35,7 @@ async fn survey_node(drives: Arc<SetDrives>, slots: Vec<usize>) {
             let is_suspect = facts.state == DriveState::Suspect;
             drives.observe(slot, HealthEvent::Surveyed { is_suspect });
             if !facts.state.serves() {
-                // Without this, an idle node would not notice that it lost a drive.
+                // Without this, an idle node would not notice that a drive has stopped serving.
                 drives.observe(slot, HealthEvent::Unavailable);
             }
         }

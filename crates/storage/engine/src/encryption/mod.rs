@@ -3,8 +3,9 @@
 //! A body is encrypted before it is erasure-coded, and decrypted after it is decoded. Everything
 //! below this module, including heal, scrub and rebuild, sees ciphertext and needs no key.
 //!
-//! A body or part is encrypted as one *stream*: a header, which is stored in the record, and
-//! *segments* of 64 KiB, each of which is authenticated by itself.
+//! Each object has its own encryption key, the *object key*, which is not its S3 key. A body or
+//! part is encrypted as one *stream*: a header, which is stored in the record, and *segments* of 64
+//! KiB, each of which is authenticated by itself.
 //!
 //! | module | holds |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! The key of one object or multipart upload.
+//! The encryption key of one object or multipart upload.
 
 use holdfast_crypt::{
     CryptError, Envelope, Key, Mode, ObjectName,
@@ -89,7 +89,8 @@ pub(crate) async fn rewrap(
     Ok(opened.map(|opened| envelope.wrap(&wrapping_key, object, &opened.key)))
 }
 
-/// An envelope for a new object that has no object key in it yet, and the key that is to wrap one.
+/// The envelope for a new object, still without its object key, and the key that will wrap the
+/// object key.
 async fn empty_envelope(keys: &KeyRing, sse: &Sse) -> Result<(Envelope, Key), StoreError> {
     let (mode, key_id, context) = match sse {
         Sse::Customer(key) => {

@@ -56,8 +56,8 @@ pub(crate) async fn receive(
     let encryption = key.map(|key| {
         received.size = segments::plain_len(received.size).expect("it is a whole stream");
         let BodyDigest { etag, checksum } = &mut received.digest;
-        // Clients expect the ETag to be the MD5 with SSE-S3. In the other modes it is keyed,
-        // because an MD5 would confirm a guess of the body.
+        // With SSE-S3, clients expect the ETag to be the MD5. In the other modes the ETag is a
+        // keyed hash, because an MD5 would confirm a guess of the body.
         if key.envelope.mode() != Mode::S3 {
             *etag = key.key.keyed_etag(etag);
         }

@@ -34,7 +34,7 @@ pub(super) const RENEW_EVERY: Duration = Duration::from_secs(5);
 /// After this many renewals (ten minutes), a delivery is assumed to hang and other nodes may try.
 const RENEWALS_MAX: u32 = 120;
 
-/// More than 2 * `RENEW_EVERY`, so that one renewal may fail.
+/// How long a claim is valid. It is more than 2 * `RENEW_EVERY`, so that one renewal may fail.
 const VALID_MICROS: u64 = 15_000_000;
 
 /// Runs the delivery of records, and keeps them claimed for as long as it takes.
@@ -116,7 +116,7 @@ pub(super) fn cut_off_mark(node: Option<NodeIndex>) -> u64 {
 }
 
 /// The node whose [`cut_off_mark`] is in a claim. Nonces are random 64-bit numbers, so a number
-/// that fits in 16 bits is such a mark.
+/// that fits in 16 bits is taken as a node's index.
 pub(super) fn cut_off_node(claim: &BTreeSet<u64>) -> Option<NodeIndex> {
     u16::try_from(*claim.first()?).ok().map(NodeIndex)
 }
@@ -133,7 +133,8 @@ pub(super) async fn read_claims(
         let (claims, rest) = range.records(set, RECORDS_AT_ONCE).await?;
         next = rest;
         for claim in claims {
-            // A clock that was far ahead must not block records until that time comes.
+            // Claims from the future count as expired too. Otherwise a claim from a clock that was
+            // far ahead would block its records until that time comes.
             let age = claim.name.stored_micros.abs_diff(CLAIM_TIME_BASE + sets.now_micros());
             if age < VALID_MICROS {
                 let (nonces, _) = claim.metadata.as_chunks::<8>();

@@ -17,7 +17,7 @@
 //! | `sweeper` | delivery of what is left in a set |
 //! | `changes` | delivery to the destinations of replication |
 //! | `unsettled` | writes whose events may not be stored yet |
-//! | `claims` | the marks on records whose delivery takes long |
+//! | `claims` | the claims that keep other nodes from sending records during a slow delivery |
 //! | `records` | the records on the drives |
 //! | `format` | the stored form of events and of the names of records |
 //! | `lanes` | queues that each have one task while they are not empty |
@@ -60,7 +60,7 @@ use self::{
     sweeper::{Sweeper, oldest_events},
 };
 
-/// Records of one target that a status counts in one set.
+/// A status report stops counting the records of one target in one set at about this number.
 const COUNTED_RECORDS_MAX: usize = 20_000;
 
 /// The undelivered events of the cluster, and this process' part in delivering them.

@@ -38,7 +38,8 @@ use super::{
     records::{FeedRecord, store},
 };
 
-/// A full drive still accepts records up to this size, as it accepts deletes.
+/// The size limit of a record with several events. A full drive still accepts records up to this
+/// size, as it accepts deletes.
 const RECORD_BYTES_MAX: usize = limits::INLINE_SHARD_BYTES_MAX as usize;
 
 /// A record waits at most this long for more events, however slow the last flush was.
@@ -49,8 +50,8 @@ const FILL_WAIT_MAX: Duration = Duration::from_millis(250);
 const RECORD_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A set and a target. The notifications of a pool share the lane of its first set. Changes for
-/// replication stay in their object's set. Otherwise, losing one set could lose the only record
-/// that an object of another set is unsent.
+/// replication use the lane of their object's set. Otherwise, the loss of one set could destroy the
+/// only record of an unsent object in another set.
 type OutboxLane = (SetIndex, String);
 
 /// An event whose write waits for it to be stored. Admission control bounds their number.

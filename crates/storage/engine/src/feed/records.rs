@@ -147,7 +147,8 @@ pub(super) async fn oldest_of_each_target(set: &Set) -> Result<Vec<RecordName>, 
 }
 
 /// Stores a record under a new nonce, and returns it with its final set and name. It is stored in
-/// `record.set`, unless that set's pool has no weight or the write fails there.
+/// `record.set`, unless that set's pool has no weight, too many of its drives are down, or the
+/// write fails there.
 pub(super) async fn store(sets: &Sets, record: FeedRecord) -> Result<FeedRecord, StoreError> {
     let layout = sets.layout();
     let goal = layout.goal_map();

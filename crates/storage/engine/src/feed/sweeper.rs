@@ -35,8 +35,9 @@ const TURN_MICROS: u64 = 30_000_000;
 /// The number of records in the first page of a pass, and in the first probe.
 const FIRST_PAGE_RECORDS: usize = 4;
 
-/// The size of the first page if the target accepted the previous one. A slow webhook gets only a
-/// few pages in each turn, so each page must fill its connections.
+/// The size of a pass's first page if the target accepted events from the last page of the pass
+/// before. A slow webhook gets only a few pages in each turn, so each page must fill its
+/// connections.
 const RESUMED_PAGE_RECORDS: usize = 32;
 
 /// Pages double up to this size while the target takes events. Drives end a page at 1 MiB.
@@ -126,8 +127,8 @@ async fn drain(
     let mut limit = if probe.is_accepting { RESUMED_PAGE_RECORDS } else { FIRST_PAGE_RECORDS };
     let mut has_failed = false;
     while let Some(range) = next.filter(|_| is_own_turn(set)) {
-        // Read the claims first. A claim is deleted after its records, so the other order could
-        // show a delivered record as unclaimed.
+        // Read the claims first. A claim is deleted after its records, so reading the records first
+        // could show a delivered record as unclaimed.
         let claimed: BTreeSet<u64> =
             read_claims(sets, set, target).await?.into_iter().flatten().collect();
         let (mut records, rest) = range.records(set, limit).await?;

@@ -22,7 +22,8 @@ use super::Moves;
 /// The time for all nodes to notice a backup, and to finish the commits that they have begun.
 const NOTICE: Duration = Duration::from_secs(3);
 
-/// The wait for movers after that. It is shorter than the timeout of `adminctl`.
+/// The longest wait for movers to pause, after [`NOTICE`]. It is shorter than the timeout of
+/// `adminctl`.
 const MOVERS_WAIT: Duration = Duration::from_secs(20);
 
 /// The longest time limit of a backup, so that a forgotten one cannot block a decommission forever.
@@ -34,7 +35,7 @@ impl Moves {
     ///
     /// # Errors
     /// When the registry's set has no write quorum, a mover has not paused yet, or the current
-    /// backup has reached its limit. That backup is then ended.
+    /// backup has reached its limit. In the last case, that backup is also ended.
     #[dyn_async]
     pub async fn start_backup(&self, limit: Duration) -> Result<String, StoreError> {
         if limit.is_zero() || limit > LIMIT_MAX {

@@ -1,4 +1,5 @@
-//! The ranges that a hand-over leaves in the source, in as few bytes of the record as possible.
+//! Computes the key ranges that a hand-over leaves in the source, so that they take as few bytes of
+//! the bucket's record as possible.
 
 use bytes::Bytes;
 use holdfast_register::bucket::{KeyRange, Ownership, PLAIN_RANGES_MAX};
@@ -46,7 +47,8 @@ pub(super) fn record_full(may_compress: bool) -> String {
     )
 }
 
-/// One range for each run of failed keys, with short bounds, and one for each busy key.
+/// One range for each run of keys whose copy failed, with short bounds, and one for each key that
+/// was left behind without an error.
 fn ranges_behind(outcome: &PassOutcome) -> Vec<KeyRange> {
     let has_failed = |key: &Bytes| outcome.behind.get(key).is_some_and(Option::is_some);
     let mut keys: Vec<&Bytes> = outcome.synced.iter().chain(outcome.behind.keys()).collect();

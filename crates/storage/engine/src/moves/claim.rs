@@ -60,7 +60,7 @@ struct ClaimState {
     /// The recent speed of this bucket's mover and workers together.
     bucket_bytes_per_second: u64,
     is_paused: bool,
-    /// The offline drives whose shards count as lost, once the operator has accepted losses.
+    /// The offline drives whose shards are given up, once the operator has accepted losses.
     accepted_loss: Option<Vec<String>>,
     /// The value of `accepted_loss` when the lease was taken.
     accepted_loss_at_start: Option<Vec<String>>,
@@ -187,8 +187,8 @@ impl<'a> MoveLease<'a> {
         self.learn(&edit_progress(&self.moves.buckets, renew).await?)
     }
 
-    /// Ends the lease. After an `error` a window may be open, so the lease stays in the document
-    /// and only expires.
+    /// Ends the lease. After an `error` a window may still be open, so a mover's lease is then
+    /// stored as expired instead of being removed.
     pub(super) async fn release(&self, error: Option<&StoreError>) -> Result<(), StoreError> {
         if let Some(error) = error {
             self.leave_behind(b"", error);
@@ -223,7 +223,8 @@ impl<'a> MoveLease<'a> {
         if state.counts.versions > 0 && !self.is_worker {
             progress.blockers.retain(|it| it.bucket != self.bucket || !it.waits_for_space());
         }
-        // The blockers of the last attempt stay visible until this one has its own, or has ended.
+        // The blockers of the last attempt stay visible until this attempt has blockers of its own,
+        // or has ended.
         if self.is_worker || (until_micros > 0 && state.blockers.is_empty()) {
             return;
         }
@@ -317,7 +318,7 @@ impl<'a> MoveLease<'a> {
         self.add_blocker(key, &error.to_string(), matches!(error, StoreError::Full { .. }));
     }
 
-    /// Reports why a key cannot be moved or, if `key` is empty, the bucket.
+    /// Reports why a key cannot be moved. An empty `key` stands for the whole bucket.
     pub(super) fn add_blocker(&self, key: &[u8], cause: &str, lacks_space: bool) {
         let mut state = self.state.lock();
         if key.is_empty() || state.blockers.len() < BLOCKERS_OF_BUCKET_MAX {

@@ -36,8 +36,8 @@ use super::{Moves, claim::MoveLease, window_stamp::WindowStamp};
 pub(super) enum PassKind {
     /// The first, which keeps to the rate limit.
     First,
-    /// A later one. It has to be faster than the clients, so its bytes are counted against the
-    /// limit but it never waits for it.
+    /// A later one. It has to copy faster than clients write, so it never waits for the rate limit,
+    /// although its bytes count against the limit.
     CatchUp,
     /// The last, during which requests wait. It therefore waits for no other work of the node.
     Frozen,
@@ -171,9 +171,9 @@ impl Copier<'_> {
         Ok(copy)
     }
 
-    /// Stores an object's parts with these indexes in the target, as the parts of an upload that
-    /// does not exist. The pass removes their registers later, and the object's entry then keeps
-    /// their bytes.
+    /// Stores an object's parts with these indexes in the target, as the parts of uploads that do
+    /// not exist. The pass removes the parts' registers later, and the bytes stay because the
+    /// object's entry refers to them.
     pub(super) async fn store_parts(
         &self,
         key: &RegisterKey,
@@ -192,9 +192,9 @@ impl Copier<'_> {
         Ok(stored.into_values().collect())
     }
 
-    /// Copies one part, unless some node has done so. The name of the copy follows from the
-    /// original's operation, and a second register names the copy's operation once it is verified
-    /// (INV-MOVE-3).
+    /// Copies one part, unless some node has done so. The name of the copy's register is derived
+    /// from the original's operation, so every node finds it. A second register, the receipt, names
+    /// the copy's operation once the copy is verified (INV-MOVE-3).
     async fn store_part(
         &self,
         part: &PartRef,
@@ -236,8 +236,8 @@ impl Copier<'_> {
     ) -> Result<Candidate, StoreError> {
         let size = bytes.range.end - bytes.range.start;
         let _large = self.admit(size).await;
-        // These two skip the reservation: requests are waiting for a frozen window, and drives keep
-        // their own reserve for the registry.
+        // No space is reserved for a frozen window, because requests are waiting for it, or for the
+        // registry, because drives keep their own reserve for it.
         let _space =
             if self.kind == PassKind::Frozen || bytes.key.bucket == BucketStamp::REGISTRY.id {
                 None

@@ -1,7 +1,8 @@
-//! The shortcut for a bucket without registers: two writes of its record, and no lease.
+//! The shortcut for moving a bucket without registers: two writes of its record, and no lease.
 //!
-//! The window is opened frozen, and closed with its hand-over. The steps between have nothing to
-//! copy or clear. A node that dies here leaves an ordinary frozen window.
+//! The first write opens a window that is already frozen. The second hands it over and closes it.
+//! The usual steps between them would have nothing to copy or clear. A node that dies between the
+//! writes leaves an ordinary frozen window.
 
 use futures::future::try_join_all;
 use holdfast_engine_api::StoreError;
@@ -91,7 +92,7 @@ async fn is_empty(
     for set in subject.sets_in(moves, &[window.from, window.to])? {
         for space in BUCKET_SPACES {
             scans.push(async move {
-                // Pages end early behind many purged keys.
+                // A page can be empty although more follow, if the scan passed many purged keys.
                 let mut next = Some(ScanPosition::default());
                 while let Some(start) = next {
                     let page = set.scan_registers(stamp, space, start, None).await?;

@@ -1,8 +1,9 @@
 //! [`Headroom`]: keeps a move from using the space that clients need in its target.
 //!
-//! A window gets only the keys that fit ([`WindowSpace`]), and none is open while the move waits.
-//! Clients and other buckets' movers fill the same set, so each copy also reserves its space.
-//! Between two measurements a node uses only its share, and the shares shrink as the set fills up.
+//! A window gets only the keys that fit ([`WindowSpace`]), and no window is open while the move
+//! waits for space. Clients and other buckets' movers fill the same set, so each copy also reserves
+//! its space. Between two measurements, a node uses only its share of the available space, so the
+//! shares shrink as the set fills up.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 

@@ -13,11 +13,12 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::loss::LossRecord;
 
-/// The most receipts that fit in one document, at 40 bytes each. The mover repeats the copies that
-/// have none.
+/// The most receipts that fit in one document, at 40 bytes each. A *receipt* is a worker's report
+/// of one verified copy. The mover repeats the copies that have no receipt.
 const RECEIPTS_MAX: usize = 24_000;
 
-/// Identifies a register. A collision only repeats a copy, because the operations must match too.
+/// Identifies a register. A collision only causes a copy to be repeated, because a register counts
+/// as copied only if the operations match too.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct RegisterHash(u64);
 
@@ -45,7 +46,7 @@ pub(super) struct CopyLedger {
     /// Whether the last scan found only small objects, whose copies are not worth keeping during a
     /// pause.
     pub(super) has_only_small_objects: bool,
-    /// The maps of the keys while the window was copied.
+    /// Which map placed each key while the window was being copied.
     pub(super) ownership_before: Option<Ownership>,
     /// What the last pass before the hand-over found.
     pub(super) outcome: PassOutcome,
@@ -83,8 +84,8 @@ pub(super) struct PassOutcome {
     pub(super) compared: u64,
     /// The object keys that are in sync in some keyspace.
     pub(super) synced: BTreeSet<Bytes>,
-    /// The object keys that are not in sync, with the error. There is none for a key that
-    /// clients are busy with.
+    /// The object keys that are not in sync, each with its error. The error is `None` for a key
+    /// that was only left for later, for example because clients keep changing it.
     pub(super) behind: BTreeMap<Bytes, Option<StoreError>>,
     /// The number of keys that failed although their source may be readable.
     pub(super) failures: usize,

@@ -55,7 +55,7 @@ pub(super) struct LossRecord {
     /// The encoded key and version of its register.
     #[prost(bytes = "bytes", tag = "1")]
     register: Bytes,
-    /// The time of its order, which distinguishes it from later writes to the register.
+    /// The time in the version's order, which distinguishes it from later writes to the register.
     #[prost(uint64, tag = "2")]
     order: u64,
     #[prost(string, tag = "3")]
@@ -128,7 +128,8 @@ pub(super) async fn accept_loss(moves: &Moves) -> Result<String, StoreError> {
     ))
 }
 
-/// Ends the consent for drives that are back, so that their next restart gives up no version.
+/// Withdraws the operator's consent for drives that are back, so that no version is given up when
+/// such a drive next restarts.
 pub(super) async fn forget_returned_drives(
     moves: &Moves,
     progress: &MoveDocument,
@@ -257,7 +258,7 @@ async fn lost_version(
     Ok(Some(LostVersion { bucket, key, version_id, part, size, etag, modified_micros }))
 }
 
-/// The time of the order of a register's value, or `None` unless that value is an object or a part.
+/// The time in the order of a register's value, or `None` unless that value is an object or a part.
 async fn current_order(
     moves: &Moves,
     live: LiveBucket,

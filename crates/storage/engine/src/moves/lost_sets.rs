@@ -175,8 +175,8 @@ impl LostSets {
                 let next = next.owned_as(&taken.expect("there is a window"));
                 return self.replace_record(name, record, next).await.map(|()| false);
             }
-            // This ends the writes of movers. After step 3, it also stops a slower node that is
-            // still removing copies.
+            // The new stamp makes drives refuse the writes of movers. After step 3, it also stops a
+            // slower node that is still removing copies.
             self.buckets.install_stamp(record.stamp()).await?;
         }
         if record.loss_cleared >= loss {
@@ -195,8 +195,8 @@ impl LostSets {
         self.replace_record(name, record, next).await.map(|()| false)
     }
 
-    /// Removes from `set` the copies of a window's keys whose owner is lost. Clients may have
-    /// replaced or deleted the originals since, so a copy must never be served (INV-LOSS-2).
+    /// Removes from `set` the copies of those keys in a window that a lost set owns. Clients may
+    /// have replaced or deleted the originals since, so a copy must never be served (INV-LOSS-2).
     async fn remove_copies(
         &self,
         layout: &Layout,

@@ -2,10 +2,12 @@
 //! (`docs/internals/protocol.md`, "Moves between pools").
 //!
 //! A bucket's *mover* is the node that holds its lease. It works on one *window*, a range of keys,
-//! at a time. It copies the window from the source sets to the targets, and *freezes* it to copy
-//! the last changes while requests wait. It then *hands* the keys *over* to the targets, and
-//! *clears* the source. A freeze that takes too long is *thawed*, which returns the window to
-//! copying. A *blocker* is a stored reason why a key or a bucket cannot be moved.
+//! at a time. It *opens* the window by storing it in the bucket's record, and copies it from the
+//! source sets to the targets. It *freezes* the window to copy the last changes while requests
+//! wait. It then *hands* the keys *over* to the targets, *clears* the source, and closes the
+//! window. A freeze that takes too long is *thawed*, which returns the window to copying. A key
+//! that is not copied in time or at all is *left behind* in the source. A *blocker* is a stored
+//! reason why a key or a bucket cannot be moved.
 //!
 //! | module | holds |
 //! |---|---|
@@ -150,7 +152,7 @@ impl Moves {
         if left.is_empty() {
             return Ok(true);
         }
-        // Each node has its own order, so that they rarely compete for a bucket.
+        // Each node shuffles the buckets, so that nodes rarely compete for the same one.
         left.sort_by_cached_key(|_| self.sets.seams.random.next_u64());
         let node = self.sets.local_name();
         let now = self.sets.now_micros();
@@ -173,8 +175,9 @@ impl Moves {
         sharing::assist(self).await
     }
 
-    /// Moves a bucket unless another node has done so since the round began. All leases are in one
-    /// document, so checking the record first spares every node two writes to it for each bucket.
+    /// Moves a bucket unless another node has done so since the round began. The bucket's record is
+    /// checked first, because taking and releasing a lease are two writes to the one document that
+    /// holds all leases.
     async fn move_bucket(&self, name: &str, id: BucketId, goal: u32) -> Result<(), StoreError> {
         let subject = MoveSubject::Bucket { name: name.to_owned(), id };
         let placed = subject.read(self).await?.filter(|it| !it.ownership.has_reached(goal));
@@ -204,7 +207,8 @@ impl Moves {
         nodes.len().max(1) as u64
     }
 
-    /// Returns the buckets that have not reached `goal`. If there are none, it records the end.
+    /// Returns the buckets that have not reached `goal`. If there are none, it records that the
+    /// move has finished.
     async fn finish_if_done(&self, goal: u32) -> Result<Vec<(String, BucketId)>, StoreError> {
         let (buckets, left) = self.buckets_left(goal).await?;
         let now = self.sets.now_micros();
@@ -365,8 +369,8 @@ impl Moves {
     }
 }
 
-/// A caller with an outdated layout must not bring the registry back to a pool that was just proved
-/// empty.
+/// Fails unless the pool of `set` is active and not being decommissioned. A caller with an outdated
+/// layout must not bring the registry back to a pool that was just proved empty.
 fn check_stays(layout: &Layout, set: SetIndex) -> Result<(), StoreError> {
     let retiring = layout.goal_map().retiring;
     let is_retiring = layout.pool_of(set).is_some_and(|pool| retiring.contains(&pool));

@@ -1,5 +1,6 @@
-//! [`Mover`]: takes a subject through its windows. Each step reads the record, does the work of
-//! the state that it finds, and writes the next state on condition that the record is unchanged.
+//! [`Mover`]: takes a subject through its windows. Each step reads the subject's record, does the
+//! work that the window's state calls for, and writes the next state on condition that the record
+//! is unchanged.
 //!
 //! A crash at any point leaves a state that the next mover can take over. That mover copies the
 //! window again, but reuses the verified parts of objects whose copy was not finished.
@@ -37,7 +38,7 @@ const PASSES_MAX: u32 = 4;
 /// A pass that takes at most this long leaves little for the freeze to copy.
 const SHORT_PASS: Duration = Duration::from_millis(500);
 
-/// Steps of one window that may fail before the mover leaves the subject to a later one.
+/// Steps of one window that may fail before the mover leaves the subject to a later mover.
 const FAILURES_MAX: u32 = 6;
 
 /// The wait after a step has failed.
@@ -51,8 +52,8 @@ pub(super) struct Mover<'a> {
     goal: u32,
     id: OperationId,
     ledger: Mutex<CopyLedger>,
-    /// The ID under which other nodes may have copied for this window. The mover takes the window
-    /// over from that ID before it writes anything else (INV-MOVE-8).
+    /// The mover ID under which other nodes may have copied for this window. Before the mover
+    /// writes anything outside a task, it takes the window over under a new ID (INV-MOVE-8).
     shared_id: Option<OperationId>,
     /// For each source map, the first key at which its next window can begin. `None` once there are
     /// no more keys to try.
@@ -220,9 +221,9 @@ impl<'a> Mover<'a> {
         Ok(ownership.taken_over(self.id).expect("there is a window"))
     }
 
-    /// Copies the window and freezes it. If the window is worth sharing, it instead has all nodes
-    /// copy it, and then takes it over under a new ID. It gives the window up if the move has to
-    /// stop.
+    /// Copies the window and freezes it. If the window is worth sharing, all nodes copy it instead,
+    /// and the mover then takes it over under a new ID. If the move has to stop, the window is
+    /// given up.
     async fn copy(
         &mut self,
         placed: &SubjectRecord,
@@ -278,7 +279,8 @@ impl<'a> Mover<'a> {
                 break;
             }
         }
-        // INV-MOVE-9: the list is stored while the source still has the versions.
+        // INV-MOVE-9: the list of versions that were given up is stored while the source still has
+        // them.
         let lost = self.ledger.lock().lost.clone();
         loss::store(self.moves, self.subject.name(), &lost).await
     }
@@ -297,7 +299,8 @@ impl<'a> Mover<'a> {
         }
     }
 
-    /// A window with a large object stays open during a pause, so that its copy is not repeated.
+    /// Whether the window has to be given up, because of a newer goal or a pause. A window with a
+    /// large object stays open during a pause, so that the object is not copied again.
     fn must_give_up(&self) -> bool {
         self.claim.is_outdated()
             || (self.claim.is_paused() && self.ledger.lock().has_only_small_objects)

@@ -62,7 +62,7 @@ impl MovePace {
         }
     }
 
-    /// Counts bytes that cannot wait, so that later ones wait for longer.
+    /// Counts bytes that are copied without waiting, so that later copies wait longer.
     pub(super) fn charge(&self, bytes: u64) {
         let mut allowance = self.allowance.lock();
         allowance.fill(self.clock.monotonic_micros());

@@ -47,12 +47,12 @@ const REGISTERS_OF_KEY_AT_ONCE: usize = WRITES_AT_ONCE;
 /// Registers of all keys that it works on at once, which bounds the memory for inline shards.
 const REGISTERS_AT_ONCE: usize = 512;
 
-/// A pass ends when more keys than this have failed, because the cause is then probably a common
-/// one. Unreadable keys and a full target do not count.
+/// A pass ends when more keys than this have failed, because they then probably share one cause.
+/// Unreadable keys and a full target do not count.
 const FAILED_KEYS_MAX: usize = 31;
 
-/// After this many thaws, large keys are copied during the freeze instead of being left behind. The
-/// bucket's record may have no space for their ranges.
+/// After this many thaws, large keys are copied during the freeze instead of being left behind,
+/// because the bucket's record may have no space for their ranges.
 const THAWS_WITH_KEYS_LEFT: u8 = 3;
 
 /// What a scan shows of a register.
@@ -241,8 +241,8 @@ impl<'a> Pass<'a> {
     }
 
     /// Whether a key belongs to the window, which it does if the source map placed it when the
-    /// window was opened (INV-MOVE-2). A mover that took over after the hand-over cannot know that,
-    /// and also clears the keys of earlier windows again.
+    /// window was opened (INV-MOVE-2). A mover that took over after the hand-over does not know
+    /// which keys those were, so it also clears keys that earlier windows have moved.
     fn concerns(&self, key: &[u8]) -> bool {
         let MoveWindow { from, to, state, .. } = *self.window;
         let map = self.placed.ownership.map_of(key);
@@ -266,7 +266,7 @@ impl<'a> Pass<'a> {
         let pairs: Vec<&RegisterPair> = key.pairs.iter().filter(differs).collect();
         let bytes: u64 = pairs.iter().filter_map(|pair| source_of(pair)).map(|it| it.bytes).sum();
         let failure = |pair: &&RegisterPair| {
-            // `source_of` locks the ledger too.
+            // Call `source_of` before locking the ledger, because it takes the same lock.
             let source = source_of(pair)?;
             self.ledger.lock().failed.get(&source.operation).cloned()
         };
@@ -305,8 +305,8 @@ impl<'a> Pass<'a> {
             && self.window.range != KeyRange::single(key)
     }
 
-    /// False for the parts of an upload that is not open. A completed object is copied with its
-    /// bytes, so those parts are not needed.
+    /// Whether a register has to be copied. The parts of an upload that is not in
+    /// [`UploadPhase::Open`] do not, because a completed object is copied with its bytes.
     fn is_wanted(&self, key: &RegisterKey) -> bool {
         let upload = &key.name[..key.name.len().saturating_sub(size_of::<u16>())];
         key.space != Keyspace::Part || self.ledger.lock().open_uploads.contains(upload)
@@ -318,7 +318,8 @@ impl<'a> Pass<'a> {
         pair.target.is_some_and(|target| synced == Some((source, target.operation)))
     }
 
-    /// Copies what the source has now, or writes a tombstone if that is nothing or not wanted.
+    /// Copies the source's current value. If there is none, or the register is not wanted, this
+    /// writes a tombstone in the target.
     async fn sync(
         &self,
         copier: &Copier<'_>,
@@ -359,7 +360,8 @@ impl<'a> Pass<'a> {
                 if is_wanted && now.as_ref().map(|now| now.candidate.entry.operation) != source {
                     return Ok(false);
                 }
-                // A task gives nothing up, because only the mover stores the list (INV-MOVE-9).
+                // A task gives up no version, because only the mover stores the list of such
+                // versions (INV-MOVE-9).
                 match (now, self.claim.accepted_loss().filter(|_| self.task.is_none())) {
                     (Some(now), Some(offline)) if copier.is_unreadable(&error) => {
                         Box::pin(self.copy_or_give_up(copier, &pair.key, &now, &offline)).await?
@@ -379,8 +381,8 @@ impl<'a> Pass<'a> {
         Ok(true)
     }
 
-    /// Reads an unreadable version once more. If that fails too, and its drives confirm the loss,
-    /// its copy is a tombstone (INV-MOVE-9).
+    /// Tries once more to copy an unreadable version. If that fails too, and its drives confirm the
+    /// loss, a tombstone is written in the target instead (INV-MOVE-9).
     async fn copy_or_give_up(
         &self,
         copier: &Copier<'_>,
@@ -413,7 +415,8 @@ impl<'a> Pass<'a> {
             let pair = &key.pairs[at];
             let shown = if is_handed_over { pair.source } else { pair.target };
             let is_cleared = match pair.key.space {
-                // A part that reappears later belongs to no open upload, so a sweep removes it.
+                // If a part reappears later, its upload is gone from this set, so the cleanup of
+                // uploads removes it.
                 Keyspace::Part => shown.is_none_or(|shown| shown.is_gone),
                 _ => shown.is_some_and(|it| self.ledger.lock().cleared.contains(&it.operation)),
             };

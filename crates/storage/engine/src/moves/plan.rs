@@ -24,7 +24,7 @@ const WINDOW_SECONDS: u64 = 20;
 /// The bytes of a window while the mover's speed is not limited, or not known yet.
 const WINDOW_BYTES_MIN: u64 = 512 << 20;
 
-/// Registers of one set in a window, however many sets share its budget.
+/// The smallest budget of registers for one set in a window, however many sets share the total.
 const REGISTERS_MIN: usize = 500;
 
 /// Without a rate limit, a window has at least this many bodies for each node, however large.
@@ -65,7 +65,7 @@ pub(super) async fn next_window(
         }
     };
     let registers = moves.sets.seams.knobs.window_registers;
-    // A full source needs small windows, because each frees its space only at its end.
+    // A full source needs small windows, because a window frees space only when it is cleared.
     let may_grow = claim.rates().0 == 0 && !moves.is_urgent.load(Relaxed);
     let bodies = if may_grow { BODIES_PER_NODE * moves.node_count() } else { 1 };
     let budget = WindowBudget {

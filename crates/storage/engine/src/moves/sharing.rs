@@ -1,8 +1,9 @@
 //! How all nodes copy one window (`docs/internals/protocol.md`, "Shared copying").
 //!
-//! The mover splits the window's objects into tasks. Idle nodes, the *workers*, take them just as
-//! the mover does, and report the copies that they have verified. The mover then raises the epoch
-//! and goes on alone, so a task that fails here only costs time (INV-MOVE-8).
+//! The mover splits the window's objects into tasks. Idle nodes, the *workers*, take tasks just as
+//! the mover does, and report the copies that they have verified as *receipts*. The mover then
+//! raises the bucket's epoch and goes on alone, so a task that fails here only costs time
+//! (INV-MOVE-8).
 
 use std::{collections::BTreeSet, pin::pin, time::Duration};
 
@@ -28,7 +29,8 @@ use super::{
 /// Writing a register takes about as long as copying this many bytes.
 const REGISTER_BYTES: u64 = 32 << 10;
 
-/// A rate limit that allows less work per second than this is reached by one node alone.
+/// About how much work one node does in a second. If the rate limit allows less, the window is not
+/// shared.
 const ONE_NODE_BYTES_PER_SECOND: u64 = 32 << 20;
 
 /// A window with less work than this many of the smallest tasks is not shared. It would be done
@@ -172,7 +174,7 @@ fn is_valid(task: &CopyTask, window: &MoveWindow) -> bool {
     window.state == WindowState::Copying && task.mover == window.mover.to_bytes()
 }
 
-/// Works for the mover of some bucket, for as long as that offers tasks.
+/// Works for the mover of some bucket, for as long as that mover offers tasks.
 pub(super) async fn assist(moves: &Moves) -> Result<(), StoreError> {
     let goal = moves.sets.layout().goal().0;
     let progress = moves.unfinished(goal).await?;
@@ -266,7 +268,7 @@ impl TaskWorker<'_> {
         let ledger = Mutex::default();
         if let Err(error) = Box::pin(self.copy(&taken, &ledger)).await {
             tracing::info!(bucket = taken.bucket, %error, "a task is left to the bucket's mover");
-            // Otherwise a node that cannot copy would use up all tasks.
+            // Pause, because a node that cannot copy would otherwise take and fail all tasks.
             tokio::time::sleep(WORKER_IDLE).await;
         }
         let finished = CopyTask { receipts: Some(ledger.into_inner().receipts()), ..taken.clone() };
@@ -276,7 +278,8 @@ impl TaskWorker<'_> {
     /// Stores a task's next state, and returns whether the task is this node's.
     async fn advance(&self, task: &CopyTask, next: &CopyTask) -> Result<bool, StoreError> {
         match task.replace(self.moves, next).await {
-            // Nodes that compete for a task can leave each other's outcome unknown.
+            // Retry, because competing nodes can leave the outcome of each other's writes unknown.
+            // The first write may then have succeeded.
             Err(_) => {
                 tokio::time::sleep(TASK_POLL).await;
                 Ok(task.replace(self.moves, next).await? || next.replace(self.moves, next).await?)

@@ -13,7 +13,8 @@ use super::Moves;
 /// The rate limit is ignored while a source's free space is below its capacity divided by this.
 const URGENT_FREE_DIVISOR: u64 = 20;
 
-/// Measures the sets that lose keys, and sets how many bytes each can accept until the next call.
+/// Measures the sets that keys move out of, and sets how many bytes each can accept until the next
+/// call.
 pub(crate) async fn measure(moves: &Moves) {
     let layout = moves.sets.layout();
     let progress = moves.unfinished(layout.goal().0).await;

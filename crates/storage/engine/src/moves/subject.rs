@@ -15,9 +15,9 @@ use crate::set::{Set, registry::PINNED_PREFIX, scan::ScanPosition, sets::Registr
 
 use super::Moves;
 
-/// A bucket's keyspaces, in the order in which they are compared. Uploads come first, because only
-/// the parts of open ones are copied. Parts come last, because copying an object leaves part
-/// registers that have to be removed.
+/// A bucket's keyspaces, in the order in which they are compared. Uploads come first, because a
+/// part is copied only if its upload still accepts parts. Parts come last, because copying an
+/// object leaves part registers that have to be removed.
 pub(super) const BUCKET_SPACES: [Keyspace; 3] =
     [Keyspace::Upload, Keyspace::Object, Keyspace::Part];
 
@@ -137,8 +137,8 @@ impl MoveSubject {
         }
     }
 
-    /// The set in which `map` places the registers of `space` with this placing name. `None` for
-    /// the documents that never leave their set.
+    /// The set in which `map` places the registers of `space` whose [`RegisterKey::placing_name`]
+    /// is `name`. `None` for the documents that never leave their set.
     pub(super) fn set_in(
         &self,
         moves: &Moves,

@@ -2,7 +2,8 @@
 //!
 //! A change of the bucket's settings raises its epoch, but leaves the window as it is. The work
 //! then continues under the new stamp, so that no body is copied twice. Any change of the window
-//! ends it (INV-MOVE-2), and a freeze never outlasts its epoch (INV-MOVE-3).
+//! ends the work (INV-MOVE-2). Work on a frozen window never continues under a new stamp
+//! (INV-MOVE-3).
 
 use std::time::Duration;
 
@@ -28,7 +29,8 @@ const ATTEMPTS_MAX: u32 = 4;
 /// Entries that a node writes at once in a window. They may all share one message to each node.
 pub(super) const WRITES_AT_ONCE: usize = 64;
 
-/// One state of a window, and the newest stamp under which the record is known to have it.
+/// One state of a window, and the newest stamp under which the subject's record is known to have
+/// that state.
 pub(super) struct WindowStamp<'a> {
     pub(super) moves: &'a Moves,
     pub(super) subject: &'a MoveSubject,

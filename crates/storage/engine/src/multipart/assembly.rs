@@ -316,8 +316,8 @@ mod tests {
         assemble(&UploadRecord::default(), frozen, named, &AnnouncedObject::default())
     }
 
-    /// Goal: the object is made of the parts named, in order, each with its own shape. Method: three
-    /// parts with a gap, of which two are named.
+    /// Goal: the object consists of the named parts, in order, each with its own geometry. Method:
+    /// three parts with gaps between their numbers, of which two are named.
     #[test]
     fn an_object_is_made_of_the_parts_named() {
         let all = parts(&[(1, 5 * MIB), (4, 6 * MIB), (9, 1)], None);
@@ -329,7 +329,7 @@ mod tests {
         assert_eq!(numbers, [(1, 5 * MIB), (9, 1)]);
     }
 
-    /// Goal: each mismatch has S3's error. Method: one wrong request each.
+    /// Goal: each mismatch returns S3's error. Method: one wrong request for each error.
     #[test]
     fn mismatches_are_told_apart() {
         let all = parts(&[(1, 5 * MIB), (2, 4 * MIB), (3, 1)], None);
@@ -352,8 +352,9 @@ mod tests {
         assert_ne!(request_digest(&right), request_digest(&order));
     }
 
-    /// Goal: a number named twice in a row means its last mention (ceph/s3-tests:
-    /// `test_multipart_resend_first_finishes_last`). Method: name an overwritten tag first.
+    /// Goal: if a part number is listed twice in a row, the last mention counts (ceph/s3-tests:
+    /// `test_multipart_resend_first_finishes_last`). Method: list the ETag of an overwritten part
+    /// first.
     #[test]
     fn the_last_mention_of_a_number_counts() {
         let all = parts(&[(1, 8)], None);
@@ -362,8 +363,8 @@ mod tests {
         assert_eq!(judge(&all, &twice).map(|made| made.parts.len()), Ok(1));
     }
 
-    /// Goal: the checksum of the whole is computed and held against the announced one. Method: CRC
-    /// of the full object and composite SHA-256, announced rightly and wrongly.
+    /// Goal: the object's checksum is computed and compared with the declared one. Method: a
+    /// full-object CRC32 and a composite SHA-256, each declared with the right and a wrong value.
     #[test]
     fn announced_checksums_are_verified() {
         for (algorithm, composite) in [(Algorithm::Crc32, false), (Algorithm::Sha256, true)] {
@@ -387,8 +388,8 @@ mod tests {
         }
     }
 
-    /// Goal: nothing announced is passed over. The story: a checksum of the whole was taken and not
-    /// looked at when the upload had none, or another kind, and a wrong size always. Method: the table.
+    /// Goal: nothing that the client declares is ignored. Method: declare a checksum or checksum
+    /// type that the upload does not have, or a wrong size.
     #[test]
     fn what_cannot_be_compared_is_refused() {
         let sum = crc32("AAAAAA==");
@@ -425,8 +426,8 @@ mod tests {
         assert!(assemble(&upload, &all, &named(&all), &right).is_ok());
     }
 
-    /// Goal: entity tags of multipart objects are S3's. Method: parts of 5 MiB of A, B and C, whose
-    /// tag ceph/s3-tests names.
+    /// Goal: the ETags of multipart objects match those of S3. Method: three parts of 5 MiB filled
+    /// with A, B and C, for which ceph/s3-tests gives the ETag.
     #[test]
     fn multipart_tags_are_those_of_s3() {
         let tag = |byte: u8| {

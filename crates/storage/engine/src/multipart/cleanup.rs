@@ -60,8 +60,8 @@ const SWEEP_NAMES: usize = 1_000;
 impl UploadParts<'_> {
     /// Frees a finished upload's parts in the background, as soon as the drives allow.
     ///
-    /// If the upload certainly `has_ended`, this continues under newer bucket stamps. No mover
-    /// needs its parts then, whichever set owns the key.
+    /// If the upload certainly `has_ended`, this continues under newer bucket stamps. That is safe
+    /// even if the key has moved, because no mover needs the parts of such an upload.
     pub(super) fn clean_up_soon(self, has_ended: bool) {
         let (set, at) = (self.set.clone(), self.at.clone());
         task::detach(async move {
@@ -92,7 +92,7 @@ impl UploadParts<'_> {
     }
 
     /// Frees the parts of other uploads to the same key. While a drive is offline, a completed
-    /// upload keeps its parts, but those of an object that was overwritten are not needed.
+    /// upload normally keeps its parts. They are not needed once its object is overwritten.
     async fn clean_up_overwritten(self) -> Result<(), StoreError> {
         let Self { set, at } = self;
         let mut outcome = Ok(());
@@ -390,8 +390,8 @@ impl Uploads {
         let mut outcome = Ok(true);
         while let Some(uploads) = walk.next_page().await? {
             if !uploads.is_empty() {
-                // Refresh the cached record. If it placed these keys in another set, they would be
-                // skipped, and no drive would report that it is outdated.
+                // Refresh the cached bucket record. If an outdated one placed these keys in another
+                // set, they would be skipped, and no drive would get a request to refuse.
                 self.buckets.newest(name).await?;
             }
             for at in uploads {

@@ -2,7 +2,7 @@
 //!
 //! The state machine [`UploadChange`] decides each step. A completion *freezes* the upload, so that
 //! drives accept no more parts (INV-UPLOAD-1). It then determines the parts, writes the object
-//! (INV-UPLOAD-2) and marks the upload as completed. These are steps 1 to 4 under "Multipart
+//! (INV-UPLOAD-2) and records the upload as completed. These are steps 1 to 4 under "Multipart
 //! uploads" in `docs/internals/protocol.md`.
 
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc, time::Duration};
@@ -54,8 +54,8 @@ const OUTCOME_POLL: Duration = Duration::from_millis(50);
 pub(crate) struct CompletionIds {
     /// The operation for which the upload is frozen.
     freeze: OperationId,
-    /// The operation of the object's entry. It equals `freeze` only in the first attempt, which may
-    /// have been withdrawn before a later one.
+    /// The operation of the object's entry. It equals `freeze` in the first attempt. Each later
+    /// attempt gets a new one, because the earlier write may have been withdrawn.
     object: OperationId,
 }
 
@@ -135,7 +135,8 @@ impl Uploads {
             UploadOutcome::Completed(mut info) => {
                 encrypted::reveal_answer(&self.keys, &at, complete, &mut info.meta).await?;
                 // The upload's record has the ID of the register, which the sweep of its parts
-                // needs. Clients get the foreign ID if there is one.
+                // needs. If the version has a foreign ID, which another store gave it, clients get
+                // that instead.
                 Ok(ObjectInfo { version: info.meta.version_id(info.version), ..info })
             }
             outcome => Err(unexpected(&outcome)),
@@ -149,8 +150,8 @@ impl Uploads {
         mut change: UploadChange<ObjectInfo, StoreError>,
         content: UploadWrites<'_>,
     ) -> Result<UploadOutcome<ObjectInfo, StoreError>, StoreError> {
-        // Only `finishes_earlier_decision` steps follow newer stamps, under which the key may be
-        // frozen by a move, or be in another set.
+        // Only `finishes_earlier_decision` steps follow newer stamps. Other steps must not, because
+        // under a newer stamp the key may be frozen by a move, or be in another set.
         let mut followed = at.clone();
         let outcome = loop {
             let command = change.command();
@@ -232,7 +233,8 @@ impl Uploads {
         let (version, operation) = recorded.unwrap_or((VersionId::NULL, completion));
         let object = at.object();
         let current = self.sets.at(at.set)?.seal(at.stamp, &object, version).await?;
-        // Any object in a version's own register is this one, even if its metadata has changed.
+        // Only this completion writes an object to a register other than `null`, so any object
+        // there is its own, even if a revision has changed the operation.
         let written = if version.is_null() { written_by(current, operation) } else { current };
         Ok(live_meta(written.as_ref())?.map(|meta| without_parts(version, meta)))
     }
@@ -280,7 +282,7 @@ impl Uploads {
         if let UploadTransition::Finish { .. } = transition {
             if let Err(error) = &reply {
                 // The object is written. The next request or sweep that reads the upload finds the
-                // object, and marks the upload.
+                // object, and records the upload as completed.
                 tracing::warn!(upload = %at.upload, %error, "completed upload is not marked yet");
             }
             let is_completed = matches!(
@@ -463,7 +465,8 @@ impl UploadParts<'_> {
 
 #[cfg(test)]
 impl Uploads {
-    /// Leaves an upload as a process does that dies after step 1, or after step 3 of `written`.
+    /// Leaves an upload as if its process had died after step 1, or after step 3 if `written` is
+    /// set.
     pub(crate) async fn freeze_for_tests(
         &self,
         at: &UploadLocator,
@@ -480,7 +483,8 @@ impl Uploads {
         }
     }
 
-    /// The same after step 3, for a completion that had started again as a new operation.
+    /// Leaves an upload as if its process had died after step 3, in a completion that was retried
+    /// as a new operation.
     pub(crate) async fn interrupt_retry_for_tests(
         &self,
         at: &UploadLocator,

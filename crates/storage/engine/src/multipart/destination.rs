@@ -1,10 +1,10 @@
-//! Records which register a completion writes its object to, in a bucket with versions or after the
-//! bucket has changed.
+//! Records a completion's *destination*, the register that it writes its object to. This is needed
+//! in a bucket with versions, or after the bucket has changed.
 //!
 //! A version's ID follows from the ballot of its write, so it changes when the write is retried.
-//! The upload's record names each register before anything is sent there, and the previous one is
-//! sealed or was refused by then. An interrupted completion therefore leaves exactly one register
-//! to seal, and a finished one names the version that uses its parts (INV-VERSION-6).
+//! The upload's record names each register before anything is sent there. By then, the write to the
+//! previous register has been sealed or refused. An interrupted completion therefore leaves exactly
+//! one register to seal, and a finished one names the version that uses its parts (INV-VERSION-6).
 
 use std::{fmt, sync::Arc};
 
@@ -87,7 +87,8 @@ impl WriteClient for RecordingClient {
             let outcome = self.set.update(stamp, register.clone(), VersionId::NULL, decide).await;
             let Err(StoreError::BucketChanged { current }) = outcome else { return outcome };
             match self.client.reconsider(current, self.at.set, &register).await {
-                // The write itself keeps its stamp, and is withdrawn when drives refuse that.
+                // The object's write keeps its old stamp, and is withdrawn when drives refuse that
+                // stamp.
                 Ok(newer) | Err(StoreError::BucketChanged { current: newer })
                     if newer.epoch > stamp.epoch =>
                 {

@@ -1,5 +1,8 @@
 //! Multipart uploads. An upload is a register, and so is each of its parts.
 //!
+//! An upload is *open* while it accepts parts, which is unrelated to an open register. It is
+//! *frozen* while a request completes it.
+//!
 //! | module | holds |
 //! |---|---|
 //! | `uploads` | creating and aborting uploads, sending and listing parts |

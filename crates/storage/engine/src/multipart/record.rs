@@ -53,7 +53,8 @@ pub(crate) struct UploadRecord {
     /// In a bucket with versions: the register that the object is or was written to, 16 bytes.
     #[prost(bytes = "bytes", tag = "11")]
     pub(crate) version: Bytes,
-    /// Completing, in a bucket with versions: the operation that is sent there, 16 bytes.
+    /// `Completing`, in a bucket with versions: the operation that is sent to the register
+    /// `version`, 16 bytes.
     #[prost(bytes = "bytes", tag = "12")]
     pub(crate) object_operation: Bytes,
     /// The wrapped key of an encrypted upload.
@@ -224,8 +225,8 @@ pub(crate) fn guard(key: RegisterKey, phase: UploadPhase) -> Guard {
 mod tests {
     use super::*;
 
-    /// Goal: what is stored comes back, and freezing and reopening loses nothing of the upload. Method: there and
-    /// back through every status; bytes that are no such form.
+    /// Goal: every status survives encoding and decoding, and freezing and reopening leave the
+    /// upload unchanged. Method: a round trip in each status; then malformed bytes.
     #[test]
     fn every_status_is_stored() {
         let open = UploadState::open(UploadRecord {

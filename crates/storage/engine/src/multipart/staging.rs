@@ -1,8 +1,8 @@
 //! Staged parts: new encodings of an object's parts, which wait for the revision that refers to
 //! them.
 //!
-//! They are the parts of an upload that has no register. The upload's ID marks them as staged and
-//! contains their time, and their metadata is the ID of the object's version.
+//! They are the parts of an upload that has no register. The upload's ID identifies them as staged
+//! and contains the time of staging. Their metadata is the ID of the object's version.
 //!
 //! INV-ENCODE-2: a sweep seals that version before it frees them. The revision is conditional on
 //! the version's ballot, so it is either chosen before the seal or never. Clocks only decide how
@@ -16,8 +16,8 @@ use crate::set::{scan::OpenEntryPolicy, sets::Sets};
 
 use super::parts::UploadParts;
 
-/// The upper 48 bits of the upload ID of staged parts. A client's upload has its time there, and a
-/// mover's a hash.
+/// The upper 48 bits of the upload ID of staged parts. In a client's upload ID these bits are part
+/// of the time, and in a mover's they are part of a hash.
 const MARK: u128 = 0xffff_7374_6167;
 
 /// Sweeps leave staged parts alone for this long, which is enough for 5 GiB at 2 MB/s.

@@ -53,7 +53,7 @@ impl Uploads {
         let upload = self.draw_upload(now);
         let client = self.buckets.client_of(&create.bucket);
         let key = &create.key;
-        // An envelope is bound to the ID of its bucket.
+        // The bucket's ID is needed first, because an envelope is bound to it.
         let live = self.buckets.allowed(&create.bucket).await?;
         let id =
             self.buckets.wait_for_free_space(&create.bucket, live, (key, None)).await?.stamp.id;

@@ -85,7 +85,8 @@ impl Copies {
     }
 
     /// Copies an object onto itself by replacing its metadata. Returns `None` if the bucket has
-    /// versions, or if the object is encrypted, because its copy gets a new key or none.
+    /// versions. Also returns `None` if the object is encrypted, because the copy must be encrypted
+    /// with a new key or stored as plaintext.
     async fn rewrite(&self, copy: &CopyObject) -> Result<Option<ObjectInfo>, StoreError> {
         let kind = wanted_algorithm(copy)?;
         let revise = |old: &ObjectMeta| {

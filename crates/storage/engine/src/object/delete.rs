@@ -3,9 +3,9 @@
 //!
 //! | versioning | without a version ID | with one |
 //! |---|---|---|
-//! | never enabled | a tombstone | the same for `null`; no other version exists |
+//! | never enabled | a tombstone | a tombstone for `null`; no other version exists |
 //! | enabled | a delete marker as a new version | a conditional tombstone in that register |
-//! | suspended | a delete marker as the version `null` | the same |
+//! | suspended | a delete marker as the version `null` | a conditional tombstone in that register |
 
 use std::{
     collections::HashMap,
@@ -128,7 +128,8 @@ impl Objects {
                 Some(id) => Some(register_of(set, stamp, &key, id).await?),
                 None => None,
             };
-            // An ID that is still foreign was not found: that version is gone, and has no rank.
+            // `register_of` returns a foreign ID, one that another store assigned, unchanged if it
+            // finds no such version. That version is gone, and has no rank.
             if register.is_foreign() || anchor.is_some_and(VersionId::is_foreign) {
                 return Ok(None);
             }
@@ -283,7 +284,8 @@ impl Objects {
         let register = register_of(set, stamp, &key, version).await?;
         let (deleted, earlier) = set.update(stamp, key.clone(), register, decide).await?;
         if let Some(earlier) = earlier {
-            // The response acknowledges a delete whose writer may have died (INV-FEED-1).
+            // This response acknowledges an earlier delete whose writer may have died before it
+            // stored the event (INV-FEED-1).
             ensure_event(set, stamp, &key, &earlier).await?;
         }
         Ok(deleted)

@@ -158,7 +158,8 @@ async fn look(
     objects.sets.with_registry(look).await
 }
 
-/// Names the document and the fix if all drives are up, and yet none has returned the content.
+/// Adds the document's name and the fix to `error` if all drives are up, and yet the content could
+/// not be read.
 fn explain(set: &Set, name: &str, mut error: StoreError) -> StoreError {
     if let StoreError::BelowQuorum { detail, .. } = &mut error
         && set.drives.health.down_count() == 0

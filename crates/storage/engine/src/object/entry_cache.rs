@@ -2,9 +2,9 @@
 //! records.
 //!
 //! A client loads a large model with thousands of range requests, and the object's entry can have a
-//! megabyte. Every read still queries its quorum, but names the cached entry, and drives that hold
-//! that entry only confirm it. An operation and a ballot identify an entry, so nothing is ever
-//! invalidated (INV-CACHE-2).
+//! megabyte. Every read still queries its quorum, but names the cached entry. Drives that hold that
+//! entry confirm it instead of sending it. An operation and a ballot identify an entry, so nothing
+//! is ever invalidated (INV-CACHE-2).
 
 use std::sync::{Arc, OnceLock};
 
@@ -17,7 +17,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{drives::read_query::ReadQuery, knobs::Knobs, live_meta::live_meta};
 
-/// Shorter part lists cost less to send than the rest of a reply.
+/// Objects with fewer parts are not cached, because their part lists cost less to send than the
+/// rest of a reply.
 const PARTS_MIN: usize = 4;
 
 /// The memory of one part in all lists of a [`CachedObject`], without its strings.

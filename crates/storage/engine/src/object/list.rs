@@ -59,8 +59,8 @@ impl Lists {
             let is_object = candidate.entry.kind == EntryKind::Put;
             is_object.then(|| listed_object(key, candidate, list.with_attributes)).transpose()
         };
-        // Below this level, drives of an older release may show the keys that others skip, and each
-        // such key would cost a read of its own.
+        // Below this level, drives of an older release may return the keys with delete markers that
+        // other drives skip, and each such key would cost a read of its own.
         let can_skip = self.buckets.sets.level() >= ClusterLevel::INTEGRITY;
         let fetch = |set, live: &LiveBucket, fetch| {
             let skip_markers = can_skip && live.settings.versioning() != Versioning::Unversioned;
@@ -95,8 +95,9 @@ impl Lists {
         Ok(VersionPage { versions, prefixes: page.prefixes, next })
     }
 
-    /// The rank of a version marker that is `null` or a foreign ID. If that version was deleted,
-    /// its rank is unknown, and the whole key is listed so that nothing is missed.
+    /// The rank of a version marker that is `null` or a foreign ID, one that another store
+    /// assigned. If that version was deleted, its rank is unknown, and the whole key is listed so
+    /// that nothing is missed.
     async fn rank_of_marker(
         &self,
         list: &ListObjects,
@@ -283,8 +284,8 @@ async fn fetch_versions(
         let object = listed_object(&key, &candidate, with_attributes)?;
         let is_delete_marker = candidate.entry.kind == EntryKind::DeleteMarker;
         let rank = rank_of(&candidate);
-        // Use the rank, which unlike the ID `null` is still a position among the other versions
-        // after this one is deleted.
+        // If the key has several versions, use the rank as the marker. Unlike the ID `null`, the
+        // rank still gives a position among the other versions after this one is deleted.
         let marker = if is_alone { candidate.version } else { rank };
         let version = ListedVersion { object, is_latest, is_delete_marker };
         items.push((version_name(&key.name, rank), (version, marker)));

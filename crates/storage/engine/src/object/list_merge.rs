@@ -112,10 +112,10 @@ pub(super) struct Query {
     pub(super) delimiter: Bytes,
     /// Only keys and common prefixes after this are listed. Empty for the first page.
     pub(super) after: Bytes,
-    /// The names of the key `after` that follow this one are listed too. It comes from the upload
-    /// ID marker or the version marker.
+    /// If set, the names of the key `after` that follow this name are listed too. It comes from the
+    /// upload ID marker or the version marker.
     pub(super) after_name: Option<Bytes>,
-    /// Only keys from this one on, even inside a prefix that is rolled up.
+    /// Only keys from this one on are listed, even inside a prefix that is rolled up.
     pub(super) resume_at: Bytes,
     /// Whether delete markers may end a page that is not full.
     pub(super) may_end_early: bool,
@@ -380,7 +380,8 @@ mod tests {
 
     use super::*;
 
-    /// The page that a reader of the whole list would cut: keys, prefixes, truncated.
+    /// The expected page, computed from the whole list: its keys, its prefixes and whether it is
+    /// truncated.
     fn naive_page(keys: &BTreeSet<Bytes>, query: &Query) -> (Vec<Bytes>, Vec<Bytes>, bool) {
         let mut listed: Vec<(Bytes, bool)> = Vec::new();
         for key in keys.iter().filter(|key| key.starts_with(&query.prefix)) {
@@ -397,8 +398,9 @@ mod tests {
         (names(keys), names(prefixes), truncated)
     }
 
-    /// Runs a merger over keys spread on `sets`, with scan pages of `page` raw names of which those
-    /// in `dead` are left out. Each of those counts as `markers` delete markers.
+    /// Runs a merger over keys that are spread over `sets` sets. Each scan examines up to `page`
+    /// names, and leaves out those in `dead`. Each name that is left out counts as `markers` delete
+    /// markers.
     fn merged_page(
         keys: &BTreeSet<Bytes>,
         dead: &BTreeSet<Bytes>,
@@ -447,9 +449,9 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(600))]
 
-        /// Goal: any page of a merged list is the page a naive reader of the whole list cuts, and the
-        /// pages chained by their tokens make up the whole list. Method: random keys with shared
-        /// prefixes spread over sets, random dead keys between them, every kind of cut.
+        /// Goal: each merged page equals that of `naive_page`, and consecutive pages make up the
+        /// whole list. Method: random keys with shared prefixes, spread over sets and mixed with
+        /// deleted keys, under random prefixes, delimiters, markers and limits.
         #[test]
         fn pages_are_what_a_naive_reader_cuts(
             keys in prop::collection::btree_set(key(), 0..60),
@@ -608,8 +610,8 @@ mod tests {
         assert_eq!(fetches, 2);
     }
 
-    /// Goal: the second marker of an upload list continues within one key. Method: two uploads of a
-    /// key, the first one named as marker.
+    /// Goal: the upload ID marker continues a listing within one key. Method: two uploads of a key,
+    /// with the first one as the marker.
     #[test]
     fn uploads_of_one_key_continue_behind_the_upload_marker() {
         let name = |key: &[u8], id| RegisterKey::upload_name(key, OperationId(id));

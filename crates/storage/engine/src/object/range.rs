@@ -37,7 +37,7 @@ mod tests {
 
     use super::*;
 
-    /// Goal: ranges as RFC 9110 and S3 have them. Method: the table.
+    /// Goal: ranges and part numbers resolve as RFC 9110 and S3 specify. Method: a table of cases.
     #[test]
     fn the_table_of_ranges() {
         let meta = ObjectMeta { size: 10, ..ObjectMeta::default() };

@@ -1,4 +1,5 @@
-//! Replica writes of objects that are sent with a single PUT, and of delete markers.
+//! Replica writes, which store a version that another store has sent. This module handles objects
+//! that are sent with a single PUT, and delete markers.
 
 use bytes::Bytes;
 use holdfast_engine_api::{
@@ -78,7 +79,8 @@ impl Replicas<'_> {
             {
                 Ok(())
             }
-            // Make the sender retry, because its copy may have a lock that keeps the version there.
+            // Make the sender retry, because its copy may have a lock that keeps the version from
+            // being deleted at the sender's site.
             Err(StoreError::NoSuchVersion) => Err(stale("the version was just deleted here")),
             Err(error) => Err(error),
         }

@@ -104,9 +104,9 @@ impl ReplicaRemoval<'_> {
         Err(StoreError::ConditionalConflict)
     }
 
-    /// Queues a version for replication after its lock has refused a replica delete. The side that
-    /// deleted the version has lost its own changes to it, and may have received the version again
-    /// before those changes arrived here.
+    /// Queues a version for replication after its lock has refused a replica delete. By deleting
+    /// the version, the other site has discarded its own changes to it. It may also have received
+    /// the version again before those changes arrived here, so it needs the current state.
     async fn send_back(&self, live: LiveBucket) -> Result<(), StoreError> {
         if live.settings.get(REPLICATION).is_none() {
             return Ok(());
@@ -172,8 +172,9 @@ impl ReplicaRemoval<'_> {
         if let Some(newer) = self.newer_lock(&meta) {
             return Ok(DraftDecision::Keep(RemovalStep::MergeLock(newer)));
         }
-        // Bypass only the governance retention that the sender knew, and so has bypassed itself.
-        // MinIO sends no lock, so it bypasses any.
+        // Bypass governance retention only if the sender had the same retention, because its own
+        // delete has then bypassed it too. MinIO sends no lock, so its deletes bypass any
+        // governance retention.
         let sent = replica.state.as_ref().map(|state| state.lock);
         let bypass_governance = sent.is_none_or(|sent| sent.retention == meta.lock.retention);
         let tombstone = Draft { bypass_governance, ..tombstone };

@@ -7,8 +7,8 @@
 //! - The body is small enough to be stored inside its entry, where a read finds it in one round.
 //!   If it is unreadable, the entry refers to it instead, so that a legal hold can be lifted.
 //! - A copy onto itself needs a new ETag or checksum.
-//! - Some drive lacks bytes and would not notice: the cluster is at its first level, or the write
-//!   is a copy onto itself, which takes a new order.
+//! - Some drive lacks bytes and would not notice that. This is possible if the cluster is at its
+//!   first level, or if the write is a copy onto itself, which takes a new order.
 
 use std::future::ready;
 
@@ -195,7 +195,8 @@ impl MetadataRewrite<'_> {
             let revision = (self.revise)(&old)?;
             let is_revision = revision.sums == DigestPolicy::Stay;
             if is_revision {
-                // A revision does not inherit the entry's note, so its event must be stored first.
+                // A revision does not inherit the old entry's note, so that entry's event must be
+                // stored first.
                 ensure_event(set, stamp, &key, &found.candidate).await?;
             }
             let (draft, meta) = self.draft(set, &query, found, (&old, revision)).await?;

@@ -400,8 +400,8 @@ fn conflict_as_overload(error: StoreError) -> StoreError {
 mod tests {
     use super::*;
 
-    /// Goal: a bucket is not refused for good because many ask for it. The story: torture on a busy machine was answered 409
-    /// ConditionalRequestConflict. Method: what such an error becomes, and another one.
+    /// Goal: many concurrent requests for a bucket cause a retryable error, not 409
+    /// `ConditionalRequestConflict`. Method: convert a conflict, and an unrelated error.
     #[test]
     fn an_overtaken_request_may_repeat() {
         let busy = conflict_as_overload(StoreError::ConditionalConflict);

@@ -1,4 +1,5 @@
-//! The footprint of each pool's objects, for the plans of pool commands.
+//! The [`Footprint`] of each pool: sums over its object versions, which the plans of pool commands
+//! use to estimate space.
 
 use std::collections::BTreeMap;
 

@@ -27,8 +27,8 @@ const STALL_TIME: Duration = Duration::from_secs(60);
 /// A backlog that was not seen for this long is forgotten, so the next one starts a new trend.
 const FORGET_TIME: Duration = Duration::from_secs(300);
 
-/// Replaces `FORGET_TIME` once the backlog was seen empty. Under load, the same backlog reappears
-/// within this time.
+/// Replaces `FORGET_TIME` once the backlog was seen empty. Under load, a backlog that was empty for
+/// a moment reappears within this time, and so keeps its trend.
 const FORGET_EMPTY_TIME: Duration = Duration::from_secs(10);
 
 /// Anonymous health checks trigger a count, so its result is cached for this long.
@@ -197,7 +197,8 @@ async fn count_on_drive(
         records = records.saturating_sub(listed);
         after = page.last().map(|item| item.cursor.clone());
     }
-    // An interrupted write has no repair records yet, and may need every drive to be resolved.
+    // An interrupted write has no repair records yet, and resolving it may need every drive. Count
+    // the unsettled entries too.
     if healable.len() == counts.len() {
         let unsettled = list(set, holder, PendingKind::Unsettled, None).await;
         counts[holder] += unsettled.len() as u64;

@@ -16,7 +16,8 @@ pub(super) struct DriveShares(BTreeMap<String, SpaceReport>);
 /// What a drive has reported about its space.
 #[derive(Clone, Copy)]
 struct SpaceReport {
-    /// The file system's ID and size; directories with different quotas have the same ID.
+    /// The file system's ID and size. The size is included because directories with different
+    /// quotas have the same ID.
     file_system: (u64, u64),
     used_bytes: u64,
     /// Free blocks in the drive's own files.

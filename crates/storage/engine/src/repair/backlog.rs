@@ -7,7 +7,7 @@
 //! |---|---|
 //! | first pass, or a drive of the set went down, came back or was replaced | all records |
 //! | the records fit one page | all records |
-//! | otherwise | new records; a sweep also reads the next page, and more while it heals any |
+//! | otherwise | new records; a sweep also reads the next page, and more while repairs succeed |
 
 use std::time::Duration;
 

@@ -48,7 +48,7 @@ impl ComparedRegister {
         self.held.iter().filter(|(_, entries)| holds(entries)).map(|(slot, _)| *slot).collect()
     }
 
-    /// Whether `slot` holds the entry of `operation` whole, but has not marked it settled.
+    /// Whether `slot` holds the entry of `operation` whole, but does not know that it is settled.
     pub(crate) fn lacks_settle(&self, slot: usize, operation: OperationId) -> bool {
         let own = self.held.iter().filter(|(holder, _)| *holder == slot);
         let mut own = own.flat_map(|(_, entries)| entries);
@@ -152,8 +152,8 @@ impl IndexMerge {
     /// Fails unless every register of the range was covered by the indexes of min(R, n - 1)
     /// counting drives other than `slot` (INV-MEMBER-2).
     ///
-    /// An entry that none of them shows was never chosen. It cannot be chosen under an older set
-    /// epoch either, because each of them has adopted the epoch of the request.
+    /// An entry that none of those drives shows was never chosen. It cannot become chosen under an
+    /// older set epoch either, because each of those drives has adopted the epoch of the request.
     pub(crate) fn check(&self, slot: usize) -> Result<(), StoreError> {
         // The number of covering indexes can fall only where a gap begins.
         let gaps = self.sources.iter().flat_map(|source| &source.gaps);
@@ -292,8 +292,8 @@ mod tests {
         ComparedRegister { key: RegisterKey::bucket("b"), version: VersionId::NULL, held }
     }
 
-    /// Goal: what a drive lacks is found, and nothing else. Method: the table of what three drives may
-    /// show of a register.
+    /// Goal: `is_lacking` is true exactly for the drives that lack a possible value. Method:
+    /// different combinations of entries on three drives.
     #[test]
     fn what_a_drive_lacks() {
         use ShardStatus::{Missing, Present};

@@ -17,7 +17,7 @@ use crate::set::{
 /// No release moves documents below `set/` to another set, so this one needs no cluster level.
 const DOCUMENT: &str = "set/comparison";
 
-/// Further shortfalls are merged into the last one.
+/// The most shortfalls in a summary. Further ones are merged into the last one.
 const SHORTFALLS_MAX: usize = 32;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -28,14 +28,15 @@ pub(super) struct ComparisonRecord {
     /// The shortfalls that reads, samples and scrubs have found. A finished pass clears them unless
     /// another pass is already needed.
     pub(super) reported: Shortfalls,
-    /// After a restore, the hybrid time of the set's highest purge floor. Later purges raise the
-    /// floors, but do not explain why the older copies lack an entry. A complete pass clears it.
+    /// After a restore, the hybrid time of the set's highest purge floor at that moment. Later
+    /// purges raise the floors, but they cannot be the reason why a drive that was restored from an
+    /// older copy lacks an entry. A complete pass clears this field.
     pub(super) restored_floor: Option<u64>,
     /// By slot, the hybrid time of the newest entry that a rebuild has left out without proof of
     /// its deletion. The slot does not count as a former holder of entries up to that time
     /// (INV-PURGE-3).
     pub(super) left_out: BTreeMap<u8, u64>,
-    /// By slot.
+    /// The drives that were found to have corrupt shards, by slot.
     pub(super) suspects: BTreeMap<u8, SuspectDrive>,
     pub(super) current: Option<PassRecord>,
     pub(super) last: Option<PassRecord>,
@@ -61,13 +62,14 @@ pub(super) struct PassRecord {
     /// Whether another pass was already needed when this one finished. That pass then carries on
     /// this one's counts of healed entries, which an operator would otherwise never see.
     pub(super) is_continued: bool,
-    /// Losses that no drive had recorded. The registers after `position` probably have them too.
+    /// Missing shards that the pass found and no drive had recorded. The registers after `position`
+    /// probably lack shards in the same slots.
     pub(super) expected: Shortfalls,
     /// The entries that could not be healed.
     pub(super) remaining: Shortfalls,
 }
 
-/// Says that some entry has shards only in `slots`, and needs `need` of them to be read.
+/// Describes an entry that has shards only in `slots`, and needs `need` shards to be read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Shortfall {
     pub(super) slots: u16,

@@ -133,9 +133,9 @@ impl EntryCopies {
 
     /// Whether a drive that is being rebuilt must not get the entry, because it may be deleted.
     ///
-    /// That is so with R witnesses. The replaced drive is lost as a witness, so one suffices if it
-    /// is recorded as a holder and fewer than R drives have the entry. A drive that only missed the
-    /// write is not recorded as a holder.
+    /// The entry may be deleted if there are R witnesses. The replaced drive can no longer be a
+    /// witness, so a single witness is also enough if it is recorded as a holder and fewer than R
+    /// drives have the entry. A drive that only missed the write is not recorded as a holder.
     pub(super) fn is_unfit_for_rebuild(&self, quorum: Quorum) -> bool {
         let has_few_holders = self.head.holders.count() < quorum.read();
         self.head.entry.kind != EntryKind::Tombstone
@@ -238,7 +238,7 @@ mod tests {
         })
     }
 
-    /// INV-PURGE-3. The last drive is being rebuilt. No drive went back in time in the first list.
+    /// INV-PURGE-3. The last drive is being rebuilt. In the first list, no drive was rolled back.
     #[test]
     fn a_rebuild_copies_entries_that_the_other_drives_only_missed() {
         let is_unfit = |it: &&str| copies(it).is_unfit_for_rebuild(Quorum::of(it.len() as u8));

@@ -92,7 +92,8 @@ impl PartRepair<'_> {
         let must_show = parts.len() > PARTS_INDEXED && self.shards.iter().any(is_new);
         for parts in [others, first] {
             if must_show && failed.is_some() {
-                // The proof of a rebuild would otherwise overlook the failed part (INV-MEMBER-2).
+                // Do not restore the first part. The index would then show the object as complete,
+                // and the last pass of a rebuild would overlook the failed part (INV-MEMBER-2).
                 break;
             }
             let repairs = stream::iter((0..parts.len()).rev()).map(|at| self.bring(&parts[at]));
@@ -101,7 +102,7 @@ impl PartRepair<'_> {
                 match outcome {
                     Ok(()) => {}
                     Err(error) if error.class() == ErrorClass::Outdated => return Err(error),
-                    // Unresponsive drives would otherwise delay each of thousands of parts.
+                    // Give up, because unresponsive drives would delay each of thousands of parts.
                     Err(error) if clock.monotonic_micros() - begun > TIMEOUT_MICROS => {
                         return Err(error);
                     }

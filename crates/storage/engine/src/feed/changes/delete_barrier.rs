@@ -4,12 +4,14 @@
 //! A rename is a write of the new key and a delete of the old one, in any two sets. Without the
 //! barrier, the destination could have the object under neither key.
 //!
-//! If the new key was also deleted before it was sent, the content may have moved on to any write
-//! up to the moment at which the sender noticed. The time from the write to that moment is a *gap*.
-//! The write counts as unsent until all writes before the gap's end have arrived.
+//! The new key may itself have been renamed, and so deleted, before its write was sent. Its content
+//! may then be in any write up to the moment at which the sender noticed the deletion. The time
+//! from the write to that moment is a *gap*. The write counts as unsent until all writes before the
+//! gap's end have arrived.
 //!
-//! The feed lacks the writes that only a repair finds, such as those under a disabled rule. All
-//! deletes wait until that repair has ended and its writes have arrived.
+//! Some writes are not in the feed until a repair finds them, such as those made while a
+//! replication rule was disabled. All deletes wait until that repair has ended and its writes have
+//! arrived.
 
 use std::{
     cmp::Reverse,
@@ -42,7 +44,7 @@ use crate::{
 
 use super::{changes_in, scan_order};
 
-/// A delete that waits longer is left to the backlog.
+/// The longest wait of a delete at the barrier. After that, the delete is left to the backlog.
 const WAIT_MICROS_MAX: u64 = 5_000_000;
 
 /// The pause after a scan is this many times as long as the scan, but at least `PAUSE_MICROS_MIN`.
@@ -71,7 +73,7 @@ struct WriteScan {
     pause_ends_micros: u64,
     /// The time of the oldest unsent write; `u64::MAX` if there is none.
     oldest_micros: u64,
-    /// No unsent write is later.
+    /// A time that is at least that of the newest unsent write.
     newest_micros: u64,
 }
 
@@ -107,7 +109,7 @@ impl DeleteBarrier {
         let end = clock.monotonic_micros() + WAIT_MICROS_MAX;
         while clock.monotonic_micros() < end {
             let scan = self.next_scan(sets).await;
-            // A write that only a later scan finds came after the delete.
+            // Ignore writes that only a later scan finds, because they came after the delete.
             horizon = horizon.min(scan.newest_micros);
             if horizon < scan.oldest_micros {
                 return true;

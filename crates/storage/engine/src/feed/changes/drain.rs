@@ -37,12 +37,13 @@ use super::{
     undated::undate_future,
 };
 
-/// How long a record has one owner. All nodes must agree, so the long turn applies below level 5.
+/// How long a record has one owner. All nodes must use the same length, so `LONG_TURN_MICROS`
+/// applies below cluster level 5.
 const TURN_MICROS: u64 = 15_000_000;
 const LONG_TURN_MICROS: u64 = 60_000_000;
 
-/// A younger record may still be being written, so it is read only after a repair has announced new
-/// records.
+/// A record younger than this may still be being written. Such records are read only after a repair
+/// has announced new ones.
 const WRITTEN_MICROS: u64 = 1_000_000;
 
 /// A node that is cut off keeps its claim for this long, which outlasts the next sweep and probe.
@@ -133,7 +134,7 @@ impl RepairJob for ChangeSweeper {
 }
 
 /// Probes the destination, and reports to the other nodes if this one is cut off. Only a claim can
-/// carry that report, so this holds a random ID that no record has.
+/// carry that report. To get a claim stored, this holds a random record ID that no record has.
 async fn report_if_cut_off(sets: Arc<Sets>, lane: Arc<ChangeLane>, set: SetIndex) {
     lane.reach.clone().probe(sets.clone()).await;
     if lane.reach.is_cut_off() {
@@ -155,7 +156,8 @@ impl BacklogPass {
     /// next pass continues after that record, because the record itself may be the cause.
     async fn run(&self, position: &mut Bytes, reads_young: bool) -> Result<(), StoreError> {
         let Self { sets, set, lane, .. } = self;
-        // One node is enough, and more would store duplicates.
+        // Only one node moves the records that are dated in the future, because several nodes would
+        // store duplicates.
         if live_nodes_of(set).first() == set.drives.local.as_ref() {
             Box::pin(undate_future(sets, set, &lane.target())).await?;
         }
@@ -227,8 +229,9 @@ impl BacklogPass {
         let mut taken = Vec::new();
         for record in records.into_iter().filter_map(|stored| lane.read(stored)) {
             let stored = record.stored.name.stored_micros;
-            // A turn ends early enough for a claim to be stored before the next owner looks. A
-            // record that was stored after that end belongs to the next owner at once.
+            // A turn ends early enough for a claim to be stored before the next owner reads the
+            // claims. A record that was stored after that early end belongs to the next owner at
+            // once.
             let turn = [start.max(stored + CLAIMED_MICROS), claimed];
             if (record.is_repair() || stored + DUE_MICROS <= start)
                 && turn.iter().all(|at| owner(&nodes, record.id, *at, length) == set.drives.local)

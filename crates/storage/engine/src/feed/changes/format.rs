@@ -9,7 +9,7 @@ use holdfast_engine_api::{
 use holdfast_types::{Entry, EntryKind, RegisterKey, VersionId, codec::CodecError};
 use prost::Message;
 
-/// In the order in which a change can pass through them.
+/// The queues of a destination, in the order in which a change can pass through them.
 pub(super) const QUEUES: [ChangeQueue; 2] = [ChangeQueue::Small, ChangeQueue::Large];
 
 /// The metadata of a record. Two of them concatenated are a record with the changes of both.

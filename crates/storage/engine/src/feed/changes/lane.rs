@@ -38,7 +38,8 @@ use super::{
     reach::DestinationReach,
 };
 
-/// New changes for this many windows may wait in memory. Further ones are left to the backlog.
+/// The new changes that may wait in memory, as a multiple of the window. Further ones are left to
+/// the backlog.
 const WAITING_WINDOWS: usize = 16;
 
 /// New records are left to the backlog for this long after the destination was unavailable.
@@ -47,7 +48,7 @@ const OUTAGE_PAUSE_MICROS: u64 = 1_000_000;
 /// A failed record waits for a quarter of its age, but at most for this long.
 const RETRY_MICROS_MAX: u64 = 30_000_000;
 
-/// Failed records whose wait is tracked. Further ones are retried in every pass.
+/// The most failed records whose wait is tracked. Further ones are retried in every pass.
 const RETRIES_MAX: usize = 65_536;
 
 /// A lane is forgotten after this long without work, because its destination may be gone.
@@ -94,7 +95,7 @@ pub(super) struct LaneShare {
 pub(super) struct ChangeRecord {
     pub(super) stored: FeedRecord,
     pub(super) changes: Vec<VersionChange>,
-    /// Determines its owner, and names it in claims.
+    /// Determines which node sends the record from the backlog, and identifies it in claims.
     pub(super) id: u64,
 }
 
@@ -164,7 +165,8 @@ impl ChangeRecord {
 impl ChangeLane {
     fn new(lanes: &ChangeLanes, queue: ChangeQueue, destination: &str) -> Self {
         let sink = lanes.sink.clone();
-        // A new small change spends most of its time waiting until its status can be stored.
+        // The window for new small changes is the largest, because such a change spends most of its
+        // time waiting until its replication status can be stored.
         let (new, backlog) = match queue {
             ChangeQueue::Small => (512, 256),
             ChangeQueue::Large => (4, 4),
@@ -266,7 +268,8 @@ impl ChangeLane {
         let sends_deletes = record.deleted_micros().is_some();
         let mut sends = Vec::with_capacity(record.changes.len());
         for change in &record.changes {
-            // The last slot is kept until the record is deleted, which limits these tasks.
+            // Each change frees its slot once it is sent. The last slot is kept until the record is
+            // deleted, so that the window also limits the number of delivery tasks.
             let permit = if permits.num_permits() > 1 { permits.split(1) } else { None };
             let is_due = sends_deletes || change.deleted_micros().is_none();
             let sending = is_due.then(|| self.sink.send(&self.destination, change, self.queue));
@@ -292,8 +295,8 @@ impl ChangeLane {
         })
     }
 
-    /// Removes the sent changes from a record. Unsent ones stay under the record's name, or keep
-    /// its time if they move to the large queue (INV-FEED-4).
+    /// Removes the sent changes from a record. Unsent changes stay under the record's name. Those
+    /// that move to the large queue get new records with the same time (INV-FEED-4).
     async fn reduce(
         &self,
         sets: &Sets,

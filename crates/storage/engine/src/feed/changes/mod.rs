@@ -2,7 +2,9 @@
 //! replication"). They are stored like events, but all nodes send them at once, record by record.
 //!
 //! In this module, a *repair* is the replication job that compares a bucket with its destination
-//! and queues a change for each difference.
+//! and queues a change for each difference. A destination has two *queues*, for small and for large
+//! bodies, and each queue is a target of the feed. The *backlog* is the records that their writers
+//! did not send at once.
 //!
 //! | module | holds |
 //! |---|---|
@@ -58,7 +60,7 @@ use super::{
     sweeper::live_nodes_of,
 };
 
-/// Changes of one queue that a status counts in one set.
+/// A status report stops counting the changes of one queue in one set at about this number.
 const COUNTED_CHANGES_MAX: u64 = 50_000;
 
 /// This node's lanes, once it has a sender.
@@ -165,7 +167,8 @@ impl ChangeFeed {
         let mut before = self.sets.now_micros();
         for queue in scan_order(&self.sets).await? {
             let target = queue.target(destination);
-            // Records move from the future to the front, so the future is read first.
+            // `undated` moves records with a future time to the front of the queue, so they are
+            // read first in order not to miss one.
             if self.oldest_in(undated::future_of(&self.sets, &target)).await?.is_some() {
                 return Ok(UNDATED_MICROS);
             }

@@ -1,8 +1,8 @@
 //! [`DestinationReach`]: whether this node is cut off from a destination.
 //!
-//! A node that cannot reach the destination marks its claims. Nodes that can reach it then ignore
-//! those claims, and take that node's turns. The marked node keeps trying too, so a wrong result
-//! only causes duplicates.
+//! A node that cannot reach the destination is *cut off*, and says so in its claims. Nodes that can
+//! reach the destination then ignore those claims, and take that node's turns. The node that is cut
+//! off keeps trying too, so a wrong result only causes duplicates.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::set::sets::Sets;
 const REUSE_MICROS: u64 = 3_000_000;
 
 /// After a failed probe, a node waits this long before it substitutes for others. If the
-/// destination itself was down, all nodes have unmarked their claims by then.
+/// destination itself was down, no claim says by then that its node is cut off.
 const RECOVERY_MICROS: u64 = 15_000_000;
 
 pub(super) struct DestinationReach {

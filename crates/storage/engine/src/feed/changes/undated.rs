@@ -20,7 +20,7 @@ pub(super) fn future_of(sets: &Sets, target: &str) -> RecordRange {
     RecordRange::of(target, CLAIM_TIME_BASE).split_at(start).1
 }
 
-/// Moves those records to the front of their queue.
+/// Moves the records of [`future_of`] to the front of their queue.
 pub(super) async fn undate_future(sets: &Sets, set: &Set, target: &str) -> Result<(), StoreError> {
     let undate = |mut record: FeedRecord| async move {
         let name = record.name.clone();

@@ -70,7 +70,8 @@ pub(super) async fn check(
             losses.push(report(&name, outcome));
         }
     }
-    // A bucket that a client has deleted during the scan has another stamp by now.
+    // Query the stamps again, so that a bucket that a client has deleted during the scan is not
+    // mistaken for one without a record.
     let stamps = cluster_stamps(sets).await;
     unregistered.retain(|id, it| it.phase == BucketPhase::Live && stamps.get(id) == Some(it));
     for stamp in unregistered.into_values() {

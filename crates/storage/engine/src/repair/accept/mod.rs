@@ -74,7 +74,7 @@ pub struct Acceptance {
 
 impl Acceptance {
     /// Plans the command from the nodes' reports. `silent` has the nodes that sent none, each with
-    /// the reason. After a restore of the whole cluster, every set is accepted.
+    /// the reason. If the whole cluster `is_restored` from a backup, the plan covers every set.
     #[dyn_async]
     pub async fn plan(
         &self,
@@ -191,7 +191,7 @@ async fn begin(all: AllDrives<'_>, has_lost_ranges: bool) -> Result<SetEpoch, St
     all.ask(&|_| DriveRequest::Member(MemberRequest::Membership)).await?;
     let issue = drives::issue_of(&SetMembership(all.set).renew_after_loss(has_lost_ranges).await?);
     if has_lost_ranges {
-        // This voids what older runs hold in the ranges (INV-FILL-1).
+        // This voids the records that older sorted runs hold in the ranges (INV-FILL-1).
         all.ask(&|_| DriveRequest::Member(MemberRequest::Fill(issue.clone()))).await?;
     }
     Ok(issue.epoch)

@@ -91,7 +91,8 @@ impl Planner<'_> {
         let mut drives = survey.refused;
         let changes: BTreeSet<_> =
             drives.iter_mut().flat_map(|drive| std::mem::take(&mut drive.changes)).collect();
-        // An intact drive still has these changes, and the comparison reports what is lost.
+        // If any drive of the set still responds, it has these changes, so they are left out here.
+        // The comparison reports what is really lost.
         let changes = changes.into_iter().filter(|_| ranges.is_empty());
         let lost_keys = survey.lost_keys.into_iter().filter(|_| !lost.is_empty());
         let lost_keys: BTreeSet<_> = lost_keys.map(|it| it.named(&names)).collect();

@@ -207,8 +207,8 @@ impl Reconciliation<'_> {
             Some(kept) => self.may_be_deleted(work, views, kept).then_some(LossKind::MaybeDeleted),
             None => has_loss.then_some(LossKind::Lost),
         };
-        // Documents are never left to the quarantine. Every change reads the document first, so an
-        // unreadable one could never be replaced.
+        // Documents are never left to the quarantine. Every change of a document reads it first, so
+        // an unreadable one could never be replaced.
         let is_document = space == Keyspace::Document;
         let quarantined = passed.iter().find(|it| !is_document && self.is_corrupt(views, it));
         let mut chosen = rest.first().or(quarantined).cloned().unwrap_or_else(|| {
@@ -222,8 +222,8 @@ impl Reconciliation<'_> {
         (chosen, loss)
     }
 
-    /// Whether a write quorum once had an entry's shards. Their remains are then kept, and the
-    /// entry is left to the quarantine (INV-ROT-1).
+    /// Whether a write quorum once had an entry's shards. If so, the remaining shards are kept, and
+    /// the entry is left to the quarantine (INV-ROT-1).
     fn is_corrupt(&self, views: &[(usize, KeyView)], candidate: &Candidate) -> bool {
         let write_quorum = self.all.set.quorum().write();
         let registers = views.iter().filter_map(|(_, it)| it.registers.get(&candidate.version));
@@ -282,8 +282,8 @@ fn tombstone(operation: OperationId, ballot: Ballot) -> Entry {
     }
 }
 
-/// Gives `entry` the lock record without which drives would not let it replace a locked entry
-/// (INV-LOCK-2).
+/// Gives `entry` a lock record if an entry that it replaces has one. Drives refuse to replace a
+/// locked entry otherwise (INV-LOCK-2).
 fn carry_lock(replaced: &[Candidate], entry: &mut Entry) {
     let lock = replaced.iter().find_map(|it| ObjectLock::read(&it.entry.metadata));
     if let (Some(lock), None) = (lock, ObjectLock::read(&entry.metadata)) {

@@ -3,8 +3,8 @@
 //!
 //! A range is *hidden* until its refill begins, and then *open* until it is filled.
 //!
-//! 1. The set gets an epoch above any under which the drive accepted what it lost, and the other
-//!    drives adopt it.
+//! 1. The set gets an epoch above any under which the drive accepted the entries that it has lost,
+//!    and the other drives adopt that epoch.
 //! 2. The drive opens the ranges. It voids its outdated records there, and accepts writes above its
 //!    floor.
 //! 3. The entries that the other drives hold in the ranges are settled and installed.

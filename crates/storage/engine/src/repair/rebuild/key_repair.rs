@@ -117,8 +117,8 @@ impl Rebuild {
         if let Some(open) = self.unrestorable_write(stamp, compared).await {
             match self.abandon(stamp, key, &open).await {
                 Ok(()) => return Box::pin(self.repair(compared)).await,
-                // With `A_v` holders, the write cannot be abandoned and still hides the previous
-                // value after the rebuild.
+                // A write with `A_v` holders cannot be abandoned, and will still hide the previous
+                // value after the rebuild. So this write is the one to report.
                 Err(_)
                     if open.holders.count()
                         >= self.set.quorum().acknowledged(open.entry.data_shards()) =>
@@ -149,8 +149,9 @@ impl Rebuild {
             .then_some(head)
     }
 
-    /// Writes the previous value above an interrupted write (INV-MEMBER-8). Readers cannot skip
-    /// that write until the new drives count, and those cannot count until the register is read.
+    /// Writes the previous value above an interrupted write (INV-MEMBER-8). This breaks a deadlock:
+    /// readers cannot skip that write until the new drives count, and the new drives cannot count
+    /// until the register can be read.
     async fn abandon(
         &self,
         stamp: BucketStamp,
@@ -221,7 +222,8 @@ impl Rebuild {
             }
         }
         parts?;
-        // A drive that holds the chosen entry but missed its Settle may lack what is below it.
+        // A drive that holds the chosen entry but missed its Settle still counts as lacking the
+        // older entries, so send it the Settle.
         slots.retain(|slot| compared.lacks_settle(*slot, candidate.entry.operation));
         if brought.is_some() && !slots.is_empty() {
             let settle = DriveRequest::Settle(Settle {
@@ -262,7 +264,8 @@ impl Rebuild {
             return Ok(false);
         };
         if copies.witnesses.intersection(copies.named).count() < quorum.read() {
-            // Otherwise this drive could become the witness that gets a live entry erased.
+            // Record that the entry was left out. A new drive could otherwise count as a witness of
+            // its deletion (see `repair::copies`), and get a live entry erased.
             let time = candidate.entry.ballot.time.0;
             let note = |record: &mut ComparisonRecord| {
                 for slot in &self.slots {

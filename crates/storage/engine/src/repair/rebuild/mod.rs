@@ -12,7 +12,7 @@
 //! | `sharing` | how all nodes work on those ranges |
 //! | `scan`, `key_repair` | one pass over one range, and the repair of one register |
 //! | `rebuild_progress` | counters and the time to completion |
-//! | `fill` | the same passes for the corrupt key ranges of a counting drive |
+//! | `fill` | a rebuild of only the corrupt key ranges of a counting drive |
 
 mod fill;
 #[cfg(test)]
@@ -54,8 +54,8 @@ use self::{
 
 use super::{quarantine::Quarantine, stamps::StampCache, throttle::Throttle};
 
-/// A node scans one range at a time for each this many registers that it may restore at once. That
-/// is one scan for each core.
+/// A node scans `Knobs::rebuilt_at_once` divided by this many ranges at once, which gives one scan
+/// for each core.
 const REGISTERS_PER_SCAN: usize = 8;
 
 /// The rebuilds of a node's drives, and the operator's control of their speed.
