@@ -1,12 +1,12 @@
 //! Admission control: limits how many requests the gateway processes at once.
 //!
 //! A request waits in a queue for its *turn*, the permit to be processed. An S3 request with a body
-//! first needs an upload slot. An anonymous request also needs a [`AnonymousPermit`] permit, which
-//! has a lower limit.
+//! first needs an upload slot. An anonymous request also needs an [`AnonymousPermit`], which has a
+//! lower limit.
 //!
 //! ```text
 //! arrives --> waits for its turn --> is processed --> its response is sent --> done
-//!             '---- an anonymous request holds its `AnonymousPermit` permit throughout ----'
+//!             '------ an anonymous request holds its `AnonymousPermit` throughout -------'
 //! ```
 //!
 //! Some bodies are read before admission, under the separate limits of

@@ -83,7 +83,8 @@ impl<T: Send + Sync + 'static> CachedCount<T> {
         if state.last.is_some() && self.clock.monotonic_micros() < state.ended + valid_micros {
             return None;
         }
-        // The task clears this itself, because the last caller may have stopped waiting for it.
+        // The task clears `counting` itself, because the last caller may have stopped waiting for
+        // it.
         Some(state.counting.get_or_insert_with(|| self.begin()).clone())
     }
 

@@ -197,8 +197,8 @@ pub fn is_bucket_name(name: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// Goal: s3s gets a target as it was sent only if rewriting would not change it. Method:
-    /// targets that differ from the rewritten one in each possible way.
+    /// A request target counts as plain only if rewriting would not change it. Each rejected target
+    /// differs from its rewritten form in another way.
     #[test]
     fn only_a_target_that_needs_no_rewriting_is_plain() {
         let is_plain = |key, uri| Resource::of("b", key).is_plain_target(&Uri::from_static(uri));

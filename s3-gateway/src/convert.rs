@@ -87,8 +87,8 @@ macro_rules! any_checksum {
 }
 pub(crate) use any_checksum;
 
-/// Returns the one checksum among `fields`. Several are refused, because only one is stored and can
-/// be compared.
+/// Returns the one checksum among `fields`. Fails if there are several, because only one is stored
+/// and can be compared.
 pub(crate) fn named_checksum(
     fields: [(Algorithm, Option<String>); 5],
 ) -> S3Result<Option<NamedChecksum>> {

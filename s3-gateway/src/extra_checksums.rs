@@ -90,8 +90,8 @@ fn element(algorithm: Algorithm) -> String {
 mod tests {
     use super::*;
 
-    /// Goal: every kind goes in and out under its own name, and the five that have a place are left alone. Method: an element
-    /// of each, there and back.
+    /// The checksum of every algorithm survives the round trip through s3s's form. The five
+    /// algorithms that s3s has fields for are not rewritten.
     #[test]
     fn every_kind_has_its_name() {
         for algorithm in Algorithm::ALL {

@@ -160,8 +160,8 @@ impl CountedBuckets {
 mod tests {
     use super::*;
 
-    /// Goal: only existing buckets are tracked, up to the limit. Method: a guessed name; requests
-    /// that fail before and after one that succeeds; a deletion; too many buckets.
+    /// A bucket is tracked only from its first successful request until its deletion, and only up
+    /// to [`BUCKETS_MAX`] buckets are tracked.
     #[test]
     fn what_is_no_bucket_is_not_counted() {
         let buckets = CountedBuckets::default();
@@ -200,7 +200,8 @@ mod tests {
         assert_eq!(counted().len(), BUCKETS_MAX);
     }
 
-    /// Goal: requests under way and the times of their answers. Method: one that makes its bucket known, then two at once.
+    /// Requests count as in flight until they end, and their times to first byte are recorded. The
+    /// first request creates the bucket's counters, and two more then run at once.
     #[test]
     fn requests_are_under_way_until_they_end() {
         let buckets = CountedBuckets::default();

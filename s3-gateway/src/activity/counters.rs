@@ -101,7 +101,7 @@ impl RequestCounters {
 mod tests {
     use super::*;
 
-    /// Goal: a time is in the bucket whose bound it does not exceed. Method: times at, below and above bounds.
+    /// A time is counted in the first bucket whose bound it does not exceed.
     #[test]
     fn times_fall_into_their_buckets() {
         let times = TimeHistogram::default();

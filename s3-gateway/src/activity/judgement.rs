@@ -83,7 +83,7 @@ impl DecisionRecorder {
         Self { activity, about: None }
     }
 
-    /// Returns a witness that records `what` as the resource, for subjects that policies have no
+    /// Returns a recorder that records `what` as the resource, for subjects that policies have no
     /// name for.
     pub(crate) fn about(self, what: &dyn fmt::Display) -> Self {
         let about = self.listens().then(|| what.to_string().into());
@@ -128,8 +128,8 @@ mod tests {
     use super::*;
     use crate::activity::Activity;
 
-    /// Goal: a request that is refused by settings which were just replaced, and then allowed by the new ones, was allowed. Method:
-    /// both decisions, with and without a listener.
+    /// A request that outdated settings refuse and newer settings allow is reported as allowed.
+    /// Without a listener, nothing is recorded.
     #[test]
     fn what_is_judged_anew_counts_anew() {
         let activity = Activity::new(Arc::new(ManualClock::at(1)), String::new());

@@ -140,8 +140,8 @@ mod tests {
         memory.note(now, status, own, || Arc::new(view));
     }
 
-    /// Goal: what stands out is remembered within the bounds, however much there is of the rest. Method: more quick requests
-    /// than are kept around a slow one, more failures than are kept, and a quarter of an hour.
+    /// A slow request is kept among many quick ones, the history stays within its limits, and
+    /// requests expire after 15 minutes.
     #[test]
     fn what_stands_out_is_remembered() {
         let memory = RequestHistory::default();

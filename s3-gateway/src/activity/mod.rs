@@ -66,7 +66,8 @@ const BACKLOG_MAX: usize = 4096;
 /// kept in memory.
 const TEXT_BYTES_MAX: usize = 4096;
 
-/// The address that a request's connection came from. The listener adds it to the request's extensions.
+/// The address that a request's connection came from. The HTTP server adds it to the request's
+/// extensions.
 #[derive(Debug, Clone, Copy)]
 pub struct ClientAddress(pub IpAddr);
 
@@ -249,7 +250,8 @@ impl RequestActivity {
     /// As [`Self::name`], and also counts the request under its bucket.
     pub(crate) fn set_operation_and_bucket(&self, operation: &'static str, bucket: Option<&str>) {
         self.name(operation);
-        // A second slot could not be stored, and would count as in flight forever.
+        // Take a slot only once. A second slot could not be stored, and would count as in flight
+        // forever.
         let bucket = bucket.filter(|_| self.bucket.get().is_none());
         if let Some(place) = bucket.and_then(|bucket| self.all.buckets.place(bucket, operation)) {
             let _ = self.bucket.set(place);

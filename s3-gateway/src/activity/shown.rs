@@ -126,8 +126,8 @@ pub(crate) fn path(path: &str) -> Cow<'_, str> {
 mod tests {
     use super::*;
 
-    /// Goal: nobody learns from a log how to be somebody else, and operators see what was asked for. Method: queries of all
-    /// kinds; the names of secrets that this product knows, and of one that it does not.
+    /// Harmless query values are shown. Credentials and the values of unknown parameters are
+    /// redacted.
     #[test]
     fn only_harmless_values_are_shown() {
         let rows = [
@@ -155,8 +155,8 @@ mod tests {
         }
     }
 
-    /// Goal: a signed URL is no key to a reader either where its query became a part of the name, and other names are whole.
-    /// Method: such URLs as clients escape them, and names with question marks.
+    /// The credentials of a presigned URL are redacted if its query has become part of the key.
+    /// Other names with a question mark are unchanged.
     #[test]
     fn no_signature_is_shown_in_a_name() {
         for (text, shown) in [

@@ -36,7 +36,7 @@ pub struct KeptSetting {
     pub setting: &'static str,
     /// Its file in an archive.
     pub file: &'static str,
-    /// Its field in MinIO's import report, which has none for some settings.
+    /// Its field in MinIO's import report; `None` if that report has no field for the setting.
     pub field: Option<&'static str>,
 }
 
@@ -107,7 +107,7 @@ impl BucketDocuments<'_> {
     /// As [`Self::write`], but stores nothing. The bucket does not have to exist.
     ///
     /// # Errors
-    /// Those that the setting's PUT operation has for the document.
+    /// The errors with which the setting's PUT operation rejects the document.
     #[dyn_async]
     pub async fn check(
         &self,

@@ -130,8 +130,8 @@ pub struct AdminRequestBody {
 }
 
 impl AdminRequestBody {
-    /// Reads and verifies the body, and holds memory for `copies` of it. Returns `None` if it is
-    /// longer than `bytes_max`.
+    /// Reads and verifies the body, and reserves `copies` times its length in memory. Returns
+    /// `None` if it is longer than `bytes_max`.
     ///
     /// # Errors
     /// When the body does not match its signature, or the node has no memory for it.
@@ -143,7 +143,7 @@ impl AdminRequestBody {
         self.held.collect(&mut self.incoming, bytes_max, copies).await
     }
 
-    /// Holds memory for what the body unpacks to.
+    /// Reserves memory for the unpacked content of the body.
     ///
     /// # Errors
     /// When the node has no memory for it.

@@ -48,7 +48,7 @@ impl<'a> UserReach<'a> {
     }
 
     /// The prefixes in a bucket that the sender may list, and the directories in which they may
-    /// read or write. The same one can occur twice.
+    /// read or write. The result can contain duplicates.
     pub fn prefixes(
         &self,
         bucket: &str,

@@ -395,8 +395,8 @@ mod tests {
         [out, b"\r\n".to_vec()].concat()
     }
 
-    /// Goal: a signed chunk takes the bytes that it has, and those of a client that waits are not held. Method: a chunk
-    /// that comes byte by byte; the client pauses, and ends the chunk rightly or wrongly.
+    /// A signed chunk that arrives byte by byte is buffered compactly, and is passed on when its
+    /// client pauses. Its signature is still verified at its end.
     #[test]
     fn what_is_held_of_chunks_is_bounded() {
         let data = vec![b'x'; 5000];
@@ -417,8 +417,8 @@ mod tests {
         }
     }
 
-    /// Goal: a long chunk is not held, whatever comes before and behind it, and is verified. Method: a short one, a long
-    /// one and a short one; then the same with a byte changed.
+    /// A long chunk between two short ones is decoded in order, and is refused if one of its bytes
+    /// is changed.
     #[test]
     fn long_chunks_pass() {
         let long = vec![b'l'; GROUP_BYTES + 1];
@@ -437,7 +437,8 @@ mod tests {
         assert_eq!(read(&body, 1000, Some(chain()), false), Err("SignatureDoesNotMatch"));
     }
 
-    /// All data of a body that comes in two pieces, its trailer `a`, or the code of the refusal.
+    /// Decodes a body that arrives in two pieces, split at `cut`. Returns its data followed by the
+    /// value of its trailer `a`, or the error code.
     fn read(body: &[u8], cut: usize, chain: Option<Chain>, trailers: bool) -> Result<String, &str> {
         let mut chunked = AwsChunkedBody::new(s3s::Body::empty(), chain, trailers);
         let (left, right) = body.split_at(cut);
@@ -454,8 +455,8 @@ mod tests {
         }
     }
 
-    /// Goal: a body is the same wherever the network cuts it, with and without signatures and trailers. Method: cut each
-    /// everywhere.
+    /// A body decodes to the same data wherever the network splits it, with and without signatures
+    /// and trailers.
     #[test]
     fn bodies_are_cut_anywhere() {
         let plain = b"3\r\nabc\r\n4\r\ndefg\r\n0\r\nA: 1\r\n\r\n".to_vec();
@@ -471,7 +472,7 @@ mod tests {
         }
     }
 
-    /// Goal: no byte of a signed body can be another one, and none can lack. Method: change each, and end after each.
+    /// A signed body is refused if one of its bytes is changed, or if it is truncated.
     #[test]
     fn signed_bodies_are_whole_or_refused() {
         let body = signed(Some("a:1"));
@@ -486,7 +487,7 @@ mod tests {
         }
     }
 
-    /// Goal: nonsense is refused, and nothing unbounded is held. Method: one of each kind.
+    /// Malformed framing, overlong lines, overlong trailers and a missing final chunk are refused.
     #[test]
     fn nonsense_is_refused() {
         let lines = [&b"zz\r\n"[..], b"+3\r\nabc\r\n", b"3\r\nabcd\r\n", &[b'1'; 2000]];

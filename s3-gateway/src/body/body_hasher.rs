@@ -193,8 +193,8 @@ fn lost() -> StoreError {
 mod tests {
     use super::*;
 
-    /// Goal: where the bytes are hashed does not show. Method: bodies around every threshold, cut
-    /// unevenly, against one pass.
+    /// The hashes are the same on whichever thread they are computed. Bodies with sizes around the
+    /// thresholds are pushed in uneven pieces, and compared with hashing in a single pass.
     #[tokio::test]
     async fn inline_and_offloaded_hashes_agree() {
         let sizes = [0, 1, 262_144, 262_145, 800_000, 9_000_000];

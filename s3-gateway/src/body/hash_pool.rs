@@ -56,8 +56,8 @@ const BACKLOG_BYTES_MIN: usize = 2 * RIPE_BYTES;
 const LAST_BYTES: usize = 64 << 10;
 
 /// The target number of lanes for each processor, over all workers. A worker's throughput grows
-/// with its lanes, up to 6 GB/s with 16. So it takes more workers to keep up with the network if
-/// each has few lanes. If each has many, fewer workers keep their lanes fuller.
+/// with its lanes, up to 6 GB/s with 16. If a worker has few lanes, more workers are needed to keep
+/// up with the network. If it has many, a smaller number of workers keeps the lanes fuller.
 const LANES_A_PROCESSOR: usize = 2;
 
 /// Each body gets its own worker while there are at least this many processors for each body.
@@ -72,7 +72,7 @@ pub(crate) struct HasherGone;
 /// A body's hash state, and the bytes that it has yet to hash.
 #[derive(Default)]
 struct BodyState {
-    /// `None` while a worker has them.
+    /// The hash state; `None` while a worker has it.
     hashes: Option<Box<Digester>>,
     waiting: VecDeque<Bytes>,
     waiting_bytes: usize,
@@ -257,8 +257,8 @@ impl HashPool {
         if (1..=self.lone_bodies_max).contains(&bodies) {
             (bodies, 1)
         } else if bodies > 0 && self.lone_bodies_max > 0 {
-            // Packing these into fewer workers would lower the total rate. Rounding the lanes down
-            // keeps every worker busy, and the remaining bodies take turns.
+            // Packing these bodies into fewer workers would lower the total rate. Rounding the
+            // lanes down keeps every worker busy, and the remaining bodies wait for a free lane.
             let lanes = (bodies / self.lone_bodies_max).min(self.lanes_max);
             (self.lone_bodies_max.max(self.workers_max), lanes)
         } else {
@@ -385,10 +385,10 @@ impl HashLane {
 
 struct HashWorker {
     pool: &'static HashPool,
-    /// Whether the worker is included in [`HashQueue::workers`]. After a panic, it is until it is
-    /// dropped.
+    /// Whether the worker is included in [`HashQueue::workers`]. A worker that panics stays
+    /// included until it is dropped.
     counted: bool,
-    /// Whether there are more bodies than lanes. Bodies then take turns.
+    /// Whether there are more bodies than lanes. Bodies then use the lanes in rotation.
     others_wait: bool,
 }
 

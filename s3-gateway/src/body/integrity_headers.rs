@@ -65,8 +65,8 @@ pub(crate) fn header_name(algorithm: Algorithm) -> &'static str {
     }
 }
 
-/// The checksum of the whole object in the headers of a multipart request. Several are refused,
-/// because only one is stored and can be compared.
+/// The checksum of the whole object in the headers of a multipart request. A request with several
+/// checksums is refused, because only one is stored and can be compared.
 pub(crate) fn named(headers: &HeaderMap) -> S3Result<Option<NamedChecksum>> {
     let mut found = Algorithm::ALL.into_iter().filter_map(|algorithm| {
         let value = text(headers, header_name(algorithm))?.to_owned();

@@ -139,7 +139,8 @@ mod tests {
 
     use super::*;
 
-    /// A body of pieces of 1 MiB that counts those taken from it; after them it ends, or falls silent.
+    /// A body of 1 MiB pieces that counts in `taken` how many were read. After the last piece, it
+    /// ends or stays pending forever.
     fn body(pieces: usize, ends: bool, taken: &Arc<AtomicUsize>) -> s3s::Body {
         let taken = Arc::clone(taken);
         let pieces = stream::iter(0..pieces).map(move |_| {
@@ -151,9 +152,9 @@ mod tests {
         StreamingBlob::wrap(pieces.chain(last)).into()
     }
 
-    /// Goal: the rest is read to its end, to the bound, or until the time is over, and never of a client that waits to
-    /// be asked; places come back. Method: bodies that count what is taken from them, dropped after one piece or
-    /// unread.
+    /// A dropped body is drained until it ends or reaches the byte or time limit, and its permits
+    /// are then returned. It is not drained if its client still waits for `100 Continue`, or if no
+    /// permit is free.
     #[tokio::test(start_paused = true)]
     async fn the_rest_is_read_within_bounds() {
         let places = Arc::new(Semaphore::new(1));

@@ -126,8 +126,8 @@ impl Drop for HeldBytes {
 mod tests {
     use super::*;
 
-    /// Goal: no holder gets the whole budget, and released bytes can be reserved again. Method: one
-    /// holder reserves all it can in small pieces, over many requests; then a second one does.
+    /// No holder gets the whole budget, even over many requests, and released bytes can be reserved
+    /// again.
     #[test]
     fn whoever_holds_much_leaves_room() {
         let budget = MemoryBudget::new(1_000);

@@ -28,7 +28,8 @@ pub(crate) struct ReplayableBody {
 struct BodyRecording {
     /// `None` once it has ended.
     source: Option<UploadBody>,
-    /// A copy, because each chunk may keep a much larger buffer of its connection alive.
+    /// The bytes read so far. They are copied, because each chunk may keep a much larger buffer of
+    /// its connection alive.
     bytes: Vec<u8>,
     error: Option<StoreError>,
     digest: BodyDigest,

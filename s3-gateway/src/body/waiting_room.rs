@@ -103,9 +103,8 @@ impl Drop for RoomPermit<'_> {
 mod tests {
     use super::*;
 
-    /// Goal: a new body always gets a slot, at the expense of the client with the most slots.
-    /// Method: a full room, in which one client has the most slots, and one of those has received
-    /// data.
+    /// A new body always gets a slot. The client with the most slots loses the body that has
+    /// received no data for the longest time.
     #[tokio::test]
     async fn who_was_silent_for_longest_makes_room() {
         let room = WaitingRoom::new(4);

@@ -215,8 +215,8 @@ mod tests {
         {"allowed_methods": ["GET"], "allowed_origins": ["prefix*", "over*erlap"]},
         {"allowed_methods": ["PUT"], "allowed_origins": ["*.put"]}]"#;
 
-    /// Goal: a script of a site that a rule names sees answers, and no other. Method: origins at the edges of patterns, with the
-    /// method of the request and with one that it names; each as an actual request and as a preflight request.
+    /// Only the origins and methods that a rule names get CORS headers, in both actual and
+    /// preflight requests. The origins test the edge cases of the patterns.
     #[test]
     fn origins_and_methods() {
         let rules = rules(PATTERNS);
@@ -257,8 +257,8 @@ mod tests {
         assert_eq!(CorsRules::default().answer(&Method::GET, &headers(&[("origin", "a")])), None);
     }
 
-    /// Goal: everything that a rule says reaches the browser, and credentials only go to sites that are named. Method: a rule
-    /// with all fields, asked by a site that it names and by another.
+    /// All fields of a rule appear in the response. Credentials are allowed for an origin that the
+    /// rule names, but not for one that matches only `*`.
     #[test]
     fn whole_answers() {
         let rules = rules(
@@ -289,7 +289,7 @@ mod tests {
         assert_eq!(answer("https://b.example"), expected);
     }
 
-    /// Goal: a refused preflight request says what is wrong as S3 does, and what to change. Method: each way to be refused.
+    /// A refused preflight request gets S3's error and, if no rule matches, the reason.
     #[test]
     fn refusals() {
         let some = rules(

@@ -94,7 +94,7 @@ impl CorsRules {
     }
 
     /// The rules for buckets without their own: scripts of these origins may send any request and
-    /// read all response headers, as with MinIO. There are no rules without origins.
+    /// read all response headers, as with MinIO. If `allowed_origins` is empty, there are no rules.
     pub(crate) fn for_origins(allowed_origins: Vec<String>) -> Self {
         if allowed_origins.is_empty() {
             return Self::default();
@@ -213,7 +213,7 @@ mod tests {
         }
     }
 
-    /// Goal: what S3 refuses is refused with its code and message. Method: one fault at a time.
+    /// Invalid rules are refused with S3's code and message. Each case has one fault.
     #[test]
     fn new_rules_are_checked() {
         let good = || rule("https://*.example.com", "GET");
@@ -272,8 +272,8 @@ mod tests {
         assert!(CorsRules::new(vec![most; 100]).is_ok());
     }
 
-    /// Goal: a bucket's record is read whatever node wrote it, and clients get back what they sent. Method: the stored text
-    /// of today, one of a newer node, and a configuration there and back.
+    /// Rules keep their stored format, are still read if a newer node has added fields, and are
+    /// returned to clients as they were sent.
     #[test]
     fn rules_are_kept_as_they_came() {
         let configuration = CORSConfiguration {

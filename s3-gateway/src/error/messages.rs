@@ -119,8 +119,7 @@ pub(crate) fn message_and_detail<'t>(code: &str, text: &'t str) -> (&'t str, Opt
 mod tests {
     use super::*;
 
-    /// Goal: a client that knows AWS's message reads it, and a person loses nothing of ours. Method: each way to say an
-    /// error.
+    /// The message is AWS's if there is one, and this server's explanation is kept as the detail.
     #[test]
     fn sentences_are_awss_and_details_ours() {
         let key = "The specified key does not exist.";

@@ -239,7 +239,7 @@ pub(crate) fn cut_off(error: &StdError) -> StoreError {
 mod tests {
     use super::*;
 
-    /// Goal: a retryable error is a 503, with the set and the drives in the message.
+    /// A missing quorum is a 503, with the set and the drives in the message.
     #[test]
     fn below_quorum_names_set_and_drives() {
         let error = StoreError::BelowQuorum {

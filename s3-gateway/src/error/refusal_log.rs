@@ -143,8 +143,8 @@ fn log(line: impl FnOnce(&RequestInfo, u64)) {
 mod tests {
     use super::*;
 
-    /// Goal: so many lines in a window, and none of the others is forgotten. Method: thirty at once, then
-    /// one in the next window, and one more.
+    /// A window admits [`LINES_MAX`] lines, and the next admitted line reports how many were
+    /// suppressed.
     #[test]
     fn lines_are_bounded_and_those_left_out_are_counted() {
         let mut window = LogWindow::default();
@@ -155,8 +155,7 @@ mod tests {
         assert_eq!(window.admit(begun + WINDOW_MICROS), Some(11));
         assert_eq!(window.admit(begun + WINDOW_MICROS), Some(0));
     }
-    /// Goal: one request cannot fill the log. Method: a long path with a character that straddles
-    /// the limit.
+    /// A long path is truncated at a character boundary, so that one request cannot fill the log.
     #[test]
     fn long_texts_are_cut() {
         assert_eq!(cut("/a"), "/a");

@@ -1,7 +1,7 @@
 //! Parses the conditional headers of a request, as the client sent them.
 //!
 //! ETags come alone or in lists (RFC 9110, 13.1.1 and 13.1.2). As in S3, their quotes are optional.
-//! Dates have three formats (5.6.7), and a condition with an invalid date is ignored (13.1.3,
+//! Dates have three formats (5.6.7), and a read ignores a condition with an invalid date (13.1.3,
 //! 13.1.4).
 
 use std::time::UNIX_EPOCH;
@@ -133,7 +133,7 @@ fn parsed_date(value: &HeaderValue) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// Goal: one tag or many, as they are written. Method: a table; `None` is refused.
+    /// ETags are parsed alone and in lists. `None` in the table means that the text is refused.
     #[test]
     fn tags_alone_and_in_lists() {
         let rows: [(&str, Option<&[&str]>); 10] = [
@@ -157,7 +157,7 @@ mod tests {
         assert_eq!(parsed_tags(" * "), Some(EtagCondition::Any));
     }
 
-    /// Goal: three forms are one date, all else is none. Method: the example of RFC 9110.
+    /// The three formats of RFC 9110's example give the same date, and other text gives none.
     #[test]
     fn dates_in_three_forms() {
         let of = |text| parsed_date(&HeaderValue::from_static(text));

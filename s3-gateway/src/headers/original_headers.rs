@@ -245,7 +245,7 @@ mod tests {
         misread(method, &headers).next().is_some()
     }
 
-    /// Goal: only headers that s3s would misread get stand-ins. Method: a table.
+    /// Only headers that s3s would misread get stand-ins.
     #[test]
     fn what_goes_round() {
         let (get, put) = (Method::GET, Method::PUT);
@@ -279,8 +279,8 @@ mod tests {
         assert_eq!(misread(&Method::GET, &HeaderMap::new()).count(), 0);
     }
 
-    /// The story: s5cmd copied another object than it was told to, and deleted the right one. Goal: the source of a
-    /// copy is the one that AWS reads. Method: ways to write one object, and texts that name none.
+    /// A copy source names the same object as at AWS, however it is encoded. Otherwise s5cmd would
+    /// copy the wrong object, and then delete the right one.
     #[test]
     fn sources_of_copies() {
         for (sent, expected) in [

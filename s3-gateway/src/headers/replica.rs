@@ -62,7 +62,8 @@ pub(crate) fn described(
     headers: &HeaderMap,
 ) -> S3Result<Replica> {
     let order = order(headers)?;
-    // The next receiver of this version would refuse a later Last-Modified.
+    // Cap the default Last-Modified, because the next receiver of this version would refuse a time
+    // after 2099.
     let order_micros = order.micros().min(NANOS_MAX / 1000 - 1);
     Ok(Replica {
         version,
@@ -104,7 +105,8 @@ fn order(headers: &HeaderMap) -> S3Result<HybridTime> {
         return Ok(HybridTime(exact));
     }
     let nanos = nanos(headers, ORDER)?.ok_or_else(|| missing(ORDER))?;
-    // The counter below the microseconds has room for the nanoseconds.
+    // A hybrid time has a counter below its microseconds, which is large enough to store the
+    // nanoseconds.
     Ok(HybridTime(HybridTime::from_micros(nanos / 1000).0 + nanos % 1000))
 }
 

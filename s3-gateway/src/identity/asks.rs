@@ -202,8 +202,8 @@ mod tests {
     use super::*;
     use crate::query::pairs;
 
-    /// Goal: a request asks for all that it does. Method: requests whose headers and parameters do more than their
-    /// operation says.
+    /// A request also needs the actions that its headers and parameters imply, besides that of its
+    /// operation.
     #[test]
     fn every_part_of_a_request_is_asked_for() {
         let object = Resource::of("b", "k/1");

@@ -57,7 +57,7 @@ pub(crate) struct RequestAuthorizer {
 }
 
 impl RequestAuthorizer {
-    /// Creates the authority for a request that needs all of `asked`, with its main action first.
+    /// Creates the authorizer for a request that needs all of `asked`, with its main action first.
     pub(crate) fn new(
         authorizer: Arc<Authorizer>,
         caller: Caller,
@@ -557,8 +557,9 @@ fn allows(acl: Acl, asked: &RequiredAction, is_anonymous: bool) -> bool {
 #[dyn_async]
 impl AuthorizationHook for RequestAuthorizer {
     async fn check(&self, bucket: &str, settings: &Arc<BucketSettings>) -> Result<(), StoreError> {
-        // Earlier decisions are obsolete, because even a refused request comes back here if there
-        // are newer settings. A bulk delete has no `asked`, and keeps its per-key decisions.
+        // Discard the earlier decisions, because this hook is called again under newer settings,
+        // even for a request that it has refused. A bulk delete has no `asked`, and keeps its
+        // per-key decisions.
         if !self.asked.is_empty() {
             self.witness.forget();
         }

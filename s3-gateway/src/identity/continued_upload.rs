@@ -1,7 +1,7 @@
 //! The encryption of a multipart upload, as policy conditions see it in a part or a completion.
 //!
-//! Clients send the encryption headers only when they create an upload, so the values come from
-//! its record. That is read only if a condition asks for them.
+//! Clients send the encryption headers only when they create an upload, so the values come from the
+//! upload's record. The record is read only if a condition needs one of them.
 
 use std::sync::OnceLock;
 

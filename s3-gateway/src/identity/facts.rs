@@ -428,7 +428,8 @@ mod tests {
 
     const NOW: u64 = 1_900_000_000_000_000;
 
-    /// A temporary key of alice, who is in a group, with all that an identity provider can say.
+    /// Temporary credentials of alice, who is in a group, with every claim that an identity
+    /// provider can supply.
     fn alice() -> (Directory, Caller) {
         let mut directory = Directory::new(&["root-user"]);
         let (user, secret) = ("alice".to_owned(), Some(Secret::new("secret-of-alice".to_owned())));
@@ -454,8 +455,9 @@ mod tests {
         (directory, Caller::Session(Arc::new(session.expect("it is open"))))
     }
 
-    /// Goal: no policy waits for what never comes. Method: each key that new policies can ask for, in a policy that allows the
-    /// requests which have it, and a request with everything that a request can have.
+    /// Every condition key that a new policy may use has a value in some request. For each key, a
+    /// policy that requires the key is evaluated against a request that has all headers and
+    /// parameters.
     #[test]
     fn requests_have_every_key_that_policies_can_ask_for() {
         let named = keys::all().filter_map(|key| key.strip_prefix("s3:"));

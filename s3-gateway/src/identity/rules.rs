@@ -128,7 +128,7 @@ impl RuleCache {
 mod tests {
     use super::*;
 
-    /// Goal: a setting that cannot be read lets nobody in. Method: one of each kind damaged.
+    /// A setting that cannot be parsed is recorded in `flaw`, which locks users out of the bucket.
     #[test]
     fn damaged_settings_are_told() {
         let of = |name: &str, text: &str| {

@@ -37,7 +37,8 @@ pub struct SignInThrottle {
 }
 
 impl SignInThrottle {
-    /// Counts an attempt as a failure. The error is the number of seconds to wait.
+    /// Admits a sign-in attempt, and counts it as a failure until [`Self::refund`] is called. If a
+    /// limit is reached, the error is the number of seconds to wait.
     pub fn admit(&self, client: IpAddr, access_key: &str, now: u64) -> Result<(), u64> {
         let client = client_prefix(client);
         let key = self.hasher.hash_one(access_key);

@@ -50,7 +50,7 @@ fn owner_id<'a>(root: &'a str, name: &'a str) -> Cow<'a, str> {
 mod tests {
     use super::*;
 
-    /// Goal: buckets show whose they are, also those of a user who is called as root is shown. Method: both, and another user.
+    /// A user whose name equals root's owner ID gets a different owner ID.
     #[test]
     fn root_and_a_user_of_that_name_have_two_ids() {
         let ids = ["", "root", "alice"].map(|name| owner_id("root", name).into_owned());

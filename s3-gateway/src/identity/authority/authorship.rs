@@ -27,7 +27,7 @@ pub(crate) fn name_of(lasting: &str) -> &str {
 }
 
 impl RequestAuthorizer {
-    /// The lasting name of the sender; `None` if [`Self::user`] is.
+    /// The lasting name of the sender; `None` if [`Self::user`] returns `None`.
     pub(crate) async fn initiator(&self) -> Result<Option<String>, StoreError> {
         let Some(name) = self.user().await? else { return Ok(None) };
         let directory = self.authorizer.users.directory().await?;

@@ -31,12 +31,13 @@ const TURN_POLL: Duration = Duration::from_millis(5);
 /// How often a paused repair checks whether it may continue.
 const PAUSE_POLL: Duration = Duration::from_millis(200);
 
-/// Repairs that have fallen behind their rate limit may catch up by this much time. A timer can
-/// fire late by more than a small register takes.
+/// Repairs that have fallen behind their rate limit may catch up by this much time. Otherwise small
+/// registers could not reach the rate, because a timer can fire later than one of them takes.
 const CATCH_UP_MICROS: u64 = 100_000;
 
 /// While there are clients, the number of large bodies that are restored at once is divided by
-/// this, which leaves one for every two cores. Each causes a burst of traffic that delays requests.
+/// this, which leaves one body for every two cores. Each restore causes a burst of traffic that
+/// delays requests.
 const CLIENTS_FACTOR: usize = 16;
 
 /// Without congestion, a restore takes at most this long, plus the time for its bytes.
@@ -71,7 +72,7 @@ pub(crate) struct Throttle {
     bodies_kib: usize,
     /// On the monotonic clock: until then this node counts as serving clients.
     local_clients_until: AtomicU64,
-    /// The same for other nodes.
+    /// As `local_clients_until`, for the clients of other nodes.
     remote_clients_until: AtomicU64,
 }
 
@@ -131,8 +132,8 @@ fn body_cost(capacity: usize, at_once: usize, size: u64) -> usize {
     share.max(2 * kib).min(capacity / 5 * fifths).max(1)
 }
 
-/// Twice the time that congestion has added to a restore. On congested links, repairs therefore run
-/// for a third of the time.
+/// The rest after a restore: twice the time that congestion has added to the restore. On congested
+/// links, repairs therefore run for about a third of the time.
 fn rest_after(size: u64, took: Duration) -> Duration {
     let expected = RESTORE_LATENCY + Duration::from_micros(size / RESTORE_BYTES_PER_MICRO);
     (2 * took.saturating_sub(expected)).min(REST_MAX)
@@ -140,7 +141,7 @@ fn rest_after(size: u64, took: Duration) -> Duration {
 
 impl Throttle {
     pub(crate) fn new(sets: &Sets, admission: Arc<Admission>) -> Self {
-        // The rest is reserved for requests that finish another node's write.
+        // The remaining quarter is reserved for requests that finish another node's write.
         let bodies_kib = (sets.seams.knobs.restored_bytes_max / 4 * 3 / 1024).clamp(1, 1 << 28);
         Self {
             admission,
@@ -253,8 +254,8 @@ impl Throttle {
 mod tests {
     use super::*;
 
-    /// Goal: repairs use idle capacity, yield to clients, and never stop. Method: few and many
-    /// client requests, on large and small nodes.
+    /// Repairs use idle capacity, yield to client requests, and never stop, on both large and small
+    /// nodes.
     #[test]
     fn clients_come_first() {
         let widths = [0, 8, 24, 120, 5_000].map(|requests| width(256, requests));
@@ -277,8 +278,8 @@ mod tests {
         assert_eq!([5, 40, 200, 60_000].map(rest), [0, 0, 320, 1_000]);
     }
 
-    /// Goal: a rebuild brings what its bound allows, no more and hardly less, of small registers as of large ones. Method: a minute by
-    /// a timer that counts in milliseconds, as tokio's does.
+    /// Repairs reach their rate limit without exceeding it, for both small and large registers. The
+    /// test simulates one minute with a timer that has millisecond resolution, as tokio's does.
     #[test]
     fn a_bound_is_kept_and_reached() {
         const RATE: u64 = 100_000_000;
@@ -295,7 +296,8 @@ mod tests {
         }
     }
 
-    /// Goal: an operator's orders hold at once. Method: a pause, and a bound that is lifted behind a register of hours.
+    /// A pause takes effect at once. So does lifting the rate limit, even after a register that has
+    /// used up hours of the rate.
     #[test]
     fn orders_hold_at_once() {
         let mut bounds = RepairLimits { paused: true, ..RepairLimits::default() };

@@ -29,9 +29,10 @@ const SLOWEST_BYTES_PER_SECOND: u64 = 4 << 20;
 /// Why a node heals a repair record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum HealClaim {
-    /// It has the first online drive that holds the entry, or an operator has requested the pass.
+    /// The node has the first online drive that holds the entry, or an operator has requested the
+    /// pass.
     Responsible,
-    /// Its own drive lacks this shard, which may be unknown to the other drives.
+    /// The node's own drive lacks this shard, which the other drives may not know.
     OwnShard(u8),
     /// The responsible node has healed nothing for this long.
     Stalled(Duration),
@@ -76,8 +77,8 @@ impl WorkItem<'_> {
         let seal = OperationId::draw(self.set.drives.random.as_ref());
         let target = Target::Version(self.item.version);
         match self.set.resolve(self.scope, &route, target, ResolveMode::Sweep(seal)).await {
-            // A part of an upload that is not open is left to the completion or the cleanup after
-            // it.
+            // A part of an upload that is no longer in progress is left to the upload's completion,
+            // or to the cleanup that follows it.
             Err(StoreError::UploadNotOpen) => Ok(ItemOutcome::Later),
             outcome => outcome.map(|_| ItemOutcome::Done),
         }
@@ -157,7 +158,8 @@ impl HealOptions<'_> {
     ) -> Result<bool, StoreError> {
         Ok(match self.claim {
             HealClaim::Responsible => false,
-            // If no drive lists this one as a holder, the holders have repair records for it.
+            // If no drive lists this node's drive as a holder, the holders have repair records for
+            // the shard, and their nodes heal it.
             HealClaim::OwnShard(shard) => Box::pin(EntryCopies::read(register))
                 .await?
                 .is_some_and(|copies| !copies.named.has(shard)),
@@ -236,8 +238,8 @@ mod tests {
         }
     }
 
-    /// Goal: a tombstone goes only when no drive can hold anything below it (INV-PURGE-1). Method: the
-    /// table of what three drives may show.
+    /// A tombstone is purged only when no drive can still hold an older entry (INV-PURGE-1). The
+    /// cases are the states that three drives may report.
     #[test]
     fn a_tombstone_is_purged_only_when_every_drive_has_held_it() {
         let (full, none) = (HolderMask(0b111), KeyView::default());

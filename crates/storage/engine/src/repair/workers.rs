@@ -362,9 +362,9 @@ impl SetPass<'_> {
         }
     }
 
-    /// Leaves the tombstones in open windows for later, because a mover needs them to find the
-    /// traces of earlier copies (INV-MOVE-4). The windows are read after the tombstones were
-    /// listed.
+    /// Leaves the tombstones in the open windows of pool moves (see `moves`) for later, because a
+    /// mover needs them to find the traces of earlier copies (INV-MOVE-4). The windows are read
+    /// after the tombstones were listed.
     async fn drop_moving(&mut self, page: &mut Vec<PendingItem>) {
         let listed = page.len();
         match open_windows(&self.workers.buckets).await {
@@ -381,7 +381,8 @@ impl SetPass<'_> {
         self.sum.left += (listed - page.len()) as u64;
     }
 
-    /// Heals from the repair records of one drive, as far as its [`Backlog`] says.
+    /// Heals from the repair records of one drive. Its [`Backlog`] decides which records this pass
+    /// reads.
     async fn heal(&mut self, slot: usize, backlog: &mut Backlog) {
         if planted(Bug::RepairsDropped) {
             return;
@@ -614,7 +615,7 @@ impl RepairJob for SetWorker {
             let reach = if is_sweep { PassScope::Sweep } else { PassScope::Own };
             workers.pass(self.kind, set, self.node, reach, &mut self.backlogs, &mut pass).await;
         }
-        // The quarantine covers all sets, so one of them retries it.
+        // The quarantine covers all sets, so only the healer of the first set retries it.
         if self.kind == WorkerKind::Heal && is_sweep && self.set.get() == 0 {
             workers.retry_quarantine().await;
         }
@@ -625,7 +626,8 @@ impl RepairJob for SetWorker {
         pass.error.map_or(Ok(()), Err)
     }
 
-    /// Each attempt on a tombstone that cannot be purged yet costs a request to every drive.
+    /// The purger backs off, because each attempt on a tombstone that cannot be purged yet costs a
+    /// request to every drive.
     fn backs_off(&self) -> bool {
         self.kind == WorkerKind::Purge && self.is_futile
     }

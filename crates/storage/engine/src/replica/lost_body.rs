@@ -40,9 +40,9 @@ pub(crate) async fn find_lost(
     Ok(is_lost.then_some((found, stored)))
 }
 
-/// Replaces the lost body of the stored copy with that of `draft`. This is a revision, so the order
-/// and the lock stay. Fails with [`VERSION_EXISTS`] if the body is not lost, or has another size or
-/// ETag.
+/// Replaces the unrecoverable body of the stored copy with the body of `draft`. This is a revision,
+/// so the order and the lock stay. Fails with [`VERSION_EXISTS`] if the stored body is recoverable,
+/// or if the two bodies differ in size or ETag.
 #[dyn_async]
 pub(super) async fn restore_body(
     replica: &Replica,

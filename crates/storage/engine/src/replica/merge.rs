@@ -1,7 +1,8 @@
 //! Merges the tags, ACL and lock of two copies of a version.
 //!
-//! The values of each attribute have one total order, which starts with the time of their change.
-//! Both sides therefore end with the same value, in whatever order requests arrive (INV-REPLICA-4).
+//! The values of each attribute have one total order, which compares the times of their changes
+//! first. Both sides therefore end with the same value, in whatever order requests arrive
+//! (INV-REPLICA-4).
 
 use holdfast_engine_api::{
     ObjectMeta, StoreError,
@@ -12,8 +13,8 @@ use holdfast_types::{Retention, RetentionMode};
 
 use super::{VERSION_EXISTS, check_age};
 
-/// Raises the time of the attribute that a local revision sets, even if the clock is behind that
-/// time.
+/// Advances the change time of the attribute that a local revision sets. The new time is later than
+/// the old one, even if the clock is behind.
 pub(crate) fn raise_times(revision: &Revision, meta: &mut ObjectMeta, now_micros: u64) {
     let written = meta.modified_micros;
     let raise = |time: &mut u64| *time = now_micros.max(written.max(*time) + 1);
@@ -46,7 +47,8 @@ pub(crate) fn merged(
         return Err(StoreError::NoSuchVersion);
     }
     let mut meta = old.clone();
-    // Headers and user metadata have no time, so only a replica takes them, never the original.
+    // Headers and user metadata have no change time, so they are overwritten only in a replica,
+    // never in the original.
     if let Some(sent) = metadata.filter(|_| old.origin.is_some()) {
         meta.headers.clone_from(&sent.headers);
         meta.user.clone_from(&sent.user);
@@ -61,8 +63,9 @@ pub(crate) fn merged(
     if meta == *old { Err(VERSION_EXISTS) } else { Ok(meta) }
 }
 
-/// MinIO sends no time for an attribute that it never had, and its releases of 2023 send none with
-/// any change. Such a value wins over a change with a time only if it sets tags or adds protection.
+/// Fills in the change times that MinIO left out. MinIO sends no time for an attribute that it
+/// never had, and its releases of 2023 send no time with any change. A value without a time wins
+/// over a stored change with a time only if it sets tags or adds protection.
 fn fill_missing_times(sent: &mut ReplicaState, written: u64, stored: &ObjectMeta) {
     let until = |retention: Option<Retention>| retention.map(|it| it.until_micros);
     let is_longer = until(sent.lock.retention) > until(stored.lock.retention);
@@ -79,13 +82,14 @@ fn fill_missing_times(sent: &mut ReplicaState, written: u64, stored: &ObjectMeta
 
 fn merge_tags_and_acl(meta: &mut ObjectMeta, sent: &ReplicaState, sender: ReplicaSender) {
     let written = meta.modified_micros;
-    // If our value has no time, it may have been changed by a release that stored none. The sender
-    // wins then.
+    // If the stored value has no change time, a release that stored no times may have changed it.
+    // In that case the sender's value wins.
     let wins = |theirs: u64, ours: u64, wins_tie: bool| {
         ours <= written || theirs > ours || (theirs == ours && wins_tie)
     };
-    // MinIO has no ACLs, and removes tags without raising their time. A standby gets that removal
-    // from its primary, so an empty set wins every tie.
+    // MinIO has no ACLs, and removes tags without advancing their time, so its tags win a tie. A
+    // primary passes such a removal on to its standby with the same time, so an empty tag set also
+    // wins a tie between Holdfast servers.
     let is_minio = sender.is_minio();
     if wins(sent.times.tags, meta.times.tags, is_minio || sent.tags < meta.tags) {
         meta.tags.clone_from(&sent.tags);
@@ -97,8 +101,8 @@ fn merge_tags_and_acl(meta: &mut ObjectMeta, sent: &ReplicaState, sender: Replic
     }
 }
 
-/// Takes the retention and the hold of `sent` where they are newer. At equal times the stronger
-/// protection wins, or MinIO's value.
+/// Takes the retention and the legal hold of `sent` where they are newer. At equal times, the value
+/// from MinIO wins if MinIO is the sender, and otherwise the stronger protection wins.
 pub(crate) fn merge_lock(meta: &mut ObjectMeta, sent: &ReplicaState, sender: ReplicaSender) {
     let written = meta.modified_micros;
     let is_minio = sender.is_minio();
@@ -114,8 +118,9 @@ pub(crate) fn merge_lock(meta: &mut ObjectMeta, sent: &ReplicaState, sender: Rep
     }
 }
 
-/// A compliance retention ranks as if it were set at its end. Only a longer one replaces it, or a
-/// change that was made after it had ended.
+/// The sort key that decides between two retentions. A compliance retention ranks as if it had been
+/// set at its retain-until date. It is therefore replaced only by a longer retention, or by a
+/// change that was made after that date.
 fn retention_rank(retention: Option<Retention>, time: u64, wins_tie: bool) -> impl Ord {
     let until = retention.map(|it| it.until_micros);
     let is_compliance = retention.is_some_and(|it| it.mode == RetentionMode::Compliance);

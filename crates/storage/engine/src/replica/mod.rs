@@ -94,7 +94,8 @@ pub(crate) async fn find_register(
     let found = match replica.sender {
         // The importer has compared the listings, so no search is needed.
         ReplicaSender::Importer => replica.version,
-        // An import may have stored a foreign ID under a less exact time.
+        // Search for the ID, because an import may have stored a foreign ID under a less exact
+        // time, and so in another register.
         _ => register_of(set, stamp, key, replica.version).await?,
     };
     Ok(if found.is_foreign() { VersionId::of(replica.ballot()) } else { found })

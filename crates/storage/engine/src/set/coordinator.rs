@@ -3,7 +3,8 @@
 //!
 //! The machine does no I/O, and only returns the next [`Step`]. The coordinator carries it out,
 //! enforces the deadlines, and settles the chosen entry. A *straggler* is a drive that has not
-//! replied yet when the machine is done.
+//! replied yet when the machine is done. A restarted drive refuses all ballots below its *ceiling*.
+//! `drives::health` decides which drives are *stuck* or *down*.
 //!
 //! ```text
 //! machine --Ballot--> pick a higher ballot, after a random wait on a retry --> on_ballot
@@ -104,7 +105,8 @@ impl<M: Machine> QuorumCoordinator<M> {
         }
     }
 
-    /// Fails if a drive has named a newer bucket stamp than the request was authorized for.
+    /// Fails if a drive has reported a newer bucket stamp than the one that the request was
+    /// authorized for.
     pub(super) fn check_bucket(&self) -> Result<(), StoreError> {
         self.bucket.changed().map_or(Ok(()), |current| Err(StoreError::BucketChanged { current }))
     }
@@ -160,7 +162,7 @@ impl<M: Machine> QuorumCoordinator<M> {
     }
 
     /// After a read, waits for the other queried drives until `k_v` inline shards of `entry` have
-    /// arrived, or no reply comes within `timeout`.
+    /// arrived, or until no reply comes within `timeout`.
     pub(super) async fn collect_inline(&mut self, entry: &Entry, timeout: Duration) {
         let began = self.drives().clock.monotonic_micros();
         self.rounds.unheard =
@@ -323,7 +325,8 @@ impl<M: Machine> QuorumCoordinator<M> {
         (client.records_destination() && self.bucket.refused().is_none()).then(|| client.clone())
     }
 
-    /// Lets the client record where a first write is about to go. If that fails, nothing is sent.
+    /// Lets the [`WriteClient`] record the register and operation of a write that is about to be
+    /// sent under its original ballot, or as a replica. If that fails, nothing is sent.
     async fn record_destination(
         &mut self,
         client: Arc<dyn WriteClient>,
@@ -618,7 +621,8 @@ where
         }
     }
 
-    /// Sends its shard to each restarted drive that has replied and does not hold the entry.
+    /// Sends Install, with the drive's shard, to each restarted drive that has replied and does not
+    /// hold the entry.
     fn install(&mut self, spare: &mut SpareShards) {
         let Some(chosen) = self.machine.settlement() else { return };
         let pending = chosen.holders.union(self.rounds.unheard);
@@ -634,7 +638,7 @@ where
         }
     }
 
-    /// Queues the Settle of the chosen entry, unless that still owes its event.
+    /// Queues the Settle of the chosen entry, unless the entry still owes its event.
     fn note(&self) {
         if let Some(settlement) = self.machine.settlement().filter(|_| !self.owes_event()) {
             self.set.settle_soon(Chosen {

@@ -28,7 +28,8 @@ pub(super) struct BallotState {
     /// The set epoch of all commands under the current ballot. A promise under an older epoch must
     /// not back an Accept under a newer one.
     pub(super) epoch: SetEpoch,
-    /// Every ballot is picked above this time. A mover sets it to that of the entry that it copies.
+    /// Every ballot is picked above this time. A mover sets it to the ballot time of the entry that
+    /// it copies.
     pub(super) floor: HybridTime,
     /// When the current ballot was picked, in microseconds on the monotonic clock.
     drawn_at: u64,
@@ -170,9 +171,11 @@ impl RoundState {
 pub(super) struct ReadState {
     /// Whether replies should include inline shards.
     pub(super) wants_inline: bool,
-    /// An entry that drives only confirm in their replies to a Read.
+    /// An entry that the reader already has. Drives confirm it in their replies to a Read, instead
+    /// of sending it again.
     pub(super) known: Option<Box<Entry>>,
-    /// A later reply counts as silence, as long as the machine can still query other drives.
+    /// A reply that takes longer than this counts as silence, as long as the machine can still
+    /// query other drives.
     pub(super) timeout: Option<Duration>,
     /// The inline shards that came with the replies.
     pub(super) inline: Vec<InlineShard>,

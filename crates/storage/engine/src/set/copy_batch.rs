@@ -27,7 +27,8 @@ use tokio::sync::{OnceCell, OwnedMutexGuard};
 
 use super::Set;
 
-/// The ballot directly above an entry is reserved for repeating its deletion (INV-PURGE-3).
+/// The distance between the ballots of a batch. It is two, because the ballot directly above an
+/// entry is reserved for repeating the entry's deletion (INV-PURGE-3).
 const BALLOT_STEP: u128 = 2;
 
 /// The low bits of the writer ID that number the ballots of a batch. The others are random.
@@ -115,8 +116,9 @@ impl BatchedWrite {
 
     /// Waits until a round may be sent, and turns a follower's Prepares into Reads.
     ///
-    /// Fails with the round's ballot if no promise backs it. That includes a follower's adoption of
-    /// any entry but its `own`, because the register may have changed since its Read.
+    /// Fails with the round's ballot if no promise backs the round. It also fails if a follower
+    /// tries to adopt any entry but its `own`, because the register may have changed since the
+    /// follower's Read.
     pub(super) async fn admit(
         &self,
         commands: &mut [(u8, Command)],
@@ -176,7 +178,8 @@ impl CopyBatches {
 impl Member {
     async fn start_batch(&self, set: &Set) -> StartedBatch {
         let lock = self.lock.clone().lock_owned().await;
-        // Yield while writes keep joining: those that follow the previous batch are about to come.
+        // Yield for as long as writes keep joining, because the writers of the previous batch are
+        // about to send their next writes.
         let mut size = 0;
         while size < self.batch_size() {
             size = self.batch_size();
@@ -187,7 +190,8 @@ impl Member {
         let epoch = set.drives.members.epoch();
         let mut first = set.draw_above(state.floor);
         if state.phases.len() > 1 {
-            // The IDs next to this process's own belong to its other ballots.
+            // Use a random range of writer IDs, because the IDs next to this process's own ID
+            // belong to its other ballots.
             let random = WriterId::draw(set.drives.random.as_ref());
             first.ballot.writer = WriterId(random.0 << POSITION_BITS);
         }

@@ -13,7 +13,8 @@ fn digest_of(keys: &[ScannedKey]) -> [u8; 16] {
 /// The replies to one scan, by slot.
 #[derive(Default)]
 pub(super) struct HeardPages {
-    /// The first page has its keys. A page with a digest instead has the same keys as the first.
+    /// The accepted pages. The first one has its keys. A page that has a digest instead of keys
+    /// stands for the same keys as the first.
     pub(super) pages: Vec<(usize, ScanPage)>,
     /// Digests that were not compared yet, because no keys have arrived.
     pub(super) unmatched: Vec<(usize, ScanPage)>,

@@ -32,7 +32,7 @@ pub(crate) struct Draft {
     pub(crate) parts: PartList<PartRef>,
     /// The body that the entry stores itself, as opposed to its parts.
     pub(crate) data: Data,
-    /// The caller picks a new operation ID after the bucket has changed.
+    /// The operation ID. The caller picks a new one after the bucket has changed.
     pub(crate) operation: OperationId,
     /// A condition on another register of the same drives. It applies to this operation under every
     /// ballot, and replaces the guard of the key's route.
@@ -40,9 +40,9 @@ pub(crate) struct Draft {
     /// Decides whether the write continues if its bucket changes meanwhile. Without it the write
     /// always continues, which suits background work.
     pub(crate) client: Option<Arc<dyn WriteClient>>,
-    /// Whether it is the register's current version with other metadata, and so keeps its order.
+    /// Whether the draft is a revision of the register's current version, and so keeps its order.
     pub(crate) is_revision: bool,
-    /// Whether it may override a retention in governance mode.
+    /// Whether the write may override a retention in governance mode.
     pub(crate) bypass_governance: bool,
     /// The order of a replica of the version `null`, for a conditional write.
     pub(crate) replica_order: Option<Box<Ballot>>,

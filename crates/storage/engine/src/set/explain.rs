@@ -45,7 +45,8 @@ impl<M: Machine> QuorumCoordinator<M> {
             (Some(newer), Some(client)) => {
                 match client.reconsider(newer, self.set.index(), &self.route.key).await {
                     Ok(scope) => scope,
-                    // Only after this failure does the next attempt continue with this machine.
+                    // Withdraw the machine only after an unknown outcome, because only then does
+                    // the next attempt continue with this machine.
                     Err(StoreError::BucketChanged { current })
                         if matches!(failure, Failure::Unknown { .. }) =>
                     {
@@ -124,8 +125,8 @@ impl<M: Machine> QuorumCoordinator<M> {
             Failure::Unavailable { need, have } | Failure::Short { need, have, .. } => {
                 drives.below_quorum(need, have, &self.failures.messages)
             }
-            // Enough drives replied, but they forget accepted operations over time and on a
-            // restart.
+            // Enough drives replied, but they cannot tell whether they accepted the write, because
+            // drives forget accepted operations over time and on a restart.
             Failure::Unknown { need, have }
                 if have >= need && self.failures.messages.is_empty() =>
             {
@@ -190,8 +191,9 @@ impl UnknownCause {
     }
 }
 
-/// The error of a write that was overtaken earlier. Errors on which the engine retries the same
-/// draft become a 503, because that would reuse the sealed operation (INV-VERSION-2).
+/// Converts the error of a write that was overtaken earlier. Errors after which the engine would
+/// retry the same draft become a 503, because such a retry would reuse the sealed operation
+/// (INV-VERSION-2).
 pub(super) fn after_overtaken(error: StoreError) -> StoreError {
     match error {
         StoreError::SetChanged { .. } | StoreError::BelowQuorum { .. } => {

@@ -95,7 +95,8 @@ impl Drop for KeyLock<'_> {
     fn drop(&mut self) {
         self.held = None;
         let mut stripes = self.locks.stripes.lock();
-        // Two references are the map's and this one. New ones are taken only under the map's lock.
+        // Two references mean that only the map and this guard use the lock. That cannot change
+        // meanwhile, because new references are taken only under the map's lock.
         if Arc::strong_count(&self.lock) <= 2 {
             stripes.remove(&self.stripe);
         }
@@ -106,8 +107,8 @@ impl Drop for KeyLock<'_> {
 mod tests {
     use super::*;
 
-    /// Goal: one writer at a time for each key, and nothing is left of a lock when the last one has gone. Method: two keys; a
-    /// writer that waits in vain, and one that waits and has its turn.
+    /// Each key has one writer at a time, and a lock is removed when its last writer has left. One
+    /// waiting writer times out, and another gets the lock.
     #[tokio::test(start_paused = true)]
     async fn a_lock_is_there_while_somebody_wants_it() {
         let (locks, second) = (KeyLocks::default(), Duration::from_secs(1));
@@ -120,8 +121,8 @@ mod tests {
         drop((waited, unrelated));
         assert!(locks.stripes.lock().is_empty());
     }
-    /// Goal: a writer keeps waiting while the queue moves, however long it is, and gives up after
-    /// its timeout if it does not. Method: five writers of 600 ms each, with a timeout of a second.
+    /// A writer keeps waiting while the queue moves, and gives up after its timeout if the queue
+    /// does not move. Five writers hold the lock for 600 ms each, with a timeout of one second.
     #[tokio::test(start_paused = true)]
     async fn a_queue_that_moves_is_waited_for() {
         let (locks, second) = (KeyLocks::default(), Duration::from_secs(1));

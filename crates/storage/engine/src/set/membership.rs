@@ -113,13 +113,14 @@ impl SetMembership<'_> {
         Ok(self.change_beside(&change, Some(slot)).await?.0)
     }
 
-    /// Raises the set's epoch for `adminctl drive accept`. The set's register may be in a lost key
-    /// range. The membership that the drives adopt is then the decision.
+    /// Raises the set's epoch for `adminctl drive accept`. If the set's register cannot be written
+    /// because it is in a lost key range, the new membership is decided by the drives adopting it.
     pub(crate) async fn renew_after_loss(
         &self,
         has_lost_ranges: bool,
     ) -> Result<SetLayout, StoreError> {
-        // A drive may have adopted an epoch whose membership is lost.
+        // Also exceed the highest epoch that was seen, because a drive may have adopted an epoch
+        // whose membership is lost.
         let renewed = |known: &SetLayout| {
             let losses = known.epoch.max(self.drives().members.epoch()).0 / EPOCHS_PER_LOSS;
             SetLayout { epoch: SetEpoch((losses + 1) * EPOCHS_PER_LOSS), ..known.clone() }
@@ -153,8 +154,8 @@ impl SetMembership<'_> {
         }
         let gathered = self.issue(&next, beside).await?;
         if !decides {
-            // Use it only after all drives have adopted it, because another node may have been
-            // first.
+            // Use the membership only after all counting drives have adopted it, because another
+            // node may have issued a different one first.
             drives.learn_membership(&next).await;
             // The register catches up when it is writable again. Until then, nodes get the
             // membership from the drives.
@@ -357,7 +358,8 @@ impl Membership {
         }
         let next = holdings.replace(&known, slot, gone)?;
         if let Err(waits) = ReplacedDriveData::Served.replace(&known, slot, gone) {
-            // The drive may yet come back with shards that the others need.
+            // Another drive is being rebuilt. Give this drive up only if no version needs its
+            // shards, because it may yet come back with them.
             self.check_restorable(set).await.map_err(|_| waits)?;
         }
         let mut missing = Vec::new();
@@ -365,7 +367,8 @@ impl Membership {
             let why = match answer {
                 Err(error) => describe(error),
                 Ok(_) if next.drives[*other].rebuilding => "it is being rebuilt".to_owned(),
-                // A drive whose device hangs still replies to this query from memory.
+                // Check the health too, because a drive whose device hangs still replies to this
+                // query from memory.
                 Ok(_) if drives.health.is_down(*other) || drives.health.is_stuck(*other) => {
                     "it does not respond in time".to_owned()
                 }

@@ -105,7 +105,8 @@ use self::{
 };
 
 /// The generation in every ballot. It does not follow the layout's generation, because a drive's
-/// floor covers all its keys, so a process with an older layout could never exceed that floor.
+/// floor covers all its keys. Once that floor had a newer generation, a process with an older
+/// layout could never exceed it.
 const BALLOT_GENERATION: u32 = 1;
 
 /// The most thin versions that one read waits for. Without a limit the read might never end: a node
@@ -282,8 +283,8 @@ impl Set {
         Resolving { set: self, scope, route, target, reach }.run().await
     }
 
-    /// Settles a register that the drives refuse to add entries to. Its writers may have died
-    /// before their Settle, and the resolver comes later than a write can wait.
+    /// Settles a register that has so many unsettled entries that the drives refuse to add another.
+    /// Their writers may have died before sending Settle, and a write cannot wait for the resolver.
     async fn settle_crowded(&self, scope: BucketStamp, route: &Route, version: VersionId) {
         let reach = ResolveMode::Sweep(OperationId::draw(self.drives.random.as_ref()));
         if let Err(error) = self.resolve(scope, route, Target::Version(version), reach).await {
@@ -352,8 +353,8 @@ impl Set {
         Ok(self.update_latest(scope, key, version.into(), decide).await?.0)
     }
 
-    /// As [`Self::update`], but a write that takes a rank among the key's versions is decided on
-    /// the latest of them. Also returns the version that was written, if one was.
+    /// As [`Self::update`], but if the write takes a rank among the key's versions, `decide` gets
+    /// the latest version. Also returns the version that was written, if any.
     #[tracing::instrument(name = "set.update", target = "holdfast_trace", skip_all, fields(set = %self.index(), ?key))]
     pub(crate) async fn update_latest<T: Send>(
         &self,
@@ -380,7 +381,7 @@ impl Set {
         outcome
     }
 
-    /// As [`Self::update`], but decided on the key's live versions, from the newest down to the
+    /// As [`Self::update`], but `decide` gets the key's live versions, from the newest down to the
     /// first that is older than `version`. With an `anchor`, see [`Subject::Behind`].
     pub(crate) async fn update_among_versions<T: Send>(
         &self,

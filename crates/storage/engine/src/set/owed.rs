@@ -25,7 +25,7 @@ use crate::drives::read_query::ReadQuery;
 
 use super::{Set, coordinator::QuorumCoordinator};
 
-/// How often an entry is read again to see its writer's Settle, which is sent within 100 ms.
+/// How many times an entry is read again to see its writer's Settle, which is sent within 100 ms.
 const SETTLE_LOOKS: u32 = 10;
 
 /// Stores events durably.
@@ -86,7 +86,8 @@ pub(super) fn expect_event<'a>(
 /// The recorder of all sets. It is set after the sets are created, because it writes to them.
 pub(crate) type RecorderSlot = Arc<OnceLock<Arc<dyn EventRecorder>>>;
 
-/// Whether an entry has a note. The metadata of other keyspaces may begin with any bytes.
+/// Whether an entry has a note. Only entries of objects can have one, because the metadata in other
+/// keyspaces may begin with any bytes.
 pub(super) fn has_note(key: &RegisterKey, entry: &Entry) -> bool {
     key.space == Keyspace::Object && note_in(&entry.metadata).is_some()
 }

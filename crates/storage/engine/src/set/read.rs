@@ -30,7 +30,8 @@ use super::{
     coordinator::{Pause, QuorumCoordinator},
 };
 
-/// The pauses between attempts to resolve an entry double up to this length: 2.5 s in total.
+/// The pauses between attempts to resolve an entry double up to this length, and add up to about
+/// 2.5 s.
 pub(super) const RETRY_PAUSE_MAX: Duration = Duration::from_millis(1_280);
 
 /// The most open tombstones that one read resolves before it reaches the latest version.
@@ -100,7 +101,8 @@ impl KeyLookup<'_> {
                     pause = (2 * pause).max(Duration::from_millis(1));
                 }
                 Err(changed @ StoreError::BucketChanged { .. }) => return Err(changed),
-                // It is chosen and may have been acknowledged, so it has to stay readable.
+                // A thin entry is chosen and may have been acknowledged, so it has to stay readable
+                // even if it cannot be resolved.
                 Err(_) if open.is_thin(drives.quorum) => {
                     return Ok(Some(with_inline(open, inline)));
                 }

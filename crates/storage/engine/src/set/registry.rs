@@ -1,7 +1,8 @@
 //! The registry: the records of buckets and the cluster's documents, which are all in one set.
 //!
-//! The registry moves to another set as one window, and its stamp then gets real epochs. The record
-//! of that move stays in the set that it leaves, and names the new one (INV-MOVE-7).
+//! The registry moves to another set as one window (see `moves`). Its stamp has epoch 0 until then,
+//! and each step of a move raises the epoch. The record of the move stays in the set that the
+//! registry leaves, and names the new set (INV-MOVE-7).
 
 use std::{sync::Arc, time::Duration};
 
@@ -170,7 +171,8 @@ impl Sets {
         self.follow_records(at).await
     }
 
-    /// Looks for the registry's record in every set, because the set that it has left may be gone.
+    /// Looks for the registry's record in every set, because the set that the registry has left may
+    /// be gone.
     pub(crate) async fn search_registry(&self) {
         join_all(self.all().iter().map(|set| self.follow_records(set.index()))).await;
     }

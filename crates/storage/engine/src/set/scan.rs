@@ -134,7 +134,7 @@ impl Scanning<'_> {
         Ok(ScanResult { entries, next: pages.end.map(|end| end.name), has_skipped_many })
     }
 
-    /// As [`Self::run`], when every drive holds the keys of the first page.
+    /// As [`Self::run`], for the case that all pages show the same keys as the first.
     async fn judge_unanimous(
         &self,
         mut pages: Vec<(usize, ScanPage)>,

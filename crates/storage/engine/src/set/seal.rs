@@ -39,7 +39,8 @@ impl Sealing<'_> {
         };
         match outcome {
             Ok(Decided::Kept | Decided::Written(_)) => {
-                // The caller may report the entry as a completed upload.
+                // Store the entry's event now, because the caller may report the entry to a client
+                // as a completed upload.
                 if let Some(Candidate { version, entry, .. }) = &shown
                     && coordinator.owes_event()
                 {

@@ -22,12 +22,13 @@ use crate::{
 
 use super::{Set, actor::SetActor, owed::RecorderSlot};
 
-/// An accepted loss raises a set's epoch to the next multiple of this. That exceeds the epochs that
-/// the drives have forgotten, and counts the losses in the layout that every node has.
+/// When an operator accepts a loss of data, the set's epoch rises to the next multiple of this. The
+/// new epoch exceeds all epochs that the drives have forgotten. The epoch also serves as a count of
+/// the losses, in the layout that every node has.
 ///
-/// A separate count would not be safe below level 5. The previous release rejects a membership
-/// with an unknown field, and a cluster that needs the command may be unable to raise its level.
-/// A drive also keeps its epoch when the membership itself is lost.
+/// A separate count would not be safe below level 5. The previous release rejects a membership with
+/// an unknown field, and a cluster that needs `adminctl drive accept` may be unable to raise its
+/// level. A drive also keeps its epoch when the membership itself is lost.
 pub(super) const EPOCHS_PER_LOSS: u64 = 1_000_000;
 
 /// How long an operator's query waits for a node. A healthy node replies in milliseconds.
@@ -118,7 +119,7 @@ impl Sets {
         let known = self.layout();
         let is_of_cluster = other.cluster == known.cluster;
         let merged = known.clone().merged(other);
-        // The sets' actors keep track of memberships.
+        // Newer memberships alone are ignored here, because the sets' actors keep track of them.
         let is_newer = merged.generation > known.generation;
         if !is_of_cluster || (!is_newer && merged.nodes == known.nodes) {
             return;

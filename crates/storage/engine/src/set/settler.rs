@@ -30,8 +30,9 @@ pub(crate) struct Chosen {
 
 /// Sends Settle to all drives that are up, in one message for each node, and waits for the replies.
 ///
-/// If a bucket has a newer stamp, its Settles are sent once more. Otherwise each step of a move
-/// would leave the writes just before it to the resolver, and the space that they free in use.
+/// If a bucket has a newer stamp, its Settles are sent once more. Otherwise the writes just before
+/// each step of a move would wait for the resolver, and the space that they free would stay in use
+/// until then.
 pub(crate) async fn settle(drives: &Arc<SetDrives>, mut notes: Vec<Chosen>) {
     assert!(notes.len() <= BATCH_NOTES_MAX, "a message has room for all notes");
     let newer = send(drives, &notes).await;

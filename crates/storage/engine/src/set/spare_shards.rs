@@ -1,8 +1,9 @@
 //! Sends a chosen write's shards to restarted drives that refused its ballot
 //! (`docs/internals/protocol.md`).
 //!
-//! The healer would come a second later, and needs `k_v` other shards. If a node stops in that
-//! second, too few may be left, and the object is unreadable until the node is back.
+//! The healer would restore these shards only a second later, and needs `k_v` other shards for
+//! that. If a node stops in that second, too few may be left, and the object is unreadable until
+//! the node is back.
 
 use std::sync::Arc;
 
@@ -22,7 +23,8 @@ use super::staged::Staged;
 pub(super) struct SpareShards {
     entry: Entry,
     sources: Vec<(u8, ShardSource)>,
-    /// Dropping it would discard the uploads that no drive has accepted.
+    /// Keeps the uploaded shards. Dropping the lease would discard those that no drive has
+    /// accepted.
     _lease: Option<Arc<UploadLease>>,
 }
 

@@ -36,7 +36,8 @@ pub(crate) fn replace_if<T: Message + Default>(
     }
 }
 
-/// The documents below `prefix`. Open writes are not resolved, which would outbid their writers.
+/// The documents below `prefix`. Open writes are not resolved, because resolving would outbid their
+/// writers.
 pub(crate) async fn list<T: Message + Default>(
     set: &Set,
     stamp: BucketStamp,

@@ -1,8 +1,9 @@
 //! [`ThinVersion`]: gives a version spare shards while only its `k_v` holders are online.
 //!
-//! The offline drives may hold it too, and then it may have been acknowledged, so reads must return
-//! it. If they do not, one failed drive would lose it. No adoption can add a shard, so the reader
-//! does what the writer would have done, and encodes the body for the online drives (INV-QUORUM-3).
+//! The offline drives may hold the version too. It may then have been acknowledged, so reads must
+//! return it. But if those drives do not hold it, the failure of one holder would destroy a version
+//! that a client has seen. No adoption can add a shard, so the reader does what the writer would
+//! have done, and encodes the body for the online drives (INV-QUORUM-3).
 
 use std::{sync::Arc, time::Duration};
 
@@ -94,8 +95,9 @@ impl<'a> ThinVersion<'a> {
         found.entry.operation == self.operation && found.is_thin(self.set.quorum())
     }
 
-    /// Every online drive has to accept the revision. One that only some of them hold could be
-    /// neither adopted nor ignored, and would hide the version until the other drives are back.
+    /// Fails unless every online drive has space for the revision. A revision that only some of
+    /// them hold could be neither adopted nor ignored, and would hide the version until the offline
+    /// drives are back.
     async fn check_space(self, size: u64) -> Result<(), StoreError> {
         let drives = &self.set.drives;
         let online = (0..usize::from(drives.n())).filter(|slot| !drives.health.is_down(*slot));

@@ -68,12 +68,13 @@ impl Set {
         Ok(RegisterPage { registers, next: pages.end })
     }
 
-    /// Replaces a register of a key that this set does not own with a mover's copy or tombstone.
-    /// Returns the operation ID of the draft as decided. Encoding the body again may change that
-    /// ID.
+    /// Writes a mover's copy or tombstone to a register of a key that this set does not own.
+    /// Returns the operation ID that the draft had when it was decided. The stored entry may have
+    /// another ID if its body was encoded again.
     ///
-    /// This is the only write that replaces a version whatever its lock. It is above every earlier
-    /// copy (INV-MOVE-10), and it ends when the bucket's epoch rises (INV-MOVE-2).
+    /// This is the only write that replaces a version whatever its object lock. Its ballot is above
+    /// that of every earlier copy (INV-MOVE-10), and the write stops when the bucket's epoch rises
+    /// (INV-MOVE-2).
     pub(crate) async fn write_copy(
         &self,
         scope: BucketStamp,

@@ -38,7 +38,8 @@ pub(super) struct Updating<'a, D> {
     pub(super) subject: Subject,
     /// Set for a mover's write, which ignores object locks and the phase of an upload.
     pub(super) original: Option<Original>,
-    /// Decides on the current value, and on the versions if they are the subject.
+    /// The caller's decision. It gets the current value and, if `subject` asks for them, the key's
+    /// versions.
     pub(super) decide: D,
 }
 
@@ -267,7 +268,8 @@ impl Updating<'_, IndexedDecider<'_>> {
                 Pause::Done(outcome) => return Ok((outcome, coordinator)),
                 Pause::Evaluate(current) => current,
             };
-            // Until a write was sent, nothing has authorized the request for a changed bucket.
+            // A changed bucket is authorized again only when an entry is sent. Before that, a
+            // change fails the request.
             if coordinator.staged.is_none() {
                 coordinator.check_bucket()?;
             }

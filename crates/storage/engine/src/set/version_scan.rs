@@ -1,5 +1,6 @@
 //! Scans all versions of the objects of one set, by key and newest first. A page may end within a
-//! key. Drives store `null` before all other versions, so the scan sorts it in by its order.
+//! key. Drives store `null` before all other versions, so the scan moves it to the position that
+//! its order gives it.
 
 use bytes::Bytes;
 use holdfast_engine_api::StoreError;

@@ -5,8 +5,7 @@
 //!   ^            |
 //!   |<-----------+ nothing was written: retry, for fewer drives if necessary
 //!   |<-----------+ outcome unknown, as drives went offline or lost the upload: finish it
-//!   `<-----------+ conflict_as_overload among the key's versions, and sealed: retry as a new
-//!   operation
+//!   `<-----------+ overtaken among the key's versions, and sealed: retry as a new operation
 //! ```
 //!
 //! A retry that needs the body in another shape is a new operation, because drives may hold shards
@@ -42,8 +41,9 @@ use super::{
 };
 
 /// The pause before the third attempt and later ones. The likely obstacle by then is another write
-/// that also lacks holders, and whose writer still waits for the lost drives. No other writer can
-/// succeed meanwhile, so without a pause all attempts would be used up before that one retries.
+/// that also lacks holders, and whose writer still waits for the offline drives. No other writer
+/// can succeed meanwhile. Without a pause, this write would use up all its attempts before the
+/// other write retries.
 const OVERTAKEN_PAUSE: Duration = Duration::from_millis(500);
 
 /// If a key's lock does not change hands for [`Wait::Stuck`] plus this time, its holder's drives
@@ -171,7 +171,8 @@ impl<'a> Writing<'a> {
         let traces = unknown.is_some();
         let staged = self.stage(draft, unknown.as_deref()).await?;
         if !traces && self.drives().restarts.is_recent() && !planted(Bug::CeilingIgnored) {
-            // The ballot clock follows each bound that is within the skew limit.
+            // Raise this process's ballots above each drive's bound, if that is within the clock
+            // skew limit.
             for bound in Box::pin(read_bounds(self.drives(), self.scope, self.route)).await {
                 self.set.draw_above(bound);
             }
@@ -281,7 +282,8 @@ impl<'a> Writing<'a> {
         }
     }
 
-    /// A record of the feed may be stored twice, which is faster than finding out whether it was.
+    /// Whether to give up on a feed record whose outcome cannot be determined. Such a record may be
+    /// stored twice, and storing it again is faster than finding out whether it was stored.
     fn yields_to_duplicate(&self, draft: &Draft) -> bool {
         self.cause.was_undetermined
             && self.route.key.space == Keyspace::Feed

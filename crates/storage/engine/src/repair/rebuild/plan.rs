@@ -5,7 +5,8 @@
 //! set/rebuild/range/NNN   the pass and position in one range, and the node that works on it
 //! ```
 //!
-//! The documents only save time. The proof does not rely on them (INV-MEMBER-2).
+//! The documents only save time. The *proof*, the last pass of a rebuild, compares all registers
+//! again and does not rely on them (INV-MEMBER-2).
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -26,8 +27,8 @@ use crate::{
 const PLAN_DOCUMENT: &str = "set/rebuild/plan";
 const RANGE_PREFIX: &str = "set/rebuild/range/";
 
-/// Work is measured in bytes of objects. The fixed cost of restoring a register equals about this
-/// many.
+/// The fixed cost of restoring a register. Work is measured in bytes of objects, so this is the
+/// size of a body that costs about as much.
 const RESTORE_WORK: u64 = 32 << 10;
 
 /// The cost of comparing the index lines of a register, in the same unit.
@@ -97,7 +98,7 @@ pub(super) struct RangeTask {
     /// That pass is finished below this register.
     #[prost(bytes = "bytes", tag = "4")]
     pub(super) position: Bytes,
-    /// The node that has taken it.
+    /// The node that has taken the range.
     #[prost(uint32, optional, tag = "5")]
     pub(super) worker: Option<u32>,
     /// Incremented by every save, which shows other nodes that the worker is alive.
@@ -108,7 +109,7 @@ pub(super) struct RangeTask {
     /// Whether the worker is serving clients, whose requests also need the other nodes.
     #[prost(bool, tag = "8")]
     pub(super) has_clients: bool,
-    /// Why the last worker could not finish it.
+    /// Why the last worker could not finish the range.
     #[prost(string, tag = "9")]
     pub(super) error: String,
 }
@@ -194,7 +195,7 @@ impl RebuildPlan {
         self.drives.iter().any(|it| it[..] == drive.to_bytes())
     }
 
-    /// The slots of its drives, if all of them are online and still being rebuilt.
+    /// The slots of the plan's drives, if all of them are online and still being rebuilt.
     pub(super) fn ready_slots(&self, set: &Set) -> Option<Vec<usize>> {
         let members = set.membership();
         let is_ready = |slot: &usize| {
@@ -221,8 +222,8 @@ impl RebuildPlan {
 }
 
 impl RangeTask {
-    /// Lists the stored ranges. That needs the registry's current stamp, so it retries with the
-    /// stamp that the drives report.
+    /// Lists the stored ranges. A listing needs the registry's current stamp, so this retries with
+    /// the stamp that the drives report.
     pub(super) async fn list(set: &Set) -> Result<Vec<Self>, StoreError> {
         let mut stamp = BucketStamp::REGISTRY;
         loop {

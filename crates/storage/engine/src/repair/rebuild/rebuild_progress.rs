@@ -40,7 +40,7 @@ impl RebuildProgress {
         self.short.clear();
     }
 
-    /// Counts a version in the proof. `short` describes it if drives lack it.
+    /// Counts a version in the proof. `short` describes the version if some drives lack it.
     pub(super) fn count_version(&mut self, short: Option<DegradedVersionView>) {
         let Some(short) = short else {
             self.whole += 1;
@@ -77,7 +77,8 @@ impl RebuildProgress {
         if self.pass != Some(RebuildPass::Proof) {
             let done = u128::from(self.tally.work.saturating_sub(before.work));
             let left = u128::from(self.work.saturating_sub(self.tally.work));
-            // Comparing indexes says little about the speed of restoring.
+            // Give no estimate before any bytes were restored, because comparing indexes says
+            // little about the speed of restoring.
             let micros_left = (micros * left).checked_div(done).filter(|_| bytes > 0);
             view.seconds_left = micros_left.map(|it| it.div_ceil(1_000_000) as u64);
         }

@@ -61,7 +61,7 @@ pub(super) struct ScanFailures {
 /// A register that new drives lack.
 struct MissingRegister {
     compared: ComparedRegister,
-    /// Whether every drive of the set has shown what it holds of it.
+    /// Whether the indexes of all drives of the set covered this register.
     is_shown: bool,
     /// In the proof, describes the register if other drives lack it too.
     short: Option<DegradedVersionView>,
@@ -79,8 +79,8 @@ impl RangeScan {
         state.unfinished.first().unwrap_or(&state.next).clone()
     }
 
-    /// Fails if a new drive goes offline. Otherwise the range is finished, and the inner result
-    /// says whether enough drives have shown their indexes (INV-MEMBER-2).
+    /// Scans the range, and fails if a new drive goes offline. Otherwise the range is finished, and
+    /// the inner result says whether enough drives have listed their indexes (INV-MEMBER-2).
     pub(super) async fn run(
         self: Arc<Self>,
     ) -> Result<(ScanFailures, Result<(), StoreError>), StoreError> {
@@ -205,7 +205,8 @@ impl RangeScan {
         let mut progress = self.rebuild.progress.lock();
         progress.tally.seen += 1;
         let is_restored = matches!(repaired, RebuildOutcome::Whole(1..));
-        // The margin includes the new drives if the urgent pass has restored the register.
+        // If the urgent pass has restored the register, its margin includes the shards on the new
+        // drives, so the threshold includes them too.
         let was_urgent = compared.margin() < self.usual_margin() + self.rebuild.slots.len() as i32;
         let is_credited = is_restored || (self.pass == RebuildPass::All && !was_urgent);
         progress.tally.work += if is_credited { restore_work(compared) } else { COMPARE_WORK };
@@ -217,8 +218,8 @@ impl RangeScan {
                     progress.count_version(short);
                 }
             }
-            // A version that cannot be restored is quarantined, and does not keep the drives from
-            // counting.
+            // A version that cannot be restored is quarantined, and does not keep the new drives
+            // from becoming counting drives.
             RebuildOutcome::Lost(operation, census, error) if is_proof => {
                 let why = format!("too few shards are left to restore it: {error}");
                 let Rebuild { all, set, .. } = &*self.rebuild;

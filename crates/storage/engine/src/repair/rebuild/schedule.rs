@@ -30,8 +30,8 @@ use super::{
     sharing::{self, RangeWorker},
 };
 
-/// The wait before a rebuild that could not be completed is retried. It doubles for corrupt key
-/// ranges, which often wait for other drives to come back.
+/// The wait before an incomplete rebuild is retried. When corrupt key ranges are refilled, the wait
+/// doubles with each retry, because a refill often has to wait for other drives to come back.
 const AGAIN: Duration = Duration::from_secs(2);
 
 /// The longest wait before a retry.
@@ -145,7 +145,8 @@ impl RebuildCheck {
                 let filling = fill_drive(self.rebuilds.clone(), set.clone(), slot);
                 self.filling.entry(member.drive).or_default().spawn(filling);
             } else {
-                // The task may have been cancelled just after its last step.
+                // Finish the drive's status here too, because the refill task may have been
+                // cancelled just after its last step.
                 rebuilds.finish_view(member.drive);
             }
         }

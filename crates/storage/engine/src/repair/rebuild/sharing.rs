@@ -31,7 +31,7 @@ const POLL_EVERY: Duration = Duration::from_millis(500);
 /// The wait after another node has taken a range first.
 const TAKEN_WAIT: Duration = Duration::from_millis(50);
 
-/// How often a worker stores its position. A restart compares about this much again.
+/// How often a worker stores its position. A restart repeats about this much work.
 const SAVE_EVERY: Duration = Duration::from_secs(2);
 
 /// The owner takes ranges after no other node has worked for this long.
@@ -40,7 +40,8 @@ const OWNER_WAIT: Duration = Duration::from_secs(5);
 /// A range is taken over if its document has not changed for this long.
 const STALL_TIME: Duration = Duration::from_secs(15);
 
-/// If no document changes for this long, they cannot be written, and the owner continues alone.
+/// If no document changes for this long, the owner assumes that the documents cannot be written,
+/// and continues alone.
 const GIVE_UP_TIME: Duration = Duration::from_secs(45);
 
 /// An owner continues alone after this many plans. Two owners that cannot reach each other would
@@ -89,7 +90,7 @@ impl RangeWorker {
         }
     }
 
-    /// Works for the owner of the stored plan, until that is finished or replaced.
+    /// Works for the owner of the stored plan, until the plan is finished or replaced.
     pub(super) async fn assist(
         all: Arc<Rebuilds>,
         set: &Set,
@@ -162,7 +163,8 @@ impl RangeWorker {
                 let worked = Box::pin(work_on(Arc::new(rebuild), task, range, me)).await;
                 if let Err(error) = worked {
                     tracing::debug!(%error, "a range of a rebuild is left for later");
-                    // Otherwise a node that cannot restore anything would hold all ranges in turn.
+                    // Pause, or a node that cannot restore anything would take and block one range
+                    // after another.
                     tokio::time::sleep(SAVE_EVERY).await;
                 }
                 index
@@ -229,7 +231,7 @@ async fn work_on(
         task.position = scan.position();
         task.tally = progress.lock().tally;
         task.has_clients = all.throttle.has_local_clients();
-        // A paused node leaves its range to those that are not.
+        // A paused node releases its range for the nodes that are not paused.
         task.worker.take_if(|_| scanned.is_some() || all.throttle.pause_and_limit().0);
         match &scanned {
             // Registers that have failed are left to the proof.
@@ -267,7 +269,8 @@ impl PlanOwner<'_> {
         self.new_plan().await
     }
 
-    /// A plan that also includes the new drives of other nodes, so that one read restores them all.
+    /// Creates a plan that also includes the new drives of other nodes, so that a body is read only
+    /// once to restore its shards on all of them.
     async fn new_plan(&self) -> Result<RebuildPlan, StoreError> {
         let slots = self.0.set.membership().rebuilding().collect();
         let mut drives: BTreeSet<DriveId> = self.0.drives.iter().copied().collect();
@@ -279,7 +282,8 @@ impl PlanOwner<'_> {
         RebuildPlan::create(&self.0.set, &Vec::from_iter(drives), &self.0.all.throttle).await
     }
 
-    /// Has all nodes carry out `plan`, or one that replaces it. Returns false if they cannot.
+    /// Has all nodes carry out `plan`, or a plan that replaces it. Returns false if the work cannot
+    /// be shared.
     pub(super) async fn share(&self, mut plan: RebuildPlan) -> Result<bool, StoreError> {
         if plan.ranges().len() == 1 {
             return Ok(false);

@@ -1,4 +1,4 @@
-//! Checks one register on all online drives, and repairs those that lack its settled entry.
+//! Checks one register on all online drives, and repairs the drives that lack its settled entry.
 
 use std::sync::Arc;
 
@@ -46,7 +46,7 @@ pub(super) enum Outcome {
     Healed,
     /// The entry had been deleted, and is now deleted on its holders too.
     Removed,
-    /// Drives still lack it, for this reason.
+    /// Drives still lack the entry, for this reason.
     Degraded(String),
     /// All drives together have too few shards.
     Unrecoverable,
@@ -99,7 +99,7 @@ impl RegisterCheck<'_> {
         let is_tombstone = entry.kind == EntryKind::Tombstone;
         let mut due = copies.seen;
         if is_tombstone {
-            // These drives have purged it.
+            // Skip the recorded holders that have nothing, because they have purged the tombstone.
             due.0 &= !(copies.blank().0 & copies.named.0);
         }
         let forgetful = due.0 & copies.named.0 & !copies.head.holders.0;
@@ -155,8 +155,8 @@ impl RegisterCheck<'_> {
         self.throttle.wait_while_paused().await;
         let throttle = Some(self.throttle);
         let whole = if entry.kind == EntryKind::Tombstone {
-            // Drives that have purged it must stay recorded as holders, because the purger requires
-            // all drives.
+            // Drives that have purged the tombstone must stay recorded as holders, because the
+            // purger requires every drive to be one.
             whole.union(copies.blank().intersection(copies.named))
         } else {
             whole
@@ -192,7 +192,7 @@ impl RegisterCheck<'_> {
     /// ballot, so that it cannot hide a later write (INV-PURGE-3).
     ///
     /// Returns false if an operator has to decide: the version is already quarantined, or its
-    /// drives refuse because it has an object lock.
+    /// drives refuse the tombstone because the version has an object lock.
     async fn repeat_delete(
         &self,
         register: &RegisterLocator,
@@ -234,7 +234,8 @@ impl RegisterCheck<'_> {
     }
 }
 
-/// Runs `work`, and retries if the bucket or the set has changed. `None` in a deleted bucket.
+/// Runs `work`, and retries if the bucket or the set has changed. Returns `None` if the bucket is
+/// deleted or being deleted.
 pub(super) async fn with_register<T, F: Future<Output = Result<Option<T>, StoreError>>>(
     set: &Set,
     stamps: &StampCache,

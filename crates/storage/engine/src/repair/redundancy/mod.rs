@@ -53,7 +53,8 @@ use super::{
     stamps::StampCache, throttle::Throttle,
 };
 
-/// How long a view of the cluster waits for a record. Health checks wait a second for the view.
+/// How long a view of the cluster waits for a set's comparison record. It is less than the second
+/// that health checks wait for the view.
 const VIEW_WAIT: Duration = Duration::from_millis(750);
 
 /// This node's part in the comparisons of all sets.
@@ -62,7 +63,7 @@ pub struct Comparisons {
     buckets: Arc<Buckets>,
     quarantine: Arc<Quarantine>,
     throttle: Arc<Throttle>,
-    /// The records as they were last read.
+    /// The comparison record of each set, as it was last read or written.
     known: Mutex<BTreeMap<SetIndex, ComparisonRecord>>,
     is_suspended: AtomicBool,
 }

@@ -154,8 +154,8 @@ impl ComparisonPass<'_> {
         Ok(())
     }
 
-    /// The spare shards if those on the `suspects` are corrupt. Never negative, because that would
-    /// claim that an entry is known to be unreadable.
+    /// The number of spare shards, assuming that all shards on the `suspects` are corrupt. It is
+    /// never negative, because that would claim that an entry is known to be unreadable.
     fn spare_without(&self, suspects: HolderMask) -> i32 {
         self.set.quorum().parity().saturating_sub(suspects.count()).into()
     }
@@ -184,7 +184,8 @@ impl ComparisonPass<'_> {
     fn count_if_intact(&self, comparison: &IndexMerge, compared: &ComparedRegister) -> bool {
         // A write that is not settled yet is the resolver's work.
         let Some(head) = compared.head().filter(|head| head.settled) else { return true };
-        // An index covers only the first parts of an object.
+        // An index covers only the first parts of a multipart object, so such an object needs a
+        // check.
         let has_parts = head.data_shards > 0 && head.shard != ShardStatus::Present;
         let whole = compared.whole(head.operation);
         let lacks =
@@ -240,7 +241,8 @@ fn note_checked(pass: &mut PassRecord, compared: &ComparedRegister, checked: &Ch
     note_spare(pass, before.spare, after.spare);
     match checked.outcome {
         Outcome::Healed if checked.was_unrecorded => pass.expected.add(before.shortfall),
-        // No node has to stay up for a version that is unreadable anyway.
+        // `remaining` decides which nodes have to stay up, so it omits versions that are unreadable
+        // anyway.
         Outcome::Degraded(_) if after.spare + i32::from(checked.unseen) >= 0 => {
             pass.remaining.add(after.shortfall);
         }

@@ -14,7 +14,8 @@ use crate::{
 
 use super::check::with_register;
 
-/// A pass samples this many small and this many large bodies, and then one of each from every page.
+/// A pass samples the first pages until it has this many small and this many large bodies. After
+/// that, it samples one of each size from every page.
 const FIRST_SAMPLES: usize = 32;
 
 /// Picks and reads the samples of one pass.

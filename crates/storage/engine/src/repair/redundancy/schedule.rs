@@ -119,7 +119,8 @@ impl ComparisonSchedule {
         let nodes = online_nodes(set);
         let Some(rank) = nodes.iter().position(|it| *it == node) else { return Ok(()) };
         let seen = comparisons.read(set).await?;
-        // The first node does this, but it may be busy while a pass is running.
+        // Following scrubs is the first node's job. While a pass is running, that node may be busy
+        // with the pass, so all nodes do it.
         if rank == 0 || seen.current.is_some() {
             Box::pin(follow_scrubs(set, &seen, HolderMask::default())).await?;
         }
@@ -176,8 +177,9 @@ impl ComparisonSchedule {
     }
 }
 
-/// `heal start` is sent to every node, and should cause one pass. The set's first node always
-/// requests one, and the others only if none has just started.
+/// Whether `node` should ignore a request for a pass. `heal start` is sent to every node, but
+/// should cause only one pass. The set's first node therefore always requests a pass, and the other
+/// nodes do so only if no pass has just started.
 pub(super) fn is_duplicate_request(set: &Set, node: &str, record: &ComparisonRecord) -> bool {
     let mut passes = record.current.iter().chain(&record.last);
     passes.any(|pass| now_seconds(set).abs_diff(pass.totals.started_at) < DUPLICATE_SECONDS)

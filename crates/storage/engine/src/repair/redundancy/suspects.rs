@@ -25,7 +25,7 @@ const FOUND_MIN: u64 = 8;
 const READ_PER_FOUND_MAX: u64 = 100;
 
 /// Makes the drives in `corrupt` suspect, starts the scrubs that suspects need, and requests a
-/// pass for those that have finished. `seen` is a recent copy of the record.
+/// comparison when a suspect's scrub has finished. `seen` is a recent copy of the record.
 pub(super) async fn follow_scrubs(
     set: &Set,
     seen: &ComparisonRecord,
@@ -40,7 +40,7 @@ pub(super) async fn follow_scrubs(
     }
     let mut starts = Vec::new();
     for slot in record.suspect_slots().iter().map(usize::from) {
-        // Starting a scrub would also end an operator's pause.
+        // Skip a paused scrub, because starting it would also end the operator's pause.
         if scrubs[slot].is_some_and(|scrub| scrub.phase == ScrubPhase::Idle && !scrub.paused) {
             let drive = set.drives.address(slot);
             tracing::warn!(set = %set.index(), drive, "found corrupt shards; scrubbing the drive");
@@ -79,7 +79,8 @@ fn revise(
             record.suspects.entry(slot).or_insert(SuspectDrive { drive, scrub_pass });
         }
         if let (Some(suspect), Some(scrub)) = (record.suspects.get_mut(&slot), scrub) {
-            // A pass in progress may have read the shards before they were damaged.
+            // Require the next scrub pass, because the one in progress may have read the shards
+            // before they were damaged.
             suspect.scrub_pass.get_or_insert(scrub.pass.pass + 1);
         }
     }
@@ -94,7 +95,7 @@ fn finds_much(scrub: &ScrubStatus) -> bool {
         && scrub.pass.found >= FOUND_MIN.max(scrub.pass.read.shards / READ_PER_FOUND_MAX)
 }
 
-/// By slot; `None` for drives that do not reply.
+/// The scrub status of each drive, by slot; `None` for drives that do not reply.
 async fn scrub_states(set: &Set) -> Vec<Option<ScrubStatus>> {
     let drives = &set.drives;
     let mut scrubs = vec![None; usize::from(drives.n())];

@@ -43,7 +43,8 @@ use self::version::{NarrowVersion, check_space};
 
 use super::throttle::Throttle;
 
-/// Versions in one page. The set's health and free space are checked before each.
+/// The number of versions in one page. The set's health and free space are checked before each
+/// page.
 const PAGE: u32 = 128;
 
 /// Versions that a node works on at once: few enough that clients hardly notice.
@@ -52,8 +53,8 @@ const VERSIONS_AT_ONCE: usize = 16;
 /// How many of those may have large bodies, each of which takes several stripes of memory.
 const LARGE_BODIES_AT_ONCE: usize = 4;
 
-/// All drives must have been online for this many passes. A rolling restart stops its next node
-/// sooner than that, so it triggers no round.
+/// A round starts only after all drives have been online for this many passes. A rolling restart
+/// stops its next node sooner than that, so it triggers no round.
 const HEALTHY_PASSES_MIN: u32 = 3;
 
 /// The pause after a round that achieved nothing doubles up to this.
@@ -237,7 +238,8 @@ impl ReencodeRound<'_> {
         Ok(())
     }
 
-    /// Lists a page, and then leaves the drive to others for as long as that took.
+    /// Lists a page, and then sleeps for as long as the listing took, to leave the drive to other
+    /// work.
     async fn list(&self, slot: usize, start: Bytes) -> Result<Vec<PendingItem>, StoreError> {
         let drives = &self.set.drives;
         let began = task::after(Duration::ZERO);
@@ -303,7 +305,8 @@ impl ReencodeJob {
         let count = reencoder.count(set, self.node).await.unwrap_or_default();
         let last = std::mem::replace(&mut self.last, count);
         if count.versions > 0 && set.drives.health.down_count() == 0 {
-            // If this fails, so does each commit, which reports the cause.
+            // The error can be ignored: if this read fails, each commit fails too and reports the
+            // cause.
             let _ = reencoder.is_backing_up().await;
         }
         let obstacle = reencoder.obstacle(set);

@@ -1,6 +1,7 @@
 //! [`ReencodeShortcut`]: re-encodes a narrow version that a returned drive lacks.
 //!
-//! Healing it first would read it once more, for shards that its re-encoding then discards.
+//! Healing the version first would read its body once more, to restore shards that the re-encoding
+//! then discards.
 
 use std::collections::HashMap;
 

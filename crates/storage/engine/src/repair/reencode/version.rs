@@ -45,7 +45,8 @@ const FREE_PERCENT_MIN: u64 = 2;
 /// A body of at least this size needs a `large_bodies` permit and its own check for free space.
 const LARGE_BODY_BYTES: u64 = 1 << 20;
 
-/// The longest wait for other work on the same key. Doing it twice would only waste traffic.
+/// The longest wait for this node's other work on the same key. Proceeding without the lock is
+/// safe, and only wastes traffic.
 const KEY_WAIT: Duration = Duration::from_secs(3600);
 
 /// One version that a drive has listed as narrow.
@@ -103,7 +104,8 @@ impl NarrowVersion<'_> {
             if live.stamp.id == *bucket && [owner, goal.index()] == [self.set.index(); 2] {
                 return work(live.stamp).await;
             }
-            // The cached bucket record may be outdated, and no drive was queried that would say so.
+            // The cached bucket record may be outdated, and no drive was queried that could report
+            // a newer stamp.
             let current = uploads.buckets.recent(self.bucket).await?.stamp;
             if current != live.stamp {
                 return Err(StoreError::BucketChanged { current });
@@ -138,7 +140,7 @@ impl NarrowVersion<'_> {
             uploads.settled(at).await?;
         }
         let entry = &found.candidate.entry;
-        // Older nodes would free staged parts without a seal.
+        // Staging needs this level, because older nodes would free staged parts without a seal.
         let is_replaced = if entry.parts.len() > 1 && uploads.sets.level() >= ClusterLevel::RECOVERY
         {
             self.replace_batch(query, &found.candidate).await?
@@ -147,7 +149,8 @@ impl NarrowVersion<'_> {
         } else {
             return Err(deferred("it is larger than 5 GiB; run `adminctl level raise`"));
         };
-        // The registers of the old parts would keep their bytes until the next sweep.
+        // Clean up now, or the registers of the old parts would keep their bytes until the next
+        // sweep.
         for at in &earlier {
             log_leftovers(UploadParts { set, at }.clean_up().await);
         }
@@ -210,7 +213,7 @@ impl NarrowVersion<'_> {
         let route = &set.drives.route(key)?.unguarded();
         let write = |stamp| set.write_on(stamp, route, VersionId::NULL.into(), draft.clone());
         self.as_owner(write).await?;
-        // A write does not wait for its slowest drives.
+        // A write does not wait for its slowest drives, so poll until all drives have their shards.
         let end = task::after(set.drives.knobs.settle_without);
         while !task::until(end).is_zero() {
             if let Judgement::Found(part) =

@@ -27,7 +27,8 @@ use super::SetActor;
 /// batch would save less than the hop through the actor costs.
 const DIRECT_DELETES_MAX: usize = 8;
 
-/// One task runs a batch, so larger ones would leave processors idle.
+/// The most deletes in one batch. One task runs a batch, so larger batches would leave processors
+/// idle.
 const BATCH_DELETES_MAX: usize = 32;
 
 /// The settles and deletes that wait for their batch.

@@ -107,7 +107,8 @@ impl SetActor {
                 drives.fetch_membership().await;
             }
         };
-        // Without further probes, a drive that is down would never come back.
+        // Catch a panic, because without further probes a drive that is down would never count as
+        // up again.
         let probing = async move { runner.catch_panic("drive-probes", probing).await };
         ctx.spawn(probing, |_, actor, ctx| {
             actor.is_probing = false;
