@@ -16,7 +16,8 @@ use s3s::{
 };
 use tokio::time::Sleep;
 
-/// A client may send nothing for this long in the middle of a body. S3 ends such requests with `RequestTimeout`, too.
+/// The longest time that a client may send nothing in the middle of a body. S3 also ends such
+/// requests with `RequestTimeout`.
 pub(crate) const IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// A client sent nothing for [`IDLE_MAX`].
@@ -73,8 +74,8 @@ mod tests {
 
     use super::*;
 
-    /// Goal: a client may pause for less than the bound, however often; a longer pause ends the body. Method: a client
-    /// that pauses, with time that passes by itself.
+    /// Goal: any number of pauses shorter than the limit are allowed, and a longer pause fails the
+    /// body. Method: a client that pauses, in tokio's virtual time.
     #[tokio::test(start_paused = true)]
     async fn a_client_may_pause_and_not_fall_silent() {
         let (client, mut sent) = mpsc::channel::<Bytes>(1);

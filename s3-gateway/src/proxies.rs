@@ -48,9 +48,10 @@ impl TrustedProxies {
         }
     }
 
-    /// Walks back from the connection's peer while that is a trusted proxy, and returns the client
-    /// with the number of proxies. A header that cannot be parsed on the way is ignored. Entries
-    /// before an untrusted address may be forged, so they are not read.
+    /// Starts at the connection's peer, and follows `X-Forwarded-For` backwards while the address
+    /// is a trusted proxy. Returns the client and the number of proxies. If an entry on the way
+    /// cannot be parsed, the whole header is ignored. Entries before an untrusted address may be
+    /// forged, so they are not read.
     fn client_of(&self, connection: IpAddr, headers: &HeaderMap) -> (IpAddr, usize) {
         let mut forwarded = entries(headers, FORWARDED_FOR);
         let mut client = connection;
@@ -126,8 +127,8 @@ mod tests {
         }
     }
 
-    /// Goal: nobody but a trusted proxy says who a client is. Method: headers as they come through one and two proxies, through none,
-    /// and with what clients and broken proxies put there.
+    /// Goal: only a trusted proxy can set the client's address. Method: headers that came through
+    /// one proxy, two and none, and entries that clients forged or broken proxies wrote.
     #[test]
     fn trusted_proxies_say_who_it_is() {
         let proxies = TrustedProxies::read("10.0.0.0/8, 2001:db8::7").expect("networks");

@@ -193,7 +193,8 @@ impl GatewayService {
     }
 
     /// Whether the sender of a request without a query may perform `action` on a key. The request
-    /// is not executed. Unlike its response, the result distinguishes "forbidden" from "missing".
+    /// is not executed. The result distinguishes "forbidden" from "missing", which a response may
+    /// not.
     ///
     /// # Errors
     /// When the signature is invalid or the store does not respond.
@@ -422,7 +423,8 @@ impl GatewayService {
             return Box::pin(self.store_form(parts, body, address?, request_info)).await;
         }
         if context::is_sts_request(&parts) {
-            // STS clients sign the hash of the form but do not send it, so it is computed here.
+            // STS clients sign the hash of the form without sending that hash, so it is computed
+            // here.
             let place = inner.admission.unread(request_info.activity.client());
             body = Box::pin(read_in(&place, sts::hashed(&mut parts, body))).await?;
         }
@@ -484,7 +486,7 @@ impl GatewayService {
         Ok((inner.admission.turn(parts, timers, inner.holder(caller)).await?, slot))
     }
 
-    /// Waits for a turn and serves an STS request.
+    /// Waits for an admission permit, and serves an STS request.
     async fn handle_sts(
         &self,
         parts: &Parts,
@@ -566,7 +568,7 @@ impl GatewayService {
     }
 }
 
-/// Records the request's bucket and key for listeners.
+/// Records the request's bucket and key in its activity, except for an admin request.
 fn record_resource(request_info: &RequestInfo, resource: &Resource) {
     if !resource.is_admin() {
         let (bucket, key) = (resource.bucket(), resource.key());

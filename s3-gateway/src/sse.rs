@@ -100,7 +100,8 @@ impl SseHeaders<'_> {
         }
     }
 
-    /// How a new object is encrypted: as the request says, else its bucket, else the cluster.
+    /// How a new object is encrypted. The request's headers take precedence over the bucket's
+    /// default, and that over the cluster's default.
     pub(crate) fn for_new_object(
         self,
         bucket: Option<BucketDefault>,

@@ -1,8 +1,8 @@
 //! Protects lifecycle expiration against a wrong clock.
 //!
 //! If a clock jumps ahead by years, every object seems old enough to delete. The *calendar* is a
-//! cluster document with the time of the last check. If that was more than two days ago, expiration
-//! pauses for one day, which gives an operator time to correct the clock.
+//! cluster document with the time of the last clock check. If that check was more than two days
+//! ago, expiration pauses for one day, which gives an operator time to correct the clock.
 
 use std::sync::Arc;
 
@@ -93,8 +93,8 @@ mod tests {
         assert_eq!(Calendar::read(b"{").seen_at(1000, 10).closed_until, 1010);
     }
 
-    /// Goal: a jump of the clock deletes nothing for a day, and a clock that is put right is believed at once. Method: looks at
-    /// moments, in days.
+    /// Goal: a clock jump pauses expiration for a day, and correcting the clock ends the pause at
+    /// once. Method: a sequence of checks, with their times in days.
     #[test]
     fn a_jump_closes_it_for_a_day() {
         let mut calendar = Calendar::default();
@@ -106,7 +106,7 @@ mod tests {
             (3750, false),
             (104, true),
             (105, true),
-            // It was off for a week; another node's clock is a moment behind.
+            // The cluster was down for a week. Then a node whose clock is behind checks.
             (112, false),
             (111, false),
             (113, true),

@@ -33,7 +33,7 @@ pub(crate) struct WrittenRule {
     /// MinIO's `DelMarkerExpiration`.
     pub(super) deleted: Option<DeletedExpiration>,
     pub(super) uploads: Option<AbortIncompleteMultipartUpload>,
-    /// Read only so that a bad date gets S3's error. A rule that has any is rejected.
+    /// Parsed only so that a bad date gets S3's error. A rule with any transition is rejected.
     pub(super) transitions: Vec<Transition>,
 }
 
@@ -142,7 +142,8 @@ impl<'xml> DeserializeContent<'xml> for WrittenExpiration {
             b"ExpiredObjectDeleteMarker" => once(&mut read.markers, input.content()),
             _ => Err(DeError::UnexpectedTagName),
         })?;
-        // MinIO's clients send the default, which must not count as a use of the extension.
+        // MinIO's clients send the default, `false`, which must not count as a use of the
+        // extension.
         read.all_versions.take_if(|all| !*all);
         Ok(read)
     }

@@ -69,7 +69,7 @@ impl ExpiryKind {
 pub(super) struct ExpiryWork {
     pub(super) store: Arc<dyn ObjectStore>,
     pub(super) activity: Arc<Activity>,
-    /// `None` if it deletes no objects.
+    /// `None` for the job that only aborts idle uploads.
     pub(super) notifier: Option<Arc<Notifier>>,
     pub(super) day: Duration,
     pub(super) kind: ExpiryKind,
@@ -313,7 +313,7 @@ fn event_origin() -> EventOrigin {
 }
 
 /// The authorization hook of a lifecycle job. It allows writes only while the bucket's active rules
-/// are still this text, and supplies the notes for their events.
+/// still equal the text in the first field, and supplies the notes for the events of those writes.
 struct RulesUnchangedHook(String, Option<Arc<Notifier>>);
 
 #[dyn_async]
@@ -353,8 +353,9 @@ mod tests {
 
     use super::{super::schedule::Neighbours, *};
 
-    /// Goal: a version that became current after the listing stays. Method: two delete markers as
-    /// versions; the older one's deletion is carried out with and without the newer one.
+    /// Goal: a version that became current after the listing is kept. Method: create two delete
+    /// markers as versions, and run the due deletion of the older one with and without the newer
+    /// one.
     #[tokio::test]
     async fn a_restored_version_is_not_deleted() {
         let clock: Arc<dyn Clock> = Arc::new(ManualClock::at(1_000_000));

@@ -36,8 +36,8 @@ impl ExpiryForecast {
         self.0.expiring_rule(&VersionFacts::listed(current), now_micros).is_some()
     }
 
-    /// Whether the rules may have deleted such a version by `now_micros`. A delete marker has no
-    /// `size`.
+    /// Whether the rules may have deleted a version with these properties by `now_micros`. `size`
+    /// is `None` for a delete marker.
     #[must_use]
     pub fn may_have_removed(
         &self,
@@ -70,7 +70,8 @@ impl ExpiryForecast {
                 || lock.retention.is_some_and(|it| it.until_micros > now_micros)
         };
         if versions.iter().any(is_locked) {
-            // Without the current version, a locked one would become current.
+            // The current version stays too, because deleting it would make a locked version
+            // current.
             for kept in versions.iter().filter(|it| it.is_latest || is_locked(it)) {
                 removed.remove(&kept.object.version);
             }

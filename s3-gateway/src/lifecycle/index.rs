@@ -1,8 +1,9 @@
 //! Finds the rules that may expire an object first, without visiting the others.
 //!
-//! Every GET and PUT reports `x-amz-expiration`, and a bucket may have 1,000 rules. A lookup is a
-//! binary search among the prefixes, one step for each rule prefix of the key and each combination
-//! of the object's tags that a rule names, and a binary search among the sizes.
+//! Every GET and PUT reports `x-amz-expiration`, and a bucket may have 1,000 rules. A lookup starts
+//! with a binary search among the rules' prefixes. For each prefix that matches the key, it visits
+//! each combination of the object's tags that a rule names, and does a binary search among the size
+//! ranges there.
 
 use std::collections::BTreeMap;
 
@@ -65,7 +66,8 @@ impl RuleIndex {
         index
     }
 
-    /// Calls `visit` with rules that select the object, including the one that expires it first.
+    /// Calls `visit` with the positions of some rules that select the object. The rule that expires
+    /// the object first is among them.
     pub(super) fn candidates(&self, object: &VersionFacts<'_>, visit: &mut impl FnMut(usize)) {
         let mut next = self.longest_prefix(object.key);
         while let Some(node) = next.map(|at| &self.prefixes[at]) {
@@ -75,8 +77,9 @@ impl RuleIndex {
     }
 
     fn longest_prefix(&self, key: &[u8]) -> Option<usize> {
-        // Any prefix of the key is also a prefix of every string that sorts between it and the key.
-        // So it is the last node that is not after the key, or one of that node's ancestors.
+        // A prefix of the key is also a prefix of every string that sorts between that prefix and
+        // the key. The longest match is therefore the last node that does not sort after the key,
+        // or one of that node's ancestors.
         let after = self.prefixes.partition_point(|node| node.prefix.as_bytes() <= key);
         let mut at = after.checked_sub(1)?;
         while !key.starts_with(self.prefixes[at].prefix.as_bytes()) {

@@ -42,8 +42,9 @@ struct KeyProgress {
     /// The last noncurrent version seen. It is undecided until the next row shows whether it is
     /// the oldest.
     last: Option<ListedVersion>,
-    /// The number of versions newer than `last`, and when the next newer one was created.
+    /// The number of versions newer than `last`.
     newer: usize,
+    /// When the version directly newer than `last` was created.
     successor_micros: u64,
     /// The number of versions newer than `last`, not counting delete markers that are directly on
     /// top of another marker.
@@ -54,8 +55,9 @@ struct KeyProgress {
     kept_counted: usize,
     /// Whether the last version that was kept is a delete marker.
     is_marker_kept_last: bool,
-    /// The anchor for the next deletion. It moves down the kept versions until it has as many above
-    /// it as any rule's `NewerNoncurrentVersions`, so that the write can count them.
+    /// The anchor for the next deletion. It moves down the kept versions until the number of kept
+    /// versions above it reaches the largest `NewerNoncurrentVersions` of any rule. The write reads
+    /// down to the anchor, and so sees enough versions to check that condition.
     anchor: Option<VersionId>,
 }
 
@@ -73,8 +75,8 @@ impl KeyProgress {
     }
 }
 
-/// `null` cannot be an anchor or have one, because writing it again changes its position among the
-/// versions.
+/// The version's ID, unless it is `null`. The `null` version cannot be an anchor or have one,
+/// because writing it again changes its position among the versions.
 fn unless_null(version: &ListedVersion) -> Option<VersionId> {
     Some(version.object.version).filter(|version| !version.is_null())
 }

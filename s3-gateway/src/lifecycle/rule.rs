@@ -9,7 +9,7 @@ use super::configuration::{WrittenExpiration, WrittenRule};
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Age {
     Days(u32),
-    /// At this time, whatever its age; in microseconds since 1970.
+    /// At this time, in microseconds since 1970, whatever the version's age.
     From(u64),
 }
 
@@ -93,7 +93,8 @@ impl ExpiryRule {
         self.above.is_none_or(|above| size > above) && self.below.is_none_or(|below| size < below)
     }
 
-    /// Whether the rule can delete anything in a bucket with or without versions.
+    /// Whether the rule can delete any object or version in a bucket. `is_versioned` says whether
+    /// the bucket has versioning.
     pub(super) const fn acts_on_objects(&self, is_versioned: bool) -> bool {
         let on_versions = self.lone_markers || self.noncurrent.is_some() || self.deleted.is_some();
         self.current.is_some() || (is_versioned && on_versions)

@@ -170,8 +170,8 @@ mod tests {
         check(&mut rules).map(|()| rules)
     }
 
-    /// Goal: rules that S3 refuses are refused with its code, above all those that would delete more than is meant. Method: one fault
-    /// at a time in a good rule.
+    /// Goal: rules that S3 refuses are refused with S3's error code, above all rules that would
+    /// delete more than intended. Method: introduce one fault at a time into a valid rule.
     #[test]
     fn faults_are_refused() {
         let good = "<Rule><ID>a</ID><Filter><Prefix>tmp/</Prefix></Filter><Status>Enabled</Status>\
@@ -233,8 +233,8 @@ mod tests {
         assert!(checked("").is_err() && checked(&"<Rule/>".repeat(2)).is_err());
     }
 
-    /// Goal: actions for versions are checked, and a filter that cannot select a delete marker is
-    /// rejected for an action that deletes everything under one. Method: a table.
+    /// Goal: actions for versions are validated, and `DelMarkerExpiration` is rejected with a
+    /// filter that cannot select a delete marker. Method: a table.
     #[test]
     fn actions_for_versions_are_checked() {
         let noncurrent = |inner: &str| {
@@ -273,7 +273,8 @@ mod tests {
         }
     }
 
-    /// Goal: every rule can be named. Method: rules without an id beside one that has the first free name.
+    /// Goal: every rule gets a unique ID. Method: rules without an ID, beside a rule that already
+    /// has the first ID that would be generated.
     #[test]
     fn rules_have_ids() {
         let rule = |id: &str| {

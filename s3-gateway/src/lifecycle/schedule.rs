@@ -61,7 +61,7 @@ impl Schedule {
         Ok(Self { index: RuleIndex::new(&rules), rules, day_micros })
     }
 
-    /// The prefixes below which versions may be due. None starts with another.
+    /// The key prefixes below which versions may be due. No returned prefix starts with another.
     pub(super) fn prefixes_of_objects(&self, is_versioned: bool) -> Vec<&str> {
         self.prefixes(|rule| rule.acts_on_objects(is_versioned))
     }
@@ -105,7 +105,7 @@ impl Schedule {
     }
 
     /// The rule that expires a current version at `now`, as a DELETE without a version ID would.
-    /// A delete marker never gets another one on top.
+    /// Returns `None` if the current version is already a delete marker.
     pub(super) fn expiring_rule(&self, current: &VersionFacts<'_>, now: u64) -> Option<&str> {
         let end = self.end_of(current).filter(|(moment, _)| !current.is_marker && now >= *moment);
         end.map(|(_, rule)| rule)
@@ -144,9 +144,9 @@ impl Schedule {
                     && age.days.is_none_or(|days| now >= self.midnight_after(since, days))
             }),
         };
-        // A delete marker that is the oldest version hides nothing, so only the prefix is matched.
-        // A filter by tag or size would keep it forever, after the same rule has deleted the
-        // versions.
+        // A delete marker that is the oldest version hides nothing, so only the rule's prefix must
+        // match. A filter by tag or size never selects a marker, so the marker would otherwise stay
+        // forever after the rule has deleted the versions under it.
         let selects = |rule: &ExpiryRule| match version.is_marker && place.is_oldest {
             true => rule.selects_key(version.key),
             false => rule.selects(version),
@@ -155,9 +155,9 @@ impl Schedule {
         own.or_else(|| self.purging_rule(&place.current, now))
     }
 
-    /// Like [`Self::removing_rule`], for `versions[at]`. The slice runs from the newest version to
-    /// the next older one after `at`, if there is one. With `listed`, it has only some of the newer
-    /// versions, and `listed` describes the neighbours.
+    /// Like [`Self::removing_rule`], for `versions[at]`. The slice starts at the newest version,
+    /// and includes the next older version after `at` if there is one. If `listed` is given, the
+    /// slice has only some of the newer versions, and `listed` describes the neighbours.
     pub(super) fn removing_rule_among(
         &self,
         versions: &[VersionFacts<'_>],
@@ -173,7 +173,8 @@ impl Schedule {
         let is_stacked = |at: usize| {
             versions[at].is_marker && versions.get(at + 1).is_some_and(|older| older.is_marker)
         };
-        // With `listed`, a marker's neighbours are not given. Deleting it loses no data.
+        // With `listed`, the slice does not show whether a marker is stacked, so it is treated as
+        // stacked. That may delete the marker early, which loses no data.
         let counted = match is_stacked(at) || (version.is_marker && listed.is_some()) {
             true => at,
             false => (0..at).filter(|newer| !is_stacked(*newer)).count(),
@@ -214,7 +215,7 @@ impl Schedule {
         self.rules.iter().find(|rule| applies(rule)).map(|rule| rule.id.as_str())
     }
 
-    /// When a rule's `Expiration` is due for a version, whatever its filter.
+    /// When a rule's `Expiration` is due for a version. The rule's filter is not checked.
     fn end_by(&self, rule: &ExpiryRule, version: &VersionFacts<'_>) -> Option<u64> {
         Some(match rule.current? {
             Age::Days(days) => self.midnight_after(version.modified_micros, days),
@@ -257,12 +258,12 @@ mod tests {
 
     const THREE_DAYS: &str = "<Expiration><Days>3</Days></Expiration>";
 
-    /// Goal: nothing expires before S3 says that it does, and everything then. Method: S3's own
-    /// example, days to the end of time, a date.
+    /// Goal: an object expires exactly when S3 says that it does. Method: S3's own example, the
+    /// largest number of days, a date, and a disabled rule.
     #[test]
     fn days_end_at_midnight() {
         let rules = schedule(&rule("", THREE_DAYS));
-        // Made at half past ten, kept for three days: gone at the midnight after.
+        // Created at 10:30 and kept for three days, the object expires at the following midnight.
         let object = object("k", 100 * DAY + 10 * HOUR + HOUR / 2);
         assert!(!is_due(&rules, &object, 104 * DAY - 1) && is_due(&rules, &object, 104 * DAY));
         assert_eq!(rules.end_of(&object), Some((104 * DAY, "")));
@@ -275,8 +276,8 @@ mod tests {
         assert!(!is_due(&schedule(&off), &object, 999 * DAY));
     }
 
-    /// Goal: a rule deletes what its filter names and nothing else. Method: each condition, alone
-    /// and together, with objects that meet it and that just do not.
+    /// Goal: a rule deletes only the objects that its filter selects. Method: each condition, alone
+    /// and combined, with objects that meet it and objects that narrowly miss it.
     #[test]
     fn filters_keep_what_they_do_not_name() {
         let tagged = Tags::from([("a".into(), "1".into()), ("b".into(), "2".into())]);
@@ -333,8 +334,8 @@ mod tests {
         }
     }
 
-    /// Goal: uploads expire by rules for uploads alone, and each part of the bucket is listed once.
-    /// Method: nested prefixes, with rules of all kinds.
+    /// Goal: only rules for uploads abort uploads, and each part of the bucket is listed once.
+    /// Method: nested prefixes, with rules of several kinds.
     #[test]
     fn uploads_have_rules_of_their_own() {
         let abort = "<AbortIncompleteMultipartUpload><DaysAfterInitiation>2</DaysAfterInitiation>\

@@ -1,9 +1,9 @@
 //! Starts the lifecycle jobs of this node's buckets four times a day.
 //!
-//! A *round* is one such pass over the buckets. One also starts soon after the node does, so that a
-//! machine that runs only a few hours a day gets one. Each round assigns a bucket to a different
-//! node, so an offline node delays a bucket's expiration by only one round. If abandoned uploads
-//! expire, their jobs have separate rounds.
+//! A *round* is one such pass over the buckets. A round also starts soon after the node starts, so
+//! that a machine that runs only a few hours a day still expires objects. Each round assigns a
+//! bucket to a different node, so an offline node delays a bucket's expiration by only one round.
+//! If abandoned uploads expire, their jobs have separate rounds.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,7 +20,8 @@ use super::{
 };
 use crate::activity::Activity;
 
-/// Ages are rounded up to midnight UTC, so the first round after it finds nearly everything.
+/// Expiry times are rounded up to midnight UTC, so the first round after midnight finds nearly
+/// everything that is due that day.
 const ROUNDS_A_DAY: u32 = 4;
 
 /// The clock is checked at least this often, because it may be changed.
@@ -29,7 +30,7 @@ const CHECK_MAX: Duration = Duration::from_secs(60);
 /// However short the expiry of uploads is, rounds are at least this far apart.
 const PERIOD_MIN: Duration = Duration::from_secs(1);
 
-/// The argument of a job that names its round and the bucket's settings.
+/// The job argument that identifies the job's round and the version of the bucket's settings.
 const ROUND: &str = "round";
 
 /// Assigns each bucket to one node in each round.
@@ -136,7 +137,8 @@ impl Worker for ExpiryScheduler {
             };
             self.checked.take_if(|_| self.scan_error.is_some());
         }
-        // Check even while a long round is running, or the gap would look like a clock jump.
+        // Check the calendar even while a long round is running. Otherwise the gap between two
+        // checks would look like a clock jump.
         let calendar = self.check_calendar().await;
         if let Some((round, now)) = self.next.take_if(|_| self.running.is_none()) {
             let jobs = self.jobs.clone();
@@ -186,8 +188,8 @@ struct ExpiryRound {
 }
 
 impl ExpiryRound {
-    /// Runs the job of each assigned bucket. Most errors of a job are only logged. A full store
-    /// fails the round, so that it is retried soon, because the space is needed.
+    /// Runs the job of each assigned bucket. Most errors of a job are only logged. If the store is
+    /// full, the round fails and is therefore retried soon, because its deletions would free space.
     async fn run(&self) -> Result<(), StoreError> {
         let mut outcome = Ok(());
         let buckets = bucket_names(&*self.jobs.store).await?;
@@ -226,7 +228,8 @@ impl ExpiryRound {
 mod tests {
     use super::*;
 
-    /// Goal: in each round, each bucket has one node, and another than before.
+    /// Goal: in each round, each bucket is assigned to exactly one node, and not to the same node
+    /// as in the previous round.
     #[test]
     fn nodes_take_turns() {
         let names = ["c:9000", "a:9000", "b:9000"].map(str::to_owned);

@@ -108,7 +108,8 @@ impl RequestAuthorizationHook {
         }
     }
 
-    /// Fails when the body was encrypted, or left unencrypted, by a default that has changed since.
+    /// Fails if the bucket's default encryption has changed since it decided whether and how the
+    /// body is encrypted.
     fn check_default_encryption(
         &self,
         bucket: &str,
@@ -130,7 +131,8 @@ impl RequestAuthorizationHook {
         let gives = asked.first().is_some_and(|asked| {
             asked.bucket == bucket && ACTIONS_THAT_SET_ACLS.contains(&asked.action)
         });
-        // A standby also keeps ACLs that are older than the setting that blocks them.
+        // The other site is exempt, because a standby must also store ACLs that were set before the
+        // bucket began to block them.
         if !gives || self.authority.caller.is_site() {
             return Ok(());
         }

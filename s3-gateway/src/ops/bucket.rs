@@ -281,8 +281,8 @@ async fn visible(
         let message = format!("{} on {}: {why}", asked.action, asked.resource());
         return Err(StoreError::AccessDenied { message });
     }
-    // The denial of `s3:ListAllMyBuckets` has just refreshed the users, so the checks below need
-    // not refresh them for each bucket.
+    // The failed check of `s3:ListAllMyBuckets` has just refreshed the user directory, so the
+    // checks below need not refresh it for each bucket.
     let directory = authorizer.users.directory().await?;
     let mut seen = BucketPage::default();
     loop {

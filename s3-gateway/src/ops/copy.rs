@@ -114,8 +114,8 @@ async fn check_changes_object(
     ))
 }
 
-/// Parses `x-amz-copy-source`. Fails unless it names exactly the object whose read is among the
-/// actions that the request is authorized for.
+/// Parses `x-amz-copy-source`. Fails unless the request's required actions include reading exactly
+/// this object and version.
 pub(crate) fn source(gateway: &Gateway, source: &CopySource) -> S3Result<api::GetObject> {
     let CopySource::Bucket { bucket, key, version_id } = source else {
         return Err(not_implemented("copying from access points"));
@@ -185,8 +185,9 @@ async fn tags(gateway: &Gateway, directive: Option<&TaggingDirective>) -> S3Resu
 mod tests {
     use super::*;
 
-    /// The story: a copy of 5.4 GB was told that its body is too large. Goal: errors of a source speak of the source.
-    /// Method: the errors that have another meaning for a body.
+    /// Goal: an error about a copy's source refers to the source. For example, a source of 5.4 GB
+    /// must not be reported as a body that is too large. Method: the errors whose usual meaning
+    /// does not fit a source.
     #[test]
     fn errors_of_sources_speak_of_sources() {
         let large = source_error(StoreError::EntityTooLarge);

@@ -47,7 +47,7 @@ pub(crate) async fn one(
     let deleted = gateway.store.delete_object(&input.bucket, delete).await.map_err(s3_error)?;
     let named = (&key[..], version.is_some());
     gateway.events.announce_deletion(&gateway.authority, &input.bucket, named, &deleted);
-    // S3 repeats the ID of a version that was already gone.
+    // As in S3, the response has the requested version ID even if that version was already gone.
     let version_id = match deleted.version.or(version) {
         Some(version) => gateway.shown_version(&input.bucket, version).await,
         None => None,
@@ -68,8 +68,8 @@ pub(crate) async fn below(gateway: &Gateway, bucket: &str, prefix: Bytes) -> S3R
     purge(gateway, bucket, prefix, |_| true).await
 }
 
-/// Like [`below`], for only the keys that are `wanted`. These must sort first below the prefix,
-/// because the listing stops at any other key.
+/// Like [`below`], but deletes only the keys that are `wanted`. They must sort before all other
+/// keys below the prefix, because the listing stops after the page that reaches another key.
 async fn purge(
     gateway: &Gateway,
     bucket: &str,
@@ -231,7 +231,7 @@ fn to_delete(object: &ObjectIdentifier) -> S3Result<api::DeleteKey> {
         "*" => api::EtagCondition::Any,
         tag => api::EtagCondition::Tags(vec![tag.to_owned()]),
     });
-    // Unlike DeleteObject, which returns InvalidArgument for a malformed ID.
+    // A malformed ID gives NoSuchVersion here, whereas DeleteObject returns InvalidArgument.
     let version = version(object.version_id.as_deref());
     Ok(api::DeleteKey {
         key: Bytes::from(object.key.clone()),

@@ -99,7 +99,8 @@ impl<'a> Encrypting<'a> {
     ) -> S3Result<Option<Sse>> {
         let Gateway { store, authority, names, .. } = self.0;
         if names.encryption.waits_for_level {
-            // The cached level is too low just after a start, which must not turn encryption off.
+            // Just after a start, the cached cluster level may be too low, which would turn the
+            // default encryption off. This call refreshes the level.
             match store.require_level(ClusterLevel::VERSIONS, "encryption").await {
                 Ok(()) | Err(StoreError::LevelTooLow { .. }) => {}
                 Err(error) => return Err(s3_error(error)),
@@ -107,9 +108,10 @@ impl<'a> Encrypting<'a> {
         }
         let headers = self.headers();
         // Cached settings are enough for a small body, because drives refuse it if its bucket stamp
-        // is outdated. A large body is stored before the stamp is checked. With outdated settings,
-        // that would leave plaintext on the drives after another node has set a default, and the
-        // body could not be sent again if the bucket has been recreated.
+        // is outdated. A large body is stored before the stamp is checked, so it needs recent
+        // settings. Outdated settings would leave plaintext on the drives if another node has set a
+        // default encryption. And if the bucket has been recreated, the write could not be retried,
+        // because a large body is not buffered.
         let is_inline = length.is_some_and(|length| length <= INLINE_SHARD_BYTES_MAX);
         let settings = match is_inline {
             true => store.known_settings(bucket),
@@ -153,8 +155,9 @@ impl<'a> Encrypting<'a> {
         SseHeaders { headers: &facts.headers, is_tls: facts.is_tls }
     }
 
-    /// Authorizes the request before it returns a parse error, because S3 evaluates policies before
-    /// the headers: a denied `AES192` gets 403, not 400.
+    /// Returns `parsed`, but authorizes the request before returning a parse error. S3 evaluates
+    /// policies before the headers, so a denied request with the invalid algorithm `AES192` gets
+    /// 403, not 400.
     async fn after_policy<T>(self, bucket: &str, parsed: Result<T, StoreError>) -> S3Result<T> {
         if parsed.is_err() {
             self.0.store.bucket(bucket).await.map_err(s3_error)?;

@@ -233,8 +233,8 @@ mod tests {
         }
     }
 
-    /// Goal: grants that say the same as a canned list are that list, and no other is taken for one. Method: headers of each
-    /// kind.
+    /// Goal: grants that are equivalent to a canned ACL are parsed as that ACL, and all other
+    /// grants are refused. Method: headers of each kind.
     #[test]
     fn grants_in_headers() {
         let (all, signers) =
@@ -266,7 +266,8 @@ mod tests {
         }
     }
 
-    /// Goal: what a list shows can be sent back, and means the same. Method: every list there and back; none of it.
+    /// Goal: the grants that are shown for an ACL can be sent back, and yield the same ACL. Method:
+    /// a round trip of every canned ACL, and then a document without grants.
     #[test]
     fn lists_come_back_as_they_went() {
         let owner = Owner { id: Some("alice".to_owned()), display_name: None };

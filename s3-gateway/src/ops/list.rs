@@ -21,7 +21,8 @@ use crate::{
 };
 
 /// File systems such as Hadoop's S3A list up to this many keys to learn whether a directory exists.
-/// They treat an empty page as "no" even if it is truncated, so such a page must not end early.
+/// They treat an empty page as "no" even if it is truncated, so such a page must not end early (see
+/// `list_token`).
 const PROBE_KEYS_MAX: usize = 2;
 
 /// The parameters that the three operations have in common.
@@ -276,8 +277,8 @@ pub(crate) async fn versions(
     list.list.with_attributes |= with_digests;
     let mut page = gateway.store.list_versions(list).await.map_err(s3_error)?;
     if with_digests && gateway.authority.caller.is_site() {
-        // Hide SSE-C objects from the other site. A former primary has their only copy, which a
-        // repair would remove as extra.
+        // Hide SSE-C objects from the other site. A former primary has the only copy of such
+        // objects, and a repair would remove them because the other site lacks them.
         page.versions.retain(|row| !row.object.has_customer_key());
     }
     if asked.with_attributes {

@@ -47,7 +47,8 @@ pub(crate) async fn create(
     attributes.headers.extend(initiator.map(|user| (INITIATOR.to_owned(), user)));
     let input = request.input;
     let replica = replica::of_new_upload(gateway)?;
-    // MinIO sends the object's checksum instead of its algorithm, and calls each one COMPOSITE.
+    // MinIO sends the object's checksum instead of its algorithm, and labels every checksum
+    // COMPOSITE. The real type is therefore derived from the value and the algorithm.
     let of_minio = replica.as_ref().map(|_| integrity_headers::named(&request.headers));
     let (algorithm, composite) = match of_minio.transpose()?.flatten() {
         Some(sum) => (Some(sum.algorithm), sum.value.contains('-') || !sum.algorithm.allows(false)),

@@ -25,7 +25,8 @@ pub(crate) async fn attributes(
     Ok(attributes)
 }
 
-/// Only the other site may name an owner, because only it has the same users.
+/// The owner of a new object. Only the other site may name an owner in its request, because no
+/// other sender has the same users as this cluster.
 pub(super) async fn owner(gateway: &Gateway) -> S3Result<Option<String>> {
     match gateway.authority.caller.is_site() {
         true => replica::owner(&gateway.authority.facts.headers),

@@ -70,9 +70,9 @@ pub(crate) async fn get(
     Ok(response)
 }
 
-/// A bucket is public if its policy is, or if it has a public ACL that is in effect. A bucket
-/// without a policy gets a normal response, whereas AWS returns an error, because ceph/s3-tests
-/// expect that (`test_get_bucket_policy_status`).
+/// A bucket is public if its policy is, or if it has a public ACL that is in effect. AWS returns an
+/// error for a bucket without a policy. This handler returns a normal response, because
+/// ceph/s3-tests expect one (`test_get_bucket_policy_status`).
 pub(crate) async fn status(
     gateway: &Gateway,
     request: S3Request<GetBucketPolicyStatusInput>,

@@ -94,7 +94,7 @@ fn check_ownership(name: &str) -> S3Result<()> {
 }
 
 /// Refuses to disable ACLs while the bucket's ACL grants access to others, because the owner might
-/// believe that it still applies.
+/// believe that this ACL still applies.
 fn check_acl_with_ownership(ownership: &str, acl: Acl) -> Result<(), StoreError> {
     match ownership == ENFORCED && acl.is_public() {
         true => Err(rejected("InvalidBucketAclWithObjectOwnership", "")),

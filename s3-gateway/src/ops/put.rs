@@ -39,7 +39,8 @@ pub(crate) async fn put(
         true => Some(Box::pin(replica::described(gateway, bucket)).await?),
     };
     let mut announced = IntegrityHeaders::from_headers(&request.headers)?;
-    // Another Holdfast sends the checksum that its version has.
+    // A replica from another Holdfast gets no default checksum, because the sender includes the
+    // checksum of its version, if there is one.
     if !replica.as_ref().is_some_and(|it| matches!(it.sender, api::ReplicaSender::Holdfast { .. }))
     {
         announced.checksum.get_or_insert((Algorithm::DEFAULT, ChecksumSource::Computed));

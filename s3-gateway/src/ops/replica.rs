@@ -61,7 +61,7 @@ pub(super) fn of_new_upload(gateway: &Gateway) -> S3Result<Option<UploadReplica>
     Ok(Some(UploadReplica { version, times, etag: replica::etag(&facts.headers)? }))
 }
 
-/// The version that a completion stores. `upload` is `None` if it is no longer open.
+/// The version that a completion stores. `upload` is `None` if the upload has already ended.
 pub(super) async fn of_completion(
     gateway: &Gateway,
     bucket: &str,
@@ -99,8 +99,8 @@ pub(super) async fn lists_digests(gateway: &Gateway, bucket: &str) -> S3Result<b
 pub(super) async fn trial(gateway: &Gateway, bucket: &str) -> S3Error {
     let mut response = match gateway.store.settings(bucket).await {
         Ok(_) => invalid(CHECK_PASSED, "replication is allowed; this trial stored nothing"),
-        // The caller has the permission, so it still gets the IDs. They let it detect that the
-        // destination is its own bucket.
+        // The bucket refuses the write, but the caller has the permission, so it still gets the
+        // cluster and bucket IDs. They let it detect that the destination is its own bucket.
         Err(closed @ StoreError::InvalidBucketState { .. }) => s3_error(closed),
         Err(error) => return s3_error(error),
     };
@@ -140,7 +140,7 @@ pub(super) async fn delete(
         None => {
             let removed = match sender(gateway)? {
                 ReplicaSender::Holdfast { .. } => *described(gateway, &bucket).await?,
-                // The others do not say when the version was written.
+                // MinIO and the importer do not say when the version was written.
                 sender => {
                     let order = HybridTime::from_micros(gateway.authority.facts.now_micros());
                     Replica { version, order, sender, ..Replica::default() }
@@ -215,7 +215,8 @@ pub(super) async fn revise(
         let merge = Revision::Merge { replica: sent.clone(), metadata: Some(attributes) };
         match gateway.store.revise(bucket, &key, Some(version), merge).await {
             Ok(_) | Err(StoreError::PreconditionFailed { .. }) => (sent.etag, sent.modified_micros),
-            // The `null` version here is a delete marker, and so not the one that was sent.
+            // This bucket's `null` version is a delete marker, so it is not the version that the
+            // sender means.
             Err(StoreError::IsDeleteMarker(_)) => return Err(s3_error(StoreError::NoSuchVersion)),
             Err(error) => return Err(s3_error(error)),
         }

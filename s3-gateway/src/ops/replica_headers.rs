@@ -17,7 +17,8 @@ use crate::{
     },
 };
 
-/// In the response to a trial write, how often the cluster has abandoned erasure sets.
+/// The header in the response to a trial write that says how many times the cluster has abandoned
+/// an erasure set or accepted a set's loss.
 pub const LOSSES: &str = "x-amz-holdfast-losses";
 
 /// Describes a version or delete marker, except for its content headers, user metadata, checksum

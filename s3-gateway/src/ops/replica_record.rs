@@ -1,4 +1,5 @@
-//! The complete record of a version, with which its source can store it again after a loss.
+//! The complete record of a replicated version, with which the source cluster can store the version
+//! again after losing it.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -21,8 +22,8 @@ use crate::{
     ops::{Gateway, write_gate},
 };
 
-/// Makes GetObject return a [`VersionRecord`] as JSON. The response has the header too, because
-/// other servers ignore it and return the object.
+/// The request header that makes GetObject return a [`VersionRecord`] as JSON. The response repeats
+/// the header, so that the client can detect a server that has ignored it and returned the object.
 pub const RECORD_HEADER: &str = "x-holdfast-record";
 
 /// Everything that is stored with a version or delete marker, except for its encryption keys and
@@ -88,7 +89,7 @@ async fn read(gateway: &Gateway, get: GetObject) -> Result<VersionRecord, StoreE
     let state = state.1.ok_or(StoreError::NoSuchVersion)?;
     let meta = match state.is_delete_marker {
         true => state.meta.clone(),
-        // This decrypts the checksums.
+        // Unlike `version_state`, `head_object` decrypts the checksums.
         false => gateway.store.head_object(get).await?.info.meta,
     };
     authority.check_read(&meta).await?;

@@ -115,7 +115,8 @@ fn resolve(
     Err(StoreError::InvalidArgument { message: format!("{arn:?} {problem}") })
 }
 
-/// Two rules that can match the same version need an order.
+/// Refuses two rules with the same destination and priority whose prefixes overlap, because neither
+/// would take precedence.
 fn check_priorities(rules: &[ReplicationRule]) -> Result<(), StoreError> {
     for (index, rule) in rules.iter().enumerate() {
         let competes = |other: &&ReplicationRule| {

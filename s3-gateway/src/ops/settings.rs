@@ -37,7 +37,8 @@ impl Gateway {
         Ok(self.authority.authorizer.rules.of(&settings))
     }
 
-    /// No policy lets an anonymous client change a bucket's settings.
+    /// Fails for an anonymous caller, who may not change a bucket's settings whatever the policy
+    /// says.
     pub(super) fn refuse_anonymous(&self) -> S3Result<()> {
         if self.authority.caller.is_anonymous() {
             let detail = "anonymous requests cannot change bucket settings";

@@ -178,7 +178,8 @@ mod tests {
         tags.map_err(|error| error.message().unwrap_or_default().to_owned())
     }
 
-    /// Goal: tags are S3's, no more and no others. Method: each limit, and one beyond it.
+    /// Goal: exactly the tags that S3 accepts are accepted. Method: values at each limit, and just
+    /// beyond it.
     #[test]
     fn limits_of_tags() {
         let many =

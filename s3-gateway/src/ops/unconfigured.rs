@@ -1,6 +1,6 @@
 //! Operations on bucket features that Holdfast does not support. They respond as S3 does when the
-//! feature is not configured. Each first looks up the bucket, so that a missing one gives
-//! `NoSuchBucket`.
+//! feature is not configured. Each operation first looks up the bucket, so that a missing bucket
+//! gives `NoSuchBucket`.
 
 use http::StatusCode;
 use s3s::{S3Request, S3Response, S3Result, dto::*};
@@ -42,7 +42,7 @@ empty! {
     no_metrics: DeleteBucketMetricsConfigurationInput => DeleteBucketMetricsConfigurationOutput;
 }
 
-/// Features whose missing configuration S3 reports as an error.
+/// Defines the reads of features whose missing configuration S3 reports as an error.
 macro_rules! missing {
     ($($name:ident: $input:ident => $output:ident, $code:literal;)*) => {
         $(
@@ -65,7 +65,7 @@ missing! {
     metrics: GetBucketMetricsConfigurationInput => GetBucketMetricsConfigurationOutput, "NoSuchConfiguration";
 }
 
-/// Features of which a bucket may have several configurations.
+/// Defines the listings, always empty, of features that can have several configurations per bucket.
 macro_rules! lists {
     ($($name:ident: $input:ident => $output:ident;)*) => {
         $(

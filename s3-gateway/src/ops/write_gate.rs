@@ -31,7 +31,8 @@ pub(super) fn check(
     let replicates = authority.asked.first().is_some_and(RequiredAction::replicates);
     let mut asked = authority.asked.iter().chain(decided);
     let changes = asked.any(|one| one.changes_object() && one.bucket == bucket);
-    // The other site is authorized only for its standby's buckets.
+    // Replica writes from the other site need no check here, because that site is authorized only
+    // for the buckets of its standby.
     if !(replicates || changes) || (replicates && authority.caller.is_site()) {
         return Ok(());
     }

@@ -106,9 +106,9 @@ impl FormBody {
         }
     }
 
-    /// Like [`Self::has_more`]. Anything but CRLF or `--` after a boundary is an error. The
-    /// boundary may then be part of the data, which RFC 2046 forbids, and ending the file there
-    /// could truncate it.
+    /// Like [`Self::has_more`]. Anything but CRLF or `--` after a boundary is an error. In that
+    /// case the boundary text may be part of the file's data, although RFC 2046 forbids that, and
+    /// ending the file there would truncate it.
     pub(super) fn poll_more(
         &mut self,
         context: &mut Context<'_>,

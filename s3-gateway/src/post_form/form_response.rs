@@ -103,7 +103,8 @@ mod tests {
         (answered.status().as_u16(), location, String::from_utf8_lossy(&body).into_owned())
     }
 
-    /// Goal: a site learns of its visitor's upload in the way that it asked for. Method: each way, and values that mean none.
+    /// Goal: a successful upload gets the response that its form requests. Method: each status and
+    /// kind of redirect, and invalid values.
     #[test]
     fn answers_that_forms_ask_for() {
         let object = "http://store.example/bkt/a%20b/%3Cc%3E";
@@ -139,7 +140,8 @@ mod tests {
         }
     }
 
-    /// Goal: a failed upload is not taken for a stored one. Method: an error through the same way.
+    /// Goal: a failed upload is not reported as stored. Method: convert an error response for a
+    /// form that has a redirect.
     #[test]
     fn errors_stay() {
         let answer = PostResponseSpec::new(&[("redirect", "http://a.example/")].into(), "bkt", "k");

@@ -139,7 +139,7 @@ mod tests {
         }
     }
 
-    /// Goal: a head that says nothing certain is refused. Method: a head of each kind.
+    /// Goal: a malformed or ambiguous head is refused. Method: a head with each kind of fault.
     #[test]
     fn unclear_heads() {
         for head in [

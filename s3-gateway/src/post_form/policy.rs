@@ -217,7 +217,8 @@ mod tests {
         read(&format!(r#"{{"expiration": "2030-01-01T00:00:00Z", "conditions": [{conditions}]}}"#))
     }
 
-    /// Goal: a malformed policy is refused, not read as a weaker one. Method: one fault at a time, with what the answer names.
+    /// Goal: a malformed policy is refused, not read as a weaker one. Method: one fault at a time,
+    /// with the text that the error must contain.
     #[test]
     fn malformed_policies() {
         let dated =
@@ -255,8 +256,9 @@ mod tests {
         assert!(FormPolicy::read("{}").is_err(), "not in base64");
     }
 
-    /// Goal: a form passes that fulfils all conditions and has no field beside them. Method: one form, and policies that differ
-    /// from one that fits it in one condition.
+    /// Goal: a form passes only if it fulfils all conditions and has no field without a condition.
+    /// Method: one form, a policy that fits it, and policies that differ from that one in one
+    /// condition.
     #[test]
     fn conditions_hold_or_the_form_is_refused() {
         let fields = Fields::from([
@@ -315,7 +317,8 @@ mod tests {
         }
     }
 
-    /// Goal: of several ranges all hold, and none allows more than S3 does. Method: ranges as numbers and as texts.
+    /// Goal: all size ranges of a policy apply, and none allows more than S3 does. Method: ranges
+    /// written as numbers and as strings.
     #[test]
     fn ranges_of_sizes() {
         let of = |conditions: &str| policy(conditions).expect(conditions).sizes;

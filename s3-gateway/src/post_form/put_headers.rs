@@ -110,7 +110,8 @@ fn tags(xml: &str) -> S3Result<String> {
 mod tests {
     use super::*;
 
-    /// Goal: a form's object gets what the form says of it, and nothing of the form itself. Method: all kinds of fields at once.
+    /// Goal: the fields that describe the object become headers, and the form's other fields do
+    /// not. Method: all kinds of fields at once.
     #[test]
     fn fields_become_headers() {
         let tagging = "<Tagging><TagSet><Tag><Key>a b</Key><Value>1&amp;2</Value></Tag><Tag><Key>c</Key><Value/></Tag></TagSet></Tagging>";
@@ -151,8 +152,9 @@ mod tests {
         assert_eq!(said, expected);
     }
 
-    /// Goal: no field makes anything else of the upload, and none is silently dropped that asks for something. Method: fields of
-    /// other operations, and values that would be several headers.
+    /// Goal: no field turns the upload into another operation, and no field that requests a feature
+    /// is silently dropped. Method: fields of other operations, and values that would inject
+    /// another header.
     #[test]
     fn fields_that_are_refused() {
         for (fields, code) in [

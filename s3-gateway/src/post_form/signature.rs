@@ -143,8 +143,9 @@ mod tests {
         result.map_or_else(|error| error.code().as_str().to_owned(), |()| String::new())
     }
 
-    /// Goal: forms hold that AWS would take, and no forged ones. Method: AWS's published example and one of version 2, computed by
-    /// Python's `hmac`; each with another policy, secret and signature.
+    /// Goal: signatures that AWS would accept are accepted, and forged ones are refused. Method:
+    /// AWS's published example, and a Version 2 example computed with Python's `hmac`. Each is also
+    /// checked with a wrong policy, secret and signature.
     #[test]
     fn signatures_of_both_versions() {
         let policy = published();
@@ -177,7 +178,8 @@ mod tests {
         }
     }
 
-    /// Goal: a form is nobody's only when nothing in it says that somebody signed. Method: forms that lack one field.
+    /// Goal: a form is anonymous only if it has none of the signature fields. Method: forms in
+    /// which a signature field is missing or malformed.
     #[test]
     fn half_a_claim_is_refused() {
         let credential = ("x-amz-credential", "a/20151229/r/s3/aws4_request");

@@ -59,8 +59,9 @@ impl Splitter {
         (self.begun.len() == count).then(|| self.begun.split().freeze())
     }
 
-    /// Continues a partial match with just the bytes that it lacks. If they do not match, no
-    /// delimiter can be complete yet, because one that starts later lacks even more bytes.
+    /// Continues a partial match by adding only the bytes that it lacks. If the result is not the
+    /// delimiter, no later match within it can be complete yet, because such a match lacks even
+    /// more bytes.
     fn continue_partial_match(&mut self, text: &[u8]) -> FormEvent {
         self.fill(text.len());
         if self.begun == text {
@@ -94,7 +95,7 @@ mod tests {
 
     use super::*;
 
-    /// What lies between the texts, and what was held at most.
+    /// Returns the parts between the delimiters, and the most bytes that the splitter buffered.
     fn split(body: &[u8], text: &[u8], mut cut: impl FnMut() -> usize) -> (Vec<Vec<u8>>, usize) {
         let (mut splitter, sought) = (Splitter::default(), Finder::new(text));
         let (mut parts, mut held, mut left) = (vec![Vec::new()], 0, body);
@@ -117,8 +118,10 @@ mod tests {
         (parts, held)
     }
 
-    /// Goal: a body is cut at the same places however it comes, and no more is held than the text is long. Method: random bodies of
-    /// few letters, so that texts begin everywhere, in random pieces; compared with a search through the whole.
+    /// Goal: a body is split at the same positions however it arrives, and fewer bytes are buffered
+    /// than the delimiter has. Method: random bodies from a small alphabet, so that partial
+    /// delimiters are frequent, arrive in random pieces. The result is compared with a search of
+    /// the whole body.
     #[test]
     fn any_pieces_are_cut_alike() {
         let random = Mutants::new(7);

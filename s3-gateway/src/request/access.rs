@@ -30,7 +30,7 @@ use crate::{
 };
 
 /// Determines the actions that a routed request needs, and stores its [`RequestAuthorizer`] in the
-/// request's extensions. The store consults that for every bucket that the request uses.
+/// request's extensions. The store consults the authorizer for every bucket that the request uses.
 /// CreateBucket is authorized here, because its bucket does not exist yet.
 pub(crate) struct AccessCheck {
     pub(crate) authorizer: Arc<Authorizer>,
@@ -90,8 +90,8 @@ pub(crate) async fn check_new_bucket(authority: &RequestAuthorizer) -> S3Result<
     Ok(())
 }
 
-/// A source of secrets that has none. s3s calls [`AccessCheck`] only if it has such a source,
-/// although it never sees a signature.
+/// A provider of secret keys that knows no key. s3s never sees a signature, but calls
+/// [`AccessCheck`] only if a provider is configured.
 pub(crate) struct NoSecrets;
 
 #[async_trait::async_trait]
@@ -114,7 +114,8 @@ impl NameValidation for BucketNames {
 mod tests {
     use super::*;
 
-    /// Goal: every operation that is served has an action that policies can name. Method: both tables.
+    /// Goal: every operation that is served has an action that policies can name. Method: look up
+    /// each operation of the allow list in the tables of operations and actions.
     #[test]
     fn every_operation_has_an_action() {
         for operation in allow_list::all_served() {

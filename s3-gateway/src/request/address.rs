@@ -2,7 +2,8 @@
 //! place that decides it, and it always uses the decoded path.
 //!
 //! The bucket is either in the path (`store.example/data/k`) or in the host
-//! (`data.store.example/k`). Only the host shows which, so the gateway must know its own names:
+//! (`data.store.example/k`). Only the host tells them apart, so the gateway must know its own
+//! names:
 //!
 //! | host | location of the bucket |
 //! |---|---|
@@ -166,7 +167,8 @@ mod tests {
         (address.resource.path(), address.style)
     }
 
-    /// Goal: the bucket is read from where it stands. Method: hosts that stores are called by, and names below them.
+    /// Goal: the bucket is read from the path or the host, whichever has it. Method: the usual host
+    /// names of a store, and names below them.
     #[test]
     fn buckets_in_the_path_and_in_the_host() {
         let in_path = [
@@ -201,7 +203,8 @@ mod tests {
         }
     }
 
-    /// Goal: what may be meant otherwise is said to be so, and nothing else. Method: names of services.
+    /// Goal: an address is ambiguous exactly if its host may begin with a bucket name. Method:
+    /// service names, a node's name below a domain, and admin paths.
     #[test]
     fn hosts_that_may_begin_with_a_bucket() {
         let fronts = |host| match read(host, "/logs/a") {
@@ -222,7 +225,8 @@ mod tests {
         assert_eq!(read("n01.store.example", "/_admin/v1/x").1, AddressingStyle::Path);
     }
 
-    /// Goal: one reading of a path, whatever it is made of. Method: slashes and escapes in every place.
+    /// Goal: a path is decoded exactly once, whatever it contains. Method: slashes and escapes in
+    /// every position.
     #[test]
     fn paths_are_read_once() {
         for (path, expected) in [

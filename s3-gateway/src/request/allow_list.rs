@@ -49,7 +49,7 @@ struct AllowedNames {
 const HARMLESS: [&str; 22] = [
     "x-amz-api-version",
     "x-amz-bucket-namespace",
-    // It only matters to operations that could break a retention, and those read it.
+    // This header matters only to operations that could break a retention, and they read it.
     "x-amz-bypass-governance-retention",
     "x-amz-cf-id",
     "x-amz-checksum-mode",
@@ -190,7 +190,7 @@ const REPLICA: &[&str] = &[
     replica::RETENTION_TIME,
     replica::LEGAL_HOLD_TIME,
     STATUS,
-    // It differs from the size of the body only with SSE-C, whose other headers are refused.
+    // This size differs from the body's size only with SSE-C, whose other headers are refused.
     "x-minio-replication-actual-object-size",
 ];
 
@@ -228,7 +228,7 @@ const REPLICA_OPERATIONS: &[AllowedNames] = &[
     },
 ];
 
-/// The operations of [`crate::ops`]. s3s's names are S3's.
+/// The operations of [`crate::ops`], under the names that both s3s and S3 use.
 #[rustfmt::skip]
 const OPERATIONS: &[AllowedNames] = &[
     AllowedNames {
@@ -346,7 +346,8 @@ const OPERATIONS: &[AllowedNames] = &[
     AllowedNames { operation: "DeleteBucketMetricsConfiguration", query: &["metrics", "id"], headers: &[] },
 ];
 
-/// HTTP's headers that a write must obey or refuse. `content-range` would mean a part of an object (RFC 9110, 14.5).
+/// The HTTP headers that a write must obey or refuse. `content-range` would mean that the body is
+/// only a part of the object (RFC 9110, 14.5).
 const HTTP: [&str; 6] = [
     "content-range",
     "if-match",
@@ -359,8 +360,8 @@ const HTTP: [&str; 6] = [
 /// S3 parameters that none of [`OPERATIONS`] accepts. S3 would refuse them with a client error.
 const OTHERS_OF_S3: [&str; 4] = ["restore", "select", "select-type", "torrent"];
 
-/// Subresources of objects that are newer than [`SUB_RESOURCES`]. `test_unknown.py` fails when
-/// boto3 learns to read another one.
+/// Subresources of objects that are newer than [`SUB_RESOURCES`]. `test_unknown.py` fails when a
+/// new release of boto3 can read a subresource that neither list has.
 const NEWER_OF_OBJECTS: [&str; 3] = ["annotation", "part", "renameObject"];
 
 /// Checks a request that s3s has routed.
@@ -419,9 +420,10 @@ fn may_stay(name: &str) -> bool {
     is_header || name == "x-id" || overrides_response
 }
 
-/// Whether a parameter of a read selects an operation. Web pages add all kinds of words to the
-/// URLs of objects, so only known names count there. Buckets get new subresources every year, and
-/// SDKs would parse a listing as an empty configuration, so any word counts there.
+/// Whether a parameter of a read selects an operation. For an object only known names do, because
+/// web pages add all kinds of words to object URLs. For other reads any word does, because S3 adds
+/// bucket subresources every year. If such a word were ignored, the response would be a listing,
+/// which SDKs would parse as an empty configuration.
 fn is_subresource(operation: &str, name: &str, value: &str) -> bool {
     if !value.is_empty() {
         return false;
@@ -512,8 +514,8 @@ mod tests {
         }
     }
 
-    /// Goal: every operation that is served has a list, and every list has an operation. Method: the table of
-    /// operations, as text.
+    /// Goal: every operation that is served has an allow list, and every allow list has an
+    /// operation. Method: parse the table of operations from its source text.
     #[test]
     fn every_operation_has_its_list() {
         let code = include_str!("../ops/mod.rs").lines().filter(|line| !line.starts_with("//"));
@@ -526,8 +528,8 @@ mod tests {
         assert_eq!(served, listed);
     }
 
-    /// Goal: every header that SDKs may send is taken, ignored for a reason, or refused for one. Method: the headers of
-    /// the newest model.
+    /// Goal: every header that SDKs may send is accepted, or is refused as a known unsupported
+    /// feature. Method: the headers in the SDKs' newest model of the S3 API.
     #[test]
     fn headers_of_the_newest_model_are_known() {
         let model = include_str!("../../tests/gateway/data/headers.txt");
@@ -543,7 +545,8 @@ mod tests {
         }
     }
 
-    /// Goal: an operation refuses parameters that ask for something else. Method: a table of names.
+    /// Goal: an operation refuses parameters that request another operation. Method: a table of
+    /// names.
     #[test]
     fn parameters_of_other_operations_are_refused() {
         let (put, delete, get) = (Method::PUT, Method::DELETE, Method::GET);
@@ -583,7 +586,7 @@ mod tests {
         }
     }
 
-    /// Goal: no header that asks for something is ignored. Method: a table of names.
+    /// Goal: a write never ignores a header that requests a feature. Method: a table of names.
     #[test]
     fn headers_of_other_operations_are_refused() {
         let (put, get) = (Method::PUT, Method::GET);

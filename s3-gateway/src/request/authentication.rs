@@ -57,7 +57,7 @@ pub(crate) struct VerifiedRequest {
     pub(crate) covered: Covered,
     pub(crate) payload: Payload,
     pub(crate) signature: Signature,
-    /// What policies may ask about the signature.
+    /// The properties of the signature that policy conditions can test.
     pub(crate) signed: SignatureFacts,
     pub(crate) caller: Caller,
 }
@@ -192,7 +192,7 @@ async fn signer(
     })
 }
 
-/// Checks that the signature can only be for this one host.
+/// Refuses a request whose signature could be valid for more than one host.
 fn check_host(headers: &HeaderMap, host: &str) -> S3Result<()> {
     if headers.get_all(header::HOST).iter().nth(1).is_some() {
         return Err(invalid("InvalidRequest", "the request specifies two hosts"));
@@ -282,7 +282,7 @@ fn normalize_date(text: &str) -> Option<String> {
     if let Ok(time) = httpdate::parse_http_date(text) {
         return Some(date::text(OffsetDateTime::from(time).unix_timestamp()));
     }
-    // The parser recurses into comments, which no client sends.
+    // The parser recurses into date comments, which are in parentheses. No client sends them.
     if text.contains('(') {
         return None;
     }
@@ -370,7 +370,8 @@ fn check_life(day: &str, expires: &str, now: i64) -> S3Result<()> {
     Ok(())
 }
 
-/// Refuses a malformed hash here. It would otherwise look like a wrong signature, and send users to check their keys.
+/// Refuses a malformed payload hash. The error would otherwise be a signature mismatch, which would
+/// make users check their keys.
 fn check_payload_name(payload: Option<&str>) -> S3Result<()> {
     let Some(name) = payload else { return Ok(()) };
     let is_hash = name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit());

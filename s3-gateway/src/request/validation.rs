@@ -1,10 +1,13 @@
 //! Refuses requests that s3s would let through:
 //!
-//! - requests with an `x-amz-*` or `x-minio-*` header that the signature does not cover: the holder of a presigned PUT
-//!   could add `x-amz-copy-source` and read what the signer may read;
-//! - requests to the service that can only be meant for a bucket;
-//! - headers whose features are not implemented: ignoring them would pretend success. [`crate::request::allow_list`]
-//!   checks unknown headers and the query's parameters once s3s has routed the request.
+//! - requests with an `x-amz-*` or `x-minio-*` header that the signature does not cover, because
+//!   the holder of a presigned PUT could add `x-amz-copy-source` and read what the signer may read;
+//! - requests without a bucket whose operation needs one;
+//! - headers whose features are not implemented, because ignoring them would falsely report
+//!   success.
+//!
+//! [`crate::request::allow_list`] checks unknown headers and the query's parameters once s3s has
+//! routed the request.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, request::Parts};
 use s3s::{S3Error, S3Result};
@@ -58,12 +61,14 @@ pub(crate) fn check(
     refuse_unrouted(query)?;
     move_query_to_headers(parts, query)?;
     if parts.method.is_safe() && address.resource.key().is_some() && !address.resource.is_admin() {
-        // Neither means anything for an object. s3s would try to verify a CDN's `Signature`.
+        // Neither `Signature` nor `events` means anything for an object. s3s would try to verify a
+        // `Signature` that a CDN has added.
         query.retain(|(name, _)| name != "Signature" && name != "events");
     }
     let is_bare = query.iter().all(|(name, _)| name == "x-id") && !address.resource.is_admin();
     if parts.method == Method::POST && is_bare {
-        // Only forms post objects.
+        // A POST without parameters is valid only as a form upload, which does not reach this check
+        // as a POST.
         return Err(coded("MethodNotAllowed", http::StatusCode::METHOD_NOT_ALLOWED, ""));
     }
     if address.resource == Resource::Service {
@@ -119,7 +124,8 @@ fn check_signed_resource(
 }
 
 fn refuse_unrouted(query: &[Pair<'_>]) -> S3Result<()> {
-    // A parameter of Ceph. An ordered listing satisfies it, but common prefixes need the order.
+    // `allow-unordered` is an extension of Ceph, and an ordered listing satisfies it. It cannot be
+    // combined with a delimiter, because common prefixes need an ordered listing.
     if value(query, "allow-unordered") == Some("true") && value(query, "delimiter").is_some() {
         let message = "allow-unordered and delimiter cannot be used together";
         return Err(invalid("InvalidArgument", message));

@@ -32,7 +32,8 @@ const QUIET: Duration = Duration::from_secs(10);
 /// object, and is still below those 30 s.
 const QUIET_FOR_VERSION: Duration = Duration::from_secs(25);
 
-/// The declaration comes first in XML. It is sent before the white space, and removed from the XML that follows.
+/// The XML declaration, which must come first in a document. It is therefore sent before the white
+/// space, and removed from the XML that follows.
 const DECLARATION: &[u8] = br#"<?xml version="1.0" encoding="UTF-8"?>"#;
 
 /// Whether a request is a copy or a multipart completion.
@@ -105,8 +106,9 @@ mod tests {
         }
     }
 
-    /// The story: copies of some gigabytes timed out in clients, which sent them again, for ever. Goal: no silence is
-    /// longer than the bound, and the body is one XML document. Method: responses after a while.
+    /// Goal: a slow response is never silent for longer than [`QUIET`], and its body is one XML
+    /// document. Clients would otherwise time out on copies of some gigabytes, and retry them
+    /// forever. Method: operations that finish after 9 s and after 35 s.
     #[tokio::test(start_paused = true)]
     async fn late_answers_begin_in_time() {
         assert!(respond(9, false).await.is_none(), "in time, with its own status");

@@ -28,8 +28,9 @@ use crate::{
 /// The beginning of every XML document.
 const DECLARATION: &str = r#"<?xml version="1.0" encoding="UTF-8"?>"#;
 
-/// The maximum total size of the values in an error. An anonymous client could otherwise send long
-/// values and read the response slowly. All values of a request with a valid key fit.
+/// The maximum total size of the values in an error. Without a limit, an anonymous client could tie
+/// up memory by sending long values and reading the response slowly. All values of a request with a
+/// valid key fit.
 const ERROR_BYTES_MAX: usize = 14 << 10;
 
 /// The body of a response. It holds the request's admission permit until its last byte is sent.
@@ -173,9 +174,9 @@ const fn is_control(byte: u8) -> bool {
 }
 
 /// Escapes the control characters of keys as character references (`&#x1;`), as S3 does. XML 1.0
-/// forbids those too, but most parsers accept them, and other clients can use `encoding-type=url`.
-/// Object data is not affected, because it is streamed, and only XML and policies are held in one
-/// buffer.
+/// forbids such references too, but most parsers accept them, and other clients can use
+/// `encoding-type=url`. Object data is not affected: it is streamed, and this function changes only
+/// a body that is one buffer and starts with `<`.
 fn escape_controls(answer: &mut Response<s3s::Body>) {
     let Some(body) = answer.body().bytes().filter(|body| body.starts_with(b"<")) else { return };
     // Each chunk is scanned without an early exit, so that the loop is vectorized.
@@ -231,8 +232,9 @@ fn rewrite(answer: &mut Response<s3s::Body>, is_plain: bool) {
     }
 }
 
-/// Whether a response refuses a request for something that S3 checks only after it has found the
-/// bucket: the request's arguments, or a feature that it asks for.
+/// Whether `NoSuchBucket` must replace this error response if the bucket does not exist. That
+/// applies to errors in the request's arguments or features, which S3 checks only after it has
+/// found the bucket.
 pub(crate) fn yields_to_no_such_bucket(response: &Response<s3s::Body>) -> bool {
     let code = || {
         let body = response.body().bytes()?;

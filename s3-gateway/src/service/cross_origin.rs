@@ -53,8 +53,8 @@ pub(super) async fn preflight(
     request_info.activity.name(PREFLIGHT);
     let timers = &request_info.activity.timers;
     let anonymous_permit = inner.admission.anonymous_permit(parts, timers).await?;
-    // The newest rules are fetched, because no request follows a refused preflight, so nothing else
-    // would notice that the cached ones are stale.
+    // Fetch the newest rules. A browser sends no request after a refused preflight, so nothing else
+    // would reveal that the cached rules are outdated.
     let default = &inner.default_cors;
     let cors_headers = match resource.bucket() {
         _ if resource.is_admin() => CorsRules::default().preflight(&parts.headers)?,
@@ -62,7 +62,7 @@ pub(super) async fn preflight(
             Ok(settings) => {
                 inner.authorizer.rules.of(&settings).cors.or(default).preflight(&parts.headers)?
             }
-            // The script may be about to create the bucket.
+            // The web page may be about to create the bucket.
             Err(StoreError::NoSuchBucket { .. }) if !default.is_empty() => {
                 default.preflight(&parts.headers)?
             }

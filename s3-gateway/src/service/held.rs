@@ -71,8 +71,8 @@ impl GatewayParts {
     }
 }
 
-/// The headers that describe the XML. On an object's POST (CompleteMultipartUpload, CreateMultipartUpload) the checksum
-/// headers describe the object.
+/// The headers that describe the XML body. Checksum headers are left out for a POST to an object
+/// (CompleteMultipartUpload, CreateMultipartUpload), because there they describe the object.
 fn of_xml(parts: &Parts, resource: &Resource) -> HeaderMap {
     let mut headers = parts.headers.clone();
     if resource.key().is_some() && parts.method == Method::POST {

@@ -32,7 +32,7 @@ use crate::{
     request::authentication::VerifiedRequest,
 };
 
-/// Listeners that one node serves at a time. Each has a stream from every node.
+/// The most listeners that one node serves at a time. Each listener has a stream from every node.
 pub(super) const LISTENERS_MAX: usize = 128;
 
 pub(super) fn is_asked(parts: &Parts, resource: &Resource, query: &[Pair<'_>]) -> bool {

@@ -138,7 +138,8 @@ mod tests {
     use super::*;
     use crate::error::{denied, invalid};
 
-    /// Goal: SDKs know why a signature or token was refused, and people what to do. Method: errors of S3 as STS says them.
+    /// Goal: a refused signature or token gets the STS code that SDKs know, and keeps its
+    /// explanation. Method: convert S3 errors to the STS format.
     #[test]
     fn refusals_are_those_of_sts() {
         let detail = [("Detail", "check the secret key")];

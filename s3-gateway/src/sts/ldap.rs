@@ -130,7 +130,8 @@ impl TokenService {
             let recorded = self.users.record_sign_in(&name, record, expires_micros).await;
             return check_admitted(&*recorded.map_err(s3_error)?, &name);
         }
-        // The user's earlier credentials lose the policies of the groups that the user has left.
+        // Update a known user's record anyway, so that their earlier credentials lose the policies
+        // of the groups that they have left.
         if self.users.directory().await.map_err(s3_error)?.external().user(&name).is_some() {
             self.users.record_sign_in(&name, record, 0).await.map_err(s3_error)?;
         }

@@ -239,7 +239,8 @@ impl TokenService {
         Ok(StsResult::Role { keys, expires_micros, role })
     }
 
-    /// Temporary credentials need no Allow, but a policy can deny them.
+    /// Fails if a policy explicitly denies `action`. Requesting temporary credentials needs no
+    /// Allow.
     async fn check_denial(
         &self,
         caller: &Caller,
@@ -258,7 +259,8 @@ impl TokenService {
         Err(denied("AccessDenied", None, &[("Detail", &format!("{action}: {why}"))]))
     }
 
-    /// The caller that new credentials would be, without the session policy that the client chose.
+    /// The caller that a request signed with the new credentials would have, but without the
+    /// session policy that the client chose.
     async fn future_caller(&self, keys: &sessions::SessionKeys, now: u64) -> S3Result<Caller> {
         let sealing = self.users.keys().await.map_err(s3_error)?;
         let session = sessions::open(sealing, keys.token.reveal(), &keys.access_key, now);

@@ -67,8 +67,8 @@ impl TokenService {
         Ok(StsResult::Federated { keys, expires_micros, role, subject, audience })
     }
 
-    /// Returns the user's name and claims. The user's sessions and access keys get the policies of
-    /// their newest token, also if there are none.
+    /// Verifies the request's token, and returns the user's name and claims. The user's sessions
+    /// and access keys get the policies of their newest token, even if that token has no policies.
     async fn verify_token<'f>(
         &self,
         field: &(impl Fn(&str) -> Option<&'f str> + Sync),
@@ -102,10 +102,11 @@ impl TokenService {
         user.token_micros = said.issued * 1_000_000;
         let directory = self.users.directory().await.map_err(s3_error)?;
         check_not_revoked(&directory, name, said)?;
-        // Workloads have many subjects and tokens, all with the same policies.
+        // A workload (a pod or CI job) has many subjects and tokens, all with the same policies.
         let is_workload = said.claims.contains_key(WebClaims::WORKLOAD_CLAIM);
-        // A session that an earlier release issued would get its own policies back if the record
-        // were dropped before it expires.
+        // A user's record is kept for the longest session lifetime. If it were dropped sooner, a
+        // session that an earlier release issued would fall back to the policies that it was issued
+        // with.
         let keep_seconds = if is_workload { seconds } else { *limits::SESSION_SECONDS.end() };
         let keep_micros = self.clock.wall_micros() + keep_seconds * 1_000_000;
         let recorded = self.users.record_token(name, user, is_workload, keep_micros).await;

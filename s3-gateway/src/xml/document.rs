@@ -11,8 +11,8 @@ use s3s::{
 use super::schema;
 use crate::error::{invalid, s3_error};
 
-/// The body of a request or response that s3s cannot represent. It travels as an extension, and
-/// s3s sees an empty body.
+/// The body of a request or response that s3s cannot represent. It travels as an extension, and s3s
+/// sees an empty body or a placeholder.
 #[derive(Clone)]
 pub(crate) struct RawXml(pub(crate) Bytes);
 

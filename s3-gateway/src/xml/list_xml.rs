@@ -34,8 +34,9 @@ impl ListXml {
         let mut rows = String::with_capacity(names + objects.len() * (ROW_BYTES + owner.len()));
         for object in objects {
             rows.push_str("<Contents>");
-            // Whole seconds, as on AWS. `aws s3 sync` gives files such times, and would download
-            // them again if the listing had a fraction (aws/aws-cli#5369).
+            // Whole seconds, as on AWS. `aws s3 sync` sets the times of downloaded files in whole
+            // seconds, and would download them again if the listing had a fraction
+            // (aws/aws-cli#5369).
             let modified = Duration::from_secs(object.meta.modified_micros / 1_000_000);
             // Writing to a string does not fail.
             let _ = write_object(&mut rows, object, modified, keys, &owner);

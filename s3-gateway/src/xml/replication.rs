@@ -71,7 +71,8 @@ pub(crate) fn read(xml: &[u8]) -> S3Result<ReplicationConfig> {
     Ok(ReplicationConfig { rules, role: root.text_of("Role").to_owned(), destinations: Vec::new() })
 }
 
-/// [`XmlElement::parse`] ignores all that follows the first root element.
+/// Whether the document has exactly one root element. [`XmlElement::parse`] does not check this: it
+/// ignores everything after the first one.
 fn has_one_root(xml: &str) -> bool {
     let mut reader = Reader::from_str(xml);
     let mut roots = 0;

@@ -330,7 +330,8 @@ fn unknown(schema: &Schema, name: &[u8]) -> StoreError {
 mod tests {
     use super::*;
 
-    /// Goal: XML that sets nothing is told from what does. Method: files as MinIO writes them, and broken ones.
+    /// Goal: a document that sets nothing is distinguished from one that sets something. Method:
+    /// files as MinIO writes them, and malformed files.
     #[test]
     fn a_root_alone_says_nothing() {
         let rows = [

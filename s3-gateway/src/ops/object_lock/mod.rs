@@ -27,9 +27,10 @@ pub(crate) fn asks_to_bypass(headers: &HeaderMap) -> bool {
     value.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"))
 }
 
-/// Returns whether a request for one object overrides governance mode, and the gateway that
-/// authorizes this again if the bucket's policy changes. Without the permission the header has no
-/// effect, because clients also send it for objects that are not locked.
+/// Returns whether a request for one object overrides governance mode, and a gateway that
+/// authorizes the override again if the bucket's settings change. If the caller lacks the
+/// permission, the header is ignored instead of refused, because clients also send it for objects
+/// that are not locked.
 pub(crate) async fn bypass(gateway: &Gateway, headers: &HeaderMap) -> S3Result<(Gateway, bool)> {
     let Some(object) = gateway.authority.asked.first().filter(|_| asks_to_bypass(headers)) else {
         return Ok((gateway.clone(), false));
@@ -60,8 +61,8 @@ pub(crate) async fn authorize_bypass(
     Ok(())
 }
 
-/// Refuses MinIO's forced deletes in a bucket with object lock, as MinIO does. They would stop at
-/// the first locked version, after deleting others.
+/// Refuses MinIO's forced deletes in a bucket with object lock, as MinIO does. Such a delete would
+/// fail at a locked version after it had already deleted other versions.
 pub(crate) async fn refuse_forced_delete(gateway: &Gateway, bucket: &str) -> S3Result<()> {
     let settings = gateway.store.settings(bucket).await.map_err(s3_error)?;
     if BucketLock::of(&settings.texts).is_none() {
@@ -78,10 +79,11 @@ async fn require_enabled(gateway: &Gateway, bucket: &str) -> S3Result<()> {
     if BucketLock::of(&known.texts).is_some() {
         return Ok(());
     }
-    // Another node may have enabled it a moment ago.
+    // Another node may have enabled object lock a moment ago.
     let newest = gateway.store.newest_settings(bucket).await.map_err(s3_error)?;
     let Err(error) = BucketLock::required(&newest.texts) else { return Ok(()) };
-    // This call authorizes the request, which the other two do not.
+    // Authorize the request before it gets the error. `settings` does that, and the two lookups
+    // above do not.
     gateway.store.settings(bucket).await.map_err(s3_error)?;
     Err(s3_error(error))
 }

@@ -103,8 +103,9 @@ impl<'r> UnverifiedSignature<'r> {
         }
         let signed_at = dated(headers)?;
         check_clock(&signed_at, now)?;
-        // With `x-amz-date`, AWS signs an empty line for the time and MinIO signs `Date`. That
-        // header must be a date, or the `Expires` of a presigned URL could take its place.
+        // With `x-amz-date`, AWS signs an empty line for the time and MinIO signs `Date`. `Date` is
+        // used only if it is a valid date. Otherwise the signature of a presigned URL could be
+        // reused in a header, with the URL's `Expires` sent as `Date`.
         let empty = headers.contains_key("x-amz-date").then_some("");
         let sent = headers.get(header::DATE).and_then(|sent| sent.to_str().ok()).map(str::trim);
         let times = empty.into_iter().chain(sent.filter(|it| normalize_date(it).is_some()));

@@ -55,7 +55,8 @@ pub async fn enter_own(
                 "start all nodes at their old addresses, and run `adminctl level raise` first",
             ));
         }
-        // If this machine also has the old address, this node itself responds, under its new URL.
+        // If this machine also has the old address, the probe reaches this node itself, which
+        // reports its new URL.
         let there = StartupNode::Peer(peers.probe(old)).inventory().await;
         let has_copy = |directory: &SurveyedDirectory| {
             drive_of(directory, layout)
@@ -114,7 +115,8 @@ fn find_replacements<'a>(
     let named: HashSet<_> = known.iter().filter_map(|url| layout.node(url)).collect();
     let mut vacated = BTreeMap::<NodeIndex, usize>::new();
     for set in layout.unretired_sets() {
-        // A new pool that is listed instead of an old one does not replace it.
+        // Each set must keep a node that the volumes list. Otherwise the new hosts are a new pool
+        // that is listed instead of an old one, and they do not replace the old pool's nodes.
         set.drives.iter().find(|slot| named.contains(&slot.node))?;
         for slot in set.drives.iter().filter(|slot| !named.contains(&slot.node)) {
             *vacated.entry(slot.node).or_default() += 1;
@@ -125,7 +127,8 @@ fn find_replacements<'a>(
     has_same_shape.then(|| vacated.into_keys().zip(unknown).collect())
 }
 
-/// This node's entry under its old address: the volumes omit it, and most of its drives are here.
+/// Finds this node in the layout under its old address. That is a node which the volumes omit, and
+/// most of whose drives are here.
 fn moved_node(layout: &Layout, named: &[String], own: &NodeSurvey) -> Option<NodeIndex> {
     // Volumes without hosts say nothing about the address.
     if named.is_empty() || layout.node(&own.url).is_some() {

@@ -75,7 +75,7 @@ pub struct LocalStartup {
     pub progress: Arc<ProgressWatch>,
     /// The sizes of its drives.
     pub sizes: Arc<NodeSizes>,
-    /// The cluster level that its drives are marked with.
+    /// The cluster level that it writes to its drives.
     pub level: NodeLevel,
     /// Records an admin request that another node has received. Returns whether to refuse it.
     pub witness: Box<dyn Fn(&str) -> bool + Send + Sync>,
@@ -251,8 +251,8 @@ fn to_wire(drives: &[SurveyedDirectory]) -> Vec<v1::SurveyedDrive> {
     drives.iter().map(one).collect()
 }
 
-/// The inverse of [`to_wire`]. A malformed entry becomes an unusable directory, as do missing
-/// directories and remains.
+/// The inverse of [`to_wire`]. A malformed entry becomes [`DirectoryContents::Unusable`], as do
+/// `Missing` and `Remains`.
 fn from_wire(drives: Vec<v1::SurveyedDrive>) -> Vec<SurveyedDirectory> {
     let mut last: Option<LayoutDocument> = None;
     let mut found = |message: &v1::SurveyedDrive| -> Result<DirectoryContents, String> {
@@ -482,7 +482,8 @@ async fn form(
     }
     let cluster = document.layout.cluster;
     tracing::info!(%cluster, "{}", new_cluster_message(&document.layout));
-    // The level is marked before any drive can open, so each node stores it before it is ready.
+    // Every node learns the level before any drive can open, so it stores the level before it is
+    // ready.
     if let Err(why) = levels.mark_new_cluster(cluster).await {
         tracing::warn!("the new cluster does not start at the newest level: {why}");
     }
@@ -573,8 +574,8 @@ pub struct WaitLogger<'a> {
 }
 
 impl<'a> WaitLogger<'a> {
-    /// Delays the first message by a second, because peers that start together are not worth a log
-    /// line.
+    /// Delays the first message by a second, because a short wait for peers that start at the same
+    /// time is not worth a log line.
     #[must_use]
     pub fn new(clock: &'a dyn Clock) -> Self {
         let next_micros = clock.monotonic_micros() + 1_000_000;
@@ -615,8 +616,8 @@ mod tests {
         LayoutDocument::of(layout)
     }
 
-    /// Goal: peers see what the node sees. Method: every kind of directory to messages and back,
-    /// with documents that repeat and that differ.
+    /// Goal: a peer receives the survey that the node made. Method: encode and decode several kinds
+    /// of directory, with repeated and with different layout documents.
     #[test]
     fn surveys_survive_the_wire() {
         let (one, other) = (document(1), document(2));
@@ -649,11 +650,12 @@ mod tests {
         assert!(matches!(found, DirectoryContents::Unusable(why) if why.contains("haunted")));
     }
 
-    /// Goal: a wrong clock stops its own node and no other, whichever answers first. Method: surveys of other nodes as
-    /// the node with the wrong clock, and as its peers, see them.
+    /// Goal: a wrong clock stops its own node and no other, whichever peers have responded so far.
+    /// Method: the states of the peers, as seen by the node with the wrong clock and by the other
+    /// nodes.
     #[test]
     fn our_wild_clock_is_told_from_a_peers() {
-        // s: finds our clock wrong, o: agrees, a: is away.
+        // One letter for each peer. s: reports a skew, o: agrees with our clock, a: is offline.
         let stops = |peers: &str| {
             is_own_clock_wrong(peers.len(), peers.matches('o').count(), peers.matches('s').count())
         };

@@ -32,14 +32,15 @@ const READ_EVERY: Duration = Duration::from_secs(2);
 /// A node has this long to report its level.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Nodes of a new cluster store its level at the same time, and may have to retry.
+/// The most attempts to store the level. The nodes of a new cluster store it at the same time, and
+/// may conflict.
 const STORE_TRIES: u32 = 3;
 
 /// Attempts at a raise during startup. A node that stays unreachable must not keep the others
 /// from serving.
 const STARTUP_TRIES: u32 = 6;
 
-/// The pause between them, which is longer than a link waits before it reconnects.
+/// The pause between those attempts, which is longer than a link waits before it reconnects.
 const STARTUP_PAUSE: Duration = Duration::from_millis(500);
 
 /// A node with drives, as this process reaches it.

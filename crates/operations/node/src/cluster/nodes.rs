@@ -16,8 +16,9 @@ use parking_lot::Mutex;
 
 use crate::cluster::peers::Peers;
 
-/// The link to a node whose address can change. The daemon implements it, because every request to
-/// that node's drives passes through it and this crate is optimised for size.
+/// The link to a node whose address can change. Every request to that node's drives passes through
+/// the link, so it must be fast. The daemon therefore implements it, because this crate is
+/// optimised for size.
 pub trait RedirectableNode: Node {
     /// The link to the newest address.
     fn current(&self) -> &Arc<RemoteNode>;
@@ -126,8 +127,9 @@ fn sets_short(sets: &[Vec<NodeIndex>], up: &[bool]) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// Goal: readiness follows the write quorum and the actual places of drives. Method: 4 nodes
-    /// x 4 drives, one set of 16 that writes with 12; then the drives of two nodes in the others.
+    /// Goal: readiness depends on the write quorum and on the nodes that the drives are on now.
+    /// Method: 4 nodes with 4 drives each form one set of 16, whose write quorum is 12. Then the
+    /// drives of two nodes are moved to the other two.
     #[test]
     fn a_cluster_is_short_when_two_of_four_nodes_are_away() {
         let planned = vec![(0..16).map(|n| NodeIndex(n % 4)).collect()];

@@ -73,7 +73,8 @@ impl Peers {
         Arc::new(RemoteNode::start_with_runtimes(config, &links.other_runtimes))
     }
 
-    /// The links that are connected, whether the layout or the settings name their nodes.
+    /// All links that are connected. Their nodes may come from the layout or only from the
+    /// settings.
     pub(crate) fn connected(&self) -> Vec<Arc<RemoteNode>> {
         self.known.lock().values().filter(|peer| peer.is_up()).cloned().collect()
     }

@@ -5,7 +5,8 @@
 //! loses its data when the machine stops. So the drive counts as missing until the mount is
 //! removed, or until an operator runs `adminctl drive replace`.
 //!
-//! A cluster that an operator formatted in memory may replace those drives in memory.
+//! If an operator formatted a cluster in memory, its drives may be replaced in memory without a
+//! command.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -110,9 +111,9 @@ mod tests {
         DiskLocation { within: within.to_owned(), disk: disk.to_owned() }
     }
 
-    /// A tmpfs over a serving drive became a drive, and the real disk was refused afterwards.
-    /// Method: a table of where the drive was, whether that mount is still there, whether this
-    /// process served the drive, and what is mounted now.
+    /// Goal: a tmpfs that is mounted over a drive does not become a new drive, after which the real
+    /// disk would be refused. Method: a table of where the drive was, whether that mount is still
+    /// there, whether this process served the drive, and what is mounted now.
     #[test]
     fn covered_drive_is_not_replaced_and_memory_needs_a_command() {
         let disk = on("sdb", "/");
@@ -146,8 +147,8 @@ mod tests {
         }
     }
 
-    /// Goal: after `set recover`, when a slot's drive never was anywhere, memory is used only by a
-    /// cluster that uses memory already.
+    /// Goal: if a slot's drive has no known location, as after `set recover`, a new drive is
+    /// created in memory only if the cluster already has a drive in memory.
     #[test]
     fn slot_without_history_follows_the_cluster() {
         for has_drive_in_memory in [true, false] {

@@ -53,8 +53,8 @@ pub struct DriveDirectories {
     /// Locks on the directories, held until the drives are open. An open drive holds its own lock
     /// and releases it if it fails, so that its disk can be unmounted.
     claims: Mutex<Vec<Arc<dyn Disk>>>,
-    /// Where this node's drives were last ([`crate::drives::incarnations`]); `None` until a cluster
-    /// is known.
+    /// The last locations of this node's drives ([`crate::drives::incarnations`]); `None` until a
+    /// cluster is known.
     past: Mutex<Option<KnownLocations>>,
     /// The cluster that this node serves, once it is known.
     cluster: OnceLock<ClusterId>,
@@ -96,8 +96,9 @@ impl DriveDirectories {
         Ok(Self { storage, claims, paths, made, clock, rules, options, changing, past, cluster })
     }
 
-    /// Limits the size of the log segments that a new drive is formatted with. A full drive has no
-    /// space to compact segments that are longer than those it writes later.
+    /// Limits the log segments that a new drive is formatted with to the smallest segment size in
+    /// `sizes`. If the first segments were longer than the later ones, a full drive would have no
+    /// space to compact them.
     pub fn limit_segment_bytes(&mut self, sizes: &Sizes) {
         let later = sizes.drives.iter().map(|drive| drive.segment_bytes);
         self.options.segment_bytes = later.fold(self.options.segment_bytes, u64::min);
@@ -211,8 +212,9 @@ impl DriveDirectories {
         keep_proposal(self.storage(), &self.survey(), document)
     }
 
-    /// Step 1 for a joining pool. It concerns only the pool's directories that are not its drives
-    /// yet, and only directories that this node's own volumes name.
+    /// Step 1 for a joining pool. The proposal is stored only in this node's directories of the
+    /// pool that are not yet formatted as the pool's drives. The node's own volumes must name all
+    /// of them.
     ///
     /// # Errors
     /// As [`Self::propose`].
@@ -432,7 +434,8 @@ impl DriveDirectories {
     }
 }
 
-/// Stores `document` as proposed in all of these directories, if all can be formatted.
+/// Stores `document` as the proposal in each of `directories`. Stores nothing unless all of them
+/// can be formatted.
 fn keep_proposal(
     storage: &dyn Storage,
     directories: &[SurveyedDirectory],

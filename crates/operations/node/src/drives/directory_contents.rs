@@ -169,9 +169,9 @@ mod tests {
     use super::*;
     use crate::drives::local_storage::LocalStorage;
 
-    /// A node that mistakes a drive that is being formatted for remains refuses to start. Method:
-    /// one thread repeats and undoes the last two steps of formatting, and waits for two surveys of
-    /// another thread after each change.
+    /// Goal: a drive that is being formatted is never surveyed as `Remains`, which would keep its
+    /// node from starting. Method: one thread repeats and undoes the last two steps of formatting.
+    /// After each change, it waits until another thread has surveyed the directory twice.
     #[test]
     fn a_drive_that_is_being_formatted_is_never_taken_for_remains() {
         let dir = tempfile::tempdir().expect("a folder");

@@ -33,8 +33,8 @@ impl From<DirectoryLocation> for DiskLocation {
 
 impl DiskLocation {
     /// Whether a file system has since been mounted over the drive's directory or one of its
-    /// parents. That is the case if the mount point is `now` deeper than the one that `within`
-    /// implies.
+    /// parents. That is the case if the mount point in `now` is deeper than the earlier mount
+    /// point, which is the directory's path without the suffix `within`.
     #[must_use]
     pub(crate) fn is_covered(&self, now: &DirectoryLocation) -> bool {
         let within = Path::new(self.within.trim_start_matches('/'));
@@ -130,8 +130,8 @@ mod tests {
         }
     }
 
-    /// Goal: the latest location counts, and a file holds what was written. Method: learn out of order, write, read
-    /// beside other lines.
+    /// Goal: the location with the highest open count wins, and survives the file. Method: learn
+    /// locations out of order, write them, and read them back among other lines.
     #[test]
     fn the_latest_site_is_kept() {
         let site =

@@ -2,9 +2,10 @@
 //!
 //! If all disks of a machine are missing, no drive can report that. The evidence is then
 //! `/etc/fstab`, or a *mount marker* (`note` in the code): the file `.holdfast-<name>` beside the
-//! mount point `<name>`. The node writes it when a drive serves there. If this user cannot write
-//! there, the marker gets the same path below `mounts` in the node's state directory. An operator
-//! removes it when the mount point is not meant for a drive any more.
+//! mount point `<name>`. The node writes the marker when a drive serves there. If this user cannot
+//! write beside the mount point, the marker gets the same path below `mounts` in the node's state
+//! directory. An operator removes the marker when the mount point is not meant for a drive any
+//! more.
 //!
 //! In a container, a volume is mounted even if its disk is missing on the host. The marker
 //! therefore records which directory of the file system was mounted. After the host starts without

@@ -124,8 +124,9 @@ mod tests {
         incarnations
     }
 
-    /// Goal: exactly the drives that are lost together are reported. Method: one disk for all drives of a host, for two
-    /// of them, for none, for those of two nodes of one host.
+    /// Goal: exactly the drives that would fail together are reported. Method: a disk that is
+    /// shared by all drives of a host, by two of them, by none, and by the drives of two nodes on
+    /// one host.
     #[test]
     fn drives_on_one_disk_are_told() {
         let one = planned(&["/d{1...4}"]);

@@ -161,14 +161,16 @@ fn note_of(point: &Path) -> Option<PathBuf> {
 fn give(directory: &Path, user: SystemUser) -> io::Result<()> {
     let top = open(directory, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
     if fstat(&top)?.st_uid == user.uid.as_raw() {
-        // The directory must not look finished if this is interrupted.
+        // Give the directory to root first. If the user owned it, the next start would skip it
+        // after an interruption.
         fchown(&top, Some(Uid::ROOT), None)?;
     }
     give_inside(&top, fstat(&top)?.st_dev, user)?;
     Ok(fchown(&top, Some(user.uid), Some(user.gid))?)
 }
 
-/// Does not follow symlinks, because anyone who can write to the volume may have created them.
+/// Changes the owner of everything in `directory`. Does not follow symlinks, because anyone who can
+/// write to the volume may have created them.
 fn give_inside(directory: &OwnedFd, device: u64, user: SystemUser) -> io::Result<()> {
     for entry in Dir::read_from(directory)? {
         let entry = entry?;
@@ -207,8 +209,9 @@ mod tests {
     }
 
     /// Goal: the user gets a drive's directory once, with unchanged modes, and gets nothing else.
-    /// Method: a directory of root's below a private one, with a link out of it; then a second
-    /// start, before which a file inside is root's again; then a directory with foreign files.
+    /// Method: hand over a directory that root owns, which is below a private one and has a symlink
+    /// to the outside. Give a file in it back to root, and start again. Then try a directory with
+    /// foreign files.
     #[test]
     fn a_directory_is_given_once_and_whole() {
         if !geteuid().is_root() {
@@ -246,7 +249,8 @@ mod tests {
         assert_eq!((owner("minio"), owner("minio/.minio.sys")), (0, 0));
     }
 
-    /// Goal: the note that is made for the user is the one that the drive writes. Method: both, for one mount point.
+    /// Goal: the mount marker that is reserved for the user has the path that the node later
+    /// writes. Method: compare both paths for one mount point.
     #[test]
     fn the_note_is_that_of_the_drive() {
         let dir = tempfile::tempdir().expect("a folder");

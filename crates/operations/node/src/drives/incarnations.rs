@@ -122,7 +122,8 @@ struct KnownDrives {
     unnoted: BTreeSet<PathBuf>,
     /// Whether something changed since the files were written.
     is_dirty: bool,
-    /// Gets each new count at once, because writes have to allow for recent restarts.
+    /// The engine is told each new count at once, because its writes have to allow for recent
+    /// restarts of drives.
     engine: Weak<Engine>,
 }
 
@@ -225,8 +226,8 @@ impl Incarnations {
         };
         let found: Vec<_> = own.iter().filter_map(find).collect();
         for (drive, count, ground) in &found {
-            // A file system with several drives gets no warning: that setup was allowed, and all of
-            // its drives go missing together.
+            // A failed marker is not worth a warning if the file system has several drives, because
+            // that setup was allowed, and all of its drives go missing together.
             let is_alone = found.iter().filter(|(.., it)| it.point == ground.point).count() == 1;
             if let Err(error) = write_mount_marker(ground)
                 && is_alone
@@ -490,7 +491,8 @@ mod tests {
     }
 
     /// Goal: the highest reported count wins in any order, and survives the file and the wire.
-    /// Method: learn out of order; the files of two directories, one older, both torn.
+    /// Method: learn counts out of order. Then read the files of two directories, of which one is
+    /// older, and both have a torn last line.
     #[test]
     fn the_most_that_anyone_said_counts() {
         let incarnations = Incarnations::default();
@@ -521,8 +523,8 @@ mod tests {
         assert_eq!(read.of(DriveId(1)), open(4, "http://a:1"));
     }
 
-    /// Goal: when a drive and its copy are opened at two nodes at once, all nodes conclude that both lack something,
-    /// and choose one place. Method: both reports in both orders, repeated.
+    /// Goal: if a drive and its copy are opened on two nodes at once, all nodes treat both as stale
+    /// and choose the same location. Method: both reports in both orders, repeated.
     #[test]
     fn of_two_opens_with_one_count_neither_is_the_last() {
         let (one, other) = (open(6, "http://a:1"), open(6, "http://b:1"));
@@ -540,8 +542,9 @@ mod tests {
         assert_eq!(alone.of(DriveId(1)), one, "one node that repeats itself is no copy");
     }
 
-    /// Goal: whatever a file says, and no checksum vouches for, it can be taken in, and is written as it was read. Method: right lines, and
-    /// the highest counts there are, are changed at random, by a seed.
+    /// Goal: any file without a checksum can be loaded safely, and what was loaded is written and
+    /// read back unchanged. Method: seeded random mutations of valid lines, some of which have the
+    /// highest allowed count.
     #[test]
     fn odd_files_do_no_harm() {
         let most = ["http://a:1", "http://b:1"].map(|node| (DriveId(1), open(COUNT_MAX, node)));
@@ -553,7 +556,7 @@ mod tests {
             let known = incarnations.known().last.clone();
             assert!(known.values().all(|open| open.count <= COUNT_MAX + 1));
             let again: BTreeMap<_, _> = parse(text(&known).as_bytes()).into_iter().collect();
-            // Ends of lines as Windows has them are ends of lines.
+            // A `\r` may be parsed as part of a Windows line ending, and is then lost.
             assert!(bytes.contains(&b'\r') || again == known);
             !known.is_empty()
         });

@@ -27,7 +27,7 @@ use crate::{
     failure::FatalError,
 };
 
-/// How often files can be set aside on one drive before an operator has to clean up.
+/// How many times files can be set aside on one drive before an operator has to clean up.
 const ASIDE_MAX: u32 = 1000;
 
 /// The name and contents of the file that tests write access. A directory that contains it still
@@ -89,7 +89,8 @@ impl Storage for LocalStorage {
             }
         }
         fs::DirBuilder::new().recursive(true).mode(0o750).create(&to).map_err(failed)?;
-        // The identity moves first, so that a crash leaves remains and never half a drive.
+        // The identity file moves first, so that after a crash the directory is surveyed as
+        // `Remains`, and never as a drive with missing files.
         names.sort_by_key(|name| name != "identity");
         for name in names {
             fs::rename(root.join(&name), to.join(&name)).map_err(failed)?;
@@ -150,7 +151,8 @@ impl Storage for LocalStorage {
 
     fn remove_speed_test(&self, path: &str) {
         let file = Path::new(path).join(SPEED_TEST);
-        // A directory that is not a drive may contain a user's file of this name.
+        // Remove the file only if it is empty, because a directory that is not a drive may contain
+        // a user's file of this name.
         if fs::symlink_metadata(&file).is_ok_and(|found| found.is_file() && found.len() == 0) {
             let _ = fs::remove_file(file);
         }
@@ -191,7 +193,8 @@ fn take_buckets(path: &str) -> Result<(), FatalError> {
     }
     match bucket_directories::take(path) {
         Ok(()) => Ok(()),
-        // A full disk may refuse the record. The directories do no harm to its drive.
+        // Recording the requests can fail on a full disk. The drive still works with the
+        // directories left in its root.
         Err(error) if is_drive => {
             tracing::warn!(path, %error, "cannot turn empty directories into buckets");
             Ok(())

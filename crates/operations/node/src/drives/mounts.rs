@@ -181,12 +181,13 @@ impl Mounts {
         let number = format!("{}:{}", major(device), minor(device));
         let above = self.0.iter().filter(|mount| real.starts_with(&mount.point));
         // The device number identifies the visible mount, except on btrfs, where each subvolume has
-        // its own. Of several mounts at one point, the last is on top.
+        // its own number. Of several mounts at one point, the last is on top.
         above.max_by_key(|mount| (mount.device == number, mount.point.components().count()))
     }
 }
 
-/// The topmost directory above `real` on the same file system. It replaces a missing mount table.
+/// The topmost directory above `real` on the same file system. It is used as the mount point if the
+/// mount table has no entry.
 fn mount_point(real: &Path, device: u64) -> PathBuf {
     let is_same = |above: &&Path| fs::metadata(above).is_ok_and(|found| found.dev() == device);
     real.ancestors().take_while(is_same).last().unwrap_or(real).to_owned()
@@ -200,7 +201,7 @@ fn within(root: &str, point: &Path, place: &Path) -> String {
     if text.len() > 1 { text.trim_end_matches('/').to_owned() } else { text }
 }
 
-/// The table writes spaces and similar characters as octal numbers.
+/// Decodes the octal escapes with which the mount table writes spaces and similar characters.
 fn unescape(text: &str) -> String {
     [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")]
         .into_iter()

@@ -192,7 +192,8 @@ enum Objection {
     Elsewhere,
     /// It is on the system's file system.
     System,
-    /// Other drives' directories are around it on its file system, as when no disk is mounted.
+    /// It shares its file system with other drives' directories or mount points, as a mount point
+    /// without its disk would.
     Shared,
     /// It is a host directory that is bind-mounted into the container.
     HostBindMount,
@@ -227,8 +228,8 @@ impl DrivePath<'_> {
     }
 
     /// Whether an objection is only a warning, because the directory is the whole store and nothing
-    /// suggests that it had a disk. A new container has no mount markers, so the path on the host
-    /// is checked there.
+    /// suggests that it had a disk. A new container has no mount markers, so for a bind mount the
+    /// directory's path on the host serves as evidence.
     fn is_tolerated(&self, why: &Objection, machine: &MachineEnvironment) -> bool {
         let within = &self.ground.within;
         let is_for_disk =
@@ -514,7 +515,7 @@ fn check_each<T>(
     let mut machine = MachineEnvironment::look(rules);
     let grounds = paths.iter().filter_map(|path| Some((path, mounts.locate(Path::new(path))?)));
     let grounds: Vec<(&String, DirectoryLocation)> = grounds.collect();
-    // An engine's volume shows that this is a container, even one without any marker.
+    // An engine's named volume shows that this is a container, even if nothing else does.
     let has_volume = grounds.iter().any(|(_, at)| at.is_bound && is_volume(&at.within));
     machine.is_container |= has_volume && !machine.has_systemd && !machine.is_pod;
     let one = |(path, ground): &(&String, DirectoryLocation)| {

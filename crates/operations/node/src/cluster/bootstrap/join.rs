@@ -103,7 +103,8 @@ mod tests {
         Layout::plan(ClusterId::draw(&random), &pools, "", &random).expect("a layout")
     }
 
-    /// Every node with its drives of `layout`, or blank ones; `None`: it does not answer.
+    /// A survey of every node. In `has`, `Some(true)` gives a node its drives of `layout`,
+    /// `Some(false)` gives it blank directories, and `None` means that it does not respond.
     fn nodes(layout: &Layout, has: [Option<bool>; NODES]) -> Vec<NodeSurvey> {
         let document = LayoutDocument::of(layout.clone());
         let node = |(n, has): (usize, Option<bool>)| {
@@ -129,9 +130,9 @@ mod tests {
         has.into_iter().enumerate().map(node).collect()
     }
 
-    /// The story: one of four machines was not emptied before a reinstall. The others opened its old cluster, which
-    /// could never serve, and did not notice when the machine was emptied at last. Method: the same again, and a
-    /// cluster that lost one node's drives.
+    /// Goal: if one of four machines was not wiped before a reinstall, the others do not join its
+    /// old cluster, which could never serve. They form a new cluster once that machine is wiped.
+    /// Method: that case, and for contrast a cluster that lost one node's drives.
     #[test]
     fn one_old_machine_draws_nobody_into_its_cluster() {
         let (old, fresh) = (planned(1), planned(2));
@@ -158,8 +159,8 @@ mod tests {
         );
     }
 
-    /// Goal: a machine that was a cluster of its own draws nobody in, and stops nobody. Method: all of its drives are
-    /// there.
+    /// Goal: a node waits, instead of joining or exiting, if another machine has the drives of a
+    /// single-node cluster. Method: a survey in which all drives of that cluster are present.
     #[test]
     fn a_cluster_of_others_is_not_joined() {
         let pools = parse_volumes(&["/d{1...2}".to_owned()]).expect("valid");
@@ -201,7 +202,8 @@ mod tests {
         assert!(matches!(step(&joining.with_joined(1)), BootstrapStep::Open(_)));
     }
 
-    /// Goal: after `adminctl set recover` the drives that are left are enough. Method: half of the drives given up.
+    /// Goal: after `adminctl set recover`, the remaining drives are enough for a node to join.
+    /// Method: give up half of the drives.
     #[test]
     fn a_recovered_set_takes_new_drives_in() {
         let mut layout = planned(1);

@@ -32,8 +32,9 @@ use crate::{
     failure::FatalError,
 };
 
-/// The last advice in messages about an existing cluster that is in the way. It does not name the
-/// command that wipes a cluster, because the operator may not have checked what the cluster stores.
+/// The advice at the end of messages about an existing cluster that is in the way. It does not name
+/// the command that wipes a cluster, because the operator may not have checked what the cluster
+/// stores.
 pub(crate) const START_OVER_HINT: &str = "if that cluster's data is no longer needed, see \"Start \
                                      over\" in deploy.md (/usr/share/doc/holdfast)";
 
@@ -125,7 +126,8 @@ pub(crate) fn merge_surveyed_layouts(
 }
 
 /// Decides for a node with too few available drives to identify its cluster. `own` is the layout on
-/// those drives. They may be reused disks of another cluster, with the right ones mounted later.
+/// those drives. It is not trusted alone, because they may be reused disks of another cluster, and
+/// the node's real disks may be mounted later.
 fn ask_others(me: usize, nodes: &[NodeSurvey], own: Option<LayoutDocument>) -> BootstrapStep {
     let current =
         current_layout_on_drives(nodes).ok().flatten().filter(|_| !is_cluster_undecided(nodes));
@@ -417,8 +419,8 @@ mod tests {
         refused_for(step(0, &[node(1, BLANK), fewer]), "different drives");
     }
 
-    /// Goal: a crash in step 1 is completed with the same layout. Method: a proposal on one drive of
-    /// either node; one of other volumes is not taken up.
+    /// Goal: after a crash in step 1, formatting continues with the same layout. Method: a proposal
+    /// on one drive of either node; then a proposal for other volumes, which is not reused.
     #[test]
     fn a_proposal_from_before_is_taken_up_again() {
         let before = LayoutDocument::of(layout(3));
@@ -459,8 +461,9 @@ mod tests {
         }
     }
 
-    /// Goal: once one drive is formatted, nothing is ever formatted by a new layout, whichever node asks and whichever
-    /// is away (INV-FORM-ONCE). Method: one formatted drive in every place.
+    /// Goal: once one drive is formatted, no node formats with a new layout, whichever node is
+    /// offline (INV-FORM-ONCE). Method: one formatted drive in each position, and the decisions of
+    /// both nodes.
     #[test]
     fn one_formatted_drive_settles_the_layout() {
         let document = LayoutDocument::of(layout(3));
@@ -484,9 +487,9 @@ mod tests {
         assert!(!may_format(&formatted(&document, 1), &document));
     }
 
-    /// The story: a used disk of another cluster was there first, the node opened that cluster, and did not look at its
-    /// own three disks, which were mounted seconds later. Method: the same for one node, and for one whose peer has
-    /// drives of either cluster.
+    /// Goal: a node does not open another cluster because a reused disk of that cluster is mounted
+    /// seconds before its own three disks. Method: that case for a single node, and for a node
+    /// whose peer has drives of either cluster.
     #[test]
     fn a_minority_of_drives_settles_no_cluster_while_others_are_missing() {
         let (ours, other) = (LayoutDocument::of(layout(3)), LayoutDocument::of(layout(4)));
@@ -521,7 +524,8 @@ mod tests {
         assert!(why.contains("only http://n2:9000 has drives of cluster"), "{why}");
     }
 
-    /// Goal: a foreign drive among ours does not decide; two clusters with as many drives each are refused.
+    /// Goal: the newest layout on a cluster's drives is used. A tie between two clusters is
+    /// refused, and so is a cluster without a layout document.
     #[test]
     fn the_cluster_of_most_drives_rules() {
         let (ours, foreign) = (LayoutDocument::of(layout(3)), LayoutDocument::of(layout(4)));

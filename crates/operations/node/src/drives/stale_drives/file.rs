@@ -14,7 +14,8 @@ use parking_lot::Mutex;
 use super::ledger::{Mark, MarkLedger, ProgressRecord};
 use crate::drives::incarnations::checksum;
 
-/// A wiped or unmounted drive lacks this directory, so the file is never created in a blank one.
+/// The directory that contains the file. A wiped or unmounted drive lacks it, so the file is never
+/// created in a blank drive directory.
 const DIRECTORY: &str = "manifest";
 const PATH: &str = "manifest/progress";
 
@@ -76,7 +77,8 @@ impl ProgressFile {
     }
 }
 
-/// The intact records of a drive's file. Other drives have copies of the rest.
+/// The intact records of a drive's file. Corrupt lines are skipped, because other drives have
+/// copies.
 pub(super) fn read(disk: &dyn Disk) -> Vec<ProgressRecord> {
     read_text(disk).lines().filter_map(parse).collect()
 }

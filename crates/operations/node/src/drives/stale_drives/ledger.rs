@@ -1,17 +1,19 @@
 //! A node's records of the progress of drives, and the rules that detect a stale drive. No I/O.
 //!
-//! A stale drive that keeps writing eventually passes any batch number. The test is therefore
-//! whether a mark is part of the drive's own history, and not whether the drive is ahead of it.
+//! A *mark* here is a progress mark. A stale drive that keeps writing eventually passes any batch
+//! number. The test is therefore whether a mark is part of the drive's own history, and not whether
+//! the drive is ahead of the mark.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use holdfast_drive::{DriveProgress, host::supervisor::SeatProgress};
 use holdfast_types::DriveId;
 
-/// The marks that are remembered for an open drive: over two hours of constant writing.
+/// The most marks that are remembered for an open drive, enough for over two hours of constant
+/// writing.
 const PUBLISHED_MAX: usize = 4096;
 
-/// The earlier openings that are remembered for a drive of this node.
+/// The most earlier openings that are remembered for a drive of this node.
 const ENDS_MAX: usize = 16;
 
 /// A drive's progress, as its node has published it.
@@ -224,8 +226,8 @@ impl DriveRecords {
         let progress = mark.progress;
         let first = self.firsts.get(&progress.open_count);
         let began_after = first.is_some_and(|first| mark.wall_micros < first.wall_micros);
-        // A skipped or unknown count since the mark proves nothing, because an operator may have
-        // accepted the loss there.
+        // The records prove nothing if any open count since the mark was skipped or is unknown,
+        // because an operator may have accepted the loss in that opening.
         let end_of =
             |count| self.ends.get(&count).filter(|batch| **batch != DriveProgress::SKIPPED);
         (progress.open_count..open_count).all(|count| end_of(count).is_some())
@@ -234,7 +236,8 @@ impl DriveRecords {
 }
 
 impl OpenDrive {
-    /// A mark from before the oldest remembered one counts as published if the list is full.
+    /// Whether this opening has published `mark`. If the list is full, a mark that is older than
+    /// all remembered ones counts as published.
     fn has_published(&self, mark: Mark) -> bool {
         match self.published.binary_search(&mark) {
             Ok(_) => true,
@@ -272,7 +275,7 @@ mod tests {
         next
     }
 
-    /// INV-MEMBER-3, for a snapshot with memory that was taken at batch 10.
+    /// INV-MEMBER-3, for a virtual machine that resumes from a memory snapshot taken at batch 10.
     #[test]
     fn a_resumed_drive_is_stale_whether_it_is_behind_level_or_ahead() {
         for batch in [10, 19, 20, 500] {
