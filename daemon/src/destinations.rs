@@ -12,7 +12,8 @@ use parking_lot::Mutex;
 
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 
-/// A measurement scans every set, so the pause after it is at least this many times as long.
+/// The pause after a measurement is this many times as long as the measurement took, between
+/// `PAUSE_MIN` and `PAUSE_MAX`, because a measurement scans every set.
 const PAUSE_FACTOR: u32 = 10;
 
 const PAUSE_MAX: Duration = Duration::from_secs(60);

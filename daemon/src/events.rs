@@ -14,13 +14,15 @@ use parking_lot::Mutex;
 /// The worker that counts the backlog. Its node also counts the abandoned uploads.
 pub(crate) const BACKLOG_WORKER: &str = "event-backlog";
 
-/// A count of the backlog scans every set.
+/// The pause between counts of the backlog. Each count scans every set.
 const COUNT_EVERY: Duration = Duration::from_secs(15);
 
-/// The first count often fails, because the other nodes are still starting.
+/// The pause after a failed count. The first count often fails, because the other nodes are still
+/// starting.
 const RETRY_AFTER: Duration = Duration::from_secs(3);
 
-/// `adminctl status` warns only of an older backlog, because a short one is normal after a restart.
+/// `adminctl status` warns only of a backlog that is older than this, because a brief backlog is
+/// normal after a restart.
 const BACKLOG_SECONDS_MAX: u64 = 30;
 
 /// The state of notifications at this node.

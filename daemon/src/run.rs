@@ -174,8 +174,8 @@ pub async fn run(
         container::publish_health_url(&process.config)
             .inspect_err(|error| tracing::debug!("cannot publish the health check's URL: {error}"))
     });
-    // A process that is stopped during startup has nothing to undo. The watchdog is fed already,
-    // because systemd keeps watching a process that restarted itself with `exec`.
+    // A process that is stopped during startup has nothing to undo. The watchdog must be fed during
+    // startup too, because systemd keeps watching a process that restarted itself with `exec`.
     let running = tokio::select! {
         running = process.start() => running?,
         () = &mut stop => return Ok(ExitReason::Signal),
@@ -550,7 +550,7 @@ impl Process {
         listener: Listener,
         router: &Arc<RequestRouter>,
     ) -> (JoinHandle<()>, watch::Sender<bool>) {
-        // This is logged so late in order that a refused start prints only its cause and fix.
+        // This is logged late, so that a refused start prints only its cause and fix.
         let commit = Some(self.config.commit).filter(|commit| !commit.is_empty());
         tracing::info!(commit, "starting holdfastd {}", env!("CARGO_PKG_VERSION"));
         let stop = watch::Sender::new(false);

@@ -99,9 +99,8 @@ mod tests {
         RequestView { client, began_at, status: 403, decision, ..RequestView::default() }
     }
 
-    /// Goal: a client that sends many bad requests gets few entries, and other clients get all of
-    /// theirs. Method: more than the limit from one address and from one IPv6 network; requests of
-    /// users, and anonymous requests that were allowed.
+    /// An address or IPv6 network that sends many refused anonymous requests gets few entries.
+    /// Requests of users, and anonymous requests that were allowed, all get entries.
     #[test]
     fn anonymous_clients_are_counted_and_users_are_not() {
         let mut anonymous_refusals = AnonymousRefusals::new("n1");
@@ -132,8 +131,7 @@ mod tests {
         );
     }
 
-    /// Goal: the entries are limited, however many addresses anonymous clients have. Method: a
-    /// thousand addresses.
+    /// The number of entries is limited, however many addresses anonymous clients have.
     #[test]
     fn addresses_are_bounded() {
         let mut anonymous_refusals = AnonymousRefusals::new("n1");

@@ -13,7 +13,7 @@ use super::queue::AuditQueue;
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// Without requests, a round only shows that the worker runs.
+/// The pause while there are no requests. Such a round only shows that the worker runs.
 pub(super) const IDLE_PAUSE: Duration = Duration::from_secs(5);
 
 /// The reason why documents were not delivered.
@@ -95,7 +95,7 @@ impl AuditDelivery {
         if !self.has_accepted {
             return Err(why.clone());
         }
-        // If the notice is rejected too, only the warning has the number.
+        // If the receiver rejects the notice too, the count appears only in the warning below.
         send(&mut *self.receiver, &[self.queue.gap_notice(*count)], &mut self.retry_after).await?;
         let place = self.receiver.place();
         tracing::warn!("{place} accepts the audit log again; it rejected {count} entries: {why}");

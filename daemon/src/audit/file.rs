@@ -92,7 +92,7 @@ fn open(path: &Path) -> io::Result<File> {
     end_last_line(readable.or_else(|_| options.open(path))?)
 }
 
-/// Leaves a file as it is if the node may append to it, but not read it.
+/// Appends a newline if the last line lacks one. Does nothing if the node cannot read the file.
 fn end_last_line(mut file: File) -> io::Result<File> {
     let facts = file.metadata()?;
     let mut last = [b'\n'];
@@ -110,8 +110,8 @@ fn end_last_line(mut file: File) -> io::Result<File> {
 mod tests {
     use super::*;
 
-    /// Goal: no line is lost or torn when the file is moved away, removed or was cut off by a crash, and nobody else may read it.
-    /// Method: lines before and after each.
+    /// No line is lost or torn when the file is renamed or removed, or was cut off by a crash. Only
+    /// the owner can read a new file.
     #[tokio::test]
     async fn lines_go_to_the_file_of_that_name() {
         let directory = tempfile::tempdir().expect("a folder");
@@ -135,8 +135,7 @@ mod tests {
         assert_eq!(text(&path), "3\nmore\n4\nmore\n");
     }
 
-    /// Goal: a file that cannot be written is fatal at startup, and a temporary error later.
-    /// Method: a missing directory; a directory that disappears and returns.
+    /// A file that cannot be written is a fatal error at startup, and a temporary error later.
     #[tokio::test]
     async fn a_file_that_cannot_be_written() {
         let directory = tempfile::tempdir().expect("a folder");

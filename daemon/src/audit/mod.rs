@@ -227,7 +227,7 @@ mod tests {
         (audit, workers)
     }
 
-    /// Fails as often as it is told, then takes everything.
+    /// A receiver that fails once for each item of `failures`, and then accepts everything.
     struct Moody {
         failures: Vec<bool>,
         taken: Arc<Mutex<Vec<String>>>,
@@ -253,8 +253,8 @@ mod tests {
         }
     }
 
-    /// Goal: all requests reach a receiver in order, also when it fails at first and when the process ends at once; what it
-    /// refuses holds up nothing. Method: a receiver that fails twice, and one that refuses the first request.
+    /// All requests reach a receiver in order, even if it fails at first and the process ends at
+    /// once. A rejected request does not delay the others.
     #[tokio::test(start_paused = true)]
     async fn requests_reach_their_receivers() {
         for (failures, expected) in
@@ -283,8 +283,8 @@ mod tests {
         }
     }
 
-    /// Goal: a flood of refused anonymous requests is logged as a count, after each minute and at
-    /// shutdown. Method: refusals in two minutes, and a request of a user among them.
+    /// A flood of refused anonymous requests is logged as a count, after each minute and at
+    /// shutdown.
     #[tokio::test(start_paused = true)]
     async fn anonymous_refusals_are_logged_as_a_count() {
         let queue = Arc::new(AuditQueue::new("n1", "a test"));

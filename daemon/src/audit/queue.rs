@@ -153,8 +153,8 @@ mod tests {
         vec![b'x'; kib << 10].into()
     }
 
-    /// Goal: a receiver that is away takes a bounded part of the memory, and learns where how many requests are missing.
-    /// Method: more documents than fit, then room again.
+    /// The queue of an offline receiver is limited. A notice at the position of the dropped
+    /// requests gives their number.
     #[tokio::test]
     async fn what_does_not_fit_is_counted_where_it_is_missing() {
         let queue = AuditQueue::new("n1", "a test");
@@ -175,8 +175,7 @@ mod tests {
         assert_eq!(queue.waiting.lock().bytes, 0);
     }
 
-    /// Goal: deliveries are bounded, and a document that exceeds the bound by itself goes alone. Method: many small ones, and a
-    /// large one before a small one.
+    /// Deliveries are limited in size, and a document that exceeds the limit is delivered alone.
     #[tokio::test]
     async fn deliveries_are_bounded() {
         let queue = AuditQueue::new("n1", "a test");

@@ -110,8 +110,8 @@ mod tests {
 
     use super::*;
 
-    /// Goal: a server gets what it needs to take the requests, and its answer decides whether they are sent again. Method: a
-    /// server that answers with several statuses, and one that is not there.
+    /// A POST has the configured URL and token. Its status decides whether the documents are sent
+    /// again, and an unreachable server is a temporary error.
     #[tokio::test]
     async fn requests_are_posted() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");

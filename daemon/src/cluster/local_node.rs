@@ -139,8 +139,7 @@ mod tests {
         }
     }
 
-    /// Goal: a node finds itself by name and address, by port alone on one machine, and says so when it
-    /// cannot. Method: clusters of hosts, of ports, of both.
+    /// A node finds itself by host name or address, and by port if all nodes are on one machine.
     #[test]
     fn a_node_is_found_by_address_and_port() {
         let hosts = urls(&["http://n1:9000", "http://n2:9000", "http://n3:9000"]);

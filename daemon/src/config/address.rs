@@ -68,8 +68,8 @@ fn address_of(host: &str) -> Result<IpAddr, String> {
 mod tests {
     use super::*;
 
-    /// Goal: a node listens on the configured address, in any form that MinIO accepts. Method: IP
-    /// addresses, `localhost` and an empty host; then malformed and unresolvable addresses.
+    /// Addresses are accepted in every form that MinIO accepts. Malformed and unresolvable
+    /// addresses are refused.
     #[test]
     fn addresses_and_names() {
         let ip = |text: &str| Some(text.parse::<IpAddr>().expect("an address"));

@@ -89,8 +89,8 @@ fn check_word(word: &str) -> Result<(), clap::Error> {
 mod tests {
     use super::*;
 
-    /// Goal: MinIO's unit, which passes its variables as arguments too, causes no warning about
-    /// them. Method: its command line, with variables that match it and that do not.
+    /// MinIO's unit passes its variables as arguments too. The variables cause a warning only if
+    /// they differ from the arguments.
     #[test]
     fn variables_repeated_on_the_command_line_cause_no_warning() {
         let notes = |options: &str, volumes: &str| {
@@ -108,8 +108,8 @@ mod tests {
         assert_eq!(notes("--address :9200", "/other").len(), 2);
     }
 
-    /// Goal: nodes start with the arguments that files for MinIO have. Method: those of usual compose files, charts and
-    /// units, by whatever name the program is called.
+    /// The command lines of common Compose files, charts and units for MinIO are accepted, whatever
+    /// the program is called.
     #[test]
     fn arguments_for_minio() {
         for line in [

@@ -72,7 +72,7 @@ impl AuditSettings {
     }
 }
 
-/// The error does not show the URL, because it may contain a password.
+/// Parses the webhook's URL. The error does not show the URL, because it may contain a password.
 fn parse_url(text: &str) -> Result<Uri, FatalError> {
     web_url(text).ok_or_else(|| {
         FatalError::new(
@@ -103,7 +103,7 @@ mod tests {
         AuditSettings::read(value, "/home/op")
     }
 
-    /// Goal: what is meant is taken, and nothing shows a secret. Method: all settings; a URL whose path is a secret.
+    /// Valid settings are read, and their debug output shows neither the token nor the URL's path.
     #[test]
     fn settings_are_read_and_kept_secret() {
         assert_eq!(read(&[]).expect("none"), AuditSettings::default());
@@ -118,7 +118,7 @@ mod tests {
         assert!(shown.contains("https://audit.example") && !shown.contains("sesame"), "{shown}");
     }
 
-    /// Goal: a log that would reach nobody keeps the node from starting, and the reason shows no secret. Method: each way.
+    /// Invalid webhook settings keep the node from starting, and the error shows no secret.
     #[test]
     fn what_reaches_nobody_is_refused() {
         let token = ("HOLDFAST_AUDIT_WEBHOOK_TOKEN", "open-sesame");

@@ -63,7 +63,8 @@ impl ConsoleSettings {
             Some(text) if !text.is_empty() => {
                 parse_address(text, s3).unwrap_or(ConsoleAddress::Invalid)
             }
-            // Port 9001 may belong to a neighbouring node that has not started yet.
+            // Only a node with all defaults tries port 9001. Otherwise, that port may belong to
+            // another node on this machine that has not started yet.
             _ if has_default_volumes && s3.port == DEFAULT_S3_PORT => {
                 ConsoleAddress::Preferred(Listen { port: DEFAULT_PORT, ..s3 })
             }

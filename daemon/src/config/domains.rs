@@ -39,7 +39,7 @@ fn domain(text: &str) -> Result<String, FatalError> {
 mod tests {
     use super::*;
 
-    /// Goal: domains are accepted as clients write them, and other texts are refused. Method: both kinds.
+    /// Domains are accepted as clients write them, and anything that is not a domain is refused.
     #[test]
     fn names_and_what_is_none() {
         let found = parse(["Store.Example:9000, s3.internal.", "", "holdfast"]).expect("names");

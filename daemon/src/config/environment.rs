@@ -135,7 +135,8 @@ impl Environment {
             let value = self.get(name).unwrap_or_default().trim();
             name.starts_with("MINIO_") && !value.is_empty() && !is_service_link(name, value)
         };
-        // A configuration for MinIO always names its directories, so they must have been lost.
+        // A configuration for MinIO always names its directories. If MinIO's variables are set
+        // without any, the directories were left out by mistake.
         self.settings.keys().filter(is_theirs).min().map_or(Ok(()), |name| {
             Err(FatalError::new(
                 format!("{no_volumes}; {name} is set, which requires explicit drive directories"),
@@ -284,7 +285,8 @@ impl Environment {
         if let Some((filter, _)) =
             value.split_once(" #").filter(|_| known == "LOG" || known.ends_with(IN_FILE))
         {
-            // The comment would become part of the path, or would silence the log and this warning.
+            // Remove the comment, which would become part of a path. In a log filter, it would
+            // silence the log, including this warning.
             let filter = filter.trim().to_owned();
             self.settings.insert(name.clone(), filter);
             self.notes
@@ -327,8 +329,8 @@ fn misspelt(name: &str, right: &str) -> FatalError {
     )
 }
 
-/// The known setting that `rest`, a name without the prefix, probably means: a common synonym, a
-/// name that is a few letters off, or one that it partly matches.
+/// The known setting that `rest`, a name without the prefix, probably means. `rest` may be a common
+/// synonym of the setting, be a few letters off, or match a part of it.
 fn meant(rest: &str) -> Option<&'static str> {
     if let Some((_, known)) = SETTING_SYNONYMS.iter().find(|(theirs, _)| *theirs == rest) {
         return Some(known);

@@ -209,7 +209,7 @@ mod tests {
 
     use super::*;
 
-    /// Goal: secrets are made once, and are readable for the owner alone. Method: read twice, look at the mode.
+    /// Secrets are generated once, and only their owner can read them.
     #[test]
     fn keys_are_made_once_and_are_private() {
         let dir = tempfile::tempdir().expect("a folder");
@@ -233,8 +233,8 @@ mod tests {
         assert!(root_keys(&directory).is_err());
     }
 
-    /// Goal: keys that any user of the machine can read do not go unnoticed. Method: files of all
-    /// kinds, private and open; one of them is named twice.
+    /// Every kind of file with keys is reported if all users can read it. A file that is named
+    /// twice is reported once.
     #[test]
     fn files_with_keys_that_others_can_read_are_found() {
         let dir = tempfile::tempdir().expect("a folder");

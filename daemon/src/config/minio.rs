@@ -39,7 +39,7 @@ const SECRETS: &str = "/run/secrets";
 /// MinIO's default certificates directory, relative to the home directory.
 const HOME_CERTS: &str = ".minio/certs";
 
-/// Settings that are not enough to make a node look for MinIO's certificates and buckets.
+/// Settings whose translation alone does not make a node look for MinIO's certificates and buckets.
 const INCIDENTAL: [&str; 10] = [
     "CONSOLE_ADDRESS",
     "CONSOLE_URL",
@@ -155,13 +155,14 @@ impl Translated {
     /// source in messages.
     fn take(&mut self, ours: &str, theirs: &str, value: String, is_open: impl Fn(&str) -> bool) {
         let setting = format!("HOLDFAST_{ours}");
-        // MinIO's unit runs `minio server $MINIO_OPTS $MINIO_VOLUMES`, so these do take effect.
+        // MinIO's unit runs `minio server $MINIO_OPTS $MINIO_VOLUMES`. A value that is also on the
+        // command line takes effect there, and needs no warning.
         let is_argument = |word: &str| self.arguments.iter().any(|argument| argument == word);
         if !is_open(ours) && value.split_whitespace().all(is_argument) {
             return;
         }
         // An invalid value is not fatal, because earlier releases start with any value in these
-        // MinIO variables.
+        // MinIO variables, and an upgrade must not stop such a node.
         if let Some(form) = missing_form(ours, &value) {
             self.notes.push(format!("{theirs}: no effect, because it is not {form}"));
         } else if is_open(ours) && !self.has(ours) {
@@ -391,8 +392,8 @@ mod tests {
         found.get(&format!("HOLDFAST_{ours}")).map(str::to_owned)
     }
 
-    /// Goal: each setting of MinIO that has a twin here is taken where ours is not set, and told without its value.
-    /// Method: each of them alone, and beside ours.
+    /// Each MinIO setting with an equivalent is used unless ours is set, and is logged without its
+    /// value.
     #[test]
     fn settings_with_a_twin_are_taken() {
         let twins = [
@@ -432,8 +433,8 @@ mod tests {
         assert_eq!(translate(&[]).expect("nothing").variables.len(), 0, "and never minioadmin");
     }
 
-    /// Goal: secrets are found by path or by name, and a name without a file does not hide a value. Method: both forms,
-    /// and the settings of MinIO's own image.
+    /// Secrets are found by path or by name. A `_FILE` variable that names a missing file, as in
+    /// MinIO's image, does not hide a value that is set directly.
     #[test]
     fn secrets_by_path_and_by_name() {
         for name in ["root", "/run/secrets/root"] {
@@ -454,8 +455,7 @@ mod tests {
         );
     }
 
-    /// Goal: a file of settings beats the environment, and is read as MinIO reads it. Method: a path, a name of a secret,
-    /// a missing file.
+    /// A settings file overrides the environment, and is parsed as MinIO parses it.
     #[test]
     fn a_file_of_settings() {
         let file = ("MINIO_CONFIG_ENV_FILE", "/etc/default/minio");
@@ -471,9 +471,8 @@ mod tests {
         assert!(translate(&[("MINIO_CONFIG_ENV_FILE", "/none")]).is_err());
     }
 
-    /// Goal: a unit's flags are understood even if the unit does not pass them on, and MinIO's
-    /// default certificates directory is found. Method: flags in both spellings; a home with
-    /// certificates, with ours set, and without anything of MinIO.
+    /// The flags in `MINIO_OPTS` are used even if they are not on the command line. MinIO's default
+    /// certificates directory is used only if MinIO's settings are in use and ours names none.
     #[test]
     fn flags_and_certificates() {
         let options =
@@ -496,8 +495,8 @@ mod tests {
         );
     }
 
-    /// Goal: what has no effect is told with what that means, one line for settings alike. Method: usual ones, and what
-    /// Kubernetes sets for a service called minio.
+    /// Settings without an effect cause one warning for each reason. The variables that Kubernetes
+    /// sets for a service called `minio` cause none.
     #[test]
     fn the_rest_is_told() {
         let found = translate(&[
@@ -538,7 +537,7 @@ mod tests {
         }
     }
 
-    /// Goal: a refusal names the setting that the user wrote. Method: a failure about a key that was taken.
+    /// An error about a translated setting names the MinIO variable that the user wrote.
     #[test]
     fn failures_name_the_setting_that_was_written() {
         let found = translate(&[("MINIO_SECRET_KEY", "short")]).expect("taken");
@@ -546,8 +545,8 @@ mod tests {
         assert_eq!(found.in_their_words(failure).cause, "MINIO_SECRET_KEY is shorter than 8");
     }
 
-    /// Goal: every setting that has no effect is explained. Method: settings of both, alike and
-    /// not, and one of two keys.
+    /// A MinIO setting that ours overrides causes a warning if their values differ. If one root key
+    /// is missing, the error uses MinIO's names for both keys.
     #[test]
     fn what_is_overruled_is_told() {
         let found = translate(&[

@@ -367,7 +367,7 @@ fn server<'a>(
     }
     let defaults = volumes.is_empty();
     if defaults {
-        // Existing default volumes show that the operator may want to keep using them.
+        // If the default volumes exist already, the operator may want to keep using them.
         check_defaults(env, base, is_directory(DEFAULT_DATA))?;
         volumes = vec![format!("{DEFAULT_DATA}/drive{{1...4}}")];
     }
@@ -464,7 +464,7 @@ mod tests {
         pools.iter().flat_map(|pool| &pool.endpoints).map(ToString::to_string).collect()
     }
 
-    /// Goal: a node works without any arguments. Method: the defaults, with and without `server`.
+    /// A node works without any arguments, with or without `server`.
     #[test]
     fn without_arguments_a_node_serves_four_directories_of_its_own() {
         for args in [&[][..], &["server"]] {
@@ -506,7 +506,7 @@ mod tests {
         assert_eq!(flags.node_urls(), ["http://n1:9000", "http://n2:9000"]);
     }
 
-    /// Goal: a node and a gateway know the names that clients find buckets under. Method: flag and environment.
+    /// Nodes and gateways read their domains from the flag or the environment.
     #[test]
     fn domains_of_buckets() {
         let env = [ROOT[0], ROOT[1], SECRET, ("HOLDFAST_DOMAIN", "a.example,b.example")];
@@ -515,7 +515,7 @@ mod tests {
         assert_eq!(read(&flags, &env).expect("valid").domains, ["c.example"]);
     }
 
-    /// Goal: TLS is for all nodes or for none, by flag or environment. Method: each way, and each mixture.
+    /// Node URLs must use `https://` if a certificates directory is set, and `http://` otherwise.
     #[test]
     fn a_certificates_directory_goes_with_https() {
         let env = [ROOT[0], ROOT[1], SECRET];
@@ -536,7 +536,7 @@ mod tests {
         assert!(plain.cause.contains("not use TLS") && plain.cure.contains("https://"), "{plain}");
     }
 
-    /// Goal: every refusal says what is wrong and what to do, a line each, and shows no secret.
+    /// Every error has one line for the cause and one for the fix, and shows no secret.
     #[test]
     fn refusals_have_a_cause_and_a_cure() {
         let with = |more: &[(&'static str, &'static str)]| [&ROOT[..], more].concat();

@@ -52,8 +52,8 @@ pub(super) fn is_service_link(name: &str, value: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// Goal: the lower bounds never change a distance that matters. Method: all pairs of short
-    /// names from a small alphabet, against the exact distance.
+    /// For all pairs of short names from a small alphabet, the result equals the exact distance up
+    /// to the limit.
     #[test]
     fn slips_equal_the_exact_distance_up_to_the_limit() {
         let mut names = vec![String::new()];

@@ -8,13 +8,13 @@ use holdfast_types::amount::parse_duration;
 
 use crate::system::runtimes::RUNTIMES_MAX;
 
-/// The limit on actor threads, which exceeds any node's number of drives.
+/// The highest value of `HOLDFAST_ARBITERS`, which exceeds any node's number of drives.
 const ARBITERS_MAX: usize = 256;
 
 /// A node needs at least this much memory.
 const MEMORY_BYTES_MIN: u64 = 256 << 20;
 
-/// The limit on concurrent requests, which exceeds any node's number of connections.
+/// The highest value of `HOLDFAST_REQUESTS`, which exceeds any node's number of connections.
 const REQUESTS_MAX: usize = 1 << 20;
 
 /// Tests make drives smaller by at most this factor.
@@ -96,7 +96,7 @@ pub(super) fn parse_scale(text: &str) -> Result<u32, FatalError> {
 mod tests {
     use super::*;
 
-    /// Goal: amounts are read as people write them. Method: units of both kinds, and none.
+    /// Amounts are read with binary units, decimal units or no unit.
     #[test]
     fn what_a_node_may_use_is_set() {
         for (text, bytes) in [("2GiB", 2 << 30), ("512M", 512_000_000), ("1073741824", 1 << 30)] {

@@ -150,8 +150,8 @@ pub(super) fn redacted(providers: &[OpenIdSettings]) -> BTreeMap<String, String>
 }
 
 /// The settings that decide which tokens are accepted and what they grant, each with its values for
-/// all providers. With only the unnamed provider, the values equal those that earlier releases
-/// compare.
+/// all providers. Nodes compare these values. If there is only the unnamed provider, the values are
+/// the same as in earlier releases.
 pub(super) fn shared(providers: &[OpenIdSettings]) -> [(&'static str, String); 6] {
     let all = redacted(providers);
     let names = [CONFIG_URL, CLIENT_ID, CLAIM_NAME, CLAIM_USERINFO, ROLE_POLICY, SUBJECT_POLICIES];
@@ -210,8 +210,7 @@ mod tests {
     const CLIENT: (&str, &str) = ("HOLDFAST_OPENID_CLIENT_ID", "store");
     const CLAIM: (&str, &str) = ("HOLDFAST_OPENID_CLAIM_NAME", "roles");
 
-    /// Goal: a provider is there when it was set up as a whole. Method: all settings, those that are needed, and each
-    /// lack.
+    /// A provider needs both a valid URL and a client ID, and errors show no password.
     #[test]
     fn a_provider_is_whole_or_none() {
         assert_eq!(read(&[]), Ok(None));

@@ -2,9 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-/// Whether an address belongs to this machine, in which case a UDP socket that is connected to it
-/// also has it as its source. No packet is sent. Binding to the address would prove nothing if
-/// `net.ipv4.ip_nonlocal_bind` is set.
+/// Whether an address belongs to this machine. If it does, a UDP socket that is connected to the
+/// address also has that address as its source. No packet is sent. Binding to the address would
+/// prove nothing if `net.ipv4.ip_nonlocal_bind` is set.
 #[must_use]
 pub fn is_own(address: IpAddr) -> bool {
     let any: IpAddr = match address {
@@ -45,8 +45,8 @@ fn is_local(routes: &str, address: IpAddr) -> bool {
 mod tests {
     use super::*;
 
-    /// Goal: the machine's own addresses are told from others, whatever sockets may be bound to. Method: loopback, and
-    /// addresses that are reserved for documents (RFC 5737, RFC 3849), to which nothing is sent.
+    /// The loopback address is this machine's, and those reserved for documentation (RFC 5737, RFC
+    /// 3849) are not. No packet is sent.
     #[test]
     fn own_addresses_are_known() {
         let own = |text: &str| is_own(text.parse().expect("an address"));
@@ -54,7 +54,7 @@ mod tests {
         assert!(!own("192.0.2.1") && !own("2001:db8::1"));
     }
 
-    /// Goal: every address of an interface is the machine's. Method: the routes of one with two addresses in a network.
+    /// If an interface has two addresses in one network, the routes show that both are local.
     #[test]
     fn second_addresses_are_known_by_their_routes() {
         let routes = "Local:\n  +-- 192.0.2.0/24 2 0 2\n     |-- 192.0.2.0\n        /24 link UNICAST\n     |-- 192.0.2.2\n        \

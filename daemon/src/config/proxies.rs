@@ -23,7 +23,7 @@ pub(super) fn parse(text: &str) -> Result<TrustedProxies, FatalError> {
 mod tests {
     use super::*;
 
-    /// Goal: a slip is named. Method: two lists.
+    /// The error names the invalid entry.
     #[test]
     fn addresses_and_networks() {
         assert!(parse("10.0.0.5, 10.1.0.0/16").is_ok());

@@ -34,7 +34,7 @@ pub(super) fn parse_access(text: &str) -> Result<bool, FatalError> {
 mod tests {
     use super::*;
 
-    /// Goal: a slip does not open what was to be shut. Method: both words, and others that people use.
+    /// A misspelling of `off` is refused, so that it cannot leave public access on.
     #[test]
     fn access_is_on_or_off() {
         assert_eq!((parse_access("on"), parse_access("off")), (Ok(true), Ok(false)));

@@ -116,7 +116,7 @@ mod tests {
     use super::*;
     use crate::config::cli::Cli;
 
-    /// Goal: what is set is told by its name, and no secret is. Method: a node of two pools with all secrets.
+    /// Settings are reported by their variable names, and no secret is reported.
     #[test]
     fn settings_are_told_without_secrets() {
         let env = [

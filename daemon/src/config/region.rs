@@ -26,7 +26,7 @@ pub(super) fn parse(text: &str) -> Result<String, FatalError> {
 mod tests {
     use super::*;
 
-    /// Goal: a region is told as it was set, and nothing that would break an answer is. Method: both kinds.
+    /// A valid name is kept unchanged, and a name that could break a response is refused.
     #[test]
     fn names_and_what_is_none() {
         for name in ["eu-north-1", "rack_7", "Home"] {

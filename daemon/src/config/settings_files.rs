@@ -207,7 +207,8 @@ HOLDFAST_ADDRESS=:2
 
     const MINIO: &str = "MINIO_ROOT_USER=admin\nMINIO_VOLUMES='/d{1..4}'\nHOLDFAST_LOG=###\n";
 
-    /// What a refusal says with both files, variables, and the settings that are decided elsewhere.
+    /// Returns the text that `locate` adds to the cause of `failure`. `elsewhere` maps a setting to
+    /// the variable that decides it, or to an empty name if a flag does.
     fn origin(
         failure: FatalError,
         variables: &[(&str, &str)],
@@ -228,7 +229,7 @@ HOLDFAST_ADDRESS=:2
         more.to_owned()
     }
 
-    /// Goal: volumes that systemd does not see are missed. Method: files in which they stand so, in another way, and not at all.
+    /// Volumes that are set only on an `export` line, which systemd ignores, cause an error.
     #[test]
     fn exported_volumes_are_missed() {
         let files = |text: &str| {
@@ -244,9 +245,8 @@ HOLDFAST_ADDRESS=:2
         }
     }
 
-    /// Goal: an error names the line to fix, and no line whose value is not in effect. Method: a
-    /// table of causes and variables over two files with comments, quotes, continued lines, and
-    /// repeated names.
+    /// An error names the line to fix, and no line whose value is not in effect. The files have
+    /// comments, quotes, continued lines and repeated names.
     #[test]
     fn the_line_in_force_is_named() {
         let at = |line: u32| format!(" (/etc/default/holdfast line {line})");
@@ -276,8 +276,8 @@ HOLDFAST_ADDRESS=:2
         }
     }
 
-    /// Goal: what is missing is shown where it should stand. Method: a refusal whose cure alone names settings, one of
-    /// them empty, one of them behind `export`; and one with its setting beside the text.
+    /// Lines are also found for settings that only the error's fix or its `settings` field names,
+    /// including empty and exported ones.
     #[test]
     fn lines_are_found_by_the_cure_and_by_the_setting() {
         let variables = [("HOLDFAST_ROOT_USER", "admin"), ("HOLDFAST_CLUSTER_SECRET", "")];
@@ -297,7 +297,7 @@ HOLDFAST_ADDRESS=:2
         );
     }
 
-    /// Goal: a setting that was taken from MinIO's is found under its own name. Method: volumes.
+    /// A setting that was translated from MinIO's is found under MinIO's name.
     #[test]
     fn settings_of_minio_are_found_in_its_file() {
         let failure = FatalError::new("braces", "write dots").in_setting("HOLDFAST_VOLUMES");
@@ -306,8 +306,8 @@ HOLDFAST_ADDRESS=:2
         assert_eq!(origin(failure, &variables, &taken), " (/etc/default/minio line 2)");
     }
 
-    /// Goal: the unit's files are those that are looked for, ours win, and it is given to who may not open it. Method: the
-    /// unit's lines, of which later files win.
+    /// The unit reads the files in `USUAL`, ours last so that it takes precedence. It also passes
+    /// our file on standard input, because the node's user cannot open it.
     #[test]
     fn the_unit_has_its_settings_here() {
         let lines = |start: &str| UNIT.lines().filter_map(|it| it.strip_prefix(start)).collect();

@@ -210,8 +210,7 @@ mod tests {
         }
     }
 
-    /// Goal: nothing is wrapped unless the setting asks for it. Method: without the setting, the disk that comes back
-    /// is the one given.
+    /// Without `HOLDFAST_FAULTS`, a disk is not wrapped.
     #[test]
     fn without_the_setting_nothing_is_in_the_way() {
         let directory = tempfile::tempdir().expect("a folder");
@@ -220,8 +219,8 @@ mod tests {
         assert!(Arc::ptr_eq(&disk, &same));
     }
 
-    /// Goal: a drive hangs while its control file exists, does not fail, and goes on afterwards. Method: a thread that
-    /// reads; the file comes and goes; reads without waiting say so.
+    /// A drive hangs without failing while its control file exists, and continues afterwards. A
+    /// non-blocking read reports that it would have to wait.
     #[test]
     fn a_drive_hangs_and_goes_on() {
         let control = tempfile::tempdir().unwrap();

@@ -76,8 +76,9 @@ fn of_peers(sources: &MetricSources) -> Vec<MetricFamily> {
     ]
 }
 
-/// The number of versions that lack a shard, according to this node's drives in the set. That is
-/// every version while a drive is offline or rebuilding, and otherwise those with repair records.
+/// The number of versions that lack a shard, according to this node's drives in the set. While a
+/// drive is offline or rebuilding, every version counts. Otherwise, only versions with repair
+/// records count.
 fn at_risk(set: &SetView, own: &[(u32, &DriveFacts)]) -> Option<u64> {
     let is_whole = set.drives_serving == set.drives && set.drives_rebuilding == 0;
     let mine = own.iter().filter(|(of, facts)| *of == set.set && facts.state.serves());
@@ -203,7 +204,7 @@ mod tests {
     use super::*;
     use crate::metrics::exposition::text;
 
-    /// Goal: one series for a path whose drive was replaced twice. Method: two rebuilds there, the later one runs.
+    /// A path whose drive was replaced twice has one series, which shows the later rebuild.
     #[test]
     fn a_place_has_one_rebuild() {
         let done = RebuildView {
@@ -232,7 +233,8 @@ mod tests {
         }
     }
 
-    /// Goal: a set that has stopped is told from one at its last drive. Method: one of each.
+    /// A set whose writes have stopped reports -1, and a set that tolerates no further failure
+    /// reports 0.
     #[test]
     fn a_stopped_set_is_below_zero() {
         let last = SetView { write_failures_left: Some(0), ..SetView::default() };
@@ -242,8 +244,8 @@ mod tests {
         assert!(written.contains("write_failures_left{pool=\"0\",set=\"1\"} -1\n"), "{written}");
     }
 
-    /// Goal: operators see how much the next failure could hit. Method: a set that is whole but for some versions, one with a
-    /// drive away, one with a drive being rebuilt, and one of which the node has no drive.
+    /// The four sets are: one with all drives and some repair records, one with an offline drive,
+    /// one with a rebuilding drive, and one in which this node has no drive.
     #[test]
     fn versions_are_at_risk_while_a_drive_is_away() {
         let drive = |state, registers, repairs| DriveFacts {

@@ -245,7 +245,8 @@ fn escaped(text: &str, is_value: bool) -> Cow<'_, str> {
 mod tests {
     use super::*;
 
-    /// Goal: users' text stays text. Method: a path with everything that ends a value, and help with a backslash.
+    /// Quotes, newlines and backslashes in labels and help are escaped, so they cannot forge a
+    /// sample.
     #[test]
     fn no_value_ends_its_line() {
         let path = "/mnt/a\"} 1\nholdfast_forged{x=\"\\";
@@ -256,7 +257,7 @@ mod tests {
         assert_eq!(text(&[family]), expected);
     }
 
-    /// Goal: a histogram has what Prometheus computes quantiles from. Method: three times.
+    /// A histogram has the cumulative buckets, the sum and the count that Prometheus expects.
     #[test]
     fn histograms_are_cumulative_and_end_with_all() {
         let mut family = MetricFamily::histogram("t_seconds", "Times.");
@@ -274,8 +275,8 @@ mod tests {
         assert_eq!(lines, expected);
     }
 
-    /// Goal: what nodes tell each other comes to one family a name, with all samples. Method: two nodes, one of which
-    /// has so many samples that they come in parts, by way of JSON.
+    /// The families of two nodes merge into one for each name, with all samples, even if they were
+    /// sent as JSON in several parts.
     #[test]
     fn nodes_are_told_apart_and_brought_together() {
         let count = 2 * SAMPLES_MAX + 1;

@@ -76,7 +76,8 @@ pub struct MetricSources {
     pub peers: PeerList,
     /// Its limits, such as the number of concurrent requests.
     pub sizes: Arc<NodeSizes>,
-    /// Whether the statistics of the process are this node's.
+    /// Whether this node has the process to itself, so that the process's statistics are the
+    /// node's.
     pub owns_process: bool,
     /// Its certificates; `None` without TLS.
     pub certs: Option<Arc<Certs>>,

@@ -85,8 +85,8 @@ fn calls_of(text: &str) -> IoCalls {
     }
 }
 
-/// Linux 6.2 and later report the number as the directory's size. On older kernels, the entries are
-/// counted.
+/// The number of open descriptors. Linux 6.2 and later report it as the size of `/proc/self/fd`. On
+/// older kernels, the directory's entries are counted.
 fn open_descriptors() -> u64 {
     let directory = "/proc/self/fd";
     let size = fs::metadata(directory).map_or(0, |directory| directory.len());
@@ -133,8 +133,7 @@ pub fn families(sources: &MetricSources, process: &ProcessStats) -> Vec<MetricFa
 mod tests {
     use super::*;
 
-    /// Goal: the right fields are read, whatever the program is called. Method: a file with a bracket in the name, an empty
-    /// one, and this process.
+    /// The right fields are read, even if the program's name contains a parenthesis.
     #[test]
     fn the_accounts_of_linux() {
         let text = "7 (a) b) S 1 7 7 0 -1 4 100 0 0 0 250 50 0 0 20 0 12 0 300 9999 25 18446744073709551615";

@@ -30,7 +30,8 @@ pub(super) fn families(sources: &MetricSources) -> Vec<MetricFamily> {
     ]
 }
 
-/// The label is the ID, because these metrics must not contain the names of buckets.
+/// One sample for each destination. The label is the destination's ID, because these metrics must
+/// not contain the names of buckets.
 fn samples(
     views: &[DestinationView],
     value: fn(&DestinationView) -> Option<u64>,

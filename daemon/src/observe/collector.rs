@@ -188,7 +188,8 @@ mod tests {
 
     const NAMED: (&str, &str) = ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://agent:4317");
 
-    /// Goal: variables that turn traces off cause no note, and spellings of one endpoint are one. Method: each.
+    /// Variables that turn traces off cause no warning, and every usual form of an endpoint is
+    /// read.
     #[test]
     fn usual_variables_are_honoured() {
         assert_eq!(read_all(&[]), (None, vec![]));
@@ -207,7 +208,7 @@ mod tests {
         assert_eq!(endpoint(&[NAMED, own]).as_deref(), Some("https://other:4317"));
     }
 
-    /// Goal: no variable keeps a node from starting. Method: values that are not understood, and what is left of each.
+    /// An unsupported value causes one warning, and at worst turns traces off.
     #[test]
     fn what_is_not_understood_is_told() {
         let cases = [

@@ -21,7 +21,8 @@ use crate::config::{Config, Role};
 /// # Errors
 /// When the system has no `/proc` or allows no such socket.
 pub(crate) fn publish_health_url(config: &Config) -> io::Result<UnixDatagram> {
-    // Containers on the host's network see each other's sockets.
+    // The name includes the PID namespace, because containers on the host's network see each
+    // other's sockets.
     let namespace = fs::read_link("/proc/self/ns/pid")?;
     let name = format!("holdfastd,{},{}", namespace.display(), health_url(config));
     UnixDatagram::bind_addr(&net::SocketAddr::from_abstract_name(name)?)

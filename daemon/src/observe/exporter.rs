@@ -29,7 +29,7 @@ use tokio::runtime::Handle;
 
 use crate::observe::collector::Collector;
 
-/// The pauses before retries. Spans queue up meanwhile, so there are few of them.
+/// The pauses before retries. There are few retries, because spans queue up meanwhile.
 const RETRY_MILLIS: [u64; 2] = [250, 500];
 
 /// The statuses that the OTLP specification calls retryable.

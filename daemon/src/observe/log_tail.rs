@@ -81,8 +81,8 @@ fn plain(text: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Goal: the newest lines are kept within the bound, and read as in a file. Method: more lines than fit, one of them longer than all
-    /// may be, and one in colours.
+    /// The newest lines are kept within the size limit. A very long line is truncated, and colour
+    /// codes are removed.
     #[test]
     fn the_newest_lines_are_kept() {
         let mut tail = TailEvents { events: VecDeque::new(), bytes: 0, added: 0 };

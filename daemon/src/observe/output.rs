@@ -26,8 +26,9 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 static QUEUE: LineQueue = LineQueue::new();
 
-/// Whether the writer thread runs. It starts with the first line, which is after the process has
-/// given up root: Linux changes the user of one thread at a time.
+/// Whether the writer thread runs. It starts with the first line, which is logged after the process
+/// has given up root. A thread that started earlier would remain root, because Linux changes the
+/// user of one thread at a time.
 static HAS_WRITER: LazyLock<bool> = LazyLock::new(|| {
     let run = || {
         loop {
@@ -49,7 +50,7 @@ pub enum OutputStream {
 }
 
 impl OutputStream {
-    /// Queues `text` and a newline. Never blocks.
+    /// Queues `text` and a newline. Blocks only if the writer thread could not be started.
     pub fn print(self, text: &str) {
         self.enqueue(format!("{text}\n").into_bytes());
     }
@@ -179,8 +180,8 @@ impl LineQueue {
 mod tests {
     use super::*;
 
-    /// Goal: a stalled reader costs bounded memory, and the loss is reported once when it is back.
-    /// Method: six lines where four fit, and no writer until then.
+    /// A stalled reader costs limited memory, and the dropped lines are reported once after it has
+    /// caught up.
     #[test]
     fn lines_beyond_the_limit_are_dropped_and_reported_once() {
         let queue = LineQueue::new();
@@ -201,7 +202,8 @@ mod tests {
         assert_eq!(written, [0, 1, 2, 3, 9]);
     }
 
-    /// Goal: a full disk causes no endless chain of reports. Method: a write fails, then one works.
+    /// A failed write is reported only after a later write succeeds, so a full disk causes no
+    /// endless chain of reports.
     #[test]
     fn failed_writes_are_reported_after_the_next_success() {
         let queue = LineQueue::new();

@@ -57,7 +57,7 @@ mod tests {
         }
     }
 
-    /// Goal: systemd gets the state. Method: a socket of the test in its place, by path and abstract.
+    /// The state reaches a socket that is named by a path or by an abstract name.
     #[test]
     fn the_named_socket_gets_the_state() {
         let dir = tempfile::tempdir().expect("a folder");

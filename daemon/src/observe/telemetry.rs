@@ -41,14 +41,15 @@ use crate::observe::{
 /// The log filter when none is set.
 const LOG_DEFAULT: &str = "info";
 
-/// Spans and their exporter do not belong in the log. The clients of Kafka and NATS would log
-/// every retry, and a target reports its errors itself.
+/// Directives that are added to every log filter. Spans and their exporter do not belong in the
+/// log. The Kafka and NATS clients would log every retry, although a notification target reports
+/// its errors itself.
 const LOG_WITHOUT: [&str; 4] =
     ["holdfast_trace=off", "opentelemetry=warn", "rskafka=off", "async_nats=off"];
 
-/// The target whose events are never written, whatever the filter says. s3s logs the valid
-/// signature of a refused request, which any reader of the log could use, and a line for each
-/// anonymous request. The gateway logs the important events itself.
+/// The log target whose events are never written, whatever the filter says. s3s logs the valid
+/// signature of a refused request, which any reader of the log could use. It also logs a line for
+/// each anonymous request. The gateway logs the important events itself.
 const NEVER_LOGGED: &str = "s3s";
 
 /// How long the process waits at shutdown for the last spans to be sent.
@@ -258,8 +259,8 @@ impl Telemetry {
 mod tests {
     use super::*;
 
-    /// Goal: each node of a machine has its own instance id, and an operator's attributes take precedence. Method: two
-    /// ports, then attributes.
+    /// Each node of a machine has its own instance ID, and an operator's attributes take
+    /// precedence.
     #[test]
     fn resources_are_told_apart() {
         let said = |attributes: &str, name: Option<&str>, port, key: &'static str| {
@@ -275,9 +276,9 @@ mod tests {
         assert!(!said(own, None, 1, INSTANCE).is_some_and(|it| it.ends_with(":1")));
     }
 
-    /// Goal: only traced requests have spans, none exist where nothing is exported, and the log is always written.
-    /// Method: spans of this program and of another crate, and an event, without a provider; then with one, outside a
-    /// root and within. The cases run one after the other because subscribers share a cache of call sites.
+    /// Spans are created only if there is an exporter, and only within a traced request. Events are
+    /// logged either way. The cases share one test, because subscribers share a cache of call
+    /// sites.
     #[tokio::test]
     async fn spans_are_made_for_traced_requests_alone() {
         let filter = || {

@@ -103,7 +103,7 @@ impl NodeParts {
         })
     }
 
-    /// The notification targets, after they were read again.
+    /// Reloads the notification targets, and reports their counters.
     pub(super) fn event_targets(&self) -> ReportStream {
         let sources = self.sources.clone();
         one(async move {
@@ -112,7 +112,7 @@ impl NodeParts {
         })
     }
 
-    /// The counters of the replication destinations, after they were read again.
+    /// Reloads the replication destinations, and reports their counters.
     pub(super) fn destinations(&self) -> ReportStream {
         let sources = self.sources.clone();
         one(async move {
@@ -121,7 +121,7 @@ impl NodeParts {
         })
     }
 
-    /// Starts to send this node's share of a repair.
+    /// Starts to send this node's share of the changes that repair a replication destination.
     pub(super) fn send_repairs(&self) -> ReportStream {
         self.sources.engine.feed.changes().send_repairs();
         one(ready(Ok(true)))
@@ -132,7 +132,7 @@ impl NodeParts {
         one(ready(Ok(self.sources.services.workers.views())))
     }
 
-    /// The generation of the layout, after it was read again.
+    /// Reads the layout again, and reports its generation.
     pub(super) fn layout_generation(&self) -> ReportStream {
         let engine = self.sources.engine.clone();
         one(async move {

@@ -197,7 +197,7 @@ impl Process {
         site::start(&sources.services, &sources.engine, replicator, self.random.clone(), config)
     }
 
-    /// Starts the workers that need the administration.
+    /// Starts the workers that need [`Admin`].
     fn start_admin_workers(&self, admin: &Arc<Admin>, sources: &MetricSources) {
         let ring = sources.engine.keys.clone();
         crate::kms::start_key_ring_rewrap(&self.config, ring, admin.clone(), &self.workers);

@@ -1,8 +1,8 @@
 //! `HOLDFAST_IMPORT_FROM`: imports a stopped MinIO's drives before the node reports ready.
 //!
-//! `adminctl import` does the work, and can be killed and repeated. The end of the import is
-//! recorded in a cluster document, because the import marks on buckets disappear when clients
-//! delete the buckets.
+//! `adminctl import` does the work, and can be killed and repeated. It records its progress in an
+//! *import mark* on each bucket. The end of the import is recorded in a cluster document, because
+//! the import marks disappear when clients delete the buckets.
 
 use std::{env, fmt::Display, io, process::Stdio, time::Duration};
 
@@ -206,7 +206,8 @@ async fn run_step(process: &Process, step: &str, drives: &str) -> Result<bool, F
     let mut child = Command::new(env::current_exe().map_err(failure)?.with_file_name("adminctl"))
         .args(["import", step, "--exit-with-parent", "--workers", "8", "--drives"])
         .args(drives.split_whitespace())
-        // HOLDFAST_ENDPOINT or a proxy must not send the data to another server.
+        // Clear the environment, so that neither HOLDFAST_ENDPOINT nor a proxy variable can send
+        // the data to another server.
         .env_clear()
         .env("HOLDFAST_ADDRESS", config.listen.to_string())
         .env("HOLDFAST_DOMAIN", config.domains.join(","))

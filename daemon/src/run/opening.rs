@@ -200,8 +200,8 @@ mod tests {
 
     use super::*;
 
-    /// Goal: a drive of this node keeps its identity when it moves, and one that was at another node last is not opened
-    /// unasked, though the layout has it here.
+    /// A drive that moves within this node keeps its identity. A drive that was last on another
+    /// node is not opened before the peers are queried, even if the layout has it here.
     #[test]
     fn a_moved_drive_is_itself_and_a_foreign_one_is_not_expected() {
         let pools = parse_volumes(&["http://n{1...2}/d{1...2}".to_owned()]).expect("valid");

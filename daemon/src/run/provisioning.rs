@@ -175,7 +175,7 @@ impl Provisioner {
         Ok(())
     }
 
-    /// The inner error is the mistake in the file.
+    /// Applies the provisioning file. The inner error is the mistake in the file.
     async fn apply_file(
         &mut self,
         path: &str,
@@ -206,7 +206,7 @@ impl Provisioner {
         Ok(Ok(()))
     }
 
-    /// The inner error is the mistake in the list.
+    /// Creates the missing default buckets. The inner error is the mistake in their list.
     async fn create_buckets(
         &self,
         read: &Result<Vec<BucketSpec>, String>,

@@ -28,8 +28,8 @@ impl Process {
     /// Waits until the cluster accepts writes, runs the import and provisioning, and reports ready.
     ///
     /// # Errors
-    /// [`FatalError`] when waiting does not help, because this node's clock is wrong, or a new
-    /// cluster's provisioning is invalid.
+    /// [`FatalError`] when waiting does not help: this node's clock is wrong, the import from MinIO
+    /// fails, or a new cluster's provisioning is invalid.
     pub(super) async fn become_ready(&self, running: &Running) -> Result<(), FatalError> {
         let mut reports = WaitLogger::new(self.clock.as_ref());
         // Connected nodes are not enough: every set also needs enough serving drives, or the first
@@ -50,7 +50,8 @@ impl Process {
         }
         running.level.catch_up_at_startup().await;
         import_once(self, running).await?;
-        // The file may refer to imported users, and takes precedence over imported settings.
+        // Provision after the import, because the provisioning file may refer to imported users,
+        // and takes precedence over imported settings.
         provision(self, running).await?;
         running.create_requested_buckets().await;
         running.router.set_importing(false);

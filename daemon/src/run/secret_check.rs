@@ -18,7 +18,8 @@ const KEY_RING: &str = "the keys of encrypted objects need a different cluster s
     `adminctl kms reset` if it is lost";
 
 impl Running {
-    /// Repeats the check until it passes, because only a restart changes the secret. Never returns.
+    /// Repeats the check until it passes. No check is needed after that, because only a restart
+    /// changes the secret. Never returns.
     pub(super) async fn watch_secret<T>(&self) -> T {
         while !self.check_secret().await {
             tokio::time::sleep(CHECK_EVERY).await;

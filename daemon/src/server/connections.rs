@@ -54,8 +54,8 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The grace period of a dismissed connection, for requests and data that are already in flight.
 const DISMISS_GRACE: Duration = Duration::from_secs(4);
 
-/// When a limit is reached, the limit divided by this is freed at once, because choosing the
-/// connections scans the whole list.
+/// When a limit is reached, one in this many of the items that it counts is freed at once, because
+/// choosing the connections to close scans the whole list.
 const FREED_SHARE: usize = 64;
 
 /// The limit on connections with an incomplete request head, or an incomplete HTTP/2 frame outside
@@ -325,9 +325,9 @@ impl ClientConnection {
         self.address
     }
 
-    /// Records that `bytes` arrived, which may begin a request head. They do not while an HTTP/1
-    /// body or any HTTP/2 request is in progress. On an idle HTTP/2 connection, the first bytes are
-    /// ignored because they may be pings.
+    /// Records that `bytes` arrived, which may begin a request head. Bytes do not begin a head
+    /// while an HTTP/1 body or any HTTP/2 request is in progress. On an idle HTTP/2 connection, the
+    /// first bytes are ignored because they may be pings.
     pub fn heard(&self, bytes: usize) {
         let is_http2 = self.is_http2.load(Relaxed);
         let under_way = if is_http2 { &self.requests } else { &self.bodies };
@@ -421,7 +421,8 @@ impl ClientConnection {
             if left.is_some_and(|left| left.is_zero()) {
                 return;
             }
-            // A request may begin meanwhile, which shortens the time.
+            // Check again within `HEADER_TIMEOUT`, because a request head may begin meanwhile and
+            // shorten the timeout.
             let look_again = left.unwrap_or(HEADER_TIMEOUT).min(HEADER_TIMEOUT);
             tokio::select! {
                 () = self.leave.notified() => return,
@@ -483,7 +484,7 @@ impl Drop for ActiveRequest {
 }
 
 impl ActiveRequest {
-    /// Notes that its body is on its way.
+    /// Records that the request's body is being received.
     #[must_use]
     pub fn body(&self) -> ActiveBody {
         self.0.bodies.fetch_add(1, Relaxed);

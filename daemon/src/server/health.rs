@@ -196,8 +196,8 @@ pub fn plain(status: StatusCode, text: impl Into<Bytes>) -> Response<Full<Bytes>
 mod tests {
     use super::*;
 
-    /// Goal: a node that starts is alive and gets no traffic; only checks are answered here. Method: requests before S3 is
-    /// open.
+    /// Before S3 is open, a node is live but not ready. Requests that are signed, or have another
+    /// method or path, are not health checks.
     #[tokio::test]
     async fn a_node_that_starts() {
         let ask = |method: &str, path: &str, key: &str| {

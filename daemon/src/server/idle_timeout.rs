@@ -133,8 +133,7 @@ mod tests {
     use super::*;
     use crate::server::connections::ClientConnections;
 
-    /// Goal: a client may pause, however often, but not stop. Method: a client that takes some bytes now and then, and
-    /// at last none; time passes by itself.
+    /// A client may pause any number of times, but times out if it reads nothing for `READER_IDLE`.
     #[tokio::test(start_paused = true)]
     async fn a_client_may_pause_and_not_stand_still() {
         let (server, mut client) = tokio::io::duplex(1000);

@@ -116,7 +116,7 @@ fn not_bound(listen: Listen, error: &std::io::Error) -> FatalError {
 /// requests. With an acceptor, all connections use TLS. At most `connections` can be busy at a
 /// time, and [`ClientConnections`] closes idle ones to admit new ones.
 ///
-/// Connections are spread over this runtime and `other_runtimes`, and stay where they began.
+/// Connections are spread over this runtime and `other_runtimes`. Each stays on one runtime.
 pub async fn serve(
     mut listener: Listener,
     router: Arc<RequestRouter>,
@@ -327,8 +327,8 @@ async fn run<C: Future<Output = hyper::Result<()>>>(
     }
 }
 
-/// hyper-util's combined HTTP/1 and HTTP/2 server is not used, because it cannot limit request
-/// heads to less than the read buffer.
+/// The HTTP/1 server. hyper-util's combined HTTP/1 and HTTP/2 server is not used, because it cannot
+/// limit request heads to less than the read buffer.
 fn http1_server(sizes: TransferSizes) -> http1::Builder {
     let mut server = http1::Builder::new();
     // hyper's header timeout is off, because it also runs while a connection is idle, and idle

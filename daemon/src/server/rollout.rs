@@ -36,8 +36,9 @@ impl RolloutState {
     }
 }
 
-/// The sets that would lose writes or reads if `node` stopped now, and would not if all their
-/// drives were healthy. Waiting cannot help a set that never survives the loss of this node.
+/// The sets that would stop serving writes or reads if `node` stopped now, but not if all their
+/// drives were healthy. A set that can never do without this node is left out, because waiting
+/// cannot help it.
 pub(crate) fn sets_needing(view: &ClusterView, node: &str) -> Vec<u32> {
     let is_needing = |set: &&SetView| {
         let drives = || view.drives.iter().filter(|it| it.set == set.set && it.node == node);
@@ -54,8 +55,8 @@ pub(crate) fn sets_needing(view: &ClusterView, node: &str) -> Vec<u32> {
     view.sets.iter().filter(is_needing).map(|set| set.set).collect()
 }
 
-/// Whether a rollout has to wait for the drives of `node`. It does not when no node has all of
-/// its drives, because then every pod would be held back and clients would have none.
+/// Whether a rollout has to wait for the drives of `node`. It does not wait if every node lacks a
+/// drive, because then every pod would be held back and clients would have no pod to use.
 fn is_awaited(view: &ClusterView, node: &str) -> bool {
     let is_intact = |node: &str| {
         let mut drives = view.drives.iter().filter(|drive| drive.node == node);
@@ -118,7 +119,7 @@ mod tests {
             ("hhhh hhhh hhhh hhhr", false),
             ("hhhr hhhh hhhh hhhh", true),
             ("hhho hhhh hhhh hhhh", true),
-            // These never keep writes without the node.
+            // These sets can never take writes without the node, so waiting would not help.
             ("hhhh", true),
             ("hh hh", true),
             // Reads would survive if the other node had both drives.

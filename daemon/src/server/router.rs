@@ -100,7 +100,7 @@ pub struct RequestRouter {
     admin: OnceLock<Arc<Admin>>,
     metrics: OnceLock<Metrics>,
     hub: OnceLock<Hub>,
-    /// Set on the console's port, where it serves every request.
+    /// Set only in the router of the console's port, where the console serves every request.
     console: OnceLock<Console>,
     redirect: OnceLock<ConsoleRedirect>,
     ready: Arc<AtomicBool>,
@@ -164,7 +164,7 @@ impl RequestRouter {
         self.admin.get().cloned()
     }
 
-    /// Notes that a connection, or a request on one, was refused because all are busy.
+    /// Counts a connection or request that was refused because all connections are busy.
     pub(crate) fn note_refused(&self) {
         self.refused.fetch_add(1, Ordering::Relaxed);
     }
@@ -325,7 +325,7 @@ fn is_fabric(request: &Request<Incoming>) -> bool {
         && request.headers().get(header::CONTENT_TYPE).is_some_and(grpc)
 }
 
-/// Any client can claim to be `adminctl`, but gains no permission by it.
+/// Whether the user agent is `adminctl`. Any client can claim that, but gains no permission by it.
 fn is_adminctl(request: &Request<Incoming>) -> bool {
     let agent = request.headers().get(header::USER_AGENT);
     agent.is_some_and(|agent| agent.as_bytes().starts_with(b"holdfast/"))

@@ -28,14 +28,16 @@ const WORD: usize = 8;
 /// mimalloc 3's `mi_option_purge_delay`: the milliseconds until free memory returns to the system.
 const OPTION_PURGE_DELAY: c_int = 15;
 
-/// Keeps memory across pauses of a few seconds in the load. With mimalloc's default of one second,
-/// a DELETE of many keys takes four page faults for each key, a tenth of its CPU time.
+/// The purge delay, which keeps memory across pauses of a few seconds in the load. With mimalloc's
+/// default of one second, a DELETE of many keys takes four page faults for each key, a tenth of its
+/// CPU time.
 const PURGE_DELAY_MILLIS: c_long = 10_000;
 
 /// How often each worker thread looks for memory that is due to be returned.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Huge pages save 6 to 15 % of the CPU time under load, but cost 80 to 170 MiB.
+/// Huge pages are turned off below this much memory. They save 6 to 15 % of the CPU time under
+/// load, but cost 80 to 170 MiB.
 const HUGE_PAGES_MEMORY_MIN: u64 = 4 << 30;
 
 unsafe extern "C" {
@@ -142,8 +144,8 @@ pub(crate) fn purge_delay_millis() -> i64 {
 mod tests {
     use super::*;
 
-    /// Goal: every block is aligned and keeps its bytes when it grows. Method: all alignments up to a page's,
-    /// with sizes around them, several blocks at a time, grown and shrunk.
+    /// For all alignments up to a page's, every block is aligned, and keeps its bytes when it grows
+    /// or shrinks.
     #[test]
     fn blocks_are_aligned_and_keep_their_bytes() {
         for align in (0..=12).map(|bits| 1_usize << bits) {
@@ -175,7 +177,8 @@ mod tests {
         !block.is_null() && block.addr().is_multiple_of(align)
     }
 
-    /// Goal: the number names the option that is meant. Method: it has mimalloc's value before, and ours afterwards.
+    /// `OPTION_PURGE_DELAY` is the right option: it has mimalloc's default before `start`, and our
+    /// value afterwards.
     #[test]
     fn memory_is_given_back_after_a_while() {
         assert_eq!(purge_delay_millis(), 1_000, "mimalloc's own");

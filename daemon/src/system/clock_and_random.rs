@@ -62,7 +62,8 @@ pub(crate) fn draw_secret(length: usize) -> std::io::Result<String> {
 mod tests {
     use super::*;
 
-    /// Goal: leases end in time though the machine was suspended. Method: the kernel's uptime, which counts that, before and after.
+    /// The boot time matches the kernel's uptime, which includes time spent suspended. Leases
+    /// therefore expire on time after a suspend.
     #[test]
     fn boot_time_is_the_machines_uptime() {
         let uptime = || {
@@ -72,7 +73,7 @@ mod tests {
         };
         let clock = SystemClock::default();
         let (before, now, after) = (uptime(), clock.boottime_micros(), uptime());
-        // It is told in hundredths of a second, rounded down.
+        // `/proc/uptime` is rounded down to hundredths of a second.
         let bounds = before..=after + Duration::from_millis(10);
         assert!(bounds.contains(&Duration::from_micros(now)), "{now} is not in {bounds:?}");
     }

@@ -9,10 +9,11 @@ use std::io;
 use holdfast_node::system::resources;
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Every runtime opens its own connections to every peer, so their number is limited.
+/// The most runtimes. There is a limit because each opens its own connections to every peer.
 pub(crate) const RUNTIMES_MAX: usize = 16;
 
-/// Smaller runtimes would send emptier frames to peers, and balance their load less well.
+/// The default size of a runtime. Smaller runtimes would send emptier frames to peers, and balance
+/// their load less well.
 const PROCESSORS_PER_RUNTIME: usize = 16;
 
 /// All runtimes of the process.

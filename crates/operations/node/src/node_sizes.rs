@@ -18,9 +18,9 @@ use crate::{
 /// The time limit for reading the size of a device.
 const CAPACITY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The limits of this node and of its drives. A drive's limits follow from its capacity. That is
-/// measured again before each opening, because disks can be mounted late or swapped while the node
-/// runs.
+/// The limits of this node and of its drives. A drive's limits follow from its capacity. The
+/// capacity is measured again before the drive is opened, because disks can be mounted late or
+/// swapped while the node runs.
 pub struct NodeSizes {
     /// The machine. Its drives have the capacities that were measured last.
     machine: Mutex<MachineResources>,
@@ -143,8 +143,8 @@ mod tests {
 
     const GIB: u64 = 1 << 30;
 
-    /// Goal: four directories on one disk are not four disks, and a drive of unknown size counts
-    /// like the others.
+    /// Directories on one disk share its capacity, and a drive of unknown size gets the capacity of
+    /// the others.
     #[test]
     fn directories_on_one_device_share_it() {
         assert_eq!(shared(&[Some((1, 1000)); 4]), [250; 4]);
@@ -152,8 +152,8 @@ mod tests {
         assert_eq!(shared(&[None, None]), [0, 0]);
     }
 
-    /// A drive that is mounted after the start must not keep the sizes of a drive of 0 bytes.
-    /// Method: a drive whose directory appears after the first measurement.
+    /// A drive that is mounted after startup must not keep the sizes of a drive of 0 bytes. Here,
+    /// its directory appears after the first measurement.
     #[tokio::test]
     async fn a_drive_has_the_sizes_of_what_is_there_when_it_is_opened() {
         let dir = tempfile::tempdir().expect("a folder");
@@ -165,7 +165,8 @@ mod tests {
             drives: vec![0],
             requests: None,
             read_cache_bytes: None,
-            // Drives of tests are small: with this scale the caches of two capacities differ.
+            // Test drives are small. With this scale, their cache size still depends on their
+            // capacity.
             scale: 1024,
         };
         let paths = vec![path.clone()];

@@ -132,7 +132,8 @@ impl Translated {
         settings_dir
     }
 
-    /// Uses the certificates in the legacy configuration directory, unless another one is set.
+    /// Uses the certificates in the legacy configuration directory, unless a certificates directory
+    /// is set.
     pub(super) fn take_settings_dir(
         &mut self,
         (theirs, directory): &(String, String),
@@ -154,7 +155,8 @@ mod tests {
 
     use super::*;
 
-    /// A start with flags on the command line and in `MINIO_OPTS`. Only `/etc/minio/certs` has certificates.
+    /// Translates flags from the command line and `MINIO_OPTS`. Only `/etc/minio/certs` has
+    /// certificates.
     fn start(line: &str, options: &str, certs: Option<&str>) -> Translated {
         let mut arguments: Vec<OsString> = line.split(' ').map(OsString::from).collect();
         let mut flags = remove_minio_flags(&mut arguments);
@@ -171,9 +173,8 @@ mod tests {
         Translated::of(variables, &flags, |_| true, read).expect("flags")
     }
 
-    /// Goal: old units start, with the certificates that they had, and the log names each ignored
-    /// flag once. Method: flags with and without values, in either place and in both; other
-    /// certificates directories, and one without certificates.
+    /// Old MinIO units start with the certificates that they had. Each ignored flag causes one
+    /// warning, even if it is both on the command line and in `MINIO_OPTS`.
     #[test]
     fn flags_are_taken_or_named() {
         let line = "minio -C /etc/minio server --quiet --idle-timeout 10m --json --ftp=address=:8021 /data";

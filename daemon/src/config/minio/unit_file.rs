@@ -35,8 +35,8 @@ pub fn pass_over(
 mod tests {
     use super::*;
 
-    /// Goal: a node of ours beside MinIO stays where it is, and one that takes its place has its settings. Method: the
-    /// same two files, with and without volumes of ours.
+    /// A node with its own volumes ignores MinIO's file. A node without them replaces MinIO, and
+    /// uses its settings.
     #[test]
     fn a_file_that_was_left_over_has_no_effect() {
         let ours = "MINIO_SITE_REGION=eu\nexport MINIO_DOMAIN=a\nHOLDFAST_VOLUMES=...\n";

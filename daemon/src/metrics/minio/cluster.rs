@@ -140,8 +140,8 @@ mod tests {
         }
     }
 
-    /// Goal: rules and dashboards written for MinIO see a cluster that lost a node. Method: a set of 4, one drive of which is
-    /// gone with its node: the figures as users of MinIO would expect them, in both spellings.
+    /// When a set of 4 loses a node with one drive, the metrics have the values that MinIO's users
+    /// expect, under both the `drive` and the `disk` names.
     #[test]
     fn a_cluster_that_lost_a_node() {
         let mut drives = vec![drive(DriveState::Healthy, 1000); 3];

@@ -15,8 +15,8 @@ use crate::metrics::{
     exposition::{MetricFamily, Number, labels},
 };
 
-/// The first histogram bucket of device calls that count as timeouts. It has those that took more
-/// than 2^21 µs, or about two seconds.
+/// Device calls in this histogram bucket and all later ones count as timeouts. They took more than
+/// 2^21 µs, or about two seconds.
 const HANG_POWER: usize = 22;
 
 /// The metrics of requests, traffic and the process, which every node adds to the cluster page.

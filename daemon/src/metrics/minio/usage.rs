@@ -95,7 +95,7 @@ mod tests {
     use super::*;
     use crate::metrics::exposition::text;
 
-    /// Goal: dashboards find buckets and ranges under the names that they ask for. Method: two buckets.
+    /// Buckets and size ranges have the names that MinIO's dashboards query.
     #[test]
     fn usage_by_minios_names() {
         let of = |objects, bytes, by_size| {

@@ -120,7 +120,7 @@ fn test(
     let bytes = bounds.bytes.next_multiple_of(PIECE_BYTES);
     let disk = RealDisk::new(path).map_err(failed)?;
     let Space { free_bytes: free, capacity_bytes, .. } = disk.space().map_err(failed)?;
-    // The size counts twice, because clients may write as much during the test.
+    // Require twice the file's size, because clients may write as much during the test.
     let left = reserve.saturating_add(capacity_bytes / 100 * LEFT_PERCENT);
     let need = left.saturating_add(bytes.saturating_mul(2));
     if free < need {
@@ -200,9 +200,7 @@ mod tests {
         SpeedTestLimits { bytes, millis: 60_000 }
     }
 
-    /// Goal: a drive is measured and no file is left, including that of an earlier test that
-    /// crashed. Method: a directory with such a file; its entries while the test's file is open,
-    /// and afterwards.
+    /// A drive is measured and no file is left, not even that of an earlier test that crashed.
     #[test]
     fn nothing_is_left_behind() {
         let directory = tempfile::tempdir().expect("a folder");
@@ -224,7 +222,7 @@ mod tests {
         assert_eq!(names(), 1, "no test left this one");
     }
 
-    /// Goal: a full drive is left alone, and a test that nobody waits for ends.
+    /// A full drive is not tested, and a test ends once its caller stops waiting.
     #[test]
     fn a_full_drive_is_not_tested() {
         let directory = tempfile::tempdir().expect("a folder");

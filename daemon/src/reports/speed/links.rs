@@ -43,7 +43,7 @@ const BURST_MAX: Duration = Duration::from_secs(10);
 /// The number of requests that measure a link's latency.
 const PROBES: usize = 9;
 
-/// The time that each round allows for those requests.
+/// The time that each round allows for the requests that measure latency.
 const QUESTIONS_TIME: Duration = Duration::from_millis(100);
 
 /// Reports this node's wall-clock time.
@@ -172,7 +172,7 @@ mod tests {
 
     use super::*;
 
-    /// Goal: no node sends to two at once or is passed over. Method: the rounds of clusters of all usual sizes.
+    /// In each round, every node sends to exactly one other node.
     #[test]
     fn every_node_hears_every_other_once_and_one_at_a_time() {
         for count in 1..40 {

@@ -299,7 +299,8 @@ impl Body for TestBody {
 mod tests {
     use super::*;
 
-    /// Goal: clients keep their room. Method: a set of four drives, one of which is nearly full; the same without room.
+    /// The test's space follows from the fullest drive, and the test is refused if too little is
+    /// left.
     #[test]
     fn nearly_full_drives_are_left_alone() {
         let drive = |free: u64| {

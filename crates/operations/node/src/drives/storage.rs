@@ -47,7 +47,7 @@ pub trait Storage: Send + Sync {
     fn set_aside(&self, path: &str) -> Result<(), String>;
 
     /// Checks the directories when a node starts. A node without a drive also creates the missing
-    /// ones. Returns those that count as [`PreviousDrive::NoDirectory`].
+    /// directories. Returns the directories that count as [`PreviousDrive::NoDirectory`].
     ///
     /// # Errors
     /// [`FatalError`] when the node cannot start on these directories.
@@ -96,7 +96,8 @@ pub trait Storage: Send + Sync {
         HashMap::new()
     }
 
-    /// Why the mount at an empty directory must not get a drive: it hides one, or is in memory.
+    /// Why no drive may be created in an empty directory: its mount hides an existing drive, or is
+    /// an in-memory file system.
     fn mount_obstacle(&self, _path: &str, _known: Option<&KnownLocations>) -> Option<FatalError> {
         None
     }

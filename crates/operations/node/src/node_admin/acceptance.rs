@@ -1,8 +1,9 @@
 //! The part of `adminctl drive accept` that a node carries out on its own drives.
 //!
-//! The command opens *refused* drives, which stay closed because they may have lost writes. An
-//! *order* is one of its steps. A *mark* on a drive records that the command has begun and not
-//! finished. While any of its drives has one, the node suspends its comparisons.
+//! The command opens *refused* drives, which stay closed because they may have lost writes. It runs
+//! in *steps*, each of which is an [`AcceptNodeCommand`]. A *marker* on a drive records that the
+//! command has begun and not finished. While any of its drives has a marker, the node suspends its
+//! comparisons.
 
 use std::{
     collections::BTreeSet,
@@ -32,7 +33,7 @@ use crate::{
     reconciler::Reconciler,
 };
 
-/// How long an order waits for drives that are being opened or closed.
+/// How long a step waits for drives that are being opened or closed.
 const BUSY_WAIT: Duration = Duration::from_secs(20);
 const BUSY_POLL: Duration = Duration::from_millis(50);
 
@@ -50,9 +51,10 @@ pub(crate) struct DriveAcceptance {
     directories: Arc<DriveDirectories>,
     incarnations: Arc<Incarnations>,
     peers: PeerList,
-    /// The directories that have a mark, so that a status query never waits for a disk.
+    /// The directories that have a marker. They are cached so that a status query never waits for a
+    /// disk.
     marked: Arc<Mutex<BTreeSet<String>>>,
-    /// One order runs at a time.
+    /// Held during a step, so that one step runs at a time.
     turn: tokio::sync::Mutex<()>,
 }
 
@@ -67,10 +69,10 @@ struct OwnDrive {
 }
 
 impl DriveAcceptance {
-    /// Reads which of the node's drives have a mark. Blocks.
+    /// Reads which of the node's drives have a marker. Blocks.
     pub(crate) fn new(reconciler: &Reconciler) -> Self {
         let Reconciler { engine, me, drives, directories, incarnations, peers, .. } = reconciler;
-        // The disk of a drive that is still being opened may hang.
+        // Skip drives that are still being opened, because their disks may hang.
         let paths = drives.seats().into_iter().filter(|seat| !seat.is_busy).map(|seat| seat.path);
         let marked: BTreeSet<_> = paths.filter(|it| directories.is_being_accepted(it)).collect();
         engine.comparisons.set_suspended(!marked.is_empty());
@@ -96,7 +98,7 @@ impl DriveAcceptance {
         })
     }
 
-    /// Carries out an order. Only an inspection returns drives.
+    /// Carries out a step. Only `Inspect` returns drives.
     pub(crate) async fn carry_out(
         &self,
         order: AcceptNodeCommand,
@@ -124,7 +126,8 @@ impl DriveAcceptance {
     }
 
     /// This node's drives, once none is being opened or closed. They include outdated copies of
-    /// other nodes' drives, which a plan names only if no other copy is found (INV-MEMBER-4).
+    /// other nodes' drives. The command opens such a copy only if no other copy is found
+    /// (INV-MEMBER-4).
     async fn own_drives(&self) -> Vec<OwnDrive> {
         let idle = async {
             while self.drives.seats().iter().any(|seat| seat.is_busy) {
@@ -180,7 +183,8 @@ impl DriveAcceptance {
         let write = move || {
             for drive in own {
                 let path = &drive.seat.path;
-                // An empty drive gets no mark, because that would keep it from being replaced.
+                // An empty drive gets no marker, because a marker would keep it from being
+                // replaced.
                 if drive.seat.serves || !drive.inspect(&directories, "")?.loss.is_empty() {
                     let disk = directories.storage().open(path);
                     disk.and_then(|disk| set_marked(&*disk, has_begun))
@@ -232,7 +236,7 @@ impl OwnDrive {
         !self.seat.serves && matches!(self.seat.trouble, SeatProblem::Amnesic | SeatProblem::Unread)
     }
 
-    /// Blocks.
+    /// Reports whether the drive is empty or has a marker, and what it has lost. Blocks.
     fn inspect(
         &self,
         directories: &DriveDirectories,

@@ -107,7 +107,7 @@ impl NodeAdmin {
             ),
         };
         let seat = seat.ok_or_else(unknown)?;
-        // A serving drive is online already, so the command only cancels a pending one.
+        // A serving drive is online already, so `drive online` only cancels any pending command.
         let done = desired == DesiredState::Online && seat.serves;
         self.desired_states.set(seat.drive.unwrap_or(drive), (!done).then_some(desired));
         Ok(format!("{}: {what} within seconds", seat.path))

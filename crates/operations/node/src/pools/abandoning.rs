@@ -20,7 +20,8 @@ use crate::{
     drives::directory_contents::{DirectoryContents, SurveyedDirectory},
 };
 
-/// A node has this long to report the drives that it reaches. Its timeout for a drive is shorter.
+/// A node has this long to report the drives that it reaches. The node's own timeout for a drive is
+/// shorter.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The drives that at least one node reaches.
@@ -45,7 +46,8 @@ pub(super) struct AbandonCommand<'a> {
 }
 
 impl AbandonCommand<'_> {
-    /// Plans the loss of a pool, or of one of its sets, and declares it unless it is a dry run.
+    /// Reports what is lost with a pool or one of its sets. Unless this is a dry run, it then
+    /// declares the sets lost.
     pub(super) async fn run(
         &self,
         name: &str,
@@ -81,7 +83,8 @@ impl AbandonCommand<'_> {
         }
         let summary = lines.join("\n");
         if !options.dry_run {
-            // Nodes that are only restarting show up in a second check.
+            // Check again after a pause, so that nodes that are only restarting do not count as
+            // dead.
             tokio::time::sleep(SET_SILENCE_MIN).await;
             check_dead(&layout, pool, &sets, &self.live_drives().await)?;
             level.raise(needed).await?;
@@ -121,7 +124,8 @@ impl AbandonCommand<'_> {
         })
     }
 
-    /// Queries every connected node, because this one may be the only one that is cut off.
+    /// Finds the reachable drives. It queries every connected node, because this node may be the
+    /// only one that cannot reach a drive.
     async fn live_drives(&self) -> LiveDrives {
         let peers = self.manager.nodes.peers.connected().into_iter().map(StartupNode::Peer);
         let (own, theirs) = tokio::join!(

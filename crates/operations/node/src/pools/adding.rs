@@ -69,7 +69,8 @@ impl PoolManager {
         pool: usize,
     ) -> Result<(), StoreError> {
         if layout.pools[pool].state == PoolState::Active {
-            // The plan was checked before step 1. Now the pool is measured like the others.
+            // The plan was checked before step 1. It is made again here, because the new pool's
+            // space can now be measured like that of the other pools.
             let plan = PoolChange::Add(pool).plan(layout, &self.spaces(layout).await);
             let next = layout.with_goal(plan.map_err(refused)?.map).map_err(invalid)?;
             self.store(layout, &next).await?;
@@ -83,8 +84,8 @@ impl PoolManager {
         self.store(layout, &layout.with_joined(pool)).await
     }
 
-    /// Adds a pool that was appended to the volumes, once more than half of the nodes list it.
-    /// The first of those nodes does it.
+    /// Adds a pool that was appended to the volumes, once more than half of the nodes list it. The
+    /// first of those nodes adds the pool, and the others make only a dry run.
     pub(super) async fn add_appended(&self, spec: &PoolSpec) -> Result<(), StoreError> {
         let layout = self.read_layout().await?;
         let lists_it = |inventory: &NodeInventory| {
@@ -181,7 +182,8 @@ impl PoolManager {
         join_all(nodes.iter().map(StartupNode::inventory)).await
     }
 
-    /// Step 1 on all nodes of a pool, and step 3 if the layout `is_stored`.
+    /// Runs step 1 on all nodes of a pool. If `is_stored` says that step 2 is done, it also runs
+    /// step 3.
     async fn format(&self, layout: &Layout, pool: usize, is_stored: bool) -> Result<(), String> {
         let document = &LayoutDocument::of(layout.clone());
         let format = |index: NodeIndex| async move {

@@ -21,7 +21,8 @@ use super::{
     view::{describe, is_in_progress, plan_view, pools_to_retire},
 };
 
-/// A rebalance that changes no pool's share by this much is not worth scanning all buckets.
+/// A rebalance is skipped unless it changes some pool's share by this much, because it has to scan
+/// all buckets.
 const SHARE_CHANGE_MIN: f64 = 0.001;
 
 #[dyn_async]

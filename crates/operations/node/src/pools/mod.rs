@@ -5,7 +5,7 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | `commands` | operators' commands, which end in a new map |
+//! | `commands` | operators' commands, most of which store a new map |
 //! | `adding` | checking, formatting and activating a new pool |
 //! | `retiring` | checking that the other nodes can do without an emptied pool |
 //! | `abandoning` | giving up a pool or a set that is gone for good |
@@ -139,7 +139,7 @@ fn is_same(one: &Layout, other: &Layout) -> bool {
     one.generation == other.generation && one.clone().merged(other) == other.clone().merged(one)
 }
 
-/// A message names this many problems, and counts the others.
+/// A message with a long list of problems names this many, and counts the others.
 const PROBLEMS_SHOWN: usize = 3;
 
 /// The first few items, and the number of the others; `None` if there are no items.

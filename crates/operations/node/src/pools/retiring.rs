@@ -16,10 +16,10 @@ use crate::{
     drives::directory_contents::{DirectoryContents, SurveyedDirectory},
 };
 
-/// A node has this long to unwrap the key ring. It gives up on the KMS sooner.
+/// A node has this long to unwrap the key ring. The node's own timeout for the KMS is shorter.
 const KEYS_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A node has this long to read a new layout. One that misses it reads it in its next round.
+/// A node has this long to read a new layout. A slower node reads the layout in its next round.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Fails unless every remaining node that responds stores `layout` and can unwrap the key ring, and
@@ -64,7 +64,7 @@ pub(super) async fn check_remaining_nodes(
 }
 
 /// Tells the other nodes to read a layout that takes sets out of service, once for each generation.
-/// Until they have read it, they need those sets to create buckets and to be ready.
+/// Until a node has read that layout, it needs those sets to create buckets and to be ready.
 pub(super) async fn announce(manager: &PoolManager, layout: &Layout) {
     let removes_sets = !layout.goal_map().retiring.is_empty()
         || layout.sets().any(|set| layout.state_of(set.index) == Some(PoolState::Retired));

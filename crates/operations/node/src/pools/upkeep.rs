@@ -138,7 +138,8 @@ impl PoolUpkeep {
             engine.adopt_layout(&layout);
         }
         read?;
-        // Nodes whose volumes do not have this node's new address find it in the register.
+        // If this node's address has changed, write the layout once. Nodes whose volumes lack the
+        // new address then find it in the layout register.
         let has_moved = self.manager.nodes.me().is_some_and(|me| known.nodes[me.get()].epoch > 0);
         if has_moved && !self.has_announced {
             let unchanged = |now: &Layout| Ok(now.clone());
@@ -235,14 +236,16 @@ impl PoolUpkeep {
         {
             return Ok(());
         }
-        // Balanced pools are better than one full pool, even if all end up above the usual limit.
+        // Force the rebalance, because balanced pools are better than one full pool, even if all
+        // end up fuller than a pool command normally allows.
         let options = CommandOptions { dry_run: false, force: true };
         let started = self.manager.reweigh(layout, &PoolChange::Rebalance, options).await;
         started.map(drop).map_err(|error| refused(format!("cannot rebalance: {error}")))
     }
 }
 
-/// The registry's set, or the first set of the largest pool if its own pool is retiring.
+/// The set that should store the registry: its current set or, if that set's pool is retiring, the
+/// first set of the pool with the highest weight.
 fn registry_goal(layout: &Layout, retiring: &[usize]) -> SetIndex {
     if layout.pool_of(layout.registry).is_some_and(|pool| !retiring.contains(&pool)) {
         return layout.registry;

@@ -61,7 +61,8 @@ pub(super) async fn describe(manager: &PoolManager) -> PoolsView {
     }
 }
 
-/// Reads the layout first, so that the view includes a command that another node just stored.
+/// Reads the status of the move. It reads the layout first, so that the view includes a command
+/// that another node just stored.
 async fn move_status(manager: &PoolManager) -> Result<MoveStatus, String> {
     if manager.level.mark.get() < ClusterLevel::POOLS {
         return Ok(MoveStatus::default());
@@ -74,8 +75,8 @@ async fn move_status(manager: &PoolManager) -> Result<MoveStatus, String> {
     status.map_err(|_| "no response".to_owned())?.map_err(|error| error.to_string())
 }
 
-/// Why an emptied pool is not retired yet. Only one node retires pools, so the node that builds the
-/// view repeats its check.
+/// Why an emptied pool is not retired yet. Only the node that retires pools knows the result of
+/// `check_remaining_nodes`, so this node runs the check again.
 async fn retirement_obstacle(manager: &PoolManager, layout: &Layout) -> Option<String> {
     if pools_to_retire(layout).is_empty() {
         return None;
@@ -200,7 +201,8 @@ fn sets_without_quorum(layout: &Layout, cluster: &ClusterView) -> Vec<String> {
         });
         format!("set {set} of pool {pool} has no write quorum; {}", advice.as_ref().unwrap_or(cure))
     };
-    // A full set takes no writes either, but objects can still move off it.
+    // Count drives instead of checking whether the set takes writes. A full set takes no writes
+    // either, but objects can still move off it.
     let lacks_drives =
         |set: &&SetView| set.drives_serving < Quorum::of(set.drives as u8).write().into();
     cluster.sets.iter().filter(is_active).filter(lacks_drives).map(describe).collect()

@@ -4,11 +4,11 @@
 //! | The seat | Action |
 //! |---|---|
 //! | serves, but its identity file is gone or names another drive | close the drive |
-//! | serves a joining drive | have the set admit it; the engine then rebuilds it |
+//! | serves a drive not yet admitted to its set | have the set admit it; the engine rebuilds it |
 //! | has an amnesic drive | set its files aside and replace it, if the set can spare it |
 //! | has a replaced drive, where its successor was | as for an amnesic drive |
 //! | has had bad sectors for long | as for an amnesic drive, once the rest of its set is healthy |
-//! | is blank or has remains | replace a drive that is in no directory, if there is one |
+//! | is blank, or has only leftover files | replace a drive that is in no directory, if any |
 //! | has no disk, is hidden by a mount, or is inaccessible | report it; open it once that ends |
 //! | has a drive that failed to open | retry with growing pauses |
 //! | has a drive of another cluster | report it, and leave it alone (`late_disks`) |
@@ -124,7 +124,8 @@ impl ObservedState<'_> {
             (_, Some(gone), Some(DesiredState::Replace)) => {
                 match self.layout.slot_of(gone) {
                     Some((set, _)) => SeatAction::Replace { set: set.index, gone, set_aside: true },
-                    // The drive was given up meanwhile, and its files are still there.
+                    // The drive has lost its slot since the command, but its files may still be
+                    // there.
                     None => self.vacant(&seat.path, *found != DirectoryContents::Blank),
                 }
             }
@@ -258,8 +259,8 @@ impl ObservedState<'_> {
         }
     }
 
-    /// Decides about a drive that the cluster has given up. If it has taken the place of its
-    /// successor, the directory was put back to a snapshot from before the replacement.
+    /// Decides about a drive that the cluster has replaced. If it is in the directory where its
+    /// successor was, the directory was restored to a snapshot from before the replacement.
     fn former_member(&self, path: &str) -> SeatAction {
         let was_here = |drive| {
             let last = self.incarnations.place_of(self.layout, drive);

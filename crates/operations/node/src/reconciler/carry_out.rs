@@ -287,7 +287,7 @@ impl Reconciler {
         }
         seat.drive.iter().chain([&gone]).for_each(|drive| self.desired_states.set(*drive, None));
         // The seat gets the new drive even if formatting failed. That drive has the slot, so
-        // requests for it must get the reason.
+        // requests for it must fail with the reason why it does not serve.
         self.sizes.measure().await;
         self.drives.reseat(at, fresh);
         formatted

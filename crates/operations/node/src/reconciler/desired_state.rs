@@ -30,7 +30,7 @@ pub enum DesiredState {
 pub struct DesiredStates(Mutex<BTreeMap<DriveId, DesiredState>>);
 
 impl DesiredStates {
-    /// The lock guards no value that a panic could leave half changed.
+    /// Locks the map. Poisoning is ignored, because no panic can leave the map half changed.
     fn all(&self) -> MutexGuard<'_, BTreeMap<DriveId, DesiredState>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -72,8 +72,8 @@ impl DriveInventory {
     /// The search starts with the slot that the layout has at `free`, and ends if that slot's drive
     /// is missing. If the drive is in another directory, the search continues with the slot that
     /// the layout has for that directory, and so on. If the layout does not know `free`, because
-    /// the node's directories were renamed, it gets one of the drives that are missing on that
-    /// node.
+    /// the node's directories were renamed, the result is the slot of a drive that is missing on
+    /// that node.
     ///
     /// No two empty directories get the same slot, however drives and directories were moved.
     #[must_use]
@@ -103,8 +103,9 @@ impl DriveInventory {
     }
 
     /// The slot for a directory that the layout does not know. The candidates are the missing
-    /// drives that were last on its node, except those that a known directory leads to. The node's
-    /// empty unknown directories get them in the order of their paths.
+    /// drives that were last on its node, except those whose slots `missing_at` gives to a known
+    /// directory. The node's empty unknown directories get the candidates in the order of their
+    /// paths.
     fn missing_beside<'a>(
         &self,
         free: DirectoryPath<'_>,

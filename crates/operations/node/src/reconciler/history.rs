@@ -97,8 +97,8 @@ impl History {
 mod tests {
     use super::*;
 
-    /// The story: a slot was given away thirty times a second, because no drive could be made. Method: failures, one
-    /// after the other.
+    /// Each failure at a seat lengthens the pause, up to the limit. Without the pause, a slot whose
+    /// drive cannot be created would be reassigned many times a second.
     #[test]
     fn each_failure_is_waited_for_longer() {
         let mut pauses = SeatBackoff::default();
@@ -116,8 +116,8 @@ mod tests {
         assert!(!pauses.is_paused(1));
     }
 
-    /// Goal: only a drive that stays closed for bad sectors counts, from the first time on. Method: its states, one
-    /// after the other.
+    /// The time counts from the first failure because of bad sectors, and any other problem resets
+    /// it.
     #[test]
     fn bad_sectors_count_while_nothing_else_is_the_matter() {
         let (mut history, begun) = (History::default(), Instant::now());

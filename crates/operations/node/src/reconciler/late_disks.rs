@@ -28,8 +28,8 @@ pub fn covered(storage: &dyn Storage, were: BTreeMap<String, DiskLocation>) -> B
     were.into_iter().filter(is_covered).map(|(path, _)| path).collect()
 }
 
-/// The cluster that this node must serve instead of that of `layout`: it is a single node, and
-/// disks of that other cluster were mounted over all of its drives.
+/// The cluster that this node must serve instead of the cluster of `layout`. There is one only if
+/// this is a single node, and disks of one other cluster were mounted over all of its drives.
 #[must_use]
 pub fn successor(
     layout: &Layout,
@@ -76,8 +76,8 @@ mod tests {
     use super::*;
 
     /// A node that formed an empty cluster in the mount points of its disks must accept the disks
-    /// when they appear. Method: its directories with the older drives, with one of them missing,
-    /// not mounted over, or of a third cluster; a cluster of two nodes.
+    /// when they appear. It must not if one disk is blank, was not mounted late or belongs to a
+    /// third cluster, or if the cluster has two nodes.
     #[test]
     fn disks_of_all_drives_take_their_places_back() {
         let planned = |volumes: &str| {

@@ -62,7 +62,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// traffic has no other way to learn of a change.
 const HEAR_EVERY: u32 = 5;
 
-/// Drives that missed a write of the layout get it again once in this many rounds.
+/// Once in this many rounds, the layout is written again to the drives that missed it.
 const REWRITE_EVERY: u32 = 15;
 
 /// The time limit for a query to one of this node's drives.
@@ -152,13 +152,14 @@ impl Worker for Reconciler {
         if is_due || self.history.announced != self.serving() {
             self.exchange_open_counts(&layout).await;
         }
-        // This includes the locations that peers have reported since the last round.
+        // The locations include those that peers have reported since the last round.
         self.engine.membership.locate_drives(self.incarnations.locations(&layout)).await;
         self.remember_locations(&layout);
         self.advise(&layout);
         self.look(&layout).await;
         if !self.history.has_learnt && (self.is_ready)() {
-            // This waits for readiness, because sets whose nodes are starting would count as down.
+            // Read the membership registers only once the node is ready, because sets whose nodes
+            // are still starting would count as down.
             self.engine.membership.learn().await;
             self.history.has_learnt = true;
         }
@@ -186,7 +187,7 @@ impl Reconciler {
         seats.filter_map(|seat| Some((seat.drive?, seat.path))).collect()
     }
 
-    /// Updates what the checks of empty directories know about the drives that belong there.
+    /// Tells `directories` where drives were before, which it needs to check empty directories.
     fn remember_locations(&mut self, layout: &Layout) {
         let serving = self.serving().into_iter().map(|(_, path)| path);
         self.history.served.extend(serving);
@@ -257,7 +258,7 @@ impl Reconciler {
     /// The state that an operator wants for a seat's drive, if it can be carried out now.
     async fn desired_now(&self, layout: &Layout, seat: &SeatReport) -> Option<DesiredState> {
         match seat.drive.and_then(|drive| self.desired_states.of(drive)) {
-            // The drives of a set are replaced one after the other, and each serves until then.
+            // The drives of a set are replaced one after the other, and each serves until its turn.
             Some(DesiredState::Replace) if !self.is_dispensable(layout, seat).await => None,
             desired => desired,
         }
@@ -391,7 +392,8 @@ impl Reconciler {
         }
     }
 
-    /// Whether a seat's drive can be replaced now. That is always true of one that does not serve.
+    /// Whether a seat's drive can be replaced now. That is always true of a drive that does not
+    /// serve.
     async fn is_dispensable(&self, layout: &Layout, seat: &SeatReport) -> bool {
         let Some(drive) = seat.drive.filter(|_| seat.serves && !seat.is_busy) else { return true };
         let Some((set, _)) = layout.slot_of(drive) else { return true };

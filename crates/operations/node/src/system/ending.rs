@@ -69,7 +69,7 @@ mod tests {
 
     const UNIT: &str = include_str!("../../../../../packaging/systemd/holdfast.service");
 
-    /// Goal: a node that was told to stop stays so under systemd, and has not failed. Method: the unit.
+    /// The systemd unit neither restarts a node that was told to stop, nor counts it as failed.
     #[test]
     fn the_unit_leaves_alone_who_was_told_to_stop() {
         for setting in ["RestartPreventExitStatus", "SuccessExitStatus"] {
@@ -77,7 +77,8 @@ mod tests {
         }
     }
 
-    /// Goal: an order reaches who comes for it later, and stays what it was. Method: two orders before anybody waits.
+    /// A request is kept for a task that waits for it later, and a second request does not replace
+    /// it.
     #[tokio::test]
     async fn the_first_order_counts() {
         let orders = ExitRequests::new(Arc::new(|| Ok(())));

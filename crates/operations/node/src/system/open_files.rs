@@ -61,7 +61,7 @@ pub fn raise_connection_limit() -> usize {
 mod tests {
     use super::*;
 
-    /// Goal: clients never take most of the descriptors. Method: limits of usual machines.
+    /// With the usual open file limits, clients get at most a quarter of the descriptors.
     #[test]
     fn clients_leave_descriptors_to_drives() {
         let cases = [(256, 64), (1024, 256), (65_536, 16_384), (1 << 20, 16_384)];

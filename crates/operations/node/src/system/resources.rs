@@ -99,8 +99,8 @@ mod tests {
         memory_by(&read)
     }
 
-    /// Goal: a container's limit is found in every form. Method: the files of both versions, of nested groups, and of a
-    /// container that sees its host's path.
+    /// A container's limit is found with cgroup v1 and v2, in nested groups, and when the container
+    /// sees its host's path.
     #[test]
     fn containers_have_the_memory_they_are_given() {
         let container = |bytes| MemoryLimit { bytes, of: "container" };
@@ -130,7 +130,7 @@ mod tests {
         assert_eq!(found(&v2_within), container(GIB));
     }
 
-    /// Goal: missing and odd files are ignored. Method: files that are empty, cut, of zeros or of letters.
+    /// Files that are missing, empty, truncated or malformed are ignored.
     #[test]
     fn odd_files_say_nothing() {
         let machine = MemoryLimit { bytes: 16 * GIB, of: "machine" };

@@ -1,9 +1,9 @@
 //! Derives every limit that depends on the size of the machine or of its drives. [`Sizes::of`] is a
 //! pure function of the [`MachineResources`].
 //!
-//! Memory is divided into 64 parts. By default, all limits together take at most `BOUNDED_PARTS` of
-//! them. The rest is for state that grows with the number of objects, for connections, and for the
-//! page cache.
+//! Memory is divided into 64 parts. By default, on a machine with at least 1 GiB, all limits
+//! together take at most `BOUNDED_PARTS` of them. The rest is for state that grows with the number
+//! of objects, for connections, and for the page cache.
 //!
 //! | parts | for |
 //! |---|---|
@@ -203,7 +203,8 @@ impl Sizes {
         let scale = u64::from(machine.scale.max(1));
         let drive = |capacity: &u64| DriveSizes::of(*capacity, part, scale);
         let usual = (machine.memory_bytes / MIB).clamp(1_024, 16_384) as usize;
-        // A smaller cache would hold too little to pay for its copies.
+        // Below 2 GiB, the cache would hold too little to be worth the cost of copying data into
+        // it.
         let read_cache = if machine.memory_bytes >= 2 * GIB { parts(4) } else { 0 };
         Self {
             read_cache_bytes: machine.read_cache_bytes.unwrap_or(read_cache).min(parts(16)),
@@ -217,14 +218,15 @@ impl Sizes {
             stream_bytes: parts(1).clamp(8 * MIB, GIB),
             straggler_bytes: parts(1).clamp(8 * MIB, 4 * GIB),
             peer_bytes: parts(4).clamp(2 * CONTROL_MESSAGE_BYTES_MAX as u64, 8 * GIB),
-            // A transfer of another node has one stream each way, and there may be many nodes.
+            // Each transfer with another node uses one stream each way, and there may be many
+            // nodes.
             peer_streams: (machine.memory_bytes / (16 * MIB)).clamp(1_024, 65_536) as usize,
             // The minimum holds ten of the longest XML documents.
             held_bytes: parts(2).clamp(80 * MIB, GIB),
             // Each register waits for several syncs in a row, and concurrent registers share them.
             rebuilt_at_once: (8 * machine.processors).clamp(16, 512),
-            // A few requests of half a megabyte keep a device busy, and a fast one needs a few
-            // more.
+            // A few concurrent requests of half a megabyte keep a device busy. A fast device needs
+            // a few more.
             io_threads: (machine.processors / count).clamp(4, 16),
             // Beyond half of the processors, threads cost more in wake-ups than they gain.
             arbiters: (machine.processors / 2).clamp(count.div_ceil(4), count),
@@ -335,11 +337,12 @@ impl DriveSizes {
     /// The sizes of a drive of `capacity` bytes that has `memory` bytes of the node's memory.
     fn of(capacity: u64, memory: u64, scale: u64) -> Self {
         let whole = capacity.saturating_mul(scale);
-        // 16 MiB at 1 TB, 256 MiB at 15 TB.
+        // The grain, from which several sizes follow, is 16 MiB at 1 TB and 256 MiB at 15 TB.
         let grain = (whole >> 16).next_power_of_two();
         let volume = (whole >> 9).next_power_of_two().clamp(GIB, 32 * GIB);
         let reserve = (whole >> 10).clamp(256 * MIB, 16 * GIB);
-        // The usual files and reserve would fill a drive of 512 MiB. An unknown capacity is 0.
+        // Shrink the sizes for a drive below 1 GiB, because the usual files and reserve would fill
+        // a drive of 512 MiB. An unknown capacity is 0.
         let divisor = GIB.checked_div(capacity).unwrap_or(1).next_power_of_two().max(scale);
         let memtable = grain.clamp(32 * MIB, 256 * MIB) / divisor;
         let memtable = memtable.min(memory / (2 * MEMTABLE_FACTOR)).max(128 * KIB);
@@ -362,7 +365,7 @@ impl DriveSizes {
             pending_bytes: pending,
             cache_bytes: left.min((whole >> 11) / scale).max(MIB),
             accepts,
-            // From a quarter of the speed of a hard disk to a tenth of that of a fast device.
+            // This ranges from a quarter of a hard disk's speed to a tenth of a fast device's.
             move_bytes_per_second: grain.clamp(32 * MIB, 256 * MIB),
             scrub_every_micros: SCRUB_EVERY_MICROS / scale,
             scale: u32::try_from(scale).unwrap_or(u32::MAX),
@@ -436,7 +439,7 @@ mod tests {
         ]
     }
 
-    /// Goal: all bounds together leave the rest of the memory free. Method: machines from a container to the largest.
+    /// On machines of all sizes, the limits together stay within `BOUNDED_PARTS` of the memory.
     #[test]
     fn bounds_fit_the_memory() {
         for sizes in machines() {
@@ -445,7 +448,7 @@ mod tests {
         }
     }
 
-    /// Goal: these are the numbers in the documents. Method: a table of machines.
+    /// The sizes match the numbers in the documentation.
     #[test]
     fn machines_have_their_sizes() {
         let reported = machines().map(|sizes| {
@@ -461,8 +464,8 @@ mod tests {
         assert_eq!(reported[4], ((16_384, 131_072, 8192), (256, 32), (256, 7152)));
     }
 
-    /// The story: 1 GiB of bodies let 21 transfers of 256 MiB run at a time on a node of 512 GB, and scrubs at 16 MiB/s
-    /// took longer than the week they are due in. Goal: the bounds of small machines hold no large one back.
+    /// Limits that suit small machines must not hold a large one back. For example, 1 GiB of body
+    /// buffers would allow only 21 concurrent transfers of 256 MiB.
     #[test]
     fn large_nodes_take_on_much() {
         let [.., node, _] = machines();
@@ -492,8 +495,8 @@ mod tests {
         assert_eq!([arbiters(2, 4), arbiters(2, 16), arbiters(1, 0)], [1, 4, 1]);
     }
 
-    /// Goal: a scaled drive has as many of everything as the large one it stands for. Method: 15 GB at 1/1024 beside 15
-    /// TB.
+    /// A 15 GB drive at a scale of 1024 has the same ratios of capacity to volume, reserve and
+    /// memtable size as a 15 TB drive.
     #[test]
     fn a_scaled_drive_behaves_as_a_large_one() {
         let large = DriveSizes::of(15 * TB, 12 * GIB, 1);
@@ -508,7 +511,7 @@ mod tests {
         assert_eq!(small.scrub_every_micros, large.scrub_every_micros / 1024);
     }
 
-    /// Goal: a machine without drives, or whose drives do not say their size, works. Method: zeros everywhere.
+    /// The sizes are usable on a machine without drives, or whose drives do not report their size.
     #[test]
     fn nothing_known_is_a_small_machine() {
         for drives in [vec![], vec![0, 0]] {

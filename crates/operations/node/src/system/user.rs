@@ -41,7 +41,7 @@ impl SystemUser {
     /// Whether this process has the capabilities to become another user.
     pub(crate) fn can_switch() -> bool {
         let needed = CapabilitySet::SETUID | CapabilitySet::SETGID;
-        // If they are unknown, the attempt reports the error.
+        // If the capabilities cannot be read, try the switch, which then reports any error.
         rustix::thread::capabilities(None).map_or(true, |sets| sets.effective.contains(needed))
     }
 
@@ -53,8 +53,8 @@ impl SystemUser {
     }
 
     /// Permanently switches the calling thread, and every thread that it starts, to this user. They
-    /// can never change users or gain capabilities again. Other threads are not affected, so this
-    /// must be the only one.
+    /// can never change users or gain capabilities again. Other threads are not affected, so the
+    /// process must have no other thread.
     ///
     /// # Errors
     /// [`FatalError`] when the process is not permitted to switch.
@@ -101,7 +101,8 @@ mod tests {
 
     use super::*;
 
-    /// Goal: nothing of root is left. Method: a thread of its own becomes somebody, where the tests run as root.
+    /// After the switch, a thread has none of root's IDs, groups or capabilities. The test does
+    /// nothing unless it runs as root.
     #[test]
     fn who_left_root_has_no_rights() {
         if !geteuid().is_root() {

@@ -1,10 +1,10 @@
 //! Detects *stale* drives, which were rolled back to a copy or snapshot (INV-MEMBER-3; "Stale
 //! drives" in docs/internals/protocol.md).
 //!
-//! Every few seconds a node publishes a progress mark for each of its drives that has written
-//! something. All nodes store the marks, and send them back whenever they connect to that node. The
-//! node closes a drive whose own history lacks one of them. An *opening* is one incarnation of a
-//! drive, identified by its open count.
+//! Every few seconds a node publishes a progress mark (*mark* for short) for each of its drives
+//! that has written something. All nodes store the marks, and send them back whenever they connect
+//! to that node. The node closes a drive whose own history lacks one of its marks. An *opening* is
+//! one incarnation of a drive, identified by its open count.
 
 mod file;
 mod ledger;
@@ -41,7 +41,7 @@ use crate::drives::{
 /// The pause between two rounds. A round costs one flush on each drive, if any drive has written.
 const ROUND_PAUSE: Duration = Duration::from_secs(2);
 
-/// A round waits this long for peers and drives. Slower ones finish in the background.
+/// A round waits this long for peers and drives. Slower sends and saves finish in the background.
 const ROUND_WAIT: Duration = Duration::from_millis(500);
 
 /// Unchanged marks are sent again after this many rounds, because a peer drops the marks of a
@@ -59,7 +59,7 @@ pub struct ProgressWatch {
     incarnations: Arc<Incarnations>,
     drives: OnceLock<NodeHandle>,
     ledger: Mutex<MarkLedger>,
-    /// By drive and open count. Each is locked while it is written.
+    /// The progress files, by drive and open count. Each is locked while it is written.
     files: Mutex<BTreeMap<(DriveId, u64), Arc<Mutex<ProgressFile>>>>,
     /// Whether a peer may lack the newest marks of this node's drives.
     is_unsent: AtomicBool,
@@ -143,7 +143,8 @@ impl ProgressWatch {
         }
     }
 
-    /// Starts a task for each drive, so that a hung drive delays no other.
+    /// Saves the records on this node's drives. Each drive gets its own task, so that a hung drive
+    /// delays no other.
     fn save(self: &Arc<Self>) -> Vec<tokio::task::JoinHandle<()>> {
         let Some(drives) = self.drives.get() else { return Vec::new() };
         let mut files = self.files.lock();
@@ -169,15 +170,16 @@ impl ProgressWatch {
     }
 
     /// Changes the ledger, and closes the drives that turn out to be stale. The lock is held until
-    /// they are closed, so that a concurrent caller cannot return while one still serves.
+    /// they are closed, so that a concurrent caller cannot return while a stale drive still serves.
     fn update<T>(&self, change: impl FnOnce(&mut MarkLedger) -> T) -> T {
         let mut ledger = self.ledger.lock();
         let Some(drives) = self.drives.get() else { return change(&mut ledger) };
         ledger.observe(&drives.progress());
         let result = change(&mut ledger);
         for (drive, open_count) in ledger.stale() {
-            // The drive may have written past the mark, so only a higher stored open count keeps it
-            // closed after a restart. If a later opening is known, there is such a count already.
+            // The drive may have written past the mark, and would then pass the check after a
+            // restart. Storing a higher open count keeps it closed. If a later opening is known,
+            // such a count is stored already.
             if !ledger.has_opening_after(drive, open_count) {
                 let last = self.incarnations.of(drive);
                 self.incarnations.learn([(drive, Incarnation { count: open_count + 1, ..last })]);
