@@ -3,14 +3,19 @@
 //! Work for the whole node is a [`Worker`](holdfast_jobs::Worker). Work for one set is a
 //! `RepairJob`, which the set's actor schedules. Both appear in `adminctl status workers`.
 
+use std::{sync::Arc, time::Duration};
+
 use holdfast_engine_api::StoreError;
 use holdfast_jobs::{WorkerError, WorkerRunner};
 use holdfast_types::ErrorClass;
+
+use crate::task;
 
 // The names of the workers whose work is spread over several modules.
 pub(crate) const HEALER: &str = "healer";
 pub(crate) const REBUILD: &str = "rebuild";
 pub(crate) const COMPARISON: &str = "comparison";
+pub(crate) const SET_ACTOR: &str = "set-actor";
 pub(crate) const EVENT_DELIVERY: &str = "event-delivery";
 pub(crate) const REPLICATION_DELIVERY: &str = "replication-delivery";
 
@@ -44,4 +49,24 @@ pub(crate) async fn isolate<T>(
 ) -> Result<T, StoreError> {
     let caught = runner.catch_panic(worker, item).await;
     caught.unwrap_or_else(|panic| Err(StoreError::Internal { message: panic.to_string() }))
+}
+
+/// Starts a task that works off a queue, and starts it again after a panic. The queue's owner starts
+/// no second task, because it takes this one for running until it returns.
+pub(crate) fn detach_restarting<F: Future<Output = ()> + Send>(
+    runner: &Arc<WorkerRunner>,
+    worker: &'static str,
+    start: impl Fn() -> F + Send + 'static,
+) {
+    const RESTART_AFTER: Duration = Duration::from_millis(100);
+    let runner = runner.clone();
+    task::detach(async move {
+        loop {
+            let work = start();
+            if runner.catch_panic(worker, work).await.is_ok() {
+                return;
+            }
+            tokio::time::sleep(RESTART_AFTER).await;
+        }
+    });
 }

@@ -205,3 +205,21 @@ async fn a_worker_with_several_tasks_has_the_worst_state_of_them() {
     assert!(view.is_working() && view.panics == 2, "{view:?}");
     assert_eq!(runner.current_obstacle(NAME), None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_long_round_after_a_failure_counts_as_failing_only_if_it_fails_too() {
+    let clock = ManualClock::at(0);
+    let runner = WorkerRunner::new(Arc::new(clock.clone()), Box::new(|| ()));
+    let task = runner.add_task(NAME);
+    let failure = || Err(WorkerError::Failed("bad record".to_owned()));
+    assert!(task.run(Box::pin(async { failure() })).await.is_err());
+    let long_round = async {
+        assert_eq!(runner.views()[0].failing_seconds, Some(0));
+        clock.advance_micros(3_600_000_000);
+        let seconds = runner.views()[0].failing_seconds;
+        assert_eq!(seconds, None);
+        failure()
+    };
+    assert!(matches!(task.run(Box::pin(long_round)).await, Err(WorkerError::Failed(_))));
+    assert_eq!(runner.views()[0].failing_seconds, Some(3_600));
+}

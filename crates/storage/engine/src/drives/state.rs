@@ -8,7 +8,10 @@ use holdfast_register::HolderMask;
 use holdfast_types::quorum::DRIVES_MAX;
 use tokio::time::Instant;
 
-use crate::task;
+use crate::{
+    background::{SET_ACTOR, detach_restarting},
+    task,
+};
 
 use super::{
     SetDrives,
@@ -112,7 +115,9 @@ impl SetState {
         let Some(first) = slots.first().map(|first| *first as u8) else { return };
         if !self.probed.has(first) {
             self.probed = self.probed.with(first);
-            task::detach(liveness::probe(drives.clone(), slots));
+            let probed = drives.clone();
+            let probe = move || liveness::probe(probed.clone(), slots.clone());
+            detach_restarting(&drives.runner, SET_ACTOR, probe);
         }
     }
 

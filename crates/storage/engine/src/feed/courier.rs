@@ -6,14 +6,17 @@ use std::{
     time::Duration,
 };
 
-use futures::FutureExt as _;
 use holdfast_engine_api::{
     StoreError,
     events::{Event, EventSink},
 };
+use holdfast_jobs::WorkerRunner;
 use holdfast_types::SetIndex;
 
-use crate::{background::EVENT_DELIVERY, set::sets::Sets, task};
+use crate::{
+    background::{EVENT_DELIVERY, detach_restarting},
+    set::sets::Sets,
+};
 
 use super::{
     claims::while_claimed,
@@ -43,6 +46,7 @@ const REMOVE_EVERY: Duration = Duration::from_millis(250);
 
 pub(super) struct Courier {
     sets: Weak<Sets>,
+    runner: Arc<WorkerRunner>,
     pub(super) sink: OnceLock<Arc<dyn EventSink>>,
     /// By target, so that no target waits for another.
     lanes: BatchLanes<String, FeedRecord>,
@@ -54,6 +58,7 @@ impl Courier {
     pub(super) fn new(sets: &Arc<Sets>) -> Self {
         Self {
             sets: Arc::downgrade(sets),
+            runner: sets.seams.runner.clone(),
             sink: OnceLock::new(),
             lanes: BatchLanes::new(),
             delivered: BatchLanes::new(),
@@ -66,7 +71,10 @@ impl Courier {
         let target = record.name.target.clone();
         let bytes = record.metadata.len() + RECORD_OVERHEAD_BYTES;
         if self.lanes.push_within(&target, record, bytes, QUEUE_BYTES_MAX) {
-            task::detach(self.clone().work_off(sink.clone(), target));
+            let courier = self.clone();
+            let sink = sink.clone();
+            let work = move || courier.clone().work_off(sink.clone(), target.clone());
+            detach_restarting(&self.runner, EVENT_DELIVERY, work);
         }
     }
 
@@ -91,7 +99,11 @@ impl Courier {
         }
         let name = record.name.clone();
         if self.delivered.push_within(&record.set, name, RECORD_OVERHEAD_BYTES, QUEUE_BYTES_MAX) {
-            task::detach(self.clone().remove_delivered(record.set));
+            let courier = self.clone();
+            let set = record.set;
+            detach_restarting(&self.runner, EVENT_DELIVERY, move || {
+                courier.clone().remove_delivered(set)
+            });
         }
         true
     }
@@ -118,10 +130,22 @@ pub(super) async fn deliver(
     records: &[FeedRecord],
     courier: Option<&Arc<Courier>>,
 ) -> bool {
-    let delivery = Box::pin(send_and_remove(sets, sink, target, records, courier));
-    let delivery = sets.seams.runner.catch_panic(EVENT_DELIVERY, delivery);
-    // The records of a delivery that panicked stay in the feed.
-    while_claimed(sets, target, records, delivery.map(Result::unwrap_or_default)).await
+    let send = |records| {
+        let sending = Box::pin(send_and_remove(sets, sink, target, records, courier));
+        sets.seams.runner.catch_panic(EVENT_DELIVERY, sending)
+    };
+    let delivery = async {
+        if let Ok(has_delivered) = send(records).await {
+            return has_delivered;
+        }
+        // One at a time, so that only the record that causes the panic stays in the feed.
+        let mut has_delivered = false;
+        for record in records.chunks(1) {
+            has_delivered |= send(record).await.unwrap_or_default();
+        }
+        has_delivered
+    };
+    while_claimed(sets, target, records, delivery).await
 }
 
 async fn send_and_remove(

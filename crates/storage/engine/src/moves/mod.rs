@@ -253,8 +253,10 @@ impl Moves {
     /// Takes the lease of `subject` and moves it. Returns whether the lease was available.
     async fn carry(&self, subject: MoveSubject, goal: u32) -> Result<bool, StoreError> {
         let Some(claim) = MoveLease::take(self, &subject, goal).await? else { return Ok(false) };
+        let moving = Box::pin(async { Mover::new(self, &subject, &claim, goal).run().await });
         let outcome = tokio::select! {
-            outcome = Box::pin(Mover::new(self, &subject, &claim, goal).run()) => outcome,
+            // A panic is stored with the lease like any error, so that `pool status` shows it.
+            outcome = isolate(&self.sets.seams.runner, workers::MOVER, moving) => outcome,
             lost = claim.keep() => Err(lost),
         };
         claim.release(outcome.as_ref().err()).await?;

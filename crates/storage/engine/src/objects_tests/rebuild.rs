@@ -347,16 +347,12 @@ impl Scene {
     }
 }
 
-/// The fault begins during the rebuild, so the reset of its job cancels it half-way.
 #[tokio::test(start_paused = true)]
 async fn every_worker_reports_its_panics_and_a_rebuild_finishes_after_them() {
     let scene = Scene::filled().await;
     scene.lose_node().await;
-    let nodes = scene.start_with_background();
-    nodes.iter().for_each(|node| node.rebuilds.limit(50_000));
-    sleep(Duration::from_secs(10)).await;
-    assert!(nodes[3].rebuilds.views().iter().any(|view| view.phase != "done"));
     scene.cluster.workers_panic.store(true, SeqCst);
+    let nodes = scene.start_with_background();
     sleep(Duration::from_secs(310)).await;
     let all = [
         "bucket-cleanup",
@@ -377,7 +373,6 @@ async fn every_worker_reports_its_panics_and_a_rebuild_finishes_after_them() {
     assert!(healer.error.contains("injected fault"), "{healer:?}");
     assert!(scene.new_shards() < OBJECTS);
 
-    nodes.iter().for_each(|node| node.rebuilds.limit(0));
     scene.cluster.workers_panic.store(false, SeqCst);
     finished(&nodes[3]).await;
     sleep(Duration::from_secs(3)).await;
@@ -441,4 +436,17 @@ async fn an_object_that_panics_does_not_block_the_objects_behind_it() {
         sleep(Duration::from_secs(60)).await;
         assert_eq!(scene.new_shards(), OBJECTS, "{worker}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_running_rebuild_outlasts_the_panics_of_the_job_that_started_it() {
+    let scene = Scene::filled().await;
+    scene.lose_node().await;
+    let owner = scene.start(3, 10).await;
+    owner.rebuilds.limit(200_000);
+    sleep(Duration::from_secs(5)).await;
+    assert!(scene.new_shards() < OBJECTS);
+    scene.cluster.workers_panic.store(true, SeqCst);
+    finished(&owner).await;
+    assert_eq!(workers_where(&owner, |it| it.panics > 0), ["rebuild"]);
 }

@@ -19,6 +19,9 @@ const SILENCE_MICROS_MAX: u64 = 60_000_000;
 /// A longer round is no failure, but it may be retrying in vain, so one more node does the work.
 const ALONE_MICROS_MAX: u64 = 600_000_000;
 
+/// A round that may wait counts as working again once it has run this long without failing.
+const RECOVERED_MICROS: u64 = 10_000_000;
+
 /// A round that has not ended.
 #[derive(Clone, Copy)]
 pub(super) struct RunningRound {
@@ -32,6 +35,8 @@ pub(super) struct RunningRound {
 pub(super) struct RoundHistory {
     view: NodeWorkerView,
     pub(super) running: Option<RunningRound>,
+    /// The start of the present round, if that may wait and is therefore not in `running`.
+    pub(super) long_round_began: Option<u64>,
     /// When the first round of the present series of failures began.
     failing_since: Option<u64>,
     /// The time and text of the last warning about that series.
@@ -43,7 +48,9 @@ pub(super) struct RoundHistory {
 impl RoundHistory {
     pub(super) fn view(&self, name: &str, now: u64) -> NodeWorkerView {
         let mut view = NodeWorkerView { name: name.to_owned(), ..self.view.clone() };
-        let mut failing_since = self.failing_since;
+        // Such a round can take days. If it fails too, the series of failures continues.
+        let has_recovered = self.long_round_began.is_some_and(|at| now >= at + RECOVERED_MICROS);
+        let mut failing_since = self.failing_since.filter(|_| !has_recovered);
         if let Some(RunningRound { began, moved, rank }) = self.running {
             let hangs = now >= moved + SILENCE_MICROS_MAX;
             view.needs_failover |= hangs || (rank == 0 && now >= began + ALONE_MICROS_MAX);
@@ -80,7 +87,7 @@ impl RoundHistory {
 
     /// Returns whether this ends failures that were logged.
     pub(super) fn record_success(&mut self, wall_micros: u64) -> bool {
-        self.running = None;
+        self.end_round();
         self.waiting_for = None;
         self.view.last_success_micros = Some(wall_micros);
         self.end_failures()
@@ -88,14 +95,14 @@ impl RoundHistory {
 
     /// Records a round that ended because it has to wait.
     pub(super) fn record_wait(&mut self, reason: &str) {
-        self.running = None;
+        self.end_round();
         self.waiting_for = Some(reason.to_owned());
         self.end_failures();
     }
 
     /// Returns whether a warning is due.
     pub(super) fn record_failure(&mut self, error: &WorkerError, began: u64, now: u64) -> bool {
-        self.running = None;
+        self.end_round();
         self.waiting_for = None;
         let lasted = now.saturating_sub(*self.failing_since.get_or_insert(began));
         let view = &mut self.view;
@@ -116,6 +123,11 @@ impl RoundHistory {
             self.warned = Some((now, view.last_error.clone()));
         }
         is_due
+    }
+
+    fn end_round(&mut self) {
+        self.running = None;
+        self.long_round_began = None;
     }
 
     fn end_failures(&mut self) -> bool {

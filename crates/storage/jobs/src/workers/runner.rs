@@ -60,6 +60,7 @@ impl WorkerTask {
         round: BoxFuture<'_, Result<(), WorkerError>>,
     ) -> Result<(), WorkerError> {
         let began = self.runner.clock.monotonic_micros();
+        self.runner.update(self.key, |history| history.long_round_began = Some(began));
         let round = async {
             (self.runner.before_round)();
             round.await
@@ -232,6 +233,7 @@ impl WorkerRunner {
     ) -> Result<(), WorkerError> {
         let name = worker.name();
         if worker.may_wait() {
+            self.update((name, 0), |history| history.long_round_began = Some(began));
             return worker.round().await;
         }
         let mut round = pin!(worker.round());

@@ -6,6 +6,7 @@
 //! destination pass to the next node.
 
 use std::{
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -16,6 +17,7 @@ use std::{
 use bytes::Bytes;
 use futures::TryFutureExt as _;
 use holdfast_engine_api::{StoreError, replication::ChangeQueue};
+use holdfast_jobs::WorkerTask;
 use holdfast_macros::dyn_async;
 use holdfast_types::{ClusterLevel, NodeIndex, SetIndex};
 
@@ -60,16 +62,25 @@ pub(super) struct ChangeSweeper {
     /// only by sweeps, so every pass sweeps.
     is_urgent: Arc<AtomicBool>,
     last_sweep: Result<(), StoreError>,
+    /// The outcomes of the passes over each target that has records.
+    tasks: BTreeMap<String, Arc<WorkerTask>>,
 }
 
 impl ChangeSweeper {
     pub(super) fn new(lanes: Arc<ChangeLanes>, set: SetIndex) -> Self {
-        Self { lanes, set, sweeps: 0, is_urgent: Arc::default(), last_sweep: Ok(()) }
+        Self {
+            lanes,
+            set,
+            sweeps: 0,
+            is_urgent: Arc::default(),
+            last_sweep: Ok(()),
+            tasks: BTreeMap::new(),
+        }
     }
 
     /// Starts a task for each target that has records or claims, and no task yet.
     pub(super) async fn sweep(
-        &self,
+        &mut self,
         sets: &Arc<Sets>,
         has_new_repair: bool,
     ) -> Result<(), StoreError> {
@@ -78,18 +89,21 @@ impl ChangeSweeper {
             && set.drives.is_active()
             && set.drives.local.is_some_and(|node| live_nodes_of(set).contains(&node))
         {
-            self.start_passes(sets, set, has_new_repair).await?;
+            return self.start_passes(sets, set, has_new_repair).await;
         }
+        self.tasks.clear();
         Ok(())
     }
 
     async fn start_passes(
-        &self,
+        &mut self,
         sets: &Arc<Sets>,
         set: &Set,
         has_new_repair: bool,
     ) -> Result<(), StoreError> {
-        for oldest in oldest_of_each_target(set).await? {
+        let targets = oldest_of_each_target(set).await?;
+        self.tasks.retain(|known, _| targets.iter().any(|oldest| oldest.target == *known));
+        for oldest in targets {
             let Some(lane) = self.lanes.of(&oldest.target, sets.now_micros()) else { continue };
             if oldest.stored_micros < sets.now_micros().saturating_sub(WRITTEN_MICROS) {
                 task::detach(report_if_cut_off(sets.clone(), lane.clone(), self.set));
@@ -99,8 +113,9 @@ impl ChangeSweeper {
             let Ok(mut position) = share.position.try_lock_owned() else { continue };
             let is_urgent = self.is_urgent.clone();
             let pass = BacklogPass { sets: sets.clone(), set: set.clone(), lane, is_urgent };
+            let new_task = || Arc::new(sets.seams.runner.add_task(REPLICATION_DELIVERY));
+            let task = self.tasks.entry(oldest.target).or_insert_with(new_task).clone();
             task::detach(async move {
-                let task = pass.sets.seams.runner.add_task(REPLICATION_DELIVERY);
                 loop {
                     let reads_young = share.has_new_repair.swap(false, Relaxed);
                     let sending = pass.run(&mut position, reads_young).map_err(worker_error);

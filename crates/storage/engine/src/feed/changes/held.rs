@@ -8,6 +8,7 @@ use holdfast_types::SetIndex;
 use parking_lot::Mutex;
 
 use crate::{
+    background::{REPLICATION_DELIVERY, detach_restarting},
     feed::claims::{CLAIM_AFTER, RENEW_EVERY, claim_on, cut_off_mark, release, renew},
     set::sets::Sets,
     task,
@@ -51,7 +52,10 @@ impl HeldRecords {
     pub(super) fn hold(self: &Arc<Self>, sets: &Arc<Sets>, id: u64) -> Option<RecordHold> {
         let mut ids = self.ids.lock();
         if ids.is_none() {
-            task::detach(self.clone().keep_claimed(sets.clone()));
+            let held = self.clone();
+            let own_sets = sets.clone();
+            let work = move || held.clone().keep_claimed(own_sets.clone());
+            detach_restarting(&sets.seams.runner, REPLICATION_DELIVERY, work);
         }
         ids.get_or_insert_default().insert(id).then(|| RecordHold { records: self.clone(), id })
     }

@@ -149,7 +149,7 @@ impl ChangeFeed {
     pub fn send_repairs(&self) {
         let Some(lanes) = self.lanes.get() else { return };
         for set in self.sets.all() {
-            let sweeper = ChangeSweeper::new(lanes.clone(), set.index());
+            let mut sweeper = ChangeSweeper::new(lanes.clone(), set.index());
             let sets = self.sets.clone();
             // If this fails, the next regular sweep takes the records, or reports the error.
             task::detach(async move { drop(sweeper.sweep(&sets, true).await) });

@@ -77,7 +77,7 @@ impl RepairJob for RebuildCheck {
         }
         self.rebuilding.try_next();
         self.assisting.try_next();
-        self.filling.retain(|_, task| task.try_next().is_none());
+        self.filling.retain(|_, task| task.try_next().is_none() && !task.is_empty());
         let mut outcome = Ok(());
         for drive in &standings {
             outcome = outcome.and(self.maintain_counting_drive(&rebuilds, set, drive).await);
@@ -98,11 +98,6 @@ impl RepairJob for RebuildCheck {
             self.rebuilding.spawn(rebuild_drives(self.rebuilds.clone(), set.clone(), self.node));
         }
         outcome
-    }
-
-    /// No progress is lost, because a rebuild continues from its stored positions.
-    fn reset(&mut self) {
-        *self = Self::new(self.rebuilds.clone(), self.node, self.set);
     }
 }
 
@@ -137,7 +132,9 @@ impl RebuildCheck {
             // drives.
             if self.rebuilding.is_empty() {
                 rebuilds.finish_view(member.drive);
-                rebuilds.membership.note_rebuilt(set, member.drive).await?;
+                rebuilds.membership.note_rebuilt(set, member.drive).await.inspect_err(|error| {
+ tracing::warn!(drive = %member.drive, %error, "cannot record a finished rebuild");
+ })?;
             }
         } else if !self.filling.contains_key(&member.drive) {
             if unfilled > 0 && set.drives.n() > 1 {
@@ -145,8 +142,8 @@ impl RebuildCheck {
                 let filling = fill_drive(self.rebuilds.clone(), set.clone(), slot);
                 self.filling.entry(member.drive).or_default().spawn(filling);
             } else {
-                // Finish the drive's status here too, because the refill task may have been
-                // cancelled just after its last step.
+                // Finish the drive's status here too, because the refill task may have
+                // panicked just after its last step.
                 rebuilds.finish_view(member.drive);
             }
         }

@@ -5,6 +5,7 @@
 
 use std::{
     future::poll_fn,
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
@@ -14,9 +15,10 @@ use actix::{
     dev::{Envelope, EnvelopeProxy, MessageResponse as _, ToEnvelope, channel::AddressReceiver},
 };
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use holdfast_jobs::WorkerRunner;
 use tokio::sync::oneshot;
 
-use crate::task;
+use crate::{background::SET_ACTOR, task};
 
 /// The callback that runs in the actor when a future that it waited for is ready.
 type Continuation<A> = Box<dyn FnOnce(&mut A, &mut TaskContext<A>) + Send>;
@@ -33,9 +35,16 @@ impl<A: Actor<Context = Self> + Send> TaskContext<A> {
     }
 
     /// Runs `actor` until it stops or its last address is dropped.
-    pub(super) async fn run(mut self, mut actor: A, mut mailbox: AddressReceiver<A>) {
+    /// A panic loses only the message that caused it.
+    pub(super) async fn run(
+        mut self,
+        mut actor: A,
+        mut mailbox: AddressReceiver<A>,
+        runner: Arc<WorkerRunner>,
+    ) {
         while self.state == ActorState::Running {
-            poll_fn(|poll| self.poll_turn(&mut actor, &mut mailbox, poll)).await;
+            let turn = poll_fn(|poll| self.poll_turn(&mut actor, &mut mailbox, poll));
+            let _ = runner.catch_panic(SET_ACTOR, turn).await;
             tokio::task::coop::consume_budget().await;
         }
     }

@@ -27,6 +27,7 @@ use actix::{Actor, Addr, Handler, dev::channel::channel};
 use holdfast_placement::{Layout, SetLayout};
 
 use crate::{
+    background::SET_ACTOR,
     drives::{SetDrives, members::MembershipChanges, report::SetReport, state::SetState, watch},
     seams::EngineContext,
     task,
@@ -74,16 +75,16 @@ impl SetActor {
         if seams.knobs.background {
             ctx.run_later(seams.knobs.survey_every, Self::survey);
         }
-        task::detach(ctx.run(actor, mailbox));
+        task::detach(ctx.run(actor, mailbox, seams.runner.clone()));
         (address, drives)
     }
 
     fn survey(&mut self, ctx: &mut TaskContext<Self>) {
         let Some(drives) = self.drives.upgrade() else { return };
+        ctx.run_later(drives.knobs.survey_every, Self::survey);
         if drives.is_active() {
             watch::survey(&drives);
         }
-        ctx.run_later(drives.knobs.survey_every, Self::survey);
     }
 
     fn schedule_probe(&mut self, drives: &SetDrives, ctx: &TaskContext<Self>) {
@@ -109,7 +110,7 @@ impl SetActor {
         };
         // Catch a panic, because without further probes a drive that is down would never count as
         // up again.
-        let probing = async move { runner.catch_panic("drive-probes", probing).await };
+        let probing = async move { runner.catch_panic(SET_ACTOR, probing).await };
         ctx.spawn(probing, |_, actor, ctx| {
             actor.is_probing = false;
             if let Some(drives) = actor.drives.upgrade() {
