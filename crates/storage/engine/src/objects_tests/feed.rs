@@ -66,6 +66,7 @@ impl EventSink for Targets {
             "hung" => std::future::pending().await,
             _ => return Vec::new(),
         }
+        assert!(!events.iter().any(|event| event.key.starts_with(b"panic")), "injected fault");
         let is_good = |event: &Event| !event.key.starts_with(b"bad");
         self.0.lock().extend(events.iter().filter(|event| is_good(event)).cloned());
         events.iter().map(is_good).collect()
@@ -488,6 +489,18 @@ async fn rejected_events_block_no_others() {
     let events = Targets::of(&engine).take(2 * SWEPT).await;
     assert_eq!([events.len(), keys_of(&events).len()], [10, 10]);
     assert_eq!(waiting(&engine).await, [("hook".to_owned(), 510)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_event_that_panics_blocks_no_others() {
+    let (_cluster, engine) = notifying("hook").await;
+    for key in ["panic", "good1", "good2", "good3", "good4", "good5"] {
+        upload(&engine, key, 5).await.unwrap();
+        sleep(Duration::from_secs(1)).await;
+    }
+    let events = Targets::of(&engine).take(2 * SWEPT).await;
+    assert_eq!(keys_of(&events).len(), 5);
+    assert_eq!(waiting(&engine).await, [("hook".to_owned(), 1)]);
 }
 
 #[tokio::test(start_paused = true)]
