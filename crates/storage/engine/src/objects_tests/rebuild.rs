@@ -13,7 +13,7 @@ use super::{
     multipart::{completion, create, part},
     *,
 };
-use crate::{ReplacedDriveData, drives::report::SetReport};
+use crate::ReplacedDriveData;
 
 const SET: SetIndex = SetIndex(0);
 const OBJECTS: u64 = 48;
@@ -456,7 +456,7 @@ async fn a_running_rebuild_outlasts_the_panics_of_the_job_that_started_it() {
 async fn the_jobs_of_a_set_outlast_a_panic_of_its_actor() {
     let scene = Scene::filled().await;
     let owner = scene.start(3, 10).await;
-    owner.sets().first().drives.report(SetReport::Silent { slot: 99 });
+    owner.sets().first().drives.report_stuck([99].into_iter(), "injected fault");
     sleep(Duration::from_secs(1)).await;
     assert_eq!(workers_where(&owner, |it| it.panics > 0), ["set-actor"]);
     scene.lose_node().await;
