@@ -61,7 +61,8 @@ pub fn lines() -> Vec<String> {
     lines_after(0).0
 }
 
-/// Returns the lines after the first `seen` ever logged, oldest first, and the next call's `seen`.
+/// Skips the first `seen` lines that were ever logged, and returns the rest, oldest first. Also
+/// returns the value of `seen` for the next call.
 #[must_use]
 pub(crate) fn lines_after(seen: usize) -> (Vec<String>, usize) {
     let tail = TAIL.lock();

@@ -1,5 +1,5 @@
 //! Measures where a request spends its time. Only waits are timed, so that a request that never
-//! waits has no overhead.
+//! waits has almost no overhead.
 
 use std::{
     sync::{

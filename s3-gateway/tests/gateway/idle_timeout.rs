@@ -157,7 +157,7 @@ async fn slow_anonymous_readers_do_not_block_signed_requests() {
 }
 
 /// Goal: anonymous clients wait for their turn, as others do, and nobody else waits for them.
-/// Method: one is worked on at a time; he takes ten seconds to send his byte, and another one and a
+/// Method: one is served at a time; it takes ten seconds to send its byte, and another one and a
 /// user come meanwhile.
 #[tokio::test(start_paused = true)]
 async fn anonymous_clients_wait_for_each_other() {

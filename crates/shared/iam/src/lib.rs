@@ -7,8 +7,8 @@
 //! for its extensions.
 //!
 //! ```text
-//! text --> Policy::parse or Policy::stored --> Policy ----------------.
-//!                                                                     v
+//! text --> Policy::parse or Policy::stored --> Policy -----------------.
+//!                                                                      v
 //! request --> PermissionQuery (principal, action, resource, facts) --> decide --> PolicyDecision
 //! ```
 //!

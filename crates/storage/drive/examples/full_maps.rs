@@ -2,8 +2,8 @@
 //! back once shards of mixed sizes came and went, to set a map aside, to store and to open it; and memory.
 //!
 //! ```text
-//! cargo run --release -p holdfast-drive --example full_maps -- [TB = 15] [GiB a volume = 64]
-//! [mixed | small] [directory]
+//! cargo run --release -p holdfast-drive --example full_maps -- [TB = 15] [GiB a volume = 64] \
+//!   [mixed | small] [directory]
 //! ```
 
 use std::{sync::Arc, time::Instant};

@@ -30,7 +30,7 @@ use crate::{
 /// The operations of the engine.
 #[dyn_async]
 pub trait ObjectStore: Send + Sync + 'static {
-    /// A view of this store for one request, which calls the authorization hook `hook` for every
+    /// A view of this store for one request, which calls the authorization `hook` for every
     /// bucket that it accesses.
     fn under(&self, hook: Arc<dyn AuthorizationHook>) -> Arc<dyn ObjectStore>;
 

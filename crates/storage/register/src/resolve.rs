@@ -6,9 +6,9 @@
 //! ```text
 //! start -> Ballot -> Prepare, evaluate the replies
 //!                      |- settled or absent, and nothing to do (see ResolveMode) --> done
-//!                      |- fewer than k_v shards -----------------------------> Failure::Short
+//!                      |- fewer than k_v shards ----------------------------------> Failure::Short
 //!                      `- otherwise adopt: Accept, with restored shards where they are missing
-//!                               |- A_v holders ------------------------------> done
+//!                               |- A_v holders -----------------------------------> done
 //!                               `- refused: start again with a higher ballot
 //! ```
 

@@ -72,7 +72,7 @@ impl SurveyedDirectory {
     }
 }
 
-/// Whether step 2 of formatting may format a directory: it must hold `document` as its proposal.
+/// Whether a directory may be formatted: it must already hold `document` as its proposed layout.
 #[must_use]
 pub(crate) fn may_format(found: &DirectoryContents, document: &LayoutDocument) -> bool {
     matches!(found, DirectoryContents::Proposed(proposed) if proposed.bytes == document.bytes)

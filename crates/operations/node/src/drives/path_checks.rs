@@ -113,7 +113,7 @@ pub(crate) struct MachineEnvironment {
     /// The device number of the file system of `/`.
     pub root: Option<u64>,
     /// The device numbers of the system's file systems: those of `/` and of the
-    /// [`ENGINE_MOUNTED_FILES`] files.
+    /// [`ENGINE_MOUNTED_FILES`].
     pub system: Vec<u64>,
     /// Whether the system looks like a container. So does a machine that was built from a container
     /// image.
@@ -129,7 +129,7 @@ pub(crate) struct MachineEnvironment {
 
 impl MachineEnvironment {
     /// Whether an engine created this container and all its mounts. Outside a pod, the
-    /// [`ENGINE_MOUNTED_FILES`] files show that.
+    /// [`ENGINE_MOUNTED_FILES`] show that.
     fn has_engine(&self) -> bool {
         let is_lent = self.system.iter().any(|device| Some(*device) != self.root);
         !self.has_systemd && (self.is_pod || (self.is_container && is_lent))

@@ -18,7 +18,7 @@ use crate::{
 /// What MinIO compares resources with when a request has no bucket.
 const NO_BUCKET: &str = "arn:aws:s3:::/";
 
-/// An [`PermissionQuery`] whose action has been looked up, with the state of its evaluation.
+/// A [`PermissionQuery`] whose action has been looked up, with the state of its evaluation.
 pub(crate) struct ResolvedQuery<'a> {
     pub ask: &'a PermissionQuery<'a>,
     pub action: &'static Action,

@@ -15,7 +15,7 @@
 //! 9 Member   set epoch varint | membership blob, empty if unchanged
 //! 10 Stand   standing u8 | floor 28 | purge floor 28
 //! 11 Erase   register key blob
-//! 12 `Corruption`   first key blob | end blob | log position varint | highest ballot 28
+//! 12 Corruption  first key blob | end blob | log position varint | highest ballot 28
 //! 13 Scrub   scrub state, as in `value::scrub_state`
 //! 14 Fill    set epoch varint | floor 28
 //! 15 Filled  count varint, each: range, as in the manifest

@@ -1,5 +1,5 @@
-//! Ranges of corruption that are filled again (INV-FILL-1): what the drive does when the others
-//! bring back what it lost. The engine's part is tested there.
+//! Corrupt ranges that are filled again (INV-FILL-1): what the drive does when the others bring
+//! back what it lost. The engine's part is tested there.
 
 use bytes::Bytes;
 use holdfast_drive::drive::run_jobs;
@@ -154,7 +154,7 @@ fn holds(view: &KeyView, object: &Object) -> bool {
 /// or accepted at or below what was, the keys count as unknown, and walks say so; what is installed is shown;
 /// once filled they count; and then the range leaves the record with every trace of what it hid, so that no
 /// deleted key comes back. Over restarts at each step, with and without an index.
-/// Method: three layers of 1,500 objects, the middle one is corrupted; every second key is brought
+/// Method: three layers of 1,500 objects; the middle one is corrupted; every second key is brought
 /// back.
 #[test]
 fn a_range_is_opened_filled_and_leaves_the_record() {

@@ -1,4 +1,4 @@
-//! The index beside ranges of corruption: it may hold what is void (INV-FILL-1).
+//! The index of a drive with corrupt ranges: it may hold void records (INV-FILL-1).
 
 use holdfast_drive::drive::run_jobs;
 use holdfast_drive_api::DriveReply;

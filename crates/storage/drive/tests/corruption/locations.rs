@@ -1,4 +1,4 @@
-//! Ranges of locations and pending items that corruption hid, found out anew from the registers
+//! Corrupt ranges of locations and pending items, which the drive rebuilds from the registers
 //! (INV-FILL-2).
 
 use std::{
@@ -521,7 +521,7 @@ fn a_crash_at_any_step_of_a_count_with_jobs_first_is_gone_on_from() {
 }
 
 impl Rig {
-    /// Lets the pages of the manifests are corrupted, if the drive opens without them.
+    /// Corrupts the pages of the manifests, if the drive opens without them.
     fn lose_pages(&mut self) -> bool {
         let (spoilt, pages) = (self.sim.fork(), "manifest/pages");
         let blocks = (0..spoilt.len_of(pages).unwrap()).step_by(BLOCK);

@@ -418,7 +418,7 @@ fn made_of(n: u64, parts: &[Object]) -> Object {
 /// Goal: corruption in a part makes the object that names it short, settled or (with the next
 /// report) settled since: it is listed for repair, over restarts, too, and neither an Install nor
 /// one of two lost parts makes it whole, only both. Method: an object of an inline part and one in
-/// a volume, both are corrupted, one before the object is settled.
+/// a volume; both are corrupted, one before the object is settled.
 #[test]
 fn corruption_in_a_part_makes_its_object_short_until_all_parts_are_here() {
     let mut rig = Rig::new();

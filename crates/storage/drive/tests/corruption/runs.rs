@@ -1,4 +1,4 @@
-//! Corruption in runs: ranges about which the drive is silent, and nothing worse.
+//! Corruption in runs: the drive gives no replies about the corrupt ranges, and serves the rest.
 
 use bytes::Bytes;
 use holdfast_drive::{device::Disk, drive::run_jobs};

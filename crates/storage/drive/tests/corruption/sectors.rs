@@ -1,6 +1,6 @@
-//! Sectors that the medium does not give back, in each kind of file (INV-DISK-2): they are the
-//! corruption that wrong bytes are, and no more. The drive serves, and a device that reads nothing
-//! at all is told from them.
+//! Unreadable sectors in each kind of file (INV-DISK-2). They count as corruption, just as wrong
+//! bytes do. The drive keeps serving, and distinguishes them from a device that reads nothing at
+//! all.
 
 use holdfast_drive::{
     DriveFault,
@@ -211,9 +211,9 @@ fn the_scrub_goes_on_behind_bad_sectors() {
     assert!(rig.drive.facts().state.serves());
 }
 
-/// Goal: a device that reads nothing at all is no place full of corruption: its drive is faulty at
-/// once and says why, no shard of it is called missing, and when the device is back everything is
-/// there. Method: every read fails, a reader complains.
+/// Goal: a device that reads nothing at all is not treated as corrupt: its drive is faulty at once
+/// and says why, no shard of it is called missing, and when the device is back everything is there.
+/// Method: every read fails, a reader complains.
 #[test]
 fn a_device_that_reads_nothing_is_faulty() {
     let mut rig = Rig::new();

@@ -1,4 +1,4 @@
-//! Requests that come while the drive finds out what corruption hid.
+//! Requests that arrive while the drive rebuilds a corrupt range.
 
 use holdfast_drive::{drive::run_jobs, value::LOCATION_SPACE};
 use holdfast_drive_api::{DriveRequest, Purge, Read, ShardSource, Verify};
@@ -63,9 +63,9 @@ fn any_request(rig: &Rig, random: &SeededRandom, newest: &mut Vec<Object>) -> Dr
     }
 }
 
-/// Goal: a drive goes on serving whatever is asked of it while locations that corruption hid are
-/// counted anew, and comes to the right counts. Method: two blocks of locations are corrupted;
-/// requests of all kinds at random, between any two steps of its threads; the audits.
+/// Goal: a drive serves all requests while it recounts the locations in a corrupt range, and
+/// arrives at the right counts. Method: two blocks of locations are corrupted; requests of all
+/// kinds at random, between any two steps of its threads; the audits.
 #[test]
 fn a_count_goes_on_beside_requests() {
     let mut layers = Rig::two_layers(patient(), OBJECTS);

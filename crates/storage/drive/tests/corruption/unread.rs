@@ -1,5 +1,4 @@
-//! What cannot be read for the moment is no corruption: nobody loses his good name for it
-//! (INV-DISK-2).
+//! A temporary read failure does not count as corruption (INV-DISK-2).
 
 use holdfast_drive::value::scrub_state::RATE_MAX;
 use holdfast_types::ScrubOrder;

@@ -51,8 +51,9 @@ fn a_shard_corrupted_before_it_was_settled_is_not_remembered() {
     }
 }
 
-/// Goal: the same for shards whose locations corruption hid (INV-FILL-2). Method: objects accepted
-/// and not settled; a block of locations is corrupted while the drive serves, and is met.
+/// Goal: the same for shards whose locations are in a corrupt range (INV-FILL-2). Method: objects
+/// accepted and not settled; a block of locations is corrupted while the drive serves, and is
+/// found.
 #[test]
 fn what_lost_its_location_before_it_was_settled_is_not_remembered() {
     let mut rig = Rig::with(DriveOptions { run_cache_bytes: 8 << 10, ..patient() });

@@ -82,7 +82,7 @@ impl Buckets {
         });
     }
 
-    /// A clone for a request with the authorization hook `hook`.
+    /// A clone for a request with this authorization hook.
     pub(crate) fn under(&self, hook: Arc<dyn AuthorizationHook>) -> Self {
         Self { hook: Some(hook), ..self.clone() }
     }

@@ -84,7 +84,8 @@ where
     Ok(stream::iter(first.map(Ok)).chain(rest).boxed())
 }
 
-/// The part of a requested range that is in one stream.
+/// The portion of a requested range that is in one encrypted stream. Each part of a multipart
+/// object is one stream, and any other object is a single stream.
 struct Span {
     part: u32,
     header: Bytes,
@@ -96,8 +97,8 @@ struct Span {
     stored: Range<u64>,
 }
 
-/// The spans of `range`. They are derived from the record alone, because the entry may refer to the
-/// same bytes as one body or as several.
+/// The spans of `range`. They are derived from `meta` alone, because the register's entry may store
+/// the parts either as separate bodies or joined into one.
 fn spans(meta: &ObjectMeta, range: &Range<u64>) -> Result<VecDeque<Span>, CryptError> {
     let headers = &meta.encryption.as_ref().ok_or(CryptError::Header)?.headers;
     if headers.len() != meta.parts.len().max(1) * HEADER_BYTES {

@@ -1,4 +1,4 @@
-//! Drives that corruption keeps from saying what they hold of some keys: others answer for them.
+//! Drives that cannot reply about some keys because of corruption: other drives reply for them.
 
 use std::sync::Arc;
 

@@ -227,8 +227,8 @@ async fn a_drive_is_given_up_when_the_set_can_do_without() {
     let gone = can(1, ReplacedDriveData::Lost).await.unwrap_err().to_string();
     assert!(gone.contains("longer a member"), "{gone}");
 
-    // Two that failed do not wait for each other; what corruption hid from one may lie on the other
-    // alone.
+    // Two that failed do not wait for each other; data that one lost to corruption may be stored
+    // only on the other.
     let world = World::new(6, 1);
     fill(&world).await;
     let drives = world.drives();

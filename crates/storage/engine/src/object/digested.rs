@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use crate::task;
 
 /// Chunks of this size or more are hashed on a blocking thread, so that they do not stall a runtime
-/// worker (about 500 us at 0.67 GB/s).
+/// worker (about 400 us at 0.67 GB/s).
 const HEAVY_BYTES: usize = 256 << 10;
 
 /// A body with the bytes of `source`, and an additional checksum if `algorithm` is set.

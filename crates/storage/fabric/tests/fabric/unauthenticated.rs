@@ -133,10 +133,10 @@ async fn a_replayed_handshake_is_refused() {
     assert!(second.message().contains("is a replay"), "{}", second.message());
 }
 
-/// The story: a handshake that was captured on its way to one node made an unauthenticated client's
-/// connection to another one a peer's, which may stay and has no place among clients. Goal: only
-/// who has the key of a session counts as a peer. Method: a handshake as it may be captured, and
-/// the call that only its author can make next.
+/// The story: an unauthenticated client captured a handshake on its way to one node and replayed it
+/// to another. Its connection then counted as a peer's, which may stay open and needs no client
+/// permit. Goal: only a caller with the key of a session counts as a peer. Method: a handshake as
+/// it may be captured, and the call that only its author can make next.
 #[tokio::test]
 async fn a_handshake_alone_makes_no_peer() {
     let server = Server::start().await;

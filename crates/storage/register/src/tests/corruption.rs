@@ -1,4 +1,4 @@
-//! What shards that are lost to corruption do to judging, to memory and to who finishes.
+//! How corrupt shards affect the evaluation of replies, a drive's memory, and finishing a write.
 
 use super::*;
 

@@ -104,10 +104,10 @@ fn ranges_are_cut_where_kinds_meet() {
     assert_eq!((registers, ranges.to_open(SetEpoch(4)).count()), (1, 1));
 }
 
-/// Goal: INV-FILL-1: the states of a range. Only what was recorded under an older epoch opens; from then on what
-/// is older is void, corruption in it is none, corruption in what was written since hides its keys
-/// again, and nothing else; only what still stands as it was named is filled. Method: one range
-/// through all of them.
+/// Goal: INV-FILL-1: the states of a range. Only a range that was recorded under an older epoch
+/// opens. From then on older records are void, and corruption in them is ignored. Corruption in
+/// newer records hides their keys again, and no others. Only a range that is unchanged since it was
+/// named is filled. Method: one range through all of the states.
 #[test]
 fn a_range_opens_is_filled_and_goes() {
     let mut ranges = CorruptRanges::default();

@@ -302,7 +302,7 @@ fn a_key_is_found_with_all_its_versions() {
     assert_eq!(found, [(a.clone(), 0, 4), (a.clone(), 1, 5), (a, 2, 6)]);
 }
 
-/// Goal: INV-INDEX-1 for runs: with any byte of a file corrupt every answer is right or an error
+/// Goal: INV-INDEX-1 for runs: if any byte of a file is corrupt, every result is right or an error
 /// that names a range in which the key lies and the ballots it held. Method: corrupt bytes all over
 /// the file.
 #[test]

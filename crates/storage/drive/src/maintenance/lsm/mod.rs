@@ -193,7 +193,7 @@ impl LsmUpkeep {
         self.retirement.take_done()
     }
 
-    /// Whether the index needs a rebuild, so that the runs serve its scans.
+    /// Whether the index needs a rebuild. Until that is done, scans read the runs instead.
     pub(crate) fn is_reindexing(&self, core: &Core) -> bool {
         self.index.is_opened() && core.saved.store.keeper.wants_rebuild()
     }
