@@ -5,7 +5,7 @@ use holdfast_types::VersionId;
 
 use crate::ScannedKey;
 
-/// The input for a key with one entry and a name of ordinary length.
+/// The size of the input for a key with one entry and a name of ordinary length.
 const KEY_BYTES_TYPICAL: usize = 128;
 
 /// Everything about the keys of a page that their evaluation depends on (INV-LIST-4). An operation

@@ -265,7 +265,7 @@ mod tests {
     use super::*;
 
     /// Merging keeps the newest stamp of each bucket, and does not take quadratic time. The two
-    /// overlapping tables have 200,000 buckets each, so a quadratic merge would need 10^10
+    /// overlapping tables have 200,000 buckets each, so a quadratic merge would need over 10^10
     /// comparisons.
     #[test]
     fn large_bucket_tables_merge_to_the_newest_stamps() {

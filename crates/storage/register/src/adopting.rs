@@ -30,7 +30,7 @@ pub(crate) struct Adopting {
     candidate: Candidate,
     /// The entry's `A_v`.
     need: u8,
-    /// Whether the full drives were sent the entry without their shards.
+    /// Whether the drives that have no space were sent the entry without their shards.
     has_omitted: bool,
 }
 
@@ -168,7 +168,7 @@ impl Adopting {
         !self.round.waiting.is_empty()
     }
 
-    /// Ends an adoption whose entry was chosen, and may be settled.
+    /// Ends an adoption whose entry was chosen. The caller may then settle that entry.
     pub fn chosen(self) -> LateReplies {
         let Self { round, candidate, .. } = self;
         LateReplies::settling(round, candidate.version, &candidate.entry, candidate.flagged)

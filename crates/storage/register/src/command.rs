@@ -293,8 +293,8 @@ pub trait Machine {
     fn is_waiting(&self) -> bool;
 }
 
-/// The most ballots that one machine tries before it gives up. Each lost attempt means that another
-/// coordinator made progress.
+/// The most ballots that one machine tries before it gives up. Each refused ballot means that
+/// another coordinator made progress.
 pub(crate) const ATTEMPTS_MAX: u32 = 24;
 
 /// The most times that a caller starts a write whose body it still has, within one call's deadline.

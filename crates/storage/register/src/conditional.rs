@@ -58,8 +58,9 @@ pub enum Subject {
     /// The register that is written, all newer versions, and the next older live one. See
     /// [`Conditional::versions`].
     Versions,
-    /// The register written, and the versions from the newest down to this newer one, the *anchor*.
-    /// Neither may be `null`, whose rank can change. The versions in between are not read.
+    /// The written register, and the versions from the newest down to this one, the *anchor*. The
+    /// anchor is newer than the written register, and the versions between the two are not read.
+    /// Neither of the two may be `null`, whose rank can change.
     Behind(VersionId),
 }
 
@@ -447,8 +448,8 @@ impl Conditional {
         match (unknown, idle) {
             (true, true) => self.fail(self.drives.quorum.read(), round.counting()),
             (true, false) => self.wait(round, ballot, Step::Wait),
-            // Wait for all replies, because a seal would restore the previous value's shards for
-            // every drive that has not replied.
+            // Wait for all replies. A seal sent now would have to restore the previous value's
+            // shard for every drive that has not replied.
             (false, false) if self.is_withdrawn => self.wait(round, ballot, Step::Wait),
             (false, _) if self.ends_with_seal() => self.send_seal(round, ballot, None),
             (false, _) => self.after_judging(round, ballot, &mine, grace_over),
@@ -546,8 +547,8 @@ impl Conditional {
         ballot: Ballot,
         current: Option<Candidate>,
     ) -> Step<DecideOutcome> {
-        // A version is deleted because of its successors, so they must survive the loss of a drive
-        // as acknowledged writes do.
+        // The caller may delete a version because newer ones exist. Those must therefore be firm,
+        // so that they survive the loss of a drive as acknowledged writes do.
         if self.subject == Subject::Versions {
             let heads = self.walk(&round, &self.operations()).heads;
             let mut others = heads.into_iter().filter(|head| head.version != self.version);

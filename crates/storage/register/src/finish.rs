@@ -32,7 +32,7 @@ pub(crate) struct FailedRounds {
     ballots: Vec<Ballot>,
     /// Those of `ballots` whose entry was not chosen under a lower ballot either.
     unchosen: Vec<Ballot>,
-    /// The latest Prepare for which [`is_unchosen`] held.
+    /// The ballot of the latest Prepare for which [`is_unchosen`] held.
     unchosen_below: Option<Ballot>,
 }
 
@@ -188,8 +188,8 @@ pub(crate) fn is_unchanged_since(
         let mut entries = view.registers.get(&version).into_iter().flat_map(|r| &r.entries);
         entries.any(|held| own.contains(&held.entry.ballot))
     };
-    // Adoptions and revisions raise a value's ballot, but not its order. Only a replica, whose
-    // order has generation 0, replaces `null` with a lower order.
+    // Adoptions and revisions raise a value's ballot, but not its order. Only a write replicated
+    // from another server, whose order has generation 0, gives `null` a lower order.
     let is_older = |head: Ballot| {
         version.is_null() && order >= *first && head.generation > 0 && head.time < first.time
     };

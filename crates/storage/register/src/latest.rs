@@ -16,9 +16,9 @@ use crate::{
 /// Finds the latest version of a key: the live one of the highest rank. An open register above it
 /// is returned instead, because it must be resolved first.
 ///
-/// The result is also reported as open if too few replies have a common bound, or if too few reach
-/// far enough down the versions. The caller then resolves the key, and the Prepare of that
-/// resolution fixes both problems.
+/// Replies have a *common bound* if each drive's bound reaches the highest ballot evaluated. The
+/// result is also reported as open if too few replies have one, or reach far enough down the
+/// versions. The caller then resolves the key, and the resolution's Prepare fixes both problems.
 #[must_use]
 pub fn judge_latest(basis: Basis, quorum: Quorum, answers: &[Answer]) -> Judgement {
     judge_latest_without(basis, quorum, answers, &[])
@@ -66,7 +66,7 @@ pub(crate) fn judge_among_versions(
     }
 }
 
-/// Whether a drive has accepted `ballot`, or accepts nothing below it (INV-VERSION-4).
+/// Whether a drive's bound reaches `ballot`, so that it accepts nothing lower (INV-VERSION-4).
 fn knows(view: &KeyView, ballot: Ballot) -> bool {
     view.highest.max(view.promise) >= ballot
 }

@@ -31,7 +31,7 @@ const fn is_unconditional(order: Ballot) -> bool {
     order.writer.0 >> 64 == UNCONDITIONAL
 }
 
-/// The ballots that a writer needs to recognize that another write has overwritten its own.
+/// The ballots by which a writer recognizes that another write has overwritten its own.
 #[derive(Clone, Copy, Debug, Default, Hash)]
 pub(crate) struct OverwriteCheck {
     /// Nothing that was chosen before this write began has a higher ballot.

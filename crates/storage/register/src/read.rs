@@ -76,8 +76,8 @@ impl QuorumRead {
         Self { drives, target, order, round, has_versions: false, over: false }
     }
 
-    /// Sets whether the bucket has versions. If so, replies that show only `null` need a common
-    /// bound too, because an early reply may lack a version that outranks `null` (INV-VERSION-4).
+    /// Sets whether the bucket has versions. If so, the drives' bounds are checked even if the
+    /// replies show only `null`, because an early reply may lack a newer version (INV-VERSION-4).
     #[must_use]
     pub fn among_versions(self, has_versions: bool) -> Self {
         Self { has_versions, ..self }

@@ -38,8 +38,8 @@ pub enum ResolveMode {
     /// drive cannot install an old entry under its original ballot. So does the writer of a part,
     /// to bring the upload's register to drives that lack it.
     Rewrite(OperationId),
-    /// As [`ResolveMode::Rewrite`], but skips unsettled entries with too few shards, which only
-    /// replaced drives could have completed. A rebuild would otherwise wait for them forever.
+    /// As [`ResolveMode::Rewrite`], but skips unsettled entries with too few shards. Their other
+    /// shards could only be on drives that were replaced, so a rebuild would wait for them forever.
     Abandon(OperationId),
 }
 

@@ -45,7 +45,7 @@ impl AcceptRound {
                     self.whole = self.whole.with(drive);
                 }
             }
-            // A lost upload counts as silence, because the drive may accept the entry later.
+            // `UploadLost` counts as silence, because the drive may accept the entry later.
             Reply::Refused(Refusal::UploadLost) | Reply::Silent | Reply::View(_) => {
                 self.silent = self.silent.with(drive);
             }
@@ -91,7 +91,7 @@ pub(crate) struct LateReplies {
 }
 
 impl LateReplies {
-    /// No entry may be settled. Late replies are only received.
+    /// The state if no entry may be settled. Late replies are recorded, but have no effect.
     pub fn of(round: AcceptRound) -> Self {
         Self { round, settlement: None }
     }

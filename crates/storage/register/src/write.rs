@@ -72,7 +72,7 @@ pub struct UnconditionalWrite {
     failed: FailedRounds,
     /// The operation of the tombstone that seals an overtaken write.
     seal: OperationId,
-    /// Present when the last writer wins.
+    /// Set by [`Self::last_writer_wins`].
     overwrite: Option<OverwriteCheck>,
     is_withdrawn: bool,
     attempt: u32,
@@ -200,8 +200,8 @@ impl UnconditionalWrite {
         Step::Ballot { above: above.max(last), attempt: self.attempt }
     }
 
-    /// Continues after `winner` outbid this write. A Read comes first where the last writer wins,
-    /// because unlike a Prepare it does not make the other writers fail.
+    /// Continues after `winner` outbid this write. With [`Self::last_writer_wins`], it first sends
+    /// a Read, which unlike a Prepare does not make the other writers fail.
     fn after_refusal(&mut self, winner: Ballot, finish: bool) -> Step<WriteOutcome> {
         // After a drive restart, it is normal that all drives refuse the first Accept. A second
         // Accept is then cheaper than a Read.
@@ -299,7 +299,7 @@ impl UnconditionalWrite {
             return Step::Grace;
         }
         if !round.refused.is_empty() && traces && round.possible() < need {
-            // More acceptances help to recognize an overwrite, and save sending the body again.
+            // Wait for more acceptances. They help to detect an overwrite, which saves a retry.
             let may_learn = self.overwrite.is_some() && have < self.drives.quorum.read();
             if may_learn && !idle && !grace_over {
                 self.phase = UnconditionalPhase::Writing(round);
@@ -346,8 +346,8 @@ impl UnconditionalWrite {
         if have < need && idle {
             return self.fail(Failure::Unknown { need, have });
         }
-        // A withdrawn write waits for all replies, because a seal would restore the previous
-        // value's shards for every drive that has not replied.
+        // A withdrawn write waits for all replies. A seal sent earlier would have to restore the
+        // previous value's shard for every drive that has not replied.
         if have < need || (self.is_withdrawn && !idle) {
             self.phase = UnconditionalPhase::Asking { round, ballot };
             return Step::Wait;
@@ -680,7 +680,7 @@ impl Machine for UnconditionalWrite {
 
     fn withdraw(&mut self) {
         self.is_withdrawn = true;
-        // Being overwritten does not show that the write was allowed.
+        // A withdrawn write may be forbidden now, so it must not succeed by being overwritten.
         self.overwrite = None;
     }
 

@@ -192,7 +192,7 @@ impl KeySearch<'_> {
                 writes.push((register, at, held.entry.kind));
             }
         });
-        // The drive may have recycled the segment meanwhile.
+        // A missing or corrupt segment is not an error, because the drive may have recycled it.
         if let Some(error) = read.err().filter(|error| !error.means_corruption()) {
             return Err(RunError::from(error).into());
         }

@@ -234,7 +234,7 @@ pub trait DiskFile: Send + Sync {
     fn preallocate(&self, offset: u64, len: u64) -> Result<(), DiskError>;
 
     /// Returns a range of whole blocks to the file system. It then reads as zeros, and the length
-    /// stays. Returns `false`, and changes nothing, if the file system has no holes.
+    /// stays. Returns `false`, and changes nothing, if the file system does not support holes.
     ///
     /// # Errors
     /// As [`Self::write_at`].

@@ -271,8 +271,8 @@ fn adopt_volumes(
     !lost.is_empty()
 }
 
-/// The count of this opening. A drive whose loss was accepted skips a count, which voids all
-/// progress marks that the nodes store for it.
+/// The open count of this opening. A drive whose loss was accepted skips a count, which invalidates
+/// all progress marks that the nodes store for it.
 fn next_open_count(last: u64, options: &DriveOptions) -> u64 {
     if options.accepts_loss { last.max(options.opened_before) + 2 } else { last + 1 }
 }

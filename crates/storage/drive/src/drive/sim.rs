@@ -150,7 +150,7 @@ impl SimDrive {
         self.core().promises.floor
     }
 
-    /// The corrupt ranges of keys that are not filled yet.
+    /// The corrupt ranges of registers that are not filled yet.
     #[must_use]
     pub fn ranges(&self) -> Vec<CorruptRange> {
         let all = self.core().table.layers.corruption().all().iter();
@@ -313,13 +313,13 @@ impl SimDrive {
         }));
     }
 
-    /// Flips a bit in the middle of the operation's shard. Returns whether there is one.
+    /// Flips a bit in the middle of the operation's shard. Returns whether the shard exists.
     pub fn corrupt_shard(&mut self, operation: OperationId) -> bool {
         let len: u64 = self.spans(operation).iter().map(|span| span.len).sum();
         self.corrupt_at(operation, len as usize / 2)
     }
 
-    /// Flips a bit of the operation's shard at `offset`. Returns whether there is one.
+    /// Flips a bit of the operation's shard at `offset`. Returns whether that byte exists.
     pub fn corrupt_at(&mut self, operation: OperationId, offset: usize) -> bool {
         let mut offset = offset as u64;
         for span in self.spans(operation) {
@@ -332,7 +332,7 @@ impl SimDrive {
         false
     }
 
-    /// Overwrites the operation's shard, unknown to the drive. Returns whether there was one.
+    /// Overwrites the operation's shard, unknown to the drive. Returns whether the shard existed.
     pub fn lose_shard(&mut self, operation: OperationId) -> bool {
         let had_shard = self.has_shard(operation);
         for span in self.spans(operation) {

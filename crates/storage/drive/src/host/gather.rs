@@ -25,8 +25,8 @@ use tokio::{
 
 use crate::log::commits::Completion;
 
-/// The permits that admitted a batch to the node. The whole node contends for their semaphores, so
-/// they are released together unless the replies come in parts.
+/// The permits that admitted a batch to the node. To reduce contention on the node's semaphores,
+/// they are released all at once, unless the replies come in parts.
 pub struct BatchPermits {
     /// One for each request.
     pub(crate) operations: OwnedSemaphorePermit,
@@ -293,8 +293,8 @@ mod tests {
         third.answer(Ok(DriveReply::Done));
     }
 
-    /// Normally all replies come at once, in one part. A request's permits are released with its
-    /// reply, or when the caller stops waiting.
+    /// Normally all replies come at once, in one part. The node's permits for a request are
+    /// released when the caller takes its reply, or stops waiting.
     #[tokio::test(start_paused = true)]
     async fn permits_come_back_with_answers_or_with_the_caller() {
         let room = Arc::new(Semaphore::new(3));

@@ -30,7 +30,8 @@ const FAST_BYTES_PER_MICROSECOND: u64 = 1_000;
 /// Shorter reads measure a device's latency rather than its speed.
 const MEASURED_BYTES_MIN: u64 = 128 << 10;
 
-/// A fast read adds a point and a slow one takes one away. A device is fast above half of this.
+/// A fast read raises the score by 1, and a slow one lowers it. Above half of this maximum, the
+/// device counts as fast.
 const SPEED_SCORE_MAX: u8 = 32;
 
 /// The last reads of one drive.

@@ -26,8 +26,8 @@
 //!          `------------------------------------------------------'
 //! ```
 //!
-//! Relisting also marks the drives that it queries, so a write that the listing does not show can
-//! never be chosen (INV-BUCKET-3). A crash after each step has these effects:
+//! Relisting gives the `Deleting` stamp to each drive that it queries, so a write that the listing
+//! does not show can never be chosen (INV-BUCKET-3). A crash after each step has these effects:
 //!
 //! - Marking, Spreading: writes wait until the deletion is overdue. The next request that finds the
 //!   overdue deletion continues from Spreading.

@@ -51,7 +51,7 @@ impl<E> FollowedBucket<E> {
         }
     }
 
-    /// The reason why no more commands are sent. The caller replies to each with silence instead.
+    /// The reason why the write may not continue. If set, the caller treats all drives as silent.
     pub const fn refused(&self) -> Option<&E> {
         self.refused.as_ref()
     }

@@ -295,7 +295,7 @@ impl Ownership {
         if let Some(window) = &self.window {
             out.u8(window.state as u8);
             out.blob(&window.range.start);
-            // No range ends at the empty key.
+            // An empty end stands for `None`, because no range ends at the empty key.
             out.blob(window.range.end.as_deref().unwrap_or_default());
             out.varint(window.from.into());
             out.varint(window.to.into());
@@ -414,7 +414,7 @@ mod tests {
         assert_eq!(closed.relabelled(&KeyRange::default(), 2), Some(Ownership::uniform(2)));
     }
 
-    /// Every key of up to two of these bytes, in order.
+    /// Every key that consists of one or two of the bytes in `digits`, in order.
     fn all_keys() -> Vec<Bytes> {
         let digits = [0, 1, b'a', 0xff];
         let under =

@@ -18,8 +18,8 @@ use holdfast_types::{BucketEpoch, BucketId, BucketPhase, BucketStamp, OperationI
 /// the timeouts of clients.
 pub const STEP_MICROS: u64 = 15_000_000;
 
-/// The part of a bucket's record that the protocol depends on. Two equal registrations stand for
-/// the same record, including the fields that are not here.
+/// The part of a bucket's record that the protocol depends on. If two registrations are equal, the
+/// other fields of their records are equal too.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub struct Registration {
     /// The stamp that requests to the bucket carry.

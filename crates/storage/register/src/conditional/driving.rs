@@ -159,8 +159,8 @@ impl Conditional {
     /// Handles an adoption that got too few holders. If no drive can add a shard, the write
     /// continues with the thin entry, so that objects can still be deleted from a full set.
     fn fall_back(&mut self, mut adopting: Adopting, short: TooFew) -> Step<DecideOutcome> {
-        // Only an expiry adopts a chosen entry twice, because it needs the newer versions to be
-        // firm. It must fail if one of them is still thin.
+        // A chosen entry is adopted twice only by a write that expires an old version. That write
+        // needs the newer versions to be firm, so it must fail if one is still thin.
         let is_repeated = self.has_resolved(adopting.candidate());
         match adopting.fall_back(self.drives) {
             Fallback::Thin if !is_repeated => self.adopted(adopting, AfterAdoption::Resolved),

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! The stored form begins with the phase, so that a drive can check a guard by comparing a prefix.
-//! A part is accepted only under `Open`, and the object only under `Completing` with its operation.
+//! A client's part is accepted only under `Open`, and the object only under its own `Completing`.
 //!
 //! ```text
 //! 1 | ...                      Open
@@ -29,7 +29,7 @@ const OPEN: u8 = 1;
 const COMPLETING: u8 = 2;
 const COMPLETED: u8 = 3;
 
-/// A completion writes its object within this time or not at all; see [`SETTLE_AFTER_MICROS`].
+/// A completion picks ballots for its object only within this time; see [`SETTLE_AFTER_MICROS`].
 pub(crate) const COMPLETE_MICROS: u64 = 20_000_000;
 
 /// The time after which a completion is overdue, and any request may end it. It exceeds
@@ -120,7 +120,7 @@ impl<T> UploadStatus<T> {
 /// A conditional write of an upload's register.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub enum UploadTransition<T> {
-    /// Starts a completion. From then on, drives accept parts only on its behalf.
+    /// Starts a completion. From then on, drives accept parts only on behalf of that completion.
     Freeze {
         /// The operation that writes the object.
         operation: OperationId,

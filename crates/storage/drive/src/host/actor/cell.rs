@@ -135,7 +135,7 @@ pub struct DriveHandle {
 #[derive(Default)]
 struct ActorQueue {
     len: AtomicUsize,
-    /// When the first health check arrived since a batch last left the queue; 0 if none did.
+    /// The arrival time of the first health check since a batch last left the queue, or else 0.
     checked_micros: AtomicU64,
 }
 
@@ -148,7 +148,7 @@ struct SharedDrive {
 }
 
 impl SharedDrive {
-    /// Searches the runs for the first requests. The result may be shorter than the batch.
+    /// Searches the runs for up to [`SEARCHED_MAX`] requests. The result may be shorter than that.
     fn search(&self, requests: &[(DriveRequest, Completion)]) -> Searched {
         let Some(searcher) = &self.searcher else { return Searched::new() };
         let search = || {
@@ -331,7 +331,7 @@ struct DriveCell {
 /// Takes a turn from one of the drive's own threads: runs `news` to deliver a result, then starts
 /// any work that has become ready.
 fn deliver_result(cell: &Weak<SharedDrive>, news: impl FnOnce(&mut DriveCell)) {
-    // The drive is gone, so the result is not needed.
+    // If the drive is gone, the result is not needed.
     let Some(shared) = cell.upgrade() else { return };
     shared.take_turn(|cell| {
         let _timed = Counter::DriveLock.time();
@@ -344,7 +344,7 @@ fn deliver_result(cell: &Weak<SharedDrive>, news: impl FnOnce(&mut DriveCell)) {
 async fn write_log(cell: &Weak<SharedDrive>, meter: &Arc<Meter>) {
     loop {
         // Yield, so that threads that are about to process a request get it into this batch. That
-        // saves half of the flushes on a busy machine, and takes no time on an idle one.
+        // saves half of the flushes on a busy machine, and costs very little on an idle one.
         holdfast_blocking::yield_now().await;
         let mut next = None;
         deliver_result(cell, |cell| next = cell.next_batch());

@@ -3,9 +3,9 @@
 //! drive in its actor.
 //!
 //! Work is limited here, because actor mailboxes give no back-pressure. There are permits for
-//! operations, for bytes on their way into the log, and for bytes of streams. They stay with the
-//! work and are released with it. A request that does not get its permits in time fails with
-//! `Overloaded`.
+//! operations, for bytes on their way into the log, and for bytes of streams. A request holds its
+//! permits until the caller takes its reply or stops waiting, and fails with `Overloaded` if it
+//! does not get them in time. A *health check* is a `Facts` request.
 
 mod reading;
 mod uploading;
@@ -196,8 +196,8 @@ impl LocalNode {
     }
 }
 
-/// Whether a drive has several requests in the batch, which must be short. A batch about one key
-/// has only one request for each drive.
+/// Whether a drive has several requests in the batch. This takes quadratic time, so the batch must
+/// be short. A batch about one key has only one request for each drive.
 fn repeats_a_drive(batch: &[(DriveId, DriveRequest)]) -> bool {
     (1..batch.len()).any(|at| batch[..at].iter().any(|(drive, _)| *drive == batch[at].0))
 }

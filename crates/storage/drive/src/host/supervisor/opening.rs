@@ -37,8 +37,8 @@ pub struct OpenRefusal {
     pub trouble: SeatProblem,
 }
 
-/// The kind of problem that keeps a seat from serving. The daemon's reconciler chooses its action
-/// by this.
+/// The kind of problem that keeps a seat from serving. The reconciler in the `node` crate chooses
+/// its action by this.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum SeatProblem {
     /// No problem, or one that may be temporary: the directory is in use, the disk is full, or the
@@ -173,7 +173,7 @@ impl Opening {
         .map_err(|e| refuse(&format_args!("cannot open drive {path}: cannot start threads: {e}")))
     }
 
-    /// The options for this opening. They turn sled on if the disk is a real directory.
+    /// The options for this opening. They turn sled on for a real directory, given `index_timeout`.
     fn options(&self, disk: &dyn Disk) -> DriveOptions {
         let own = self.seat.options.as_ref().map(|options| options());
         let mut options = own.unwrap_or_else(|| self.config.options.clone());

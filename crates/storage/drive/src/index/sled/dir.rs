@@ -1,5 +1,5 @@
 //! The directory of a sled index. sled opens its files itself, so this module uses `std::fs`
-//! directly, which the rest of the crate does only in `device::real`.
+//! directly instead of the `Disk` trait.
 
 use std::{
     fmt,
@@ -55,7 +55,7 @@ impl IndexDir {
         fs::create_dir_all(self.directory()).map_err(|e| failed("create directory", &e))
     }
 
-    /// Renames the index to `index.aside`, and deletes the previous directory of that name.
+    /// Renames the index to `index.aside`, after deleting any previous directory of that name.
     ///
     /// # Errors
     /// [`IndexError::Failed`], in which case no new index can be created.

@@ -160,8 +160,8 @@ fn sled_keeps_the_contract() {
     assert_eq!(SledIndex::open(directory.path(), TIMEOUT).unwrap().certified(), Some(Lsn(11)));
 }
 
-/// A truncated file is detected, although sled may open it as an older or empty database. The test
-/// truncates sled's largest file to eight different lengths.
+/// A truncation is either detected or harmless, although sled may open the file as an older or
+/// empty database. The test truncates sled's largest file to eight different lengths.
 #[test]
 fn a_cut_tail() {
     let model = model(1_200);
