@@ -34,7 +34,8 @@ pub struct DriveOptions {
     pub waiting_max: usize,
     /// The most segment files that are open at a time. Volume files have the same limit separately.
     pub open_files_max: usize,
-    /// The size at which the memtable is written out as a sorted run.
+    /// The size at which the memtable is written out as a sorted run. Each drive lowers this limit
+    /// and the next two by up to half, so that the drives of a set do not all merge at once.
     pub memtable_bytes_max: u64,
     /// The memtable is also written out once its replay would take this much CPU time.
     pub replay_micros_max: u64,
@@ -82,8 +83,8 @@ impl Default for DriveOptions {
             waiting_max: 4096,
             open_files_max: OPEN_FILES_MAX,
             memtable_bytes_max: 32 << 20,
-            // An opening may take 5 s, of which a full drive needs 3 s to load its runs and block
-            // maps. This value allows about 45,000 new objects, or 6,000 deletes.
+            // Opening a drive should take at most 5 s, and a full drive needs 3 s to load its runs
+            // and block maps. This value allows about 45,000 new objects, or 6,000 deletes.
             replay_micros_max: 700_000,
             tail_segments_max: 4,
             segments_soft_max: 12,

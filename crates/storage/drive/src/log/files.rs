@@ -33,7 +33,7 @@ impl LogFiles {
         self.files.file(&segment_path(segment), Access::Direct)
     }
 
-    /// The file of a segment, shared by all readers. The segment is not reused while one holds it.
+    /// The file of a segment, with a lease. The segment is not reused while a reader holds it.
     pub fn lease(&mut self, segment: u32) -> Arc<dyn DiskFile> {
         if let Some(file) = self.leases.get(&segment) {
             return file.clone();

@@ -26,9 +26,9 @@ const MOVE_BYTES: u64 = 40;
 /// The share of a completely live segment. Shares are in units of 1/1024.
 pub(crate) const WHOLE: u16 = 1024;
 
-/// A segment with a larger live share than this, if it was started since the drive was opened, is
-/// compacted only after one of its shards was dropped. Otherwise a drive that has just filled up
-/// would rewrite its whole log only to reclaim the padding of its batches.
+/// The share above which a segment is *dense*. A dense segment that was started since the drive was
+/// opened is compacted only after one of its shards was dropped. Otherwise a drive that has just
+/// filled up would rewrite its whole log only to reclaim the padding of its batches.
 const DENSE: u16 = WHOLE / 10 * 9;
 
 /// The usage of one segment, as a manifest stores it.
@@ -148,7 +148,7 @@ pub(crate) struct SegmentInventory {
     empty: BTreeMap<u32, u64>,
     /// Share and number of the segments with live shards, except those in `compacted`.
     live: BTreeSet<(u16, u32)>,
-    /// Segments that were started since the drive was opened, and have not lost a shard.
+    /// Segments that were started since the drive was opened, and in which no shard was dropped.
     intact: BTreeSet<u32>,
     /// Segments that compaction has already read. Any shard left in them is corrupt, or its
     /// location is in a corrupt range, so reading them again would gain nothing.
@@ -225,7 +225,7 @@ impl SegmentInventory {
         }
     }
 
-    /// Notes that a segment has lost a shard, which may change its rank.
+    /// Notes that a shard in the segment was dropped, which may change the segment's rank.
     fn end_intact(&mut self, id: u32) {
         let Some(used) = self.map.get(id).copied() else { return };
         let rank = self.rank(id, &used);
@@ -280,9 +280,9 @@ impl SegmentInventory {
         });
     }
 
-    /// Corrects the next 1,024 segments after number `above` from the result of a tally. `live` has
-    /// the shards and bytes of each segment as of `batch`. Returns the last segment that was
-    /// visited, or `None` if none was left.
+    /// Corrects the usage of the next 1,024 segments after number `above`. `live` has the shards
+    /// and bytes of each segment as of `batch`, as `state::table::tally` has counted them. Returns
+    /// the last segment that was visited, or `None` if none was left.
     pub(crate) fn recount(
         &mut self,
         live: &BTreeMap<u32, (u64, u64)>,

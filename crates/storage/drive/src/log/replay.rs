@@ -30,7 +30,7 @@ const WINDOW_BYTES: u64 = 1 << 20;
 pub struct Replayed {
     /// The position and chain value of the batch that comes next.
     pub end: LogPosition,
-    /// The highest generation in the first batch headers of the segments in `lengths`.
+    /// The highest open count in the first batch headers of the segments in `lengths`.
     pub generation: u64,
     /// The numbers of all segments, in ascending order.
     pub there: Vec<u32>,

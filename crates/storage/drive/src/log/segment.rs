@@ -71,8 +71,8 @@ pub(crate) fn create_zeroed(
 }
 
 /// Syncs a directory after a rename. If that fails, even for lack of space, it is unknown which
-/// name survives a crash. The error is therefore final, and must not be retried with another
-/// number.
+/// name survives a crash. The error is therefore final: the caller must not retry the rename with
+/// another file number.
 fn sync_names(disk: &dyn Disk, directory: &str) -> Result<(), DiskError> {
     disk.sync_dir(directory).map_err(|error| DiskError { kind: DiskErrorKind::Failed, ..error })
 }

@@ -76,7 +76,8 @@ impl LostTail {
         Ok(tail)
     }
 
-    /// Notes the registers that a batch changes. `kept` are the writes before the gap.
+    /// Notes the registers that a batch changes, except for the operations in `kept`, which were
+    /// accepted before the gap.
     fn read_batch(
         &mut self,
         reader: &mut SegmentReader,

@@ -109,8 +109,8 @@ pub(crate) struct LogWriter {
 }
 
 impl LogWriter {
-    /// Continues the log after `end`, in a fresh segment and under a new generation. No existing
-    /// segment may have a number above `highest`.
+    /// Continues the log after `end`, in a fresh segment. `generation` is the drive's new open
+    /// count. No existing segment may have a number above `highest`.
     #[must_use]
     pub fn new(
         drive: DriveId,

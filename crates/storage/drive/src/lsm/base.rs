@@ -32,7 +32,7 @@ pub(crate) const STRETCH_MIN: usize = 128;
 pub enum Depth {
     /// All of them.
     All,
-    /// Those of its front.
+    /// Only the versions in the key's front.
     Fronts,
 }
 
@@ -81,7 +81,7 @@ pub enum Missing {
         limit: usize,
         /// Which versions.
         depth: Depth,
-        /// How many times [`REMOVED_MAX`] removed keys a page of [`Depth::All`] may pass.
+        /// A page of [`Depth::All`] may pass `budgets` times [`REMOVED_MAX`] removed keys.
         budgets: usize,
     },
     /// A page of [`Depth::Fronts`] for a scan that returns only a digest.

@@ -3,7 +3,7 @@
 //!
 //! A checkpoint takes four steps (docs/internals/drive.md):
 //!
-//! 1. The drive switches to a new memtable, and copies its facts as of the end of batch P.
+//! 1. The drive starts a new memtable, and copies its [`DurableFacts`] as of the end of batch P.
 //! 2. The old memtable is written as a sorted run and synced. A crash leaves an unreferenced file.
 //! 3. A manifest with the run, P, the facts and the bitmaps is stored. Replay now starts after P.
 //! 4. Log segments without live shards are freed if they precede the *older* of the two manifests.
@@ -70,7 +70,7 @@ pub struct DurableFacts {
     pub set_epoch: SetEpoch,
     /// Its standing in its set.
     pub standing: Standing,
-    /// The floor of a rebuilt or refilled drive. Every key counts as promised at least at this.
+    /// The floor of a rebuilt or refilled drive. Every key counts as promised at this or higher.
     pub floor: Ballot,
     /// No promise is above this ballot. After a restart, every key counts as promised at it.
     pub ceiling: Ballot,
@@ -128,7 +128,7 @@ pub struct CountedBucket {
     pub has_versions: bool,
 }
 
-/// The counters that a tally recomputes after corruption.
+/// The counters that `state::table::tally` recomputes after corruption.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct RecomputedCounters {
     /// Registers.

@@ -24,7 +24,7 @@ pub struct Prefetched {
     /// The generation that the base had before it was read.
     generation: u64,
     keys: BTreeMap<Bytes, Option<Arc<Value>>>,
-    /// At most one for each attempt to decide.
+    /// The loaded spans. Each attempt to decide the request adds at most one.
     spans: Vec<(VersionSpan, BasePage)>,
     pages: BTreeMap<(Bytes, Option<Bytes>, Depth), Arc<DecodedPage>>,
     /// The start and end of a range, and its first page.

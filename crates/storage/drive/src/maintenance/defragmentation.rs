@@ -37,8 +37,8 @@ use super::{
 /// Bytes that one job copies at most, so that it does not occupy an I/O thread for long.
 const STEP_BYTES: u64 = 64 << 20;
 
-/// How long the victim may wait for readers, pins and the log after its last move. If it is not
-/// empty by then, it is reopened for new shards.
+/// How long the victim may wait for readers, `state::pins` and the log after its last move. If it
+/// is not empty by then, it is reopened for new shards.
 const TIMEOUT_MICROS: u64 = 120_000_000;
 
 /// The pause between two checks of a victim that is only waiting for its blocks to be freed.
@@ -110,8 +110,8 @@ impl Defragmentation {
         let unwritten = self.copying.as_ref()?.copy.unwritten_bytes();
         let fill = self.victim.as_ref().and_then(|victim| core.volumes.fill(victim.volume));
         if unwritten > 0 && !fill.is_some_and(|fill| fill.closed) {
-            // The victim was reopened because uploads needed its free blocks. Cancel the copy,
-            // because they need its blocks too.
+            // The victim was reopened because uploads needed its free blocks. Cancel the copy, so
+            // that the uploads get the copy's blocks too.
             self.copying = None;
             return None;
         }
@@ -280,7 +280,7 @@ impl Defragmentation {
         }
         let (known, _) = known?;
         let Some(uploaded) = core.uploads.find(handle) else { return Ok(()) };
-        // A shard that is marked as corrupt is left to the healer. A move would clear the mark.
+        // A shard that is flagged as corrupt is left to the healer. A move would clear the flag.
         if known.location != shard.location || known.corrupt || known.references == 0 {
             core.uploads.discard(handle);
             return Ok(());

@@ -1,5 +1,5 @@
 //! [`LevelMark`]: writes the cluster level into the identity file of an open drive when the level
-//! rises (INV-LEVEL-1). This module calls the stored level the *mark*.
+//! rises (INV-LEVEL-1).
 
 use std::ops::RangeInclusive;
 
@@ -12,7 +12,7 @@ use super::{
     setback::RetryBackoff,
 };
 
-/// The pause before a failed mark is retried.
+/// The first and the longest pause before a failed write is retried.
 const RETRY_MICROS: RangeInclusive<u64> = 1_000_000..=60_000_000;
 
 /// The level that is durable in the identity file, or why it is not.
@@ -26,7 +26,7 @@ pub(crate) struct LevelMark {
 }
 
 impl LevelMark {
-    /// The job that writes the mark, if one is due.
+    /// The job that writes the level, if one is due.
     pub fn job(&self, core: &Core) -> Option<Job<MarkOutcome>> {
         let level = core.options.level.get();
         if level <= core.level || self.turn.is_taken() || self.setback.holds(core.micros()) {

@@ -39,8 +39,8 @@ use super::{
     pace::{self, Pace},
 };
 
-/// The largest live share of a segment that is compacted. Up to this share, compaction frees at
-/// least as much as it writes.
+/// The largest *live share* (the fraction that has to be moved) of a segment that is compacted. Up
+/// to this share, compaction frees at least as much as it writes.
 const SPARSE_PERCENT: u64 = 50;
 
 /// The largest live share when the volumes cannot grow any more.
@@ -246,7 +246,7 @@ impl LogCompaction {
         core.table.layers.ready(keys)?;
         for WindowShard { operation, location, bytes } in shown {
             let (known, _) = core.table.location(*operation)?;
-            // A shard that is marked as corrupt is left to the healer. A move would clear the mark.
+            // A shard flagged as corrupt is left to the healer. A move would clear the flag.
             if known.location != *location || known.corrupt {
                 continue;
             }
@@ -360,7 +360,7 @@ pub(crate) enum CompactionStep {
     Window(Result<Window, DiskError>, TurnToken),
     /// The job did nothing. It only let the drive serve requests between two groups of moves.
     Rest(TurnToken),
-    /// The copies were read back. It has those that were wrong.
+    /// The copies were read back. The result lists the wrong ones.
     Checked(Result<Vec<WindowShard>, DiskError>, TurnToken),
 }
 

@@ -135,8 +135,7 @@ impl LogSegments {
     }
 
     /// The job that deletes a surplus segment. The segment is unused already, so a crash during the
-    /// job does no harm (INV-LOG-5). Deleting and preparing never overlap, because the prepared
-    /// segment might get the number of the deleted one.
+    /// job does no harm (INV-LOG-5). Deleting and preparing never overlap.
     pub(crate) fn surplus_job(&mut self, core: &mut Core) -> Option<Job<SegmentOutcome>> {
         let spare = core.options.segments_spare.max(1);
         let keep = if core.is_tight() { spare } else { spare.max(core.options.segments_soft_max) };

@@ -1,9 +1,9 @@
 //! A drive's background work, with one component for each task.
 //!
 //! The drive calls the components on every *tick*, five times a second. Each owns its state and
-//! borrows the [`Core`](crate::state::core::Core). Once the drive is open, a component never waits
-//! for the device. It returns a [`job::Job`] for an I/O thread, and later gets the job's outcome,
-//! usually in its `done` method.
+//! borrows the [`Core`](crate::state::core::Core), whose *table* is the drive's durable state. Once
+//! the drive is open, a component never waits for the device. It returns a [`job::Job`] for an I/O
+//! thread, and later gets the job's outcome, usually in its `done` method.
 
 pub(crate) mod defragmentation;
 pub(crate) mod erasing;

@@ -64,8 +64,8 @@ const RECORD_BYTES: u64 = 350;
 /// The number of records in one piece of work. The drive does other work between two pieces.
 const RECORDS_AT_ONCE: usize = 24 * PAGE;
 
-/// Runs the recount, the census and the tally. The state of the last two is in the table, which has
-/// to report changes to them.
+/// Runs the recount, the census and the tally. The table holds the state of the census and the
+/// tally, because it has to tell them about every change while they run.
 #[derive(Default)]
 pub(crate) struct Recount {
     walk: Option<RecountWalk>,
@@ -257,8 +257,8 @@ impl Recount {
         Ok(())
     }
 
-    /// Tallies one page of records. After the last page, it takes one step of the tally's
-    /// comparison instead, which costs about as much.
+    /// Tallies one page of records. After the last page, it takes one step of
+    /// [`TallyWalk::compare`] instead, which costs about as much.
     fn tally_page(&mut self, core: &mut Core) -> Result<Option<usize>, Rejection> {
         let Some(at) = core.table.usage.tally.as_ref().map(|tally| tally.at().clone()) else {
             return Ok(None);

@@ -200,8 +200,8 @@ impl OfflineDrive {
         self.shards_at(logged.chain(self.extents().locations(operation)))
     }
 
-    /// One header for each shard in the volumes whose records may be lost, sorted by operation ID.
-    /// Deleted shards are among them.
+    /// One extent header for each shard whose records may be lost, sorted by operation ID. The
+    /// headers come from a search of the volumes, so deleted shards are among them.
     pub fn unindexed_extents(&self) -> impl Iterator<Item = ExtentHeader> {
         self.extents().headers()
     }

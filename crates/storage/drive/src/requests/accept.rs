@@ -60,9 +60,9 @@ impl Decide for Accept {
             return Ok(DriveReply::Accepted(held_status(&found.state, version, entry)));
         }
         core.check_write_backlog()?;
-        // Completing a multipart upload may use the reserve, because it only refers to parts that
-        // are stored already. If it were refused, the upload would stay frozen and could not be
-        // aborted for a while.
+        // Completing a multipart upload may use the space reserve, because it only refers to parts
+        // that are stored already. If it were refused, the upload would stay frozen for this
+        // completion, and could not be aborted for a while.
         let is_completion = self.guard.is_some() && !entry.parts.is_empty();
         // An adoption that adds no shard may use the reserve too, because reads, listings and
         // conditional deletes of the key wait for it.

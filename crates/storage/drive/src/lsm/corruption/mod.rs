@@ -97,7 +97,7 @@ fn hidden_again(known: &CorruptRange, block: &CorruptRange) -> CorruptRange {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct CorruptRanges {
     ranges: Vec<CorruptRange>,
-    /// See [`Self::unproven_upto`]. By the first key of a hidden range.
+    /// The values of [`Self::unproven_upto`], keyed by the first key of their hidden range.
     unproven: BTreeMap<Bytes, Lsn>,
 }
 
@@ -118,8 +118,8 @@ impl CorruptRanges {
     }
 
     /// The log position up to which an item of a hidden range may be outdated although no corrupt
-    /// block hides it: that block may have been merged away, or the item was void before. It is 0
-    /// if there is no such item.
+    /// block hides it. That happens if a merge has dropped the corrupt block, or if the item was
+    /// void before the range was hidden again. Returns 0 if there is no such item.
     pub(crate) fn unproven_upto(&self, range: &CorruptRange) -> Lsn {
         self.unproven.get(&range.start).copied().unwrap_or(Lsn(0))
     }

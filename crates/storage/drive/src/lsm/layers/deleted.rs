@@ -46,8 +46,8 @@ const RANGES_BYTES_MAX: usize = 4 << 20;
 /// Memory of a range in addition to its keys.
 const SLOT_BYTES: usize = 96;
 
-/// The most new tombstones of a bucket that stay unread while its deletes continue. A scan reads
-/// this many in a few milliseconds.
+/// While a bucket's deletes continue, the background walk over its new tombstones waits until there
+/// are this many. A scan reads this many in a few milliseconds.
 const DEFERRED_TOMBSTONES_MAX: usize = 16_384;
 
 /// Buckets whose new tombstones are tracked at once.
@@ -329,8 +329,8 @@ impl LiveWalk {
         self.deleted_read
     }
 
-    /// The next `wanted` registers, or all that are left, if the short path can read them. The walk
-    /// stays where it is.
+    /// The next `wanted` registers, or all that are left, if a [`PlainScan`] can read them. The
+    /// walk stays where it is.
     ///
     /// # Errors
     /// As [`PlainScan::read`].
@@ -404,8 +404,8 @@ impl LiveWalk {
         builder: &mut RangeBuilder<'_>,
     ) -> Vec<WalkItem> {
         let mut passed = Vec::with_capacity(page.items.len());
-        // Sort a removed register at the start of its key, because the page may have only the front
-        // of that key.
+        // Treat a removed register as if it were at the start of its key, because the page may have
+        // only the front of that key.
         let marks = mem::take(&mut page.removed_marks).into_iter();
         let mut marks = marks.map(|(register, count)| (key_start(&register), count)).peekable();
         let mut items = page.take_with_cuts().peekable();

@@ -22,7 +22,7 @@ use super::{
     VersionSpan, prefix_end,
 };
 
-/// Each further lookup in the base requests this many times as many versions of a key.
+/// Each further lookup of a key in the base multiplies the number of requested versions by this.
 const SPAN_GROWTH: usize = 8;
 
 /// Consecutive registers of one key.

@@ -1,7 +1,7 @@
 //! The short path of a listing: a page of keys that are neither deleted nor versioned.
 //!
-//! The page borrows from the layers. Reference counting would make the CPU wait for each cache miss
-//! in turn, and a register in a memtable has several.
+//! The page borrows from the layers. Reading a register of a memtable causes several cache misses,
+//! and reference counting would make the CPU wait for each miss in turn.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
 //! Reads the allocation bitmaps of the volumes from their [`super::pages`] and patches when a drive
 //! opens.
 //!
-//! A full 15 TB drive has 14,000 pages, or 470 MB. They are read in slot order, many at a time, and
-//! past the page cache, because filling that would cost more CPU time than building the bitmaps.
+//! A full 15 TB drive has 14,000 pages, or 460 MB. They are read in slot order, many at a time. The
+//! reads bypass the page cache, because filling it would cost more CPU than building the bitmaps.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

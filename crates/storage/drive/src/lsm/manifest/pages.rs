@@ -30,7 +30,7 @@ use super::{
 /// Bytes of a bitmap page, and of a slot.
 pub(crate) const PAGE_BYTES: usize = 32 << 10;
 
-/// Leaves of a page.
+/// The number of [`Leaf`] bitmaps in a page.
 pub(super) const PAGE_LEAVES: usize = PAGE_BYTES / LEAF_BYTES;
 
 /// A page with more changed ranges than this, about 3 KiB of patch, is rewritten.
@@ -279,7 +279,7 @@ impl<'a> PageWriter<'a> {
         Ok(slot)
     }
 
-    /// Writes the new patch. Returns it after the earlier patches that a page still needs.
+    /// Writes the new patch. Returns the earlier patches that a page still needs, then the new one.
     fn end_patch(&mut self, refs: &MapRefs, before: &[Patch]) -> Result<Vec<Patch>, DiskError> {
         let since = refs.volumes.values().flatten().map(|page| page.since).filter(|at| *at > 0);
         let oldest = since.min().unwrap_or(u64::MAX);

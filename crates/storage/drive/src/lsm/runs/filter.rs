@@ -16,7 +16,7 @@ const BITS_PER_KEY: u64 = 12;
 const PRECISE_FACTOR: u64 = 5;
 
 /// The number of keys that a filter of 1 MiB is sized for. A precise filter is not enlarged beyond
-/// that, because each block of a larger run spans fewer keys of other runs.
+/// 1 MiB, because each block of a larger run spans fewer keys of other runs.
 const PRECISE_KEYS_MAX: u64 = (8 << 20) / BITS_PER_KEY;
 
 /// Bytes of a line. All bits of a key are in one line.

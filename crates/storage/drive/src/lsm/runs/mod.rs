@@ -76,7 +76,7 @@ use crate::device::{Disk, DiskError, discard};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RunSizes {
     /// A block is closed once it reaches this size. A lookup reads, verifies and searches one
-    /// block, and would cost twice as much at 32 KiB.
+    /// block, and would cost twice as much with 32 KiB as with the default.
     pub block_bytes: usize,
     /// Bytes written or read at once, which balances system calls against memory.
     pub io_bytes: usize,
@@ -84,11 +84,11 @@ pub struct RunSizes {
     /// syncs queue behind the writer's, and this size limits their wait to some tenths of a second
     /// on the slowest devices.
     pub step_bytes: u64,
-    /// The number of runs of one tier that are merged into one. Each item is rewritten about
-    /// log(items) times, with this as the base.
+    /// The number of runs of one size tier that are merged into one. Each item is rewritten about
+    /// log(items) / log(`fan_in`) times.
     pub fan_in: usize,
-    /// Whether runs store their separators and the blocks with cluster records twice, and have
-    /// larger filters.
+    /// Whether runs have larger filters, and store their separators and the registry's blocks twice
+    /// (see `spare`).
     pub has_spares: bool,
 }
 

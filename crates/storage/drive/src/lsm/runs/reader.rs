@@ -114,7 +114,7 @@ impl Run {
         self.has_corrupt_frame() || (self.env.sizes.has_spares && lacks_spares)
     }
 
-    /// Whether a part was found corrupt that the run can do without.
+    /// Whether corruption was found that loses no item: in the frame, or in one copy of a block.
     pub(super) fn has_corrupt_frame(&self) -> bool {
         self.body.as_ref().is_some_and(|body| body.has_corrupt_frame.load(Ordering::Relaxed))
     }
@@ -316,8 +316,8 @@ fn open_body(
 }
 
 /// Reads the footer, the separators and the filter. Returns `None` if the footer or all copies of
-/// the separators are corrupt. A corrupt filter is left out. Only the file's length limits their
-/// size.
+/// the separators are corrupt. A corrupt filter is left out. The size of the separators and of the
+/// filter is limited only by the file's length.
 fn read_frame(
     env: &RunEnv,
     file: &Arc<dyn DiskFile>,

@@ -24,11 +24,11 @@ const SCANNED_FACTOR_MAX: u64 = 16;
 /// manifest would.
 pub(crate) const REMOVALS_MIN: u64 = 256;
 
-/// For every this many removals that a merge drops, it may make one lookup that finds a removal
-/// still needed.
+/// A lookup is wasted if it finds that the removal is still needed. A merge may waste one lookup
+/// for every this many removals that it drops.
 const DROPS_PER_LOOKUP: u64 = 8;
 
-/// The number of such lookups that a merge may make before it has dropped any.
+/// The number of lookups that a merge may waste before it has dropped any removal.
 const FIRST_LOOKUPS: u64 = 32;
 
 /// What the planner knows about the removals of one run.

@@ -32,8 +32,8 @@ pub(crate) fn read_section(
     let piece_bytes = piece_bytes as u64;
     let mut piece = AlignedBuf::zeroed(left.min(piece_bytes) as usize);
     while left > 0 {
-        // Read up to the next multiple, so that all but the first and last piece are aligned and
-        // need no copy.
+        // Read up to the next multiple of `piece_bytes`, so that all but the first and last piece
+        // are aligned and need no copy.
         let bytes = &mut piece[..left.min(piece_bytes - at % piece_bytes) as usize];
         if !read_all(at, bytes)? {
             return Ok(false);

@@ -4,8 +4,8 @@
 //! writes. When its output is complete and has been read back from the medium, a manifest replaces
 //! the inputs with it. A failed merge keeps its inputs, and is retried after a growing pause.
 //!
-//! One merge of each size class can run at a time, concurrently with checkpoints. Only the final
-//! manifest has to wait for other jobs, because it is derived from the last stored one.
+//! Merges that differ in size by at least a factor of two run concurrently, as do checkpoints. Only
+//! a merge's manifest must wait for other jobs, because it is derived from the last stored one.
 //!
 //! Two rules limit the space that merges need (INV-SPACE-1). No run is an input of two merges, so
 //! together they write no more than the size of all runs. And a large merge is followed by an extra
@@ -216,8 +216,8 @@ impl Merges {
         self.needs_extra_manifest = input_bytes >= self.tidy_bytes;
     }
 
-    /// Queues a merge whose manifest could not be stored for a retry. Its output is kept, because
-    /// the manifest may have reached the disk despite the error.
+    /// Schedules a retry after a merge's manifest could not be stored. The merge's output is kept,
+    /// because the manifest may have reached the disk despite the error.
     pub fn unnamed(&mut self, core: &Core, merging: Merging) {
         self.unnamed.meet(core.micros(), &STORE_AGAIN_MICROS, String::new());
         self.whole.push(merging);

@@ -55,8 +55,8 @@ use super::{
     pace::Pace,
 };
 
-/// The least that a shard costs against the rate limit, because even a small one needs a seek. At
-/// the default rate, that allows 256 shards a second, which is about what a hard disk can do.
+/// The least that a shard costs against the rate limit, because even a small one needs a seek. The
+/// lowest automatic rate then allows 256 shards a second, about what a hard disk can do.
 const SHARD_BYTES_MIN: u64 = 64 << 10;
 
 /// The most shard locations that are looked up for one step.

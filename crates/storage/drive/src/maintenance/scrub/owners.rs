@@ -62,7 +62,7 @@ impl Owners {
         is_named && !self.looks.is_taken()
     }
 
-    /// How often to call [`Self::next_named`] in this tick.
+    /// How many times to call [`Self::next_named`] in this tick.
     pub fn named(&self) -> usize {
         self.named.len().min(ACCUSED_MAX)
     }
