@@ -96,8 +96,8 @@ pub struct Event {
     pub headers: BTreeMap<String, String>,
 }
 
-/// The sequencer of an event that is not stored. Such an event has no entry, and so no order, so
-/// its sequencer is derived from its time.
+/// The sequencer of an event that is not stored. It is derived from the event's time, because such
+/// an event has no entry whose order could be used.
 #[must_use]
 pub fn sequencer_at(micros: u64) -> String {
     format!("{:016X}{:032X}", HybridTime::from_micros(micros).0, 0)

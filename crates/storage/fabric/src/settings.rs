@@ -16,7 +16,7 @@ pub(crate) const CALLS_SHARING: usize = 64;
 /// The most calls or replies in the queue of one exchange. When it is full, senders wait.
 pub(crate) const CALLS_QUEUED: usize = 1024;
 
-/// Calls or replies share a frame up to this many bytes. A longer one has its own frame.
+/// Calls or replies are added to a frame until it reaches this size. The last one may exceed it.
 pub(crate) const EXCHANGE_FRAME_BYTES: usize = 256 << 10;
 
 /// A call above this size is large. Several hundred small calls add up to the same size.
@@ -42,9 +42,9 @@ pub(crate) const READ_CONNECTIONS: usize = 4;
 /// The window of a read is how far the peer may send ahead of the reader.
 pub(crate) const READ_SHARING_BYTES: u64 = 2 << 20;
 
-/// When the windows of a connection's reads add up to more than this, each window shrinks. The
-/// reads together still keep the link busy: a session then has at least 8 MiB in flight, which
-/// takes 0.3 ms at 200 Gbit/s.
+/// When the windows of a connection's reads add up to more than this, each window shrinks. At least
+/// half of this stays in flight, or 8 MiB on a session's four connections. That keeps the link
+/// busy, because it takes 0.3 ms at 200 Gbit/s.
 pub(crate) const READ_CONNECTION_BYTES: u64 = 4 << 20;
 
 /// No window shrinks below this size, which is the full window on a node with little memory.

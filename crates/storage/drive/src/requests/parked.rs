@@ -152,8 +152,8 @@ impl<D: Decider> Task<D> {
         request.key().map(RegisterKey::encode)
     }
 
-    /// Reports that the task was not carried out, to its caller or, for background work, to the
-    /// log and to its [`Cleanup`].
+    /// Reports to the caller that the task was not carried out. For background work, it logs a
+    /// warning and runs the [`Cleanup`].
     fn fail(self, decider: &mut D, stop: Rejection) {
         let core = decider.core();
         match self {

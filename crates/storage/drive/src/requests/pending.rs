@@ -60,7 +60,7 @@ impl Decide for ListPending {
                 let Some(register) = shown(cursor) else { continue };
                 let register = &register[..];
                 let (record, _) = core.table.register(register)?;
-                // The item is left over from a void register. The next recount removes it.
+                // The item is left over from a void register. `maintenance::recount` removes it.
                 let Some(note) = record.notes.first() else { continue };
                 if note.at > newest {
                     if space == REPAIR_SPACE {
@@ -107,8 +107,8 @@ fn take_new_repairs(table: &mut Table, limit: u32) -> DriveDecision {
     Ok(DriveReply::Pending(pending))
 }
 
-/// Advances the start for future listings of `space` to the first item of `page`, or past the page
-/// if it is empty. No item may precede the page. Returns whether the page is known to be empty.
+/// Advances the start for future listings of `space` to the first item of `page`, or past an empty
+/// page. Call it only if no item precedes the page. Returns `true` if it is known to be empty.
 fn advance_first_pending(table: &mut Table, space: u8, page: &Page) -> bool {
     if page.gap.is_some() {
         return false;

@@ -72,8 +72,8 @@ struct FoundKeys {
     skipped_bytes: usize,
     /// The name and version at which the scan stopped early.
     next: Option<(Bytes, VersionId)>,
-    /// Replaces `keys` in the digest of a plain page, which is one without tombstones and versions.
-    /// The flag says whether more keys follow.
+    /// Set instead of `keys` for the digest of a *plain* page, which has neither deleted nor
+    /// versioned keys: the digest's input, and whether more keys follow.
     digested: Option<(DigestInput, bool)>,
 }
 
@@ -247,7 +247,7 @@ impl FoundKeys {
         Ok(())
     }
 
-    /// Digests the keys that [`Self::into_page`] would send of a plain page.
+    /// Digests a plain page. The digest covers the keys that [`Self::into_page`] would send.
     fn digest_page(&mut self, page: &PlainPage<'_>) -> Result<(), CodecError> {
         let sizes = page.registers.iter().map(|(register, value)| {
             let metadata = match value {
@@ -350,8 +350,8 @@ impl FoundKeys {
         Ok((stop > start).then_some(stop))
     }
 
-    /// Ends the page before a version. If that is `null`, it ends before the name, and discards the
-    /// key if some of its registers were already added.
+    /// Ends the page before a version. If the version is `null`, the page ends before the whole
+    /// key, and any registers of that key that were already added are discarded.
     fn stop_at(&mut self, (name, version): (Bytes, VersionId)) -> Result<(), Rejection> {
         let last = self.keys.last().map(|key| name_in(&key.register)).transpose()?;
         if version.is_null() && last.as_ref() == Some(&name) {

@@ -35,7 +35,7 @@ struct WantedRecords<'a> {
 }
 
 impl RunSearcher {
-    /// What the runs hold for `request`, as far as it is in memory; `None` if there is no search.
+    /// The records for `request` that the runs yield without I/O; `None` if no search ran.
     #[must_use]
     pub fn search(&self, request: &DriveRequest) -> Option<Prefetched> {
         let wanted = WantedRecords::of(request)?;

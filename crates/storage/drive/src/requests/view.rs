@@ -80,8 +80,8 @@ impl WantedShard {
 }
 
 impl ViewReply {
-    /// Sends the reply if all its inline shards are in memory. Otherwise, returns the job that does
-    /// so.
+    /// Sends the reply if all its inline shards are in memory. Otherwise, returns a job that reads
+    /// the remaining shards and then sends the reply.
     pub fn send(
         mut self,
         commits: &Arc<CommitWaiters>,
@@ -197,8 +197,8 @@ impl InlineShards {
                 }
                 Err(_) => continue,
             };
-            // An inline shard is a single block, so a corrupt one has nothing to send. If a
-            // location is missing, the request will be decided again, and only the lookups matter.
+            // Skip a corrupt inline shard: it is a single block, so no part of it is intact. Skip
+            // all shards once a location has to be loaded, because the request will be retried.
             if !missing.is_empty()
                 || record.corrupt
                 || !matches!(record.location, ShardLocation::Inline { .. })
@@ -207,7 +207,7 @@ impl InlineShards {
             }
             basis.add(batch);
             let shard = record.shard;
-            // A batch that is not durable may not be written yet, so its shards are in memory.
+            // The shards of a batch stay in memory until it is durable, so read them from there.
             if let Some(bytes) = core.unsynced.inline(operation) {
                 shards.ready.push(InlineShard { operation, shard, bytes: bytes.clone() });
                 continue;

@@ -1,5 +1,5 @@
-//! The checks that precede every decision: the request's set epoch and bucket stamp, and whether
-//! the drive has joined its set. This module also maintains the promise ceiling.
+//! The checks that precede every decision: the set epoch, the bucket stamp, and whether the drive
+//! has joined its set. Also maintains the *promise ceiling*, a durable upper limit on all promises.
 
 use holdfast_drive_api::{DriveRequest, MemberRequest, Scope, Standing};
 use holdfast_register::{DriveContext, decide};
@@ -31,7 +31,7 @@ impl Core {
     }
 
     /// Checks a request's set epoch and bucket stamp. If either is newer than the drive's, the
-    /// drive adopts it first.
+    /// drive first logs the newer value.
     pub fn admit(
         &mut self,
         scope: &Scope,
@@ -53,7 +53,7 @@ impl Core {
         Ok(decide::admit(&self.view(scope), stamp, asked.0, asked.1, write)?)
     }
 
-    /// Adopts a request's set epoch if it is newer, so that the drive refuses older epochs from now
+    /// Logs a request's set epoch if it is newer, so that the drive refuses older epochs from now
     /// on. Otherwise, a write that one drive refuses could still be chosen by others
     /// (INV-MEMBER-1).
     fn meet_epoch(&mut self, asked: SetEpoch, basis: &mut BasisBatch) -> Result<(), Rejection> {

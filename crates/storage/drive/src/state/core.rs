@@ -74,7 +74,7 @@ impl DeviceSpaceState {
 /// The state that all requests and background jobs of a drive share.
 pub(crate) struct Core {
     pub identity: Identity,
-    /// The level that the identity file is marked with. No newer format may be written.
+    /// The cluster level in the drive's identity file. No newer format may be written.
     pub level: ClusterLevel,
     pub options: DriveOptions,
     pub clock: Arc<dyn Clock>,

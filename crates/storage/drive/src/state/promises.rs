@@ -174,8 +174,8 @@ impl Promises {
         if self.accepts.len() >= self.accepts_max
             && let Some(oldest) = self.forget_oldest()
         {
-            // Raising `since` instead would make the replies for all keys "unknown" until that time
-            // is older than the clock skew limit.
+            // Record the eviction only for the key's group. Raising `since` would make the replies
+            // for all keys "unknown", until `since` is older than the clock skew limit.
             self.forgot.resize(GROUPS, HybridTime::default());
             let forgot = &mut self.forgot[group(oldest.key)];
             *forgot = oldest.latest().max(*forgot);

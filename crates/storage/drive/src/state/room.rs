@@ -1,7 +1,7 @@
 //! Free space on the device, and which writes may use it.
 //!
-//! A write is refused once the file system's free bytes fall below its floor. Each floor is a share
-//! of the reserve plus what a merge of all runs would write:
+//! A write is refused once the file system's free bytes fall below its *floor*, which here is not a
+//! ballot. Each floor is a share of the reserve, plus what a merge of all runs would write:
 //!
 //! | floor | share | stops |
 //! |---|---|---|
@@ -56,7 +56,7 @@ impl SpaceClass {
             // Deleting a bucket, changing its settings and ending an upload rewrite a record.
             Keyspace::Bucket | Keyspace::Upload if is_update => Self::of_record(entry),
             Keyspace::Bucket => Self::Repair,
-            // An import must not use up the space for healing.
+            // A new replica counts as client data: an import must not use up the space for healing.
             Keyspace::Object if entry.has_replica_order() && !is_update => Self::Client,
             // An interrupted write is accepted again under a new ballot.
             _ if entry.ballot != entry.order => Self::Repair,
@@ -137,7 +137,7 @@ impl Core {
         self.is_full() || self.table.usage.segments.dead_bytes() > self.puttable_bytes()
     }
 
-    /// Bytes without live data that some objects can use only after other data has been moved.
+    /// The unused bytes that some objects can use only after live data has been moved.
     pub(crate) fn stranded_bytes(&self) -> u64 {
         let blocks = if self.volumes.can_punch() { 0 } else { self.volumes.free_blocks() };
         self.table.usage.segments.dead_bytes() + blocks * BLOCK_U64
@@ -160,9 +160,9 @@ impl Core {
         Ok(())
     }
 
-    /// Whether writes have to wait because the log is down to its last segments. Deletes need the
-    /// log, too. If they used it up, compaction could not move the shards that are left, and the
-    /// drive would stay full for good.
+    /// Whether writes have to wait because the log is down to its last segments. Deletes wait too,
+    /// because they also append to the log. If they used up those segments, compaction could not
+    /// move the remaining shards, and the drive would stay full for good.
     fn compaction_needs_the_log(&self) -> bool {
         if !self.room.is_compacting || self.options.volumes.reserve == 0 {
             return false;
@@ -173,7 +173,7 @@ impl Core {
     }
 
     /// Rejects a write while too much data is waiting to be written to the log or to a run, or
-    /// while a corrupt range is being opened.
+    /// while a corrupt range is being opened (see `lsm::corruption` for the states of a range).
     pub(crate) fn check_write_backlog(&self) -> Result<(), Rejection> {
         let is_crowded = self.log.pending_bytes() > self.options.pending_bytes_max
             || self.table.layers.memtable().weight() > 2 * self.options.memtable_bytes_max;

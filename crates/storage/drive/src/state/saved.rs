@@ -141,7 +141,8 @@ impl Saved {
         Arc::new(RunsBase::indexed(self.store.runs.clone(), self.store.keeper.clone()))
     }
 
-    /// The state of hidden ranges once they are opened. `None` until their intact keys are copied.
+    /// The corrupt ranges in `hidden` as they will be once opened (see `lsm::corruption`). `None`
+    /// until the intact keys of all of them are copied.
     pub(crate) fn opened<'a>(
         &self,
         hidden: impl Iterator<Item = &'a CorruptRange>,

@@ -234,9 +234,9 @@ fn claims_shard(held: &Held, operation: OperationId) -> bool {
     is_own || lacks_by_part(held, operation)
 }
 
-/// Whether this entry gets the status `Missing` if the shard of the part `operation` is lost. That
-/// applies only to a settled entry, because an unsettled entry with that status might never reach
-/// the holders that it needs. In that case, the next reader reports the loss again.
+/// Whether this entry gets the status `Missing` if the shard of the part `operation` is lost. Only
+/// a settled entry does, because an unsettled entry with that status might never reach the holders
+/// that it needs. The next reader of an unsettled entry reports the loss again.
 fn lacks_by_part(held: &Held, operation: OperationId) -> bool {
     held.settled
         && held.shard == ShardStatus::NoData

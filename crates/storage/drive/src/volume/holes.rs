@@ -4,8 +4,8 @@
 //! free --taken, then punched--> hole --fallocate--> free
 //! ```
 //!
-//! Only blocks that an upload could have taken are punched, so INV-VOL-1 covers them. A hole counts
-//! as taken until it is allocated again, so no write depends on free space (INV-VOL-5).
+//! Only free blocks are punched, so a hole destroys no data that INV-VOL-1 protects. A hole counts
+//! as taken until it is allocated again, so no write needs new file system space (INV-VOL-5).
 //!
 //! Holes are not recorded. When a drive opens, all free blocks of a sparse volume count as holes.
 //! These *assumed holes* may still occupy space, and are punched again in the background. A crash

@@ -318,7 +318,7 @@ fn runs_of(words: &BitmapWords) -> impl Iterator<Item = Range<u32>> + '_ {
 }
 
 /// The runs of ones, if there are fewer than [`RUNS_FEW`]. It is optimized to make a single pass,
-/// because a full drive loads 57,000 leaves when it opens.
+/// because a full drive of 15 TB loads about 57,000 leaves when it opens.
 fn few_runs(words: &BitmapWords) -> Option<Vec<TakenRange>> {
     // The starts and ends of the runs, alternating.
     let mut edges = [0; 2 * RUNS_FEW as usize + 64];

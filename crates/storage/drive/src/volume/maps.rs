@@ -75,8 +75,7 @@ pub struct VolumeMaps {
     fullness: Fullness,
     /// The volumes and leaves that may have a hole of [`USEFUL_RUN_BLOCKS`].
     long_holes: BTreeSet<(u32, usize)>,
-    /// For each volume with holes that may still occupy space, the block from which on they must be
-    /// punched.
+    /// For each volume whose holes may still occupy space, the block at which punching continues.
     assumed_holes: BTreeMap<u32, u32>,
 }
 

@@ -50,8 +50,8 @@ const SPARSE_PERCENT_TIGHT: u8 = 90;
 /// The same limit on a full drive, which cannot use its free blocks until the log has space again.
 const SPARSE_PERCENT_FULL: u8 = 97;
 
-/// The most blocks that are moved to empty one volume while the file system has space. This is 4
-/// GiB, divided by the drive's `scale`, so a large volume is emptied only when it is nearly empty.
+/// The most blocks (4 GiB) that are moved to empty one volume while the file system has space, so a
+/// large volume is emptied only when it is nearly empty. The drive's `scale` option divides it.
 const MOVED_BLOCKS_MAX: u32 = 1 << 20;
 
 /// Only this many of the sparsest volumes are considered for emptying. If none of them qualifies, a
@@ -169,9 +169,9 @@ impl Fullness {
         self.sizes.last_key_value().map_or(0, |(blocks, _)| u64::from(*blocks))
     }
 
-    /// The blocks that must stay free after a volume is removed. This is the size of the largest
-    /// volume, far above the threshold of [`Self::wants_more`], or a quarter of that size if
-    /// `tight`.
+    /// The blocks that must stay free after a volume is removed: the size of the largest volume,
+    /// which is four times the threshold of [`Self::wants_more`]. If `tight`, a quarter of that
+    /// size is enough.
     fn kept_free(&self, tight: bool) -> u64 {
         if tight { self.largest() / 4 } else { self.largest() }
     }

@@ -1,5 +1,5 @@
-//! Reads and verifies stored shards, both inline ones and those in volumes. Reads block and belong
-//! on I/O threads, except for those whose names begin with `try_`.
+//! Reads and verifies stored shards, both inline ones and those in volumes. The methods that read
+//! are blocking and belong on I/O threads, except for those whose names begin with `try_`.
 
 use std::sync::Arc;
 

@@ -5,8 +5,8 @@ use bytes::Bytes;
 
 use crate::device::{AlignedBuf, BufPool};
 
-/// Shorter buffers are allocated with their exact length, so that no buffer takes more than four
-/// times the memory that it needs.
+/// Buffers shorter than this are allocated with their exact length instead of coming from a pool,
+/// so that no buffer takes more than four times the memory that it needs.
 pub(super) const POOLED_BYTES_MIN: usize = 32 << 10;
 
 /// Pools for 128 KiB to 1 MiB, which all drives share. They grow with the reads in flight, and an

@@ -6,10 +6,9 @@
 //! 1. Blocks are allocated, in memory only.
 //! 2. The data is written with `O_DIRECT` from aligned buffers.
 //! 3. The volumes are synced, and the sender gets a handle, which exists only in memory.
-//! 4. An Accept names the handle, and its record is appended to the log.
+//! 4. An Accept names the handle. Its record is appended to the log and applied to the memtable.
 //! 5. That record is flushed.
-//! 6. The memtable is updated.
-//! 7. A later checkpoint writes the shard's location to a sorted run.
+//! 6. A later checkpoint writes the shard's location to a sorted run.
 
 use std::{
     collections::{HashMap, VecDeque},

@@ -130,8 +130,8 @@ impl KeyRing {
         self.edit(activate).await
     }
 
-    /// Wraps the ring with the first configured root key, in one write. Lost versions that can be
-    /// unwrapped become active again. The caller makes sure that every node has that root key.
+    /// Wraps the ring with the first configured root key, in one write. `Lost` key versions that
+    /// can be unwrapped become active again. The caller ensures that every node has that root key.
     ///
     /// # Errors
     /// When a KMS is unavailable, no version can be unwrapped, or one cannot be wrapped. The ring

@@ -161,7 +161,7 @@ impl RemoteNode {
         self.startup(|mut client| async move { client.survey(request).await }).await
     }
 
-    /// Step one of formatting: the node stores a proposed layout on all its drives.
+    /// Has the node store a proposed layout on all its drives, in preparation for [`Self::commit`].
     ///
     /// # Errors
     /// When the node did not store it, or its reply was lost.
@@ -171,7 +171,7 @@ impl RemoteNode {
         self.startup(|mut client| async move { client.propose(document).await }).await.map(drop)
     }
 
-    /// Step two of formatting: the node formats its drives with the layout that all nodes stored.
+    /// Has the node format its drives with the layout that all nodes stored in [`Self::propose`].
     ///
     /// # Errors
     /// When the node did not format them, or its reply was lost.

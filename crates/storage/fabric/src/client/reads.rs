@@ -7,9 +7,9 @@
 //! ```
 //!
 //! Commands that wait together share a frame, so a GET sends one request to each node. The peer
-//! sends only blocks for which the reader has given it *credit*. The stream's task therefore never
-//! waits for a reader, and a paused reader delays no other. The *window* of a read is the limit on
-//! its credit: how far the peer may send ahead of the reader.
+//! sends a chunk only if the reader has given it *credit* for the chunk's first block. The stream's
+//! task therefore never waits for a reader, and a paused reader delays no other. The *window* of a
+//! read is the limit on its credit: how far the peer may send ahead of the reader.
 
 use std::{
     collections::HashMap,
@@ -94,7 +94,7 @@ impl ReadStreams {
         let load = Load::add(&connection.load_bytes, bytes);
         let stream = connection.stream(signer).await?;
         let number = stream.next_number.fetch_add(1, Relaxed);
-        // Besides blocks, the peer may send a confirmation and an error.
+        // Besides blocks, the peer may send an empty reply when the shard is open, and an error.
         let (sender, replies) = mpsc::channel(window as usize + 2);
         if let Ok(readers) = &mut *stream.readers.lock() {
             readers.insert(number, sender);

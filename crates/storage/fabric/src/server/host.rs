@@ -263,8 +263,8 @@ impl Host {
         &self.first_messages
     }
 
-    /// Checks a request's headers before its body is read, so a sender without a session uses no
-    /// memory.
+    /// Checks a request's headers before its body is read, so that no memory is spent on the body
+    /// of a sender without a session.
     pub(crate) fn claim(&self, headers: &HeaderMap) -> Result<ClaimedSender, Status> {
         let stamp = auth::stamp_of(headers)?;
         let key = self.sessions.lock().key(stamp.session, stamp.number)?;

@@ -20,7 +20,7 @@ const HANDSHAKES_MAX: usize = 65_536;
 /// refused. A session never has that many requests in flight.
 const WINDOW_CALLS: u64 = 65_536;
 
-/// The process that opened a session. Each open exchange of the session holds a reference.
+/// The process that opened a session. Each open exchange or read stream holds a reference.
 #[derive(Debug, Default)]
 pub struct SessionPeer {
     /// The name that it reports.
@@ -35,8 +35,8 @@ struct ServerSession {
     peer: Arc<SessionPeer>,
     /// The highest number seen.
     highest: u64,
-    /// A bitmap of the numbers seen in (highest - window, highest], with number `n` at bit `n %
-    /// WINDOW_CALLS`. It is allocated at the session's first request.
+    /// A bitmap of the numbers seen in (highest - window, highest]. Number `n` is at bit
+    /// `n % WINDOW_CALLS`. The bitmap is allocated at the session's first request.
     seen: Vec<u64>,
     last_used: u64,
 }
@@ -97,7 +97,7 @@ impl Sessions {
         self.open.get(&session).map(|state| state.peer.clone()).ok_or(AuthError::UnknownSession)
     }
 
-    /// The names of the peers that have an exchange open in a protocol below `protocol`.
+    /// The names of the peers below version `protocol` that have an exchange or a read stream open.
     pub(crate) fn connected_below(&self, protocol: u32) -> Vec<String> {
         let peers = self.open.values().map(|state| &state.peer);
         let older = peers.filter(|peer| peer.protocol < protocol && Arc::strong_count(peer) > 1);

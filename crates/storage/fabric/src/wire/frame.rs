@@ -41,8 +41,8 @@ pub fn message_frame(message: &impl Message) -> Bytes {
     frame.freeze()
 }
 
-/// The bytes before `blocks` in a frame whose message ends with `blocks` bytes as field `field`.
-/// `others` has the message's other fields.
+/// Encodes a frame up to the payload of its last field, which has the number `field` and is
+/// `blocks` bytes long. `others` has the message's other fields.
 #[must_use]
 fn blocks_head(others: &impl Message, field: u32, blocks: usize) -> Bytes {
     let key_and_length = encoding::key_len(field) + encoding::encoded_len_varint(blocks as u64);

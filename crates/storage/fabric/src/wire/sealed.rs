@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! 0 | length u32 | 1: time fixed64 | 2: mac 32 bytes | 3: content = parts
-//!                                    part = 1: number | 2 call, 3 reply or 4 refused: its bytes
+//!                                    part = 1: number | 2 call, 3 reply, 4 refused or 5 read
 //! ```
 //! A single call is sent at once, in its own frame. Calls that are queued while the connection is
 //! busy share the next frame, and so its MAC, its system call and the wake-ups at both ends. A call
@@ -177,8 +177,8 @@ impl<L: PartMaker> FrameBody<L> {
         Self { opening, queue, leaving, frame_signer, end: None, ended: false }
     }
 
-    /// The queued parts, up to the size of a frame; pending if there are none. If the stream's end
-    /// follows them, it is kept in `self.end`.
+    /// Takes queued parts until they reach [`EXCHANGE_FRAME_BYTES`]; pending if there are none. If
+    /// the stream's end follows them, its status is kept in `self.end`.
     fn poll_parts(&mut self, cx: &mut Context<'_>) -> Poll<Vec<FramePart>> {
         let (mut parts, mut bytes) = (Vec::new(), 0);
         while bytes < EXCHANGE_FRAME_BYTES && self.end.is_none() {

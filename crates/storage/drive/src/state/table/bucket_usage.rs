@@ -33,7 +33,7 @@ use super::latest::{LatestLookupError, LatestVersions, LiveVersion};
 pub(super) const OBJECTS: [u8; 1] = [Keyspace::Object as u8];
 pub(super) const OBJECTS_END: [u8; 1] = [Keyspace::Object as u8 + 1];
 
-/// Registers of one page of the walk.
+/// The number of registers in one page of the walk.
 pub(super) const PAGE: usize = 1024;
 
 /// The usage of all buckets.

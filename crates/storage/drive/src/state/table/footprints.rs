@@ -1,8 +1,8 @@
 //! [`Footprints`]: the [`Footprint`] of each bucket on this drive, and where its narrow versions
 //! are.
 //!
-//! It is counted like the usage (`bucket_usage`), but has a walk of its own, because a manifest may
-//! contain the usage and no footprints.
+//! Footprints are counted like the usage (see `bucket_usage`), but a separate walk restores them,
+//! because a manifest may contain the usage and no footprints.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -33,7 +33,7 @@ pub struct Footprints {
     total: Footprint,
     /// Where the walk continues; `None` when the counts are complete.
     cursor: Option<Bytes>,
-    /// Registers that are counted as narrow. No scan is needed while it has all of them.
+    /// A cache of the narrow registers. No scan is needed while it contains all of them.
     cache: BTreeSet<Bytes>,
     cache_bytes: usize,
 }

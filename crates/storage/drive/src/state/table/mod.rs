@@ -1,8 +1,10 @@
 //! [`Table`]: the durable state of a drive, which is its registers, shard locations and pending
 //! items, and the counters that follow from them.
 //!
-//! Log records change it through [`Table::apply`]. The same code runs when a request is decided and
-//! when the log is replayed (INV-DRIVE-REPLAY).
+//! Log records change it through [`Table::apply`], both when a request is decided and when the log
+//! is replayed (INV-DRIVE-REPLAY). After corruption, three scans repair it: the *recount* recreates
+//! shard locations and pending items, the *census* corrects reference counts, and the *tally*
+//! recomputes the counters.
 
 mod apply;
 mod bucket_usage;

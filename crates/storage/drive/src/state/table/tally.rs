@@ -12,10 +12,10 @@
 //! ```
 //!
 //! Unlike the recount and the census, the tally changes no shard location, and it is the only one
-//! that frees space. It cannot be part of the recount, because it must wait until the unlocated
-//! shards are healed and all registers are refilled. It follows the census, if one is needed, so
-//! that it counts no location that the census removes. `maintenance::recount` runs all three walks,
-//! and explains why they are separate.
+//! that frees space. It cannot be part of the recount, because it must wait until all registers are
+//! refilled and the shards whose locations were lost are healed. It follows the census, if one is
+//! needed, so that it counts no location that the census removes. `maintenance::recount` runs all
+//! three walks, and explains why they are separate.
 
 use std::collections::BTreeMap;
 

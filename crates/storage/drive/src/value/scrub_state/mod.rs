@@ -154,9 +154,8 @@ impl ScrubState {
         Self { ledger: self.ledger.at_restart(), ..self.clone() }
     }
 
-    /// Applies a `Scrub` record, which changes something only during replay. A running drive has
-    /// just logged the record from this very state, so the state, with its step in progress, is
-    /// kept.
+    /// Applies a `Scrub` record. This has an effect only during replay: a running drive has just
+    /// logged the record from its current state, and keeps that state with its step in progress.
     pub fn adopt(&mut self, stored: &Self) {
         if self.at_restart() != *stored {
             *self = stored.clone();
@@ -249,7 +248,7 @@ mod tests {
     }
 
     /// Goal: a pass ends before the next is due, however large the drive. At a fixed 16 MiB/s, a
-    /// drive of 15 TB would take 10.6 days, but a pass is due every 7 days. Method: compute the
+    /// drive of 15.36 TB would take 10.6 days, but a pass is due every 7 days. Method: compute the
     /// rate and the duration of a pass for four drive sizes.
     #[test]
     fn passes_fit_the_time_between_them() {
