@@ -112,8 +112,8 @@ pub trait ObjectStore: Send + Sync + 'static {
         limit: usize,
     ) -> Result<BucketPage, StoreError>;
 
-    /// The usage and quota of all buckets, by name, including every acknowledged write. Fails while
-    /// no drive of some set has finished counting.
+    /// The usage and quota of all buckets, by name, including every acknowledged write. Fails if
+    /// there is a set in which no drive has finished counting its usage.
     async fn usage(&self) -> Result<BTreeMap<String, BucketReport>, StoreError>;
 
     /// S3: PutObject.

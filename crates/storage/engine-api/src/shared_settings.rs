@@ -12,7 +12,7 @@ use crate::{
 /// enough, because names are reused.
 pub const SITE_BUCKET: &str = "site-bucket";
 
-/// The setting in which a standby's bucket has the ID of the primary's settings that it copied.
+/// The setting in which a standby's bucket stores the ID of the settings copied from the primary.
 pub const SITE_SOURCE: &str = "site-source";
 
 /// The setting of a bucket that has no site role and is not copied to the other site.

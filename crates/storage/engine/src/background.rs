@@ -51,8 +51,8 @@ pub(crate) async fn isolate<T>(
     caught.unwrap_or_else(|panic| Err(StoreError::Internal { message: panic.to_string() }))
 }
 
-/// Starts a task that works off a queue, and starts it again after a panic. The queue's owner
-/// starts no second task, because it takes this one for running until it returns.
+/// Starts a task that processes a queue, and restarts the task after a panic. The queue's owner
+/// would not start a replacement, because it assumes that the task runs until it returns normally.
 pub(crate) fn detach_restarting<F: Future<Output = ()> + Send>(
     runner: &Arc<WorkerRunner>,
     worker: &'static str,

@@ -72,7 +72,7 @@ pub struct Engine {
     pub scrubs: Scrubs,
     /// Moves between pools.
     pub moves: Arc<Moves>,
-    /// The events of bucket notifications. It delivers none until it is started.
+    /// The undelivered notifications and replication changes. Sending must be started separately.
     pub feed: Arc<Feed>,
     /// Status reports for operators.
     pub overview: Overview,

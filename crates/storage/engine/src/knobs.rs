@@ -49,9 +49,9 @@ pub struct Knobs {
     /// A client that does not take a stripe within this time counts as paused, and gets no more
     /// read-ahead. An upload that sends nothing for as long makes way for other uploads.
     pub client_pause: Duration,
-    /// The limit on the bytes of bodies and shards in memory, over all requests.
+    /// The memory for bodies. The pools of `body::admission` add up to 1.25 times this size.
     pub body_bytes_max: usize,
-    /// The bytes that the window of a shard stream holds beyond two chunks of the usual size.
+    /// The bytes that a shard stream may have in flight beyond two chunks of the usual size.
     pub extra_window_bytes: u64,
     /// Stripes from this size on go to the client block by block. A smaller first stripe is read
     /// whole before the response begins, so that its failure is an error status.

@@ -2,8 +2,8 @@
 
 use std::sync::OnceLock;
 
-/// The newest of a series of values. Older ones stay in memory, so references to them remain
-/// valid. Reading takes a step for each replacement, which suits values that operators change.
+/// The newest of a series of values. Older ones stay in memory, so references to them remain valid.
+/// A read walks past all older ones, so use this only for values that rarely change.
 pub(crate) struct Latest<T> {
     value: T,
     next: OnceLock<Box<Self>>,

@@ -1,5 +1,5 @@
 //! Rewraps key versions with another root key. A version that cannot be unwrapped stays as it is,
-//! so it neither blocks the others nor is lost.
+//! and the others are still rewrapped. An outage of the KMS fails the whole rewrap.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -34,11 +34,11 @@ pub struct RingStatus {
 pub struct KeyStatus {
     /// Its name.
     pub name: String,
-    /// When its first version was created, in microseconds since the Unix epoch.
+    /// When its first active version was created, in microseconds since the Unix epoch.
     pub created_micros: u64,
     /// When its current version was created.
     pub rotated_micros: u64,
-    /// The number of its versions.
+    /// The number of its active versions.
     pub versions: usize,
     /// Why this node's last attempt to unwrap a version failed. A cached key may still be in use.
     pub failure: Option<String>,

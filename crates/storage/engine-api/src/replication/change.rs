@@ -175,8 +175,8 @@ pub struct IgnoredWrites {
 }
 
 impl VersionChange {
-    /// For a change that may remove or hide an object, a time: the change must wait until all
-    /// writes from before that time have arrived. `None` for other changes.
+    /// If this change may remove or hide an object, returns a time: all writes from before that
+    /// time must reach the destination before this change is sent. `None` for other changes.
     #[must_use]
     pub fn deleted_micros(&self) -> Option<u64> {
         (self.kind == ChangeKind::Removed || self.is_delete_marker || self.gone_micros > 0)

@@ -31,9 +31,9 @@ pub trait ReplicaProgress: Send + Sync + 'static {
     /// A time before which all entries have reached the destination; `None` if that is unknown.
     async fn complete_before(&self, destination: &str) -> Option<u64>;
 
-    /// The time up to which a repair has queued changes. Those changes stand for earlier writes, so
-    /// all deletes must wait for them. The time is `u64::MAX` while the repair may still find more
-    /// (INV-FEED-5).
+    /// The time up to which a repair (a comparison of the bucket with its destination) has queued
+    /// changes. Those changes stand for earlier writes, so all deletes must wait for them. The time
+    /// is `u64::MAX` while the repair may still find more (INV-FEED-5).
     async fn repair_horizon(&self, destination: &str) -> Result<u64, StoreError>;
 }
 

@@ -225,7 +225,7 @@ impl Admission {
         }
     }
 
-    /// Waits for memory from the pool for `purpose`, or for all of it if `bytes` is more.
+    /// Waits for `bytes` from the pool for `purpose`, or for the whole pool if it is smaller.
     pub(super) async fn reserve(
         &self,
         purpose: MemoryUse,

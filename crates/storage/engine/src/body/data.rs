@@ -15,8 +15,8 @@ use super::{
     lease::UploadLease,
 };
 
-/// Bodies up to this size stay in memory until they are written, in case they have to be uploaded
-/// again. Larger ones are read back from the drives. Common clients send parts of this size.
+/// If memory is free, bodies up to this size are kept until they are written, in case they must be
+/// uploaded again. Others are read back from the drives. Common clients send parts of this size.
 const KEPT_BYTES_MAX: u64 = 8 << 20;
 
 /// The body of an entry that is about to be written.

@@ -29,9 +29,9 @@ const STEP_BYTES: usize = 64 << 10;
 /// An inline body takes this many times its size: itself, its shards and their parity.
 const INLINE_COPIES: usize = 3;
 
-/// While other requests wait for the pool of an upload's reservation, the upload fails if its
-/// client sends nothing for this many times `client_pause`, unless its bytes fit into the shared
-/// pool.
+/// An upload that holds a reservation fails if its client sends nothing for this many times
+/// `client_pause`. That applies only while other requests wait for the reservation's pool, and the
+/// upload's bytes do not fit into the shared pool.
 const PAUSES_MAX: u32 = 5;
 
 /// How much of a body has to arrive before it can be encoded.

@@ -41,7 +41,7 @@ impl UploadLease {
         self.send(PIN_MICROS, false);
     }
 
-    /// Records that the entry was chosen and no drive refused it, so no upload is left to free.
+    /// Records that the entry was chosen and not outbid on any drive, so no upload is left to free.
     pub(crate) fn mark_stored(&self) {
         self.is_stored.store(true, Relaxed);
     }

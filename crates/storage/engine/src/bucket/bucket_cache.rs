@@ -46,7 +46,7 @@ pub(super) struct Routing {
 }
 
 impl LiveBucket {
-    /// The maps of its keys; `None` if they have never moved.
+    /// The maps that place the bucket's keys; `None` if the first map places all of them.
     pub(crate) fn ownership(&self) -> Option<&Ownership> {
         self.routing.as_ref().map(|routing| &routing.ownership)
     }

@@ -150,7 +150,7 @@ impl QuotaMeter {
                     );
                     return Err(StoreError::Overloaded { message });
                 }
-                // Writes continue against the last sum while the drives are counting.
+                // If the usage cannot be read, writes are checked against the last sum.
                 Err(error) => {
                     let bucket = live.stamp.id;
                     tracing::debug!(%bucket, %error, "cannot renew the usage for a quota");

@@ -198,9 +198,9 @@ impl Buckets {
     /// stamp to the drives. The node that changed the settings may have died before it sent the
     /// stamp.
     ///
-    /// If fewer than W drives of a set reply, a read quorum is enough, because it already keeps any
-    /// write from using older settings. The settings thus stay readable as long as small objects
-    /// do.
+    /// If fewer than W drives of a set reply, a read quorum is enough. Every write quorum includes
+    /// one of those drives, which refuses writes under older settings. The settings thus stay
+    /// readable as long as small objects do.
     pub(crate) async fn settings_in_force(&self, name: &str) -> Result<BucketSettings, StoreError> {
         let record = self.checked(name).await?;
         let settings = record.settings();

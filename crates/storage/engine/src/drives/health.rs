@@ -156,9 +156,9 @@ impl SetHealth {
         late.min(SPREAD * usual).max(self.knobs.hedge_min)
     }
 
-    /// The time by which probes will have shown whether the drives that are away are back. `None`
-    /// unless some of them went away well before others, because then the earlier ones may have
-    /// been restarted since.
+    /// The time by which probes will have shown whether the drives that are away are back. It is
+    /// set only if some of them went away well before others, as in a rolling restart. The earlier
+    /// ones may then be serving again.
     pub(crate) fn away_confirmed_at(&self) -> Option<Instant> {
         *self.away_confirmed_at.lock()
     }

@@ -308,8 +308,8 @@ struct SentMessage {
     /// The kind under which latencies are recorded, if all requests have the same kind.
     kind: Option<ReplyKind>,
     begun: u64,
-    /// Expires when the message is late. The messages of a round share the timer, because starting
-    /// and cancelling one each take a lock of the whole runtime.
+    /// Expires when the message is late. The messages of a round share the timer, because the whole
+    /// runtime shares one lock for starting and cancelling timers.
     sign_due: Shared<Sleep>,
     /// The watches of the drives that have not replied; `None` until the message is late.
     watches: Option<Vec<Arc<StallWatch>>>,

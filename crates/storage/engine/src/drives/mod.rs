@@ -206,7 +206,7 @@ impl SetDrives {
         self.is_active.store(is_active, Relaxed);
     }
 
-    /// Limits the writes that may start to `bytes`, until the next call.
+    /// Until the next call, new writes may use at most `bytes` in total. `None` means no limit.
     pub(crate) fn set_write_budget(&self, bytes: Option<u64>) {
         self.room_bytes.store(bytes.unwrap_or(u64::MAX), Relaxed);
     }
@@ -283,9 +283,9 @@ impl SetDrives {
     ///
     /// Drives that have only stopped replying get up to [`Wait::Call`] to return, so that a brief
     /// overload delays clients instead of failing their requests. If too many drives are known to
-    /// be away, this fails at once, except just after one of them went away. Then it waits for the
-    /// next probes, because in a rolling restart the previous node may be back before this process
-    /// has noticed.
+    /// be away, this fails at once, unless one has just gone away and another did so earlier. Then
+    /// it waits for the next probes, because in a rolling restart the previous node may be back
+    /// before this process has noticed.
     pub(crate) async fn writable(&self) -> Result<(), StoreError> {
         // A write that is being retried has just reported the drives that failed it.
         self.flush_reports().await;

@@ -21,8 +21,8 @@ use parking_lot::Mutex;
 use super::{SetDrives, health::Wait, messages::Calls, placement::Route, read_query::ReadQuery};
 
 /// How long a restart counts as recent: twice the limit on clock skew. A drive's in-memory state
-/// covers only ballots from one such limit after its restart, and a writer's clock may be behind by
-/// as much again.
+/// covers only ballots whose time is at least that limit after its restart. A writer's clock may
+/// also be behind by that limit.
 const RECENT_MICROS: u64 = 2 * limits::CLOCK_SKEW_MICROS_MAX;
 
 /// The restarts of a set's drives that this process has noticed.

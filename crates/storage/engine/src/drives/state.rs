@@ -92,9 +92,9 @@ impl SetState {
         (last - first >= probe_every).then(|| last + 2 * probe_every)
     }
 
-    /// Records drives as stuck, but only while fewer than f are down, the number that writes
-    /// tolerate. A node that finds more was most likely paused itself, and would otherwise refuse
-    /// writes that the drives are about to accept.
+    /// Records drives as stuck, but stops once as many drives are down as writes tolerate. A node
+    /// that finds more was most likely paused itself, and would otherwise refuse writes that the
+    /// drives are about to accept.
     fn mark_stuck(&mut self, drives: &SetDrives, slots: &[usize], why: &str) {
         for &slot in slots {
             if self.health.down_count() >= drives.quorum.away() {

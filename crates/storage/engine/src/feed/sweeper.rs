@@ -35,9 +35,8 @@ const TURN_MICROS: u64 = 30_000_000;
 /// The number of records in the first page of a pass, and in the first probe.
 const FIRST_PAGE_RECORDS: usize = 4;
 
-/// The size of a pass's first page if the target accepted events from the last page of the pass
-/// before. A slow webhook gets only a few pages in each turn, so each page must fill its
-/// connections.
+/// The size of a pass's first page if the target accepted events at the end of the previous pass. A
+/// slow webhook gets only a few pages in each turn, so each page must fill its connections.
 const RESUMED_PAGE_RECORDS: usize = 32;
 
 /// Pages double up to this size while the target takes events. Drives end a page at 1 MiB.
@@ -68,7 +67,7 @@ impl Sweeper {
         Self { sets, set, sink, probes: HashMap::new(), last_sweep: Ok(()) }
     }
 
-    /// Starts a task for each target that has due records and no task yet.
+    /// Starts a task for each target that has due records, unless its task is still running.
     async fn sweep(&mut self, sets: &Arc<Sets>, set: &Set) -> Result<(), StoreError> {
         let mut due = oldest_events(set).await?;
         // A target that has only claims gets a task too, which deletes the expired ones.

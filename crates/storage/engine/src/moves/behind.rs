@@ -89,7 +89,7 @@ mod tests {
 
     use super::*;
 
-    /// Hands over `count` random keys. Returns the record, and the intact keys that stayed behind.
+    /// Hands over `count` random keys. Returns the record, and how many intact keys stayed behind.
     fn handed(count: u32, fails: fn(usize) -> bool, may_compress: bool) -> (Ownership, usize) {
         let key = |at: u32| format!("backups/daily/{:032x}.tar", xxh3_128(&at.to_be_bytes()));
         let synced = (0..count).map(|at| Bytes::from(key(at))).collect();

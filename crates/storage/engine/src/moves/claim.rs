@@ -1,5 +1,5 @@
-//! [`MoveLease`]: the lease of a mover or worker in the document `move`, through which it reports
-//! its progress and learns of the operator's commands.
+//! [`MoveLease`]: the lease of a mover or worker in the document `move`. The lease's holder reports
+//! its progress and learns of the operator's commands by renewing the lease.
 
 use std::time::Duration;
 

@@ -87,7 +87,7 @@ pub(super) struct PassOutcome {
     /// The object keys that are not in sync, each with its error. The error is `None` for a key
     /// that was only left for later, for example because clients keep changing it.
     pub(super) behind: BTreeMap<Bytes, Option<StoreError>>,
-    /// The number of keys that failed although their source may be readable.
+    /// The number of keys that failed, except because of an unreadable source or a full target.
     pub(super) failures: usize,
     /// Whether the hand-over ended early, because the record had no space for more ranges.
     pub(super) is_record_full: bool,

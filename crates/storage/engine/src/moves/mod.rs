@@ -3,11 +3,12 @@
 //!
 //! A bucket's *mover* is the node that holds its lease. It works on one *window*, a range of keys,
 //! at a time. It *opens* the window by storing it in the bucket's record, and copies it from the
-//! source sets to the targets. It *freezes* the window to copy the last changes while requests
-//! wait. It then *hands* the keys *over* to the targets, *clears* the source, and closes the
-//! window. A freeze that takes too long is *thawed*, which returns the window to copying. A key
-//! that is not copied in time or at all is *left behind* in the source. A *blocker* is a stored
-//! reason why a key or a bucket cannot be moved.
+//! source sets to the targets. Other nodes may help as *workers*, each copying one *task* at a
+//! time. The mover *freezes* the window to copy the last changes while requests wait. It then
+//! *hands* the keys *over* to the targets, *clears* the source, and closes the window. A freeze
+//! that takes too long is *thawed*, which returns the window to copying. A key that is not copied
+//! in time or at all is *left behind* in the source. A *blocker* is a stored reason why a key or a
+//! bucket cannot be moved.
 //!
 //! | module | holds |
 //! |---|---|
@@ -175,9 +176,8 @@ impl Moves {
         sharing::assist(self).await
     }
 
-    /// Moves a bucket unless another node has done so since the round began. The bucket's record is
-    /// checked first, because taking and releasing a lease are two writes to the one document that
-    /// holds all leases.
+    /// Moves a bucket unless another node has done so since the round began. Its record is checked
+    /// first, because a lease costs two writes to the one document that holds all leases.
     async fn move_bucket(&self, name: &str, id: BucketId, goal: u32) -> Result<(), StoreError> {
         let subject = MoveSubject::Bucket { name: name.to_owned(), id };
         let placed = subject.read(self).await?.filter(|it| !it.ownership.has_reached(goal));

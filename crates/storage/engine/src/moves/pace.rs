@@ -1,7 +1,7 @@
 //! [`MovePace`]: a node's share of the operator's rate limit.
 //!
 //! A mover copies nothing while it plans, hands over and clears a window. It makes up for that time
-//! afterwards, a little faster than the limit, so that the move as a whole keeps the rate.
+//! afterwards by exceeding the limit for a while, so that the move as a whole keeps the rate.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 /// The longest break that a mover makes up for, in seconds.
 const SAVED_SECONDS_MAX: f64 = 10.0;
 
-/// How much faster than the limit it copies meanwhile.
+/// While a mover makes up for a break, it copies at up to this multiple of the limit.
 const PEAK_FACTOR: f64 = 1.5;
 
-/// Timers fire late, so this many seconds at the peak rate may be copied at once.
+/// The largest burst, in seconds of copying at the peak rate. Bursts make up for late timers.
 const BURST_SECONDS: f64 = 0.1;
 
 /// Movers set the limit with each renewal of their lease. After a longer gap there was no mover,
@@ -113,7 +113,7 @@ mod tests {
     const RATE: u64 = 1_000_000;
     const SECOND: u64 = 1_000_000;
 
-    /// Copies bodies of `bytes` from one second to another, and returns their sum.
+    /// Copies bodies of `bytes` each during `seconds`, and returns the total bytes copied.
     fn copied(allowance: &mut CopyAllowance, seconds: std::ops::Range<u64>, bytes: u64) -> u64 {
         let mut now = seconds.start * SECOND;
         let mut sum = 0;

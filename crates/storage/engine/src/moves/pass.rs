@@ -41,10 +41,10 @@ use super::{
 /// Keys that a pass works on at once, as far as the node's throttle allows.
 const KEYS_AT_ONCE: usize = 64;
 
-/// Versions, uploads or parts of one key that it works on at once.
+/// Versions, uploads or parts of one key that a pass works on at once.
 const REGISTERS_OF_KEY_AT_ONCE: usize = WRITES_AT_ONCE;
 
-/// Registers of all keys that it works on at once, which bounds the memory for inline shards.
+/// Registers of all keys that a pass works on at once. This limits the memory for inline shards.
 const REGISTERS_AT_ONCE: usize = 512;
 
 /// A pass ends when more keys than this have failed, because they then probably share one cause.
@@ -100,7 +100,7 @@ pub(super) struct Pass<'a> {
     /// The keys that the pass covers, which are within the window.
     pub(super) range: &'a KeyRange,
     pub(super) spaces: &'a [Keyspace],
-    /// The task that it carries out, if it is not a pass of the window's mover.
+    /// The task that the pass carries out; `None` for the mover's own passes over the window.
     pub(super) task: Option<&'a CopyTask>,
 }
 

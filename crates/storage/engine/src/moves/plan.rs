@@ -21,13 +21,13 @@ use super::{
 /// A window holds about as many bytes as all nodes copy in this many seconds.
 const WINDOW_SECONDS: u64 = 20;
 
-/// The bytes of a window while the mover's speed is not limited, or not known yet.
+/// The smallest budget of bytes for a window, unless the rate limit calls for a smaller one.
 const WINDOW_BYTES_MIN: u64 = 512 << 20;
 
 /// The smallest budget of registers for one set in a window, however many sets share the total.
 const REGISTERS_MIN: usize = 500;
 
-/// Without a rate limit, a window has at least this many bodies for each node, however large.
+/// Unless a rate limit or a full set keeps windows small, this many bodies fit for each node.
 const BODIES_PER_NODE: u64 = 4;
 
 /// This many new keys in a row are taken as a sign of a client that appends rising keys.

@@ -47,7 +47,7 @@ use super::{changes_in, scan_order};
 /// The longest wait of a delete at the barrier. After that, the delete is left to the backlog.
 const WAIT_MICROS_MAX: u64 = 5_000_000;
 
-/// The pause after a scan is this many times as long as the scan, but at least `PAUSE_MICROS_MIN`.
+/// The pause after a scan, as a multiple of the scan's duration. `next_scan` clamps the result.
 const PAUSE_FACTOR: u64 = 4;
 const PAUSE_MICROS_MIN: u64 = 100_000;
 
@@ -247,7 +247,7 @@ impl UnsentWrites {
         let mut newest = self.times.iter().copied().max().unwrap_or(0);
         self.gaps.sort_unstable_by_key(|gap| Reverse(*gap.end()));
         for gap in &self.gaps {
-            // The scan may have missed the writes that were stored `during` it.
+            // A gap that ends `during` the scan counts too: the scan may have missed its writes.
             if *gap.end() >= oldest || during.contains(gap.end()) {
                 oldest = oldest.min(*gap.start());
                 newest = newest.max(*gap.end());

@@ -39,8 +39,8 @@ use super::{
     undated::undate_future,
 };
 
-/// How long a record has one owner. All nodes must use the same length, so `LONG_TURN_MICROS`
-/// applies below cluster level 5.
+/// How long a record has one owner. All nodes must use the same length, so below cluster level 5
+/// they all use `LONG_TURN_MICROS`, as older releases do.
 const TURN_MICROS: u64 = 15_000_000;
 const LONG_TURN_MICROS: u64 = 60_000_000;
 
@@ -78,7 +78,7 @@ impl ChangeSweeper {
         }
     }
 
-    /// Starts a task for each target that has records or claims, and no task yet.
+    /// Starts a task for each target that has records or claims, unless its task is still running.
     pub(super) async fn sweep(
         &mut self,
         sets: &Arc<Sets>,

@@ -15,7 +15,7 @@
 //! | `undated` | records from a clock that was ahead |
 //! | `held` | the records that this node is delivering, and its claim on them |
 //! | `reach` | whether this node is cut off from a destination |
-//! | `format` | the names of targets and the stored form of records |
+//! | `format` | the stored form of the changes in a record |
 
 mod delete_barrier;
 mod drain;
@@ -167,8 +167,8 @@ impl ChangeFeed {
         let mut before = self.sets.now_micros();
         for queue in scan_order(&self.sets).await? {
             let target = queue.target(destination);
-            // `undated` moves records with a future time to the front of the queue, so they are
-            // read first in order not to miss one.
+            // `undated` moves records with a future time to the front of the queue. Read the future
+            // range before the front, so that a record that moves meanwhile is not missed.
             if self.oldest_in(undated::future_of(&self.sets, &target)).await?.is_some() {
                 return Ok(UNDATED_MICROS);
             }
@@ -312,9 +312,9 @@ impl ChangeFeed {
 async fn scan_order(sets: &Sets) -> Result<Vec<ChangeQueue>, StoreError> {
     // Other nodes may store records in a pool that this one has not heard of.
     Box::pin(sets.read_layout()).await?;
-    // A record that moves is stored under its new name before the old one is deleted. So the large
-    // queue is scanned last, and a second scan finds the records that changed pools during the
-    // first.
+    // A record that moves is stored under its new name before the old one is deleted. Changes move
+    // only from the small queue to the large one, so the large one is scanned last. With several
+    // pools, a second scan finds the records that changed pools during the first.
     let pool_of = |set: Option<&Set>| sets.layout().pool_of(set?.index());
     let scans = if pool_of(sets.all().first()) == pool_of(sets.all().last()) { 1 } else { 2 };
     Ok(QUEUES.into_iter().flat_map(|queue| std::iter::repeat_n(queue, scans)).collect())

@@ -15,7 +15,7 @@ use crate::set::sets::Sets;
 const REUSE_MICROS: u64 = 3_000_000;
 
 /// After a failed probe, a node waits this long before it substitutes for others. If the
-/// destination itself was down, no claim says by then that its node is cut off.
+/// destination itself was down, the other nodes' claims no longer say "cut off" by then.
 const RECOVERY_MICROS: u64 = 15_000_000;
 
 pub(super) struct DestinationReach {
