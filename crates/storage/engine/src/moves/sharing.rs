@@ -42,7 +42,7 @@ const TASKS_MIN: u64 = 8;
 const TASKS_PER_NODE: u64 = 16;
 const TASKS_MAX: u64 = 256;
 
-/// Tasks that a node works on at once, so that it keeps copying while it finishes and takes one.
+/// Tasks that a node runs at once, so that it keeps copying while it reports or takes a task.
 const TASKS_AT_ONCE: usize = 4;
 
 /// How often the mover looks for finished tasks, and a worker for new ones.

@@ -79,7 +79,7 @@ impl MoveSubject {
         }
     }
 
-    /// Writes its record, unless that has changed since `seen`.
+    /// Stores `next` in the subject's record, unless the record has changed since `seen`.
     pub(super) async fn change(
         &self,
         moves: &Moves,
@@ -125,7 +125,7 @@ impl MoveSubject {
         self.is_bucket() && weights(one) == weights(other)
     }
 
-    /// The sets in which these maps place its keys.
+    /// The sets in which these maps place the subject's keys.
     pub(super) fn sets_in<'m>(
         &self,
         moves: &'m Moves,

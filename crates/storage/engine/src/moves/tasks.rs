@@ -62,7 +62,7 @@ pub(super) struct PartSpan {
 }
 
 impl CopyTask {
-    /// Stores the task in the place of any that an earlier window left.
+    /// Stores the task, replacing any task that an earlier window left under the same name.
     pub(super) async fn offer(&self, moves: &Moves) -> Result<bool, StoreError> {
         self.write(moves, Some(self), |stored| stored.is_none_or(|it| it.mover != self.mover)).await
     }

@@ -390,8 +390,8 @@ impl Uploads {
         let mut outcome = Ok(true);
         while let Some(uploads) = walk.next_page().await? {
             if !uploads.is_empty() {
-                // Refresh the cached bucket record. If an outdated one placed these keys in another
-                // set, they would be skipped, and no drive would get a request to refuse.
+                // Refresh the cached bucket record. If it is outdated and places these keys in
+                // another set, they are skipped without a request, so no drive would report that.
                 self.buckets.newest(name).await?;
             }
             for at in uploads {

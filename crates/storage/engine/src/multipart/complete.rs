@@ -72,7 +72,7 @@ pub(super) enum UploadWrites<'a> {
     Part(u16, &'a Draft),
     /// The object of this request, under these operation IDs.
     Object(&'a CompleteUpload, CompletionIds),
-    /// Nothing. A client aborts the upload, which is in this bucket.
+    /// Nothing, because a client is aborting the upload. The value is the bucket's name.
     End(&'a str),
 }
 

@@ -28,7 +28,7 @@ use super::{
     record::{UploadPhase, UploadState},
 };
 
-/// Wraps the hook of a completion's write, to store each destination in the upload's register.
+/// Wraps a completion's [`WriteClient`], to store each destination in the upload's register.
 pub(super) struct RecordingClient {
     pub(super) client: Arc<dyn WriteClient>,
     pub(super) set: Set,

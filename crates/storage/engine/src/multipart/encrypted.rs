@@ -102,8 +102,8 @@ fn assemble_with(
     Ok(made)
 }
 
-/// Decrypts the checksum in the result of a completion, which may be a stored one.
-/// Without the customer's key, the result of an SSE-C upload has no checksum.
+/// Decrypts the checksum in a completion's response, also in a response that was stored for
+/// retries. Without the customer's key, the response for an SSE-C upload has no checksum.
 pub(super) async fn reveal_answer(
     keys: &KeyRing,
     at: &UploadLocator,

@@ -53,14 +53,14 @@ pub(crate) struct UploadRecord {
     /// In a bucket with versions: the register that the object is or was written to, 16 bytes.
     #[prost(bytes = "bytes", tag = "11")]
     pub(crate) version: Bytes,
-    /// `Completing`, in a bucket with versions: the operation that is sent to the register
-    /// `version`, 16 bytes.
+    /// `Completing`: the operation that is sent to the register `version`, 16 bytes. It is set only
+    /// in the cases that the module `destination` describes.
     #[prost(bytes = "bytes", tag = "12")]
     pub(crate) object_operation: Bytes,
     /// The wrapped key of an encrypted upload.
     #[prost(message, optional, tag = "20")]
     pub(crate) envelope: Option<Envelope>,
-    /// The completion key of an unfinished SSE-C upload without a checksum algorithm.
+    /// `ObjectKey::completion_key`, for an unfinished SSE-C upload without a checksum algorithm.
     #[prost(bytes = "bytes", tag = "21")]
     pub(crate) completion_key: Bytes,
     /// Set if MinIO's replication created the upload.

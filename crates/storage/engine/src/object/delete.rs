@@ -128,8 +128,8 @@ impl Objects {
                 Some(id) => Some(register_of(set, stamp, &key, id).await?),
                 None => None,
             };
-            // `register_of` returns a foreign ID, one that another store assigned, unchanged if it
-            // finds no such version. That version is gone, and has no rank.
+            // If the ID is still foreign (assigned by another store), `register_of` has not found
+            // its version. That version is gone, and has no rank.
             if register.is_foreign() || anchor.is_some_and(VersionId::is_foreign) {
                 return Ok(None);
             }
@@ -245,7 +245,7 @@ impl Objects {
             set.write(live.stamp, key, to, draft).await?
         } else {
             let decide = |latest: Option<&Candidate>| {
-                // S3 fails the condition here, whereas a conditional PUT gets NoSuchKey.
+                // On a delete marker, S3 fails `If-Match`, whereas a PUT gets NoSuchKey.
                 let is_marker = latest.is_some_and(|it| it.entry.kind == EntryKind::DeleteMarker);
                 if is_marker && delete.conditions.if_match.is_some() {
                     return Err(StoreError::PreconditionFailed { condition: "If-Match" });

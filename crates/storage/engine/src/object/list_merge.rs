@@ -28,8 +28,8 @@ const FETCH_NAMES_MAX: usize = limits::PAGE_KEYS_MAX + 1;
 /// The most names to request in a listing with a delimiter, where many may be skipped.
 const FETCH_NAMES_ROLLUP_MAX: usize = 256;
 
-/// After this many delete markers, a page ends as soon as it may. Each costs about as much as a
-/// listed key, so this is the work of a few full pages.
+/// After this many delete markers, a page ends once it is full, or at once with `may_end_early`. A
+/// marker costs about as much as a listed key, so this is the work of a few full pages.
 pub(super) const MARKERS_MAX: usize = 4_000;
 
 /// How a scanned name encodes the object key, to which the prefix, delimiter and markers apply.
@@ -322,8 +322,8 @@ impl<T> Merger<T> {
     fn fetches(&self, smallest: Option<&Bytes>) -> Vec<ScanFetch> {
         let missing = self.query.limit - self.emitted() + 1;
         // The number of a page's names in one set deviates from the average by about its square
-        // root, so a margin of three times that avoids nearly all second rounds. A single set needs
-        // no such margin.
+        // root, so a margin of three times that avoids nearly all second rounds. No set has to
+        // supply more than `missing` names, so the margin beyond that is capped at an eighth.
         let share = missing.div_ceil(self.sources.len().max(1));
         let most =
             if self.query.delimiter.is_empty() { FETCH_NAMES_MAX } else { FETCH_NAMES_ROLLUP_MAX };

@@ -70,7 +70,7 @@ impl Overview {
     /// The current state of the cluster.
     #[dyn_async]
     pub async fn cluster(&self) -> ClusterView {
-        // An idle node learns of no membership change from refused requests, so query the drives.
+        // Query the drives, because an idle node gets no refusals that show membership changes.
         self.sets.fetch_memberships().await;
         let request = DriveRequest::Facts;
         let facts = self.sets.ask_every_drive(&request);

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | first pass, or a drive of the set went down, came back or was replaced | all records |
 //! | the records fit one page | all records |
-//! | otherwise | new records; a sweep also reads the next page, and more while repairs succeed |
+//! | otherwise | new records; every few passes also the next page, and more while repairs succeed |
 
 use std::time::Duration;
 
@@ -19,8 +19,8 @@ use tokio::time::Instant;
 
 use crate::{drives::SetDrives, task};
 
-/// The most failed repairs of one drive that a sweep retries. The others wait until the walk over
-/// all records reaches them again.
+/// The most failed repairs of one drive that a sweep (see `workers`) retries. The others wait until
+/// the walk over all records reaches them again.
 const FAILED_MAX: usize = 64;
 
 /// What the healer remembers of one drive's repair records between passes.

@@ -96,8 +96,8 @@ impl EntryRepair<'_> {
         self.install_with_evidence(Evidence::QuorumRead, holders, lacking).await
     }
 
-    /// Restores an entry that is known not to be a purged delete, with all its parts, and settles
-    /// it. `whole` are the drives that lack nothing.
+    /// Restores an entry with all its parts, and settles it. The caller or an operator has decided
+    /// that the entry was not deleted. `whole` are the drives that lack nothing.
     pub(super) async fn restore_verified(
         &self,
         whole: HolderMask,
@@ -152,7 +152,7 @@ impl EntryRepair<'_> {
             // lost while an Install is in flight.
             return self.rewrite_register().await;
         }
-        // An installed entry is settled, and the resolver would then not store its event.
+        // Store the event now, because Install settles the entry, and the resolver then skips it.
         ensure_event(self.set, self.register.scope, &self.register.route.key, self.candidate)
             .await?;
         // Most returning drives have their shard or need none, so try without restoring first.

@@ -32,7 +32,7 @@ const TURN_POLL: Duration = Duration::from_millis(5);
 const PAUSE_POLL: Duration = Duration::from_millis(200);
 
 /// Repairs that have fallen behind their rate limit may catch up by this much time. Otherwise small
-/// registers could not reach the rate, because a timer can fire later than one of them takes.
+/// repairs could not reach the rate, because a timer's delay can exceed the wait between them.
 const CATCH_UP_MICROS: u64 = 100_000;
 
 /// While there are clients, the number of large bodies that are restored at once is divided by

@@ -77,8 +77,8 @@ impl WorkItem<'_> {
         let seal = OperationId::draw(self.set.drives.random.as_ref());
         let target = Target::Version(self.item.version);
         match self.set.resolve(self.scope, &route, target, ResolveMode::Sweep(seal)).await {
-            // A part of an upload that is no longer in progress is left to the upload's completion,
-            // or to the cleanup that follows it.
+            // If a part's upload no longer accepts parts, the part is left to the upload's
+            // completion, or to the cleanup that follows it.
             Err(StoreError::UploadNotOpen) => Ok(ItemOutcome::Later),
             outcome => outcome.map(|_| ItemOutcome::Done),
         }

@@ -55,8 +55,8 @@ pub(crate) fn stale(reason: impl Into<String>) -> StoreError {
     StoreError::StaleReplica { reason: reason.into() }
 }
 
-/// Fails if a tombstone that is newer than the sender's read may have been purged
-/// (INV-REPLICA-3). MinIO is exempt, because it cannot split a slow body into parts.
+/// Fails if a Holdfast sender's read is so old that a newer tombstone may have been purged
+/// (INV-REPLICA-3). MinIO is exempt, because it cannot split a slow body to meet the time limit.
 pub(crate) fn check_age(sender: ReplicaSender, now_micros: u64) -> Result<(), StoreError> {
     let ReplicaSender::Holdfast { read_micros } = sender else { return Ok(()) };
     let seconds = read_micros.abs_diff(now_micros) / 1_000_000;
@@ -145,8 +145,8 @@ pub(crate) fn stored_meta(replica: &Replica, mut received: ObjectMeta) -> Object
     }
 }
 
-/// Gives an object without a retention the bucket's default, as a change that directly follows
-/// its creation. An import and a standby keep exact copies.
+/// Gives an object without a retention the bucket's default, as a change that directly follows its
+/// creation. Imports and standby sites get no default, because they keep exact copies.
 pub(crate) fn add_default_retention(replica: &Replica, live: &LiveBucket, meta: &mut ObjectMeta) {
     let texts = &live.settings.texts;
     if replica.sender != ReplicaSender::Importer

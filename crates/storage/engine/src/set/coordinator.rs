@@ -453,8 +453,8 @@ impl<M: Machine> QuorumCoordinator<M> {
         Step::Wait
     }
 
-    /// The next node's replies. Returns `None` if the outstanding drives count as down, and the set
-    /// can write without them. It waits for busy drives, because a retry only adds to their work.
+    /// The next node's replies. Returns `None` once [`Self::waits_for_stuck`] is true. Drives that
+    /// are only busy are waited for, because a retry would add to their work.
     async fn next_unless_stuck(&mut self) -> Option<(u32, Vec<(u8, DriveResult)>)> {
         let drives = self.drives().clone();
         let late_at = task::after(drives.deadline(Wait::Stuck));
@@ -548,8 +548,8 @@ where
     M::Outcome: Send,
 {
     /// Settles the chosen entry, at once if all drives have replied. Otherwise a task waits for the
-    /// stragglers, for at most `settle_without` so that readers are not delayed. Drives that reply
-    /// later get repair records.
+    /// stragglers, for at most `settle_without` so that readers are not delayed. For drives that
+    /// reply later than that, the holders keep repair records.
     pub(crate) fn settle(self) {
         self.settle_written(None);
     }
@@ -591,8 +591,8 @@ where
             let _room = room;
             self.hear_stragglers(spare).await;
             self.note();
-            // Shards in flight to even later drives use memory, so keep the permit until they
-            // reply.
+            // Shards in flight to drives that still have not replied use memory, so keep the permit
+            // until those drives reply.
             while self.rounds.calls.next().await.is_some() {}
         });
     }

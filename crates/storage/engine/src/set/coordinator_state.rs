@@ -34,7 +34,7 @@ pub(super) struct BallotState {
     /// When the current ballot was picked, in microseconds on the monotonic clock.
     drawn_at: u64,
     /// How far ahead of the clock the next ballot is picked, so that it is still the newest after
-    /// its destination was recorded.
+    /// the delay that `WriteClient::record_destination` causes before the Accept.
     lead_micros: u32,
     /// Whether any ballot so far had to be far ahead of the clock. Requests then carry this flag,
     /// so that drives accept the ballot (INV-REG-7).

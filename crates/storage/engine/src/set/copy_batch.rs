@@ -47,7 +47,7 @@ struct KeyQueue {
     members: usize,
 }
 
-/// One coordinator's membership in the batches of its key.
+/// One coordinator's part in the batches of its key.
 pub(super) struct BatchedWrite {
     may_share: bool,
     member: Option<Member>,

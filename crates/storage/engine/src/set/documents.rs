@@ -28,7 +28,7 @@ impl Sets {
         self.seams.level.get()
     }
 
-    /// Fails unless the cluster has reached `level`. Only a failure costs a read.
+    /// Fails unless the cluster has reached `level`. Reads only if the cached level is too low.
     pub(crate) async fn require_level(
         &self,
         level: ClusterLevel,

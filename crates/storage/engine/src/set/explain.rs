@@ -28,10 +28,11 @@ impl<M: Machine> QuorumCoordinator<M> {
     }
 
     /// Returns the bucket stamp for a retry of a failed write, or `None` if it must not be retried.
-    /// As between two rounds, the write follows a newer set epoch, and follows a newer bucket epoch
-    /// if its client allows that (INV-BUCKET-5).
+    /// The retry uses the newest set epoch, and a newer bucket epoch if the write's client allows
+    /// that (INV-BUCKET-5). The same rules apply between the rounds of one attempt.
     pub(super) async fn retry_scope(&mut self, failure: Failure) -> Option<BucketStamp> {
-        // A seal needs no space, so only the next attempt shows whether the set is full.
+        // Skip this check for an overtaken write. It ended with a seal, which needs no space, so
+        // only the next attempt shows whether the set is full.
         let is_full = !matches!(failure, Failure::Overtaken) && self.lacks_space();
         if is_full || self.bucket.refused().is_some() {
             return None;

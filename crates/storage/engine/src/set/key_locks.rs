@@ -50,8 +50,8 @@ impl KeyLocks {
     }
 
     /// As [`Self::take`], but waits up to `most` while the lock keeps passing from one writer to
-    /// the next. Returns `None` earlier if no writer acquires it for `timeout`, as its holder is
-    /// stuck.
+    /// the next. Returns `None` earlier if the lock does not change hands within `timeout`, which
+    /// means that the writer that has it is stuck.
     pub(crate) async fn take_in_turn(
         &self,
         key: &RegisterKey,

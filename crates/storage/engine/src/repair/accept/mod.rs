@@ -39,7 +39,7 @@ use crate::{
 /// The first register after the objects, uploads and parts.
 const RECORDS: &[u8] = &[Keyspace::Bucket as u8];
 
-/// A step of the comparison returns after about this time.
+/// A `Records` or `Objects` step returns after about this time.
 const STEP_MICROS: u64 = 2_000_000;
 
 /// Keys that are reconciled at once.

@@ -92,7 +92,7 @@ impl Planner<'_> {
         let changes: BTreeSet<_> =
             drives.iter_mut().flat_map(|drive| std::mem::take(&mut drive.changes)).collect();
         // If any drive of the set still responds, it has these changes, so they are left out here.
-        // The comparison reports what is really lost.
+        // The steps that reconcile the drives report what is really lost.
         let changes = changes.into_iter().filter(|_| ranges.is_empty());
         let lost_keys = survey.lost_keys.into_iter().filter(|_| !lost.is_empty());
         let lost_keys: BTreeSet<_> = lost_keys.map(|it| it.named(&names)).collect();

@@ -45,7 +45,7 @@ struct RegisterWork {
     version: VersionId,
     /// The highest ballot that a drive has named in a refusal.
     floor: HybridTime,
-    /// The operations that the comparison has found.
+    /// The operations that the drives' indexes showed before the first attempt.
     listed: Vec<OperationId>,
     /// Operations that have too few shards of a part.
     incomplete: Vec<OperationId>,
@@ -197,7 +197,7 @@ impl Reconciliation<'_> {
         });
         let (passed, rest) = candidates.split_at(intact.unwrap_or(candidates.len()));
         let space = work.route.key.space;
-        // Skipping an entry is a loss only if it is settled or the comparison saw it. Any other is
+        // Skipping an entry is a loss only if it is settled or in `work.listed`. Any other entry is
         // a write in flight, which its client will finish or retry.
         let has_loss =
             passed.iter().any(|it| it.flagged || work.listed.contains(&it.entry.operation));

@@ -8,7 +8,7 @@
 //! 2. The drive opens the ranges. It voids its outdated records there, and accepts writes above its
 //!    floor.
 //! 3. The entries that the other drives hold in the ranges are settled and installed.
-//! 4. The proof compares the ranges again, with R other counting drives for every register.
+//! 4. The proof compares the ranges again, with min(R, n - 1) other counting drives for each key.
 //! 5. The drive counts for the ranges again.
 //!
 //! After a crash, the refill starts at step 1 if a range is still hidden, and otherwise at step 3.

@@ -54,8 +54,8 @@ use self::{
 
 use super::{quarantine::Quarantine, stamps::StampCache, throttle::Throttle};
 
-/// A node scans `Knobs::rebuilt_at_once` divided by this many ranges at once, which gives one scan
-/// for each core.
+/// `Knobs::rebuilt_at_once` divided by this is the number of ranges that a node scans at once. That
+/// gives one scan for each core.
 const REGISTERS_PER_SCAN: usize = 8;
 
 /// The rebuilds of a node's drives, and the operator's control of their speed.
@@ -76,8 +76,8 @@ struct Rebuild {
     drives: Vec<DriveId>,
     stamps: StampCache,
     progress: Arc<Mutex<RebuildProgress>>,
-    /// Whether this progress is published in the drives' views. It is not for a shared range, which
-    /// is only a part of the rebuild.
+    /// Whether this progress is published in the drives' views. False for the work on a shared
+    /// range, which is only a part of the rebuild.
     is_shown: bool,
 }
 
@@ -128,7 +128,7 @@ impl Rebuilds {
         self.throttle.pause(paused);
     }
 
-    /// Limits the bytes that this node restores. 0 removes the limit.
+    /// Limits the bytes per second that this node restores. 0 removes the limit.
     pub fn limit(&self, bytes_per_second: u64) {
         self.throttle.limit(bytes_per_second);
     }

@@ -37,7 +37,7 @@ const AGAIN: Duration = Duration::from_secs(2);
 /// The longest wait before a retry.
 const AGAIN_MAX: Duration = Duration::from_secs(60);
 
-/// A rebuild waits this many passes for the node's other drives, which may be about to join.
+/// A rebuild waits this many checks for the node's other drives, which may be about to join.
 const JOIN_PASSES_MAX: u32 = 5;
 
 /// Starts the rebuild of this node's drives in one set, or helps with another node's rebuild. Each

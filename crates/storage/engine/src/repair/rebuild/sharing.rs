@@ -1,8 +1,8 @@
 //! How all nodes of a set share the first two passes of a rebuild.
 //!
 //! The node with the new drives, the *owner*, stores a plan. The other nodes take its ranges,
-//! restore them and store their positions. The owner's link has to receive every restored shard, so
-//! the owner takes ranges only while no other node does.
+//! restore them and store their positions. The owner takes ranges only while no other node does,
+//! because that would add reads to its link, which already receives every restored shard.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

@@ -53,8 +53,8 @@ use super::{
     stamps::StampCache, throttle::Throttle,
 };
 
-/// How long a view of the cluster waits for a set's comparison record. It is less than the second
-/// that health checks wait for the view.
+/// How long a view of the cluster waits for a set's comparison record. It must be below 1 s, which
+/// is how long health checks wait for the view.
 const VIEW_WAIT: Duration = Duration::from_millis(750);
 
 /// This node's part in the comparisons of all sets.

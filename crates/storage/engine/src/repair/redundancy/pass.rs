@@ -34,7 +34,7 @@ use super::{
 /// How often the position is stored. A restart repeats about this much work.
 const SAVE_EVERY: Duration = Duration::from_secs(5);
 
-/// After a page without damage, the pass rests this many times as long as the page took.
+/// If nothing in a page was healed, the pass rests this many times as long as the page took.
 const REST_FACTOR: u32 = 4;
 
 /// The longest rest, for a page that waited for a hung drive.

@@ -23,7 +23,7 @@ pub(super) struct ShardSampler<'a> {
     set: &'a Set,
     /// Small shards are in the log and large ones in the volumes, so each kind has its own count.
     picked: [usize; 2],
-    /// By slot: the reads that showed whether the shard is intact, minus those that did not.
+    /// By slot: the reads that found the shard intact or corrupt, minus the reads that failed.
     balance: Vec<i64>,
 }
 

@@ -53,8 +53,8 @@ const VERSIONS_AT_ONCE: usize = 16;
 /// How many of those may have large bodies, each of which takes several stripes of memory.
 const LARGE_BODIES_AT_ONCE: usize = 4;
 
-/// A round starts only after all drives have been online for this many passes. A rolling restart
-/// stops its next node sooner than that, so it triggers no round.
+/// A round starts only after all drives have been online for this many runs of [`ReencodeJob`]. A
+/// rolling restart stops its next node sooner than that, so it triggers no round.
 const HEALTHY_PASSES_MIN: u32 = 3;
 
 /// The pause after a round that achieved nothing doubles up to this.
@@ -305,8 +305,8 @@ impl ReencodeJob {
         let count = reencoder.count(set, self.node).await.unwrap_or_default();
         let last = std::mem::replace(&mut self.last, count);
         if count.versions > 0 && set.drives.health.down_count() == 0 {
-            // The error can be ignored: if this read fails, each commit fails too and reports the
-            // cause.
+            // The error can be ignored: if this read fails, `NarrowVersion::commit` fails too and
+            // reports the cause.
             let _ = reencoder.is_backing_up().await;
         }
         let obstacle = reencoder.obstacle(set);

@@ -150,7 +150,7 @@ impl NarrowVersion<'_> {
             return Err(deferred("it is larger than 5 GiB; run `adminctl level raise`"));
         };
         // Clean up now, or the registers of the old parts would keep their bytes until the next
-        // sweep.
+        // periodic sweep of uploads (`multipart::cleanup`).
         for at in &earlier {
             log_leftovers(UploadParts { set, at }.clean_up().await);
         }
@@ -159,7 +159,7 @@ impl NarrowVersion<'_> {
 
     /// Stages some parts, commits them, and frees their registers. To *stage* a part is to store
     /// its new encoding as a part of an upload that has no register. After a crash at any point the
-    /// version is intact, and a sweep frees the registers.
+    /// version is intact, and `multipart::cleanup` frees the registers.
     async fn replace_batch(self, query: &ReadQuery, old: &Candidate) -> Result<bool, StoreError> {
         let Self { set, key, .. } = self;
         let sets = &self.reencoder.uploads.sets;
