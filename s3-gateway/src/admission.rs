@@ -187,8 +187,8 @@ impl RequestAdmission {
         (answer, AdmissionPermit::new(leaving, anonymous_permit))
     }
 
-    /// Waits for the request's turn. An HTTP/2 client starts sending its body meanwhile, so memory
-    /// for that is charged to `holder`, which is awaited only in this case.
+    /// Waits for the request's turn. An HTTP/2 client sends part of its body while it waits, and
+    /// that memory is charged to an account. `holder` yields the account, and is awaited only then.
     pub(crate) async fn turn(
         &self,
         parts: &Parts,

@@ -15,7 +15,7 @@ pub(crate) const REGION_DEFAULT: &str = "us-east-1";
 /// that each request gets its share of memory.
 pub(crate) const REQUESTS_MAX_DEFAULT: usize = 1024;
 
-/// The default memory for buffered request data: ten of the longest XML bodies at a time, or
+/// The default memory for buffered request data: several of the longest XML bodies at a time, or
 /// hundreds of typical ones.
 pub(crate) const HELD_BYTES_MAX_DEFAULT: usize = 256 << 20;
 

@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     /// A request target counts as plain only if rewriting would not change it. Each rejected target
-    /// differs from its rewritten form in another way.
+    /// shows a different reason for rewriting.
     #[test]
     fn only_a_target_that_needs_no_rewriting_is_plain() {
         let is_plain = |key, uri| Resource::of("b", key).is_plain_target(&Uri::from_static(uri));

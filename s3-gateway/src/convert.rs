@@ -143,7 +143,7 @@ impl KeyText {
     }
 }
 
-/// Escapes text for XML. Most text needs no escapes, and a check without branches is vectorized.
+/// Escapes text for XML. Most text needs no escapes, which a vectorized check finds out first.
 pub(crate) fn escape_xml(text: &str) -> Cow<'_, str> {
     let is_special = |byte: u8| (byte <= b'\'') | (byte == b'<') | (byte == b'>');
     let has_special = text.bytes().fold(false, |found, byte| found | is_special(byte));

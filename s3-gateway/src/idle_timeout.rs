@@ -74,8 +74,8 @@ mod tests {
 
     use super::*;
 
-    /// Goal: any number of pauses shorter than the limit are allowed, and a longer pause fails the
-    /// body. Method: a client that pauses, in tokio's virtual time.
+    /// Any number of pauses shorter than the limit are allowed, and a longer pause fails the body.
+    /// The client pauses in tokio's virtual time.
     #[tokio::test(start_paused = true)]
     async fn a_client_may_pause_and_not_fall_silent() {
         let (client, mut sent) = mpsc::channel::<Bytes>(1);

@@ -1,7 +1,7 @@
 //! Request counters for each bucket and operation.
 //!
-//! A bucket is tracked from its first successful request, so that guessed names use no memory,
-//! until it is deleted through this node.
+//! A bucket is tracked from its first successful request until it is deleted through this node.
+//! Requests for guessed names fail, and so use no memory.
 
 use std::{
     collections::{BTreeMap, HashMap},

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Upper bounds of the histograms' buckets in seconds. A last bucket takes all that is longer.
-/// They include all of MinIO's bounds, which are [`super::buckets::SECONDS_MAX`].
+/// Upper bounds of the histograms' buckets in seconds, including all of MinIO's bounds
+/// ([`super::buckets::SECONDS_MAX`]). An extra last bucket takes all longer times.
 pub const SECONDS_MAX: [f64; 17] = [
     0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.25, 0.5, 1.0, 2.0, 2.5, 5.0, 10.0, 30.0,
     60.0,

@@ -17,7 +17,7 @@ use std::{
 use holdfast_types::view::RequestView;
 use parking_lot::Mutex;
 
-/// The number of minutes that are kept.
+/// The number of minutes that are kept. Minutes without any request do not count.
 const MINUTES: usize = 15;
 
 /// The number of slowest requests that are kept for each minute.

@@ -44,8 +44,8 @@ pub struct KeptSetting {
 pub const POLICY: KeptSetting =
     KeptSetting { setting: names::POLICY, file: "policy.json", field: Some("policy") };
 
-/// All settings. Those that restrict access come before those that grant it. MinIO ignores the
-/// files that it does not know.
+/// All settings that are exported and imported. Those that restrict access come before those that
+/// grant it. MinIO ignores the files that it does not know.
 pub const KEPT: &[KeptSetting] = &[
     KeptSetting {
         setting: names::PUBLIC_ACCESS_BLOCK,

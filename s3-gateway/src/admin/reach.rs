@@ -77,8 +77,8 @@ impl<'a> UserReach<'a> {
         buckets.take(CANDIDATES_MAX).any(|bucket| self.may(action, bucket, "", &settings))
     }
 
-    /// Whether the sender may perform an action on some key below a prefix. An upload goes to the
-    /// directory itself, so subdirectories do not count for it.
+    /// Whether the sender may perform an action on some key below a prefix. For `s3:PutObject`,
+    /// only keys directly in that directory count, because an upload goes there.
     #[must_use]
     pub fn may_below(
         &self,

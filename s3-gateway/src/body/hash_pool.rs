@@ -10,8 +10,8 @@
 //!
 //! Hashing eight bodies together costs little more than hashing one. The pool therefore lets bytes
 //! wait, while their upload continues, until three quarters of the lanes can be filled. It serves a
-//! pressed body at once, however few others there are. A worker ends when too few of its lanes are
-//! in use and none is pressed, and returns the unhashed bytes to their bodies.
+//! pressed body at once, however few others there are. A worker ends when it has too few bodies and
+//! none of them is pressed. It then returns the unhashed bytes to their bodies.
 //!
 //! A body is hashed more slowly beside others than alone. While there are few bodies for the number
 //! of processors, each therefore gets its own worker.
@@ -221,7 +221,7 @@ struct HashPool {
     /// The number of bodies in the pool.
     bodies: AtomicUsize,
     workers_max: usize,
-    /// The number of lanes of a worker. One more would double the cost of a turn.
+    /// The most lanes of a worker. One more lane would double the cost of a turn.
     lanes_max: usize,
     /// Up to this many bodies have a worker each.
     lone_bodies_max: usize,
@@ -233,8 +233,8 @@ static POOL: LazyLock<HashPool> = LazyLock::new(|| {
     HashPool::for_machine(processors, Digester::at_once())
 });
 
-/// The maximum number of workers. Half of the processors are left for requests, however few lanes a
-/// worker has.
+/// The value of [`HashPool::workers_max`], which [`HashPool::shape`] may exceed. It is at most half
+/// of the processors, rounded up, so that the rest are left for requests.
 fn workers(processors: usize, lanes: usize) -> usize {
     assert!(lanes > 0, "a worker hashes something");
     (processors * LANES_A_PROCESSOR).div_ceil(lanes).min(processors.div_ceil(2))

@@ -53,8 +53,8 @@ pub(crate) fn code_of(error: &StoreError) -> (&'static str, StatusCode) {
         StoreError::BelowQuorum { .. } | StoreError::Unknown { .. } | StoreError::Full { .. } => {
             ("ServiceUnavailable", S::SERVICE_UNAVAILABLE)
         }
-        // The engine retries on these errors itself and never returns them. A retry by the client
-        // would be safe.
+        // The engine retries on these errors itself, so they normally do not get here. A retry by
+        // the client is safe.
         StoreError::BucketChanged { .. }
         | StoreError::SetChanged { .. }
         | StoreError::UploadNotOpen => ("OperationAborted", S::CONFLICT),

@@ -20,7 +20,7 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{error::invalid, query};
 
-/// Several times the length of any known store's ETags.
+/// The longest ETag that is accepted: several times the length of any known store's ETags.
 const ETAG_BYTES_MAX: usize = 128;
 
 /// The length of an ETag that MinIO has encrypted, in hex.

@@ -44,9 +44,9 @@ pub(crate) struct RequestFacts {
     /// Known once the request is routed.
     operation: OnceLock<&'static str>,
     lifetime: Option<Lifetime>,
-    /// Shared by all decisions of the request, including those on copies of these facts.
+    /// The limit on policy evaluation steps, which all decisions and copies of these facts share.
     pub(crate) budget: Arc<Budget>,
-    /// The values of [`PARAMETERS`]. A policy can ask for them any number of times.
+    /// The values of [`PARAMETERS`], cached because a policy can test them any number of times.
     parameters: OnceLock<[Option<String>; PARAMETERS.len()]>,
     tags: OnceLock<Vec<(String, String)>>,
     upload: OnceLock<Box<ContinuedUpload>>,

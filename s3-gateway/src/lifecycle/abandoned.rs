@@ -27,7 +27,7 @@ impl AbandonedCounter {
         }))
     }
 
-    /// A fresh count for an operator; `None` until the first one is finished.
+    /// A recent count for an operator; `None` until the first one is finished.
     #[dyn_async]
     pub async fn look(&self) -> Option<AbandonedUploads> {
         self.0.look().await.map(Arc::unwrap_or_clone)

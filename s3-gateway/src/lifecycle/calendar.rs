@@ -93,8 +93,8 @@ mod tests {
         assert_eq!(Calendar::read(b"{").seen_at(1000, 10).closed_until, 1010);
     }
 
-    /// Goal: a clock jump pauses expiration for a day, and correcting the clock ends the pause at
-    /// once. Method: a sequence of checks, with their times in days.
+    /// A clock jump pauses expiration for a day, and correcting the clock ends the pause at once.
+    /// Each row has the day of a check, and whether expiration may run after it.
     #[test]
     fn a_jump_closes_it_for_a_day() {
         let mut calendar = Calendar::default();

@@ -353,9 +353,8 @@ mod tests {
 
     use super::{super::schedule::Neighbours, *};
 
-    /// Goal: a version that became current after the listing is kept. Method: create two delete
-    /// markers as versions, and run the due deletion of the older one with and without the newer
-    /// one.
+    /// A version that became current after the listing is kept. The test creates two delete markers
+    /// as versions. The older one is due, and is deleted only if the newer one still exists.
     #[tokio::test]
     async fn a_restored_version_is_not_deleted() {
         let clock: Arc<dyn Clock> = Arc::new(ManualClock::at(1_000_000));

@@ -49,7 +49,7 @@ pub(super) struct VersionFacts<'a> {
     pub(super) key: &'a [u8],
     pub(super) size: u64,
     pub(super) modified_micros: u64,
-    /// `None` if they were not listed, because no rule has tags.
+    /// `None` if the tags are not known. A listing omits them if no rule filters by tag.
     pub(super) tags: Option<&'a Tags>,
     pub(super) is_marker: bool,
 }

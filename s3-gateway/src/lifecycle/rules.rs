@@ -170,8 +170,8 @@ mod tests {
         check(&mut rules).map(|()| rules)
     }
 
-    /// Goal: rules that S3 refuses are refused with S3's error code, above all rules that would
-    /// delete more than intended. Method: introduce one fault at a time into a valid rule.
+    /// Rules that S3 refuses get S3's error code, above all rules that would delete more than
+    /// intended. Each case introduces one fault into a valid rule.
     #[test]
     fn faults_are_refused() {
         let good = "<Rule><ID>a</ID><Filter><Prefix>tmp/</Prefix></Filter><Status>Enabled</Status>\
@@ -233,8 +233,8 @@ mod tests {
         assert!(checked("").is_err() && checked(&"<Rule/>".repeat(2)).is_err());
     }
 
-    /// Goal: actions for versions are validated, and `DelMarkerExpiration` is rejected with a
-    /// filter that cannot select a delete marker. Method: a table.
+    /// Actions for versions are validated, and `DelMarkerExpiration` is rejected with a filter that
+    /// cannot select a delete marker.
     #[test]
     fn actions_for_versions_are_checked() {
         let noncurrent = |inner: &str| {
@@ -273,8 +273,8 @@ mod tests {
         }
     }
 
-    /// Goal: every rule gets a unique ID. Method: rules without an ID, beside a rule that already
-    /// has the first ID that would be generated.
+    /// Every rule gets a unique ID, even if another rule already has the first ID that would be
+    /// generated.
     #[test]
     fn rules_have_ids() {
         let rule = |id: &str| {

@@ -258,12 +258,12 @@ mod tests {
 
     const THREE_DAYS: &str = "<Expiration><Days>3</Days></Expiration>";
 
-    /// Goal: an object expires exactly when S3 says that it does. Method: S3's own example, the
+    /// An object expires exactly when S3 says that it does. The cases are S3's own example, the
     /// largest number of days, a date, and a disabled rule.
     #[test]
     fn days_end_at_midnight() {
         let rules = schedule(&rule("", THREE_DAYS));
-        // Created at 10:30 and kept for three days, the object expires at the following midnight.
+        // The object is created at 10:30 on day 100, so it expires at midnight after day 103.
         let object = object("k", 100 * DAY + 10 * HOUR + HOUR / 2);
         assert!(!is_due(&rules, &object, 104 * DAY - 1) && is_due(&rules, &object, 104 * DAY));
         assert_eq!(rules.end_of(&object), Some((104 * DAY, "")));
@@ -276,8 +276,8 @@ mod tests {
         assert!(!is_due(&schedule(&off), &object, 999 * DAY));
     }
 
-    /// Goal: a rule deletes only the objects that its filter selects. Method: each condition, alone
-    /// and combined, with objects that meet it and objects that narrowly miss it.
+    /// A rule deletes only the objects that its filter selects. Each condition is tested alone and
+    /// combined, with objects that meet it and objects that narrowly miss it.
     #[test]
     fn filters_keep_what_they_do_not_name() {
         let tagged = Tags::from([("a".into(), "1".into()), ("b".into(), "2".into())]);
@@ -313,8 +313,8 @@ mod tests {
         }
     }
 
-    /// Goal: the work for `x-amz-expiration` does not grow with the number of rules. Method: 1,000
-    /// rules that differ in one way; the rules that a lookup visits are counted.
+    /// The work for `x-amz-expiration` does not grow with the number of rules. The test counts how
+    /// many of 1,000 similar rules a lookup visits.
     #[test]
     fn a_lookup_visits_few_of_a_thousand_rules() {
         let filters: [(fn(u32) -> String, u64); 4] = [
@@ -334,8 +334,8 @@ mod tests {
         }
     }
 
-    /// Goal: only rules for uploads abort uploads, and each part of the bucket is listed once.
-    /// Method: nested prefixes, with rules of several kinds.
+    /// Only rules for uploads abort uploads, and each part of the bucket is listed only once, even
+    /// if the rules' prefixes are nested.
     #[test]
     fn uploads_have_rules_of_their_own() {
         let abort = "<AbortIncompleteMultipartUpload><DaysAfterInitiation>2</DaysAfterInitiation>\

@@ -228,8 +228,8 @@ impl ExpiryRound {
 mod tests {
     use super::*;
 
-    /// Goal: in each round, each bucket is assigned to exactly one node, and not to the same node
-    /// as in the previous round.
+    /// In each round, each bucket is assigned to exactly one node, and not to the same node as in
+    /// the previous round.
     #[test]
     fn nodes_take_turns() {
         let names = ["c:9000", "a:9000", "b:9000"].map(str::to_owned);

@@ -108,8 +108,8 @@ impl RequestAuthorizationHook {
         }
     }
 
-    /// Fails if the bucket's default encryption has changed since it decided whether and how the
-    /// body is encrypted.
+    /// Fails if the body's encryption was chosen from the bucket's default encryption, and that
+    /// default has changed since.
     fn check_default_encryption(
         &self,
         bucket: &str,
@@ -131,8 +131,8 @@ impl RequestAuthorizationHook {
         let gives = asked.first().is_some_and(|asked| {
             asked.bucket == bucket && ACTIONS_THAT_SET_ACLS.contains(&asked.action)
         });
-        // The other site is exempt, because a standby must also store ACLs that were set before the
-        // bucket began to block them.
+        // The other site of a primary and standby pair is exempt, because a standby must also store
+        // ACLs that were set before the bucket began to block them.
         if !gives || self.authority.caller.is_site() {
             return Ok(());
         }

@@ -30,7 +30,7 @@ use crate::{
 /// S3 returns at most 10,000 buckets in a page.
 const BUCKETS_PAGE_MAX: usize = 10_000;
 
-/// Longer than every region's name.
+/// The longest location constraint that is accepted. Every region's name is shorter.
 const LOCATION_BYTES_MAX: usize = 64;
 
 /// Reserved, because MinIO's clients use paths below `/minio/` for other APIs. A bucket of this

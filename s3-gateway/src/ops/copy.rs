@@ -185,9 +185,9 @@ async fn tags(gateway: &Gateway, directive: Option<&TaggingDirective>) -> S3Resu
 mod tests {
     use super::*;
 
-    /// Goal: an error about a copy's source refers to the source. For example, a source of 5.4 GB
-    /// must not be reported as a body that is too large. Method: the errors whose usual meaning
-    /// does not fit a source.
+    /// An error about a copy's source refers to the source. For example, a source of 5.4 GB must
+    /// not be reported as a body that is too large. The test covers errors whose usual meaning does
+    /// not fit a source.
     #[test]
     fn errors_of_sources_speak_of_sources() {
         let large = source_error(StoreError::EntityTooLarge);

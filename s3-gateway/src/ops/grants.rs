@@ -233,8 +233,8 @@ mod tests {
         }
     }
 
-    /// Goal: grants that are equivalent to a canned ACL are parsed as that ACL, and all other
-    /// grants are refused. Method: headers of each kind.
+    /// Grant headers that are equivalent to a canned ACL are parsed as that ACL, and all other
+    /// grants are refused.
     #[test]
     fn grants_in_headers() {
         let (all, signers) =
@@ -266,8 +266,8 @@ mod tests {
         }
     }
 
-    /// Goal: the grants that are shown for an ACL can be sent back, and yield the same ACL. Method:
-    /// a round trip of every canned ACL, and then a document without grants.
+    /// The grants that are shown for a canned ACL can be sent back, and yield the same ACL. A
+    /// document without grants is refused.
     #[test]
     fn lists_come_back_as_they_went() {
         let owner = Owner { id: Some("alice".to_owned()), display_name: None };

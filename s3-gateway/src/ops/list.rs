@@ -277,8 +277,8 @@ pub(crate) async fn versions(
     list.list.with_attributes |= with_digests;
     let mut page = gateway.store.list_versions(list).await.map_err(s3_error)?;
     if with_digests && gateway.authority.caller.is_site() {
-        // Hide SSE-C objects from the other site. A former primary has the only copy of such
-        // objects, and a repair would remove them because the other site lacks them.
+        // Hide SSE-C objects from the other site of a pair. They are not replicated, so a former
+        // primary has the only copy, and a repair from the other site would remove it.
         page.versions.retain(|row| !row.object.has_customer_key());
     }
     if asked.with_attributes {

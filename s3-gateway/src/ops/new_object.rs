@@ -25,8 +25,8 @@ pub(crate) async fn attributes(
     Ok(attributes)
 }
 
-/// The owner of a new object. Only the other site may name an owner in its request, because no
-/// other sender has the same users as this cluster.
+/// The owner of a new object. Only the other site of a primary and standby pair may name an owner
+/// in its request, because no other sender has the same users as this cluster.
 pub(super) async fn owner(gateway: &Gateway) -> S3Result<Option<String>> {
     match gateway.authority.caller.is_site() {
         true => replica::owner(&gateway.authority.facts.headers),

@@ -35,8 +35,8 @@ impl RequestAuthorizer {
         Ok(Some(unique_user_name(&name, made)))
     }
 
-    /// The lasting name of the sender of a new object, if the sender is a guest and the bucket does
-    /// not enforce its own ownership.
+    /// The lasting name of the sender of a new object, if the sender is a guest and the bucket is
+    /// not set to `BucketOwnerEnforced`.
     pub(crate) async fn writer(&self) -> Result<Option<String>, StoreError> {
         let (Some(sender), Some(asked)) = (self.initiator().await?, self.asked.first()) else {
             return Ok(None);

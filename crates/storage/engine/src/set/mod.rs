@@ -16,7 +16,7 @@
 //! | `draft`, `staged` | the content of a write; the same content encoded for its drives |
 //! | `settler` | sending Settle for chosen operations |
 //! | `spare_shards` | the shards of a chosen write for restarted drives that refused its ballot |
-//! | `thin` | encoding a version again that a client is about to see without a spare shard |
+//! | `thin` | encoding a thin version again before a client sees it |
 //! | `notes` | the notes that drafts get for notifications and replication |
 //! | `owed` | storing the event of an entry before it is settled |
 //! | `census` | counting the shards of a version on all drives |
@@ -203,8 +203,8 @@ impl Set {
         self.look_among(query, false, None).await
     }
 
-    /// As [`Self::read_with_inline`], for a version that a client will see (INV-QUORUM-3). The
-    /// caller knows whether the bucket has versions. Drives do not send the `known` entry again.
+    /// As [`Self::read_with_inline`], for a version that a client will see (INV-QUORUM-3).
+    /// `has_versions` says if the bucket has versions. Drives do not send the `known` entry again.
     pub(crate) async fn read_for_client(
         &self,
         query: &ReadQuery,

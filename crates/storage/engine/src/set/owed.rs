@@ -39,7 +39,7 @@ pub(crate) trait EventRecorder: Send + Sync {
         entry: &Entry,
     ) -> Result<(), StoreError>;
 
-    /// The writes whose events are about to come.
+    /// The count of writes in flight that will each record an event.
     fn expected(&self) -> &ExpectedEvents;
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct ExpectedEvents {
 pub(super) struct ExpectedEvent<'a>(&'a ExpectedEvents);
 
 impl ExpectedEvents {
-    /// Waits until no such write is in flight.
+    /// Waits until no write with a note is in flight.
     pub(crate) async fn arrived(&self) {
         let none_left = self.none_left.notified();
         if self.writes.load(SeqCst) > 0 {

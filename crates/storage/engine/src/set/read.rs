@@ -75,8 +75,8 @@ impl KeyLookup<'_> {
         Box::pin(self.run_thoroughly()).await
     }
 
-    /// An open entry cannot be resolved while its writer is replacing the shards of a lost node, or
-    /// while other writers keep outbidding the reader. Both end soon, so the read is retried.
+    /// Retries for a while if an open entry cannot be resolved. That happens briefly while its
+    /// writer replaces the shards of an offline node, or while other writers outbid the reader.
     async fn run_thoroughly(self) -> Result<Option<FoundValue>, StoreError> {
         let drives = &self.set.drives;
         let mut pause = drives.knobs.young_writer;

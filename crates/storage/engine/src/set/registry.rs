@@ -182,7 +182,7 @@ impl Sets {
         self.home.read().set()
     }
 
-    /// Ends a move of the registry whose other side is one of the `lost` sets, and returns the set
+    /// Ends a move of the registry to or from one of the abandoned sets in `lost`. Returns the set
     /// that has the registry.
     pub(crate) async fn detach_registry(&self, lost: &[SetIndex]) -> Result<SetIndex, StoreError> {
         let mut home = self.home.read().clone();

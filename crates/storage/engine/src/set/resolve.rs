@@ -56,8 +56,8 @@ impl Resolving<'_> {
                 }
                 let checked = coordinator.check_bucket();
                 coordinator.settle();
-                // Background work continues under any stamp, but a reader was authorized for the
-                // old one.
+                // Background work continues if the bucket's stamp has changed. A read fails,
+                // because its client was authorized under the old stamp.
                 if matches!(self.reach, ResolveMode::Open) {
                     checked?;
                 }

@@ -33,7 +33,7 @@ use super::{Set, digests::HeardPages, draft::ScanResult};
 /// The number of skipped names that are read concurrently. Their requests share messages.
 const READS_AT_ONCE: usize = 256;
 
-/// Shorter pages are fetched in full: digests would save less than a second round costs.
+/// Shorter pages are fetched in full, because their digests save too little to risk another round.
 const DIGEST_KEYS_MIN: usize = 64;
 
 /// How a scan treats entries that the pages show as open.

@@ -44,7 +44,7 @@ pub(crate) struct RegistryHome {
     pub(crate) record_at: SetIndex,
     /// The epoch of the registry's stamp.
     pub(crate) epoch: u64,
-    /// One range, whose map is the index of the registry's set.
+    /// A single range of all keys. Its map number is the index of the set that stores the registry.
     pub(crate) ownership: Ownership,
 }
 
@@ -128,7 +128,7 @@ impl Sets {
         self.seams.nodes.extend_to(&merged.nodes, &**connect);
         self.known.replace(self.launch(Arc::new(merged)));
         if is_newer {
-            // The cached set may be retired, and then no drive would refuse its stamp.
+            // Check the cached location here, because no drive of a retired set refuses its stamp.
             let mut home = self.home.write();
             let is_active = |set| self.layout().state_of(set) == Some(PoolState::Active);
             if registry != known.registry || !is_active(home.record_at) || !is_active(home.set()) {

@@ -1,7 +1,7 @@
 //! Sends Settle for chosen operations, which the set's actor collects into batches.
 //!
-//! A lost Settle costs only a resolution: the drives keep the entry unsettled, and their node
-//! resolves it after `resolve_after`.
+//! If a Settle does not arrive, the drives keep the entry unsettled, and their node resolves it
+//! after `resolve_after`. That resolution is the only cost.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -45,7 +45,7 @@ pub(crate) async fn settle(drives: &Arc<SetDrives>, mut notes: Vec<Chosen>) {
     }
 }
 
-/// Returns the newer stamps of live buckets that drives have named.
+/// Sends the Settles once. Returns the newer stamps of live buckets that drives put in refusals.
 async fn send(drives: &Arc<SetDrives>, notes: &[Chosen]) -> BTreeMap<BucketId, BucketStamp> {
     // Older releases cannot decode a `SettleBatch`, and level 5 excludes them (INV-LEVEL-2).
     let requests = match drives.level.get() >= ClusterLevel::INTEGRITY {

@@ -1,4 +1,4 @@
-//! [`ThinVersion`]: gives a version spare shards while only its `k_v` holders are online.
+//! [`ThinVersion`]: adds spare shards to a version whose online shards are just enough to read it.
 //!
 //! The offline drives may hold the version too. It may then have been acknowledged, so reads must
 //! return it. But if those drives do not hold it, the failure of one holder would destroy a version
@@ -25,10 +25,10 @@ use super::{
     update::Updating,
 };
 
-/// A larger body would delay a HEAD or a listing for too long.
+/// The largest body that is encoded again. A larger one would delay a HEAD or a listing too long.
 const BODY_BYTES_MAX: u64 = 256 << 20;
 
-/// The writer of a younger entry is probably about to settle it, or to encode it again itself.
+/// How long a reader leaves an entry to its writer, which is likely to settle or re-encode it.
 const WRITER_TIME: Duration = Duration::from_millis(500);
 
 /// A [thin](Candidate::is_thin) version of an object.
@@ -111,7 +111,7 @@ impl<'a> ThinVersion<'a> {
         Ok(())
     }
 
-    /// Writes a revision with the same stored bytes, metadata and order.
+    /// Writes a revision with the same stored bytes, order and metadata, but without the note.
     async fn encode_again(self, query: &ReadQuery, found: FoundValue) -> Result<(), StoreError> {
         let Self { set, scope, key, .. } = self;
         ensure_event(set, scope, key, &found.candidate).await?;

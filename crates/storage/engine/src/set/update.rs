@@ -268,8 +268,8 @@ impl Updating<'_, IndexedDecider<'_>> {
                 Pause::Done(outcome) => return Ok((outcome, coordinator)),
                 Pause::Evaluate(current) => current,
             };
-            // A changed bucket is authorized again only when an entry is sent. Before that, a
-            // change fails the request.
+            // If the bucket has changed, the request can be authorized again only once it has an
+            // entry to send. Before that, the change fails the request.
             if coordinator.staged.is_none() {
                 coordinator.check_bucket()?;
             }
@@ -321,8 +321,8 @@ impl<'a> Drafts<'a> {
         self.cause.note(error, coordinator.is_outdated())
     }
 
-    /// Encodes a decided draft. If the same operation is decided again, it keeps its shape even if
-    /// `k_v` has changed meanwhile, because drives may hold shards from the earlier attempt.
+    /// Encodes a decided draft. An operation that is decided again keeps its shape even if other
+    /// drives are up now, because drives may hold shards from the earlier attempt.
     async fn stage(&mut self, draft: Draft, answer: usize) -> Result<Arc<Staged>, StoreError> {
         let is_same = self.answers.write(draft.operation, answer);
         if let Some(staged) = self.staged.as_ref().filter(|_| is_same) {

@@ -1,6 +1,6 @@
 //! Scans all versions of the objects of one set, by key and newest first. A page may end within a
-//! key. Drives store `null` before all other versions, so the scan moves it to the position that
-//! its order gives it.
+//! key. A version's *rank* is its position among those of its key. Drives store the `null` version
+//! first, so the scan derives its rank from its entry's order.
 
 use bytes::Bytes;
 use holdfast_engine_api::StoreError;
@@ -30,7 +30,7 @@ pub(crate) struct VersionScanResult {
     pub(crate) next: Option<ScanPosition>,
 }
 
-/// The ranks that a page covers of one key.
+/// The range of one key's ranks that a page covers.
 #[derive(Clone, Copy)]
 struct Ranks {
     from: VersionId,

@@ -46,8 +46,8 @@ use super::{
 /// other write retries.
 const OVERTAKEN_PAUSE: Duration = Duration::from_millis(500);
 
-/// If a key's lock does not change hands for [`Wait::Stuck`] plus this time, its holder's drives
-/// are probably offline. A waiting write then proceeds without the lock, and risks being outbid.
+/// If a key's lock does not change hands for [`Wait::Stuck`] plus this time, its owner probably
+/// waits for offline drives. A waiting write then skips the lock, and risks being outbid.
 const LOCK_SLACK: Duration = Duration::from_secs(1);
 
 /// How long a write without traces waits for its key's lock while the queue moves. It is short
@@ -61,10 +61,11 @@ pub(super) async fn pause(attempt: u32) {
     }
 }
 
-/// The limit on an overtaken write's wait before it is doubled: about a round trip with its flush.
+/// The base of the wait limit in [`back_off`]: about one round trip with its flush.
 const OVERTAKEN_BACKOFF_MICROS: u64 = 4_000;
 
-/// Waits for a random time that doubles with each attempt, so that the writers of a key take turns.
+/// Waits for a random time, so that a key's writers take turns. The limit doubles with each
+/// attempt, up to the seventh.
 pub(super) async fn back_off(drives: &SetDrives, attempt: u32) {
     let most = OVERTAKEN_BACKOFF_MICROS << attempt.min(7);
     tokio::time::sleep(Duration::from_micros(drives.random.next_u64() % most)).await;
@@ -282,16 +283,16 @@ impl<'a> Writing<'a> {
         }
     }
 
-    /// Whether to give up on a feed record whose outcome cannot be determined. Such a record may be
-    /// stored twice, and storing it again is faster than finding out whether it was stored.
+    /// Whether to give up on a feed record whose outcome cannot be determined. A duplicate record
+    /// is allowed, and storing it again is faster than finding out whether it was stored.
     fn yields_to_duplicate(&self, draft: &Draft) -> bool {
         self.cause.was_undetermined
             && self.route.key.space == Keyspace::Feed
             && draft.kind == EntryKind::Put
     }
 
-    /// Drives that missed the start of an upload refuse its parts, and the healer may take longer
-    /// than a write can wait. If the upload is still open, this writes it to all online drives.
+    /// Writes the register of a multipart upload to all online drives, if the upload still takes
+    /// parts. Drives that missed its start refuse its parts, and the healer may be too slow.
     async fn heal_upload(&self, operation: OperationId) -> Result<(), StoreError> {
         let Some(guard) = self.route.guard_of(operation) else { return Ok(()) };
         let upload = self.set.read(self.scope, &guard.key, Some(VersionId::NULL)).await?;
