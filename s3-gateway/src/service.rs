@@ -193,8 +193,8 @@ impl GatewayService {
     }
 
     /// Whether the sender of a request without a query may perform `action` on a key. The request
-    /// is not executed. The result distinguishes "forbidden" from "missing", which a response may
-    /// not.
+    /// is not executed. Unlike the status of an S3 response, the result does not depend on whether
+    /// the object exists.
     ///
     /// # Errors
     /// When the signature is invalid or the store does not respond.
@@ -303,7 +303,7 @@ impl GatewayService {
             .await
     }
 
-    /// Whether versioning was ever enabled for the bucket of a request in progress.
+    /// Whether the bucket of a request in progress has versioning enabled or suspended.
     async fn has_versions(&self, request_info: &RequestInfo) -> bool {
         let Some(bucket) = request_info.resource.get().and_then(|named| named.bucket()) else {
             return false;

@@ -82,8 +82,8 @@ pub(crate) async fn put(
     Ok(Encrypting(gateway).respond(output, info.meta.envelope()))
 }
 
-/// Writes a small body, which was prepared with cached bucket settings. Retries once if it turns
-/// out that the default encryption has changed, or that the bucket was recreated.
+/// Writes a small object. `put` was built from cached bucket settings, so the write is retried once
+/// if the default encryption has changed or the bucket was recreated.
 async fn put_small(
     gateway: &Gateway,
     mut put: api::PutObject,

@@ -128,7 +128,7 @@ pub(crate) async fn head(
 }
 
 /// Calls [`read_with_if_range`], then authorizes the request for the object that was actually
-/// found, and announces the read.
+/// found, and emits the read's notification event.
 async fn read_validated<R>(
     gateway: &Gateway,
     get: api::GetObject,

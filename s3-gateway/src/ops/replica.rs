@@ -99,8 +99,8 @@ pub(super) async fn lists_digests(gateway: &Gateway, bucket: &str) -> S3Result<b
 pub(super) async fn trial(gateway: &Gateway, bucket: &str) -> S3Error {
     let mut response = match gateway.store.settings(bucket).await {
         Ok(_) => invalid(CHECK_PASSED, "replication is allowed; this trial stored nothing"),
-        // The bucket refuses the write, but the caller has the permission, so it still gets the
-        // cluster and bucket IDs. They let it detect that the destination is its own bucket.
+        // The bucket refuses the write, but the caller has the permission and still gets the
+        // cluster and bucket IDs. A sender uses them to detect that it would replicate to itself.
         Err(closed @ StoreError::InvalidBucketState { .. }) => s3_error(closed),
         Err(error) => return s3_error(error),
     };

@@ -22,7 +22,7 @@ use crate::{
 pub const LOSSES: &str = "x-amz-holdfast-losses";
 
 /// Describes a version or delete marker, except for its content headers, user metadata, checksum
-/// and encryption. `read_micros` is a time before `meta` was read.
+/// and encryption. `read_micros` is the time at which the sender began to read `meta`.
 #[must_use]
 pub fn of_version(
     meta: &ObjectMeta,

@@ -43,7 +43,7 @@ pub(crate) async fn put(
 }
 
 impl Gateway {
-    /// Whether versioning was ever enabled for a bucket, by its newest settings.
+    /// Whether the bucket's newest settings have versioning enabled or suspended.
     pub(crate) async fn has_versions(&self, bucket: &str) -> S3Result<bool> {
         let settings = self.store.newest_settings(bucket).await.map_err(s3_error)?;
         Ok(settings.versioning() != Versioning::Unversioned)

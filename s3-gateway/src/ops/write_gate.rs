@@ -31,8 +31,8 @@ pub(super) fn check(
     let replicates = authority.asked.first().is_some_and(RequiredAction::replicates);
     let mut asked = authority.asked.iter().chain(decided);
     let changes = asked.any(|one| one.changes_object() && one.bucket == bucket);
-    // Replica writes from the other site need no check here, because that site is authorized only
-    // for the buckets of its standby.
+    // Replica writes from the other site need no check here, because `identity::site::access`
+    // already restricts that site to standby buckets.
     if !(replicates || changes) || (replicates && authority.caller.is_site()) {
         return Ok(());
     }

@@ -106,9 +106,9 @@ impl FormBody {
         }
     }
 
-    /// Like [`Self::has_more`]. Anything but CRLF or `--` after a boundary is an error. In that
-    /// case the boundary text may be part of the file's data, although RFC 2046 forbids that, and
-    /// ending the file there would truncate it.
+    /// Like [`Self::has_more`]. Anything but CRLF or `--` after a boundary is an error, because the
+    /// boundary text may then be part of the file's data, although RFC 2046 forbids that. Ending
+    /// the file there would truncate it.
     pub(super) fn poll_more(
         &mut self,
         context: &mut Context<'_>,

@@ -77,7 +77,7 @@ impl FormPolicy {
             .map_err(|error| format!("Invalid JSON. {error}"))?;
         let expiration = &document.expiration;
         let expires = OffsetDateTime::parse(expiration, &Rfc3339).ok();
-        // RFC 3339 allows a space there, S3 does not.
+        // RFC 3339 allows a space between the date and the time, but S3 does not.
         let expires = expires.filter(|_| expiration.as_bytes().get(10) == Some(&b'T'));
         let expires =
             expires.ok_or_else(|| format!("Invalid 'expiration' value: '{expiration}'"))?;

@@ -116,7 +116,7 @@ mod tests {
     const ACCESS_KEY: &str = "AKIAIOSFODNN7EXAMPLE";
     const SECRET: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
 
-    /// The policy of the S3 API's "Example: Browser-based upload using HTTP POST", whose lines end with CRLF.
+    /// The policy of the S3 API's "Example: Browser-based upload using HTTP POST", with CRLF.
     fn published() -> String {
         let lines = [
             r#"{ "expiration": "2015-12-30T12:00:00.000Z","#,

@@ -49,7 +49,7 @@ struct AllowedNames {
 const HARMLESS: [&str; 22] = [
     "x-amz-api-version",
     "x-amz-bucket-namespace",
-    // This header matters only to operations that could break a retention, and they read it.
+    // Only operations that could break a retention need this header, and they read it themselves.
     "x-amz-bypass-governance-retention",
     "x-amz-cf-id",
     "x-amz-checksum-mode",

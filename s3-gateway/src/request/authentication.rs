@@ -347,7 +347,7 @@ fn check_life(day: &str, expires: &str, now: i64) -> S3Result<()> {
         return bad("X-Amz-Expires should be a number".to_owned());
     };
     if seconds > PRESIGNED_SECONDS_MAX {
-        // Clients' tests expect 403 here, and 400 above.
+        // Clients' tests expect 403 for a lifetime that is too long, and 400 for a non-number.
         let message = format!(
             "X-Amz-Expires must be less than a week (in seconds); that is, the given X-Amz-Expires must be less \
              than {PRESIGNED_SECONDS_MAX} seconds"

@@ -340,8 +340,8 @@ fn rewrite_error_body(request_info: &RequestInfo, answer: &mut Response<s3s::Bod
     *answer.body_mut() = written.into();
 }
 
-/// Writes an error as JSON, as MinIO does. The detail joins the message, because clients show
-/// nothing else.
+/// Writes an error as JSON, as MinIO does. The detail is appended to the message, because clients
+/// show only the message.
 fn write_minio_error(
     request_info: &RequestInfo,
     answer: &mut Response<s3s::Body>,

@@ -79,7 +79,7 @@ impl GatewayService {
         put.extensions.insert(facts);
         let access_key = signed.map(|signed| signed.access_key).unwrap_or_default();
         inner.authorizer.introduce(&request_info.activity, &caller, &access_key).await;
-        // The signed policy has already covered every field.
+        // All headers count as signed: the policy covered the fields, and `OWN` grants nothing.
         let covered = put.headers.keys().map(|name| name.as_str().to_owned()).collect();
         let (payload, signature) = (Payload::Plain, Signature(String::new()));
         let identity =

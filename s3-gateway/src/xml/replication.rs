@@ -120,7 +120,7 @@ fn read_rule((xml, number): (&XmlElement, usize)) -> S3Result<ReplicationRule> {
         id: xml.text_of("ID").to_owned(),
         is_enabled: status(Some(xml)).ok_or_else(|| missing("Status"))??,
         priority: priority.map_err(|_| missing("number as its Priority"))?,
-        // S3 replicates delete markers under a rule of the first format, which has no filter.
+        // S3 replicates delete markers by default if a rule has the old format, without `Filter`.
         delete_markers: option("DeleteMarkerReplication", xml.child("Filter").is_none())?,
         deletes: option("DeleteReplication", false)?,
         existing_objects: option("ExistingObjectReplication", false)?,

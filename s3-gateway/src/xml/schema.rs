@@ -268,7 +268,7 @@ pub(crate) fn check(xml: &[u8]) -> Result<(), StoreError> {
                     "CDATA is not supported; send plain text, escaped with &lt; and &amp;";
                 return Err(malformed(message));
             }
-            // The parser is back in the parent, which evidently contains elements.
+            // The parser is back in the parent, which has a child element and so must have no text.
             Ok(Event::End(_)) => {
                 inside = AllowedContent::Elements;
                 continue;

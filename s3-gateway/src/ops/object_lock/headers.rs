@@ -54,8 +54,8 @@ pub(crate) fn describe(lock: ObjectLock) -> Vec<(&'static str, String)> {
     headers
 }
 
-/// The gateway for a request that sets `lock` without headers, so that the `s3:object-lock-*`
-/// condition keys have its values.
+/// A gateway that authorizes the request as if `lock` had been sent in headers, so that the
+/// `s3:object-lock-*` condition keys see a lock that came in the body.
 pub(crate) fn setting(gateway: &Gateway, lock: ObjectLock) -> Gateway {
     let headers = describe(lock);
     let said: Vec<_> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();

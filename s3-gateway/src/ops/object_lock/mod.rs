@@ -82,8 +82,8 @@ async fn require_enabled(gateway: &Gateway, bucket: &str) -> S3Result<()> {
     // Another node may have enabled object lock a moment ago.
     let newest = gateway.store.newest_settings(bucket).await.map_err(s3_error)?;
     let Err(error) = BucketLock::required(&newest.texts) else { return Ok(()) };
-    // Authorize the request before it gets the error. `settings` does that, and the two lookups
-    // above do not.
+    // Only an authorized caller may learn that the bucket has no object lock. `settings` authorizes
+    // the request, whereas the two lookups above do not.
     gateway.store.settings(bucket).await.map_err(s3_error)?;
     Err(s3_error(error))
 }

@@ -77,7 +77,7 @@ pub struct LocalStartup {
     pub sizes: Arc<NodeSizes>,
     /// The cluster level that it writes to its drives.
     pub level: NodeLevel,
-    /// Records an admin request that another node has received. Returns whether to refuse it.
+    /// Records an admin request that another node has received. Returns whether it is a replay.
     pub witness: Box<dyn Fn(&str) -> bool + Send + Sync>,
     /// Produces this node's reports. It is set once the node serves.
     pub reports: OnceLock<ReportHandler>,
@@ -376,7 +376,7 @@ impl StartupNode {
         serde_json::from_slice(&document.ok_or("no response")?).map_err(|error| error.to_string())
     }
 
-    /// Step 1 of formatting.
+    /// Has the node store `document` as the proposed layout in its directories, without formatting.
     pub async fn propose(&self, document: &LayoutDocument) -> Result<(), String> {
         let outcome = match self {
             Self::Me(local) => local.propose(document.bytes.clone()).await,
@@ -385,7 +385,7 @@ impl StartupNode {
         outcome.map_err(|error| error.to_string())
     }
 
-    /// Step 2 of formatting.
+    /// Has the node format the directories that store `document` as their proposed layout.
     pub async fn commit(&self, document: &LayoutDocument) -> Result<(), String> {
         let outcome = match self {
             Self::Me(local) => local.commit(document.bytes.clone()).await,
@@ -463,8 +463,8 @@ async fn weigh_pools(
     Ok(document)
 }
 
-/// Carries out both steps of formatting, see [`crate::cluster::bootstrap`]. Returns the layout that
-/// the drives were formatted with.
+/// Has every node store the proposed layout and then format its drives (see
+/// [`crate::cluster::bootstrap`]). Returns the layout that the drives were formatted with.
 async fn form(
     members: &[StartupNode],
     levels: &LevelNodes,
@@ -482,8 +482,8 @@ async fn form(
     }
     let cluster = document.layout.cluster;
     tracing::info!(%cluster, "{}", new_cluster_message(&document.layout));
-    // Every node learns the level before any drive can open, so it stores the level before it is
-    // ready.
+    // Every node learns the level before any drive can open. A node can then store the level in the
+    // registry before it reports itself as ready.
     if let Err(why) = levels.mark_new_cluster(cluster).await {
         tracing::warn!("the new cluster does not start at the newest level: {why}");
     }

@@ -5,7 +5,7 @@
 //!
 //! 1. Every node reports its build and its connected peers. Nothing has changed yet.
 //! 2. Every node marks its open drives and refuses older peers. There is no way back from here.
-//! 3. The level is stored in the first set, which enables its features.
+//! 3. The level is stored in the registry, which enables the level's features.
 //!
 //! After a crash between steps 2 and 3, a node whose mark is above the stored level repeats the
 //! raise. A new cluster and a single node reach the newest level that way, too.

@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 use crate::cluster::peers::Peers;
 
 /// The link to a node whose address can change. Every request to that node's drives passes through
-/// the link, so it must be fast. The daemon therefore implements it, because this crate is
-/// optimised for size.
+/// the link, so it must be fast. This crate is optimised for size instead of speed, so the
+/// implementation is in the daemon.
 pub trait RedirectableNode: Node {
     /// The link to the newest address.
     fn current(&self) -> &Arc<RemoteNode>;

@@ -8,9 +8,9 @@
 //! DRIVE/uploads --take--> DRIVE/aside/buckets/uploads --bucket exists, settle--> removed
 //! ```
 //!
-//! Directories are removed only with rmdir(2), which fails for one that is not empty. A request
-//! survives a crash in `aside`, which a blank drive directory may contain. Requesting a bucket that
-//! already exists has no effect.
+//! Directories are removed only with rmdir(2), which fails for one that is not empty. Requests wait
+//! in `aside`, where they survive a crash and do not keep the drive's directory from counting as
+//! blank. Requesting a bucket that already exists has no effect.
 
 use std::{
     fs, io,

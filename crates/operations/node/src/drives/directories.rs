@@ -410,7 +410,7 @@ impl DriveDirectories {
         self.changing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Formats one directory in two steps:
+    /// Formats one directory, in this order:
     ///
     /// 1. Write the drive's files, with the identity last. A crash before that leaves the proposal,
     ///    and formatting is repeated.

@@ -170,8 +170,8 @@ mod tests {
     use crate::drives::local_storage::LocalStorage;
 
     /// Goal: a drive that is being formatted is never surveyed as `Remains`, which would keep its
-    /// node from starting. Method: one thread repeats and undoes the last two steps of formatting.
-    /// After each change, it waits until another thread has surveyed the directory twice.
+    /// node from starting. Method: one thread adds the identity and renames the proposal, then
+    /// undoes both, in a loop. It waits in each state until another thread has made two surveys.
     #[test]
     fn a_drive_that_is_being_formatted_is_never_taken_for_remains() {
         let dir = tempfile::tempdir().expect("a folder");

@@ -10,7 +10,7 @@ pub(crate) const QUARANTINE: &str = "quarantine";
 pub(crate) const LAYOUT: &str = "layout";
 /// A second copy, for a node whose only drive has a corrupt layout.
 pub(crate) const LAYOUT_COPY: &str = "manifest/layout";
-/// The proposed layout. A drive keeps it until it is formatted.
+/// The proposed layout. Formatting renames it to [`LAYOUT`].
 pub(crate) const PROPOSED: &str = "layout.proposed";
 
 /// The file that a speed test writes. It is unlinked right after it is created.

@@ -226,8 +226,8 @@ impl Incarnations {
         };
         let found: Vec<_> = own.iter().filter_map(find).collect();
         for (drive, count, ground) in &found {
-            // A failed marker is not worth a warning if the file system has several drives, because
-            // that setup was allowed, and all of its drives go missing together.
+            // Failing to write the marker is not worth a warning if several drives share the file
+            // system, because that setup was allowed, and those drives go missing together.
             let is_alone = found.iter().filter(|(.., it)| it.point == ground.point).count() == 1;
             if let Err(error) = write_mount_marker(ground)
                 && is_alone

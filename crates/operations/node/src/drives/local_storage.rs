@@ -185,7 +185,7 @@ impl Storage for LocalStorage {
     }
 }
 
-/// Records the empty directories in a drive, or in an otherwise blank directory, as new buckets.
+/// Records the empty directories in a drive or an otherwise blank directory as bucket requests.
 fn take_buckets(path: &str) -> Result<(), FatalError> {
     let is_drive = LocalStorage.has_drive(path);
     if !is_drive && !bucket_directories::has_only_bucket_requests(path) {

@@ -28,9 +28,9 @@
 //! A directory with files is accepted, unless a disk is expected there or it is on the file system
 //! of `/`.
 //!
-//! `--allow-root-disk` lifts every refusal but two: an empty directory where a disk is expected,
-//! and one that is not where the previous drive was. A store with only one directory needs no flag
-//! and gets a warning, unless a disk is expected there.
+//! `--allow-root-disk` lifts all of these refusals except two: an empty directory where a disk is
+//! expected, and one that is not where the previous drive was. A store with only one directory
+//! needs no flag and gets a warning, unless a disk is expected there.
 
 use std::{collections::HashMap, fs, os::unix::fs::MetadataExt, path::Path};
 

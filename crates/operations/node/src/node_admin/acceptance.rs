@@ -37,7 +37,7 @@ use crate::{
 const BUSY_WAIT: Duration = Duration::from_secs(20);
 const BUSY_POLL: Duration = Duration::from_millis(50);
 
-/// How long a node searches for the names of the keys that its drives give up.
+/// How long a node searches for the names of the keys that are lost with corrupt ranges.
 const SEARCH_TIME: Duration = Duration::from_secs(60);
 
 /// The most changes in one report, which must fit into one message between nodes.
@@ -215,7 +215,7 @@ impl DriveAcceptance {
     }
 }
 
-/// The keys that the only drive of a set gives up with its corrupt ranges. Blocks.
+/// The keys that are lost with the corrupt ranges of a set's only drive. Blocks.
 fn list_lost_keys(disk: &Arc<dyn Disk>, drive: DriveId, deadline: Instant) -> Vec<LossView> {
     let found = lost_keys(disk, drive, &|| Instant::now() > deadline);
     let registers = found.registers.iter().filter_map(|it| RegisterKey::decode_register(it).ok());

@@ -74,7 +74,7 @@ impl NodeAdmin {
         self.drives.seats().iter().any(|seat| seat.drive == Some(drive) && seat.serves)
     }
 
-    /// Waits until a drive stops serving, so that the next command's quorum warning counts it.
+    /// Waits until a drive stops serving, so that the next quorum warning counts it as offline.
     async fn wait_until_offline(&self, drive: DriveId) {
         let stopped = async {
             while self.serves(drive) {

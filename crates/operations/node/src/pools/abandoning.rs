@@ -1,6 +1,6 @@
 //! `pool abandon`: checks that a pool or an erasure set is dead, and reports what is lost with it.
-//! The engine then gives its keys to other sets. A set is *dead* if the drives that any node can
-//! reach are fewer than a read quorum.
+//! The engine then gives its keys to other sets. A set is *dead* if all nodes together reach fewer
+//! of its counting drives than a read quorum.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -24,7 +24,7 @@ use crate::{
 pub fn join(me: usize, nodes: &[NodeSurvey], document: LayoutDocument) -> BootstrapStep {
     let cluster = document.layout.cluster;
     let mine = std::slice::from_ref(&nodes[me]);
-    // A crash interrupted formatting. The node's drives are completed when they are opened.
+    // A proposal shows that a crash interrupted formatting, which opening the drives completes.
     let is_begun = proposals(mine).any(|proposed| proposed.layout.cluster == cluster);
     let has = |node: &&NodeSurvey| {
         let own = current_layout_on_drives(std::slice::from_ref(node)).ok().flatten();

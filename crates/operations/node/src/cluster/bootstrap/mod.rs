@@ -419,7 +419,7 @@ mod tests {
         refused_for(step(0, &[node(1, BLANK), fewer]), "different drives");
     }
 
-    /// Goal: after a crash in step 1, formatting continues with the same layout. Method: a proposal
+    /// Goal: a layout that was proposed before a crash is used for formatting. Method: a proposal
     /// on one drive of either node; then a proposal for other volumes, which is not reused.
     #[test]
     fn a_proposal_from_before_is_taken_up_again() {

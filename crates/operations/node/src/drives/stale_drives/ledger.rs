@@ -46,8 +46,8 @@ pub(super) struct MarkLedger {
 
 #[derive(Default)]
 struct DriveRecords {
-    /// The newest mark from the drive's own node. A third node cannot replace it, because that
-    /// could destroy the evidence before the drive's node has seen it.
+    /// The newest mark from the drive's own node. This mark may prove a rollback that the drive's
+    /// node has not learned of yet, so a mark from a third node never replaces it.
     stored: Option<Mark>,
     /// The newest mark from any node.
     heard: Option<Mark>,
