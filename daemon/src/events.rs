@@ -68,7 +68,7 @@ impl EventMonitor {
         waiting.chain(idle).collect()
     }
 
-    /// The problems of notifications and of the site worker, each with its fix.
+    /// The problems of notifications and of the worker for a standby site, each with its fix.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let failing = self.targets().into_iter().filter(|view| !view.error.is_empty());
         let failing = failing.map(|EventTargetView { name, error, .. }| {

@@ -13,7 +13,7 @@ use holdfast_services::NodeSecret;
 use crate::config::{Config, kms::NamedKey};
 
 /// Keys are unwrapped again this many times within their lifetime in the cache, so that a short
-/// outage of the KMS goes unnoticed.
+/// outage of the KMS goes unnoticed. `key_settings` clamps the resulting interval.
 const REFRESHES: u32 = 12;
 
 /// The pause between attempts to move the key ring off an old cluster secret.

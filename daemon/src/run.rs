@@ -137,7 +137,7 @@ struct Running {
     members: Arc<ClusterNodes>,
     engine: Arc<Engine>,
     level: Arc<LevelKeeper>,
-    /// The drive directories in which empty subdirectories may request buckets.
+    /// The drive directories whose empty subdirectories may become buckets at startup.
     asking: Vec<String>,
 }
 
@@ -331,8 +331,8 @@ impl Process {
     }
 
     /// Plans the layout of a new cluster with these volumes. If they cannot form one, the error is
-    /// normally fatal. It is returned as the inner error instead if the volumes may be an existing
-    /// cluster's list of drives, which has grown since the cluster was formed.
+    /// normally fatal. But the volumes may list the drives of an existing cluster that has grown
+    /// and needs no plan. If that is possible, the error is returned as the inner error instead.
     fn plan_cluster(
         &self,
         pools: &[PoolSpec],

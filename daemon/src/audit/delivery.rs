@@ -13,7 +13,7 @@ use super::queue::AuditQueue;
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// The pause while there are no requests. Such a round only shows that the worker runs.
+/// The pause between idle rounds, which only show that the worker is still running.
 pub(super) const IDLE_PAUSE: Duration = Duration::from_secs(5);
 
 /// The reason why documents were not delivered.

@@ -62,8 +62,8 @@ impl Receiver for LogFile {
     }
 }
 
-/// Appends `lines` to the file that is at `path` now, and returns that file. After an error, the
-/// file contains none of the lines.
+/// Appends `lines` to the file that is at `path` now, and returns that file. If the write fails,
+/// the file is truncated to its previous length where possible.
 fn append(path: &Path, file: Option<File>, lines: &[u8]) -> io::Result<File> {
     let named = fs::metadata(path).ok().as_ref().map(identity);
     let is_named = |file: &File| file.metadata().is_ok_and(|own| Some(identity(&own)) == named);

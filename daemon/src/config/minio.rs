@@ -39,7 +39,7 @@ const SECRETS: &str = "/run/secrets";
 /// MinIO's default certificates directory, relative to the home directory.
 const HOME_CERTS: &str = ".minio/certs";
 
-/// Settings whose translation alone does not make a node look for MinIO's certificates and buckets.
+/// Settings that do not count for [`Translated::is_used`], even if they come from MinIO's.
 const INCIDENTAL: [&str; 10] = [
     "CONSOLE_ADDRESS",
     "CONSOLE_URL",

@@ -138,7 +138,7 @@ pub struct Config {
     pub provision: provision::ProvisionSettings,
     /// The model hub's bucket; `None` when the hub is off.
     pub hub_bucket: Option<String>,
-    /// `None` when pull-through is off.
+    /// The hub from which missing models are fetched; `None` when pull-through is off.
     pub hub_upstream: Option<hub::HubUpstream>,
     /// The proxies that are trusted to report their clients' addresses.
     pub trusted_proxies: TrustedProxies,
@@ -158,8 +158,8 @@ pub struct Config {
     pub outbound_cas: TrustedCas,
     /// The factor by which tests scale drive sizes down ([`holdfast_node::system::sizing`]).
     pub scale: u32,
-    /// Whether MinIO's settings are in use. Among other things, empty directories on a drive then
-    /// request buckets ([`holdfast_node::drives::bucket_directories`]).
+    /// Whether MinIO's settings are in use. Among other things, a single node then creates a bucket
+    /// for each empty directory on a drive ([`holdfast_node::drives::bucket_directories`]).
     pub is_for_minio: bool,
     /// The program's commit, or empty. `main` sets it, so that simulated runs do not depend on it.
     pub commit: &'static str,

@@ -2,7 +2,7 @@
 
 use holdfast_node::failure::FatalError;
 
-/// Longer than every region's name.
+/// The length limit of a region name, which exceeds that of every real region.
 const REGION_BYTES_MAX: usize = 64;
 
 /// Checks a region name, which appears in headers, XML and signatures.

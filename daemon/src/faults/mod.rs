@@ -13,7 +13,7 @@
 //! | `delay-links-PID` | round trips on the connections that the process dials take 5 ms longer |
 //! | `panic-workers-PID` | every round of a background worker panics |
 //! | `count-PID` | the [`Counter`]s run; afterwards, `count-PID.json` has their totals |
-//! | `slow-SECTION-PID` | while the counters run, each pass through the section sleeps 1 ms |
+//! | `slow-SECTION-PID` | while counters run, that section (`SLOWED_SECTIONS`) takes 1 ms longer |
 
 mod delay;
 mod disk;

@@ -8,10 +8,10 @@
 //! | `/minio/v2/metrics/node`, `/minio/v2/metrics/resource` | this node and its drives |
 //! | `/minio/v2/metrics/bucket` | the requests of all nodes and the usage, by bucket |
 //!
-//! A scrape reads memory and `/proc`, and queries each drive of the cluster for the status that
-//! `adminctl` shows. It waits at most [`TIMEOUT`] for any of them, and causes no device I/O.
-//! Objects are counted in the background, every few minutes while MinIO's pages are being scraped
-//! ([`holdfast_services::usage`]). Abandoned uploads are also counted in the background.
+//! A scrape reads memory and `/proc`, and queries each drive of the cluster for its status. It may
+//! also read the bucket list, a move's status and the key ring. Each wait is limited, usually to
+//! [`TIMEOUT`]. Objects are counted in the background, every few minutes while MinIO's pages are
+//! being scraped ([`holdfast_services::usage`]). Abandoned uploads are counted there too.
 
 mod access;
 mod cluster;

@@ -1,9 +1,9 @@
 //! Tells the container image's health check (`packaging/healthy`) which URL to request.
 //!
 //! The address may come from a flag, a variable or a file, so the check cannot work it out. The
-//! container may have no writable file system, and the check may not read the descriptors of a
-//! process of another user. The node therefore puts the URL into the name of an abstract Unix
-//! socket, which every process can list in `/proc/net/unix`. Nothing is read from the socket.
+//! container may have no writable file system, and the check is not permitted to read the
+//! descriptors of another user's process. The node therefore puts the URL into the name of an
+//! abstract Unix socket, which every process can list in `/proc/net/unix`. Nothing is read from it.
 
 use std::{
     fs, io,

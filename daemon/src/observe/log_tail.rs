@@ -32,7 +32,7 @@ impl TailEvents {
         }
     }
 
-    /// The lines after the first `seen`, except those that were already evicted.
+    /// The retained lines, oldest first. `seen` is the value of `added` at the caller's last read.
     fn after(&self, seen: usize) -> Vec<String> {
         let known = self.events.len().saturating_sub(self.added - seen);
         self.events.iter().skip(known).cloned().collect()
@@ -61,8 +61,8 @@ pub fn lines() -> Vec<String> {
     lines_after(0).0
 }
 
-/// Skips the first `seen` lines that were ever logged, and returns the rest, oldest first. Also
-/// returns the value of `seen` for the next call.
+/// Returns the retained lines that are new since an earlier call, oldest first, and the total
+/// number of lines logged so far. Pass that total as `seen` to the next call, and 0 to the first.
 #[must_use]
 pub(crate) fn lines_after(seen: usize) -> (Vec<String>, usize) {
     let tail = TAIL.lock();

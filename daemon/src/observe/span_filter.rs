@@ -85,7 +85,7 @@ impl<S: Subscriber> Subscriber for SpanFilter<S> {
 
     #[expect(unsafe_code, reason = "the trait's method is; it only asks the subscriber within")]
     unsafe fn downcast_raw(&self, id: TypeId) -> Option<*const ()> {
-        // SAFETY: the caller's promise is passed on as it is.
+        // SAFETY: this only forwards the call to the inner subscriber, which has the same contract.
         unsafe { self.0.downcast_raw(id) }
     }
 }

@@ -152,8 +152,8 @@ fn traces<S>(provider: &SdkTracerProvider) -> impl Layer<S> + use<S>
 where
     S: Subscriber + for<'span> LookupSpan<'span>,
 {
-    // Spans of other crates are excluded, because one between two of ours would hide the parent
-    // from its child. [`SpanFilter`] decides which of our spans are created.
+    // Spans of other crates are excluded. If such a span lay between two of ours, our child span
+    // would not find its parent. [`SpanFilter`] decides which of our spans are created.
     let ours = filter_fn(is_ours).with_max_level_hint(LevelFilter::INFO);
     tracing_opentelemetry::layer()
         .with_tracer(provider.tracer("holdfast"))

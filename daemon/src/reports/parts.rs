@@ -147,7 +147,7 @@ impl NodeParts {
         one(async move { Ok(engine.membership.serving_drives().await) })
     }
 
-    /// The drives that a step of `adminctl drive accept` reports.
+    /// Runs a step of `adminctl drive accept` on this node, and reports a document for each drive.
     pub(super) fn accept_drives(&self, order: AcceptNodeCommand) -> ReportStream {
         let admin = self.admin.clone();
         let documents = async move {

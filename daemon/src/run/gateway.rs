@@ -143,7 +143,7 @@ impl Process {
         }
     }
 
-    /// Starts this node's lifecycle jobs, and lets it take over the jobs of others.
+    /// Starts this node's lifecycle jobs, and lets it take over the jobs of other nodes.
     fn start_jobs(&self, config: &GatewayConfig, services: &Services, turns: BucketAssignment) {
         let day = config.lifecycle_day;
         let activity = config.activity.clone();

@@ -25,7 +25,7 @@ use super::{
 /// JSON. Earlier releases stored the setting's value in it, and check only that it exists.
 const FINISHED_DOCUMENT: &str = "minio-import";
 
-/// The time between two checks for an operator's `finish`.
+/// The time between two checks of whether an operator has run `adminctl import finish`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(PartialEq, Eq)]

@@ -57,7 +57,7 @@ impl Process {
         running.router.set_importing(false);
         running.check_secret().await;
         if let Some(problem) = running.router.secret_problem() {
-            // Without READY=1, systemd could time out and stop the node during the recovery.
+            // Without READY=1, systemd could stop the node while an operator recovers the secret.
             self.tell(&format!("READY=1\nSTATUS=not ready: {problem}"));
             return Ok(());
         }

@@ -54,8 +54,8 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The grace period of a dismissed connection, for requests and data that are already in flight.
 const DISMISS_GRACE: Duration = Duration::from_secs(4);
 
-/// When a limit is reached, one in this many of the items that it counts is freed at once, because
-/// choosing the connections to close scans the whole list.
+/// When a limit is reached, enough connections are closed to free the limit divided by this. They
+/// are closed in batches, because choosing them scans all connections.
 const FREED_SHARE: usize = 64;
 
 /// The limit on connections with an incomplete request head, or an incomplete HTTP/2 frame outside

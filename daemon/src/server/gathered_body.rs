@@ -12,7 +12,7 @@ use std::{
 use bytes::{Buf, Bytes};
 use http_body::{Body, Frame, SizeHint};
 
-/// A stripe has at most this many blocks.
+/// The most pieces in one buffer, which is the most blocks that a stripe has.
 const PIECES_MAX: usize = 16;
 
 /// A body whose ready pieces are joined without a copy.
@@ -27,7 +27,7 @@ pub(super) struct GatheredBody<B: Body> {
 }
 
 impl<B: Body> GatheredBody<B> {
-    /// Joins pieces of equal size up to `limit_bytes`.
+    /// Joins pieces for as long as another one of the last piece's size fits into `limit_bytes`.
     pub(super) const fn new(body: B, limit_bytes: usize) -> Self {
         Self { body, limit_bytes, has_waited: false, held: None }
     }

@@ -39,8 +39,8 @@ use crate::{
     },
 };
 
-/// The limit on a request's headers. S3 allows 8 KiB of headers, which fits this many metadata
-/// headers with one-byte values.
+/// The limit on the number of a request's headers. S3 allows 8 KiB of headers, which is enough for
+/// this many metadata headers with one-byte values.
 const HEADERS_MAX: usize = 512;
 
 /// How long connections have to complete their requests at shutdown.

@@ -74,8 +74,8 @@ mod tests {
 
     use super::*;
 
-    /// One set with a word for each node (`n0`, `n1`, ...) and a letter for each of its drives:
-    /// healthy, offline or rebuilding.
+    /// Builds a cluster of one set. `nodes` has a word for each node (`n0`, `n1`, ...), with a
+    /// letter for each of its drives: `h` for healthy, `o` for offline and `r` for rebuilding.
     fn cluster(nodes: &str) -> ClusterView {
         let mut view = ClusterView::default();
         for (index, drives) in nodes.split(' ').enumerate() {

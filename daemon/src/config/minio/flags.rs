@@ -20,7 +20,7 @@ const SAME: [(&str, &str); 4] = [
 const SETTINGS_DIR: [&str; 2] = ["--config-dir", "-C"];
 
 /// The flags that have no effect here, with whether they take a value and the reason. `--config` is
-/// not listed, because its file names the drives and a node must not start without those.
+/// left out so that it is refused on the command line, because its file names the drives.
 const OTHERS: [(&[&str], bool, &str); 6] = [
     (
         &["--quiet", "--json", "--anonymous"],

@@ -102,10 +102,10 @@ impl DriveInventory {
         None
     }
 
-    /// The slot for a directory that the layout does not know. The candidates are the missing
-    /// drives that were last on its node, except those whose slots `missing_at` gives to a known
-    /// directory. The node's empty unknown directories get the candidates in the order of their
-    /// paths.
+    /// The slot for a directory that the layout does not know. The eligible slots are those of the
+    /// missing drives that were last on the directory's node, except the slots that `missing_at`
+    /// gives to a known directory. The node's empty unknown directories get these slots in the
+    /// order of their paths.
     fn missing_beside<'a>(
         &self,
         free: DirectoryPath<'_>,

@@ -76,8 +76,8 @@ pub struct History {
     pub(crate) troubles: BTreeMap<usize, String>,
     /// The last logged warnings about drives that would fail together.
     pub(crate) advice: Vec<String>,
-    /// New drives that have a slot but could not be formatted. They never existed, so a retry can
-    /// reuse the ID and needs no new set epoch.
+    /// New drives that have a slot but could not be formatted. Such a drive has never stored
+    /// anything, so a retry can reuse its ID and needs no new set epoch.
     pub(crate) unformatted_drives: BTreeSet<DriveId>,
 }
 

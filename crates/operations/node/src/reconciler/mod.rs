@@ -71,8 +71,8 @@ const ASK_WAIT: Duration = Duration::from_secs(2);
 /// The time that peers have to report their open counts. It is short, because the round waits.
 const COMPARE_WAIT: Duration = Duration::from_secs(1);
 
-/// How long a seat waits for a node that does not respond, which may be gone for good. It is longer
-/// than nodes that are switched on together need to start.
+/// How long a seat waits for a node that does not respond, which may be gone for good. Nodes that
+/// are switched on together all start within this time.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// A drive that bad sectors have kept closed for this long is replaced, if all other drives of its
@@ -111,8 +111,8 @@ pub struct Reconciler {
     pub is_ready: Box<dyn Fn() -> bool + Send + Sync>,
     /// Restarts the process when the disks of another cluster are mounted late.
     pub end_orders: ExitRequests,
-    /// Starts a round as soon as the layout changes, because the next start of the node reads the
-    /// layout from the drives' files.
+    /// Starts a round as soon as the layout changes. The round writes the new layout to the drives,
+    /// from which the node reads it at its next start.
     pub layout_changes: watch::Receiver<u64>,
     /// The state from earlier rounds.
     pub history: History,
@@ -336,8 +336,8 @@ impl Reconciler {
         }
     }
 
-    /// Treats a drive as amnesic if bad sectors have kept it closed for long and its set can spare
-    /// it.
+    /// Treats a drive as amnesic if bad sectors have kept it closed for `UNREAD_MAX` and its set
+    /// can spare it.
     async fn expire_unreadable_drive(&mut self, at: usize, seat: &mut SeatReport, layout: &Layout) {
         let timeout = UNREAD_MAX / self.sizes.current().machine.scale.clamp(1, 60);
         if self.history.unread_for(at, seat.trouble, Instant::now()) < timeout {

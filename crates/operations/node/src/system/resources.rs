@@ -12,7 +12,7 @@ const GROUPS: &str = "/sys/fs/cgroup";
 /// The memory that is assumed if the system does not report it.
 const MEMORY_UNKNOWN: u64 = 2 << 30;
 
-/// A lower limit is ignored as malformed, because no node can run in less memory.
+/// A memory limit below this is ignored as malformed, because no node can run in less memory.
 const LIMIT_BYTES_MIN: u64 = 64 << 20;
 
 /// Memory that the process may use, and where the limit comes from.
@@ -74,7 +74,7 @@ fn limit(groups: &str, read: &dyn Fn(&str) -> Option<String>) -> Option<u64> {
             limits.extend(found.filter_map(|text| text.trim().parse::<u64>().ok()));
         }
     }
-    // For no limit, cgroup v1 reports 2^63 minus a page, which exceeds the machine's memory.
+    // For no limit, cgroup v1 reports 2^63 minus a page. The caller discards that value.
     limits.into_iter().filter(|limit| *limit >= LIMIT_BYTES_MIN).min()
 }
 

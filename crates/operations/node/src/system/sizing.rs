@@ -151,7 +151,7 @@ impl TransferSizes {
     /// The sizes for a node with this much memory.
     pub const fn of(memory_bytes: u64) -> Self {
         let sizes = if memory_bytes >= 16 * GIB { Self::LARGE } else { Self::SMALL };
-        // Large buffers take about 1 MiB for a connection, and so 1/32 of the memory at most.
+        // Large buffers take about 1 MiB per connection, so this limits them to 1/32 of the memory.
         Self { large_connections: (memory_bytes / (32 * MIB)) as usize, ..sizes }
     }
 
@@ -341,8 +341,8 @@ impl DriveSizes {
         let grain = (whole >> 16).next_power_of_two();
         let volume = (whole >> 9).next_power_of_two().clamp(GIB, 32 * GIB);
         let reserve = (whole >> 10).clamp(256 * MIB, 16 * GIB);
-        // Shrink the sizes for a drive below 1 GiB, because the usual files and reserve would fill
-        // a drive of 512 MiB. An unknown capacity is 0.
+        // Shrink the sizes for a drive of 512 MiB or less, because the usual files and reserve
+        // would fill it. An unknown capacity is 0, and shrinks nothing.
         let divisor = GIB.checked_div(capacity).unwrap_or(1).next_power_of_two().max(scale);
         let memtable = grain.clamp(32 * MIB, 256 * MIB) / divisor;
         let memtable = memtable.min(memory / (2 * MEMTABLE_FACTOR)).max(128 * KIB);
