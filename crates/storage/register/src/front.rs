@@ -48,7 +48,7 @@ impl KeyExtent {
 }
 
 impl KeyState {
-    /// The reply of a drive that has all registers of the key in this state.
+    /// Builds a drive's reply from this state, which must contain all registers of the key.
     #[must_use]
     pub fn answer(
         &self,

@@ -1,5 +1,7 @@
-//! What `adminctl drive accept` reads from and records in a drive's directory. The loss itself is
-//! accepted by opening the drive with [`DriveOptions::accepts_loss`](crate::DriveOptions).
+//! Support for `adminctl drive accept`, which puts an amnesic drive back into use despite its lost
+//! writes. This module finds out what was lost, and records that the command is in progress. The
+//! loss itself is accepted by opening the drive with
+//! [`DriveOptions::accepts_loss`](crate::DriveOptions).
 
 mod lost_keys;
 

@@ -1,12 +1,13 @@
-//! [`Prefetched`]: what was read from the base for one request without the drive's lock. Either the
-//! caller reads it in advance, or an I/O thread does after a decision found it [`Missing`]. It is
-//! not kept for later requests, because their hits in the block cache cost less than keeping
-//! decoded values.
+//! [`Prefetched`]: data that was read for one request without the drive's lock. It comes from the
+//! *base*, the sorted runs and the index below the memtables. Either the caller reads the data in
+//! advance, or an I/O thread reads it after an attempt to evaluate the request found it
+//! [`Missing`]. The data is not kept for later requests, because their hits in the block cache cost
+//! less than keeping decoded values.
 //!
-//! Everything in it comes from one *generation* of the base. A generation ends when a flushed
-//! memtable becomes part of the base, or the corrupt ranges change. Only then can the base's value
-//! of a key change without a memtable covering that key. Results of an earlier generation are
-//! dropped (INV-SEARCH-1).
+//! All of the data comes from one *generation* of the base. A generation ends when a flushed
+//! memtable becomes part of the base, or the corrupt ranges change. Within a generation, the base's
+//! value of a key can change only if a memtable has that key too, and so hides the base's value.
+//! Results of an earlier generation are dropped (INV-SEARCH-1).
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -29,7 +30,8 @@ pub struct Prefetched {
     pages: BTreeMap<(Bytes, Option<Bytes>, Depth), Arc<DecodedPage>>,
     /// The start and end of a range, and its first page.
     digested: Option<Box<(Bytes, Option<Bytes>, DigestedPage)>>,
-    /// The deleted keys that earlier attempts have read and cached. Later attempts jump over them.
+    /// The number of deleted keys that earlier attempts have read and cached. Later attempts skip
+    /// these keys.
     pub(crate) deleted_cached: usize,
 }
 
@@ -162,7 +164,8 @@ impl Prefetched {
     }
 }
 
-/// Reads a page that may pass `budgets` times as many removed keys as an ordinary one.
+/// Reads a page with up to `budgets` scans. One scan stops after skipping a limited number of
+/// removed keys, and the next one continues from there.
 fn scan_within(
     base: &dyn Base,
     start: &[u8],

@@ -37,7 +37,7 @@ pub(crate) struct Restored {
 }
 
 impl Restored {
-    /// The restored `shard`, as the request to its drive refers to it.
+    /// The restored `shard`, in the form that an Accept or an Install carries.
     pub(crate) fn source(&self, shard: u8) -> Option<ShardSource> {
         self.sources.get(&shard).cloned()
     }

@@ -180,7 +180,7 @@ impl Buckets {
         self.live(name).await
     }
 
-    /// Checks the registry at most once a second, as [`Self::newest`] does. Between checks, or if
+    /// As [`Self::newest`], but checks the registry at most once a second. Between checks, or if
     /// the registry cannot be read, this falls back to [`Self::live`].
     pub(crate) async fn recent(&self, name: &str) -> Result<LiveBucket, StoreError> {
         let now = self.sets.now_micros();

@@ -42,7 +42,7 @@ pub(super) enum EntryFate {
 /// The highest settled entry of a register. All masks are by shard.
 pub(super) struct EntryCopies {
     pub(super) head: Candidate,
-    /// The drives that replied and count.
+    /// The counting drives that replied.
     pub(super) seen: HolderMask,
     /// The drives that the entry's Settle recorded as holders. There are repair records for the
     /// others.
@@ -131,11 +131,11 @@ impl EntryCopies {
         Ok(Some((copies, fate)))
     }
 
-    /// Whether a drive that is being rebuilt must not get the entry, because it may be deleted.
+    /// Whether a rebuild must leave the entry out, because it may have been deleted.
     ///
-    /// The entry may be deleted if there are R witnesses. The replaced drive can no longer be a
-    /// witness, so a single witness is also enough if it is recorded as a holder and fewer than R
-    /// drives have the entry. A drive that only missed the write is not recorded as a holder.
+    /// That is the case if there are R witnesses. The replaced drive can no longer be a witness, so
+    /// a single witness is also enough if it is recorded as a holder and fewer than R drives have
+    /// the entry. A drive that only missed the write is not recorded as a holder.
     pub(super) fn is_unfit_for_rebuild(&self, quorum: Quorum) -> bool {
         let has_few_holders = self.head.holders.count() < quorum.read();
         self.head.entry.kind != EntryKind::Tombstone

@@ -1,6 +1,9 @@
 //! The state of a coordinator, in one struct for each of its jobs. Nothing here waits or sends a
 //! message; `coordinator` does that.
 //!
+//! The *machine* is the state machine from `holdfast_register` that the coordinator runs. A drive
+//! is *silent* if the machine gets [`Reply::Silent`] for it, for example after a timeout.
+//!
 //! Drives are identified by shard index, except in [`DriveFailures::messages`].
 
 use std::{collections::VecDeque, time::Duration};
@@ -98,13 +101,15 @@ pub(super) struct RoundState {
     pub(super) unheard: HolderMask,
     /// The drive that replied last.
     pub(super) heard_last: Option<u8>,
-    /// The drives that refused a ballot because it was below the ceiling of their restart.
+    /// The drives that refused a ballot because they had restarted. A restarted drive treats every
+    /// key as promised at its *ceiling*, a stored upper limit on its earlier promises.
     pub(super) restarted: HolderMask,
     /// Those of the `restarted` drives that stored the chosen entry through Install.
     pub(super) installed: HolderMask,
     /// The end of the current round's grace period, once that has begun.
     pub(super) grace_at: Option<Instant>,
-    /// Whether stuck drives count as silent if the other drives are enough for another attempt.
+    /// Whether to stop waiting for drives with the status `DriveStatus::Stuck`. They then count as
+    /// silent, but only if the other drives are enough for another attempt.
     pub(super) leaves_stuck: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Converts requests to drives to and from messages. The requests of one message refer to keys and
+//! Converts between drive requests and gRPC messages. The requests of one message refer to keys and
 //! entries by index, so a batch for all drives of a node carries each of them only once.
 
 use std::time::Duration;

@@ -120,8 +120,9 @@ pub type Released = Box<dyn FnOnce(Option<DriveParts>) + Send>;
 /// 20 % more on the caller's thread.
 const IN_PLACE_MAX: usize = 4;
 
-/// Most requests to a drive for which a caller searches the runs. This limits how long a large
-/// batch holds up the caller's other work, and how many blocks a queued batch keeps in memory.
+/// A caller searches the runs for at most this many of its requests to a drive. This limits how
+/// long a large batch holds up the caller's other work, and how many blocks a queued batch keeps in
+/// memory.
 const SEARCHED_MAX: usize = 64;
 
 /// A shared handle to a running drive.
@@ -328,8 +329,8 @@ struct DriveCell {
     releasing: Option<Released>,
 }
 
-/// Takes a turn from one of the drive's own threads: runs `news` to deliver a result, then starts
-/// any work that has become ready.
+/// Takes a turn on one of the drive's own threads: runs `news` to deliver a result, then starts any
+/// work that has become ready.
 fn deliver_result(cell: &Weak<SharedDrive>, news: impl FnOnce(&mut DriveCell)) {
     // If the drive is gone, the result is not needed.
     let Some(shared) = cell.upgrade() else { return };
