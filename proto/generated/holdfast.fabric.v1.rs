@@ -115,8 +115,8 @@ pub struct CallRequest {
     pub traceparent: ::prost::alloc::string::String,
     #[prost(string, tag = "6")]
     pub tracestate: ::prost::alloc::string::String,
-    /// Always set on a call with requests, and ignored by the receiver. Release 0.3 needs it to
-    /// reply in parts: first the results that are ready, and later those of slow drives.
+    /// Always set on a call with requests, and ignored by the receiver. Release 0.3 needs it to reply
+    /// in parts: first the results that are ready, and later those of slow drives.
     #[prost(bool, tag = "7")]
     pub parts: bool,
     /// Replaces `requests` if every request has a packed form (fabric/src/wire/packed.rs). `shards`
@@ -130,8 +130,8 @@ pub struct CallRequest {
 pub struct CallReply {
     #[prost(message, repeated, tag = "1")]
     pub results: ::prost::alloc::vec::Vec<DriveResult>,
-    /// For each result, the index of its request in the call. Empty if this reply has all results,
-    /// in order.
+    /// For each result, the index of its request in the call. Empty if this reply has all results, in
+    /// order.
     #[prost(uint32, repeated, tag = "2")]
     pub places: ::prost::alloc::vec::Vec<u32>,
     /// More replies with the same number follow.
@@ -799,8 +799,7 @@ pub mod drive_reply {
 pub struct Usage {
     #[prost(bool, tag = "1")]
     pub known: bool,
-    /// For each bucket: bytes, versions, delete markers, objects, and versions in seven size
-    /// ranges.
+    /// For each bucket: bytes, versions, delete markers, objects, and versions in seven size ranges.
     #[prost(uint64, repeated, tag = "2")]
     pub counters: ::prost::alloc::vec::Vec<u64>,
 }
@@ -1033,8 +1032,8 @@ pub struct ShardRead {
     pub first_block: u64,
     #[prost(uint64, tag = "7")]
     pub block_count: u64,
-    /// If the length is not 0, only these bytes of a single block's payload are needed. The node
-    /// may send them with a checksum of their own, or send the whole block.
+    /// If the length is not 0, only these bytes of a single block's payload are needed. The node may
+    /// send them with a checksum of their own, or send the whole block.
     #[prost(uint32, tag = "8")]
     pub excerpt_offset: u32,
     #[prost(uint32, tag = "9")]
@@ -1184,8 +1183,7 @@ pub struct LevelReply {
     /// The highest level that its build supports.
     #[prost(uint32, tag = "2")]
     pub newest: u32,
-    /// Names of the connected nodes and gateways that use an older protocol than this node's
-    /// newest.
+    /// Names of the connected nodes and gateways that use an older protocol than this node's newest.
     #[prost(string, repeated, tag = "3")]
     pub older_peers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -1293,8 +1291,7 @@ pub mod control_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Opens a session, if the cluster, the protocol versions and the clocks of both sides
-        /// agree.
+        /// Opens a session, if the cluster, the protocol versions and the clocks of both sides agree.
         pub async fn handshake(
             &mut self,
             request: impl tonic::IntoRequest<super::HandshakeRequest>,
@@ -1316,9 +1313,9 @@ pub mod control_client {
                 .insert(GrpcMethod::new("holdfast.fabric.v1.Control", "Handshake"));
             self.inner.unary(req, path, codec).await
         }
-        /// Carries calls and their replies, in any order, until the session ends. The first message
-        /// is empty, and signed with the session's key. Each later frame has a MAC under a key that
-        /// is specific to the stream and the direction.
+        /// Carries calls and their replies, in any order, until the session ends. The first message is
+        /// empty, and signed with the session's key. Each later frame has a MAC under a key that is
+        /// specific to the stream and the direction.
         pub async fn exchange(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::SealedFrame>,
@@ -1355,12 +1352,10 @@ pub mod control_server {
         clippy::let_unit_value,
     )]
     use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with
-    /// ControlServer.
+    /// Generated trait containing gRPC methods that should be implemented for use with ControlServer.
     #[async_trait]
     pub trait Control: std::marker::Send + std::marker::Sync + 'static {
-        /// Opens a session, if the cluster, the protocol versions and the clocks of both sides
-        /// agree.
+        /// Opens a session, if the cluster, the protocol versions and the clocks of both sides agree.
         async fn handshake(
             &self,
             request: tonic::Request<super::HandshakeRequest>,
@@ -1371,9 +1366,9 @@ pub mod control_server {
             >
             + std::marker::Send
             + 'static;
-        /// Carries calls and their replies, in any order, until the session ends. The first message
-        /// is empty, and signed with the session's key. Each later frame has a MAC under a key that
-        /// is specific to the stream and the direction.
+        /// Carries calls and their replies, in any order, until the session ends. The first message is
+        /// empty, and signed with the session's key. Each later frame has a MAC under a key that is
+        /// specific to the stream and the direction.
         async fn exchange(
             &self,
             request: tonic::Request<tonic::Streaming<super::SealedFrame>>,
@@ -1594,8 +1589,7 @@ pub mod bulk_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Shard data, on separate connections. The session's key signs the first message of each
-    /// stream.
+    /// Shard data, on separate connections. The session's key signs the first message of each stream.
     #[derive(Debug, Clone)]
     pub struct BulkClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1676,8 +1670,8 @@ pub mod bulk_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// The first message has `open`, and the last has `finish`. Those in between have blocks
-        /// for any of the targets. A stream that ends without `finish` leaves nothing behind.
+        /// The first message has `open`, and the last has `finish`. Those in between have blocks for any
+        /// of the targets. A stream that ends without `finish` leaves nothing behind.
         pub async fn upload(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::UploadMessage>,
@@ -1699,8 +1693,8 @@ pub mod bulk_client {
                 .insert(GrpcMethod::new("holdfast.fabric.v1.Bulk", "Upload"));
             self.inner.client_streaming(req, path, codec).await
         }
-        /// Many reads on one long-lived stream. Commands are framed and signed as in an exchange.
-        /// Replies of different reads come in any order.
+        /// Many reads on one long-lived stream. Commands are framed and signed as in an exchange. Replies
+        /// of different reads come in any order.
         pub async fn read_shards(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::SealedFrame>,
@@ -1740,8 +1734,8 @@ pub mod bulk_server {
     /// Generated trait containing gRPC methods that should be implemented for use with BulkServer.
     #[async_trait]
     pub trait Bulk: std::marker::Send + std::marker::Sync + 'static {
-        /// The first message has `open`, and the last has `finish`. Those in between have blocks
-        /// for any of the targets. A stream that ends without `finish` leaves nothing behind.
+        /// The first message has `open`, and the last has `finish`. Those in between have blocks for any
+        /// of the targets. A stream that ends without `finish` leaves nothing behind.
         async fn upload(
             &self,
             request: tonic::Request<tonic::Streaming<super::UploadMessage>>,
@@ -1752,15 +1746,14 @@ pub mod bulk_server {
             >
             + std::marker::Send
             + 'static;
-        /// Many reads on one long-lived stream. Commands are framed and signed as in an exchange.
-        /// Replies of different reads come in any order.
+        /// Many reads on one long-lived stream. Commands are framed and signed as in an exchange. Replies
+        /// of different reads come in any order.
         async fn read_shards(
             &self,
             request: tonic::Request<tonic::Streaming<super::SealedFrame>>,
         ) -> std::result::Result<tonic::Response<Self::ReadShardsStream>, tonic::Status>;
     }
-    /// Shard data, on separate connections. The session's key signs the first message of each
-    /// stream.
+    /// Shard data, on separate connections. The session's key signs the first message of each stream.
     #[derive(Debug)]
     pub struct BulkServer<T> {
         inner: Arc<T>,
@@ -1979,8 +1972,7 @@ pub mod startup_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Requests that concern a node instead of a drive. The first three work before there is a
-    /// layout.
+    /// Requests that concern a node instead of a drive. The first three work before there is a layout.
     #[derive(Debug, Clone)]
     pub struct StartupClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -2127,8 +2119,7 @@ pub mod startup_client {
                 .insert(GrpcMethod::new("holdfast.fabric.v1.Startup", "Commit"));
             self.inner.unary(req, path, codec).await
         }
-        /// Reports an admin request that the sender is about to execute, so that a replay is
-        /// noticed.
+        /// Reports an admin request that the sender is about to execute, so that a replay is noticed.
         pub async fn witness(
             &mut self,
             request: impl tonic::IntoRequest<super::Order>,
@@ -2197,8 +2188,8 @@ pub mod startup_client {
                 .insert(GrpcMethod::new("holdfast.fabric.v1.Startup", "Level"));
             self.inner.unary(req, path, codec).await
         }
-        /// Exchanges progress marks. Before a session is used, both sides send `stored`. Later
-        /// calls send `own`.
+        /// Exchanges progress marks. Before a session is used, both sides send `stored`. Later calls send
+        /// `own`.
         pub async fn progress(
             &mut self,
             request: impl tonic::IntoRequest<super::ProgressReport>,
@@ -2232,8 +2223,7 @@ pub mod startup_server {
         clippy::let_unit_value,
     )]
     use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with
-    /// StartupServer.
+    /// Generated trait containing gRPC methods that should be implemented for use with StartupServer.
     #[async_trait]
     pub trait Startup: std::marker::Send + std::marker::Sync + 'static {
         /// Lists the state of the node's drives.
@@ -2251,8 +2241,7 @@ pub mod startup_server {
             &self,
             request: tonic::Request<super::LayoutDocument>,
         ) -> std::result::Result<tonic::Response<super::LayoutKept>, tonic::Status>;
-        /// Reports an admin request that the sender is about to execute, so that a replay is
-        /// noticed.
+        /// Reports an admin request that the sender is about to execute, so that a replay is noticed.
         async fn witness(
             &self,
             request: tonic::Request<super::Order>,
@@ -2273,15 +2262,14 @@ pub mod startup_server {
             &self,
             request: tonic::Request<super::LevelRequest>,
         ) -> std::result::Result<tonic::Response<super::LevelReply>, tonic::Status>;
-        /// Exchanges progress marks. Before a session is used, both sides send `stored`. Later
-        /// calls send `own`.
+        /// Exchanges progress marks. Before a session is used, both sides send `stored`. Later calls send
+        /// `own`.
         async fn progress(
             &self,
             request: tonic::Request<super::ProgressReport>,
         ) -> std::result::Result<tonic::Response<super::ProgressReport>, tonic::Status>;
     }
-    /// Requests that concern a node instead of a drive. The first three work before there is a
-    /// layout.
+    /// Requests that concern a node instead of a drive. The first three work before there is a layout.
     #[derive(Debug)]
     pub struct StartupServer<T> {
         inner: Arc<T>,
