@@ -24,7 +24,7 @@ pub fn peak_allocated_bytes(run: impl FnOnce()) -> usize {
     TAKEN.set(0);
     MOST.set(0);
     drop(std::hint::black_box(Box::new(1_u8)));
-    assert!(MOST.get() > 0, "nobody counts: the test is to have `Counting` as its allocator");
+    assert!(MOST.get() > 0, "the test needs `CountingAllocator` as its global allocator");
     run();
     MOST.get()
 }

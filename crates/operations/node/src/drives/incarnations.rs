@@ -480,9 +480,13 @@ fn parse(bytes: &[u8]) -> Vec<(DriveId, Incarnation)> {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_types::mutant::fuzz_parser;
+    use holdfast_types::mutant::{CountingAllocator, fuzz_parser};
 
     use super::*;
+
+    /// It serves all tests of this crate.
+    #[global_allocator]
+    static ALLOCATOR: CountingAllocator = CountingAllocator;
     use crate::drives::local_storage::LocalStorage;
 
     fn open(count: u64, node: &str) -> Incarnation {

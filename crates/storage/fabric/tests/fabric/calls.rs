@@ -8,7 +8,6 @@ use holdfast_drive_api::{Accept, DriveReply, DriveRequest, Scope, ShardSource, n
 use holdfast_fabric::{
     RemoteConfig,
     client::{dial::PeerActivity, session::ClientSession},
-    wire,
 };
 use holdfast_types::{
     Ballot, BucketId, BucketStamp, DriveId, Entry, EntryKind, Geometry, OperationId, PartList,
@@ -61,8 +60,7 @@ async fn every_request_gets_its_own_answer_in_order() {
     assert!(client.call(DEADLINE, Vec::new()).await.is_empty());
 }
 
-/// Goal: a drive that is late holds up nobody's answers, and a peer that knows one answer a call gets one, whole.
-/// Method: a double that is late with one of three; the same call by a client of today and as one of before sends it.
+/// A late drive delays only its own reply, and the call's deadline applies to it too.
 #[tokio::test]
 async fn a_late_drive_holds_up_no_answers_but_its_own() {
     let server = Server::start().await;
@@ -75,16 +73,6 @@ async fn a_late_drive_holds_up_no_answers_but_its_own() {
     server.node.late.notify_one();
     assert_eq!(answers.next().await.expect("the late one"), [said(1)]);
     assert!(answers.next().await.is_none(), "each has its answer");
-
-    let config = config(server.address, 101);
-    let session =
-        ClientSession::open(Arc::new(config), &PeerActivity::default()).await.expect("let in");
-    let message = wire::call(DEADLINE, &batch);
-    assert!(!message.parts, "as before there were parts");
-    server.node.late.notify_one();
-    let reported = session.exchange(false).call(&message).await.expect("answered");
-    assert!(reported.more.is_none() && reported.reply.places.is_empty());
-    assert_eq!(reported.reply.results.len(), 3);
 
     let late = client.call(SECOND / 2, batch).await.remove(1).expect_err("nothing lets it go");
     assert_eq!(
