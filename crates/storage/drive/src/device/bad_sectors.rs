@@ -152,6 +152,7 @@ impl Sectors {
     }
 
     /// Forgets all bad blocks and errors, as if the device had just been opened.
+    #[cfg(any(debug_assertions, feature = "testing"))]
     pub fn reset(&self) {
         *self.inner.lock() = SalvageState::default();
         self.noted.store(0, Ordering::Relaxed);

@@ -37,11 +37,13 @@ impl Pins {
     }
 
     /// The number of pins, one for each lease and operation.
+    #[cfg(any(debug_assertions, feature = "testing"))]
     pub(crate) fn count(&self) -> usize {
         self.leases.values().map(|lease| lease.operations.len()).sum()
     }
 
     /// The number of operations whose dropped shards are kept.
+    #[cfg(any(debug_assertions, feature = "testing"))]
     pub(crate) fn lingering_count(&self) -> usize {
         self.lingering.len()
     }
