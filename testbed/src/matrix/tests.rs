@@ -236,7 +236,8 @@ async fn errors_are_named() {
 async fn servers_must_do_what_they_say() {
     let folder = tempfile::tempdir().expect("temporary folder");
     let (store, endpoint) = store().await;
-    let mut plan = plan(folder.path(), &endpoint, &[], 100);
+    // On a busy machine, a run of 100 ms can end before its first response.
+    let mut plan = plan(folder.path(), &endpoint, &[], 3_000);
     plan.keep(&["put".to_owned(), "delete".to_owned()]).expect("two runs");
     let mut conductor = conductor(&plan).await.expect("this machine is there");
     conductor.open().await.expect("opened");
