@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
-"""Checks that no documented Cargo command compiles a crate again that another one of its profile has compiled, and that
-no release build can plant bugs. It compares Cargo's plans and compiles nothing.
+"""Checks that no documented Cargo command compiles a crate again that another one of its profile has compiled, that
+no release build can plant bugs, and that `cargo test` builds the programs of the end-to-end tests. It compares Cargo's
+plans and compiles nothing.
 
 With --fix, it first rewrites the list of features in crates/base/workspace-hack.
 """
@@ -32,6 +33,7 @@ DEVELOPMENT = [EVERYTHING, "build --workspace", "build --bins", "build -p holdfa
 # These are tested with --workspace. To test one alone with the same features, every build would have to compile more
 # for the host.
 HOST_ONLY = ["holdfast-macros", "holdfast-proto-generate"]
+END_TO_END_PROGRAMS = {"adminctl", "holdfast-sim", "holdfastd", "testbed"}
 
 Unit = dict[str, Any]
 
@@ -105,6 +107,16 @@ def test_code_in_release() -> list[str]:
     return sorted(problems)
 
 
+def unbuilt_programs() -> list[str]:
+    """The end-to-end tests would miss these in a clean checkout, and would run an outdated copy in any other."""
+    units = plans([EVERYTHING], "--locked")[EVERYTHING]
+    built = {unit["target"]["name"] for unit in units if unit["mode"] == "build" and unit["target"]["kind"] == ["bin"]}
+    return [
+        f"`cargo {EVERYTHING}` does not build {name}: give its package an integration test"
+        for name in sorted(END_TO_END_PROGRAMS - built)
+    ]
+
+
 def unify_features(commands: list[str]) -> None:
     """Lists each third-party crate whose features differ between commands, until none does."""
     head = HACK.read_text().partition(MARKER)[0] + MARKER
@@ -148,7 +160,7 @@ def main() -> int:
         problems.append(
             "run `.ci/check_builds.py --fix`; a new crate must name holdfast-workspace-hack as the others do"
         )
-    problems += test_code_in_release()
+    problems += test_code_in_release() + unbuilt_programs()
     print(
         "\n".join(problems) or f"{len(development) + len(RELEASE)} commands compile each library once for each profile"
     )
