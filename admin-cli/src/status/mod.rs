@@ -6,14 +6,14 @@ mod versions;
 mod workers;
 
 use clap::Subcommand;
-use holdfast_diagnosis::{self as problems, Problem, fullest};
+use holdfast_diagnosis::{self as problems, BackgroundReports, Problem, fullest};
 use holdfast_types::{
     ClusterLevel, ErrorCause,
     amount::show_bytes,
     node_url::is_named,
     view::{self, ClusterView, NodeConditionView, SizesView},
 };
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     client::{Client, ClientError, documents},
@@ -104,7 +104,8 @@ pub(crate) async fn run(
             print(json, &capacity, || capacity.text()).map(|text| (text, true))
         }
         Some(StatusSubcommand::Problems) => {
-            let found = problems::find(&cluster, &conditions(client).await?);
+            let (nodes, work) = tokio::join!(conditions(client), background(client, &cluster));
+            let found = problems::find(&cluster, &nodes?, &work);
             print(json, &found, || problems::text(&found)).map(|text| (text, true))
         }
         Some(StatusSubcommand::Workers) => {
@@ -120,8 +121,9 @@ pub(crate) async fn run(
         _ => {
             let asked = tokio::try_join!(stop(client, &cluster, None), conditions(client));
             let (stop, conditions) = asked?;
+            let work = background(client, &cluster).await;
             let capacity = capacity(&cluster);
-            let problems = problems::find(&cluster, &conditions);
+            let problems = problems::find(&cluster, &conditions, &work);
             let level = cluster.level;
             let destinations: Vec<_> = conditions.iter().flat_map(|it| &it.destinations).collect();
             let site = site::if_paired(client, &cluster).await;
@@ -175,7 +177,7 @@ fn overview(
             format!("{count}, `adminctl status problems` lists them; the worst: {}", worst.what)
         }
     };
-    let has_outage = cluster.sets.iter().any(|set| set.write_failures_left.is_none());
+    let has_outage = problems::has_outage(cluster);
     let stop = match has_outage && !stop.may_stop {
         true => format!("{} must not stop until writes work again", stop.node),
         false => stop.text(),
@@ -191,6 +193,30 @@ fn overview(
 /// Requests the condition of every node.
 async fn conditions(client: &Client) -> Result<Vec<NodeConditionView>, ClientError> {
     documents(&client.get("/_admin/v1/nodes", &[]).await?)
+}
+
+/// Requests the state of moves, scrubs and jobs, unless an outage holds them all up.
+async fn background(client: &Client, cluster: &ClusterView) -> BackgroundReports {
+    if problems::has_outage(cluster) {
+        return BackgroundReports::default();
+    }
+    let (pools, scrub, jobs) = tokio::join!(
+        permitted_view(client, "/_admin/v1/pools"),
+        permitted_view(client, "/_admin/v1/scrub"),
+        permitted_view(client, "/_admin/v1/jobs")
+    );
+    BackgroundReports { pools, scrub, jobs }
+}
+
+/// A view that is empty if the caller may not read it, or the node does not have it.
+async fn permitted_view<T>(client: &Client, path: &str) -> Result<T, String>
+where
+    T: DeserializeOwned + Default,
+{
+    match client.view(path).await {
+        Err(ClientError::Refused { code, .. }) if problems::is_withheld(&code) => Ok(T::default()),
+        view => view.map_err(|error| error.to_string()),
+    }
 }
 
 fn capacity(cluster: &ClusterView) -> CapacityReport {
@@ -344,7 +370,8 @@ mod tests {
         };
         assert!(check("n1").may_stop && !check("n2").may_stop);
         assert!(check("n2").text().contains("objects in set 0 lack shards"));
-        assert!(problems::find(&cluster, &[])[0].what.starts_with("set 0 has reduced redundancy"));
+        let found = problems::find(&cluster, &[], &BackgroundReports::default());
+        assert!(found[0].what.starts_with("set 0 has reduced redundancy"));
     }
 
     /// Goal: each result is correct and fits a line. Method: a cluster with known values, and one

@@ -30,10 +30,11 @@ pub(super) fn text(nodes: &[NodeConditionView]) -> String {
 }
 
 fn row(node: &str, worker: &NodeWorkerView) -> [String; 5] {
-    let state = match worker.failing_seconds {
-        Some(seconds) => format!("failing for {seconds} s"),
-        None if worker.is_active => "running".to_owned(),
-        None => "standing by".to_owned(),
+    let state = match (worker.failing_seconds, worker.waiting_seconds) {
+        (Some(seconds), _) => format!("failing for {seconds} s"),
+        (None, Some(seconds)) => format!("waiting for {seconds} s: {}", worker.waiting_for),
+        (None, None) if worker.is_active => "running".to_owned(),
+        (None, None) => "standing by".to_owned(),
     };
     let success =
         worker.last_success_micros.map(|at| format_timestamp(at / 1_000_000)).unwrap_or_default();

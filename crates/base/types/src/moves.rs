@@ -68,6 +68,8 @@ pub struct MoveBlocker {
     pub key: String,
     /// The error, which names the drives involved.
     pub cause: String,
+    /// Whether the key cannot be copied because its new pool is full.
+    pub lacks_space: bool,
 }
 
 /// An unreadable version, or part of an open upload, that a move has given up.

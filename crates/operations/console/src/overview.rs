@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use holdfast_diagnosis::{BackgroundReports, has_outage, is_withheld};
 use holdfast_types::view::{ClusterView, NodeConditionView};
 use http::Method;
 use serde::de::DeserializeOwned;
@@ -21,12 +22,20 @@ pub(crate) async fn describe(client: &UserClient, history: &TrafficHistory) -> C
     let cluster: ClusterView = parse(&cluster)?;
     let lines = nodes.lines().filter(|line| !line.is_empty());
     let nodes = lines.map(parse).collect::<ConsoleResult<Vec<NodeConditionView>>>()?;
+    let mut work = BackgroundReports::default();
+    if !has_outage(&cluster) {
+        (work.pools, work.scrub, work.jobs) = tokio::join!(
+            permitted_view(client, "/_admin/v1/pools"),
+            permitted_view(client, "/_admin/v1/scrub"),
+            permitted_view(client, "/_admin/v1/jobs")
+        );
+    }
     let releases = nodes.iter().map(|node| &node.release).filter(|release| !release.is_empty());
     Ok(json_response(&json!({
         "cluster": cluster,
         "releases": releases.collect::<BTreeSet<_>>(),
         "builds": nodes.iter().filter_map(NodeConditionView::build).collect::<BTreeSet<_>>(),
-        "problems": holdfast_diagnosis::find(&cluster, &nodes),
+        "problems": holdfast_diagnosis::find(&cluster, &nodes, &work),
         "history": history.to_json(),
     })))
 }
@@ -36,6 +45,17 @@ pub(crate) async fn headline(client: &UserClient) -> ConsoleResult {
     let request = StoreRequest::new(Method::GET, "/_admin/v1/cluster", &[]);
     let cluster: ClusterView = parse(&client.fetch(request, Bytes::new()).await?)?;
     Ok(json_response(&json!(holdfast_diagnosis::headline(&cluster))))
+}
+
+/// A view that is empty if the user may not read it, or the node does not have it.
+async fn permitted_view<T>(client: &UserClient, path: &str) -> Result<T, String>
+where
+    T: DeserializeOwned + Default,
+{
+    match client.fetch(StoreRequest::new(Method::GET, path, &[]), Bytes::new()).await {
+        Err(error) if is_withheld(&error.code) => Ok(T::default()),
+        text => text.and_then(|text| parse(&text)).map_err(|error| error.message),
+    }
 }
 
 fn parse<T: DeserializeOwned>(document: &str) -> ConsoleResult<T> {

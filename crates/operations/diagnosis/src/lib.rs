@@ -2,19 +2,25 @@
 //!
 //! Works on the reports of the admin API, also those of older releases, and does no I/O.
 
+mod background;
+mod fix;
 mod outage;
 mod redundancy;
 mod replication;
 mod workers;
 
 use holdfast_types::{
-    DriveState,
+    DriveCause, DriveState,
     amount::show_bytes,
-    view::{ClusterView, DriveView, HealView, NodeConditionView},
+    view::{ACCEPT_COMMAND, ClusterView, DriveView, HealView, NodeConditionView},
 };
 use serde::Serialize;
 
-pub use crate::outage::headline;
+use crate::fix::{Fix, Remedy};
+pub use crate::{
+    background::{BackgroundReports, is_withheld},
+    outage::{has_outage, headline},
+};
 
 /// From this usage on, a set is reported as nearly full, because a full set accepts no writes.
 const FULL_PERCENT: u64 = 85;
@@ -22,6 +28,9 @@ const FULL_PERCENT: u64 = 85;
 /// A node keeps at most this many failed requests for each minute, so a count that reaches this
 /// value may be too low.
 const REMEMBERED_MAX: u64 = 64;
+
+/// The advice for a repair that has failed.
+const RETRIED: &str = "it is retried, and needs the drives of its set online and with free space";
 
 /// How urgent a problem is.
 #[derive(Serialize, PartialEq, Eq, Debug)]
@@ -52,18 +61,21 @@ enum Area {
 pub struct Problem {
     /// The description of the problem.
     pub what: String,
-    /// The fix. It is empty if the problem ends by itself, or if `what` includes the fix.
+    /// The fix in words. It is empty if `what` includes it.
     cure: String,
+    remedy: Remedy,
     severity: Severity,
     area: Area,
 }
 
-fn problem(area: Area, what: impl Into<String>, cure: impl Into<String>) -> Problem {
-    Problem { what: what.into(), cure: cure.into(), severity: Severity::Warning, area }
+fn problem(area: Area, what: impl Into<String>, fix: Fix) -> Problem {
+    let what = what.into();
+    let (cure, remedy) = fix.into_advice(&what);
+    Problem { what, cure, remedy, severity: Severity::Warning, area }
 }
 
-fn critical(area: Area, what: String, cure: &str) -> Problem {
-    Problem { severity: Severity::Critical, ..problem(area, what, cure) }
+fn critical(area: Area, what: String, fix: Fix) -> Problem {
+    Problem { severity: Severity::Critical, ..problem(area, what, fix) }
 }
 
 /// Formats the problems as text, one on each line.
@@ -81,11 +93,14 @@ pub fn text(problems: &[Problem]) -> String {
 
 /// Finds all problems in the reports of a cluster and its nodes, the worst first.
 #[must_use]
-pub fn find(cluster: &ClusterView, nodes: &[NodeConditionView]) -> Vec<Problem> {
+pub fn find(
+    cluster: &ClusterView,
+    nodes: &[NodeConditionView],
+    background: &BackgroundReports,
+) -> Vec<Problem> {
     let mut found = Vec::from_iter(outage::find(cluster));
-    let has_outage = !found.is_empty();
     found.extend(outage::nodes(cluster));
-    found.extend(nodes.iter().filter_map(find_quarantined));
+    found.extend(nodes.iter().filter_map(|node| find_quarantined(cluster, node)));
     found.extend(cluster.sets.iter().filter_map(redundancy::find));
     found.extend(nodes.iter().flat_map(keys_and_certificates));
     found.extend(drives(cluster));
@@ -95,13 +110,18 @@ pub fn find(cluster: &ClusterView, nodes: &[NodeConditionView]) -> Vec<Problem> 
     found.extend(nodes.iter().flat_map(|node| &node.destinations).filter_map(replication::find));
     found.extend(nodes.iter().flat_map(notifications));
     found.extend(nodes.iter().flat_map(volumes));
-    if !has_outage {
+    found.extend(background::find(cluster, background));
+    if !has_outage(cluster) {
         found.extend(workers::find(nodes));
+        found.extend(workers::find_held_up(nodes, &found));
     }
     found.extend(nodes.iter().find_map(abandoned_uploads));
-    let risk = |warning| Problem { severity: Severity::Risk, ..problem(Area::Other, warning, "") };
+    let risk = |warning| Problem {
+        severity: Severity::Risk,
+        ..problem(Area::Other, warning, Fix::external(""))
+    };
     found.extend(cluster.warnings.iter().map(risk));
-    if has_outage {
+    if has_outage(cluster) {
         // Every background job fails for the same reason, which the first problem gives.
         found.retain(|it| !outage::is_quorum_error(&it.what) && !outage::is_quorum_error(&it.cure));
     }
@@ -120,34 +140,57 @@ fn is_unreachable(cluster: &ClusterView, url: &str) -> bool {
     cluster.nodes.iter().any(|node| node.node == url && !node.answers)
 }
 
-fn find_quarantined(node: &NodeConditionView) -> Option<Problem> {
+/// Whether a drive of a set is out of service, and so may have shards that the others lack. A drive
+/// that has lost writes does not count, because it does not come back by itself.
+fn lacks_drives(cluster: &ClusterView, set: u32) -> bool {
+    let mut drives = cluster.drives.iter().filter(|drive| drive.set == set);
+    drives.any(|drive| !drive.state.serves() && !drive.has_cause(DriveCause::LostWrites))
+}
+
+fn find_quarantined(cluster: &ClusterView, node: &NodeConditionView) -> Option<Problem> {
     let count = node.quarantine.entries.len();
     let what = format!("{} reports {count} versions that cannot be restored", node.node);
     let records = format!("{:02x}", holdfast_types::Keyspace::Document as u8);
-    let fix = if node.quarantine.entries.iter().any(|row| row.register.starts_with(&records)) {
-        "`adminctl quarantine list` lists them, and `adminctl drive accept` shows how to continue \
-         without the cluster records among them"
+    let rows = || node.quarantine.entries.iter();
+    let fix = if rows().any(|row| row.register.starts_with(&records)) {
+        Fix::command("drive accept").losing_data().explained(
+            "`adminctl quarantine list` lists them, and `adminctl drive accept` shows how to \
+             continue without the cluster records among them",
+        )
+    } else if rows().any(|row| lacks_drives(cluster, row.set)) {
+        Fix::hardware("`adminctl quarantine list` lists them; bring the missing drives back")
     } else {
-        "`adminctl quarantine list` lists them"
+        Fix::external("`adminctl quarantine list` lists them; upload them again or delete them")
     };
     (count > 0).then(|| critical(Area::Repair, what, fix))
 }
 
 fn keys_and_certificates(node: &NodeConditionView) -> impl Iterator<Item = Problem> {
-    let keys = node.key_warnings.iter().map(|warning| (Area::Kms, warning));
-    let certificates = node.certificate_warnings.iter().map(|warning| (Area::Other, warning));
-    keys.chain(certificates)
-        .map(|(area, warning)| problem(area, format!("{}: {warning}", node.node), ""))
+    let keys = node.key_warnings.iter().map(|warning| node_warning(Area::Kms, node, warning));
+    keys.chain(node.certificate_warnings.iter().map(|it| node_warning(Area::Other, node, it)))
+}
+
+/// A problem that a node has described, with its fix. Such a text may quote other servers, so only
+/// commands from a fixed list are recognized in it.
+fn node_warning(area: Area, node: &NodeConditionView, warning: &str) -> Problem {
+    let fix = if warning.starts_with(ACCEPT_COMMAND) {
+        Fix::command("drive accept").losing_data()
+    } else if warning.contains("run `adminctl kms rewrap` before") {
+        Fix::command("kms rewrap")
+    } else if warning.ends_with("so run `adminctl site rejoin` here") {
+        Fix::command("site rejoin")
+    } else {
+        Fix::external("")
+    };
+    problem(area, format!("{}: {warning}", node.node), fix)
 }
 
 fn notifications(node: &NodeConditionView) -> impl Iterator<Item = Problem> {
-    let warnings = node.event_warnings.iter();
-    warnings.map(|warning| problem(Area::Events, format!("{}: {warning}", node.node), ""))
+    node.event_warnings.iter().map(|warning| node_warning(Area::Events, node, warning))
 }
 
 fn volumes(node: &NodeConditionView) -> impl Iterator<Item = Problem> {
-    let warnings = node.volume_warnings.iter();
-    warnings.map(|warning| problem(Area::Other, format!("{}: {warning}", node.node), ""))
+    node.volume_warnings.iter().map(|warning| node_warning(Area::Other, node, warning))
 }
 
 fn abandoned_uploads(node: &NodeConditionView) -> Option<Problem> {
@@ -163,7 +206,7 @@ fn abandoned_uploads(node: &NodeConditionView) -> Option<Problem> {
         "list them with `mc ls --incomplete --recursive ALIAS/{bucket}` and abort them, or set \
          HOLDFAST_STALE_UPLOADS_EXPIRY"
     );
-    Some(problem(Area::Other, what, cure))
+    Some(problem(Area::Other, what, Fix::external(cure)))
 }
 
 /// Reports the drives of reachable nodes that are out of service, have a warning, or are being
@@ -178,17 +221,32 @@ fn drives(cluster: &ClusterView) -> Vec<Problem> {
                 found.push(problem(
                     Area::Repair,
                     format!("{place} is being rebuilt"),
-                    "`adminctl heal status` shows the progress",
+                    Fix::automatic("`adminctl heal status` shows the progress"),
                 ));
             }
             (serving, "") if serving.serves() => {}
             (serving, detail) if serving.serves() => {
-                found.push(problem(Area::Drives, format!("{place}: {detail}"), ""));
+                found.push(problem(Area::Drives, format!("{place}: {detail}"), Fix::hardware("")));
             }
-            (_, detail) => found.push(problem(Area::Drives, format!("{place} is {state}"), detail)),
+            (_, detail) => {
+                let fix = fix_for_drive(cluster, drive).explained(detail);
+                found.push(problem(Area::Drives, format!("{place} is {state}"), fix));
+            }
         }
     }
     found
+}
+
+/// The fix for a drive that is out of service on a reachable node.
+fn fix_for_drive(cluster: &ClusterView, drive: &DriveView) -> Fix {
+    match drive.cause.unwrap_or_default() {
+        DriveCause::Operator => Fix::command(&format!("drive online {}", drive.drive)),
+        DriveCause::LostWrites if lacks_drives(cluster, drive.set) => {
+            Fix::hardware("").or_run("drive accept").losing_data()
+        }
+        DriveCause::LostWrites => Fix::command("drive accept").losing_data(),
+        DriveCause::Other => Fix::hardware(""),
+    }
 }
 
 /// Reports the sets that would stop accepting writes after one more failure, and those that are
@@ -200,7 +258,11 @@ fn find_sets_at_risk(cluster: &ClusterView) -> Vec<Problem> {
         if set.write_failures_left == Some(0) && set.drives > 1 {
             let what =
                 format!("set {} will stop accepting writes if one more drive fails", set.set);
-            found.push(problem(Area::Drives, what, "bring the missing drives or nodes back first"));
+            let fix = match set.drives_serving == set.drives && set.drives_rebuilding > 0 {
+                true => Fix::automatic("drives are being rebuilt"),
+                false => Fix::hardware("bring the missing drives or nodes back first"),
+            };
+            found.push(problem(Area::Drives, what, fix));
         }
         let full = fullest(cluster, set.set);
         let drives = || cluster.drives.iter().filter(|drive| drive.set == set.set);
@@ -215,13 +277,13 @@ fn find_sets_at_risk(cluster: &ClusterView) -> Vec<Problem> {
                     "files that do not belong to Holdfast fill the disk of drive {}{}",
                     drive.node, drive.path
                 ),
-                "free up space there, or give the drive a dedicated disk",
+                Fix::hardware("free up space there, or give the drive a dedicated disk"),
             ));
         } else if full >= FULL_PERCENT {
             found.push(problem(
                 Area::Drives,
                 format!("set {} is {full} % full", set.set),
-                "add capacity with `adminctl pool add`, or delete objects",
+                Fix::hardware("add capacity with `adminctl pool add`, or delete objects"),
             ));
         }
     }
@@ -241,17 +303,25 @@ fn failures(node: &NodeConditionView) -> Vec<Problem> {
     let NodeConditionView { node: url, heal, error, failed_requests, .. } = node;
     let mut found = Vec::new();
     if !error.is_empty() {
-        found.push(problem(Area::Other, format!("no status from {url}"), error));
+        found.push(problem(Area::Other, format!("no status from {url}"), Fix::hardware(error)));
     }
     if *failed_requests > 0 {
         let least = if *failed_requests < REMEMBERED_MAX { "" } else { "at least " };
         let requests = if *failed_requests == 1 { "request" } else { "requests" };
         let what =
             format!("{least}{failed_requests} {requests} failed at {url} in the last 15 minutes");
-        found.push(problem(Area::Other, what, "`adminctl status request` lists them"));
+        found.push(problem(
+            Area::Other,
+            what,
+            Fix::automatic("`adminctl status request` lists them"),
+        ));
     }
-    found
-        .extend(heal_errors(heal).map(|error| problem(Area::Repair, format!("{url} {error}"), "")));
+    let retried = |error| problem(Area::Repair, format!("{url} {error}"), Fix::hardware(RETRIED));
+    found.extend(heal_errors(heal).map(retried));
+    if heal.paused {
+        let what = format!("{url} has paused rebuilds");
+        found.push(problem(Area::Repair, what, Fix::command("heal resume")));
+    }
     found
 }
 
@@ -261,8 +331,7 @@ fn heal_errors(heal: &HealView) -> impl Iterator<Item = String> {
     let workers = heal.workers.iter().filter(|worker| !worker.error.is_empty());
     let workers =
         workers.map(|one| format!("has unfinished work in its {} worker: {}", one.name, one.error));
-    let held = heal.paused.then(|| "has paused rebuilds: run `adminctl heal resume`".to_owned());
-    rebuilds.chain(workers).chain(held)
+    rebuilds.chain(workers)
 }
 
 #[cfg(test)]
@@ -270,6 +339,10 @@ mod tests {
     use holdfast_types::view::{AbandonedUploads, NodeView, QuarantineRow, SetView};
 
     use super::*;
+
+    pub(crate) fn find(cluster: &ClusterView, nodes: &[NodeConditionView]) -> Vec<Problem> {
+        super::find(cluster, nodes, &BackgroundReports::default())
+    }
 
     pub(crate) fn drive(node: &str, state: DriveState, detail: &str) -> DriveView {
         let drive = serde_json::json!({ "node": node, "drive": "d", "path": "/d", "state": state, "detail": detail });

@@ -5,7 +5,7 @@ use holdfast_types::{
     view::{ACCEPT_COMMAND, ClusterView, DriveView, NodeView, SetView},
 };
 
-use crate::{Area, Problem, critical, is_unreachable, problem};
+use crate::{Area, Fix, Problem, critical, fix_for_drive, is_unreachable, problem};
 
 /// A sentence names this many nodes or sets, and counts the others.
 const NAMES_MAX: usize = 4;
@@ -21,8 +21,18 @@ pub(crate) fn is_quorum_error(message: &str) -> bool {
 pub fn headline(cluster: &ClusterView) -> Option<Problem> {
     find(cluster).or_else(|| {
         let cause = unreachable(down_nodes(cluster))?;
-        Some(problem(Area::Drives, format!("{cause}; reads and writes continue"), ""))
+        Some(problem(
+            Area::Drives,
+            format!("{cause}; reads and writes continue"),
+            Fix::hardware(""),
+        ))
     })
+}
+
+/// Whether any set cannot accept writes.
+#[must_use]
+pub fn has_outage(cluster: &ClusterView) -> bool {
+    cluster.sets.iter().any(|set| set.write_failures_left.is_none())
 }
 
 /// One problem for all sets that cannot accept writes.
@@ -52,7 +62,7 @@ pub(crate) fn find(cluster: &ClusterView) -> Option<Problem> {
     ];
     let causes: Vec<String> = causes.into_iter().flatten().collect();
     let because = if causes.is_empty() { "" } else { " because " };
-    let fix = if offline > 0 {
+    let explanation = if offline > 0 {
         "run `adminctl drive online ID` for the drives that `adminctl drive list` shows as offline"
             .to_owned()
     } else if !on_down_nodes.is_empty() {
@@ -64,7 +74,29 @@ pub(crate) fn find(cluster: &ClusterView) -> Option<Problem> {
     } else {
         format!("set {}: {}; `adminctl set list` shows the other sets", sets[0].set, sets[0].cure)
     };
-    Some(critical(Area::Drives, format!("{}{because}{}", effect(&sets), join(causes)), &fix))
+    let with_cause = |cause| others.iter().find(|drive| drive.has_cause(cause));
+    let fix = match with_cause(DriveCause::Operator).or(with_cause(DriveCause::LostWrites)) {
+        Some(drive) if offline > 0 || on_down_nodes.is_empty() => fix_for_drive(cluster, drive),
+        _ if !on_down_nodes.is_empty() => Fix::hardware(""),
+        _ => fix_for_set(sets[0]),
+    };
+    let what = format!("{}{because}{}", effect(&sets), join(causes));
+    Some(critical(Area::Drives, what, fix.explained(explanation)))
+}
+
+/// The fix for a stopped set whose nodes are all reachable. The last resort is the command that the
+/// node has chosen in the set's advice, which contains only numbers and IDs.
+fn fix_for_set(set: &SetView) -> Fix {
+    let SetView { pool, set: index, cure, .. } = set;
+    if let Some((_, arguments)) = cure.split_once("adminctl set recover ") {
+        Fix::hardware("").or_run(&format!("set recover {arguments}")).losing_data()
+    } else if cure.contains("adminctl pool abandon") {
+        Fix::hardware("").or_run(&format!("pool abandon {pool} --set {index}")).losing_data()
+    } else if set.drives_serving == set.drives && set.drives_rebuilding > 0 {
+        Fix::automatic("")
+    } else {
+        Fix::hardware("")
+    }
 }
 
 /// A problem for each unreachable node.
@@ -76,7 +108,7 @@ pub(crate) fn nodes(cluster: &ClusterView) -> impl Iterator<Item = Problem> {
             "" => String::new(),
             cause => format!(" ({cause})"),
         };
-        problem(Area::Drives, format!("{} is unreachable{cause}", node.node), fix)
+        problem(Area::Drives, format!("{} is unreachable{cause}", node.node), Fix::hardware(fix))
     })
 }
 
@@ -169,7 +201,7 @@ mod tests {
         };
         let key_warnings = vec!["set 0 lacks drives: need 2, have 1: transport error".to_owned()];
         let node = NodeConditionView { key_warnings, ..NodeConditionView::default() };
-        let found = crate::find(&cluster, &[node]);
+        let found = crate::tests::find(&cluster, &[node]);
         assert_eq!(
             found[0].what,
             "sets 0, 1, 2 and 5 more cannot accept writes and set 0 cannot serve reads because \

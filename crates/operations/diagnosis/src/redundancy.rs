@@ -2,7 +2,7 @@
 
 use holdfast_types::view::{ComparisonView, RedundancyState, SetView};
 
-use crate::{Area, Problem, critical, problem};
+use crate::{Area, Fix, Problem, critical, problem};
 
 pub(crate) fn find(set: &SetView) -> Option<Problem> {
     let SetView { set, redundancy, .. } = set;
@@ -14,14 +14,18 @@ pub(crate) fn find(set: &SetView) -> Option<Problem> {
         let what = format!("set {set} has {} versions with too few shards", pass.unrecoverable);
         let fix = "`adminctl quarantine list` lists them; upload them again or delete them, and \
                    then run `adminctl heal start`";
-        return Some(critical(Area::Repair, what, fix));
+        return Some(critical(Area::Repair, what, Fix::external(fix).or_run("heal start")));
     }
     let what = format!("set {set} has reduced redundancy");
     if !redundancy.suspect_drives.is_empty() {
         let drives = redundancy.suspect_drives.join(", ");
         let fix = "a scrub finds and heals the others; see `adminctl scrub status`, and speed it \
                    up with `adminctl scrub rate` or continue it with `adminctl scrub resume`";
-        return Some(problem(Area::Repair, format!("{what}: corrupt shards on {drives}"), fix));
+        return Some(problem(
+            Area::Repair,
+            format!("{what}: corrupt shards on {drives}"),
+            Fix::automatic(fix),
+        ));
     }
     Some(match passes().find(|pass| pass.degraded > 0) {
         Some(ComparisonView { degraded, spare_shards, error, .. }) => problem(
@@ -29,12 +33,15 @@ pub(crate) fn find(set: &SetView) -> Option<Problem> {
             format!(
                 "{what} (versions not healed: {degraded}, fewest spare shards: {spare_shards})"
             ),
-            format!("fix the cause and run `adminctl heal start`; the last failure was {error}"),
+            Fix::command("heal start")
+                .explained(format!("the last failure was {error}; fix its cause first")),
         ),
         None => problem(
             Area::Repair,
             format!("{what} because drives have lost shards"),
-            "they are being restored, and `adminctl heal status` shows the progress",
+            Fix::automatic(
+                "they are being restored, and `adminctl heal status` shows the progress",
+            ),
         ),
     })
 }

@@ -2,7 +2,7 @@
 
 use holdfast_types::view::DestinationView;
 
-use crate::{Area, Problem, Severity, problem};
+use crate::{Area, Fix, Problem, Severity, problem};
 
 /// A shorter lag is usual after a restart or a large upload.
 const LAG_SECONDS_MAX: u64 = 300;
@@ -15,8 +15,10 @@ pub(crate) fn find(view: &DestinationView) -> Option<Problem> {
         let what = format!("the replication of {source} to {url} {what}");
         let details = "`adminctl replicate status` shows the details";
         match view.blocking_write.as_str() {
-            "" => problem(Area::Replication, what, details),
-            blocking => problem(Area::Replication, what, format!("{details}; {blocking}")),
+            "" => problem(Area::Replication, what, Fix::external(details)),
+            blocking => {
+                problem(Area::Replication, what, Fix::external(format!("{details}; {blocking}")))
+            }
         }
     };
     if !error.is_empty() {

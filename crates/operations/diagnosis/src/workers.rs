@@ -1,13 +1,16 @@
-//! Reports the background workers that keep failing or have panicked.
+//! Reports the background workers that keep failing, have panicked, or make no progress.
 
 use std::collections::BTreeSet;
 
 use holdfast_types::view::{NodeConditionView, NodeWorkerView};
 
-use crate::{Area, Problem, problem};
+use crate::{Area, Fix, Problem, problem};
 
 /// Shorter failures are usual while nodes restart.
 const FAILING_SECONDS_MIN: u64 = 10;
+
+/// A wait shows within five minutes, although it is noticed only after a pass over the work.
+const WAITING_SECONDS_MIN: u64 = 240;
 
 /// One problem for each worker, however many nodes have it.
 pub(crate) fn find(nodes: &[NodeConditionView]) -> Vec<Problem> {
@@ -30,7 +33,7 @@ fn lasting_failure(node: &NodeConditionView, worker: &NodeWorkerView) -> Option<
     let seconds_min = if name == "ldap" { 0 } else { FAILING_SECONDS_MIN };
     let seconds = worker.failing_seconds.filter(|seconds| *seconds >= seconds_min)?;
     let what = format!("{}: worker {name} has failed for {seconds} s ({last_error})", node.node);
-    let fix = "`adminctl status workers` shows it on all nodes";
+    let fix = Fix::external("fix that cause; `adminctl status workers` shows it on all nodes");
     // The site's error is also among the warnings, where older releases look for it.
     let is_listed = name == "site" && node.event_warnings.contains(last_error);
     (!is_listed).then(|| problem(Area::Other, what, fix))
@@ -39,5 +42,60 @@ fn lasting_failure(node: &NodeConditionView, worker: &NodeWorkerView) -> Option<
 fn past_panic(node: &NodeConditionView, worker: &NodeWorkerView) -> Option<Problem> {
     let what = format!("{}: worker {} was restarted after a panic", node.node, worker.name);
     let fix = "report this bug with the node's log; restarting the node clears this warning";
-    (worker.panics > 0).then(|| problem(Area::Other, what, fix))
+    (worker.panics > 0).then(|| problem(Area::Other, what, Fix::external(fix)))
+}
+
+/// One problem for all work that has been held up for long. `others` are the problems found so far,
+/// which are its usual cause.
+pub(crate) fn find_held_up(nodes: &[NodeConditionView], others: &[Problem]) -> Option<Problem> {
+    let workers = nodes.iter().flat_map(|node| node.workers.iter().map(move |it| (node, it)));
+    let held_up = workers.filter(|(_, it)| it.waiting_seconds >= Some(WAITING_SECONDS_MIN));
+    let names: BTreeSet<&str> = held_up.clone().map(|(_, it)| it.name.as_str()).collect();
+    let (node, longest) = held_up.max_by_key(|(_, worker)| worker.waiting_seconds)?;
+    let what = format!(
+        "background work is held up ({}); {} on {} has waited for {} minutes: {}",
+        Vec::from_iter(names).join(", "),
+        longest.name,
+        node.node,
+        longest.waiting_seconds? / 60,
+        longest.waiting_for
+    );
+    let fix = if longest.waiting_for.ends_with("`adminctl level raise`") {
+        Fix::command("level raise")
+    } else if others.is_empty() {
+        Fix::external(
+            "`adminctl status workers` shows each wait; if none names a cause that you can fix, \
+             restart the node and report this with a support bundle",
+        )
+    } else {
+        Fix::automatic("fix the other problems first")
+    };
+    Some(problem(Area::Repair, what, fix))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fix::RemedyKind;
+
+    #[test]
+    fn a_long_wait_is_a_problem_that_ends_by_itself_only_if_another_explains_it() {
+        let node = |name: &str, seconds| {
+            let worker = NodeWorkerView {
+                name: name.to_owned(),
+                waiting_seconds: Some(seconds),
+                waiting_for: "no space".to_owned(),
+                ..NodeWorkerView::default()
+            };
+            NodeConditionView { node: "n".to_owned(), workers: vec![worker], ..Default::default() }
+        };
+        assert_eq!(find_held_up(&[node("healer", WAITING_SECONDS_MIN - 1)], &[]), None);
+        let nodes = [node("healer", 300), node("mover", 600), node("purger", 5)];
+        let alone = find_held_up(&nodes, &[]).unwrap();
+        assert!(
+            alone.what.ends_with("(healer, mover); mover on n has waited for 10 minutes: no space")
+        );
+        assert_eq!(alone.remedy.kind, RemedyKind::External);
+        assert_eq!(find_held_up(&nodes, &[alone]).unwrap().remedy.kind, RemedyKind::Automatic);
+    }
 }

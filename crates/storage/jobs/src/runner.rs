@@ -7,7 +7,7 @@ use holdfast_engine_api::{ObjectStore, StoreError};
 use holdfast_macros::dyn_async;
 use holdfast_types::{
     seam::{Clock, Random},
-    view::{JobState, JobView, JobsView},
+    view::{JobProgress, JobState, JobView, JobsView},
 };
 use parking_lot::Mutex;
 
@@ -21,6 +21,9 @@ use crate::{
 
 /// Older releases never read it, so it needs no cluster level.
 const DOCUMENT: &str = "jobs";
+
+/// The worker that resumes jobs, and under which their stalls are reported.
+const WORKER: &str = "jobs";
 
 /// An owner stores its position this often, and learns of a cancellation or a new pace then.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(3);
@@ -262,7 +265,7 @@ struct JobResumer(Arc<Jobs>);
 #[dyn_async]
 impl Worker for JobResumer {
     fn name(&self) -> &'static str {
-        "jobs"
+        WORKER
     }
 
     fn pause(&self) -> Duration {
@@ -295,10 +298,16 @@ impl JobSlot {
             rested_micros: jobs.clock.monotonic_micros(),
         };
         let keep_saving = async {
+            let task = jobs.workers.add_task(WORKER);
+            let mut position = JobProgress::default();
             loop {
                 tokio::time::sleep(CHECKPOINT_EVERY).await;
                 is_stored = true;
                 let job = checkpoint.lock().clone();
+                let has_advanced =
+                    std::mem::replace(&mut position, job.progress.clone()) != position;
+                let stall = format!("{} job {} does not advance", job.kind, job.id);
+                task.report_stall((!has_advanced).then_some(&stall));
                 if !jobs.save(job).await {
                     break;
                 }

@@ -207,6 +207,38 @@ async fn a_worker_with_several_tasks_has_the_worst_state_of_them() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn waits_stalls_and_silent_rounds_are_timed_until_the_work_moves() {
+    let clock = ManualClock::at(0);
+    let runner = WorkerRunner::new(Arc::new(clock.clone()), Box::new(|| ()));
+    let task = runner.add_task(NAME);
+    let waited = || runner.views()[0].waiting_seconds;
+    for _ in 0..3 {
+        let waiting = WorkerError::Waiting("a drive is offline".to_owned());
+        assert!(task.run(Box::pin(async { Err(waiting) })).await.is_err());
+        clock.advance_micros(100_000_000);
+    }
+    assert_eq!(waited(), Some(300));
+    assert_eq!(runner.views()[0].waiting_for, "a drive is offline");
+
+    task.report_stall(Some("nothing heals"));
+    clock.advance_micros(7_000_000);
+    task.run(Box::pin(async { Ok(()) })).await.unwrap();
+    task.report_stall(Some("nothing heals"));
+    assert_eq!(waited(), Some(7), "a round without an error does not end a stall");
+    task.report_stall(None);
+    assert_eq!(waited(), None);
+
+    let silent_round = async {
+        clock.advance_micros(400_000_000);
+        assert_eq!(waited(), Some(400));
+        tokio::task::yield_now().await;
+        assert_eq!(waited(), None);
+        Ok(())
+    };
+    task.run(Box::pin(silent_round)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_long_round_after_a_failure_counts_as_failing_only_if_it_fails_too() {
     let clock = ManualClock::at(0);
     let runner = WorkerRunner::new(Arc::new(clock.clone()), Box::new(|| ()));

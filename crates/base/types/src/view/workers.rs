@@ -14,6 +14,10 @@ pub struct NodeWorkerView {
     pub needs_failover: bool,
     /// For how long its rounds have been failing, if the last one failed.
     pub failing_seconds: Option<u64>,
+    /// For how long it has had work that makes no progress, although it does not fail.
+    pub waiting_seconds: Option<u64>,
+    /// The reason for that wait; empty if it does not wait.
+    pub waiting_for: String,
     /// When a round last succeeded since it became active, in microseconds since the Unix epoch.
     pub last_success_micros: Option<u64>,
     /// The error of the last round that failed, even if later ones succeeded.

@@ -209,12 +209,12 @@ fn sets_without_quorum(layout: &Layout, cluster: &ClusterView) -> Vec<String> {
 }
 
 fn move_obstacles(layout: &Layout, status: &MoveStatus) -> Vec<String> {
-    let describe = |MoveBlocker { bucket, key, cause }: &MoveBlocker| match (&bucket[..], &key[..])
-    {
-        ("", _) => format!("the registry: {cause}"),
-        (_, "") => format!("bucket {bucket}: {cause}"),
-        _ => format!("{bucket}/{key}: {cause}"),
-    };
+    let describe =
+        |MoveBlocker { bucket, key, cause, .. }: &MoveBlocker| match (&bucket[..], &key[..]) {
+            ("", _) => format!("the registry: {cause}"),
+            (_, "") => format!("bucket {bucket}: {cause}"),
+            _ => format!("{bucket}/{key}: {cause}"),
+        };
     let mut obstacles: Vec<String> = status.blockers.iter().map(describe).collect();
     let retiring = pools_to_retire(layout);
     let failed =

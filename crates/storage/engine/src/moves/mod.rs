@@ -289,7 +289,12 @@ impl Moves {
             let cause = OBSTACLE.to_owned();
             progress.blockers.insert(0, Blocker { bucket, cause, ..Blocker::default() });
         }
-        let blocker = |Blocker { bucket, key, cause, .. }| MoveBlocker { bucket, key, cause };
+        let blocker = |Blocker { bucket, key, cause, is_about_space, .. }| MoveBlocker {
+            bucket,
+            key,
+            cause,
+            lacks_space: is_about_space == Some(true),
+        };
         Ok(MoveStatus {
             goal,
             paused: progress.paused,

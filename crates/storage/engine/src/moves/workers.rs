@@ -83,7 +83,7 @@ impl Worker for MoveWorker {
         Ok(())
     }
 
-    /// A round lasts as long as the rate limit requires, so it never counts as stalled.
+    /// A round lasts as long as the rate limit requires.
     fn may_wait(&self) -> bool {
         true
     }

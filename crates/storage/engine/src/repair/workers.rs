@@ -626,6 +626,15 @@ impl RepairJob for SetWorker {
         pass.error.map_or(Ok(()), Err)
     }
 
+    fn stall(&self) -> Option<String> {
+        let reason = match self.kind {
+            WorkerKind::Resolve => "unfinished writes cannot be resolved",
+            WorkerKind::Heal => "missing shards cannot be restored",
+            WorkerKind::Purge => "the records of deleted objects cannot be removed",
+        };
+        self.is_futile.then(|| format!("{reason} in set {}", self.set))
+    }
+
     /// The purger backs off, because each attempt on a tombstone that cannot be purged yet costs a
     /// request to every drive.
     fn backs_off(&self) -> bool {

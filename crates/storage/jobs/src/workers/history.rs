@@ -29,29 +29,57 @@ pub(super) struct RunningRound {
     /// When it was last polled.
     pub(super) moved: u64,
     pub(super) rank: u32,
+    /// Whether it may wait on purpose, as for a rate limit. Its silence is then not a failure.
+    pub(super) may_wait: bool,
+}
+
+/// A time during which work has made no progress.
+pub(super) struct WorkerWait {
+    since: u64,
+    /// The latest reason.
+    pub(super) reason: String,
+}
+
+impl WorkerWait {
+    /// Starts a wait, or continues the one in `wait`.
+    fn extend(wait: &mut Option<Self>, reason: &str, now: u64) {
+        let since = wait.as_ref().map_or(now, |wait| wait.since);
+        *wait = Some(Self { since, reason: reason.to_owned() });
+    }
 }
 
 #[derive(Default)]
 pub(super) struct RoundHistory {
     view: NodeWorkerView,
     pub(super) running: Option<RunningRound>,
-    /// The start of the present round, if that may wait and is therefore not in `running`.
-    pub(super) long_round_began: Option<u64>,
     /// When the first round of the present series of failures began.
     failing_since: Option<u64>,
     /// The time and text of the last warning about that series.
     warned: Option<(u64, String)>,
-    /// What the last round waited for, if it ended for that reason.
-    pub(super) waiting_for: Option<String>,
+    /// The present series of rounds that ended because they had to wait. Only a success ends it,
+    /// so that rounds which wait and fail in turn are still reported.
+    pub(super) wait: Option<WorkerWait>,
+    /// The lack of progress that the work's owner reports, whatever the outcome of its rounds.
+    stall: Option<WorkerWait>,
 }
 
 impl RoundHistory {
     pub(super) fn view(&self, name: &str, now: u64) -> NodeWorkerView {
         let mut view = NodeWorkerView { name: name.to_owned(), ..self.view.clone() };
         // Such a round can take days. If it fails too, the series of failures continues.
-        let has_recovered = self.long_round_began.is_some_and(|at| now >= at + RECOVERED_MICROS);
+        let long_round = self.running.filter(|round| round.may_wait);
+        let has_recovered = long_round.is_some_and(|it| now >= it.began + RECOVERED_MICROS);
         let mut failing_since = self.failing_since.filter(|_| !has_recovered);
-        if let Some(RunningRound { began, moved, rank }) = self.running {
+        let waits = self.wait.iter().filter(|_| !has_recovered).chain(&self.stall);
+        let silence = long_round.filter(|round| now >= round.moved + SILENCE_MICROS_MAX);
+        let silence = silence.map(|round| (round.moved, "it gets no reply, or is rate limited"));
+        if let Some((since, reason)) =
+            waits.map(|wait| (wait.since, wait.reason.as_str())).chain(silence).min()
+        {
+            view.waiting_seconds = Some(now.saturating_sub(since) / 1_000_000);
+            reason.clone_into(&mut view.waiting_for);
+        }
+        if let Some(RunningRound { began, moved, rank, may_wait: false }) = self.running {
             let hangs = now >= moved + SILENCE_MICROS_MAX;
             view.needs_failover |= hangs || (rank == 0 && now >= began + ALONE_MICROS_MAX);
             if hangs {
@@ -80,6 +108,7 @@ impl RoundHistory {
     pub(super) fn set_active(&mut self, is_active: bool) -> bool {
         if !is_active {
             self.end_failures();
+            self.wait = None;
             self.view.last_success_micros = None;
         }
         std::mem::replace(&mut self.view.is_active, is_active) != is_active
@@ -87,23 +116,29 @@ impl RoundHistory {
 
     /// Returns whether this ends failures that were logged.
     pub(super) fn record_success(&mut self, wall_micros: u64) -> bool {
-        self.end_round();
-        self.waiting_for = None;
+        self.running = None;
+        self.wait = None;
         self.view.last_success_micros = Some(wall_micros);
         self.end_failures()
     }
 
     /// Records a round that ended because it has to wait.
-    pub(super) fn record_wait(&mut self, reason: &str) {
-        self.end_round();
-        self.waiting_for = Some(reason.to_owned());
+    pub(super) fn record_wait(&mut self, reason: &str, now: u64) {
+        self.running = None;
+        WorkerWait::extend(&mut self.wait, reason, now);
         self.end_failures();
+    }
+
+    pub(super) fn record_stall(&mut self, reason: Option<&str>, now: u64) {
+        match reason {
+            Some(reason) => WorkerWait::extend(&mut self.stall, reason, now),
+            None => self.stall = None,
+        }
     }
 
     /// Returns whether a warning is due.
     pub(super) fn record_failure(&mut self, error: &WorkerError, began: u64, now: u64) -> bool {
-        self.end_round();
-        self.waiting_for = None;
+        self.running = None;
         let lasted = now.saturating_sub(*self.failing_since.get_or_insert(began));
         let view = &mut self.view;
         view.last_error = error.to_string();
@@ -125,11 +160,6 @@ impl RoundHistory {
         is_due
     }
 
-    fn end_round(&mut self) {
-        self.running = None;
-        self.long_round_began = None;
-    }
-
     fn end_failures(&mut self) -> bool {
         self.failing_since = None;
         self.view.needs_failover = false;
@@ -142,6 +172,10 @@ pub(super) fn add_view(sum: &mut NodeWorkerView, task: NodeWorkerView) {
     let is_worse = task.failing_seconds > sum.failing_seconds;
     if is_worse || (sum.failing_seconds.is_none() && !task.last_error.is_empty()) {
         sum.last_error = task.last_error;
+    }
+    if task.waiting_seconds > sum.waiting_seconds {
+        sum.waiting_seconds = task.waiting_seconds;
+        sum.waiting_for = task.waiting_for;
     }
     sum.is_active |= task.is_active;
     sum.needs_failover |= task.needs_failover;

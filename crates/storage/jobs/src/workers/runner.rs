@@ -5,7 +5,6 @@ use std::{
     collections::BTreeMap,
     future::poll_fn,
     panic::AssertUnwindSafe,
-    pin::pin,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
@@ -46,7 +45,7 @@ pub struct WorkerRunner {
 
 /// A part of a worker whose rounds its owner schedules, such as the healing of one erasure set.
 /// All tasks with one name are listed as one worker, in the worst state of any of them. Their
-/// rounds may wait for any time.
+/// rounds may wait, as with [`Worker::may_wait`].
 pub struct WorkerTask {
     runner: Arc<WorkerRunner>,
     key: HistoryKey,
@@ -60,15 +59,22 @@ impl WorkerTask {
         round: BoxFuture<'_, Result<(), WorkerError>>,
     ) -> Result<(), WorkerError> {
         let began = self.runner.clock.monotonic_micros();
-        self.runner.update(self.key, |history| history.long_round_began = Some(began));
         let round = async {
             (self.runner.before_round)();
-            round.await
+            let running = RunningRound { began, moved: began, rank: 0, may_wait: true };
+            self.runner.watch_round(self.key, running, round).await
         };
         let outcome = AssertUnwindSafe(round).catch_unwind().await;
         let outcome = outcome.unwrap_or_else(|it| Err(WorkerError::Panicked(panic_message(&*it))));
         self.runner.record(self.key, &outcome, began);
         outcome
+    }
+
+    /// Reports why the task's work makes no progress, or with `None` that it does. A stall that
+    /// lasts becomes a problem in `adminctl status`.
+    pub fn report_stall(&self, reason: Option<&str>) {
+        let now = self.runner.clock.monotonic_micros();
+        self.runner.update(self.key, |history| history.record_stall(reason, now));
     }
 }
 
@@ -165,7 +171,8 @@ impl WorkerRunner {
     pub fn current_obstacle(&self, name: &'static str) -> Option<String> {
         self.current_error(name).or_else(|| {
             let histories = self.histories.lock();
-            histories.range((name, 0)..=(name, u64::MAX)).find_map(|it| it.1.waiting_for.clone())
+            let mut own = histories.range((name, 0)..=(name, u64::MAX));
+            own.find_map(|(_, history)| Some(history.wait.as_ref()?.reason.clone()))
         })
     }
 
@@ -216,7 +223,8 @@ impl WorkerRunner {
             let rank = self.wait_for_round(worker, pause).await;
             let began = self.clock.monotonic_micros();
             (self.before_round)();
-            let outcome = self.run_round(worker, began, rank).await;
+            let running = RunningRound { began, moved: began, rank, may_wait: worker.may_wait() };
+            let outcome = self.watch_round((name, 0), running, worker.round()).await;
             self.record((name, 0), &outcome, began);
             // If the work fails everywhere, all nodes try it, so the later ones do so rarely.
             pause = worker.pause() * if outcome.is_err() { rank.max(1) } else { 1 };
@@ -225,21 +233,15 @@ impl WorkerRunner {
 
     /// Runs a round, and records each time that it is polled. A long round is woken by every reply
     /// that it gets, which distinguishes it from one that hangs.
-    async fn run_round(
+    async fn watch_round(
         &self,
-        worker: &mut dyn Worker,
-        began: u64,
-        rank: u32,
+        key: HistoryKey,
+        running: RunningRound,
+        mut round: BoxFuture<'_, Result<(), WorkerError>>,
     ) -> Result<(), WorkerError> {
-        let name = worker.name();
-        if worker.may_wait() {
-            self.update((name, 0), |history| history.long_round_began = Some(began));
-            return worker.round().await;
-        }
-        let mut round = pin!(worker.round());
         poll_fn(|context| {
-            let running = RunningRound { began, moved: self.clock.monotonic_micros(), rank };
-            self.update((name, 0), |history| history.running = Some(running));
+            let running = RunningRound { moved: self.clock.monotonic_micros(), ..running };
+            self.update(key, |history| history.running = Some(running));
             round.as_mut().poll(context)
         })
         .await
@@ -284,7 +286,8 @@ impl WorkerRunner {
                 }
             }
             Err(WorkerError::Waiting(reason)) => {
-                self.update(key, |history| history.record_wait(reason));
+                let now = self.clock.monotonic_micros();
+                self.update(key, |history| history.record_wait(reason, now));
                 tracing::debug!("worker {name} waits: {reason}");
             }
             Err(error) => {

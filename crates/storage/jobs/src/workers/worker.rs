@@ -22,8 +22,8 @@ pub trait Worker: Send + 'static {
     /// Does the work once. It may take any time, but a single wait of a minute counts as a failure.
     async fn round(&mut self) -> Result<(), WorkerError>;
 
-    /// Whether a round may wait for longer on purpose, as for a rate limit. It then never counts as
-    /// stalled.
+    /// Whether a round may wait for longer on purpose, as for a rate limit. Such a wait is
+    /// reported, but is not a failure.
     fn may_wait(&self) -> bool {
         false
     }
@@ -67,8 +67,8 @@ pub enum WorkerError {
     /// The work waits for an operator, so no other node tries it.
     #[error("{0}")]
     Blocked(String),
-    /// The work waits for something that has a status of its own, such as an offline drive. This is
-    /// not a failure of the worker.
+    /// The work waits for something else, such as an offline drive. This is not a failure of the
+    /// worker, but a long wait becomes a problem in `adminctl status`.
     #[error("{0}")]
     Waiting(String),
     /// The runner caught a panic with this message.

@@ -373,4 +373,12 @@ impl RepairJob for ReencodeJob {
         self.last_round = worst.map_or(Ok(()), Err);
         self.last_round.clone()
     }
+
+    fn stall(&self) -> Option<String> {
+        let mut obstacle = String::new();
+        let reencoder = self.reencoder.upgrade()?;
+        let set = &reencoder.uploads.sets.every()[self.set.get()];
+        reencoder.report(set, |view| obstacle.clone_from(&view.obstacle));
+        Some(obstacle).filter(|obstacle| self.last.versions > 0 && !obstacle.is_empty())
+    }
 }

@@ -29,6 +29,11 @@ pub(crate) trait RepairJob: Send + 'static {
     /// Runs one pass. A job that works only in some passes repeats its last result in the others.
     async fn pass(&mut self, is_sweep: bool) -> Result<(), StoreError>;
 
+    /// Why the job has work left on which its last pass made no progress, if that is so.
+    fn stall(&self) -> Option<String> {
+        None
+    }
+
     /// Whether the next pass should wait twice as long as the last one.
     fn backs_off(&self) -> bool {
         false
@@ -60,6 +65,7 @@ impl ScheduleRepair {
         if let Err(WorkerError::Panicked(_)) = outcome {
             self.job.reset();
         }
+        self.task.report_stall(self.job.stall().as_deref());
         self
     }
 }

@@ -1,0 +1,166 @@
+//! Reports the moves between pools, scrubs and jobs that are paused or blocked.
+
+use std::collections::BTreeSet;
+
+use holdfast_types::view::{ClusterView, JobsView, PoolPhase, PoolsView, ScrubView};
+
+use crate::{Area, Fix, Problem, Severity, problem};
+
+/// The reports on the background work that belongs to the whole cluster. Each is an error if it
+/// could not be read.
+#[derive(Debug)]
+pub struct BackgroundReports {
+    /// The pools, and the move between them.
+    pub pools: Result<PoolsView, String>,
+    /// The scrub of all drives.
+    pub scrub: Result<ScrubView, String>,
+    /// The bucket jobs.
+    pub jobs: Result<JobsView, String>,
+}
+
+impl Default for BackgroundReports {
+    fn default() -> Self {
+        Self {
+            pools: Ok(PoolsView::default()),
+            scrub: Ok(ScrubView::default()),
+            jobs: Ok(JobsView::default()),
+        }
+    }
+}
+
+/// Whether an error code means that the caller may not read one of these reports, or that the node
+/// has none. The report then counts as empty: work that is held up also shows in the workers.
+#[must_use]
+pub fn is_withheld(code: &str) -> bool {
+    matches!(code, "AccessDenied" | "NotImplemented")
+}
+
+pub(crate) fn find(cluster: &ClusterView, reports: &BackgroundReports) -> Vec<Problem> {
+    let found = [
+        ("pools", reports.pools.as_ref().map(|pools| held_move(cluster, pools))),
+        ("scrub", reports.scrub.as_ref().map(paused_scrub)),
+        ("jobs", reports.jobs.as_ref().map(paused_jobs)),
+    ];
+    let or_unknown = |(name, found): (&str, Result<Vec<Problem>, &String>)| {
+        found.unwrap_or_else(|error| {
+            let what = format!("the state of the {name} is unknown ({error})");
+            vec![problem(Area::Other, what, Fix::hardware("check the nodes and their drives"))]
+        })
+    };
+    found.into_iter().flat_map(or_unknown).collect()
+}
+
+fn held_move(cluster: &ClusterView, view: &PoolsView) -> Vec<Problem> {
+    let mut found = Vec::new();
+    if !view.in_progress {
+        return found;
+    }
+    let name = format!("`pool {}`", view.command);
+    if view.progress.paused {
+        found.push(problem(Area::Other, format!("{name} is paused"), Fix::command("pool resume")));
+    }
+    if let Some(first) = view.obstacles.first() {
+        let what = format!("{name} is held up ({first})");
+        found.push(problem(Area::Other, what, fix_for_move(cluster, view)));
+    }
+    found
+}
+
+fn fix_for_move(cluster: &ClusterView, view: &PoolsView) -> Fix {
+    let status = &view.progress;
+    let details = "`adminctl pool status` lists the keys";
+    let mut keys = status.blockers.iter().filter(|blocker| !blocker.key.is_empty()).peekable();
+    let has_keys = keys.peek().is_some();
+    let lacks_drives = cluster.drives.iter().any(|drive| !drive.state.serves());
+    let is_emptied = |pool: u16| {
+        let mut pools = view.pools.iter();
+        pools.any(|it| it.pool.index == u32::from(pool) && it.state == PoolPhase::Draining)
+    };
+    if keys.any(|blocker| blocker.lacks_space) {
+        Fix::hardware("free up space in the target pool").or_run("pool cancel")
+    } else if has_keys && lacks_drives {
+        let explanation = format!("{details}; bring the missing drives back");
+        Fix::hardware(explanation).or_run("pool accept-loss").losing_data()
+    } else if has_keys {
+        let explanation = format!("{details}; upload them again or delete them");
+        Fix::external(explanation).or_run("pool accept-loss").losing_data()
+    } else if let Some(proof) = status.proofs.iter().find(|it| it.left > 0 && is_emptied(it.pool)) {
+        let fix = Fix::external("check that you can read or restore them");
+        fix.or_run(&format!("pool discard {}", proof.pool)).losing_data()
+    } else if lacks_drives {
+        Fix::hardware("bring the missing drives back")
+    } else {
+        Fix::automatic("see `adminctl pool status`")
+    }
+}
+
+fn paused_scrub(view: &ScrubView) -> Vec<Problem> {
+    let count = view.drives.iter().filter(|drive| drive.state == "paused").count();
+    let what = format!("the scrub is paused on {count} drives, so corruption is not found");
+    let paused = problem(Area::Repair, what, Fix::command("scrub resume"));
+    Vec::from_iter((count > 0).then_some(Problem { severity: Severity::Risk, ..paused }))
+}
+
+fn paused_jobs(view: &JobsView) -> Vec<Problem> {
+    let unfinished = view.jobs.iter().filter(|job| !job.has_ended());
+    let kinds: BTreeSet<&String> = unfinished.map(|job| &job.kind).collect();
+    let paused = kinds.into_iter().filter(|kind| view.paces.get(*kind) == Some(&0));
+    let report = |kind| {
+        let fix = Fix::command(&format!("jobs pace {kind} 50"));
+        problem(Area::Other, format!("{kind} jobs are paused"), fix)
+    };
+    paused.map(report).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::{
+        DriveState,
+        moves::MoveBlocker,
+        view::{JobView, ScrubRow},
+    };
+
+    use super::*;
+    use crate::{tests::drive, text};
+
+    #[test]
+    fn paused_work_names_the_command_that_resumes_it() {
+        let mut pools =
+            PoolsView { in_progress: true, command: "add".to_owned(), ..PoolsView::default() };
+        pools.progress.paused = true;
+        let drives = vec![ScrubRow { state: "paused".to_owned(), ..ScrubRow::default() }];
+        let jobs = JobsView {
+            jobs: vec![JobView { kind: "heal".to_owned(), ..JobView::default() }],
+            paces: [("heal".to_owned(), 0), ("verify".to_owned(), 0)].into(),
+        };
+        let reports =
+            BackgroundReports { pools: Ok(pools), scrub: Ok(ScrubView { drives }), jobs: Ok(jobs) };
+        let found = find(&ClusterView::default(), &reports);
+        assert_eq!(
+            found.iter().map(|problem| problem.cure.as_str()).collect::<Vec<_>>(),
+            [
+                "run `adminctl pool resume`",
+                "run `adminctl scrub resume`",
+                "run `adminctl jobs pace heal 50`"
+            ]
+        );
+        let unread = BackgroundReports { jobs: Err("timeout".to_owned()), ..Default::default() };
+        assert!(
+            text(&find(&ClusterView::default(), &unread)).contains("jobs is unknown (timeout)")
+        );
+    }
+
+    #[test]
+    fn a_blocked_move_gives_up_keys_only_as_the_last_resort() {
+        let mut pools = PoolsView::default();
+        pools.progress.blockers.push(MoveBlocker { key: "k".to_owned(), ..MoveBlocker::default() });
+        let drives = vec![drive("http://a", DriveState::Offline, "")];
+        let cluster = ClusterView { drives, ..ClusterView::default() };
+        let advice = |pools: &PoolsView| fix_for_move(&cluster, pools).into_advice("").0;
+        assert!(
+            advice(&pools).contains("back; if that is not possible, run `adminctl pool accept")
+        );
+        pools.progress.blockers[0].lacks_space = true;
+        assert!(advice(&pools).starts_with("free up space") && !advice(&pools).contains("accept"));
+    }
+}

@@ -1,0 +1,119 @@
+//! How a problem ends: a [`Remedy`] for programs, and the advice for people that is built from it.
+//!
+//! The simulator's operator follows the remedies, so they are the advice that is tested. A command
+//! is built from IDs and numbers only, never from object keys or from the text of an error.
+
+use serde::Serialize;
+
+/// Who or what ends a problem.
+#[derive(Serialize, Clone, Copy, PartialEq, Eq, Debug)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum RemedyKind {
+    /// An `adminctl` command.
+    Command,
+    /// Nobody has to act.
+    Automatic,
+    /// A disk, a node, a link or free space.
+    Hardware,
+    /// A setting, a certificate, an S3 client or another server.
+    External,
+}
+
+/// How a problem ends.
+#[derive(Serialize, PartialEq, Eq, Debug)]
+pub(crate) struct Remedy {
+    pub(crate) kind: RemedyKind,
+    /// The program and its arguments. With another kind than `Command`, this is the last resort if
+    /// the cause cannot be repaired.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    command: Vec<String>,
+    /// Whether the command gives up data. It then shows what is lost, and asks first.
+    loses_data: bool,
+}
+
+/// A remedy, with the explanation that goes before its command.
+pub(crate) struct Fix {
+    remedy: Remedy,
+    explanation: String,
+}
+
+impl Fix {
+    fn new(kind: RemedyKind, explanation: impl Into<String>) -> Self {
+        let remedy = Remedy { kind, command: Vec::new(), loses_data: false };
+        Self { remedy, explanation: explanation.into() }
+    }
+
+    /// `adminctl` with these arguments, which are separated by spaces.
+    pub(crate) fn command(arguments: &str) -> Self {
+        Self::new(RemedyKind::Command, "").or_run(arguments)
+    }
+
+    pub(crate) fn automatic(explanation: impl Into<String>) -> Self {
+        Self::new(RemedyKind::Automatic, explanation)
+    }
+
+    pub(crate) fn hardware(explanation: impl Into<String>) -> Self {
+        Self::new(RemedyKind::Hardware, explanation)
+    }
+
+    pub(crate) fn external(explanation: impl Into<String>) -> Self {
+        Self::new(RemedyKind::External, explanation)
+    }
+
+    /// Adds the command for when the cause cannot be repaired.
+    pub(crate) fn or_run(mut self, arguments: &str) -> Self {
+        let words = ["adminctl"].into_iter().chain(arguments.split_whitespace());
+        self.remedy.command = words.map(str::to_owned).collect();
+        self
+    }
+
+    pub(crate) const fn losing_data(mut self) -> Self {
+        self.remedy.loses_data = true;
+        self
+    }
+
+    pub(crate) fn explained(self, explanation: impl Into<String>) -> Self {
+        Self { explanation: explanation.into(), ..self }
+    }
+
+    /// The advice for the problem `what`, and its remedy. The advice names the command, unless a
+    /// node has already written it into the problem or the explanation.
+    pub(crate) fn into_advice(self, what: &str) -> (String, Remedy) {
+        let Self { remedy, explanation } = self;
+        let command = remedy.command.join(" ");
+        let is_named = what.contains(&command) || explanation.contains(&command);
+        let ending = match remedy.kind {
+            RemedyKind::Automatic => "this ends by itself".to_owned(),
+            _ if is_named => String::new(),
+            RemedyKind::Command => format!("run `{command}`"),
+            _ => format!("if that is not possible, run `{command}`"),
+        };
+        let loss = if remedy.loses_data && !is_named { ", which gives up data" } else { "" };
+        let separator = if explanation.is_empty() || ending.is_empty() { "" } else { "; " };
+        (format!("{explanation}{separator}{ending}{loss}"), remedy)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_advice_names_the_command_once() {
+        let advice = |fix: Fix| fix.into_advice("run `adminctl kms rewrap`").0;
+        assert_eq!(advice(Fix::command("heal resume")), "run `adminctl heal resume`");
+        assert_eq!(advice(Fix::command("kms rewrap")), "");
+        assert_eq!(advice(Fix::automatic("")), "this ends by itself");
+        assert_eq!(advice(Fix::hardware("replace it")), "replace it");
+        let last_resort = || Fix::hardware("bring it back").or_run("drive accept").losing_data();
+        assert_eq!(
+            advice(last_resort()),
+            "bring it back; if that is not possible, run `adminctl drive accept`, which gives up \
+             data"
+        );
+        assert_eq!(
+            serde_json::to_string(&last_resort().into_advice("").1).unwrap(),
+            r#"{"kind":"hardware","command":["adminctl","drive","accept"],"loses_data":true}"#
+        );
+    }
+}
