@@ -294,6 +294,15 @@ groups:
             `adminctl status workers` shows the node, the error, and whether another node has taken
             over.
 
+      # The purger and re-encoding wait for a whole rebuild or backup, and no data is at risk meanwhile.
+      - alert: HoldfastWorkHeldUp
+        expr: max by (job, worker) (holdfast_background_waiting_seconds{worker!~"purger|re-encoding"}) > 3600
+        labels: { severity: warning }
+        annotations:
+          summary: 'Worker {{ $labels.worker }} has made no progress for more than an hour'
+          description: >-
+            `adminctl status problems` shows what it waits for, and how to end that.
+
       - alert: HoldfastWorkerPanicked
         expr: increase(holdfast_background_panics_total[1h]) > 0
         labels: { severity: warning }

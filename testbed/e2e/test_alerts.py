@@ -95,6 +95,7 @@ def test_the_dashboard_counts_only_holdfast_nodes(check):
         ("cluster_usable_free_bytes", "HoldfastClusterAlmostFull", 20, 10),
         ("set_redundancy_reduced", "HoldfastRedundancyReduced", 0, 1),
         ("background_failing_seconds", "HoldfastWorkerFailing", 60, 900),
+        ("background_waiting_seconds", "HoldfastWorkHeldUp", 900, 7200),
         ("background_panics_total", "HoldfastWorkerPanicked", 1, "0x20 1"),
         ("move_blockers", "HoldfastMoveBlocked", 0, 1),
         ("abandoned_upload_bytes", "HoldfastAbandonedUploads", 1, 6),

@@ -128,6 +128,30 @@ def test_a_rebuild_a_move_and_stored_events_finish_after_the_engines_workers_hav
         until("the workers should work", lambda: working(cluster, 2) >= expected, details=lambda: workers(cluster, 2))
 
 
+def test_the_commands_in_status_resume_all_paused_work():
+    with shared(1, 4) as cluster:
+        admin = operator(cluster)
+        objects = fill(cluster.s3(), 5)
+        admin("pool", "pause")
+        admin("pool", "add", *cluster.start_pool(1, 4), "--yes")
+        admin("heal", "pause")
+        admin("scrub", "rate", "1KiB")
+        admin("scrub", "start")
+        admin("scrub", "pause")
+
+        def commands():
+            remedies = [problem["remedy"] for problem in cluster.ask("status", "problems")]
+            return {tuple(remedy["command"]) for remedy in remedies if remedy["kind"] == "command"}
+
+        expected = {("adminctl", name, "resume") for name in ("pool", "heal", "scrub")}
+        until("status should name each pause", lambda: commands() == expected, details=commands)
+        assert "`pool add` is paused: run `adminctl pool resume`" in admin("status", "problems").stdout
+        for _, *arguments in commands():
+            admin(*arguments)
+        admin.wait_for("active", "active")
+        assert commands() == set() and stored(cluster.s3()) == objects
+
+
 def test_a_standby_follows_and_takes_over_while_the_first_node_cannot_reach_it():
     with shared(2, 2) as primary, shared(1, 1) as standby:
         first, second = nodes_by_name(primary)
