@@ -57,11 +57,12 @@ impl Drive {
         core.release(unpinned);
         core.uploads.expire(core.micros());
         self.parked.expire(&mut self.parts);
-        let Parts { core, space, .. } = &mut self.parts;
+        let Parts { core, space, verification, .. } = &mut self.parts;
         core.fence_if_device_failed();
         let mut jobs: Vec<_> = named(space.ask(core), ComponentOutcome::Space).collect();
-        if core.commits.fenced().is_none() {
-            self.maintain(&mut jobs);
+        match core.commits.fenced() {
+            None => self.maintain(&mut jobs),
+            Some(cause) => verification.fail_queued(core, &cause),
         }
         jobs
     }

@@ -241,6 +241,14 @@ impl Verification {
         jobs
     }
 
+    /// Fails the queued checks of a fenced drive, which starts no more jobs (INV-ACTOR-3).
+    pub(crate) fn fail_queued(&mut self, core: &Core, cause: &str) {
+        let verdict = Err((ErrorClass::Unavailable, cause.to_owned()));
+        while let Some(operation) = self.queue.pop_front() {
+            self.conclude(core, operation, BasisBatch::default(), &verdict);
+        }
+    }
+
     /// Handles the result of a check. Returns a corrupt shard, to be passed to
     /// [`Self::record_loss`].
     pub fn done(&mut self, core: &Core, verified: ShardVerdict) -> Option<LostShard> {

@@ -1,6 +1,6 @@
-//! Background work that is abandoned because its lookup fails.
+//! Background work that is abandoned because a lookup, a read or the whole drive fails.
 
-use holdfast_drive::drive::JobOutcome;
+use holdfast_drive::{device::sim::InjectedFault, drive::JobOutcome};
 use holdfast_drive_api::scrub::ScrubPhase;
 use holdfast_types::ScrubOrder;
 
@@ -75,6 +75,59 @@ fn a_loss_that_could_not_be_recorded_is_recorded_later() {
     (0..3).for_each(|_| rig.pass_a_tick());
     assert_eq!(rig.repairs().len(), 1);
     assert_eq!(rig.verify(&object), Ok(DriveReply::Accepted(ShardStatus::Missing)));
+}
+
+/// INV-ACTOR-3.
+#[test]
+fn a_queued_verify_fails_when_its_drive_is_fenced() {
+    let (mut rig, stored) = with_corrupt_shard();
+    let verify = Verify {
+        scope: scope(),
+        key: stored.key.clone(),
+        version: VersionId::NULL,
+        operation: stored.entry.operation,
+        shard: SHARD,
+    };
+    let (sender, replies) = std::sync::mpsc::channel();
+    rig.drive.handle(DriveRequest::Verify(verify), Box::new(move |r| drop(sender.send(r))));
+    while rig.load() {}
+    rig.sim.plan(0, InjectedFault::Fail);
+    rig.drive.handle(DriveRequest::Scrub(ScrubOrder::Pause), Box::new(drop));
+    rig.drive.flush();
+    assert!(replies.try_recv().is_err(), "the check is still queued");
+    rig.drive.tick();
+    let error = replies.try_recv().expect("the request has a reply").unwrap_err();
+    assert!(error.to_string().contains("fenced"), "{error}");
+}
+
+/// INV-SCRUB-1. The process has no file descriptor whenever the scrub reads the manifests, either
+/// for a short time or for good.
+#[test]
+fn a_pass_is_complete_only_if_it_has_read_the_manifests() {
+    for (failures, is_complete) in [(3, true), (u32::MAX, false)] {
+        let mut rig = Rig::new();
+        rig.put(&object(1, 9_000));
+        rig.checkpoint_twice();
+        rig.scrub(ScrubOrder::Start);
+        let mut steps = 0;
+        for _ in 0..200 {
+            rig.clock.advance_micros(1_000_000);
+            for job in rig.drive.tick() {
+                if job.name == "scrub manifests" {
+                    steps += 1;
+                    rig.sim.set_open_files_max((steps <= failures).then_some(0));
+                }
+                let outcome = job.run();
+                rig.sim.set_open_files_max(None);
+                rig.drive.job_done(outcome);
+            }
+            while rig.load() {}
+            rig.drive.flush();
+        }
+        let pass = rig.drive.scrub_status().last.expect("the pass has ended");
+        assert_eq!(pass.is_complete(), is_complete, "{pass:?}");
+        assert!(steps > 3, "a failed step is retried");
+    }
 }
 
 /// The story: the scrub found a corrupt shard, the lookup of its register failed, and the shard was

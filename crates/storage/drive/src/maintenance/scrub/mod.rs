@@ -48,7 +48,7 @@ use crate::{
 use self::{
     owners::Owners,
     pace::{rate, step_budget},
-    read::{Item, ScrubQueue, block_guess, plain, read_run, read_shards},
+    read::{Item, ScrubQueue, TRIES_MAX, block_guess, plain, read_run, read_shards},
 };
 use super::{
     job::{Job, Turn, TurnToken},
@@ -83,6 +83,8 @@ pub(crate) struct Scrub {
     named_from: ManifestScrubPosition,
     /// Whether this pass has read the manifests and their pages.
     named_read: bool,
+    /// How often in a row reading them has failed without showing corruption.
+    named_tries: u32,
     pace: Pace,
     /// The time on the monotonic clock before which a failed read is not retried.
     not_before: u64,
@@ -343,13 +345,24 @@ impl Scrub {
     }
 
     /// Handles the outcome of [`Self::read_named`], and returns the bytes that it read. If anything
-    /// was unreadable, this requests new manifests.
+    /// was corrupt, this requests new manifests. A step that fails is retried, and if it keeps
+    /// failing, the pass is incomplete (INV-SCRUB-1).
     fn named_read(&mut self, core: &mut Core, looked: Result<ManifestScrubStep, DiskError>) -> u64 {
-        let looked = looked.unwrap_or_else(|error| {
-            tracing::warn!(drive = %core.id(), %error, "the scrub cannot read data referenced by \
-                 the manifests");
-            ManifestScrubStep::default()
-        });
+        let looked = match looked {
+            Ok(looked) => looked,
+            Err(_) if self.named_tries < TRIES_MAX => {
+                self.named_tries += 1;
+                return 0;
+            }
+            Err(error) => {
+                tracing::warn!(drive = %core.id(), %error, "the scrub cannot read the manifests \
+                     or their pages");
+                // The size of the unread rest is unknown.
+                core.table.usage.scrub.pass.run_missed += 1;
+                ManifestScrubStep::default()
+            }
+        };
+        self.named_tries = 0;
         if looked.unread > 0 {
             core.saved.renew();
         }
@@ -376,7 +389,8 @@ impl Scrub {
             }
             ScrubStep::Named { begun, looked, token } => {
                 drop(token);
-                (begun, self.named_read(core, looked), 0)
+                let bytes = self.named_read(core, looked);
+                (begun, bytes, if self.named_tries > 0 { AGAIN_MICROS } else { 0 })
             }
         };
         self.pace.note(begun, cost, rate(core));

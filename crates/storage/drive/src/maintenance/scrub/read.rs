@@ -18,8 +18,8 @@ use super::{SHARD_BYTES_MIN, ScrubStep};
 const READ_BYTES: u64 = 1 << 20;
 
 /// How often a read that fails without showing corruption is retried, once a second. After that,
-/// the shard counts as missed.
-const TRIES_MAX: u32 = 60;
+/// the data counts as missed.
+pub(super) const TRIES_MAX: u32 = 60;
 
 /// The shards of one step.
 pub(crate) struct ScrubQueue {
