@@ -112,7 +112,7 @@ impl Reconciler {
         is_ordered: bool,
     ) -> Result<(), SeatFailure> {
         // Nothing is moved before the engine agrees to the replacement.
-        let holdings = self.holdings(at, seat, is_ordered, set_aside);
+        let holdings = self.holdings(at, seat, is_ordered);
         if holdings == ReplacedDriveData::Lost && set_aside && !is_ordered {
             self.check_spare(seat, set, gone).await?;
         }
@@ -213,14 +213,8 @@ impl Reconciler {
     /// Classifies the data on a drive that is about to be replaced. A drive with bad sectors counts
     /// as `Unread`, so that the engine checks the rest of its set again: another drive may have
     /// failed while the nodes were surveyed.
-    fn holdings(
-        &self,
-        at: usize,
-        seat: &SeatReport,
-        is_ordered: bool,
-        has_files: bool,
-    ) -> ReplacedDriveData {
-        if seat.serves || (is_ordered && has_files) {
+    fn holdings(&self, at: usize, seat: &SeatReport, is_ordered: bool) -> ReplacedDriveData {
+        if seat.serves {
             return ReplacedDriveData::Served;
         }
         let is_unread =

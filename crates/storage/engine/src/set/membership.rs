@@ -357,11 +357,6 @@ impl Membership {
             )));
         }
         let next = holdings.replace(&known, slot, gone)?;
-        if let Err(waits) = ReplacedDriveData::Served.replace(&known, slot, gone) {
-            // Another drive is being rebuilt. Give this drive up only if no version needs its
-            // shards, because it may yet come back with them.
-            self.check_restorable(set).await.map_err(|_| waits)?;
-        }
         let mut missing = Vec::new();
         for (other, answer) in answers.iter().filter(|(other, _)| *other != slot) {
             let why = match answer {
