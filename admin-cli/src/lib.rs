@@ -379,7 +379,8 @@ enum QuarantineCommand {
         key: String,
     },
     /// Try to restore an object now and report the result, for example after offline drives have
-    /// come back. This also keeps a version that only some drives have.
+    /// come back. This also keeps a version that only some drives have, and ends the report of a
+    /// lost write whose key has its previous state again.
     Restore {
         /// Bucket name.
         bucket: String,

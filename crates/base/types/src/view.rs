@@ -442,6 +442,9 @@ pub struct QuarantineRow {
     pub since: u64,
     /// Why the last attempt to restore it failed.
     pub why: String,
+    /// Set if the version may have been acknowledged, and its key has the previous value again.
+    /// It is the time of the lost write, in microseconds since 1970.
+    pub reverted_write_micros: Option<u64>,
 }
 
 /// A version that lacks shards.

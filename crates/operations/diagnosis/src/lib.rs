@@ -7,6 +7,7 @@ mod fix;
 mod outage;
 mod redundancy;
 mod replication;
+mod reverted;
 mod workers;
 
 use holdfast_types::{
@@ -101,6 +102,7 @@ pub fn find(
     let mut found = Vec::from_iter(outage::find(cluster));
     found.extend(outage::nodes(cluster));
     found.extend(nodes.iter().filter_map(|node| find_quarantined(cluster, node)));
+    found.extend(reverted::find(nodes));
     found.extend(cluster.sets.iter().filter_map(redundancy::find));
     found.extend(nodes.iter().flat_map(keys_and_certificates));
     found.extend(drives(cluster));
@@ -148,10 +150,10 @@ fn lacks_drives(cluster: &ClusterView, set: u32) -> bool {
 }
 
 fn find_quarantined(cluster: &ClusterView, node: &NodeConditionView) -> Option<Problem> {
-    let count = node.quarantine.entries.len();
+    let rows = || node.quarantine.entries.iter().filter(|row| row.reverted_write_micros.is_none());
+    let count = rows().count();
     let what = format!("{} reports {count} versions that cannot be restored", node.node);
     let records = format!("{:02x}", holdfast_types::Keyspace::Document as u8);
-    let rows = || node.quarantine.entries.iter();
     let fix = if rows().any(|row| row.register.starts_with(&records)) {
         Fix::command("drive accept").losing_data().explained(
             "`adminctl quarantine list` lists them, and `adminctl drive accept` shows how to \

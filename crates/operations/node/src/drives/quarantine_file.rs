@@ -6,8 +6,8 @@ use holdfast_types::view::QuarantineRow;
 
 use crate::drives::{directories::DriveDirectories, file_names::QUARANTINE};
 
-/// The size limit of the file: a thousand rows with the longest keys and reasons.
-const FILE_BYTES_MAX: u64 = 16 << 20;
+/// The size limit of the file: a full list with the longest keys and reasons.
+const FILE_BYTES_MAX: u64 = 32 << 20;
 
 /// The rows in the files of all drives. The engine retries these versions, and drops those that
 /// have been restored or deleted. Blocks.

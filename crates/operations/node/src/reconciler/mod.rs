@@ -172,12 +172,13 @@ impl Reconciler {
     /// Gives the engine the open counts, locations, memberships and quarantine list that were
     /// stored before the start.
     async fn load(&mut self) {
+        self.engine.quarantine.note_saved(0);
         self.incarnations.report_to(&self.engine);
         let places = self.incarnations.locations(&self.engine.membership.current_layout());
         self.engine.membership.locate_drives(places).await;
         self.engine.membership.hear().await;
         self.engine.quarantine.load(self.blocking(quarantine_file::load).await);
-        self.history.saved_quarantine = Some(self.engine.quarantine.changes());
+        self.history.saved_quarantine = Some(0);
         self.layout_changes.mark_unchanged();
     }
 
@@ -420,11 +421,12 @@ impl Reconciler {
 
     /// Writes the quarantine to the drives if it has changed.
     async fn keep_quarantine(&mut self) -> Result<(), String> {
-        let changes = Some(self.engine.quarantine.changes());
-        if changes != self.history.saved_quarantine {
+        let changes = self.engine.quarantine.changes();
+        if Some(changes) != self.history.saved_quarantine {
             let rows = self.engine.quarantine.rows();
             self.blocking(move |directories| quarantine_file::keep(directories, &rows)).await?;
-            self.history.saved_quarantine = changes;
+            self.history.saved_quarantine = Some(changes);
+            self.engine.quarantine.note_saved(changes);
         }
         Ok(())
     }

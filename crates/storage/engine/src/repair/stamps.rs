@@ -5,8 +5,14 @@
 
 use std::collections::HashMap;
 
-use holdfast_types::{BucketEpoch, BucketId, BucketPhase, BucketStamp, RegisterKey};
+use holdfast_engine_api::StoreError;
+use holdfast_types::{BucketEpoch, BucketId, BucketPhase, BucketStamp, RegisterKey, VersionId};
 use parking_lot::Mutex;
+
+use crate::{body::stored::RegisterLocator, set::Set};
+
+/// Attempts for one register. The first one often only learns the bucket's stamp.
+const ATTEMPTS_MAX: u32 = 4;
 
 /// The cache is cleared when it has this many stamps.
 const STAMPS_MAX: usize = 4096;
@@ -33,6 +39,35 @@ impl StampCache {
         let known = stamps.entry(current.id).or_insert(current);
         if known.epoch < current.epoch {
             *known = current;
+        }
+    }
+}
+
+/// Runs `work`, and retries if the bucket or the set has changed. Returns `None` if the bucket is
+/// deleted or being deleted.
+pub(super) async fn with_register<T, F: Future<Output = Result<Option<T>, StoreError>>>(
+    set: &Set,
+    stamps: &StampCache,
+    key: &RegisterKey,
+    version: VersionId,
+    work: impl Fn(RegisterLocator) -> F,
+) -> Result<Option<T>, StoreError> {
+    let drives = &set.drives;
+    let mut attempts = 0;
+    loop {
+        let scope = stamps.of(key);
+        if scope.phase != BucketPhase::Live {
+            return Ok(None);
+        }
+        let route = drives.route(key)?;
+        attempts += 1;
+        match Box::pin(work(RegisterLocator { drives: drives.clone(), route, scope, version }))
+            .await
+        {
+            Err(error) if attempts == ATTEMPTS_MAX => return Err(error),
+            Err(StoreError::BucketChanged { current }) => stamps.learn(current),
+            Err(StoreError::SetChanged { current }) => drives.refresh(current).await,
+            result => return result,
         }
     }
 }

@@ -80,6 +80,8 @@ pub(crate) struct Throttle {
 #[derive(Clone, Copy, Default, Debug)]
 struct RepairLimits {
     paused: bool,
+    /// Whether `adminctl drive accept` is in progress.
+    is_suspended: bool,
     /// 0 means unlimited.
     bytes_per_second: u64,
     /// The monotonic time at which the rate limit allows the next bytes.
@@ -176,6 +178,15 @@ impl Throttle {
     pub(super) fn pause_and_limit(&self) -> (bool, u64) {
         let bounds = *self.bounds.lock();
         (bounds.paused, bounds.bytes_per_second)
+    }
+
+    pub(super) fn suspend(&self, is_suspended: bool) {
+        self.bounds.lock().is_suspended = is_suspended;
+    }
+
+    /// Whether differences between drives must stay, because a command has yet to report them.
+    pub(super) fn is_suspended(&self) -> bool {
+        self.bounds.lock().is_suspended
     }
 
     /// Waits until fewer than [`Self::width`] registers are being repaired, and takes a permit.

@@ -315,6 +315,7 @@ impl Workers {
             }
             let work = WorkItem { set, scope: stamp, item };
             outcome = match job {
+                WorkerKind::Resolve if self.throttle.is_suspended() => Ok(ItemOutcome::Later),
                 WorkerKind::Resolve => work.roll_forward().await,
                 WorkerKind::Heal => Box::pin(work.heal(options)).await,
                 WorkerKind::Purge => work.purge().await,

@@ -3,8 +3,12 @@
 
 use holdfast_drive_api::{DriveReply, DriveRequest, Settle};
 use holdfast_engine_api::{StoreError, error::damaged};
-use holdfast_register::{Candidate, Held, HolderMask, Judgement, ResolveMode, Target, Verdict};
-use holdfast_types::{BucketPhase, BucketStamp, Keyspace, OperationId, RegisterKey};
+use holdfast_register::{
+    Answer, Basis, Candidate, Held, HolderMask, Judgement, ResolveMode, Target, Verdict, judge,
+};
+use holdfast_types::{
+    BucketPhase, BucketStamp, Keyspace, OperationId, RegisterKey, note::without_note,
+};
 
 use crate::{
     body::stored::RegisterLocator,
@@ -115,19 +119,18 @@ impl Rebuild {
         let (key, version) = (&compared.key, compared.version);
         let mut operation = head.operation;
         if let Some(open) = self.unrestorable_write(stamp, compared).await {
-            match self.abandon(stamp, key, &open).await {
-                Ok(()) => return Box::pin(self.repair(compared)).await,
+            if open.holders.count() >= self.set.quorum().acknowledged(open.entry.data_shards()) {
                 // A write with `A_v` holders cannot be abandoned, and will still hide the previous
                 // value after the rebuild. So this write is the one to report.
-                Err(_)
-                    if open.holders.count()
-                        >= self.set.quorum().acknowledged(open.entry.data_shards()) =>
-                {
-                    operation = open.entry.operation;
+                operation = open.entry.operation;
+            } else {
+                self.all.quarantine.report_reverted(self.set.index(), key, &open).await?;
+                match self.abandon(stamp, key, &open).await {
+                    Ok(()) => return Box::pin(self.repair(compared)).await,
+                    // The previous value may be lost as well.
+                    Err(_) if head.settled => {}
+                    Err(error) => return Err(error),
                 }
-                // The previous value may be lost as well.
-                Err(_) if head.settled => {}
-                Err(error) => return Err(error),
             }
         }
         match Census::take(&self.set, stamp, (key, version), operation).await {
@@ -136,15 +139,26 @@ impl Rebuild {
         }
     }
 
-    /// The unsettled entry that heads the register, if it has too few shards to be adopted.
+    /// The unsettled entry that heads the register, if it has too few shards to be adopted and may
+    /// have been acknowledged. Any reader skips one that cannot have been.
     async fn unrestorable_write(
         &self,
         stamp: BucketStamp,
         compared: &ComparedRegister,
     ) -> Option<Candidate> {
-        let judged =
-            self.set.evaluate_version_on_all_drives(stamp, &compared.key, compared.version).await;
-        let Ok(Judgement::Found(head)) = judged else { return None };
+        let drives = &self.set.drives;
+        let route = drives.route(&compared.key).ok()?;
+        let version = compared.version;
+        let query = ReadQuery { scope: stamp, route, version: Some(version), inline: false };
+        let mut views = query.views(drives).await.ok()?;
+        if views.len() < usize::from(drives.n()) {
+            return None;
+        }
+        views.sort_by_key(|(shard, _)| *shard);
+        let answers: Vec<_> = views.into_iter().map(|(_, view)| Answer::View(view)).collect();
+        // This only predicts what a Prepare will show. `abandon` sends one before it writes.
+        let judged = judge(Basis::Prepare, drives.quorum, &answers, version);
+        let Judgement::Found(head) = judged else { return None };
         (head.verdict == Verdict::Open && head.shards.count() < head.entry.data_shards())
             .then_some(head)
     }
@@ -162,7 +176,15 @@ impl Rebuild {
         let reach = ResolveMode::Abandon(OperationId::draw(self.set.drives.random.as_ref()));
         let target = Target::Version(open.version);
         let value = Box::pin(self.set.resolve(stamp, &route, target, reach)).await?;
-        if value.is_none_or(|value| value.entry.operation != open.entry.operation) {
+        // An interrupted re-encoding differs from the previous value only in its shards.
+        let is_kept = value.is_some_and(|value| {
+            value.entry.operation == open.entry.operation
+                || (value.entry.order == open.entry.order
+                    && without_note(&value.entry.metadata) == without_note(&open.entry.metadata))
+        });
+        if is_kept {
+            self.all.quarantine.remove_reverted(open.entry.operation);
+        } else {
             tracing::error!(
                 ?key,
                 version = %open.version,
@@ -283,8 +305,8 @@ impl Rebuild {
         let facts = vec![(slot, DriveRequest::Facts)];
         match self.set.drives.ask_slots(facts).await.into_iter().next() {
             Some((_, Ok(DriveReply::Facts(facts)))) if facts.free_bytes == 0 => format!(
-                "its file system is full; files that were moved aside also use space, so remove \
-                 {}/aside if it is no longer needed",
+                "its file system is full; any files in {}/aside are deleted automatically only \
+                 after the set is verified not to need them",
                 facts.path
             ),
             _ => "it did not accept the entry".to_owned(),

@@ -6,8 +6,7 @@ use bytes::Bytes;
 use holdfast_engine_api::StoreError;
 use holdfast_register::{Candidate, HolderMask};
 use holdfast_types::{
-    Ballot, BucketPhase, Entry, EntryKind, Geometry, OperationId, PartList, RegisterKey, VersionId,
-    WriterId,
+    Ballot, Entry, EntryKind, Geometry, OperationId, PartList, RegisterKey, VersionId, WriterId,
 };
 
 use crate::{
@@ -17,14 +16,11 @@ use crate::{
         copies::{DISPUTED, EntryCopies, EntryFate},
         healer::EntryRepair,
         quarantine::{Quarantine, QuarantinedVersion},
-        stamps::StampCache,
+        stamps::{StampCache, with_register},
         throttle::Throttle,
     },
     set::{Set, census::Census},
 };
-
-/// Attempts for one register. The first one often only learns the bucket's stamp.
-const ATTEMPTS_MAX: u32 = 4;
 
 /// Why a register is checked.
 #[derive(Clone, Copy)]
@@ -231,35 +227,6 @@ impl RegisterCheck<'_> {
     async fn count(&self, register: &RegisterLocator, entry: &Entry) -> Result<Census, StoreError> {
         let place = (&register.route.key, register.version);
         Census::take(self.set, register.scope, place, entry.operation).await
-    }
-}
-
-/// Runs `work`, and retries if the bucket or the set has changed. Returns `None` if the bucket is
-/// deleted or being deleted.
-pub(super) async fn with_register<T, F: Future<Output = Result<Option<T>, StoreError>>>(
-    set: &Set,
-    stamps: &StampCache,
-    key: &RegisterKey,
-    version: VersionId,
-    work: impl Fn(RegisterLocator) -> F,
-) -> Result<Option<T>, StoreError> {
-    let drives = &set.drives;
-    let mut attempts = 0;
-    loop {
-        let scope = stamps.of(key);
-        if scope.phase != BucketPhase::Live {
-            return Ok(None);
-        }
-        let route = drives.route(key)?;
-        attempts += 1;
-        match Box::pin(work(RegisterLocator { drives: drives.clone(), route, scope, version }))
-            .await
-        {
-            Err(error) if attempts == ATTEMPTS_MAX => return Err(error),
-            Err(StoreError::BucketChanged { current }) => stamps.learn(current),
-            Err(StoreError::SetChanged { current }) => drives.refresh(current).await,
-            result => return result,
-        }
     }
 }
 

@@ -19,14 +19,7 @@ mod schedule;
 mod suspects;
 mod view;
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use holdfast_engine_api::StoreError;
@@ -65,7 +58,6 @@ pub struct Comparisons {
     throttle: Arc<Throttle>,
     /// The comparison record of each set, as it was last read or written.
     known: Mutex<BTreeMap<SetIndex, ComparisonRecord>>,
-    is_suspended: AtomicBool,
 }
 
 impl Comparisons {
@@ -81,7 +73,6 @@ impl Comparisons {
             quarantine: quarantine.clone(),
             throttle: throttle.clone(),
             known: Mutex::default(),
-            is_suspended: AtomicBool::new(false),
         })
     }
 
@@ -95,14 +86,11 @@ impl Comparisons {
         });
     }
 
-    /// Keeps this node from starting passes and read repairs during `adminctl drive accept`. They
-    /// would remove differences between the drives before the command has reported them.
+    /// Keeps this node from starting passes and read repairs, and its resolver from sealing lost
+    /// writes, during `adminctl drive accept`. They would remove differences between the drives
+    /// before the command has reported them.
     pub fn set_suspended(&self, is_suspended: bool) {
-        self.is_suspended.store(is_suspended, Ordering::Relaxed);
-    }
-
-    fn is_suspended(&self) -> bool {
-        self.is_suspended.load(Ordering::Relaxed)
+        self.throttle.suspend(is_suspended);
     }
 
     /// Requests a pass in every set. A pass that is in progress finishes first.

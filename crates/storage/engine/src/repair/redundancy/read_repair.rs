@@ -30,7 +30,7 @@ impl RepairJob for ReadRepair {
 
     async fn pass(&mut self, _: bool) -> Result<(), StoreError> {
         let Some(comparisons) = self.comparisons.upgrade() else { return Ok(()) };
-        if comparisons.is_suspended() {
+        if comparisons.throttle.is_suspended() {
             return Ok(());
         }
         let set = &comparisons.sets.every()[self.set.get()].for_repair();

@@ -8,11 +8,13 @@ use holdfast_types::{limits::INLINE_SHARD_BYTES_MAX, view::ShardState};
 
 use crate::{
     body::stored::RegisterLocator,
-    repair::{compare::ComparedRegister, copies::EntryCopies, stamps::StampCache},
+    repair::{
+        compare::ComparedRegister,
+        copies::EntryCopies,
+        stamps::{StampCache, with_register},
+    },
     set::Set,
 };
-
-use super::check::with_register;
 
 /// A pass samples the first pages until it has this many small and this many large bodies. After
 /// that, it samples one of each size from every page.

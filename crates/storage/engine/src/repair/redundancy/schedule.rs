@@ -79,7 +79,8 @@ impl RepairJob for ComparisonSchedule {
         self.note_returns(set);
         let is_requested = comparisons.known(set).is_some_and(|record| record.requested);
         let is_poll_due = is_requested || task::until(self.next_poll).is_zero();
-        let is_paused = comparisons.throttle.pause_and_limit().0 || comparisons.is_suspended();
+        let is_paused =
+            comparisons.throttle.pause_and_limit().0 || comparisons.throttle.is_suspended();
         if is_paused || !set.drives.is_active() || !set.drives.is_writable() {
             self.last_poll = Ok(());
         } else if is_poll_due {

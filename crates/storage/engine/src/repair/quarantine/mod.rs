@@ -10,9 +10,14 @@
 //! once every drive has its shard, or once it was overwritten or deleted, or its bucket or set is
 //! gone.
 //!
+//! The list also names the *reverted writes*: those that a rebuild has given up although they may
+//! have been acknowledged (see `reverted`).
+//!
 //! Repair records cannot replace this list. They say which shards are missing, but not since when
 //! or why healing failed. A version that a rebuild gave up may have no repair record, so nothing
 //! else would retry it. The daemon saves the list in a file on the node's drives.
+
+mod reverted;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -24,6 +29,7 @@ use holdfast_types::{
     view::{QuarantineRow, QuarantineView},
 };
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use crate::{
     background::HEALER,
@@ -33,6 +39,7 @@ use crate::{
     set::{Set, census::Census, sets::Sets},
 };
 
+use self::reverted::RevertedWrite;
 use super::{
     copies::{DISPUTED, EntryCopies, EntryFate},
     healer::{EntryRepair, find_if_current},
@@ -57,11 +64,14 @@ pub struct Quarantine {
     sets: Arc<Sets>,
     buckets: Arc<Buckets>,
     records: Mutex<QuarantineRecords>,
+    /// The value of [`Self::changes`] that was saved last. `None` if nothing saves the list.
+    saved: watch::Sender<Option<u64>>,
 }
 
 #[derive(Default)]
 struct QuarantineRecords {
     entries: BTreeMap<(RegisterKey, VersionId), QuarantinedVersion>,
+    reverted: BTreeMap<OperationId, RevertedWrite>,
     refused: u64,
     /// Incremented by every change, so that the daemon knows when to save the list.
     changes: u64,
@@ -148,7 +158,7 @@ impl QuarantineRecords {
 
 impl Quarantine {
     pub(crate) fn new(sets: Arc<Sets>, buckets: Arc<Buckets>) -> Self {
-        Self { sets, buckets, records: Mutex::default() }
+        Self { sets, buckets, records: Mutex::default(), saved: watch::Sender::new(None) }
     }
 
     /// Adds a version or updates it.
@@ -166,19 +176,33 @@ impl Quarantine {
         self.records.lock().changes
     }
 
+    /// Records that the list is on the node's drives, as it was at this value of [`Self::changes`].
+    pub fn note_saved(&self, changes: u64) {
+        self.saved.send_replace(Some(changes));
+    }
+
     /// The number of quarantined versions, and how often a version was not added because the list
     /// was full.
     #[must_use]
     pub fn counts(&self) -> (usize, u64) {
         let records = self.records.lock();
-        (records.entries.len(), records.refused)
+        (records.entries.len() + records.reverted.len(), records.refused)
     }
 
     /// The list in the form in which it is saved, with bucket IDs instead of names.
     #[must_use]
     pub fn rows(&self) -> Vec<QuarantineRow> {
-        let rows = self.records.lock().all();
-        rows.iter().map(|(place, entry)| self.row(place, entry, &BTreeMap::new())).collect()
+        self.named_rows(&BTreeMap::new())
+    }
+
+    fn named_rows(&self, names: &BTreeMap<BucketId, String>) -> Vec<QuarantineRow> {
+        let records = self.records.lock();
+        let reverted = records.reverted.values().map(|write| QuarantineRow {
+            reverted_write_micros: Some(write.written_micros),
+            ..self.row(&write.place, &write.entry, names)
+        });
+        let others = records.entries.iter().map(|(place, entry)| self.row(place, entry, names));
+        reverted.chain(others).collect()
     }
 
     /// Adds saved rows to the list, and skips those that cannot be parsed.
@@ -195,20 +219,29 @@ impl Quarantine {
                 need: row.need.try_into().unwrap_or(u8::MAX),
                 why: row.why,
             };
-            self.enter(key, version, entry);
+            match row.reverted_write_micros {
+                Some(written_micros) => {
+                    self.add_reverted(RevertedWrite {
+                        place: (key, version),
+                        entry,
+                        written_micros,
+                    });
+                }
+                None => self.enter(key, version, entry),
+            }
         }
     }
 
     /// The list for an operator, with bucket names.
     #[dyn_async]
     pub async fn view(&self) -> QuarantineView {
-        let all = self.records.lock().all();
+        let (count, refused) = self.counts();
         // If the registry cannot be read, buckets are shown by ID.
-        let names = if all.is_empty() { BTreeMap::new() } else { self.buckets.names().await };
+        let names = if count == 0 { BTreeMap::new() } else { self.buckets.names().await };
         QuarantineView {
             node: self.sets.local_name(),
-            entries: all.iter().map(|(place, entry)| self.row(place, entry, &names)).collect(),
-            refused: self.records.lock().refused,
+            entries: self.named_rows(&names),
+            refused,
             error: String::new(),
         }
     }
@@ -242,6 +275,7 @@ impl Quarantine {
             need: entry.need.into(),
             since: entry.since_micros / MICROS,
             why: entry.why.clone(),
+            reverted_write_micros: None,
         }
     }
 
@@ -270,16 +304,22 @@ impl Quarantine {
         for ((key, version), entry) in all {
             self.retry(&key, version, entry, RetriedBy::Healer(throttle)).await;
         }
+        self.review_reverted().await;
     }
 
     /// Retries one version immediately, and describes the outcome in one line. `register` is the
-    /// field of that name in its [`QuarantineRow`].
+    /// field of that name in its [`QuarantineRow`]. For a reverted write, this ends the report.
     ///
     /// # Errors
     /// [`StoreError::InvalidArgument`] if the version is not quarantined on this node.
     #[dyn_async]
     pub async fn restore(&self, register: &str) -> Result<String, StoreError> {
         let place = self.register(register);
+        if place.as_ref().is_some_and(|place| self.dismiss_reverted(place)) {
+            return Ok("no longer reported: the write cannot be restored, so upload it again if \
+                       its client saw it succeed"
+                .to_owned());
+        }
         let entry =
             place.as_ref().and_then(|place| self.records.lock().entries.get(place).cloned());
         let (Some((key, version)), Some(entry)) = (place, entry) else {

@@ -1,0 +1,55 @@
+//! Names the keys whose last write is lost although it may have been acknowledged.
+
+use std::collections::BTreeSet;
+
+use holdfast_types::view::NodeConditionView;
+
+use crate::{Area, Problem, critical};
+
+/// The most keys that get a problem of their own.
+const NAMED_MAX: usize = 20;
+
+/// One problem for each key, however many nodes report it.
+pub(crate) fn find(nodes: &[NodeConditionView]) -> Vec<Problem> {
+    let rows = nodes.iter().flat_map(|node| &node.quarantine.entries);
+    let reverted = rows.filter(|row| row.reverted_write_micros.is_some());
+    let keys: BTreeSet<_> = reverted.map(|row| (&row.bucket, &row.key)).collect();
+    let describe = |(bucket, key): &(&String, &String)| {
+        let key = key.escape_debug();
+        let what = format!("{bucket}/{key} has lost a write that may have been acknowledged");
+        let fix = format!(
+            "upload it again, or keep its previous state with `adminctl quarantine restore \
+             {bucket} {key}`"
+        );
+        critical(Area::Repair, what, &fix)
+    };
+    let mut found: Vec<_> = keys.iter().take(NAMED_MAX).map(describe).collect();
+    if keys.len() > NAMED_MAX {
+        let what = format!("{} more keys may have lost a write", keys.len() - NAMED_MAX);
+        found.push(critical(Area::Repair, what, "`adminctl quarantine list` lists them"));
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::view::{ClusterView, QuarantineRow};
+
+    use super::*;
+
+    #[test]
+    fn a_reverted_key_is_named_once_with_its_command() {
+        let mut node = NodeConditionView::default();
+        node.quarantine.entries.push(QuarantineRow {
+            bucket: "data".to_owned(),
+            key: "report".to_owned(),
+            reverted_write_micros: Some(1),
+            ..QuarantineRow::default()
+        });
+        let found = crate::find(&ClusterView::default(), &[node.clone(), node]);
+        let found: Vec<_> = found.iter().filter(|problem| problem.area == Area::Repair).collect();
+        assert_eq!(found.len(), 1, "{found:?}");
+        assert!(found[0].what.starts_with("data/report has lost a write"), "{found:?}");
+        assert!(found[0].cure.contains("`adminctl quarantine restore data report`"), "{found:?}");
+    }
+}
