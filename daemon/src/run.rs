@@ -56,7 +56,7 @@ use holdfast_node::{
     node_admin::NodeAdmin,
     node_sizes::NodeSizes,
     pools::PoolManager,
-    reconciler::{Reconciler, history::History},
+    reconciler::{Reconciler, history::History, old_files::OldFiles},
     system::{
         ending::{ExitReason, ExitRequests, StartCheck},
         open_files,
@@ -316,6 +316,7 @@ impl Process {
         let reports = self.open_s3(&router, &engine, admin, &level, seats, &sizes, &manager);
         startup.report_by(Box::new(move |query| reports.answer(query)));
         startup.progress.start(&self.workers, members.others.clone());
+        self.workers.start(OldFiles::new(&reconciler));
         self.workers.start(reconciler);
         Ok(Running {
             router,

@@ -99,6 +99,39 @@ impl Storage for LocalStorage {
         disk.sync_dir("").map_err(|error| error.to_string())
     }
 
+    fn oversized_aside(&self, path: &str) -> Vec<String> {
+        let is_copy = |entry: &fs::DirEntry| {
+            entry.file_type().is_ok_and(|kind| kind.is_dir())
+                && entry.file_name().to_string_lossy().parse::<u32>().is_ok()
+        };
+        let entries = fs::read_dir(Path::new(path).join(ASIDE)).into_iter().flatten().flatten();
+        let copies: Vec<_> = entries.filter(is_copy).map(|entry| entry.path()).collect();
+        let bytes: u64 = copies.iter().map(|copy| allocated_bytes(copy)).sum();
+        let is_oversized = bytes > 0
+            && rustix::fs::statvfs(path)
+                .is_ok_and(|stat| bytes > stat.f_bavail.saturating_mul(stat.f_frsize));
+        if !is_oversized {
+            return Vec::new();
+        }
+        copies.iter().map(|copy| copy.display().to_string()).collect()
+    }
+
+    fn delete_aside(&self, directory: &str) -> io::Result<()> {
+        let mut entries = fs::read_dir(directory)?.collect::<io::Result<Vec<_>>>()?;
+        let count = entries.len();
+        entries.retain(|entry| is_ours(&entry.file_name().to_string_lossy()));
+        // The identity and the layout are deleted last, so that the rest is still recognized after
+        // a crash.
+        entries.sort_by_key(|entry| !entry.path().is_dir());
+        for entry in &entries {
+            match entry.file_type()?.is_dir() {
+                true => fs::remove_dir_all(entry.path())?,
+                false => fs::remove_file(entry.path())?,
+            }
+        }
+        if entries.len() == count { fs::remove_dir(directory) } else { Ok(()) }
+    }
+
     fn prepare(
         &self,
         paths: &[String],
@@ -208,4 +241,14 @@ fn take_buckets(path: &str) -> Result<(), FatalError> {
              buckets with an S3 client",
         )),
     }
+}
+
+/// The space that the files below a directory take. Links are not followed.
+fn allocated_bytes(directory: &Path) -> u64 {
+    let bytes = |entry: fs::DirEntry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => allocated_bytes(&entry.path()),
+        Ok(metadata) => metadata.blocks() * 512,
+        Err(_) => 0,
+    };
+    fs::read_dir(directory).into_iter().flatten().flatten().map(bytes).sum()
 }

@@ -46,6 +46,20 @@ pub trait Storage: Send + Sync {
     /// When there is a file that is not a drive's, or the file system fails.
     fn set_aside(&self, path: &str) -> Result<(), String>;
 
+    /// The directories into which files were set aside in `path`, if together they take more space
+    /// than its file system has free.
+    fn oversized_aside(&self, _path: &str) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Deletes a drive's files in a directory that [`Self::oversized_aside`] has returned.
+    ///
+    /// # Errors
+    /// When the file system fails.
+    fn delete_aside(&self, _directory: &str) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Checks the directories when a node starts. A node without a drive also creates the missing
     /// directories. Returns the directories that count as [`PreviousDrive::NoDirectory`].
     ///

@@ -12,6 +12,7 @@ pub mod desired_state;
 pub mod drive_inventory;
 pub mod history;
 mod late_disks;
+pub mod old_files;
 mod outside;
 
 use std::{

@@ -77,6 +77,20 @@ impl Bodies {
         }
         Ok(sinks.finish().await)
     }
+
+    /// Reads k intact blocks of every stripe of a body, and discards them.
+    ///
+    /// # Errors
+    /// As [`Self::restore`].
+    pub(crate) async fn check_readable(&self, body: &StoredBody) -> Result<(), StoreError> {
+        let room = body.geometry.stripe_bytes().min(body.geometry.size);
+        let _permit = self.admission.restored(self.purpose, room as usize).await?;
+        let mut sources = RestoreSources::open(body, &[]).await?;
+        for stripe in 0..body.geometry.stripe_count() {
+            sources.next(stripe).await?;
+        }
+        Ok(())
+    }
 }
 
 /// The blocks of the `wanted` shards in one stripe, with their checksums.

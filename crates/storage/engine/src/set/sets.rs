@@ -29,7 +29,7 @@ use super::{Set, actor::SetActor, owed::RecorderSlot};
 /// A separate count would not be safe below level 5. The previous release rejects a membership with
 /// an unknown field, and a cluster that needs `adminctl drive accept` may be unable to raise its
 /// level. A drive also keeps its epoch when the membership itself is lost.
-pub(super) const EPOCHS_PER_LOSS: u64 = 1_000_000;
+pub(crate) const EPOCHS_PER_LOSS: u64 = 1_000_000;
 
 /// How long an operator's query waits for a node. A healthy node replies in milliseconds.
 pub(crate) const FACTS_WAIT: Duration = Duration::from_secs(3);

@@ -13,11 +13,13 @@
 //! | `scan`, `key_repair` | one pass over one range, and the repair of one register |
 //! | `rebuild_progress` | counters and the time to completion |
 //! | `fill` | a rebuild of only the corrupt key ranges of a counting drive |
+//! | `old_copy` | whether the set needs the files of a replaced drive |
 
 mod fill;
 #[cfg(test)]
 mod in_tests;
 mod key_repair;
+mod old_copy;
 mod plan;
 mod rebuild_progress;
 mod scan;
