@@ -126,6 +126,7 @@ pub fn find(
     if has_outage(cluster) {
         // Every background job fails for the same reason, which the first problem gives.
         found.retain(|it| !outage::is_quorum_error(&it.what) && !outage::is_quorum_error(&it.cure));
+        found.extend(workers::find_kept_files(nodes));
     }
     found
 }

@@ -26,6 +26,14 @@ pub(crate) fn find(nodes: &[NodeConditionView]) -> Vec<Problem> {
     found
 }
 
+/// The old files that cannot be deleted. They may be the cause of an outage, because they fill a
+/// drive.
+pub(crate) fn find_kept_files(nodes: &[NodeConditionView]) -> Option<Problem> {
+    nodes.iter().find_map(|node| {
+        lasting_failure(node, node.workers.iter().find(|worker| worker.name == "old-files")?)
+    })
+}
+
 fn lasting_failure(node: &NodeConditionView, worker: &NodeWorkerView) -> Option<Problem> {
     let NodeWorkerView { name, last_error, .. } = worker;
     // LDAP failures are reported at once, because after one failed refresh, users keep access that
@@ -97,5 +105,27 @@ mod tests {
         );
         assert_eq!(alone.remedy.kind, RemedyKind::External);
         assert_eq!(find_held_up(&nodes, &[alone]).unwrap().remedy.kind, RemedyKind::Automatic);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::view::{ClusterView, SetView};
+
+    use super::*;
+
+    #[test]
+    fn old_files_that_are_kept_are_reported_during_an_outage() {
+        let worker = NodeWorkerView {
+            name: "old-files".to_owned(),
+            failing_seconds: Some(FAILING_SECONDS_MIN),
+            last_error: "cannot read report: set 0 lacks drives: need 2, have 1".to_owned(),
+            ..NodeWorkerView::default()
+        };
+        let node = NodeConditionView { workers: vec![worker], ..NodeConditionView::default() };
+        let set = SetView { drives: 4, write_failures_left: None, ..SetView::default() };
+        let cluster = ClusterView { sets: vec![set], ..ClusterView::default() };
+        assert!(crate::outage::find(&cluster).is_some());
+        assert!(crate::text(&crate::find(&cluster, &[node])).contains("cannot read report"));
     }
 }
