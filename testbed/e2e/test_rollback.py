@@ -1,4 +1,4 @@
-"""Drives that are put back to a snapshot of their running node (INV-MEMBER-3, INV-MEMBER-6)."""
+"""Drives that are put back to a snapshot of their running node (INV-MEMBER-3, INV-MEMBER-6, INV-MEMBER-10)."""
 
 import json
 import os
@@ -9,6 +9,7 @@ from contextlib import contextmanager
 import pytest
 from harness import BIN, Daemon, client, free_port, is_ready, run, until, wait_ready
 from objects import listed
+from test_drives import MIB, needs_mounts
 
 KEYS = ("someuser", "somepassword")
 ENV = {
@@ -149,6 +150,67 @@ def test_a_node_that_was_rolled_back_is_rebuilt(store):
     store.restore(4, 5)
     store.start(2)
     store.wait_rebuilt(4, 5)
+    store.kill(0)
+    store.assert_intact(2)
+
+
+@pytest.fixture
+def crowded_store(folder):
+    """Three nodes with a small disk each, which has no space for a second copy of its data."""
+    made = Store(folder, 3, 1)
+    try:
+        for path in made.paths:
+            path.mkdir(parents=True)
+            run("mount", "-t", "tmpfs", "-o", "size=64m", "disk", path)
+        made.start(0, 1, 2)
+        made.wait_healthy()
+        s3 = made.s3()
+        s3.create_bucket(Bucket="data")
+        made.put("old")
+        for number in range(30):
+            made.bodies[f"large{number}"] = os.urandom(2 * MIB)
+            s3.put_object(Bucket="data", Key=f"large{number}", Body=made.bodies[f"large{number}"])
+        yield made
+    finally:
+        made.kill(*made.daemons)
+        for path in made.paths:
+            run("umount", "-l", path, check=False)
+
+
+def corrupt_shard(drives, body):
+    """Changes some bytes of a data shard of `body` on one of `drives`."""
+    for volume in (volume for drive in drives for volume in drive.glob("volumes/*.vol")):
+        stored = volume.read_bytes()
+        for offset in range(1000, len(body), 128 << 10):
+            if (at := stored.find(body[offset : offset + 32])) >= 0:
+                with volume.open("r+b") as file:
+                    file.seek(at)
+                    file.write(bytes(32))
+                return
+    pytest.fail("no data shard was found")
+
+
+@needs_mounts
+def test_old_files_make_space_for_the_rebuild_unless_an_object_needs_them(crowded_store):
+    store = crowded_store
+    stale = store.paths[2]
+    store.snapshot(2, 2)
+    store.write_past_snapshots(2)
+    store.kill(2)
+    run("find", stale, "-mindepth", "1", "-delete")
+    run("cp", "-a", f"{stale}.old/.", stale)
+    corrupt_shard(store.paths[:2], store.bodies.pop("large7"))
+    store.start(2)
+    store.until("the new drive should fill up", lambda: "it is full" in store.column("detail")[2])
+
+    def is_named():
+        return "cannot read large7" in store.adminctl("--json", "status", "workers").stdout
+
+    store.until("the object should be named", is_named)
+    assert list(stale.glob("aside/1/volumes/*.vol"))
+    store.s3().delete_object(Bucket="data", Key="large7")
+    store.until("the old files should be deleted", lambda: not (stale / "aside/1").exists())
+    store.wait_healthy()
     store.kill(0)
     store.assert_intact(2)
 

@@ -7,6 +7,7 @@ mod faults;
 mod filling;
 mod healing;
 mod holes;
+mod lost_nodes;
 mod medium_objects;
 mod members;
 mod moved;

@@ -33,7 +33,7 @@ enum Observer {
 const OBSERVERS: [Observer; 3] = [Observer::Get, Observer::List, Observer::Condition];
 
 /// Leaves the key `k` as a writer does that dies after it has reached the first `nodes` nodes.
-async fn interrupt_put(world: &World, bytes: &Bytes, nodes: usize) {
+pub(super) async fn interrupt_put(world: &World, bytes: &Bytes, nodes: usize) {
     world.put("twin", bytes).await.unwrap();
     let scope = bucket_stamp();
     let key = register("k");
