@@ -18,7 +18,7 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import BotoCoreError, ClientError
-from harness import BIN, Daemon, client, free_port, run, until, wait_ready
+from harness import BIN, Daemon, client, free_port, is_ready, run, until, wait_ready
 from rotting import flip, places
 from vault import Vault, find_vault
 
@@ -48,6 +48,19 @@ class Node:
     def start(self, **settings):
         self.launch(**settings)
         wait_ready(self.daemon, self.port)
+
+    def start_without_key(self, **settings):
+        self.launch(**settings)
+        until("it should miss a key", self.misses_key, details=self.daemon.output)
+
+    def misses_key(self):
+        try:
+            urllib.request.urlopen(f"{self.url}/_health/ready").close()
+        except urllib.error.HTTPError as error:
+            return b"the keys of encrypted objects" in error.read()
+        except OSError:
+            pass  # The node is starting.
+        return False
 
     def stop(self):
         if self.daemon:
@@ -159,7 +172,7 @@ def test_a_wrong_root_key_gives_503_and_an_alert_and_loses_nothing(node, folder)
     node.adminctl("kms", "export", folder / "before")
     assert (node.metric("keys_unavailable"), "encryption" in node.problems()) == (0, False)
 
-    node.start(HOLDFAST_KMS_KEY=SECOND, HOLDFAST_ENCRYPTION="s3")
+    node.start_without_key(HOLDFAST_KMS_KEY=SECOND, HOLDFAST_ENCRYPTION="s3")
     assert node.get("old") == 503
     assert status_of(lambda: node.s3.put_object(Bucket="safe", Key="new", Body=BODY)) == 503
     assert node.metric("keys_unavailable") == 1
@@ -176,6 +189,24 @@ def test_a_wrong_root_key_gives_503_and_an_alert_and_loses_nothing(node, folder)
 
     node.start(HOLDFAST_KMS_KEY=FIRST)
     assert node.get("old") == 200
+
+
+def test_a_node_without_the_root_key_is_not_ready(nodes):
+    """INV-CRYPT-8. A rollout that dropped the key went on until no node could read an object."""
+    one, two = both = nodes(2)
+    start_all(both, {"HOLDFAST_KMS_KEY": FIRST}, {"HOLDFAST_KMS_KEY": SECOND})
+    one.s3.create_bucket(Bucket="safe")
+    one.put("old")
+    assert two.get("old") == 503
+    until("a running node should notice the new ring", two.misses_key)
+
+    two.start_without_key(**SECRET)
+    assert not is_ready(two.port, "/_health/serving")
+    until("the status should name the fix", lambda: f"{two.url}: not ready: " in one.problems())
+    assert "restore it as HOLDFAST_KMS_KEY" in one.problems()
+    until("the other node should serve", lambda: is_ready(one.port) and one.get("old") == 200)
+    two.start(**SECRET, HOLDFAST_KMS_KEY=FIRST)
+    assert two.get("old") == 200
 
 
 def test_the_ring_moves_to_a_new_root_key_only_when_all_nodes_have_it(nodes):
@@ -317,7 +348,7 @@ def test_scrub_and_rebuild_restore_objects_while_the_root_key_is_wrong(node, fol
 
     until("every drive should have its shards", is_intact)
     node.daemon.stop()
-    node.start(HOLDFAST_KMS_KEY=SECOND)
+    node.start_without_key(HOLDFAST_KMS_KEY=SECOND)
     until("every drive should be back", is_intact)
     node.adminctl("scrub", "rate", 256 << 20)
     assert scrub() == 0
@@ -329,7 +360,7 @@ def test_scrub_and_rebuild_restore_objects_while_the_root_key_is_wrong(node, fol
     node.daemon.stop()
     shutil.rmtree(drives[1])
     drives[1].mkdir()
-    node.start(HOLDFAST_KMS_KEY=SECOND)
+    node.start_without_key(HOLDFAST_KMS_KEY=SECOND)
     until("the blank drive should be rebuilt", is_intact)
     assert node.get("old") == 503
 

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import test_kms
-from harness import until
+from harness import is_ready, until, wait_ready
 from test_kms import BODY, FIRST, SECOND, SECRET, start_all, status_of
 
 node, nodes, vault = test_kms.node, test_kms.nodes, test_kms.vault
@@ -153,6 +153,29 @@ def test_a_denied_key_prevents_a_reset_until_it_is_removed(node, vault):
     node.adminctl("kms", "reset", "--yes")
 
 
+def test_a_node_is_ready_without_vault_but_not_with_another_key_of_the_same_name(node, vault):
+    """INV-CRYPT-8."""
+    settings = start_with_keys(node, vault, "archive")
+    node.s3.put_object(Bucket="safe", Key="plain", Body=BODY)
+    vault.seal()
+    node.start(**settings)
+    assert [node.get("plain"), node.get("old")] == [200, 503]
+    assert "Vault is sealed" in node.problems() and "not ready" not in node.problems()
+    vault.unseal()
+    until("the key should be back", lambda: node.get("archive") == 200)
+
+    # This hits all running nodes at once, so they stay ready.
+    delete_transit_key(vault, "archive")
+    vault.call("transit/keys/archive")
+    node.status(exit_code=1)
+    assert "not ready" not in node.problems() and is_ready(node.port)
+
+    node.start_without_key(**settings)
+    assert "adminctl kms remove" in node.problems()
+    node.adminctl("kms", "remove", "archive", "--force", "--yes")
+    wait_ready(node.daemon, node.port)
+
+
 def test_recreated_transit_keys_are_removed_or_the_ring_is_reset(node, vault):
     start_with_keys(node, vault, "archive")
     delete_transit_key(vault, "archive")
@@ -226,14 +249,15 @@ def test_reset_starts_a_new_ring_and_a_found_root_key_opens_the_old_one(node):
     node.start_with_object(HOLDFAST_KMS_KEY=FIRST)
     node.adminctl("kms", "create", "payroll")
     lost = node.status()["root_key"]
-    node.start()
+    node.start_without_key()
     node.status(exit_code=1)
     assert "has no root key" in node.refused("kms", "reset", "--yes")
-    node.start(HOLDFAST_KMS_KEY=SECOND)
+    node.start_without_key(HOLDFAST_KMS_KEY=SECOND)
     assert f"unreadable unless root key {lost} is found" in node.refused("kms", "reset")
     assert node.status(exit_code=1)["root_key"] == lost
 
     node.adminctl("kms", "reset", "--yes")
+    wait_ready(node.daemon, node.port)
     node.put("new", "payroll")
     assert "is not lost" in node.refused("kms", "reset", "--yes")
     node.adminctl("kms", "rewrap")

@@ -94,6 +94,7 @@ impl NodeParts {
                     .flat_map(|certs| certs.warnings())
                     .collect(),
                 key_warnings: ring.as_ref().map(keys::warnings).unwrap_or_default(),
+                lacks_key: ring.is_some_and(|ring| ring.missing.is_some()),
                 event_warnings: sources.events.warnings(),
                 volume_warnings,
                 abandoned_uploads,

@@ -1,5 +1,6 @@
-//! Keeps a node unready while its cluster secret cannot decrypt the users or the key ring. The node
-//! still serves root, whose commands recover from a lost secret.
+//! Keeps a node unready while it lacks a key that the cluster uses: the cluster secret of the
+//! users, or a key of the key ring (INV-CRYPT-8). The node still serves root, whose commands
+//! recover from a lost key.
 
 use std::time::Duration;
 
@@ -9,25 +10,30 @@ use super::Running;
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
+/// A KMS that takes longer than this to unwrap the ring has an outage, which keeps no node unready.
+const KMS_WAIT: Duration = Duration::from_secs(10);
+
 const USERS: &str = "the stored users were encrypted with a different cluster secret; restore \
     that secret as HOLDFAST_CLUSTER_SECRET or HOLDFAST_CLUSTER_SECRET_OLD and restart, or run \
     `adminctl user reset` if it is lost";
 
-const KEY_RING: &str = "the keys of encrypted objects need a different cluster secret; restore \
-    that secret as HOLDFAST_CLUSTER_SECRET or HOLDFAST_CLUSTER_SECRET_OLD and restart, or run \
-    `adminctl kms reset` if it is lost";
-
 impl Running {
-    /// Repeats the check until it passes. No check is needed after that, because only a restart
-    /// changes the secret. Never returns.
+    /// Repeats the check until it passes. After that it reads nothing until the cached ring needs a
+    /// key that this node lacks, as when another node has created or rewrapped it. Never returns.
     pub(super) async fn watch_secret<T>(&self) -> T {
-        while !self.check_secret().await {
+        let mut has_passed = false;
+        loop {
+            if !has_passed
+                || self.router.secret_problem().is_some()
+                || self.engine.keys.missing_key().is_some()
+            {
+                has_passed = self.check_secret().await;
+            }
             tokio::time::sleep(CHECK_EVERY).await;
         }
-        std::future::pending().await
     }
 
-    /// Updates the health checks, and returns whether the secret is known to be right. A failed
+    /// Updates the health checks, and returns whether no key is known to be missing. A failed
     /// read keeps the previous result.
     pub(super) async fn check_secret(&self) -> bool {
         let Ok(problem) = Box::pin(self.find_secret_problem()).await else { return false };
@@ -45,10 +51,12 @@ impl Running {
         if matches!(users, Err(StoreError::KeyUnavailable { .. })) {
             return Ok(Some(USERS));
         }
-        let ring = self.engine.keys.status().await?;
-        let is_missing = |id: &String| id.starts_with("secret:") && !ring.node_roots.contains(id);
-        if ring.root.as_ref().is_some_and(is_missing) {
-            return Ok(Some(KEY_RING));
+        let keys = &self.engine.keys;
+        // Read the ring outside the time limit, so that slow drives do not pass for an outage.
+        keys.status().await?;
+        let found = tokio::time::timeout(KMS_WAIT, keys.find_missing_key()).await;
+        if let Some(missing) = found.unwrap_or_else(|_| Ok(keys.missing_key()))? {
+            return Ok(Some(missing.advice()));
         }
         users.map(|_| None)
     }

@@ -180,7 +180,7 @@ impl RequestRouter {
         self.ready.store(ready, Ordering::SeqCst);
     }
 
-    /// Why the cluster secret keeps this node from being ready.
+    /// Why a missing secret or key keeps this node from being ready.
     pub(crate) fn secret_problem(&self) -> Option<&'static str> {
         *self.secret_problem.lock()
     }

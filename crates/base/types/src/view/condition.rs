@@ -28,6 +28,9 @@ pub struct NodeConditionView {
     pub certificate_warnings: Vec<String>,
     /// Its problems with the key ring, each with its fix.
     pub key_warnings: Vec<String>,
+    /// Whether it is not ready because it lacks a key that the cluster uses. The first of
+    /// `key_warnings` then has the fix.
+    pub lacks_key: bool,
     /// Its problems with notification targets, each with its fix.
     pub event_warnings: Vec<String>,
     /// The differences between its volumes and the cluster, each with its fix.

@@ -80,7 +80,8 @@ fn old_root(status: &RingStatus) -> Option<&String> {
 /// The node's problems with the ring, the worst first, each with its fix.
 #[must_use]
 pub fn warnings(status: &RingStatus) -> Vec<String> {
-    unwrap_failures(status).into_iter().chain(root_warning(status)).collect()
+    let missing = status.missing.map(|missing| format!("not ready: {}", missing.advice()));
+    missing.into_iter().chain(unwrap_failures(status)).chain(root_warning(status)).collect()
 }
 
 fn unwrap_failures(status: &RingStatus) -> Vec<String> {
@@ -136,6 +137,7 @@ mod tests {
             keys: Vec::new(),
             other_roots: Vec::new(),
             inactive_keys: Vec::new(),
+            missing: None,
         }
     }
 

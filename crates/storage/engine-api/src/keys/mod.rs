@@ -30,5 +30,5 @@ pub use self::{
     rewrap::Rewrapped,
     ring::{KeyRing, KeySettings},
     root::{LocalRootKey, RootKey, RootKeyError},
-    status::{KeyStatus, RingStatus},
+    status::{KeyStatus, MissingKey, RingStatus},
 };

@@ -94,6 +94,10 @@ pub(super) type KnownRing = DocumentCopy<StoredRing>;
 struct Unwrapped {
     key: Option<(Key, u64)>,
     failure: Option<(StoreError, u64)>,
+    /// Whether this process has ever unwrapped it.
+    was_unwrapped: bool,
+    /// The root key's last refusal, if this process has never unwrapped it. An outage keeps it.
+    refusal: Option<RootKeyError>,
 }
 
 impl KeyRing {
@@ -234,6 +238,11 @@ impl KeyRing {
         Some(self.unwrapped.read().get(&id)?.failure.as_ref()?.0.clone())
     }
 
+    /// Why the root key refused a version that this process has never unwrapped, if it did.
+    pub(super) fn refusal(&self, id: KeyVersionId) -> Option<RootKeyError> {
+        self.unwrapped.read().get(&id)?.refusal.clone()
+    }
+
     fn cached(&self, id: KeyVersionId) -> Option<Result<Key, StoreError>> {
         let lifetime = self.settings.read().lifetime;
         let unwrapped = self.unwrapped.read();
@@ -284,13 +293,17 @@ impl KeyRing {
         let entry = unwrapped.entry(version.id).or_default();
         match outcome {
             Ok(key) => {
-                *entry = Unwrapped { key: Some((key.clone(), now)), failure: None };
+                let cached = Some((key.clone(), now));
+                *entry = Unwrapped { key: cached, was_unwrapped: true, ..Unwrapped::default() };
                 Ok(key)
             }
             Err(error) => {
                 let is_refused =
                     matches!(error, RootKeyError::Refused(_) | RootKeyError::Deleted(_));
                 entry.key.take_if(|(_, at)| is_refused || !self.is_within(*at, lifetime));
+                if !entry.was_unwrapped && !error.is_outage() {
+                    entry.refusal = Some(error.clone());
+                }
                 let error = error.for_key(name);
                 entry.failure = Some((error.clone(), now));
                 Err(error)

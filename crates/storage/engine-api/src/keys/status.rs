@@ -8,7 +8,10 @@ use holdfast_types::view::InactiveKeyView;
 
 use crate::error::StoreError;
 
-use super::ring::{KeyRing, KnownRing};
+use super::{
+    ring::{KeyRing, KnownRing},
+    root::RootKeyError,
+};
 
 /// The ring, and whether this node can open it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,6 +30,46 @@ pub struct RingStatus {
     pub keys: Vec<KeyStatus>,
     /// The removed and lost versions.
     pub inactive_keys: Vec<InactiveKeyView>,
+    /// The key that this node lacks, if it lacks one that the ring needs.
+    pub missing: Option<MissingKey>,
+}
+
+/// A key that the ring needs and a node does not have. Such a node is not ready.
+///
+/// An outage of the KMS, a denied key, and a key that was changed in the KMS after the node had
+/// used it do not count. They affect all nodes at once, which must keep serving the other objects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MissingKey {
+    /// The cluster secret from which the root key is derived.
+    ClusterSecret,
+    /// Any other root key.
+    RootKey,
+    /// The node has a root key of the right name, but that cannot unwrap the ring.
+    SameName,
+}
+
+impl MissingKey {
+    /// The problem and its fix. It names no key, because anonymous health checks show it.
+    #[must_use]
+    pub const fn advice(self) -> &'static str {
+        match self {
+            Self::ClusterSecret => {
+                "the keys of encrypted objects need a different cluster secret; restore that \
+                 secret as HOLDFAST_CLUSTER_SECRET or HOLDFAST_CLUSTER_SECRET_OLD and restart, or \
+                 run `adminctl kms reset` if it is lost"
+            }
+            Self::RootKey => {
+                "the keys of encrypted objects need the root key that `adminctl kms status` names; \
+                 restore it as HOLDFAST_KMS_KEY or HOLDFAST_KMS_VAULT_URL, or in their _OLD \
+                 variables, and restart, or run `adminctl kms reset` if it is lost"
+            }
+            Self::SameName => {
+                "the keys of encrypted objects were wrapped by other KMS keys than this node has; \
+                 correct its KMS settings and restart, or if the keys that `adminctl kms status` \
+                 names are lost, run `adminctl kms remove KEY` or `adminctl kms reset`"
+            }
+        }
+    }
 }
 
 /// One named key.
@@ -69,6 +112,42 @@ impl KeyRing {
         self.document.last_read().map(|known| self.status_of(&known))
     }
 
+    /// As [`Self::missing_key`], but first reads the ring and tries the keys that are not cached.
+    ///
+    /// # Errors
+    /// When the ring cannot be read.
+    #[dyn_async]
+    pub async fn find_missing_key(&self) -> Result<Option<MissingKey>, StoreError> {
+        let Some(ring) = self.read().await?.content else { return Ok(None) };
+        for (name, version) in ring.versions().filter(|(_, version)| version.is_regular()) {
+            // During an outage, each further key would only wait for its own timeout.
+            if self.key(name, version.id).await.is_err() && self.refusal(version.id).is_none() {
+                break;
+            }
+        }
+        Ok(self.missing_in(&ring))
+    }
+
+    /// The key that this node lacks, as far as it knows. This does no I/O.
+    #[must_use]
+    pub fn missing_key(&self) -> Option<MissingKey> {
+        self.missing_in(self.document.last_read()?.content.as_deref()?)
+    }
+
+    fn missing_in(&self, ring: &RingDocument) -> Option<MissingKey> {
+        if self.root(&ring.root).is_err() {
+            let is_secret = ring.root.starts_with("secret:");
+            return Some(if is_secret { MissingKey::ClusterSecret } else { MissingKey::RootKey });
+        }
+        let regular = ring.versions().filter(|(_, version)| version.is_regular());
+        let refusals: Vec<_> = regular.map(|(_, version)| self.refusal(version.id)).collect();
+        let is_wrong = refusals.iter().any(|it| matches!(it, Some(RootKeyError::WrongRoot(_))));
+        // Operators delete single keys on purpose, but a KMS with none of them is the wrong one.
+        let has_none = !refusals.is_empty()
+            && refusals.iter().all(|it| matches!(it, Some(RootKeyError::Deleted(_))));
+        (is_wrong || has_none).then_some(MissingKey::SameName)
+    }
+
     fn status_of(&self, known: &KnownRing) -> RingStatus {
         let ring = known.content.as_deref();
         let keys = |ring: &RingDocument| {
@@ -86,6 +165,7 @@ impl KeyRing {
             inactive_keys: ring.map(inactive_keys).unwrap_or_default(),
             default_key: self.default_key(),
             keys: ring.map(keys).unwrap_or_default(),
+            missing: ring.and_then(|ring| self.missing_in(ring)),
         }
     }
 
