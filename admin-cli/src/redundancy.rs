@@ -2,9 +2,46 @@
 
 use comfy_table::Cell;
 use holdfast_types::view::{RedundancyState, SetView};
+use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::tables::{format_timestamp, number, table};
+use crate::tables::{failures, format_timestamp, number, table};
+
+/// The failures that every stored version survives. Counts are `None` if they are unknown, or if
+/// reads have stopped.
+#[derive(Serialize)]
+pub(crate) struct SurvivedFailures {
+    drives: Option<u32>,
+    nodes: Option<u32>,
+    is_estimate: bool,
+    #[serde(skip)]
+    has_stopped: bool,
+}
+
+impl SurvivedFailures {
+    pub(crate) fn of(sets: &[SetView]) -> Self {
+        let is_known = sets.iter().all(|set| set.redundancy.error.is_empty());
+        let least = |left: fn(&SetView) -> Option<u32>| {
+            sets.iter().map(left).min().flatten().filter(|_| is_known)
+        };
+        Self {
+            drives: least(|set| set.read_failures_left),
+            nodes: least(|set| set.read_node_failures_left),
+            is_estimate: sets.iter().any(|set| set.redundancy.is_estimate),
+            has_stopped: sets.iter().any(|set| set.read_failures_left.is_none()),
+        }
+    }
+
+    pub(crate) fn text(&self) -> String {
+        let known = failures(self.drives, self.nodes);
+        match self.drives {
+            None if self.has_stopped => "too few drives are online for some reads".to_owned(),
+            None => "the failures that it survives are unknown".to_owned(),
+            Some(1..) if self.is_estimate => format!("survives {known} (estimated)"),
+            Some(_) => format!("survives {known}"),
+        }
+    }
+}
 
 /// The set with the least redundancy; among equals, the one that was compared longest ago.
 fn worst(sets: &[SetView]) -> Option<&SetView> {

@@ -65,8 +65,8 @@ pub(crate) fn sets(sets: &[SetView]) -> String {
             number(set.drives_serving),
             number(set.drives_rebuilding),
             number(set.epoch),
-            number(failures(set.write_failures_left)),
-            number(failures(set.read_failures_left)),
+            number(failures(set.write_failures_left, set.write_node_failures_left)),
+            number(read_failures(set)),
         ]);
     }
     let uneven = sets.iter().filter(|set| !set.uneven.is_empty());
@@ -233,11 +233,26 @@ pub(crate) fn number(value: impl ToString) -> Cell {
     Cell::new(value).set_alignment(CellAlignment::Right)
 }
 
-fn failures(left: Option<u32>) -> String {
-    match left {
-        None => "stopped".to_owned(),
-        Some(1) => "1 more failure".to_owned(),
-        Some(count) => format!("{count} more failures"),
+/// The failures that a set still survives, such as `4 drives, 1 node`. An older node counts only
+/// drives.
+pub(crate) fn failures(drives: Option<u32>, nodes: Option<u32>) -> String {
+    let count = |count: u32, noun| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
+    match (drives, nodes) {
+        (None, _) => "stopped".to_owned(),
+        (Some(drives), None) => count(drives, "drive"),
+        (Some(drives), Some(nodes)) => {
+            format!("{}, {}", count(drives, "drive"), count(nodes, "node"))
+        }
+    }
+}
+
+/// As [`failures`], for the weakest version of a set.
+fn read_failures(set: &SetView) -> String {
+    let known = failures(set.read_failures_left, set.read_node_failures_left);
+    match set.read_failures_left {
+        Some(_) if !set.redundancy.error.is_empty() => "unknown".to_owned(),
+        Some(1..) if set.redundancy.is_estimate => format!("{known} (estimated)"),
+        _ => known,
     }
 }
 
@@ -282,10 +297,11 @@ mod tests {
         let set = SetView {
             write_failures_left: None,
             read_failures_left: Some(1),
+            read_node_failures_left: Some(0),
             ..SetView::default()
         };
         let text = cluster(&ClusterView { sets: vec![set], ..ClusterView::default() });
-        assert!(text.contains("stopped") && text.contains("1 more failure"), "{text}");
+        assert!(text.contains("stopped") && text.contains("1 drive, 0 nodes"), "{text}");
         assert!(!text.contains("uneven") && !text.contains("warning"), "{text}");
         let warnings = vec!["on one disk".to_owned()];
         let text = cluster(&ClusterView { warnings, ..ClusterView::default() });

@@ -88,6 +88,31 @@ def test_exhausted_inodes_are_named(node):
     node.until("the drive should recover", lambda: "inodes" not in node.adminctl("status", "problems"))
 
 
+@needs_mounts
+def test_objects_beside_a_full_drive_get_more_parity_until_it_has_space(node):
+    """INV-QUORUM-4."""
+
+    def shape():
+        found = json.loads(node.adminctl("--json", "object", "locate", "data", "k"))
+        return found["data_shards"], sum(shard["state"] == "present" for shard in found["shards"])
+
+    for drive in range(1, 4):
+        node.mount_memory(drive, 128)
+    node.serve("1...3", env=SCALED)
+    node.wait_healthy()
+    node.s3.create_bucket(Bucket="data")
+    other = node.path(1) / "other"
+    with pytest.raises(OSError, match="No space"):
+        other.write_bytes(bytes(128 * MIB))
+    node.wait_detail([1], "deletes only")
+    body = os.urandom(2 * MIB)
+    assert node.put("k", body) and shape() == (1, 2)
+    assert "survives 1 drive, 0 nodes" in node.adminctl("status")
+    other.unlink()
+    node.until("the object should be re-encoded", lambda: shape() == (2, 3))
+    assert node.get("k") == body
+
+
 def test_an_offline_node_does_not_change_the_figures():
     with shared(4, 1) as cluster:
         cluster.wait_healthy()

@@ -76,6 +76,17 @@ def test_the_comparison_heals_what_the_healer_has_dropped(broken):
         assert broken.s3().get_object(Bucket="data", Key=key)["Body"].read() == body
 
 
+def test_status_claims_no_more_than_the_unhealed_objects_survive(broken):
+    def survives():
+        return broken.ask("status")["survives"]
+
+    until("it should count the missing shards", lambda: survives() == {"drives": 1, "nodes": 1, "is_estimate": False})
+    until("the status should say so", lambda: "survives 1 drive, 1 node" in broken.adminctl("status").stdout)
+    until("it should be a problem", lambda: "drives lack shards" in broken.adminctl("status", "problems").stdout)
+    compare(broken, "full")
+    until("the sets should recover", lambda: "2 drives, 2 nodes" in broken.adminctl("set", "list").stdout)
+
+
 def test_mc_admin_heal_reports_and_restores_the_missing_shards(broken, tmp_path):
     def missing(*options):
         alias = broken.endpoints[0].replace("://", "://{access_key}:{secret_key}@".format(**broken.facts))

@@ -127,14 +127,16 @@ pub(crate) async fn run(
             let level = cluster.level;
             let destinations: Vec<_> = conditions.iter().flat_map(|it| &it.destinations).collect();
             let site = site::if_paired(client, &cluster).await;
+            let survives = redundancy::SurvivedFailures::of(&cluster.sets);
             let all = serde_json::json!({
                 "capacity": capacity, "problems": problems, "stop": stop, "level": level,
-                "destinations": destinations, "site": site,
+                "destinations": destinations, "site": site, "survives": survives,
                 "redundancy": redundancy::to_json(&cluster.sets),
                 "versions": versions::to_json(&conditions),
             });
             let mut text = overview(&capacity, &problems, &stop, &cluster);
-            text += &format!("\nshards    {}", redundancy::summary(&cluster.sets));
+            let measured = redundancy::summary(&cluster.sets);
+            text += &format!("\nshards    {}; {measured}", survives.text());
             text += &format!("\nversion   {}", versions::summary(&conditions));
             if let Some(summary) = replicate::tables::summary(&destinations) {
                 text += &format!("\nreplicas  {summary}");

@@ -221,7 +221,7 @@ impl Availability {
         })
     }
 
-    /// A full drive does not narrow the encoding, so a set with parity 1 needs space on all drives.
+    /// A set with parity 1 has so few drives that one full drive may stop its writes.
     fn lacked_space(&self, request: &Request, shape: Shape) -> bool {
         let has_full_drive = request.failure.as_ref().is_some_and(|it| it.contains(NO_SPACE))
             && self.during(&request.time).any(|(outage, _)| matches!(outage, Outage::Drive(..)));

@@ -5,7 +5,7 @@
 //! | n, m, k | drives of the set, parity, n - m |
 //! | f | drives that may be away while writes go on: `min(m, (n-1)/2)` |
 //! | W, R | write quorum `n - f`, read quorum `f + 1`: `W + R > n`, `2W > n` |
-//! | d | drives known to be down when a write begins |
+//! | d | drives known to be down or full when a write begins |
 //! | `k_v` | data shards of one version |
 //! | `T_v` | drives that must accept one ballot before the version is *chosen* |
 //! | `A_v` | drives that must hold it before it is *acknowledged* |
@@ -116,37 +116,11 @@ impl Quorum {
         let early = u8::from(planted(Bug::AckEarly));
         self.n.min(self.write().max(data_shards + 1)) - early
     }
-
-    /// How many more drives may fail before writes stop, or `None` if they have stopped.
-    ///
-    /// A version has fewer data shards while drives are down, but not while they are full. So a
-    /// set may tolerate fewer `full` drives than drives that are `down`.
-    #[must_use]
-    pub fn write_failures_left(self, down: u8, full: u8) -> Option<u8> {
-        let can_write =
-            |down: &u8| self.acknowledged(self.data_shards(*down)) + down + full <= self.n;
-        (down..=self.away()).take_while(can_write).last().map(|most| most - down)
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn writes_stop_when_as_many_drives_are_full_as_there_are_parity_shards() {
-        for quorum in (1..=DRIVES_MAX).map(Quorum::of) {
-            for count in 0..=quorum.n() {
-                let case = format!("{count} of {} drives", quorum.n());
-                let while_down = quorum.write_failures_left(count, 0);
-                assert_eq!(while_down, quorum.away().checked_sub(count), "{case}");
-                let while_full = quorum.write_failures_left(0, count);
-                assert_eq!(while_full.is_some(), count < quorum.parity().max(1), "{case}");
-            }
-        }
-        assert_eq!(Quorum::of(16).write_failures_left(0, 3), Some(1));
-        assert_eq!(Quorum::of(5).write_failures_left(0, 1), Some(0));
-    }
 
     #[test]
     fn the_table_of_the_protocol() {

@@ -152,8 +152,13 @@ pub struct SetView {
     pub epoch: u64,
     /// How many more drives can fail before writes stop; `None` if they have already stopped.
     pub write_failures_left: Option<u32>,
-    /// How many more drives can fail before reads stop; `None` if they have already stopped.
+    /// How many more drives can fail before the weakest version is unreadable; `None` if reads have
+    /// already stopped.
     pub read_failures_left: Option<u32>,
+    /// As `write_failures_left`, for whole nodes, whichever fail. `None` from older releases.
+    pub write_node_failures_left: Option<u32>,
+    /// As `read_failures_left`, for whole nodes, whichever fail. `None` from older releases.
+    pub read_node_failures_left: Option<u32>,
     /// The number of the set's drives on each node, if the numbers differ; otherwise empty. The
     /// loss of one node may then take more drives than planned.
     pub uneven: String,

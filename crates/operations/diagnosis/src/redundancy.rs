@@ -6,7 +6,7 @@ use crate::{Area, Fix, Problem, critical, problem};
 
 pub(crate) fn find(set: &SetView) -> Option<Problem> {
     let SetView { set, redundancy, .. } = set;
-    if redundancy.state != RedundancyState::Reduced {
+    if redundancy.state != RedundancyState::Reduced && redundancy.unhealed_drives.is_empty() {
         return None;
     }
     let passes = || redundancy.last.iter().chain(&redundancy.current);
@@ -27,6 +27,12 @@ pub(crate) fn find(set: &SetView) -> Option<Problem> {
             Fix::automatic(fix),
         ));
     }
+    if !redundancy.full_drives.is_empty() {
+        let what = format!("{what}: no space for shards on {}", redundancy.full_drives.join(", "));
+        let fix = "free up space there, or add capacity with `adminctl pool add`; the missing \
+                   shards are then healed automatically";
+        return Some(problem(Area::Repair, what, Fix::hardware(fix)));
+    }
     Some(match passes().find(|pass| pass.degraded > 0) {
         Some(ComparisonView { degraded, spare_shards, error, .. }) => problem(
             Area::Repair,
@@ -38,7 +44,7 @@ pub(crate) fn find(set: &SetView) -> Option<Problem> {
         ),
         None => problem(
             Area::Repair,
-            format!("{what} because drives have lost shards"),
+            format!("{what} because drives lack shards"),
             Fix::automatic(
                 "they are being restored, and `adminctl heal status` shows the progress",
             ),

@@ -35,6 +35,13 @@ pub struct RedundancyView {
     pub needed_nodes: Vec<String>,
     /// The drives with corrupt shards. They do not count until their scrub has finished.
     pub suspect_drives: Vec<String>,
+    /// The online drives that lack shards of versions which therefore survive fewer failures.
+    pub unhealed_drives: Vec<String>,
+    /// Those of them that cannot be healed until they have free space.
+    pub full_drives: Vec<String>,
+    /// Whether too many versions wait for healing to examine each. They are then assumed to lack
+    /// the same drives as those that were examined, and to have no extra parity.
+    pub is_estimate: bool,
     /// Why the stored result cannot be read now. The other fields are then the last known ones.
     pub error: String,
 }

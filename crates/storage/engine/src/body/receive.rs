@@ -19,7 +19,7 @@ use super::{
 };
 
 impl Bodies {
-    /// The number of data shards for a new body of `size` bytes, with the drives that are up now.
+    /// The number of data shards for a new body of `size` bytes. See `SetDrives::width`.
     pub(crate) fn width(&self, key: &RegisterKey, size: u64) -> u8 {
         if key.space == Keyspace::Document { DOCUMENT_WIDTH } else { self.drives.width(size) }
     }

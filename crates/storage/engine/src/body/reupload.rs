@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! source --> upload at the current width --all bytes on A_v drives--> uploaded
-//!   ^              | a node is lost: finish with the bytes taken so far
+//!   ^              | drives are lost or full: finish with the bytes taken so far
 //!   `--------------' replay them, from memory or from the k shards left, under a new operation ID
 //! ```
 //!
@@ -69,7 +69,7 @@ impl Uploader<'_> {
         mut source: UploadSource<'_, '_>,
     ) -> Result<UploadedShards, StoreError> {
         let Self { bodies, scope, route } = self;
-        let UploadPlan { mut operation, length, width_max } = plan;
+        let UploadPlan { mut operation, length, mut width_max } = plan;
         let mut restarts = 0;
         let mut stalls = 0;
         loop {
@@ -79,15 +79,22 @@ impl Uploader<'_> {
             let mut upload = BodyUpload::open(bodies, scope, route, operation, geometry).await;
             let size = upload.send_body(&mut source).await?;
             let uploaded = upload.finish(size).await;
-            let have = uploaded.holders().count();
-            if source.has_ended() && have >= upload.needed() {
+            let holders = uploaded.holders();
+            let have = holders.count();
+            bodies.drives.flush_reports().await;
+            stalls += u32::from(upload.has_stalled());
+            let may_restart = restarts < RESTARTS_MAX && stalls <= STALLS_MAX;
+            let is_weak = bodies.drives.needs_more_parity(route, uploaded.geometry, holders);
+            if source.has_ended() && have >= upload.needed() && !(is_weak && may_restart) {
                 return Ok(uploaded);
             }
-            bodies.drives.flush_reports().await;
             let error = upload.shortage();
-            stalls += u32::from(upload.has_stalled());
-            if restarts == RESTARTS_MAX || stalls > STALLS_MAX || !upload.has_lost_drives() {
+            if !may_restart || !(is_weak || upload.has_lost_drives()) {
                 return Err(error);
+            }
+            if is_weak {
+                // A drive that was too full for this shard may soon report some free space again.
+                width_max = bodies.drives.width(length.unwrap_or(u64::MAX)).min(width);
             }
             upload.avoid_silent_drives();
             if size > 0 && !source.rewind_from_memory() {

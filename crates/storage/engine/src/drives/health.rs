@@ -15,16 +15,16 @@ use std::{
     sync::{
         Arc,
         atomic::{
-            AtomicU64,
-            Ordering::{Acquire, Release},
+            AtomicU16, AtomicU64,
+            Ordering::{Acquire, Relaxed, Release},
         },
     },
     time::Duration,
 };
 
-use holdfast_drive_api::DriveRequest;
+use holdfast_drive_api::{DriveError, DriveReply, DriveRequest, DriveResult};
 use holdfast_register::HolderMask;
-use holdfast_types::quorum::DRIVES_MAX;
+use holdfast_types::{ErrorClass, quorum::DRIVES_MAX};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, futures::Notified},
@@ -60,6 +60,9 @@ pub(crate) enum Wait {
 pub(crate) struct SetHealth {
     /// The bits of a [`HealthView`]. Requests read it without a lock, so they do not contend.
     view: AtomicU64,
+    /// The slots whose drives were last seen without free space. Requests record this themselves.
+    /// A full drive is up: it serves reads and deletes, and is still offered its shards.
+    full: AtomicU16,
     away_confirmed_at: Mutex<Option<Instant>>,
     /// By slot and [`ReplyKind`]. Requests record these statistics themselves.
     latencies: Vec<[SharedLatencies; 3]>,
@@ -96,6 +99,7 @@ impl SetHealth {
         debug_assert!(knobs.silent_after <= knobs.stuck_after && knobs.stuck_after <= knobs.call);
         Self {
             view: AtomicU64::new(HealthView::default().to_bits()),
+            full: AtomicU16::new(0),
             away_confirmed_at: Mutex::default(),
             latencies: (0..slots).map(|_| Default::default()).collect(),
             knobs,
@@ -184,6 +188,26 @@ impl SetHealth {
 
     pub(crate) fn down_count(&self) -> u8 {
         self.view().down_count()
+    }
+
+    /// Whether a new body must do without the drive's shard, because the drive is down or full.
+    pub(crate) fn takes_no_shard(&self, slot: usize) -> bool {
+        self.is_down(slot) || HolderMask(self.full.load(Relaxed)).has(slot as u8)
+    }
+
+    /// Records what a reply shows of its drive's free space.
+    pub(super) fn note_space(&self, slot: usize, result: &DriveResult) {
+        let is_full = match result {
+            Err(DriveError::Failed { class: ErrorClass::Full, .. }) => true,
+            // A drive that is closed or being reopened reports no capacity.
+            Ok(DriveReply::Facts(facts)) => facts.free_bytes == 0 && facts.capacity_bytes > 0,
+            _ => return,
+        };
+        if is_full {
+            self.full.fetch_or(1 << slot, Relaxed);
+        } else {
+            self.full.fetch_and(!(1 << slot), Relaxed);
+        }
     }
 
     /// The median of the thresholds after which a reply of `kind` is late, over the drives in

@@ -11,7 +11,7 @@
 //! A drive whose device hangs still replies from memory, which is why only a probe brings a stuck
 //! drive back, even if it is also away.
 
-use holdfast_drive_api::{DriveError, DriveResult};
+use holdfast_drive_api::{DriveError, DriveReply, DriveResult};
 use holdfast_types::{ErrorClass, quorum::DRIVES_MAX};
 
 /// The bits of one slot: three for its [`DriveStatus`], and [`SUSPECT`].
@@ -48,6 +48,7 @@ impl HealthEvent {
         match result {
             Err(DriveError::Failed { class: ErrorClass::Unavailable, .. }) => Self::Unavailable,
             Err(DriveError::Failed { class: ErrorClass::TimedOut, .. }) => Self::TimedOut,
+            Ok(DriveReply::Facts(facts)) if !facts.state.serves() => Self::Unavailable,
             _ => Self::Replied,
         }
     }

@@ -40,7 +40,7 @@ pub(crate) mod state;
 pub(crate) mod watch;
 
 use std::{
-    collections::HashSet,
+    collections::{BTreeMap, HashSet},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -56,8 +56,8 @@ use holdfast_jobs::WorkerRunner;
 use holdfast_placement::{Layout, SetLayout};
 use holdfast_register::{self as register, HolderMask};
 use holdfast_types::{
-    BucketStamp, ErrorClass, NodeIndex, OperationId, Quorum, RegisterKey, SetEpoch, SetIndex,
-    ShardIndex, SharedLevel,
+    BucketStamp, ErrorClass, Geometry, NodeIndex, OperationId, Quorum, RegisterKey, SetEpoch,
+    SetIndex, ShardIndex, SharedLevel,
     seam::{Clock, Random},
     view::ACCEPT_COMMAND,
 };
@@ -268,10 +268,30 @@ impl SetDrives {
         self.health.deadline(wait, || self.members.with(local_slots))
     }
 
-    /// The number of data shards for a new body of `size` bytes, with the drives that are up now.
+    /// The number of data shards for a new body of `size` bytes, with the drives that can take a
+    /// shard now (INV-QUORUM-4).
     pub(crate) fn width(&self, size: u64) -> u8 {
-        let down = self.health.down_count().min(self.quorum.away());
-        self.quorum.width(size, down)
+        let without = (0..self.n().into()).filter(|slot| self.health.takes_no_shard(*slot));
+        self.quorum.width(size, self.quorum.away().min(without.count() as u8))
+    }
+
+    /// Whether a body should be encoded again before it is acknowledged, because drives have
+    /// stopped taking shards since it got `geometry`, and the loss of a node would now destroy it.
+    /// `holders` are the shards that were stored (INV-QUORUM-4).
+    pub(crate) fn needs_more_parity(
+        &self,
+        route: &Route,
+        geometry: Geometry,
+        holders: HolderMask,
+    ) -> bool {
+        if !geometry.has_data() || self.width(geometry.size) >= geometry.data_shards {
+            return false;
+        }
+        let slots = holders.iter().map(|shard| route.slot_of(shard));
+        let usable = slots.filter(|slot| !self.health.takes_no_shard(*slot));
+        let nodes: Vec<NodeIndex> = usable.map(|slot| self.slot(slot).node).collect();
+        let spare = (nodes.len() as u32).saturating_sub(geometry.data_shards.into());
+        nodes.len() >= self.quorum.write().into() && nodes_within(nodes.iter(), spare) == 0
     }
 
     /// Whether enough drives are up for a write to succeed.
@@ -345,6 +365,20 @@ impl SetDrives {
         }
         missing.join("; ")
     }
+}
+
+/// How many nodes can fail, whichever they are, if `spare` drives can. `nodes` has the node of each
+/// drive.
+pub(crate) fn nodes_within(nodes: impl Iterator<Item = impl Ord>, spare: u32) -> u32 {
+    let mut by_node = BTreeMap::new();
+    nodes.for_each(|node| *by_node.entry(node).or_insert(0) += 1);
+    let mut counts: Vec<u32> = by_node.into_values().collect();
+    counts.sort_unstable();
+    let left = counts.iter().rev().scan(spare, |left, count| {
+        *left = left.checked_sub(*count)?;
+        Some(())
+    });
+    left.count() as u32
 }
 
 /// The reason given for a drive that cannot list a range of keys because of corruption.

@@ -88,6 +88,7 @@ impl SetDrives {
 
     /// Reports what a reply shows of its drive's health. Returns whether that changes the view.
     pub(crate) fn learn(&self, slot: usize, result: &DriveResult) -> bool {
+        self.health.note_space(slot, result);
         self.observe(slot, HealthEvent::of(result))
     }
 

@@ -13,7 +13,7 @@ use crate::task;
 
 use super::{SetDrives, health::Wait, health_view::HealthEvent};
 
-/// Starts queries of the drives that are up, to see whether they still serve and which are slow.
+/// Starts queries of the drives that are up, to see whether they serve, and are slow or full.
 pub(crate) fn survey(drives: &Arc<SetDrives>) {
     let mut nodes: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for slot in (0..usize::from(drives.n())).filter(|slot| !drives.health.is_down(*slot)) {
@@ -30,6 +30,7 @@ async fn survey_node(drives: Arc<SetDrives>, slots: Vec<usize>) {
     let call = drives.node_of(slots[0]).call(drives.deadline(Wait::Call), batch.collect());
     let answers = tokio::time::timeout(drives.deadline(Wait::Transport), call).await;
     for (slot, answer) in slots.into_iter().zip(answers.unwrap_or_default()) {
+        drives.health.note_space(slot, &answer);
         if let Ok(DriveReply::Facts(facts)) = answer {
             drives.restarts.note_open_count(facts.drive, facts.open_count);
             let is_suspect = facts.state == DriveState::Suspect;

@@ -5,6 +5,7 @@ mod clocks;
 mod conditions;
 mod faults;
 mod filling;
+mod full_drives;
 mod healing;
 mod holes;
 mod lost_nodes;

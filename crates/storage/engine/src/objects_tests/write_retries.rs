@@ -66,6 +66,17 @@ async fn a_write_that_loses_drives_is_retried_although_one_drive_is_full() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_write_that_finds_a_full_drive_gets_more_parity_and_creates_one_version() {
+    for conditions in [Conditions::default(), if_absent()] {
+        let (cluster, _, writer) = start(4, 4).await;
+        set_versioning(&writer, "Enabled").await.unwrap();
+        cluster.nodes[0].set_full(cluster.nodes[0].drives()[0], true);
+        put_and_verify(&writer, conditions).await;
+        assert_eq!(writer.overview.locate("b", b"k", None).await.unwrap().data_shards, 11);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_write_that_loses_a_node_follows_the_bucket_epoch() {
     let (cluster, admin, writer) = start(4, 4).await;
     change_bucket(&admin).await;

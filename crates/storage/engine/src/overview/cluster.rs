@@ -11,7 +11,10 @@ use holdfast_types::{
 
 use super::shares::DriveShares;
 use crate::{
-    drives::members::{LocatedMembership, Slot},
+    drives::{
+        members::{LocatedMembership, Slot},
+        nodes_within,
+    },
     set::{
         Set,
         sets::{DriveResults, Sets},
@@ -165,12 +168,11 @@ fn set_view(set: &Set, pool: u32, drives: &[&DriveView]) -> SetView {
     let works = |drive: &DriveView| drive.state.serves() && !hangs(set, drive);
     // A drive that is being rebuilt accepts writes, but does not count towards read quorums yet.
     let counting = count(&|drive| works(drive) && drive.state != DriveState::Rebuilding);
-    let full = count(&|drive| works(drive) && is_full(drive));
-    let down = quorum.n().saturating_sub(count(&works));
+    let writable = count(&|drive| works(drive) && !is_full(drive));
     let left = |have: u8, need: u8| have.checked_sub(need).map(u32::from);
-    let write_failures_left =
-        quorum.write_failures_left(down, full).map(u32::from).min(left(counting, quorum.read()));
+    let write_failures_left = left(writable, quorum.write()).min(left(counting, quorum.read()));
     let read_failures_left = left(counting, quorum.n() - quorum.parity());
+    let nodes = |left| nodes_within(drives.iter().filter(|it| works(it)).map(|it| &it.node), left);
     let (cure, can_recover) =
         if write_failures_left.is_none() { cure(set, pool, drives) } else { Default::default() };
     SetView {
@@ -182,6 +184,8 @@ fn set_view(set: &Set, pool: u32, drives: &[&DriveView]) -> SetView {
         epoch: members.epoch.0,
         write_failures_left,
         read_failures_left,
+        write_node_failures_left: write_failures_left.map(nodes),
+        read_node_failures_left: read_failures_left.map(nodes),
         uneven: uneven(&members, &set.drives.nodes),
         cure,
         can_recover,

@@ -73,10 +73,14 @@ impl Overview {
         // Query the drives, because an idle node gets no refusals that show membership changes.
         self.sets.fetch_memberships().await;
         let request = DriveRequest::Facts;
-        let facts = self.sets.ask_every_drive(&request);
-        let (answers, unread) = futures::future::join(facts, self.comparisons.refresh()).await;
+        let facts = async {
+            let answers = self.sets.ask_every_drive(&request).await;
+            let unhealed = Box::pin(self.comparisons.find_unhealed(&answers)).await;
+            (answers, unhealed)
+        };
+        let ((answers, unhealed), unread) = tokio::join!(facts, self.comparisons.refresh());
         let mut view = cluster::view(&self.sets, answers, &mut self.shares.lock());
-        self.comparisons.describe(&mut view, &unread);
+        self.comparisons.describe(&mut view, &unread, &unhealed);
         view
     }
 

@@ -81,6 +81,11 @@ pub(super) struct Shortfall {
 pub(super) struct Shortfalls(Vec<Shortfall>);
 
 impl Shortfall {
+    /// The spare shards in the `online` slots. Negative if the entry cannot be read from them.
+    pub(super) fn spare_in(self, online: HolderMask) -> i32 {
+        i32::from(HolderMask(self.slots & online.0).count()) - i32::from(self.need)
+    }
+
     const fn covers(self, other: Self) -> bool {
         self.slots & !other.slots == 0 && self.need >= other.need
     }
@@ -143,14 +148,19 @@ impl ComparisonRecord {
         self.suspects.keys().copied().fold(HolderMask::default(), HolderMask::with)
     }
 
-    /// The fewest spare shards in the `online` slots, of the entries that are known or expected to
-    /// lack shards. `None` if there are no such entries.
-    pub(super) fn spare_shards_in(&self, online: HolderMask) -> Option<i32> {
-        let online = HolderMask(online.0 & !self.suspect_slots().0);
+    /// The shortfalls of the entries that are known or expected to lack shards. Suspect drives do
+    /// not count as holders.
+    pub(super) fn shortfalls(&self) -> impl Iterator<Item = Shortfall> {
+        let trusted = !self.suspect_slots().0;
         let current = self.current.iter().flat_map(|pass| [&pass.expected, &pass.remaining]);
         let last = self.last.iter().map(|pass| &pass.remaining);
         let all = current.chain(last).chain([&self.reported]).flat_map(|list| &list.0);
-        all.map(|it| i32::from(HolderMask(it.slots & online.0).count()) - i32::from(it.need)).min()
+        all.map(move |it| Shortfall { slots: it.slots & trusted, need: it.need })
+    }
+
+    /// The fewest spare shards of those entries in the `online` slots; `None` if there are none.
+    pub(super) fn spare_shards_in(&self, online: HolderMask) -> Option<i32> {
+        self.shortfalls().map(|it| it.spare_in(online)).min()
     }
 }
 

@@ -34,8 +34,8 @@ use holdfast_drive_api::{
 };
 use holdfast_engine_api::{StoreError, waits};
 use holdfast_register::{
-    Candidate, Command, HolderMask, Machine, Refusal, Reply, Round, ShardStatus, Source, Step,
-    bucket::FollowedBucket,
+    Candidate, Command, Failure, HolderMask, Machine, Refusal, Reply, Round, ShardStatus, Source,
+    Step, bucket::FollowedBucket,
 };
 use holdfast_types::{
     Ballot, BucketStamp, Entry, Keyspace, OperationId, ShardIndex, VersionId,
@@ -148,8 +148,29 @@ impl<M: Machine> QuorumCoordinator<M> {
                 self.failures.reasons.upload_lost && matches!(staged.draft.data, Data::Uploaded(_));
             // A shard's checksums name its drive, which may have been replaced.
             let is_outdated = self.failures.outdated.is_some() && staged.inline_shard_bytes() > 0;
-            is_lost || is_outdated || !staged.fits(&self.set.bodies, &self.route)
+            is_lost
+                || is_outdated
+                || !staged.fits(&self.set.bodies, &self.route)
+                || self.needs_more_parity()
         })
+    }
+
+    /// Whether full drives have refused the entry, and left it too little parity (INV-QUORUM-4).
+    /// The writer then continues as if the replies were lost, even if the machine has succeeded.
+    pub(super) fn needs_more_parity(&self) -> bool {
+        let Some(staged) = self.staged.as_ref().filter(|_| !self.failures.full.is_empty()) else {
+            return false;
+        };
+        let own = staged.own(self.drives().seen(&self.route).up);
+        // An operation that another register names cannot be replaced (INV-UPLOAD-2).
+        staged.draft.guard.is_none()
+            && self.drives().needs_more_parity(&self.route, staged.geometry, own)
+    }
+
+    /// The failure with which a write that [needs more parity](Self::needs_more_parity) is retried.
+    pub(super) fn lack_of_parity(&self) -> Failure {
+        let need = self.drives().n();
+        Failure::Unknown { need, have: need - self.failures.full.count() }
     }
 
     /// Carries out `step` and the following steps, until the machine needs a decision or is done.

@@ -7,9 +7,10 @@ use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_register::{
     Candidate, Conditional, DecideOutcome, Decided, Decision, DecisionResults, Destination,
-    Failure, Machine, Refusal, Subject, WRITE_ATTEMPTS_MAX,
+    Failure, Machine, Refusal, Step, Subject, WRITE_ATTEMPTS_MAX,
 };
 use holdfast_types::{Ballot, BucketStamp, Keyspace, OperationId, RegisterKey, VersionId};
+use tokio::time::Instant;
 
 use crate::{
     body::Bodies,
@@ -243,7 +244,7 @@ impl Updating<'_, IndexedDecider<'_>> {
         let mut attempt = 1;
         let mut step = coordinator.machine.start();
         loop {
-            let current = match coordinator.run(step).await {
+            let current = match run_attempt(&mut coordinator, step, attempt, end).await {
                 Pause::Done(Err(failure @ Failure::Unknown { .. })) => {
                     let last = attempt >= WRITE_ATTEMPTS_MAX || task::until(end).is_zero();
                     let scope = Box::pin(coordinator.retry_scope(failure)).await;
@@ -288,6 +289,26 @@ impl Updating<'_, IndexedDecider<'_>> {
             };
             step = coordinator.machine.on_decision(ruling);
         }
+    }
+}
+
+/// Carries out `step`. While another attempt is possible before `end`, a write that needs more
+/// parity counts as one whose outcome is unknown.
+async fn run_attempt(
+    coordinator: &mut QuorumCoordinator<Conditional>,
+    step: Step<DecideOutcome>,
+    attempt: u32,
+    end: Instant,
+) -> Pause<DecideOutcome> {
+    match coordinator.run(step).await {
+        Pause::Done(Ok(Decided::Written(_)))
+            if coordinator.needs_more_parity()
+                && attempt < WRITE_ATTEMPTS_MAX
+                && !task::until(end).is_zero() =>
+        {
+            Pause::Done(Err(coordinator.lack_of_parity()))
+        }
+        paused => paused,
     }
 }
 

@@ -195,6 +195,10 @@ impl<'a> Writing<'a> {
             unreachable!("blind writes have no condition")
         };
         drop(event);
+        let outcome = match outcome {
+            Ok(_) if !last && coordinator.needs_more_parity() => Err(coordinator.lack_of_parity()),
+            outcome => outcome,
+        };
         let written = match outcome {
             Ok(written) => written,
             Err(failure) => {

@@ -9,6 +9,7 @@
 //! | `sample` | reading some of the shards that the indexes list |
 //! | `suspects` | scrubbing the drives on which shards were corrupt |
 //! | `read_repair` | checking the registers in which a read found a shard missing |
+//! | `unhealed` | the versions that wait for healing, from the drives' repair records |
 //! | `view` | the result for operators |
 
 mod check;
@@ -17,6 +18,7 @@ mod read_repair;
 mod sample;
 mod schedule;
 mod suspects;
+mod unhealed;
 mod view;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -33,13 +35,17 @@ use parking_lot::Mutex;
 use crate::{
     bucket::{Buckets, LiveBucket},
     replica::register_of,
-    set::{Set, sets::Sets},
+    set::{
+        Set,
+        sets::{DriveResults, Sets},
+    },
 };
 
 use self::{
     check::{Outcome, RegisterCheck, Trigger},
     read_repair::ReadRepair,
     schedule::{ComparisonSchedule, is_duplicate_request},
+    unhealed::Unhealed,
 };
 use super::{
     comparison_record::ComparisonRecord, copies::purge_floors, quarantine::Quarantine,
@@ -49,6 +55,9 @@ use super::{
 /// How long a view of the cluster waits for a set's comparison record. It must be below 1 s, which
 /// is how long health checks wait for the view.
 const VIEW_WAIT: Duration = Duration::from_millis(750);
+
+/// `None` for a set whose drives did not list their repair records.
+type UnhealedBySet = BTreeMap<SetIndex, Option<Unhealed>>;
 
 /// This node's part in the comparisons of all sets.
 pub struct Comparisons {
@@ -174,15 +183,34 @@ impl Comparisons {
         join_all(reads).await.into_iter().flatten().collect()
     }
 
+    /// The versions that wait for healing in each set. `facts` are the replies of all drives.
+    pub(crate) async fn find_unhealed(&self, facts: &DriveResults) -> UnhealedBySet {
+        let mut searches = Vec::new();
+        for set in self.sets.all() {
+            searches.push(async move { (set.index(), Unhealed::find(set, facts).await) });
+        }
+        join_all(searches).await.into_iter().collect()
+    }
+
     /// Adds the redundancy of each set to `cluster`. `unread` is the result of [`Self::refresh`].
-    pub(crate) fn describe(&self, cluster: &mut ClusterView, unread: &[u32]) {
+    pub(crate) fn describe(
+        &self,
+        cluster: &mut ClusterView,
+        unread: &[u32],
+        unhealed: &UnhealedBySet,
+    ) {
         let known = self.known.lock();
         for set in &mut cluster.sets {
-            if let Some(record) = known.get(&SetIndex(set.set as u16)) {
-                let drives: Vec<_> = cluster.drives.iter().filter(|it| it.set == set.set).collect();
+            let index = SetIndex(set.set as u16);
+            let drives: Vec<_> = cluster.drives.iter().filter(|it| it.set == set.set).collect();
+            if let Some(record) = known.get(&index) {
                 view::describe(set, &drives, record);
             }
-            if unread.contains(&set.set) {
+            let unhealed = unhealed.get(&index).and_then(Option::as_ref);
+            if let Some(unhealed) = unhealed {
+                view::describe_unhealed(set, &drives, unhealed);
+            }
+            if unread.contains(&set.set) || unhealed.is_none() {
                 set.redundancy.state = set.redundancy.state.min(RedundancyState::Unknown);
                 set.redundancy.error = "too few drives replied in time".to_owned();
             }

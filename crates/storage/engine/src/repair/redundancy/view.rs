@@ -1,26 +1,28 @@
-//! Derives a set's redundancy status from its comparison record and the current state of its
-//! drives.
+//! Derives a set's redundancy status from its comparison record, its repair records and the
+//! current state of its drives.
 
 use holdfast_register::HolderMask;
-use holdfast_types::view::{DriveView, RedundancyState, RedundancyView, SetView};
+use holdfast_types::{
+    Quorum,
+    view::{DriveView, RedundancyState, RedundancyView, SetView},
+};
 
-use crate::repair::comparison_record::ComparisonRecord;
+use crate::{
+    drives::nodes_within,
+    repair::comparison_record::{ComparisonRecord, Shortfall},
+};
+
+use super::unhealed::Unhealed;
 
 /// Fills in the redundancy of a set. `drives` are its drives in the order of their slots.
 pub(super) fn describe(set: &mut SetView, drives: &[&DriveView], record: &ComparisonRecord) {
-    let spare_without = |node: Option<&str>| {
-        let online =
-            (0..).zip(drives).filter(|(_, it)| it.state.counts() && Some(&*it.node) != node);
-        record.spare_shards_in(online.fold(HolderMask::default(), |mask, (at, _)| mask.with(at)))
-    };
+    let spare_without = |node: Option<&str>| record.spare_shards_in(online_without(drives, node));
     let mut needed_nodes: Vec<String> = drives.iter().map(|drive| drive.node.clone()).collect();
     needed_nodes.sort();
     needed_nodes.dedup();
     needed_nodes.retain(|node| spare_without(Some(node)).is_some_and(|spare| spare < 0));
     let spare = spare_without(None);
-    if let Some(spare) = spare {
-        set.read_failures_left = set.read_failures_left.min(Some(spare.max(0) as u32));
-    }
+    record.shortfalls().for_each(|shortfall| limit_reads(set, drives, shortfall));
     let current = record.current.as_ref().map(|pass| pass.totals.clone());
     let last = record.last.as_ref().map(|pass| pass.totals.clone());
     let has_failures = current.iter().chain(&last).any(|it| it.degraded + it.unrecoverable > 0);
@@ -41,6 +43,43 @@ pub(super) fn describe(set: &mut SetView, drives: &[&DriveView], record: &Compar
         last,
         needed_nodes,
         suspect_drives,
-        error: String::new(),
+        ..RedundancyView::default()
     };
+}
+
+/// Lowers the failures that a set survives to those of the versions that wait for healing.
+pub(super) fn describe_unhealed(set: &mut SetView, drives: &[&DriveView], unhealed: &Unhealed) {
+    let online = online_without(drives, None);
+    let usual = i32::from(online.count()) - i32::from(Quorum::of(set.drives as u8).data());
+    let mut lacking = HolderMask::default();
+    for shortfall in unhealed.shortfalls.iter().filter(|it| it.spare_in(online) < usual) {
+        limit_reads(set, drives, *shortfall);
+        lacking = lacking.union(HolderMask(online.0 & !shortfall.slots));
+    }
+    let redundancy = &mut set.redundancy;
+    for drive in lacking.iter().map(|slot| drives[usize::from(slot)]) {
+        let address = format!("{}{}", drive.node, drive.path);
+        redundancy.full_drives.extend((drive.free_bytes == 0).then(|| address.clone()));
+        redundancy.unhealed_drives.push(address);
+    }
+    redundancy.is_estimate = unhealed.is_estimate;
+    if redundancy.state == RedundancyState::Full && !lacking.is_empty() {
+        redundancy.state = RedundancyState::Reduced;
+    }
+}
+
+/// Lowers the drives and nodes that reads survive to those that one entry survives.
+fn limit_reads(set: &mut SetView, drives: &[&DriveView], shortfall: Shortfall) {
+    let online = online_without(drives, None);
+    let spare = shortfall.spare_in(online).max(0) as u32;
+    let holders = online.intersection(HolderMask(shortfall.slots));
+    let nodes = nodes_within(holders.iter().map(|slot| &drives[usize::from(slot)].node), spare);
+    set.read_failures_left = set.read_failures_left.min(Some(spare));
+    set.read_node_failures_left = set.read_node_failures_left.min(Some(nodes));
+}
+
+/// The slots whose drives count for reads, without those of `node`.
+fn online_without(drives: &[&DriveView], node: Option<&str>) -> HolderMask {
+    let online = (0..).zip(drives).filter(|(_, it)| it.state.counts() && Some(&*it.node) != node);
+    online.fold(HolderMask::default(), |mask, (slot, _)| mask.with(slot))
 }
