@@ -1,7 +1,7 @@
 //! How a problem ends: a [`Remedy`] for programs, and the advice for people that is built from it.
 //!
 //! The simulator's operator follows the remedies, so they are the advice that is tested. A command
-//! is built from IDs and numbers only, never from object keys or from the text of an error.
+//! is never taken from the text of an error, and an object's key is always a single argument.
 
 use serde::Serialize;
 
@@ -67,6 +67,16 @@ impl Fix {
         self
     }
 
+    /// Appends arguments that users have chosen, such as keys, so that none is taken for an option.
+    pub(crate) fn with_operands(mut self, operands: &[&str]) -> Self {
+        let command = &mut self.remedy.command;
+        if operands.iter().any(|operand| operand.starts_with('-')) {
+            command.push("--".to_owned());
+        }
+        command.extend(operands.iter().map(|operand| (*operand).to_owned()));
+        self
+    }
+
     pub(crate) const fn losing_data(mut self) -> Self {
         self.remedy.loses_data = true;
         self
@@ -80,7 +90,7 @@ impl Fix {
     /// node has already written it into the problem or the explanation.
     pub(crate) fn into_advice(self, what: &str) -> (String, Remedy) {
         let Self { remedy, explanation } = self;
-        let command = remedy.command.join(" ");
+        let command = Vec::from_iter(remedy.command.iter().map(|word| shell_word(word))).join(" ");
         let is_named = what.contains(&command) || explanation.contains(&command);
         let ending = match remedy.kind {
             RemedyKind::Automatic => "this ends by itself".to_owned(),
@@ -94,9 +104,35 @@ impl Fix {
     }
 }
 
+/// Quotes a word for Bash. Control characters are escaped for the terminal, and backticks because
+/// they enclose the command in the advice.
+fn shell_word(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./".contains(c);
+    let needs_escape = |c: char| c.is_control() || "'`\\".contains(c);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        return word.to_owned();
+    }
+    if !word.contains(needs_escape) {
+        return format!("'{word}'");
+    }
+    let escape = |c: char| match needs_escape(c) {
+        true => format!("\\u{:04x}", u32::from(c)),
+        false => c.to_string(),
+    };
+    format!("$'{}'", word.chars().map(escape).collect::<String>())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_key_stays_one_argument_in_a_shell() {
+        let advice = |key| Fix::command("show").with_operands(&[key]).into_advice("").0;
+        assert_eq!(advice("a/b.txt"), "run `adminctl show a/b.txt`");
+        assert_eq!(advice("--yes; $(reboot)"), "run `adminctl show -- '--yes; $(reboot)'`");
+        assert_eq!(advice("it's\n"), r"run `adminctl show $'it\u0027s\u000a'`");
+    }
 
     #[test]
     fn the_advice_names_the_command_once() {

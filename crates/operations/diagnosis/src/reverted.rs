@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use holdfast_types::view::NodeConditionView;
 
-use crate::{Area, Problem, critical};
+use crate::{Area, Fix, Problem, critical};
 
 /// The most keys that get a problem of their own.
 const NAMED_MAX: usize = 20;
@@ -15,18 +15,19 @@ pub(crate) fn find(nodes: &[NodeConditionView]) -> Vec<Problem> {
     let reverted = rows.filter(|row| row.reverted_write_micros.is_some());
     let keys: BTreeSet<_> = reverted.map(|row| (&row.bucket, &row.key)).collect();
     let describe = |(bucket, key): &(&String, &String)| {
-        let key = key.escape_debug();
-        let what = format!("{bucket}/{key} has lost a write that may have been acknowledged");
-        let fix = format!(
-            "upload it again, or keep its previous state with `adminctl quarantine restore \
-             {bucket} {key}`"
-        );
-        critical(Area::Repair, what, &fix)
+        let name = format!("{bucket}/{}", key.escape_debug());
+        let what = format!("{name} has lost a write that may have been acknowledged");
+        let fix = Fix::command("quarantine restore").with_operands(&[bucket, key]);
+        critical(Area::Repair, what, fix.explained("upload it again if you need that write"))
     };
     let mut found: Vec<_> = keys.iter().take(NAMED_MAX).map(describe).collect();
     if keys.len() > NAMED_MAX {
         let what = format!("{} more keys may have lost a write", keys.len() - NAMED_MAX);
-        found.push(critical(Area::Repair, what, "`adminctl quarantine list` lists them"));
+        found.push(critical(
+            Area::Repair,
+            what,
+            Fix::external("`adminctl quarantine list` lists them"),
+        ));
     }
     found
 }
@@ -46,7 +47,7 @@ mod tests {
             reverted_write_micros: Some(1),
             ..QuarantineRow::default()
         });
-        let found = crate::find(&ClusterView::default(), &[node.clone(), node]);
+        let found = crate::tests::find(&ClusterView::default(), &[node.clone(), node]);
         let found: Vec<_> = found.iter().filter(|problem| problem.area == Area::Repair).collect();
         assert_eq!(found.len(), 1, "{found:?}");
         assert!(found[0].what.starts_with("data/report has lost a write"), "{found:?}");

@@ -83,6 +83,8 @@ pub(crate) fn find_held_up(nodes: &[NodeConditionView], others: &[Problem]) -> O
 
 #[cfg(test)]
 mod tests {
+    use holdfast_types::view::{ClusterView, SetView};
+
     use super::*;
     use crate::fix::RemedyKind;
 
@@ -106,13 +108,6 @@ mod tests {
         assert_eq!(alone.remedy.kind, RemedyKind::External);
         assert_eq!(find_held_up(&nodes, &[alone]).unwrap().remedy.kind, RemedyKind::Automatic);
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use holdfast_types::view::{ClusterView, SetView};
-
-    use super::*;
 
     #[test]
     fn old_files_that_are_kept_are_reported_during_an_outage() {
@@ -126,6 +121,6 @@ mod tests {
         let set = SetView { drives: 4, write_failures_left: None, ..SetView::default() };
         let cluster = ClusterView { sets: vec![set], ..ClusterView::default() };
         assert!(crate::outage::find(&cluster).is_some());
-        assert!(crate::text(&crate::find(&cluster, &[node])).contains("cannot read report"));
+        assert!(crate::text(&crate::tests::find(&cluster, &[node])).contains("cannot read report"));
     }
 }
