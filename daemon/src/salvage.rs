@@ -68,6 +68,9 @@ pub fn run(args: &SalvageArgs, config: &Config) -> Result<ExitCode, FatalError> 
         let renamed = reports.with_file_name("renamed");
         print(format!("Keys that cannot be paths: {}, in {}", totals.renamed, renamed.display()));
     }
+    if totals.after_backup > 0 {
+        print(format!("Created during the backup, too late to be in it: {}", totals.after_backup));
+    }
     if reports.join("replaced").exists() {
         print(format!("Files that differed or were deleted: {}/replaced", reports.display()));
     }

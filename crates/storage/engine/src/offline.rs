@@ -3,9 +3,13 @@
 use std::collections::BTreeMap;
 
 use holdfast_register::bucket::Ownership;
-use holdfast_types::BucketStamp;
+use holdfast_types::{BucketStamp, Entry, RegisterKey};
+use prost::Message as _;
 
-use crate::bucket::record::BucketRecord;
+use crate::bucket::{
+    move_document::{DOCUMENT, MoveDocument},
+    record::BucketRecord,
+};
 pub use crate::{encryption::whole_body::BodyDecryptor, object::document::embedded_document};
 
 /// The content of a bucket's record.
@@ -32,4 +36,17 @@ impl OfflineBucket {
             settings: record.settings,
         })
     }
+}
+
+/// The register that records whether a backup is in progress.
+#[must_use]
+pub fn backup_register() -> RegisterKey {
+    RegisterKey::document(DOCUMENT)
+}
+
+/// The time limit of the backup that an entry of [`backup_register`] shows in progress.
+#[must_use]
+pub fn backup_limit_micros(entry: &Entry) -> Option<u64> {
+    let document = MoveDocument::decode(&entry.metadata[..]).ok()?;
+    Some(document.backup_until_micros).filter(|limit| *limit > 0)
 }

@@ -5,7 +5,7 @@
 
 use std::cmp::Reverse;
 
-use holdfast_types::{Entry, Lsn, Quorum, SetIndex};
+use holdfast_types::{Entry, EntryKind, Lsn, Quorum, SetIndex};
 
 use crate::{
     drives::SourceDrives,
@@ -23,7 +23,12 @@ pub(crate) enum Certainty {
     /// The witnesses that may have deleted and purged it are a read quorum, and outnumber its
     /// holders.
     Outvoted,
+    /// It is a new object, which too many of a backup's copies were taken too early to have.
+    AfterBackup,
 }
+
+/// Why a backup is not of one moment for a key.
+pub(crate) const DELETED_BETWEEN: &str = "it was deleted between the copies of the backup";
 
 /// An entry and the set whose drives have its shards.
 pub(crate) struct ChosenEntry {
@@ -79,6 +84,8 @@ pub(crate) fn choose(
     let versions = PrefixRange::new(register.key.encode());
     let evaluate = |entry: &Entry| {
         let mut evidence = EntryEvidence::default();
+        let mut is_on_early_copy = false;
+        let mut is_after_early_copy = false;
         for drive in drives.of_set(set) {
             let copy = register.copies.iter().find(|it| std::ptr::eq(it.0, drive)).map(|it| &it.1);
             let held = copy.and_then(|copy| copy.record.state.of_operation(entry.operation));
@@ -89,9 +96,28 @@ pub(crate) fn choose(
                 evidence.witnesses += 1;
                 evidence.holders += u8::from(held.is_some());
                 evidence.purgers += u8::from(is_empty && has_purged);
+                is_on_early_copy |= drive.is_early_copy && held.is_some();
+                is_after_early_copy |= drive.is_early_copy && held.is_none();
             }
         }
-        let certainty = evidence.certainty(drives.sets[&set])?;
+        let quorum = drives.sets[&set];
+        let is_during_backup =
+            drives.backup_started_micros.is_some_and(|it| entry.ballot.time.micros() >= it);
+        // Even if all damaged and missing drives had it, it would have too few shards.
+        let is_short = quorum.n() - (evidence.witnesses - evidence.holders) < entry.data_shards();
+        let is_new = register
+            .entries()
+            .all(|(_, it)| it.kind != EntryKind::Put || it.operation == entry.operation);
+        let is_late_marker =
+            entry.kind == EntryKind::DeleteMarker && is_during_backup && is_after_early_copy;
+        let certainty = match evidence.certainty(quorum)? {
+            Certainty::Outvoted if is_on_early_copy => Certainty::MaybeDeleted(DELETED_BETWEEN),
+            Certainty::Confirmed if is_during_backup && is_short && is_new => {
+                Certainty::AfterBackup
+            }
+            Certainty::Confirmed if is_late_marker => Certainty::MaybeStale(DELETED_BETWEEN),
+            certainty => certainty,
+        };
         Some(ChosenEntry { set, entry: entry.clone(), certainty })
     };
     entries.into_iter().filter_map(evaluate).collect()

@@ -24,8 +24,11 @@ pub(crate) const UNKNOWN_SET: SetIndex = SetIndex(u16::MAX);
 /// The range of all registers except those of the feed.
 const REGISTERS: [&[u8]; 2] = [&[Keyspace::Object as u8], &[Keyspace::Feed as u8]];
 
-/// Reads the progress marks of the cluster's drives from the node's files on one drive.
-pub type ProgressReader = fn(&dyn Disk) -> Vec<(DriveId, DriveProgress)>;
+const BEHIND: &str = "it is an old copy, or has lost the end of its log";
+
+/// Reads the progress marks of the cluster's drives from the node's files on one drive. Each
+/// has its time in microseconds since the Unix epoch, or 0.
+pub type ProgressReader = fn(&dyn Disk) -> Vec<(DriveId, DriveProgress, u64)>;
 
 /// Shows how far the search of a damaged drive has come.
 pub(crate) type SearchNote = Rc<dyn Fn(&str)>;
@@ -39,6 +42,12 @@ pub(crate) struct SourceDrive {
     pub has_malformed_keys: Cell<bool>,
     /// Why it may have missed changes. It still supplies entries and shards.
     outdated: Option<&'static str>,
+    /// Whether some drive has seen a later state of it.
+    is_behind: bool,
+    /// Whether it is behind only because it was copied earlier than others in the same backup.
+    pub is_early_copy: bool,
+    /// The latest time at which its node is known to have been running.
+    pub running_micros: u64,
     layout: Option<Layout>,
 }
 
@@ -51,12 +60,28 @@ pub(crate) struct SourceDrives {
     pub sets: BTreeMap<SetIndex, Quorum>,
     /// Whether the cluster is known to have no other sets.
     pub has_all_sets: bool,
+    /// When the backup began that the drives show in progress.
+    pub backup_started_micros: Option<u64>,
 }
 
 impl SourceDrive {
     /// Whether the drive can confirm that nothing in the range has changed since `position`.
     pub fn knows(&self, start: &[u8], end: &[u8], position: Lsn) -> bool {
-        self.outdated.is_none() && self.reader.knows(start, end, position)
+        self.why_outdated().is_none() && self.reader.knows(start, end, position)
+    }
+
+    /// Whether it is an old copy, and has no other reason to be outdated.
+    pub(crate) const fn is_only_behind(&self) -> bool {
+        self.is_behind && self.outdated.is_none()
+    }
+
+    /// Describes its damage, and why it is outdated.
+    pub fn problems(&self) -> impl Iterator<Item = &'static str> {
+        self.reader.damage().into_iter().chain(self.why_outdated())
+    }
+
+    fn why_outdated(&self) -> Option<&'static str> {
+        self.outdated.or((self.is_behind && !self.is_early_copy).then_some(BEHIND))
     }
 
     fn open(
@@ -88,6 +113,9 @@ impl SourceDrive {
             set: UNKNOWN_SET,
             has_malformed_keys: Cell::new(false),
             outdated: None,
+            is_behind: false,
+            is_early_copy: false,
+            running_micros: 0,
             layout,
         }))
     }
@@ -137,14 +165,11 @@ impl SourceDrives {
         check_one_cluster(&all)?;
         let layouts = all.iter().filter_map(|drive| drive.layout.clone());
         let layout = layouts.reduce(|newest, other| newest.merged(&other));
-        let mut drives = Self { has_all_sets: layout.is_some(), all, layout, sets: [].into() };
+        let has_all_sets = layout.is_some();
+        let mut drives =
+            Self { has_all_sets, all, layout, sets: [].into(), backup_started_micros: None };
         drives.assign_sets();
         drives.find_old_copies(read_progress);
-        for drive in &drives.all {
-            for problem in drive.reader.damage().into_iter().chain(drive.outdated) {
-                note(&format!("{}: {problem}", drive.path.display()));
-            }
-        }
         Ok(drives)
     }
 
@@ -199,25 +224,31 @@ impl SourceDrives {
 
     fn find_old_copies(&mut self, read_progress: ProgressReader) {
         let mut reached: BTreeMap<DriveId, DriveProgress> = BTreeMap::new();
-        for drive in &self.all {
-            for (id, progress) in read_progress(drive.reader.disk()) {
-                let highest = reached.entry(id).or_default();
-                *highest = progress.max(*highest);
-            }
-        }
         let age = |it: &SourceDrive| DriveProgress {
             open_count: it.reader.facts().open_count,
             batch: it.reader.last_batch(),
         };
+        let mut cut_short = Vec::new();
+        for drive in &mut self.all {
+            for (id, progress, micros) in read_progress(drive.reader.disk()) {
+                let highest = reached.entry(id).or_default();
+                *highest = progress.max(*highest);
+                drive.running_micros = drive.running_micros.max(micros);
+                if id == drive.reader.id && progress > age(drive) {
+                    cut_short.push(drive.path.clone());
+                }
+            }
+        }
         self.all.sort_by_key(|drive| (drive.outdated.is_some(), std::cmp::Reverse(age(drive))));
         let mut given = BTreeSet::new();
         for drive in &mut self.all {
             if !given.insert(drive.reader.id) {
                 drive.outdated.get_or_insert("another copy of it was given");
             }
-            if reached.get(&drive.reader.id) > Some(&age(drive)) {
-                drive.outdated.get_or_insert("it is an old copy, or has lost the end of its log");
+            if cut_short.contains(&drive.path) {
+                drive.outdated.get_or_insert(BEHIND);
             }
+            drive.is_behind = reached.get(&drive.reader.id) > Some(&age(drive));
         }
         self.has_all_sets |= reached.keys().eq(&given);
     }

@@ -11,11 +11,13 @@
 //! | `choice` | the value of a register within one set |
 //! | `buckets`, `keys` | bucket names and encryption keys |
 //! | `body` | verifying and decoding shards |
+//! | `backup` | the drives that were copied during one backup |
 //! | `merge` | the registers of all drives in key order |
 //! | `drives` | the given drives, their sets, and which of them are outdated |
 //! | `error` | errors that end a salvage, and errors that concern one object |
 //! | `report`, `names`, `target` | the output: reports, file names and files |
 
+mod backup;
 mod body;
 mod buckets;
 mod choice;

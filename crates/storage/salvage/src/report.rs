@@ -36,6 +36,8 @@ pub struct SalvageTotals {
     pub bytes: u64,
     /// Current objects that are not at `BUCKET/KEY`.
     pub renamed: u64,
+    /// Versions that were created between the copies of a backup, and are not in it.
+    pub after_backup: u64,
     /// Versions with too few intact shards.
     pub lost: u64,
     /// Versions whose encryption key is missing.
@@ -59,6 +61,7 @@ impl SalvageTotals {
 pub(crate) enum LineStatus {
     Ok,
     Deleted,
+    AfterBackup,
     MaybeStale,
     MaybeDeleted,
     Overwritten,
@@ -110,9 +113,11 @@ impl<'a> SalvageReport<'a> {
         self.scratch.check()?;
         let totals = &mut self.totals;
         totals.files += u64::from(line["path"].is_string());
+        totals.after_backup += u64::from(status == LineStatus::AfterBackup);
         let (name, counter) = match status {
             LineStatus::Ok => ("ok", None),
             LineStatus::Deleted => ("deleted", None),
+            LineStatus::AfterBackup => ("after-backup", None),
             LineStatus::MaybeStale => ("maybe-stale", Some(&mut totals.uncertain)),
             LineStatus::MaybeDeleted => ("maybe-deleted", Some(&mut totals.uncertain)),
             LineStatus::Overwritten => ("overwritten", Some(&mut totals.uncertain)),

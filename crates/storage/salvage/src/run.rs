@@ -1,6 +1,12 @@
 //! One pass over the selected keys, which writes each version and its line of the report.
 
-use std::{collections::BTreeSet, io, iter::Peekable, path::PathBuf, rc::Rc};
+use std::{
+    collections::BTreeSet,
+    io::{self, Write as _},
+    iter::Peekable,
+    path::PathBuf,
+    rc::Rc,
+};
 
 use holdfast_crypt::CryptError;
 use holdfast_drive::{offline::ScratchSpace, volume::extent::ExtentHeader};
@@ -10,6 +16,7 @@ use holdfast_types::{EntryKind, Keyspace, RegisterKey, SetIndex};
 use serde_json::{Value, json};
 
 use crate::{
+    backup::find_backup,
     body::{read_body, read_entry},
     buckets::BucketCatalog,
     choice::{Certainty, ChosenEntry},
@@ -53,23 +60,41 @@ pub fn salvage(
     let note = |text: &str| progress.note(text);
     let shared = progress.clone();
     let searching: SearchNote = Rc::new(move |text| shared.searching(text));
-    let drives =
-        &SourceDrives::open(&options.drives, options.read_progress, scratch, &note, &searching)?;
+    let mut drives =
+        SourceDrives::open(&options.drives, options.read_progress, scratch, &note, &searching)?;
+    find_backup(&mut drives);
+    let drives = &drives;
+    for drive in &drives.all {
+        drive.problems().for_each(|problem| note(&format!("{}: {problem}", drive.path.display())));
+    }
     let buckets = &BucketCatalog::read(drives);
     let keys = KeyFinder::new(drives, &options.keys)?;
     scratch.check().map_err(|error| target_error(options, &error))?;
     let range = selected_range(options, buckets)?;
     let write = || {
         let target = TargetDirectory::open(&options.to)?;
+        record_run(&target, "started.json", options)?;
         let report = SalvageReport::create(&target, buckets, scratch, &*progress)?;
         let mut pass = SalvagePass { drives, buckets, scratch, keys, target, report };
         pass.write_versions(&range)?;
         pass.examine_unknown_ranges(&range)?;
         scratch.check()?;
         pass.target.sync()?;
+        record_run(&pass.target, "finished.json", options)?;
         Ok((pass.report.totals, options.to.join(pass.target.run)))
     };
     write().map_err(|error| target_error(options, &error))
+}
+
+/// Records what the run has selected. `adminctl import` combines the runs of a target by this.
+fn record_run(
+    target: &TargetDirectory,
+    name: &str,
+    options: &SalvageOptions<'_>,
+) -> io::Result<()> {
+    let selection = json!({ "bucket": options.bucket, "prefix": options.prefix });
+    target.create_report(name)?.write_all(format!("{selection}\n").as_bytes())?;
+    target.sync()
 }
 
 fn target_error(options: &SalvageOptions<'_>, error: &io::Error) -> SalvageError {
@@ -157,6 +182,12 @@ impl SalvagePass<'_> {
             Certainty::MaybeStale(why) => (LineStatus::MaybeStale, Some(why), kind),
             Certainty::MaybeDeleted(why) => (LineStatus::MaybeDeleted, Some(why), "maybe-deleted"),
             Certainty::Outvoted => (LineStatus::MaybeDeleted, Some(OUTVOTED), "maybe-deleted"),
+            Certainty::AfterBackup => {
+                let meta = ObjectMeta::from_bytes(&value.entry.metadata).unwrap_or_default();
+                let mut line = self.describe(version, &meta);
+                line["reason"] = "it was created after some drives had been copied".into();
+                return self.report.add(LineStatus::AfterBackup, line);
+            }
         };
         let paths: Vec<_> = plain.iter().cloned().chain([self.path_in(kind, version)]).collect();
         // Entries with the same order have the same content, in another set or encoding.

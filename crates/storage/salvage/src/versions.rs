@@ -3,12 +3,12 @@
 
 use std::{collections::BTreeSet, iter::Peekable};
 
-use holdfast_types::{EntryKind, RegisterKey, VersionId};
+use holdfast_types::{BucketPhase, BucketStamp, EntryKind, RegisterKey, VersionId};
 
 use crate::{
     buckets::BucketCatalog,
-    choice::{Certainty, ChosenEntry, choose},
-    drives::SourceDrives,
+    choice::{Certainty, ChosenEntry, DELETED_BETWEEN, choose},
+    drives::{SourceDrive, SourceDrives},
     merge::{MergedRegisters, PrefixRange, RegisterCopies},
 };
 
@@ -79,7 +79,7 @@ impl Iterator for SalvageVersions<'_> {
             return Some(version);
         }
         match version.value.certainty {
-            Certainty::Outvoted => {}
+            Certainty::Outvoted | Certainty::AfterBackup => {}
             Certainty::MaybeDeleted(_) => self.key_in_doubt = key,
             Certainty::Confirmed | Certainty::MaybeStale(_) => {
                 if key == self.key_in_doubt {
@@ -130,10 +130,43 @@ fn across_sets(
     if buckets.deleted.contains(&register.key.bucket) {
         value.entry.kind = EntryKind::Tombstone;
     }
+    value = deleted_between_copies(drives, &register, &value).unwrap_or(value);
     others.extend(heads);
     others.sort_by_key(|other| std::cmp::Reverse(other.entry.order));
     let RegisterCopies { key, version: id, .. } = register;
     Some(SalvageVersion { key, id, value, others, is_latest: false })
+}
+
+/// The value that an early copy of a backup still has, if `value` is a later tombstone. The backup
+/// is then not of one moment: an object that was renamed may be in it under neither name.
+fn deleted_between_copies(
+    drives: &SourceDrives,
+    register: &RegisterCopies<'_>,
+    value: &ChosenEntry,
+) -> Option<ChosenEntry> {
+    let started_micros = drives.backup_started_micros?;
+    if value.entry.kind != EntryKind::Tombstone {
+        return None;
+    }
+    let is_deleted =
+        |it: &BucketStamp| it.id == register.key.bucket && it.phase == BucketPhase::Deleted;
+    let is_bucket_deleted = |drive: &SourceDrive| drive.reader.buckets().iter().any(is_deleted);
+    if value.entry.ballot.time.micros() < started_micros
+        && !drives.all.iter().any(is_bucket_deleted)
+    {
+        return None;
+    }
+    let mut early = register.copies.iter().filter(|(drive, _)| {
+        drive.is_early_copy && drive.set == value.set && !is_bucket_deleted(drive)
+    });
+    early.find_map(|(_, copy)| {
+        let head = copy.record.state.head()?;
+        (head.settled && head.entry.kind != EntryKind::Tombstone).then(|| ChosenEntry {
+            set: value.set,
+            entry: head.entry.clone(),
+            certainty: Certainty::MaybeDeleted(DELETED_BETWEEN),
+        })
+    })
 }
 
 /// A drive may have been copied or replaced between an acknowledged write and its Settle, so such

@@ -16,7 +16,7 @@ use crate::set::draft::{Draft, DraftDecision};
 
 use super::Buckets;
 
-const DOCUMENT: &str = "move";
+pub(crate) const DOCUMENT: &str = "move";
 
 /// The most attempts at an edit. Conflicts are common, because all movers write the document.
 const EDIT_ATTEMPTS_MAX: u64 = 4;

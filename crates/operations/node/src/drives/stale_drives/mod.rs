@@ -244,11 +244,13 @@ impl ProgressWitness for ProgressWatch {
 }
 
 /// The progress of the cluster's drives, according to the open counts and marks on one drive.
-pub fn recorded_on(disk: &dyn Disk) -> Vec<(DriveId, DriveProgress)> {
+/// Each has the time of its mark in microseconds since the Unix epoch, or 0.
+pub fn recorded_on(disk: &dyn Disk) -> Vec<(DriveId, DriveProgress, u64)> {
     let opened = incarnations::open_counts(disk).into_iter();
-    let opened = opened.map(|(drive, open_count)| (drive, DriveProgress { open_count, batch: 0 }));
+    let opened =
+        opened.map(|(drive, open_count)| (drive, DriveProgress { open_count, batch: 0 }, 0));
     let marks = file::read(disk).into_iter().filter_map(|record| match record {
-        ProgressRecord::Mark(drive, mark) => Some((drive, mark.progress)),
+        ProgressRecord::Mark(drive, mark) => Some((drive, mark.progress, mark.wall_micros)),
         ProgressRecord::End(..) | ProgressRecord::First(..) => None,
     });
     opened.chain(marks).collect()

@@ -1,0 +1,43 @@
+//! Recognizes drives that were copied between one `adminctl backup start` and its `backup finish`.
+//!
+//! Such copies can be of different times, so the later ones show that the earlier ones are old. Yet
+//! each has all that its drive had when the backup began, and so it can confirm those objects.
+
+use holdfast_engine::offline::{backup_limit_micros, backup_register};
+use holdfast_types::Entry;
+
+use crate::{
+    drives::{SourceDrive, SourceDrives},
+    merge::{MergedRegisters, PrefixRange},
+};
+
+/// Records in `drives` which of them belong to the backup that the newest ones show in progress.
+pub(crate) fn find_backup(drives: &mut SourceDrives) {
+    let Some((started_micros, is_copy)) = copies_of_backup(drives) else { return };
+    drives.backup_started_micros = Some(started_micros);
+    for (drive, is_copy) in drives.all.iter_mut().zip(is_copy) {
+        drive.is_early_copy = is_copy && drive.is_only_behind();
+    }
+}
+
+/// When the backup began, and for each drive whether it was copied since.
+fn copies_of_backup(drives: &SourceDrives) -> Option<(u64, Vec<bool>)> {
+    let range = PrefixRange::new(backup_register().encode());
+    let register = MergedRegisters::new(drives, &range).next()?;
+    let registry = drives.layout.as_ref()?.registry;
+    let entries = || register.entries().filter(|(set, _)| *set == registry).map(|(_, it)| it);
+    let limit = backup_limit_micros(entries().max_by_key(|entry| entry.ballot)?)?;
+    if drives.all.iter().any(|drive| drive.running_micros > limit) {
+        return None;
+    }
+    let is_of_backup = |entry: &Entry| backup_limit_micros(entry) == Some(limit);
+    let started =
+        entries().filter(|it| is_of_backup(it)).map(|it| it.ballot.time.micros()).min()?;
+    // Only the registry's set stores the backup's record. The others are dated by their marks.
+    let is_copy = |drive: &SourceDrive| {
+        let own = register.copies.iter().filter(|(holder, _)| std::ptr::eq(*holder, drive));
+        let mut held = own.flat_map(|(_, copy)| &copy.record.state.entries);
+        held.any(|held| is_of_backup(&held.entry)) || drive.running_micros >= started
+    };
+    Some((started, drives.all.iter().map(is_copy).collect()))
+}
