@@ -51,9 +51,10 @@ pub(crate) enum ImportCommand {
 
 #[derive(Args)]
 pub(crate) struct ImportArgs {
-    /// S3 endpoint of the source, such as http://minio:9000. Use the same URL every time.
+    /// S3 endpoint of the source, such as http://minio:9000, or the directory that `holdfastd
+    /// salvage` has written. Use the same one every time.
     ///
-    /// Its credentials are read from the environment variables SOURCE_ACCESS_KEY and
+    /// A server's credentials are read from the environment variables SOURCE_ACCESS_KEY and
     /// SOURCE_SECRET_KEY. Importing users needs MinIO's root user or an administrator.
     #[arg(value_name = "SOURCE_URL", required_unless_present = "drives")]
     pub(super) source: Option<String>,

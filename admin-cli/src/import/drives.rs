@@ -24,11 +24,7 @@ use http_body_util::StreamBody;
 use hyper::body::Frame;
 use md5::{Digest as _, Md5};
 
-use super::{
-    details::{SourceDetails, parse_tags},
-    report::{FindingSubject, ImportReport},
-    unknown::UnknownKind,
-};
+use super::details::{SourceDetails, parse_tags};
 use crate::client::ClientError;
 
 /// A bucket's import mark records this prefix and the deployment ID instead of a source URL.
@@ -50,28 +46,6 @@ pub(super) fn open_drives(patterns: &[String]) -> Result<MinioDrives, ClientErro
         paths.extend(expanded.into_iter().map(PathBuf::from));
     }
     Ok(MinioDrives::open(&paths).map_err(unreadable)?)
-}
-
-/// Reports something on the drives that is not imported. Returns whether `--accept-unknown` allows
-/// that, which makes it a warning instead of a problem.
-pub(super) fn report_unread(
-    report: &ImportReport,
-    subject: FindingSubject<'_>,
-    error: &MinioError,
-    acceptable: &[UnknownKind],
-) -> bool {
-    let kind = UnknownKind::Leftovers;
-    match error {
-        MinioError::Leftover(what) if acceptable.contains(&kind) => {
-            report.warn(subject, &format!("{what}; {}", kind.warning()));
-            return true;
-        }
-        MinioError::Leftover(what) => {
-            report.problem(subject, &format!("{what}; {}", kind.problem()));
-        }
-        error => report.problem(subject, &error.to_string()),
-    }
-    false
 }
 
 pub(super) fn unreadable(error: MinioError) -> CallError {

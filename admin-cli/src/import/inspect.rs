@@ -40,7 +40,7 @@ impl SourceBucket<'_> {
         &self,
         version: &SourceVersion,
     ) -> Result<SourceDetails, CallError> {
-        if let Some(version) = &version.on_drives {
+        if let Some(version) = &version.local {
             return Ok(version.details());
         }
         let head = self.server.http()?.probe(&self.call_for(Method::HEAD, version), &[]).await?;
@@ -58,7 +58,7 @@ impl SourceBucket<'_> {
         version: &SourceVersion,
         headers: &HeaderMap,
     ) -> Result<SourceDetails, CallError> {
-        if let Some(version) = &version.on_drives {
+        if let Some(version) = &version.local {
             return Ok(version.details());
         }
         let mut found = SourceDetails::of_headers(headers);

@@ -12,7 +12,6 @@ use holdfast_types::view::ImportedVersion;
 
 use super::{
     destination::DestinationBucket,
-    drives::report_unread,
     key_file::KeyLine,
     listing::{KeyOnBothSides, MergedListing},
     lookup::{find_versions, is_conclusive},
@@ -76,7 +75,7 @@ impl<'a> KeysPass<'a> {
         // MinIO has the same keys in both kinds of listing, so a pass that compares only listings
         // skips ListObjectsV2.
         let is_early = self.options.depth == CompareDepth::Listing && self.source.server.is_minio;
-        if self.report.mode != PassMode::Plan && !is_early && self.source.on_drives.is_none() {
+        if self.report.mode != PassMode::Plan && !is_early && self.source.local.is_none() {
             self.visible_keys().await?;
         }
         self.report_unlisted(has_named_keys);
@@ -103,8 +102,8 @@ impl<'a> KeysPass<'a> {
     }
 
     async fn listed_key(&self, listed: KeyOnBothSides) -> Result<(), CallError> {
-        if self.source.on_drives.is_some() {
-            return self.key_on_drives(listed).await;
+        if self.source.local.is_some() {
+            return self.local_key(listed).await;
         }
         let needs_lookup = !is_conclusive(self.source, &listed);
         let KeyOnBothSides { key, source, stored, is_out_of_order, .. } = listed;
@@ -128,16 +127,16 @@ impl<'a> KeysPass<'a> {
         Ok(())
     }
 
-    /// Handles a key from MinIO's drives. It needs no lookup, because the listing of drives omits
-    /// no key and names everything that it cannot read.
-    async fn key_on_drives(&self, listed: KeyOnBothSides) -> Result<(), CallError> {
+    /// Handles a key from a local source. It needs no lookup, because such a listing omits no key
+    /// and names everything that it cannot read.
+    async fn local_key(&self, listed: KeyOnBothSides) -> Result<(), CallError> {
         let KeyOnBothSides { key, mut source, stored, .. } = listed;
         self.stored_count.set(self.stored_count.get() + stored.len());
         let mut is_complete = true;
         source.retain(|row| {
-            let Some(error) = &row.unread else { return true };
+            let Some(omission) = &row.unread else { return true };
             let subject = FindingSubject { version: &row.source_id, ..self.subject(&key) };
-            is_complete &= report_unread(self.report, subject, error, self.source.acceptable);
+            is_complete &= omission.report(self.report, subject, self.source.acceptable);
             false
         });
         let gone = Box::pin(self.objects.key(&key, &source, &stored)).await?;

@@ -29,8 +29,8 @@ pub(super) async fn find_versions(
     listed: &[SourceVersion],
     stored: &[ImportedVersion],
 ) -> Result<Vec<SourceVersion>, CallError> {
-    if let Some(bucket) = &source.on_drives {
-        return bucket.key(key).map(SourceVersion::of_drives);
+    if let Some(bucket) = &source.local {
+        return SourceVersion::of_local_key(bucket, key);
     }
     let mut versions = list_key(source, key).await?;
     if !ids_in(&versions).is_superset(&ids_in(listed)) {

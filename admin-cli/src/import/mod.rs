@@ -12,7 +12,8 @@
 //! |---|---|
 //! | `commands` | the command line |
 //! | `server`, `source`, `destination` | the requests to each side |
-//! | `drives` | the drives of a stopped MinIO in place of a server |
+//! | `local`, `drives`, `salvage` | MinIO's drives or a salvage in place of a server |
+//! | `omission` | what those two lack or leave uncertain |
 //! | `identity` | whether the source is the one of earlier passes |
 //! | `finished` | whether the source has changed since `finish` |
 //! | `keys`, `settings`, `users` | one pass over each of these |
@@ -42,8 +43,10 @@ mod inspect;
 mod key_file;
 mod keys;
 mod listing;
+mod local;
 mod lookup;
 mod objects;
+mod omission;
 mod order;
 mod prerequisites;
 mod progress_lines;
@@ -51,6 +54,7 @@ mod refusals;
 mod removals;
 mod replacement;
 mod report;
+mod salvage;
 mod seaweedfs;
 mod server;
 mod settings;
@@ -60,7 +64,7 @@ mod unknown;
 mod users;
 mod visible;
 
-use std::{cell::OnceCell, collections::BTreeMap};
+use std::{cell::OnceCell, collections::BTreeMap, path::Path, sync::Arc};
 
 use holdfast_minio_drives::{MinioDrives, MinioError};
 use holdfast_remote::s3::{
@@ -74,14 +78,16 @@ pub(crate) use self::commands::ImportCommand;
 use self::{
     commands::ImportArgs,
     destination::DestinationBucket,
-    drives::{DRIVES_SCHEME, open_drives, report_unread, unreadable},
+    drives::{DRIVES_SCHEME, open_drives, unreadable},
     finished::{RecordedImport, is_cut_over, read_fingerprint},
     key_file::{KeyLine, read_key_file},
     keys::KeysPass,
     objects::{CompareDepth, PassOptions},
+    omission::SourceOmission,
     prerequisites::ImportPrerequisites,
     progress_lines::PassSize,
     report::{FindingSubject, ImportReport, PassMode},
+    salvage::{SALVAGE_SCHEME, SalvageOutput},
     server::ImportSource,
     settings::SettingsPass,
     source::SourceBucket,
@@ -122,6 +128,7 @@ pub(crate) async fn run(
         set_parent_process_death_signal(Some(Signal::KILL)).map_err(std::io::Error::from)?;
     }
     let (url, drives) = match &args.source {
+        Some(path) if is_salvage(path) => (salvage_url(path), None),
         Some(url) => (source_url(url, client.endpoint())?, None),
         None => {
             let drives = open_drives(&args.drives)?;
@@ -158,6 +165,19 @@ pub(crate) async fn run(
     }
     let is_clean = job.report.is_clean();
     Ok((job.report.close(json)?, is_clean))
+}
+
+/// Whether the source argument is a directory, or is in the form in which marks record one.
+fn is_salvage(source: &str) -> bool {
+    source.starts_with(SALVAGE_SCHEME)
+        || (!source.contains("://")
+            && (source.starts_with(['/', '.']) || Path::new(source).is_dir()))
+}
+
+/// A salvage's directory in the form in which the marks of buckets record it.
+fn salvage_url(given: &str) -> String {
+    let path = Path::new(given.strip_prefix(SALVAGE_SCHEME).unwrap_or(given));
+    format!("{SALVAGE_SCHEME}{}", path.canonicalize().as_deref().unwrap_or(path).display())
 }
 
 /// The source's URL in the form in which the marks of buckets record it.
@@ -277,9 +297,9 @@ impl ImportJob<'_> {
         let why = "fewer than half of the drives have this bucket, so it was deleted or lost";
         for (bucket, exists) in drives.buckets().map_err(unreadable)? {
             if !exists && self.args.buckets.is_empty() {
-                let error = MinioError::Leftover(why.to_owned());
+                let omission = SourceOmission::from(MinioError::Leftover(why.to_owned()));
                 let subject = FindingSubject::bucket(&bucket);
-                report_unread(&self.report, subject, &error, &self.args.accept_unknown);
+                omission.report(&self.report, subject, &self.args.accept_unknown);
             }
         }
         Ok(())
@@ -289,6 +309,15 @@ impl ImportJob<'_> {
         if let Some(drives) = &self.drives {
             self.check_drives(drives)?;
             return Ok(ImportSource::of_drives(drives.clone())?);
+        }
+        if let Some(directory) = self.url.strip_prefix(SALVAGE_SCHEME) {
+            if self.args.keys.is_some() {
+                let message = "--keys is for a running MinIO; a salvage lists all its keys";
+                return Err(ClientError::InvalidArguments(message.to_owned()));
+            }
+            let output = SalvageOutput::open(Path::new(directory))?;
+            output.report_gaps(&self.report, &self.args.buckets, &self.args.accept_unknown)?;
+            return Ok(ImportSource::of_salvage(Arc::new(output)));
         }
         let ImportArgs { source_ca, source_region, .. } = self.args;
         let Some((user, secret)) = variable(ACCESS_KEY).zip(variable(SECRET_KEY)) else {

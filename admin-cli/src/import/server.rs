@@ -1,6 +1,6 @@
 //! The server that is imported from: its kind, its identity and its buckets.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_minio_drives::MinioDrives;
@@ -11,7 +11,9 @@ use serde_json::Value;
 
 use super::{
     details::parse_micros,
-    drives::{listed_micros, unreadable},
+    drives::{BucketOnDrives, listed_micros, unreadable},
+    local::BucketInFiles,
+    salvage::{SalvageOutput, SalvagedBucket},
 };
 
 /// The owner ID that MinIO always reports. It identifies MinIO behind a proxy that replaces the
@@ -22,14 +24,15 @@ const MINIO_OWNER: &str = "02d6176db174dc93cb1b899f7c6078f08654445fe8cf1b6ce98d8
 enum SourceAccess {
     Server(PooledClient),
     Drives(MinioDrives),
+    Salvage(Arc<SalvageOutput>),
 }
 
 pub(super) struct ImportSource {
     access: SourceAccess,
     pub(super) is_minio: bool,
     pub(super) is_seaweedfs: bool,
-    /// Whether the source is MinIO and the access key may read everything. For other access keys,
-    /// MinIO leaves tags out of its listings and locks out of its headers, without an error.
+    /// Whether the source is local, or MinIO with an access key that may read everything. For other
+    /// keys, MinIO leaves tags out of its listings and locks out of its headers, without an error.
     pub(super) shows_all_details: bool,
     /// The source's identity and buckets when the command began.
     pub(super) catalog: SourceCatalog,
@@ -53,6 +56,10 @@ impl SourceCatalog {
         });
         let deployment_id = Some(drives.deployment_id.clone());
         Ok(Self { deployment_id, buckets: Some(buckets.collect()) })
+    }
+
+    fn of_salvage(output: &SalvageOutput) -> Self {
+        Self { deployment_id: None, buckets: Some(output.catalog()) }
     }
 
     pub(super) fn identity(&self, bucket: &str) -> ImportSourceIdentity {
@@ -95,6 +102,26 @@ impl ImportSource {
         Ok(Self { access, is_minio: true, is_seaweedfs: false, shows_all_details: true, catalog })
     }
 
+    pub(super) fn of_salvage(output: Arc<SalvageOutput>) -> Self {
+        let catalog = SourceCatalog::of_salvage(&output);
+        let access = SourceAccess::Salvage(output);
+        Self { access, is_minio: false, is_seaweedfs: false, shows_all_details: true, catalog }
+    }
+
+    /// A bucket of a source that is not a server.
+    pub(super) fn local_bucket(&self, name: &str) -> Result<Option<BucketInFiles>, CallError> {
+        Ok(match &self.access {
+            SourceAccess::Server(_) => None,
+            SourceAccess::Drives(drives) => {
+                Some(BucketInFiles::Drives(Box::new(BucketOnDrives::open(drives, name)?)))
+            }
+            SourceAccess::Salvage(output) => {
+                let output = output.clone();
+                Some(BucketInFiles::Salvage(SalvagedBucket { output, name: name.to_owned() }))
+            }
+        })
+    }
+
     pub(super) const fn drives(&self) -> Option<&MinioDrives> {
         if let SourceAccess::Drives(drives) = &self.access { Some(drives) } else { None }
     }
@@ -102,7 +129,7 @@ impl ImportSource {
     pub(super) fn http(&self) -> Result<&PooledClient, CallError> {
         match &self.access {
             SourceAccess::Server(http) => Ok(http),
-            SourceAccess::Drives(_) => Err(CallError::Invalid("it needs a running MinIO".into())),
+            _ => Err(CallError::Invalid("it needs a running MinIO".into())),
         }
     }
 
@@ -118,8 +145,10 @@ impl ImportSource {
     }
 
     pub(super) async fn read_catalog(&self) -> Result<SourceCatalog, CallError> {
-        if let Some(drives) = self.drives() {
-            return SourceCatalog::of_drives(drives);
+        match &self.access {
+            SourceAccess::Drives(drives) => return SourceCatalog::of_drives(drives),
+            SourceAccess::Salvage(output) => return Ok(SourceCatalog::of_salvage(output)),
+            SourceAccess::Server(_) => {}
         }
         let buckets = match self.list_buckets().await {
             Err(error) if error.has_code("AccessDenied") => None,

@@ -77,7 +77,7 @@ impl SettingsPass<'_> {
         if is_wanted(POLICY) {
             self.record(POLICY, self.policy().await)?;
         }
-        if is_wanted(QUOTA) && self.source.server.is_minio {
+        if is_wanted(QUOTA) && (self.source.server.is_minio || self.source.local.is_some()) {
             self.record(QUOTA, self.quota().await)?;
         }
         for (name, root) in UNIMPORTED_SETTINGS {
@@ -203,7 +203,7 @@ impl SettingsPass<'_> {
             POLICY => "policy.json",
             _ => &format!("{name}.xml"),
         };
-        let dialect = if self.source.server.is_minio { "minio" } else { "aws" };
+        let dialect = if self.source.has_minio_policy() { "minio" } else { "aws" };
         let query = [("file", file), ("dialect", dialect)];
         let document = Bytes::copy_from_slice(document);
         check_at_destination(self.destination, &query, document, self.report).await
@@ -290,7 +290,7 @@ impl SettingsPass<'_> {
         let change = async {
             match meaning(&wanted) {
                 None => self.delete(POLICY, &wanted).await,
-                Some(_) if self.source.server.is_minio => self.policy_of_minio(&wanted).await,
+                Some(_) if self.source.has_minio_policy() => self.policy_of_minio(&wanted).await,
                 Some(_) => self.put(POLICY, wanted.clone()).await,
             }
         };
@@ -339,10 +339,10 @@ impl SettingsPass<'_> {
 
     async fn quota(&self) -> Result<(), CallError> {
         let bucket = self.source.name;
-        let read = async || match &self.source.on_drives {
-            Some(stored) => match stored.settings.document(QUOTA).unwrap_or_default() {
-                [] => Ok(0),
-                json => quota_in(Ok(Bytes::copy_from_slice(json))),
+        let read = async || match &self.source.local {
+            Some(local) => match local.document(QUOTA)?.filter(|json| !json.is_empty()) {
+                None => Ok(0),
+                Some(json) => quota_in(Ok(json)),
             },
             None => quota_in(self.source.server.get(QUOTA_PATH, &[("bucket", bucket)]).await),
         };
@@ -366,8 +366,8 @@ impl SettingsPass<'_> {
 
     /// A setting's document: empty if it is not set, `None` if the source does not support it.
     async fn of_source(&self, name: &'static str) -> Result<Option<Bytes>, CallError> {
-        if let Some(bucket) = &self.source.on_drives {
-            return Ok(bucket.settings.document(name).map(Bytes::copy_from_slice));
+        if let Some(bucket) = &self.source.local {
+            return bucket.document(name);
         }
         match self.source.server.get(&format!("/{}", self.source.name), &[(name, "")]).await {
             // A server that does not know a setting may send a listing.

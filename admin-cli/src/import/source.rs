@@ -1,10 +1,10 @@
 //! Reads a bucket of the source. The import never changes the source: it sends a server only GET
-//! and HEAD requests, and only reads drives.
+//! and HEAD requests, and only reads files.
 
-use std::{cell::RefCell, collections::BTreeSet, ops::Range, rc::Rc};
+use std::{cell::RefCell, collections::BTreeSet, ops::Range, rc::Rc, sync::Arc};
 
 use bytes::Bytes;
-use holdfast_minio_drives::{MinioError, MinioKey};
+use holdfast_minio_drives::MinioKey;
 use holdfast_remote::s3::{
     CallBody, CallError, ListedPage, PageMarker, PagedLister, PooledClient, S3Call, ServerRole,
     XmlElement, expect_root, retrying,
@@ -18,7 +18,10 @@ use time::{OffsetDateTime, format_description::well_known::Rfc2822};
 
 use super::{
     details::{SourceDetails, parse_micros, parse_tags, url_decoded},
-    drives::{BucketOnDrives, VersionOnDrives, listed_micros},
+    drives::{VersionOnDrives, listed_micros},
+    local::{BucketInFiles, VersionInFiles},
+    omission::SourceOmission,
+    salvage::{SalvageLine, SalvageOutput},
     server::ImportSource,
     unknown::UnknownKind,
 };
@@ -45,14 +48,14 @@ pub(super) struct SourceVersion {
     pub(super) is_malformed: bool,
     /// The details from the listing. Only MinIO lists them.
     pub(super) listed: Option<SourceDetails>,
-    pub(super) on_drives: Option<Rc<VersionOnDrives>>,
-    /// Set if this row only names something on the drives that cannot be imported.
-    pub(super) unread: Option<MinioError>,
+    pub(super) local: Option<Rc<VersionInFiles>>,
+    /// Set if this row only names something in a local source that is missing or uncertain.
+    pub(super) unread: Option<SourceOmission>,
 }
 
 impl SourceVersion {
     /// The rows of a key on the drives: its versions, newest first, and then its problems.
-    pub(super) fn of_drives(found: MinioKey) -> Vec<Self> {
+    fn of_drives(found: MinioKey) -> Vec<Self> {
         let row = Self { key: found.key, ..Self::default() };
         let versions = found.versions.into_iter().enumerate().map(|(at, stored)| {
             let (source_id, id) = ids_of(&stored.id);
@@ -67,12 +70,51 @@ impl SourceVersion {
                 size: version.stored.size(),
                 etag: version.text("etag"),
                 listed: (!is_delete_marker).then(|| version.details()),
-                on_drives: Some(Rc::new(version)),
+                local: Some(Rc::new(VersionInFiles::Drives(Box::new(version)))),
                 ..row.clone()
             }
         });
-        let problem = |(source_id, error)| Self { source_id, unread: Some(error), ..row.clone() };
+        let problem = |(source_id, error)| Self {
+            source_id,
+            unread: Some(SourceOmission::from(error)),
+            ..row.clone()
+        };
         versions.chain(found.problems.into_iter().map(problem)).collect()
+    }
+
+    /// The rows of a salvage's lines: each version that is imported, and each problem.
+    fn of_salvage(output: &Arc<SalvageOutput>, lines: Vec<SalvageLine>) -> Vec<Self> {
+        let mut rows = Vec::new();
+        for line in lines {
+            let (source_id, id) = ids_of(&line.version_id);
+            let row = Self { key: line.key.clone(), source_id, ..Self::default() };
+            rows.extend(line.omission().map(|it| Self { unread: Some(it), ..row.clone() }));
+            if line.is_imported() {
+                rows.push(Self {
+                    id,
+                    modified_micros: parse_micros(&line.last_modified).unwrap_or(0),
+                    is_delete_marker: line.delete_marker,
+                    is_latest: line.is_latest,
+                    size: line.size,
+                    etag: line.etag.clone(),
+                    is_malformed: line.is_malformed(),
+                    listed: (!line.delete_marker).then(|| line.details()),
+                    local: Some(Rc::new(VersionInFiles::Salvage(output.clone(), Box::new(line)))),
+                    ..row
+                });
+            }
+        }
+        rows
+    }
+
+    /// The versions of one key in a local source, newest first.
+    pub(super) fn of_local_key(bucket: &BucketInFiles, key: &str) -> Result<Vec<Self>, CallError> {
+        let mut rows = match bucket {
+            BucketInFiles::Drives(bucket) => Self::of_drives(bucket.key(key)?),
+            BucketInFiles::Salvage(bucket) => Self::of_salvage(&bucket.output, bucket.key(key)?),
+        };
+        rows.retain(|row| row.unread.is_none());
+        Ok(rows)
     }
 
     pub(super) fn keeps_its_id(&self) -> bool {
@@ -83,7 +125,7 @@ impl SourceVersion {
 pub(super) struct SourceBucket<'a> {
     pub(super) server: &'a ImportSource,
     pub(super) name: &'a str,
-    pub(super) on_drives: Option<BucketOnDrives>,
+    pub(super) local: Option<BucketInFiles>,
     /// Its `VersioningConfiguration`.
     pub(super) versioning: XmlElement,
     /// False only if the source says that the bucket has no object lock.
@@ -100,16 +142,16 @@ impl<'a> SourceBucket<'a> {
         name: &'a str,
         acceptable: &'a [UnknownKind],
     ) -> Result<Self, CallError> {
-        let on_drives = server.drives().map(|it| BucketOnDrives::open(it, name)).transpose()?;
-        let (versioning, may_have_locks) = match &on_drives {
-            Some(bucket) => match bucket.settings.document("versioning").unwrap_or_default() {
+        let local = server.local_bucket(name)?;
+        let (versioning, may_have_locks) = match &local {
+            Some(bucket) => match &bucket.document("versioning")?.unwrap_or_default()[..] {
                 [] => (XmlElement::default(), false),
                 xml => (expect_root(xml, "VersioningConfiguration")?, true),
             },
             None => Self::request_versioning(server, name).await?,
         };
         let accepted = RefCell::default();
-        Ok(Self { server, name, on_drives, versioning, may_have_locks, acceptable, accepted })
+        Ok(Self { server, name, local, versioning, may_have_locks, acceptable, accepted })
     }
 
     /// The bucket's versioning, and whether it may have object lock.
@@ -139,6 +181,12 @@ impl<'a> SourceBucket<'a> {
                 Err(error) => !error.is_unset_at_source() && !is_unsupported(&error),
             };
         Ok((versioning, may_have_locks))
+    }
+
+    /// Whether its policy is evaluated by MinIO's rules.
+    pub(super) fn has_minio_policy(&self) -> bool {
+        self.server.is_minio
+            || matches!(&self.local, Some(BucketInFiles::Salvage(it)) if it.has_minio_policy())
     }
 
     /// Fails unless `--accept-unknown` names `kind`.
@@ -209,13 +257,13 @@ impl<'a> SourceBucket<'a> {
         !self.server.is_minio && self.has_versions() && may_be_noncurrent
     }
 
-    /// Starts to read a version, or a range of it. It is not retried. Drives return no headers.
+    /// Starts to read a version, or a range of it. It is not retried. Files have no headers.
     pub(super) async fn open(
         &self,
         version: &SourceVersion,
         range: &Range<u64>,
     ) -> Result<(HeaderMap, CallBody), CallError> {
-        if let Some(version) = &version.on_drives {
+        if let Some(version) = &version.local {
             return Ok((HeaderMap::new(), version.body(range)?));
         }
         let (head, body) = self.get(version, range).await?.into_parts();
@@ -252,7 +300,7 @@ impl<'a> SourceBucket<'a> {
         version: &SourceVersion,
         range: &Range<u64>,
     ) -> Result<[u8; 16], CallError> {
-        if let Some(version) = &version.on_drives {
+        if let Some(version) = &version.local {
             return version.digest(range).await;
         }
         if range.is_empty() {
@@ -268,8 +316,8 @@ impl<'a> SourceBucket<'a> {
         version: &SourceVersion,
         number: usize,
     ) -> Result<Option<u64>, CallError> {
-        if let Some(version) = &version.on_drives {
-            return Ok(version.stored.part_sizes().nth(number - 1));
+        if let Some(version) = &version.local {
+            return Ok(version.part_size(number));
         }
         let call = self.call_for(Method::HEAD, version).query("partNumber", number.to_string());
         match self.server.http()?.probe(&call, &[]).await {
@@ -285,8 +333,8 @@ impl<'a> SourceBucket<'a> {
         key: &str,
         wanted_id: &str,
     ) -> Result<Option<SourceVersion>, CallError> {
-        if let Some(bucket) = &self.on_drives {
-            let mut versions = SourceVersion::of_drives(bucket.key(key)?).into_iter();
+        if let Some(bucket) = &self.local {
+            let mut versions = SourceVersion::of_local_key(bucket, key)?.into_iter();
             return Ok(versions.find(|it| wanted_id.is_empty() || it.source_id == wanted_id));
         }
         // S3 returns 405 for a delete marker that is named by its ID.
@@ -338,13 +386,21 @@ impl PagedLister for SourceBucket<'_> {
         if self.server.is_seaweedfs && self.has_versions() {
             return self.complete_page(prefix, &marker).await;
         }
-        let Some(bucket) = &self.on_drives else { return self.page(prefix, marker, None).await };
-        let (keys, next) = bucket.page(prefix, &marker).await;
-        Ok((keys.into_iter().flat_map(SourceVersion::of_drives).collect(), next))
+        match &self.local {
+            None => self.page(prefix, marker, None).await,
+            Some(BucketInFiles::Drives(bucket)) => {
+                let (keys, next) = bucket.page(prefix, &marker).await;
+                Ok((keys.into_iter().flat_map(SourceVersion::of_drives).collect(), next))
+            }
+            Some(BucketInFiles::Salvage(bucket)) => {
+                let (lines, next) = bucket.page(prefix, marker).await?;
+                Ok((SourceVersion::of_salvage(&bucket.output, lines), next))
+            }
+        }
     }
 
     fn marker_after(&self, key: &str) -> Option<PageMarker> {
-        let key = self.on_drives.is_none().then(|| key.to_owned())?;
+        let key = self.local.is_none().then(|| key.to_owned())?;
         Some(if self.has_versions() { (key, String::new()) } else { (String::new(), key) })
     }
 }

@@ -17,6 +17,7 @@ use tokio::sync::Semaphore;
 use super::{
     destination::{DestinationBucket, PlacedVersion},
     drives::{blocking, digest_body},
+    local::VersionInFiles,
     source::SourceBucket,
     unknown::UnknownKind,
 };
@@ -86,13 +87,22 @@ impl BodyTransfer<'_> {
             return Err(CallError::Invalid(message.to_owned()));
         }
         let version = self.placed.version;
-        let Some(on_drives) = &version.on_drives else { return Ok(TransferOutcome::EtagMismatch) };
-        let outcome = check_on_drives(&on_drives.stored, &version.etag).await?;
+        let (outcome, message) = match version.local.as_deref() {
+            None => return Ok(TransferOutcome::EtagMismatch),
+            Some(VersionInFiles::Drives(found)) => (
+                check_on_drives(&found.stored, &version.etag).await?,
+                "its data does not match its ETag, and no parity confirms it; add any missing \
+                 drives, or import it with --accept-unknown content",
+            ),
+            Some(VersionInFiles::Salvage(..)) => (
+                TransferOutcome::EtagMismatch,
+                "its file does not match its ETag; repeat `holdfastd salvage`, which corrects a \
+                 changed file, or import it with --accept-unknown content",
+            ),
+        };
         if outcome == TransferOutcome::EtagMismatch
             && !self.source.acceptable.contains(&UnknownKind::Content)
         {
-            let message = "its data does not match its ETag, and no parity confirms it; add any \
-                           missing drives, or import it with --accept-unknown content";
             return Err(CallError::Invalid(message.to_owned()));
         }
         Ok(outcome)

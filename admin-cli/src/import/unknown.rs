@@ -11,11 +11,14 @@ pub(super) enum UnknownKind {
     Tags,
     /// Finish although the source's listing is known to omit keys.
     Keys,
-    /// Replace a copy with the source's bytes if the ETag confirms neither of them. With
-    /// --drives, also import bytes that do not match their ETag.
+    /// Replace a copy with the source's bytes if the ETag confirms neither of them. From
+    /// drives or a salvage, also import bytes that do not match their ETag.
     Content,
     /// With --drives, skip what MinIO would not serve either, such as a version on too few drives.
+    /// From a salvage, skip what may have been deleted or overwritten.
     Leftovers,
+    /// From a salvage, keep the versions that may not be the last state of their keys.
+    Stale,
     /// With --drives, assume that no pool is missing although the drives cannot show it.
     Pools,
 }
@@ -41,6 +44,7 @@ impl UnknownKind {
                  `run --content --accept-unknown content` replaces it"
             }
             Self::Leftovers => "--accept-unknown leftovers skips it",
+            Self::Stale => "it is imported, and --accept-unknown stale confirms that",
             Self::Pools => "if no pool is missing, pass --accept-unknown pools",
         }
     }
@@ -53,6 +57,7 @@ impl UnknownKind {
             Self::Keys => "the source's listing omits keys, so some may not have been copied",
             Self::Content => "the source's bytes were preferred although no ETag confirms them",
             Self::Leftovers => "it was skipped",
+            Self::Stale => "it is imported",
             Self::Pools => "no pool is taken to be missing",
         }
     }

@@ -7,7 +7,8 @@ use holdfast_types::view::ImportedView;
 use serde_json::Value;
 
 use super::{
-    drives::{report_unread, unreadable},
+    drives::unreadable,
+    omission::SourceOmission,
     report::{FindingSubject, ImportReport, PassMode},
     server::ImportSource,
     unknown::UnknownKind,
@@ -81,7 +82,8 @@ impl UsersPass<'_> {
         let mut is_complete = true;
         for error in &identities.leftovers {
             let subject = FindingSubject::default();
-            is_complete &= report_unread(self.report, subject, error, self.acceptable);
+            is_complete &=
+                SourceOmission::from(error.clone()).report(self.report, subject, self.acceptable);
         }
         // If a group or policy is lost, a user could have more permissions than at the source.
         if !is_complete {
