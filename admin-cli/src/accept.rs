@@ -12,6 +12,7 @@ use serde::Serialize;
 use crate::{
     client::{Client, ClientError},
     confirm::is_confirmed,
+    losses::{LossList, LossOptions, describe_loss},
     tables::print,
 };
 
@@ -25,9 +26,6 @@ const ATTEMPTS: u32 = 10;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 const SETS_AT_ONCE: usize = 8;
-
-/// The most lost changes that a plan prints for each set. The final report has all of them.
-const CHANGES_SHOWN: usize = 20;
 
 const CONSEQUENCES: &str = "\
 Each object gets the newest state that the drives can restore together. Later changes are lost:
@@ -51,12 +49,8 @@ any other objects that are lost.";
 
 #[derive(Args)]
 pub(crate) struct AcceptArgs {
-    /// Accept the loss without asking.
-    #[arg(long)]
-    yes: bool,
-    /// Only show what may be lost.
-    #[arg(long, conflicts_with = "yes")]
-    dry_run: bool,
+    #[command(flatten)]
+    options: LossOptions,
     /// The whole cluster was restored from a backup: accept every erasure set, even if its drives
     /// seem to be up to date.
     #[arg(long)]
@@ -86,8 +80,10 @@ pub(crate) async fn run(
     let client = client.at(client.endpoint())?.with_timeout(STEP_TIME);
     let run = AcceptRun { client, json, report: RefCell::default() };
     let mut plan = run.plan(args.restored).await?;
-    if args.dry_run {
-        return print(json, &plan, || describe_plan(&plan));
+    let mut expected = LossList::new(args.options, json);
+    if args.options.dry_run {
+        list_expected(&mut expected, &run.client, &plan).await?;
+        return Ok(expected.attach_to(print(json, &plan, || describe_plan(&plan))?));
     }
     // Obstacles end the command here, because later plans are requested without `restored`, and
     // would not show that a restored set was left out.
@@ -99,8 +95,9 @@ pub(crate) async fn run(
     let mut errors = Vec::new();
     // Opening and comparing the drives can reveal more damage, which is confirmed separately.
     while !subjects(&plan).is_subset(&confirmed) {
+        list_expected(&mut expected, &run.client, &plan).await?;
         run.show(&describe_plan(&plan))?;
-        if !args.yes && !is_confirmed() {
+        if !args.options.yes && !is_confirmed() {
             if confirmed.is_empty() {
                 return Err(ClientError::NotConfirmed);
             }
@@ -119,7 +116,7 @@ pub(crate) async fn run(
     if !report.errors.is_empty() {
         return Err(ClientError::PartlyDone(print(json, &report, || report.errors.join("\n"))?));
     }
-    print(json, &report, || match report.losses.len() {
+    let output = print(json, &report, || match report.losses.len() {
         _ if confirmed.is_empty() => describe_plan(&plan),
         count => {
             let summary = format!("Records compared: {}. Listed above: {count}.", report.compared);
@@ -130,7 +127,23 @@ pub(crate) async fn run(
                 .collect::<Vec<_>>()
                 .join("\n")
         }
-    })
+    });
+    Ok(expected.attach_to(output?))
+}
+
+/// Lists the versions that the drives which are in service show to have too few shards.
+async fn list_expected(
+    losses: &mut LossList,
+    client: &Client,
+    plan: &AcceptPlan,
+) -> Result<(), ClientError> {
+    for set in &plan.sets {
+        let closed =
+            set.drives.iter().map(|it| format!("{}:{}", it.drive, it.current_until_micros));
+        let closed = closed.collect::<Vec<_>>().join(",");
+        losses.add_set(client, set.set.into(), "accepted", &closed).await?;
+    }
+    Ok(())
 }
 
 impl AcceptRun {
@@ -282,12 +295,7 @@ fn describe_plan(plan: &AcceptPlan) -> String {
         lines.push(format!("Set {} continues with its drives as they are.", set.set));
         lines.extend(set.drives.iter().map(|it| format!("  drive {}: {}", it.place, it.loss)));
         lines.extend(set.ranges.iter().map(|it| format!("  may be lost with a key range: {it}")));
-        let changes = set.changes.iter().take(CHANGES_SHOWN);
-        lines.extend(changes.map(|it| format!("  {}", describe_loss(it))));
-        if set.changes.len() > CHANGES_SHOWN {
-            let more = set.changes.len() - CHANGES_SHOWN;
-            lines.push(format!("  and {more} more changes, which --dry-run --json lists"));
-        }
+        lines.extend(set.changes.iter().map(|it| format!("  {}", describe_loss(it))));
     }
     let rebuilt = |place| format!("Drive {place} is left alone, because its set can rebuild it.");
     lines.extend(plan.rebuilt.iter().map(rebuilt));
@@ -301,24 +309,4 @@ fn describe_plan(plan: &AcceptPlan) -> String {
         lines.push("There is nothing to accept.".to_owned());
     }
     lines.join("\n")
-}
-
-fn describe_loss(loss: &LossView) -> String {
-    let outcome = match loss.outcome {
-        LossKind::Lost => "lost",
-        LossKind::Reverted => "reverted",
-        LossKind::ChangeLost => "change lost",
-        LossKind::MaybeDeleted => "maybe deleted",
-        LossKind::Renamed => "renamed",
-        LossKind::Deleted => "deleted",
-    };
-    let name = match (loss.bucket.as_str(), loss.key.as_str()) {
-        ("", record) => record.to_owned(),
-        (bucket, "") => format!("bucket {bucket}"),
-        (bucket, key) => format!("{bucket}/{}", key.escape_debug()),
-    };
-    match loss.version.as_str() {
-        "" => format!("{outcome}: {name}"),
-        version => format!("{outcome}: {name} (version {version})"),
-    }
 }

@@ -8,7 +8,7 @@ use holdfast_types::view::EventTargetView;
 
 use crate::{
     client::{Client, ClientError},
-    confirm::is_confirmed,
+    losses::{LossList, LossOptions, LossPrompt},
     shown,
     tables::{number, table},
     users::input,
@@ -45,13 +45,12 @@ pub(crate) enum EventsCommand {
         /// The target, as ID:KIND or ARN.
         target: String,
     },
-    /// Permanently discard the events that wait for a target.
+    /// Permanently discard the events that wait for a target, after listing their keys.
     Drop {
         /// The target, as ID:KIND or ARN.
         target: String,
-        /// Do not ask for confirmation.
-        #[arg(long)]
-        yes: bool,
+        #[command(flatten)]
+        options: LossOptions,
     },
 }
 
@@ -82,12 +81,13 @@ pub(crate) async fn run(
         }
         EventsCommand::Test { target } => ("/_admin/v1/events/test", target),
         EventsCommand::Remove { target } => ("/_admin/v1/events/remove", target),
-        EventsCommand::Drop { target, yes } => {
-            if !yes {
-                eprintln!("The events that wait for {target} will never be delivered.");
-                is_confirmed().then_some(()).ok_or(ClientError::NotConfirmed)?;
-            }
-            ("/_admin/v1/events/drop", target)
+        EventsCommand::Drop { target, options } => {
+            let query = [("target", target.as_str())];
+            let mut losses = LossList::new(*options, json);
+            losses.add(client, "events", &query).await?;
+            let effect = format!("The events that wait for {target} will never be delivered.");
+            let send = client.post("/_admin/v1/events/drop", &query);
+            return losses.carry_out(&effect, LossPrompt::Always, send).await;
         }
     };
     client.post(path, &[("target", target)]).await

@@ -74,11 +74,11 @@ pub(crate) async fn run(
                 && view.nodes.iter().all(NodeKmsView::can_use_keys);
             return Ok((print(json, &view, || status(&view))?, is_usable));
         }
-        KmsCommand::Remove(options) => kms_removal::remove(client, options).await?,
+        KmsCommand::Remove(options) => kms_removal::remove(client, options, json).await?,
         KmsCommand::Restore { name } => {
             client.post("/_admin/v1/kms/restore", &[("name", name)]).await?
         }
-        KmsCommand::Reset(options) => kms_removal::reset(client, options).await?,
+        KmsCommand::Reset(options) => kms_removal::reset(client, options, json).await?,
         KmsCommand::Create { name } => {
             client.post("/_admin/v1/kms/create", &[("name", name)]).await?
         }

@@ -6,7 +6,7 @@ use holdfast_types::view::KeyUsageView;
 
 use crate::{
     client::{Client, ClientError},
-    confirm::is_confirmed,
+    losses::{LossList, LossOptions, LossPrompt},
     tables::{number, table},
 };
 
@@ -17,9 +17,8 @@ pub(crate) struct RemoveOptions {
     /// Remove the key even if objects, uploads or bucket defaults use it, or if that is unknown.
     #[arg(long)]
     force: bool,
-    /// Do not ask for confirmation.
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    losses: LossOptions,
 }
 
 #[derive(Args)]
@@ -27,18 +26,18 @@ pub(crate) struct ResetOptions {
     /// Go on without the nodes that do not respond, although they may have the root key.
     #[arg(long)]
     ignore_offline: bool,
-    /// Do not ask for confirmation.
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    losses: LossOptions,
 }
 
 pub(crate) async fn remove(
     client: &Client,
     options: &RemoveOptions,
+    json: bool,
 ) -> Result<String, ClientError> {
     const PATH: &str = "/_admin/v1/kms/remove";
     let name = options.name.as_str();
-    eprintln!("{}", client.post(PATH, &[("name", name)]).await?);
+    let effect = client.post(PATH, &[("name", name)]).await?;
     let obstacle = match find_usage(client, name).await {
         Ok(buckets) if buckets.is_empty() => {
             eprintln!("No object, upload or bucket default uses it.");
@@ -53,29 +52,29 @@ pub(crate) async fn remove(
             Some(format!("it is unknown what uses key {name}"))
         }
     };
-    if let Some(obstacle) = obstacle.filter(|_| !options.force) {
+    let mut losses = LossList::new(options.losses, json);
+    if obstacle.is_some() {
+        losses.add(client, "kms", &[("name", name)]).await?;
+    }
+    if let Some(obstacle) = obstacle.filter(|_| !options.force && !options.losses.dry_run) {
         return Err(ClientError::KeyInUse(obstacle));
     }
-    confirm_and_post(client, PATH, ("name", name), options.yes).await
+    let query = [("name", name), ("confirm", "true")];
+    losses.carry_out(&effect, LossPrompt::Always, client.post(PATH, &query)).await
 }
 
-pub(crate) async fn reset(client: &Client, options: &ResetOptions) -> Result<String, ClientError> {
+pub(crate) async fn reset(
+    client: &Client,
+    options: &ResetOptions,
+    json: bool,
+) -> Result<String, ClientError> {
     const PATH: &str = "/_admin/v1/kms/reset";
     let parameter = ("ignore-offline", if options.ignore_offline { "true" } else { "false" });
-    eprintln!("{}", client.post(PATH, &[parameter]).await?);
-    confirm_and_post(client, PATH, parameter, options.yes).await
-}
-
-async fn confirm_and_post(
-    client: &Client,
-    path: &str,
-    parameter: (&str, &str),
-    yes: bool,
-) -> Result<String, ClientError> {
-    if !yes && !is_confirmed() {
-        return Err(ClientError::NotConfirmed);
-    }
-    client.post(path, &[parameter, ("confirm", "true")]).await
+    let effect = client.post(PATH, &[parameter]).await?;
+    let mut losses = LossList::new(options.losses, json);
+    losses.add(client, "kms", &[]).await?;
+    let query = [parameter, ("confirm", "true")];
+    losses.carry_out(&effect, LossPrompt::Always, client.post(PATH, &query)).await
 }
 
 /// Lists all buckets page by page, and returns the sums of those that use the key.

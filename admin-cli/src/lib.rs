@@ -19,6 +19,7 @@
 //! | `level` | the cluster level |
 //! | `kms` | the keys for encryption at rest |
 //! | `kms_removal` | removing a key, and starting a new key ring |
+//! | `losses` | the keys that a command gives up, listed before it does |
 //! | `members` | drives, sets and healing: which nodes are asked |
 //! | `metrics` | figures for Prometheus, and its token |
 //! | `nodes` | whether all nodes of the cluster are fit, and the network between them |
@@ -56,6 +57,7 @@ mod jobs;
 mod kms;
 mod kms_removal;
 mod level;
+mod losses;
 mod members;
 mod metrics;
 mod nodes;
@@ -94,6 +96,7 @@ use holdfast_types::{
     amount::parse_bytes,
     view::{ClusterView, DriveView, ObjectView},
 };
+use losses::LossOptions;
 use metrics::MetricsCommand;
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -215,7 +218,8 @@ enum AdminCommand {
     /// Keeps versions with their IDs, times, ETags, tags and locks, and never writes to the source.
     /// Run `plan`, repeat `run` until it finds little to copy, stop the writes to the source, then
     /// `run --last-pass` and `finish`. Set SOURCE_ACCESS_KEY and SOURCE_SECRET_KEY to the source's
-    /// credentials, or pass --drives to read the drives of a stopped MinIO.
+    /// credentials, or pass --drives to read the drives of a stopped MinIO. The source can also be
+    /// the directory that `holdfastd salvage` has written.
     #[command(subcommand)]
     Import(import::ImportCommand),
     /// Monitor and control bucket jobs: lifecycle, heal, rewrap, and replication's verify and
@@ -295,12 +299,14 @@ enum DriveCommand {
     /// no quorum, and is safe to repeat. Drives that their erasure set can rebuild are left alone.
     Accept(accept::AcceptArgs),
     /// Move a drive's files aside and rebuild it as a new drive in the same directory.
+    ///
+    /// First lists the versions that have too few shards without this drive. It asks only at a
+    /// terminal, if there are any or the drive's erasure set would lose its quorum.
     Replace {
         /// Drive ID, or the drive's path if no other drive has the same path.
         drive: String,
-        /// Do not ask at a terminal if the drive's erasure set would lose its quorum.
-        #[arg(long)]
-        yes: bool,
+        #[command(flatten)]
+        options: LossOptions,
     },
 }
 
@@ -315,14 +321,16 @@ enum SetCommand {
     },
     /// Recover an erasure set that has permanently lost more drives than it tolerates.
     ///
-    /// Objects with too few remaining shards are lost. The rebuilds of the replacement drives list
-    /// them.
+    /// Objects with too few remaining shards are lost. The command lists them first, and asks if
+    /// it runs at a terminal.
     Recover {
         /// Index of the erasure set.
         set: u32,
         /// IDs of the permanently lost drives.
         #[arg(long, required = true, num_args = 1..)]
         dead: Vec<String>,
+        #[command(flatten)]
+        options: LossOptions,
     },
 }
 

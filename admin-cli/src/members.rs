@@ -8,6 +8,7 @@ use holdfast_types::view::{ClusterView, DriveView, HealView};
 use crate::{
     DriveCommand, HealCommand, SetCommand,
     client::{Client, ClientError},
+    losses::{LossList, LossPrompt},
     quorum_warning::confirm_removal,
     redundancy,
     tables::{self, print},
@@ -36,12 +37,24 @@ pub(crate) async fn drive(
     let Some(action) = action else {
         return print(json, found, || tables::drives(std::slice::from_ref(found)));
     };
-    if let DriveCommand::Offline { yes, .. } | DriveCommand::Replace { yes, .. } = command {
-        confirm_removal(&view, found, *yes)?;
-    }
     let query = [("drive", found.drive.as_str())];
     let path = format!("/_admin/v1/drive/{action}");
-    client.at(&found.node)?.post(&path, &query).await
+    let send = async { client.at(&found.node)?.post(&path, &query).await };
+    match command {
+        DriveCommand::Offline { yes, .. } => confirm_removal(&view, found, *yes)?,
+        DriveCommand::Replace { options, .. } => {
+            confirm_removal(&view, found, options.yes || options.dry_run)?;
+            let mut losses = LossList::new(*options, json);
+            if found.state.serves() {
+                losses.add_set(client, found.set, "needing", &found.drive).await?;
+            }
+            let effect = "Versions that need this drive's shards can no longer be read. Only \
+                          `holdfastd salvage` finds those shards in aside/.";
+            return losses.carry_out(effect, LossPrompt::IfListed, send).await;
+        }
+        _ => {}
+    }
+    send.await
 }
 
 /// Runs an `adminctl set` command.
@@ -65,9 +78,13 @@ pub(crate) async fn set(
             let table = || format!("{}\n{}", tables::sets(&sets), tables::drives(&drives));
             print(json, &serde_json::json!({ "set": sets[0], "drives": drives }), table)
         }
-        SetCommand::Recover { set, dead } => {
-            let (dead, set) = (dead.join(","), set.to_string());
-            client.post("/_admin/v1/set/recover", &[("dead", &dead), ("set", &set)]).await
+        SetCommand::Recover { set, dead, options } => {
+            let mut losses = LossList::new(options, json);
+            losses.add_set(client, set, "short", "").await?;
+            let query = [("dead", &*dead.join(",")), ("set", &*set.to_string())];
+            let effect = "Versions with too few shards on the other drives are lost for good.";
+            let send = client.post("/_admin/v1/set/recover", &query);
+            losses.carry_out(effect, LossPrompt::IfListed, send).await
         }
     }
 }

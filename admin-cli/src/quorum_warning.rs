@@ -1,13 +1,14 @@
 //! Warns before a command takes a drive out of service that its erasure set needs for a quorum.
 
-use std::io::{IsTerminal as _, stderr, stdin};
-
 use holdfast_types::{
     DriveState,
     view::{ClusterView, DriveView, SetView},
 };
 
-use crate::{client::ClientError, confirm::is_confirmed};
+use crate::{
+    client::ClientError,
+    confirm::{is_confirmed, is_interactive},
+};
 
 /// Prints the warning, if there is one, and asks an operator at a terminal. A script continues.
 pub(crate) fn confirm_removal(
@@ -18,8 +19,7 @@ pub(crate) fn confirm_removal(
     let set = cluster.sets.iter().find(|set| set.set == drive.set);
     let Some(loss) = set.and_then(|set| quorum_loss(set, drive.state)) else { return Ok(()) };
     eprintln!("warning: without this drive, set {} {loss} until enough drives are back", drive.set);
-    let is_interactive = stdin().is_terminal() && stderr().is_terminal();
-    if yes || !is_interactive || is_confirmed() { Ok(()) } else { Err(ClientError::NotConfirmed) }
+    if yes || !is_interactive() || is_confirmed() { Ok(()) } else { Err(ClientError::NotConfirmed) }
 }
 
 /// Describes the quorum that a set would lack without one drive that is in `state`, if any.

@@ -10,7 +10,7 @@ use holdfast_types::{
 
 use crate::{
     client::{Client, ClientError},
-    confirm::is_confirmed,
+    losses::{LossList, LossOptions, LossPrompt},
     replicate::add::destination_keys,
     tables::print,
 };
@@ -49,14 +49,19 @@ pub(crate) enum SiteCommand {
         /// Accept that changes after the recovery point may be missing.
         #[arg(long)]
         force: bool,
+        /// Say what would be given up, and change nothing.
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Make this former primary the standby. Its unsent writes are saved in a rescue bucket.
-    Rejoin,
+    Rejoin {
+        #[command(flatten)]
+        options: LossOptions,
+    },
     /// Make this cluster independent and writable. It keeps its data, and needs no other site.
     Remove {
-        /// Do not ask for confirmation.
-        #[arg(long)]
-        yes: bool,
+        #[command(flatten)]
+        options: LossOptions,
     },
 }
 
@@ -100,29 +105,82 @@ pub(crate) async fn run(
             }
             wait_until_standby(client, view).await?
         }
-        SiteCommand::Promote { force: true } => post(client, "promote", &[]).await?,
-        SiteCommand::Promote { force: false } => {
+        SiteCommand::Promote { force, dry_run } if *force || *dry_run => {
+            return promote(client, &before, *dry_run, json).await;
+        }
+        SiteCommand::Promote { .. } => {
             return Err(ClientError::InvalidArguments(format!(
                 "nothing was changed: this cluster is {}. If the primary works, run `adminctl site \
                  switch` there, which loses nothing; otherwise pass --force",
                 summary(&before)
             )));
         }
-        SiteCommand::Rejoin => {
-            wait_until_standby(client, post(client, "rejoin", &[]).await?).await?
-        }
-        SiteCommand::Remove { yes } => {
-            if !yes {
-                eprintln!("Replication stops, and this cluster accepts writes on its own.");
-                is_confirmed().then_some(()).ok_or(ClientError::NotConfirmed)?;
-            }
-            post(client, "remove", &[]).await?
-        }
+        SiteCommand::Rejoin { options } => return rejoin(client, *options, json).await,
+        SiteCommand::Remove { options } => return remove(client, &before, *options, json).await,
     };
-    if matches!(command, SiteCommand::Promote { .. }) && view.promoted_from_micros.is_none() {
-        eprintln!("No recovery point was known at the promotion, so any object may be missing.");
-    }
     print(json, &view, || describe(&view))
+}
+
+async fn promote(
+    client: &Client,
+    before: &SiteView,
+    dry_run: bool,
+    json: bool,
+) -> Result<String, ClientError> {
+    let mut losses = LossList::new(LossOptions::confirmed(dry_run), json);
+    losses.add_unnamed(&describe_unreceived(before))?;
+    let effect = "This cluster becomes the primary, without the changes that it has not received.";
+    let send = async {
+        let view = post(client, "promote", &[]).await?;
+        if view.promoted_from_micros.is_none() {
+            eprintln!(
+                "No recovery point was known at the promotion, so any object may be missing."
+            );
+        }
+        print(json, &view, || describe(&view))
+    };
+    losses.carry_out(effect, LossPrompt::IfListed, send).await
+}
+
+async fn rejoin(client: &Client, options: LossOptions, json: bool) -> Result<String, ClientError> {
+    let mut losses = LossList::new(options, json);
+    losses.add(client, "site", &[]).await?;
+    losses.add_unnamed(
+        "other versions that only this site has, because only the rejoin compares the sites",
+    )?;
+    let effect = "Unsent writes are moved to a rescue bucket, and unsent deletes are undone.";
+    let send = async {
+        let view = wait_until_standby(client, post(client, "rejoin", &[]).await?).await?;
+        print(json, &view, || describe(&view))
+    };
+    losses.carry_out(effect, LossPrompt::IfListed, send).await
+}
+
+async fn remove(
+    client: &Client,
+    before: &SiteView,
+    options: LossOptions,
+    json: bool,
+) -> Result<String, ClientError> {
+    let mut losses = LossList::new(options, json);
+    match before.role {
+        ClusterRole::Standby => losses.add_unnamed(&describe_unreceived(before))?,
+        _ => losses.add(client, "site", &[]).await?,
+    }
+    let effect = "Replication stops, and this cluster accepts writes on its own.";
+    let send = async {
+        let view = post(client, "remove", &[]).await?;
+        print(json, &view, || describe(&view))
+    };
+    losses.carry_out(effect, LossPrompt::Always, send).await
+}
+
+fn describe_unreceived(view: &SiteView) -> String {
+    format!(
+        "the changes that only the other site has, because only it knows their keys; if it still \
+         runs, `adminctl site rejoin --dry-run` there lists them. The recovery point is {}",
+        recovery_point(view)
+    )
 }
 
 async fn add(client: &Client, args: &AddStandbyArgs) -> Result<SiteView, ClientError> {

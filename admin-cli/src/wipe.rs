@@ -99,6 +99,10 @@ fn confirm_and_wipe(
     }
     let unknown = peers::check_stopped(nodes)?;
     eprintln!("{}", shown(&drives));
+    eprintln!(
+        "The keys are not listed, because the cluster is stopped; `holdfastd salvage` lists and \
+         copies them."
+    );
     if !unknown.is_empty() {
         eprintln!(
             "warning: cannot reach {}, so the cluster may still be running and need these drives",

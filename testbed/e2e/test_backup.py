@@ -234,6 +234,11 @@ def test_copies_taken_node_by_node_restore_on_other_hosts(form):
     nodes.ports = [free_port() for _ in nodes.all]
     nodes.start(3)
     nodes.start(0, 1, 2)
+    nodes.wait_connected()
+    listed = {(it["bucket"], it["key"]) for it in nodes.ask("drive", "accept", "--restored", "--dry-run")["keys"]}
+    assert listed >= {("data", "late"), ("data", "parts"), ("data", "replaced"), ("locked", "held")}
+    assert not listed & {("data", "small"), ("data", "encrypted")}
+    assert "maybe lost or reverted: data/late\n" in nodes.admin("drive", "accept", "--restored").stderr
     losses = nodes.accept("--restored")
 
     assert {name: it for name, it in losses.items() if "multipart upload" not in name[1]} == {

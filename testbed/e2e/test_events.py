@@ -225,7 +225,8 @@ def test_a_hanging_target_and_a_rejected_event_delay_nothing_else(nodes, hook):
 
     until("a failing target should be named", lambda: "cannot deliver events to target" in problems(), details=problems)
     assert 'holdfast_events_failed_total{target="mixed:webhook"}' in nodes.adminctl("metrics", "show").stdout
-    assert nodes.adminctl("events", "drop", "hangs:webhook", check=False).returncode == 1
+    unconfirmed = nodes.adminctl("events", "drop", "hangs:webhook", check=False)
+    assert unconfirmed.returncode == 1 and all(f"not sent: mixed/{key}\n" in unconfirmed.stderr for key in keys)
     for name in ("hangs", "mixed"):
 
         def is_dropped(name=name):

@@ -217,6 +217,8 @@ def test_remove_shows_what_becomes_unreadable_and_can_be_undone(nodes):
 
     shown = " ".join(one.refused("kms", "remove", "payroll", "--yes").replace("─", "").replace("═", "").split())
     assert f"EXAMPLE safe 2 {2 * len(BODY)} 0 no salaries uploads 0 0 1 yes" in shown and "--force" in shown
+    assert shown.count("unreadable: safe/salaries (version ") == 2 and "safe/old" not in shown
+    assert "unreadable: uploads/large (multipart upload)" in shown
     assert "not confirmed" in one.refused("kms", "remove", "payroll", "--force")
     assert two.get("salaries") == 200
 
@@ -242,7 +244,8 @@ def test_remove_counts_beyond_the_first_page(node):
 
     with ThreadPoolExecutor() as pool:
         list(pool.map(write, "abc"))
-    assert f"safe 1003 {1003 * len(BODY)} 1002 no a" in " ".join(node.refused("kms", "remove", "main").split())
+    shown = " ".join(node.refused("kms", "remove", "main").split())
+    assert f"safe 1003 {1003 * len(BODY)} 1002 no a" in shown and shown.count("unreadable: safe/") == 1003 + 1002
 
 
 def test_reset_starts_a_new_ring_and_a_found_root_key_opens_the_old_one(node):
@@ -254,6 +257,7 @@ def test_reset_starts_a_new_ring_and_a_found_root_key_opens_the_old_one(node):
     assert "has no root key" in node.refused("kms", "reset", "--yes")
     node.start_without_key(HOLDFAST_KMS_KEY=SECOND)
     assert f"unreadable unless root key {lost} is found" in node.refused("kms", "reset")
+    assert "unreadable: safe/" in node.refused("kms", "reset")
     assert node.status(exit_code=1)["root_key"] == lost
 
     node.adminctl("kms", "reset", "--yes")

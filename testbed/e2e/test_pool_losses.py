@@ -42,10 +42,12 @@ def test_intact_objects_move_first_and_losses_are_accepted_with_a_drive_offline(
 
         until("only unreadable objects should be left", is_blocked, MOVE_TIMEOUT, details=admin.status)
         assert cluster.ask("pool", "lost-versions") == []
+        listed = {loss["key"] for loss in cluster.ask("pool", "accept-loss", "--dry-run")["keys"]}
         assert str(cluster.drive(1, 4)) in admin("pool", "accept-loss", "--yes").stdout
         admin.wait_for("retired", "active")
 
         lost = {version["key"] for version in cluster.ask("pool", "lost-versions", node=2)}
         left = stored(cluster.s3(2))
         assert lost and lost == set(doomed) - set(left) and intact.items() <= left.items()
+        assert listed == lost
         assert min(lost) in operator(cluster, 2)("pool", "lost-versions").stdout

@@ -110,6 +110,7 @@ def test_a_dead_pool_is_abandoned_and_brings_nothing_back(start, folder):
     until("the status should show it", lambda: "of pool 1 has no write quorum" in admin("pool", "status").stdout)
     plan = admin.refusal("abandon", 1)
     assert "bucket data: about" in plan and "not confirmed" in plan
+    assert "its keys cannot be named" in plan
     assert admin.states() == ["active", "active"]
 
     [loss] = json.loads(admin("--json", "pool", "abandon", 1, "--yes").stdout)["losses"]

@@ -211,7 +211,8 @@ def test_a_dead_destination_is_reported_by_every_node_and_can_be_removed():
         assert re.search(re.escape(f"holdfast_replication_waiting{label}") + " [1-9]", metrics())
         assert metrics().count(f"holdfast_replication_lag_seconds{label}") == 1 and bucket not in metrics()
 
-        assert "--yes" in source.adminctl("replicate", "remove", bucket, check=False).stderr
+        unconfirmed = source.adminctl("replicate", "remove", bucket, check=False).stderr
+        assert "--yes" in unconfirmed and f"not sent: {bucket}/" in unconfirmed
         assert re.search("discarded: [1-9]", source.adminctl("replicate", "remove", bucket, "--yes", node=2).stdout)
         assert source.ask("status")["destinations"] == [] and label not in metrics()
         source.s3().put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Suspended"})

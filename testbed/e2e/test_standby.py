@@ -228,6 +228,7 @@ def test_standby_refuses_every_change(paired):
     for command in ["user add bob", "bucket quota set old 1MiB", "events remove hook:webhook"]:
         assert "read-only" in refusal(paired.b.adminctl(*command.split(), check=False))
     assert "--force" in refusal(paired.b.adminctl("site", "promote", check=False))
+    assert "only it knows their keys" in paired.b.ask("site", "promote", "--dry-run")["unnamed"][0]
     assert "former primary" in refusal(paired.a.adminctl("site", "rejoin", check=False))
     assert [status(site)["role"] for site in (paired.a, paired.b)] == ["primary", "standby"]
 
@@ -404,6 +405,8 @@ def test_rejoin_saves_unsent_writes_and_undoes_no_revocation(sites):
         s3.put_object(Bucket="plain", Key="late")
     assert read(s3, "plain", "both") == b"from A"
 
+    unsent = {(it["bucket"], it["key"]) for it in a.ask("site", "rejoin", "--dry-run")["keys"]}
+    assert unsent >= {("plain", "both"), ("plain", "deleted"), ("locked", "key")} and ("plain", "same") not in unsent
     report = a.ask("site", "rejoin")
     rescue = report["rescue_bucket"]
     notes = "\n".join(report["notes"])

@@ -14,6 +14,7 @@ use holdfast_types::{
 use crate::{
     client::{Client, ClientError},
     confirm::is_confirmed,
+    losses::{LossList, LossOptions, LossPrompt},
     tables::print,
 };
 
@@ -66,20 +67,16 @@ pub(crate) enum PoolSubcommand {
     },
     /// Declare a dead pool, or one dead erasure set, lost for good with all objects in it.
     ///
-    /// The command first shows which buckets lose objects, and refuses a set that can still be
-    /// read. Afterwards the cluster works without those drives, and never reads them again.
+    /// The command first lists what is lost, and refuses a set that can still be read.
+    /// Afterwards the cluster works without those drives, and never reads them again.
     Abandon {
         /// The pool's number from `pool list`, or its volume argument.
         pool: String,
         /// Give up only this erasure set of the pool, by its number from `set list`.
         #[arg(long)]
         set: Option<u16>,
-        /// Show what would be lost, and change nothing.
-        #[arg(long)]
-        dry_run: bool,
-        /// Do not ask for confirmation.
-        #[arg(long)]
-        yes: bool,
+        #[command(flatten)]
+        options: LossOptions,
     },
     /// Pause moves between pools, also across restarts.
     Pause,
@@ -96,9 +93,8 @@ pub(crate) enum PoolSubcommand {
     /// Shards on drives that are offline now count as lost, so first bring back every drive that
     /// you can. The command fails if it would give up nothing.
     AcceptLoss {
-        /// Do not ask for confirmation.
-        #[arg(long)]
-        yes: bool,
+        #[command(flatten)]
+        options: LossOptions,
     },
     /// List the object versions that `accept-loss` has given up.
     LostVersions,
@@ -106,9 +102,8 @@ pub(crate) enum PoolSubcommand {
     Discard {
         /// The pool's number.
         pool: String,
-        /// Do not ask for confirmation.
-        #[arg(long)]
-        yes: bool,
+        #[command(flatten)]
+        options: LossOptions,
     },
 }
 
@@ -153,30 +148,91 @@ pub(crate) async fn run(
         PoolSubcommand::Cancel { pool: Some(pool), options } => {
             plan("cancel-pool", &[("pool", pool)], options).await
         }
-        PoolSubcommand::Abandon { pool, set, dry_run, yes } => {
-            let set = set.map(|set| set.to_string());
-            let mut query = vec![("pool", pool.as_str())];
-            query.extend(set.as_deref().map(|set| ("set", set)));
-            let options = PlanOptions { dry_run: *dry_run, force: false, yes: *yes };
-            plan("abandon", &query, &options).await
+        PoolSubcommand::Abandon { pool, set, options } => {
+            abandon(client, pool, *set, *options, json).await
         }
         PoolSubcommand::Pause => client.post("/_admin/v1/pool/pause", &[]).await,
         PoolSubcommand::Resume => client.post("/_admin/v1/pool/resume", &[]).await,
         PoolSubcommand::Rate { bytes } => {
             client.post("/_admin/v1/pool/rate", &[("bytes", &bytes.to_string())]).await
         }
-        PoolSubcommand::AcceptLoss { yes } => {
+        PoolSubcommand::AcceptLoss { options } => {
+            let mut losses = LossList::new(*options, json);
+            add_sets(&mut losses, client, None, "moving").await?;
             let effect = "Object versions that cannot be read now will be lost for good, even if \
                           an offline drive has their missing shards.";
-            confirm(effect, *yes)?;
-            client.post("/_admin/v1/pool/accept-loss", &[]).await
+            let send = client.post("/_admin/v1/pool/accept-loss", &[]);
+            losses.carry_out(effect, LossPrompt::Always, send).await
         }
         PoolSubcommand::LostVersions => lost_versions::list(client, json).await,
-        PoolSubcommand::Discard { pool, yes } => {
-            confirm("The keys that `adminctl pool status` names will be lost for good.", *yes)?;
-            client.post("/_admin/v1/pool/discard", &[("pool", pool)]).await
+        PoolSubcommand::Discard { pool, options } => {
+            let mut losses = LossList::new(*options, json);
+            add_sets(&mut losses, client, Some(pool), "stored").await?;
+            let effect = "The keys that are left in the pool will be lost for good.";
+            let query = [("pool", pool.as_str())];
+            let send = client.post("/_admin/v1/pool/discard", &query);
+            losses.carry_out(effect, LossPrompt::Always, send).await
         }
     }
+}
+
+async fn abandon(
+    client: &Client,
+    pool: &str,
+    set: Option<u16>,
+    options: LossOptions,
+    json: bool,
+) -> Result<String, ClientError> {
+    let send = async |dry_run: &'static str| -> Result<PoolPlanView, ClientError> {
+        let set = set.map(|set| set.to_string());
+        let mut query = vec![("pool", pool), ("dry-run", dry_run)];
+        query.extend(set.as_deref().map(|set| ("set", set)));
+        Ok(serde_json::from_str(&client.post("/_admin/v1/pool/abandon", &query).await?)?)
+    };
+    let plan = send("true").await?;
+    let mut losses = LossList::new(options, json);
+    match set {
+        _ if plan.losses.is_empty() => {}
+        Some(set) => losses.add_set(client, set.into(), "owned", "").await?,
+        None => add_sets(&mut losses, client, Some(pool), "owned").await?,
+    }
+    if options.dry_run || !plan.has_effect {
+        return Ok(losses.attach_to(print(json, &plan, || tables::plan(&plan))?));
+    }
+    let done = || "abandoned; wipe those drives before reuse".to_owned();
+    let start = async { print(json, &send("false").await?, done) };
+    losses.carry_out(&tables::plan(&plan), LossPrompt::Always, start).await
+}
+
+/// Lists the losses in the sets of a pool, or of all pools.
+async fn add_sets(
+    losses: &mut LossList,
+    client: &Client,
+    pool: Option<&str>,
+    scope: &str,
+) -> Result<(), ClientError> {
+    match find_sets(client, pool).await {
+        Ok(sets) => {
+            for set in sets {
+                losses.add_set(client, set, scope, "").await?;
+            }
+            Ok(())
+        }
+        Err(error) => losses.add_unnamed(&format!("cannot find the erasure sets: {error}")),
+    }
+}
+
+async fn find_sets(client: &Client, pool: Option<&str>) -> Result<Vec<u32>, ClientError> {
+    let mut sets = client.view::<ClusterView>("/_admin/v1/cluster").await?.sets;
+    if let Some(name) = pool {
+        let pools = client.view::<PoolsView>("/_admin/v1/pools").await?.pools;
+        let found =
+            pools.iter().rfind(|it| it.argument == name || name.parse() == Ok(it.pool.index));
+        let unknown = || ClientError::Unknown(format!("`pool list` does not show {name}"));
+        let index = found.ok_or_else(unknown)?.pool.index;
+        sets.retain(|set| set.pool == index);
+    }
+    Ok(sets.iter().map(|set| set.set).collect())
 }
 
 async fn list(client: &Client, json: bool) -> Result<String, ClientError> {
@@ -217,9 +273,6 @@ async fn plan_and_start(
     }
     confirm(&tables::plan(&plan), options.yes)?;
     let plan = send("false").await?;
-    if path.ends_with("/abandon") {
-        return print(json, &plan, || "abandoned; wipe those drives before reuse".to_owned());
-    }
     let outcome = match tokio::time::timeout(JOIN_TIMEOUT, wait_for_joining_pool(client)).await {
         Ok(()) => "started; `adminctl pool status` shows the progress",
         Err(_) => "the pool has not joined yet; `adminctl pool status` shows why",

@@ -12,7 +12,7 @@ use holdfast_types::view::DestinationView;
 use self::add::{AddArgs, MirrorArgs};
 use crate::{
     client::{Client, ClientError},
-    confirm::is_confirmed,
+    losses::{LossList, LossOptions, LossPrompt},
     shown,
 };
 
@@ -72,15 +72,15 @@ pub(crate) enum ReplicateCommand {
         #[arg(value_name = "BUCKET/PREFIX")]
         path: String,
     },
-    /// Remove a destination with its rules and its backlog. Its objects stay.
+    /// Remove a destination with its rules and its backlog, which is listed first. Its objects
+    /// stay.
     Remove {
         /// The source bucket.
         bucket: String,
         /// The destination's ID, ARN or URL, if the bucket has several.
         destination: Option<String>,
-        /// Do not ask for confirmation.
-        #[arg(long)]
-        yes: bool,
+        #[command(flatten)]
+        options: LossOptions,
     },
 }
 
@@ -119,14 +119,15 @@ pub(crate) async fn run(
             let query = [("destination", destination.as_str()), ("path", path.as_str())];
             client.post("/_admin/v1/replication/unblock", &query).await
         }
-        ReplicateCommand::Remove { bucket, destination, yes } => {
-            if !yes {
-                eprintln!("Waiting and future changes of {bucket} will not reach the destination.");
-                is_confirmed().then_some(()).ok_or(ClientError::NotConfirmed)?;
-            }
+        ReplicateCommand::Remove { bucket, destination, options } => {
             let client = client.at(client.endpoint())?.with_timeout(REMOVE_TIMEOUT);
             let query = selection(bucket, destination.as_deref());
-            client.post("/_admin/v1/replication/remove", &query).await
+            let mut losses = LossList::new(*options, json);
+            losses.add(&client, "replication", &query).await?;
+            let effect =
+                format!("Waiting and future changes of {bucket} will not reach the destination.");
+            let send = client.post("/_admin/v1/replication/remove", &query);
+            losses.carry_out(&effect, LossPrompt::Always, send).await
         }
     }
 }

@@ -94,10 +94,14 @@ async fn reset_users(client: &Client, yes: bool, json: bool) -> Result<String, C
         let response = client.post_with_body(&call("users/reset"), &query, Bytes::new()).await?;
         Ok(serde_json::from_slice(&response)?)
     };
+    let replaced = request("false").await?;
+    for key in &replaced {
+        eprintln!("replaced: {} of {}", key.access_key.escape_debug(), key.user.escape_debug());
+    }
     eprintln!(
         "The secret keys of all {} users and access keys will be replaced, which cannot be undone. \
          If you still have the previous cluster secret, set HOLDFAST_CLUSTER_SECRET_OLD instead.",
-        request("false").await?.len()
+        replaced.len()
     );
     if !yes && !is_confirmed() {
         return Err(ClientError::NotConfirmed);

@@ -35,7 +35,7 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     acceptance::{
         ACCEPT_COMMAND, AcceptNodeCommand, AcceptPlan, AcceptProgress, InspectedDrive, LossKind,
-        LossView, SetAcceptance,
+        LossPage, LossView, SetAcceptance,
     },
     capacity::{Capacity, DriveSpace},
     condition::{AbandonedUploads, LogView, NodeConditionView},

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_engine::{Acceptance, Engine, PendingRepairs};
+use holdfast_engine::{Acceptance, Engine, LossFinder, PendingRepairs};
 use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_services::control::DriveControl;
@@ -88,6 +88,11 @@ pub trait AdminView: Send + Sync + 'static {
         QuarantineView::default()
     }
 
+    /// The search for the versions that a command would give up.
+    fn losses(&self) -> Option<LossFinder> {
+        None
+    }
+
     /// The engine's steps of `adminctl drive accept`.
     fn acceptance(&self) -> Option<Acceptance> {
         None
@@ -170,6 +175,10 @@ impl AdminView for EngineAdmin {
 
     async fn quarantine(&self) -> QuarantineView {
         self.engine.quarantine.view().await
+    }
+
+    fn losses(&self) -> Option<LossFinder> {
+        Some(self.engine.losses())
     }
 
     fn acceptance(&self) -> Option<Acceptance> {

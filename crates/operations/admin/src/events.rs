@@ -90,6 +90,6 @@ pub(crate) async fn drop_backlog(admin: &Admin, name: &TargetName) -> AdminResul
     Ok(message)
 }
 
-fn feed(admin: &Admin) -> AdminResult<&Arc<Feed>> {
+pub(crate) fn feed(admin: &Admin) -> AdminResult<&Arc<Feed>> {
     admin.feed.as_ref().ok_or_else(|| not_implemented("the event feed on this node"))
 }

@@ -42,7 +42,7 @@ use crate::{
         self, accept,
         cluster::{self, act, drive_id},
         events::admit_target,
-        jobs, json_body, kms,
+        jobs, json_body, kms, losses,
         node_queries::{self, ask_all},
         number, pools, site, verify,
     },
@@ -151,6 +151,18 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
         json(&accept::step(admin, request).await?);
     POST "set/recover", Action("admin:Decommission"), Checked =>
         cluster::recover_set(admin, request).await?;
+
+    // The keys that a command would give up.
+    GET "set/losses", Action("admin:Decommission"), Repeatable =>
+        json(&losses::of_set(admin, request).await?);
+    GET "kms/losses", Action("admin:KMSRestore"), Repeatable =>
+        json(&losses::of_key(admin, request).await?);
+    GET "events/losses", Action("admin:ConfigUpdate"), Repeatable =>
+        json(&losses::of_target(admin, request).await?);
+    GET "replication/losses", Action("admin:ReplicationDiff"), Repeatable =>
+        json(&losses::of_replica(admin, request).await?);
+    GET "site/losses", Action("admin:ReplicationDiff"), Repeatable =>
+        json(&losses::of_site(admin, request).await?);
 
     // Pools.
     GET "pools", Action("admin:ServerInfo"), Repeatable => json(&admin.pools()?.view().await);

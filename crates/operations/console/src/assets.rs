@@ -24,6 +24,7 @@ const FILES: &[(&str, &str)] = embed![
     "chart.js",
     "cluster.js",
     "conflicts.js",
+    "losses.js",
     "console.css",
     "copy.js",
     "cors.js",

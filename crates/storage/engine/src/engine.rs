@@ -23,8 +23,9 @@ use crate::{
     object::{Objects, entry_cache::EntryCache, store::Store},
     overview::Overview,
     repair::{
-        accept::Acceptance, quarantine::Quarantine, rebuild::Rebuilds, redundancy::Comparisons,
-        reencode::Reencoder, scrub::Scrubs, throttle::Throttle, workers::Workers,
+        accept::Acceptance, losses::LossFinder, quarantine::Quarantine, rebuild::Rebuilds,
+        redundancy::Comparisons, reencode::Reencoder, scrub::Scrubs, throttle::Throttle,
+        workers::Workers,
     },
     seams::{Connect, EngineContext, NodeTable},
     set::{documents::LayoutChange, membership::Membership, sets::Sets},
@@ -205,6 +206,12 @@ impl Engine {
             comparisons: self.comparisons.clone(),
             buckets: self.store.buckets.clone(),
         }
+    }
+
+    /// The search for the versions that a command would give up.
+    #[must_use]
+    pub fn losses(&self) -> LossFinder {
+        LossFinder { sets: self.membership.sets.clone(), buckets: self.store.buckets.clone() }
     }
 
     /// The handling of sets that are permanently lost.

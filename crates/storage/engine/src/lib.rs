@@ -73,6 +73,9 @@ pub use feed::{ChangeFeed, Feed};
 pub use knobs::Knobs;
 pub use moves::{Moves, lost_sets::LostSets};
 pub use overview::repairs::PendingRepairs;
-pub use repair::accept::{AcceptStep, Acceptance};
+pub use repair::{
+    accept::{AcceptStep, Acceptance},
+    losses::{LossFinder, LossScope},
+};
 pub use seams::Connect;
 pub use set::{documents::LayoutChange, membership::ReplacedDriveData};

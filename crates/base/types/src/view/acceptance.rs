@@ -1,5 +1,6 @@
 //! The plan and the results of `adminctl drive accept`. That command returns drives that have lost
-//! writes to service without a rebuild (INV-ACCEPT-1).
+//! writes to service without a rebuild (INV-ACCEPT-1). Other commands that give something up list
+//! their losses in the same form.
 
 use std::collections::BTreeMap;
 
@@ -34,6 +35,9 @@ pub struct InspectedDrive {
     pub place: String,
     /// A description of the loss that keeps it closed; empty if there is none.
     pub loss: String,
+    /// If it is closed, the time up to which it has recorded changes, in microseconds since the
+    /// Unix epoch; 0 if that is unknown.
+    pub current_until_micros: u64,
     /// Whether its directory contains nothing that could be opened.
     pub is_empty: bool,
     /// Whether the command has begun on it and has not finished.
@@ -87,6 +91,12 @@ pub enum LossKind {
     Renamed,
     /// Some drives still had a bucket that a client has deleted. It stays deleted.
     Deleted,
+    /// Its newest state is probably missing from the closed drives that it needs.
+    MaybeLost,
+    /// Its encryption key is given up.
+    Unreadable,
+    /// A change of it, or an event about it, never reaches the other server.
+    NotSent,
 }
 
 /// An object or a record that a loss affects.
@@ -125,6 +135,18 @@ impl LossView {
     pub fn named(self, names: &BTreeMap<String, String>) -> Self {
         Self { bucket: names.get(&self.bucket).unwrap_or(&self.bucket).clone(), ..self }
     }
+}
+
+/// A page of what a command would give up.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LossPage {
+    /// The objects and records. There may be none although another page follows.
+    pub keys: Vec<LossView>,
+    /// What else may be given up, and why its names cannot be known.
+    pub unnamed: Vec<String>,
+    /// The marker of the next page, if there is one.
+    pub next: Option<String>,
 }
 
 /// The result of one step of the command.

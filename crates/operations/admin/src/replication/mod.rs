@@ -76,6 +76,21 @@ pub(crate) async fn select(
     Ok(found)
 }
 
+/// As [`select`], but fails if there are several.
+pub(crate) async fn select_one(
+    admin: &Admin,
+    bucket: &str,
+    which: Option<&str>,
+) -> AdminResult<Arc<RemoteDestination>> {
+    let selected = select(admin, bucket, which).await?;
+    let [destination] = &selected[..] else {
+        let names: Vec<_> = selected.iter().map(|it| format!("{} ({})", it.id, it.url())).collect();
+        let message = format!("name one of the destinations by its ID: {}", names.join(", "));
+        return Err(invalid("InvalidArgument", message));
+    };
+    Ok(destination.clone())
+}
+
 /// Removes a destination with its rules, and returns how many waiting changes were discarded.
 pub(crate) async fn discard(admin: &Admin, destination: &RemoteDestination) -> AdminResult<u64> {
     let announce = Box::pin(async {

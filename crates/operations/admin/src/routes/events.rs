@@ -14,10 +14,13 @@ pub(crate) async fn admit_target(
     admin: &Admin,
     request: &AdminRequest<'_>,
 ) -> AdminResult<TargetName> {
-    let name = TargetName::parse(request.required("target")?);
-    let name = name.map_err(|why| invalid("InvalidArgument", why))?;
+    let name = target_name(request)?;
     admin.replay_guard.admit_request(request).await?;
     Ok(name)
+}
+
+pub(super) fn target_name(request: &AdminRequest<'_>) -> AdminResult<TargetName> {
+    TargetName::parse(request.required("target")?).map_err(|why| invalid("InvalidArgument", why))
 }
 
 pub(crate) async fn set(

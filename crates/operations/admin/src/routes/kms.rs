@@ -41,7 +41,7 @@ pub(crate) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminRe
 }
 
 /// The key that a request names, if its sender may remove it.
-async fn removable_key<'a>(request: &'a AdminRequest<'_>) -> AdminResult<&'a str> {
+pub(super) async fn removable_key<'a>(request: &'a AdminRequest<'_>) -> AdminResult<&'a str> {
     let name = request.required("name")?;
     request.permissions.check_key("kms:DeleteKey", name).await?;
     Ok(name)

@@ -9,6 +9,7 @@ pub(crate) mod events;
 pub(crate) mod import;
 pub(crate) mod jobs;
 pub(crate) mod kms;
+pub(crate) mod losses;
 pub(crate) mod node_queries;
 pub(crate) mod pools;
 pub(crate) mod replication;

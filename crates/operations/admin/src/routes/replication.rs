@@ -1,14 +1,11 @@
 //! Replication. The parameter `destination` is an ID, an ARN or a URL.
 
-use holdfast_s3_gateway::admin::{
-    AdminBody, AdminRequest,
-    error::{AdminResult, invalid},
-};
+use holdfast_s3_gateway::admin::{AdminBody, AdminRequest, error::AdminResult};
 use http::Response;
 
 use crate::{
     operations::Admin,
-    replication::{add, discard, select, status, writers},
+    replication::{add, discard, select, select_one, status, writers},
     response::json,
 };
 
@@ -39,13 +36,8 @@ pub(crate) async fn resync(admin: &Admin, request: &AdminRequest<'_>) -> AdminRe
 
 pub(crate) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {
     let bucket = request.required("bucket")?;
-    let selected = select(admin, bucket, request.parameter("destination")).await?;
-    let [destination] = &selected[..] else {
-        let names: Vec<_> = selected.iter().map(|it| format!("{} ({})", it.id, it.url())).collect();
-        let message = format!("name one of the destinations by its ID: {}", names.join(", "));
-        return Err(invalid("InvalidArgument", message));
-    };
-    let count = discard(admin, destination).await?;
+    let destination = select_one(admin, bucket, request.parameter("destination")).await?;
+    let count = discard(admin, &destination).await?;
     let url = destination.url();
     Ok(format!("{bucket} is no longer sent to {url}; waiting changes discarded: {count}"))
 }

@@ -24,6 +24,7 @@ import {
   warning,
 } from "../dom.js";
 import { bytes, date, plural } from "../format.js";
+import { lossList } from "../losses.js";
 import { poll } from "../router.js";
 
 const CLUSTER = "/_admin/v1/cluster";
@@ -174,6 +175,10 @@ function confirmCommand(cluster, drive, name, onDone) {
     onDone();
   }
   const content = [h("p", {}, mono(place(drive))), h("p", {}, effect), note];
+  if (name === "replace" && levelOf(drive.state) !== "bad") {
+    const query = { set: drive.set, scope: "needing", drives: drive.drive };
+    content.push(lossList("set", query, `drive replace ${drive.drive}`));
+  }
   openDialog(label, content, { label, submit, isDangerous });
 }
 
@@ -232,6 +237,7 @@ function recoverSet(cluster, set) {
       {},
       missing.map((drive, at) => choice(mono(place(drive)), boxes[at])),
     ),
+    lossList("set", { set, scope: "short" }, `set recover ${set} --dead ID`),
     field("Type recover to confirm", input({ required: true, pattern: "recover" })),
   ];
   openDialog(`Recover set ${set}`, content, {

@@ -16,6 +16,7 @@ import {
   textButton,
 } from "../dom.js";
 import { duration, number } from "../format.js";
+import { lossList } from "../losses.js";
 import { poll, showPage } from "../router.js";
 
 /**
@@ -44,7 +45,8 @@ function discard(target) {
     showPage();
   }
   const warning = h("p", {}, "The events that wait for ", mono(target), " will never be sent.");
-  openDialog("Discard events", warning, { label: "Discard", submit, isDangerous: true });
+  const content = [warning, lossList("events", { target }, `events drop ${target}`)];
+  openDialog("Discard events", content, { label: "Discard", submit, isDangerous: true });
 }
 
 /** @param {Target} target @param {boolean} mayChange */

@@ -29,6 +29,7 @@ use crate::{
         directories::DriveDirectories,
         directory_contents::DirectoryContents,
         incarnations::{self, Incarnations},
+        stale_drives::recorded_on,
     },
     reconciler::Reconciler,
 };
@@ -269,6 +270,8 @@ impl OwnDrive {
             (0, _) => "it is an older copy, and lacks all later changes".to_owned(),
             (batches, _) => format!("its log is damaged, and loses its last {batches} batches"),
         };
+        let marks = recorded_on(&*disk).into_iter().filter(|(drive, ..)| *drive == self.drive);
+        report.current_until_micros = marks.map(|(.., micros)| micros).max().unwrap_or(0);
         let registers =
             tail.registers.iter().filter_map(|it| RegisterKey::decode_register(it).ok());
         let change = |(key, version)| LossView::of(&key, version, LossKind::ChangeLost);

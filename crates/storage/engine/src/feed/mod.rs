@@ -17,6 +17,7 @@
 //! | `sweeper` | delivery of what is left in a set |
 //! | `changes` | delivery to the destinations of replication |
 //! | `unsettled` | writes whose events may not be stored yet |
+//! | `waiting_keys` | the keys of a backlog, for an operator who is about to drop it |
 //! | `claims` | the claims that keep other nodes from sending records during a slow delivery |
 //! | `records` | the records on the drives |
 //! | `format` | the stored form of events and of the names of records |
@@ -31,6 +32,7 @@ mod outbox;
 mod records;
 mod sweeper;
 mod unsettled;
+mod waiting_keys;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -44,7 +46,7 @@ use holdfast_engine_api::{
     replication::ExpiryGuard,
 };
 use holdfast_macros::dyn_async;
-use holdfast_types::{BucketId, ClusterLevel};
+use holdfast_types::{BucketId, ClusterLevel, view::LossPage};
 use tokio::sync::Notify;
 
 use crate::set::{Set, sets::Sets};
@@ -54,7 +56,7 @@ pub(crate) use self::records::evacuate;
 
 use self::{
     courier::Courier,
-    format::{CLAIM_TIME_BASE, RecordName},
+    format::{CLAIM_TIME_BASE, RecordName, decode_events},
     outbox::Outbox,
     records::{RecordRange, remove_all},
     sweeper::{Sweeper, oldest_events},
@@ -122,6 +124,21 @@ impl Feed {
             }
         }
         Ok(sums.into_values().collect())
+    }
+
+    /// A page of the keys whose events wait for a target. The first has an empty `marker`.
+    ///
+    /// # Errors
+    /// When a set has no read quorum.
+    #[dyn_async]
+    pub async fn waiting_keys(&self, target: &str, marker: &str) -> Result<LossPage, StoreError> {
+        let range = RecordRange::of(target, CLAIM_TIME_BASE);
+        let ranges = self.sets_with_records().iter().map(|set| (set, range.clone())).collect();
+        waiting_keys::page(ranges, marker, |record| {
+            let events = decode_events(record)?.into_iter();
+            Ok(events.map(|it| waiting_keys::not_sent(it.bucket, &it.key, it.version)).collect())
+        })
+        .await
     }
 
     /// Discards the events that were stored for a target until now, and returns how many.

@@ -14,6 +14,7 @@
 //! | `quarantine` | the list of versions that cannot be repaired automatically |
 //! | `scrub` | sending scrub commands to every drive |
 //! | `accept` | making drives agree after an operator has accepted a loss |
+//! | `losses` | naming the versions that a command would give up |
 //! | `stamps` | the bucket stamps for background requests |
 
 pub(crate) mod accept;
@@ -22,6 +23,7 @@ mod compare;
 mod comparison_record;
 mod copies;
 mod healer;
+pub(crate) mod losses;
 mod part_repair;
 pub mod quarantine;
 pub mod rebuild;

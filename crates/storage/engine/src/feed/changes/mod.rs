@@ -40,7 +40,7 @@ use holdfast_engine_api::{
     },
 };
 use holdfast_macros::dyn_async;
-use holdfast_types::{ClusterLevel, limits::PAGE_KEYS_MAX};
+use holdfast_types::{ClusterLevel, limits::PAGE_KEYS_MAX, view::LossPage};
 use tokio::sync::Notify;
 
 use crate::{
@@ -58,6 +58,7 @@ use super::{
     format::CLAIM_TIME_BASE,
     records::{FeedRecord, RecordRange},
     sweeper::live_nodes_of,
+    waiting_keys::{self, not_sent},
 };
 
 /// A status report stops counting the changes of one queue in one set at about this number.
@@ -239,6 +240,21 @@ impl ChangeFeed {
         }
         changes.truncate(limit);
         Ok(changes)
+    }
+
+    /// A page of the keys whose changes wait for these destinations. The first has an empty
+    /// `marker`.
+    ///
+    /// # Errors
+    /// When a set has no read quorum.
+    #[dyn_async]
+    pub async fn waiting_keys(&self, ids: &[String], marker: &str) -> Result<LossPage, StoreError> {
+        let ranges = ids.iter().flat_map(|destination| self.ranges(destination)).collect();
+        waiting_keys::page(ranges, marker, |record| {
+            let changes = decode_changes(record)?.into_iter();
+            Ok(changes.map(|it| not_sent(it.bucket, &it.key, Some(it.version))).collect())
+        })
+        .await
     }
 
     /// Visits each change that waits for a destination throughout the call, at least once.

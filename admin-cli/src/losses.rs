@@ -1,0 +1,197 @@
+//! Lists the keys that a command gives up, before it does (INV-ACCEPT-3).
+//!
+//! A list that cannot be had does not stop a command, because it may be the only way out. The
+//! operator is then told why the names are missing.
+
+use std::{io::Write as _, time::Duration};
+
+use clap::Args;
+use holdfast_preflight::text::printable;
+use holdfast_types::view::{LossKind, LossPage, LossView};
+use serde_json::{Value, json};
+
+use crate::{
+    client::{Client, ClientError},
+    confirm::{is_confirmed, is_interactive},
+};
+
+/// The time limit for a page, which may have to wait for hung drives.
+const PAGE_TIME: Duration = Duration::from_secs(120);
+
+/// The options of every command that gives something up.
+#[derive(Args, Clone, Copy)]
+pub(crate) struct LossOptions {
+    /// List what would be given up, and change nothing.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    pub(crate) yes: bool,
+    /// Do not list the keys first, which takes long if there are very many objects.
+    #[arg(long)]
+    no_list: bool,
+}
+
+impl LossOptions {
+    /// The options of a command that has its own flag for the confirmation.
+    pub(crate) const fn confirmed(dry_run: bool) -> Self {
+        Self { dry_run, yes: true, no_list: false }
+    }
+}
+
+/// When a command without `--yes` asks for confirmation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LossPrompt {
+    /// Always, so it fails without a terminal.
+    Always,
+    /// At a terminal, if anything was listed. A script continues.
+    IfListed,
+}
+
+/// What one command gives up. Each key is printed as soon as it is known.
+pub(crate) struct LossList {
+    options: LossOptions,
+    json: bool,
+    count: u64,
+    /// Kept only for the JSON output.
+    keys: Vec<LossView>,
+    unnamed: Vec<String>,
+}
+
+impl LossList {
+    pub(crate) const fn new(options: LossOptions, json: bool) -> Self {
+        Self { options, json, count: 0, keys: Vec::new(), unnamed: Vec::new() }
+    }
+
+    /// Adds all pages of the route `SUBJECT/losses`.
+    pub(crate) async fn add(
+        &mut self,
+        client: &Client,
+        subject: &str,
+        query: &[(&str, &str)],
+    ) -> Result<(), ClientError> {
+        if self.options.no_list {
+            return self.add_unnamed("the keys are not listed, because of --no-list");
+        }
+        match self.add_pages(client, &format!("/_admin/v1/{subject}/losses"), query).await {
+            Err(error) if !matches!(error, ClientError::Output(_)) => {
+                self.add_unnamed(&format!("cannot list all keys: {error}"))
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Adds the versions of an erasure set. The route `set/losses` defines `scope` and `drives`.
+    pub(crate) async fn add_set(
+        &mut self,
+        client: &Client,
+        set: u32,
+        scope: &str,
+        drives: &str,
+    ) -> Result<(), ClientError> {
+        let set = set.to_string();
+        self.add(client, "set", &[("set", &set), ("scope", scope), ("drives", drives)]).await
+    }
+
+    /// Says what may be given up besides the listed keys, and why its names are not known.
+    pub(crate) fn add_unnamed(&mut self, text: &str) -> Result<(), ClientError> {
+        if self.unnamed.iter().any(|known| known == text) {
+            return Ok(());
+        }
+        self.unnamed.push(text.to_owned());
+        self.show(&format!("not listed: {text}"))
+    }
+
+    /// Describes the command's `effect`. Unless this is a dry run, it then asks for confirmation
+    /// and awaits `action`. Returns the command's output.
+    pub(crate) async fn carry_out(
+        self,
+        effect: &str,
+        prompt: LossPrompt,
+        action: impl Future<Output = Result<String, ClientError>>,
+    ) -> Result<String, ClientError> {
+        let summary = format!("Keys listed: {}. {effect}", self.count);
+        if self.options.dry_run {
+            return Ok(self.attach_to(summary));
+        }
+        let has_loss = self.count > 0 || !self.unnamed.is_empty();
+        if prompt == LossPrompt::Always || has_loss {
+            self.show(&summary)?;
+            let asks = !self.options.yes && (prompt == LossPrompt::Always || is_interactive());
+            if asks && !is_confirmed() {
+                return Err(ClientError::NotConfirmed);
+            }
+        }
+        Ok(self.attach_to(action.await?))
+    }
+
+    /// Adds the fields `keys` and `unnamed` to a command's output, if that is to be JSON.
+    pub(crate) fn attach_to(&self, output: String) -> String {
+        if !self.json {
+            return output;
+        }
+        let object = serde_json::from_str(&output).ok().filter(Value::is_object);
+        let mut object = object.unwrap_or_else(|| json!({ "message": output }));
+        object["keys"] = json!(self.keys);
+        object["unnamed"] = json!(self.unnamed);
+        format!("{object:#}")
+    }
+
+    async fn add_pages(
+        &mut self,
+        client: &Client,
+        path: &str,
+        query: &[(&str, &str)],
+    ) -> Result<(), ClientError> {
+        let client = client.at(client.endpoint())?.with_timeout(PAGE_TIME);
+        let mut next = Some(String::new());
+        while let Some(marker) = next {
+            let query = [query, &[("marker", marker.as_str())]].concat();
+            let mut page: LossPage = serde_json::from_slice(&client.get(path, &query).await?)?;
+            // The parts of an upload have the same name.
+            page.keys.dedup();
+            for loss in page.keys {
+                self.show(&describe_loss(&loss))?;
+                self.count += 1;
+                self.keys.extend(self.json.then_some(loss));
+            }
+            next = page.next;
+            // Each page has its own view of which drives respond.
+            page.unnamed.iter().try_for_each(|text| self.add_unnamed(text))?;
+        }
+        Ok(())
+    }
+
+    /// The list is the output of a dry run. Otherwise it goes to standard error, before the prompt.
+    fn show(&self, text: &str) -> Result<(), ClientError> {
+        match (self.options.dry_run, self.json) {
+            (true, true) => Ok(()),
+            (true, false) => Ok(writeln!(std::io::stdout(), "{}", printable(text))?),
+            (false, _) => Ok(writeln!(std::io::stderr(), "{}", printable(text))?),
+        }
+    }
+}
+
+/// One line. Names are escaped, so that a key can neither fake a line nor control a terminal.
+pub(crate) fn describe_loss(loss: &LossView) -> String {
+    let outcome = match loss.outcome {
+        LossKind::Lost => "lost",
+        LossKind::Reverted => "reverted",
+        LossKind::ChangeLost => "change lost",
+        LossKind::MaybeDeleted => "maybe deleted",
+        LossKind::Renamed => "renamed",
+        LossKind::Deleted => "deleted",
+        LossKind::MaybeLost => "maybe lost or reverted",
+        LossKind::Unreadable => "unreadable",
+        LossKind::NotSent => "not sent",
+    };
+    let name = match (loss.bucket.as_str(), loss.key.as_str()) {
+        ("", record) => record.to_owned(),
+        (bucket, "") => format!("bucket {bucket}"),
+        (bucket, key) => format!("{bucket}/{}", key.escape_debug()),
+    };
+    match loss.version.as_str() {
+        "" => format!("{outcome}: {name}"),
+        version => format!("{outcome}: {name} (version {version})"),
+    }
+}
