@@ -144,10 +144,9 @@ async fn promote(
 
 async fn rejoin(client: &Client, options: LossOptions, json: bool) -> Result<String, ClientError> {
     let mut losses = LossList::new(options, json);
-    losses.add(client, "site", &[]).await?;
-    losses.add_unnamed(
-        "other versions that only this site has, because only the rejoin compares the sites",
-    )?;
+    losses.add(client, "site", &[("rejoin", "true")]).await?;
+    losses
+        .add_unnamed("deletes that left no delete marker, which look like the primary's writes")?;
     let effect = "Unsent writes are moved to a rescue bucket, and unsent deletes are undone.";
     let send = async {
         let view = wait_until_standby(client, post(client, "rejoin", &[]).await?).await?;

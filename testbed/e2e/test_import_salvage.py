@@ -146,7 +146,7 @@ def test_changed_and_foreign_files_are_not_imported(source, target, folder):
     assert found.keys() == {"a/b", "parts", "held"}
     assert "ETag" in found["a/b"] and "bytes" in found["parts"] and "outside" in found["held"]
 
-    (Salvage(source[0], out).reports / "finished.json").unlink()
+    (Salvage(source[0], out).reports / "finished.jsonl").unlink()
     assert "did not finish" in step(target, "run", out, code=1)["error"]
     assert "is not the target" in step(target, "run", folder, code=1)["error"]
     Salvage(source[0], out)

@@ -245,7 +245,7 @@ def test_remove_counts_beyond_the_first_page(node):
     with ThreadPoolExecutor() as pool:
         list(pool.map(write, "abc"))
     shown = " ".join(node.refused("kms", "remove", "main").split())
-    assert f"safe 1003 {1003 * len(BODY)} 1002 no a" in shown and shown.count("unreadable: safe/") == 1003 + 1002
+    assert f"safe 1003 {1003 * len(BODY)} 1002 no a" in shown and shown.count("unreadable: safe/") == 1003 + len("abc")
 
 
 def test_reset_starts_a_new_ring_and_a_found_root_key_opens_the_old_one(node):

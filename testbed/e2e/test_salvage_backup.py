@@ -28,6 +28,11 @@ def copies(tmp_path_factory):
             meanwhile(node)
         nodes.admin("backup", "finish")
 
+    def add(node):
+        bodies.update(nodes.put(f"after-{node}", 1000))
+        if node == 2:
+            bodies.update(nodes.put_parts("after-parts"))
+
     def change(node):
         if node == 2:
             nodes.put("small", 100)
@@ -39,7 +44,7 @@ def copies(tmp_path_factory):
         nodes.wait_healthy()
         nodes.s3().create_bucket(Bucket="data")
         bodies = nodes.put("small", 100) | nodes.put("large", 2 << 20) | nodes.put_parts("parts")
-        back_up("added", lambda node: bodies.update(nodes.put(f"after-{node}", 1000)))
+        back_up("added", add)
         back_up("changed", change)
     finally:
         nodes.stop(how=signal.SIGKILL)
@@ -55,9 +60,9 @@ def test_a_backup_during_which_objects_were_added_is_intact(copies, folder):
     root, bodies = copies
     result = Salvage(drives_in(root, "added0", "added1", "added2", "added3"), folder / "out")
     assert result.code == 0, result.output
-    # An object that was written just after a restart has more parity, and needs fewer of the copies.
+    # Whether half of the copies are enough depends on the encoding.
     late = {line["key"] for line in result.lines if line["status"] == "after-backup"}
-    assert {"after-2"} <= late <= {"after-1", "after-2"}
+    assert {"after-2", "after-parts"} <= late <= {"after-1", "after-2", "after-parts"}
     assert result.current() == {key: body for key, body in bodies.items() if key not in {*late, "after-3"}}
 
 
@@ -122,3 +127,21 @@ def test_snapshots_with_writes_in_flight_are_intact(folder, groups):
             nodes.stop(how=signal.SIGKILL)
     result = Salvage(drives_in(folder, "copy0", "copy1", "copy2", "copy3"), folder / "out")
     assert result.code == 0 and before <= set(result.current()), result.output
+
+
+def test_a_backup_of_several_erasure_sets_is_intact(folder):
+    """Only the first set stores the record of the backup."""
+    nodes = Nodes(folder, 3, 6)
+    try:
+        nodes.start()
+        nodes.wait_healthy()
+        nodes.s3().create_bucket(Bucket="data")
+        bodies = {key: body for n in range(10) for key, body in nodes.put(f"key{n}", 30_000).items()}
+        assert len(nodes.ask("set", "list")) > 1
+        nodes.ask("backup", "start")
+        for node in nodes.all:
+            nodes.back_up(node)
+    finally:
+        nodes.stop(how=signal.SIGKILL)
+    result = Salvage(drives_in(folder, "backup0", "backup1", "backup2"), folder / "out")
+    assert (result.code, result.current()) == (0, bodies), result.output

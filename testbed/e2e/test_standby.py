@@ -406,7 +406,7 @@ def test_rejoin_saves_unsent_writes_and_undoes_no_revocation(sites):
     assert read(s3, "plain", "both") == b"from A"
 
     unsent = {(it["bucket"], it["key"]) for it in a.ask("site", "rejoin", "--dry-run")["keys"]}
-    assert unsent >= {("plain", "both"), ("plain", "deleted"), ("locked", "key")} and ("plain", "same") not in unsent
+    assert unsent >= {("plain", "both"), ("plain", "tagged"), ("locked", "key")} and ("plain", "same") not in unsent
     report = a.ask("site", "rejoin")
     rescue = report["rescue_bucket"]
     notes = "\n".join(report["notes"])

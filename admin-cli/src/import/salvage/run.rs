@@ -29,7 +29,7 @@ pub(super) struct SalvagedSettings {
     pub(super) settings: BTreeMap<String, String>,
 }
 
-/// `finished.json`: the `--bucket` and `--prefix` of a run.
+/// `finished.jsonl`: the `--bucket` and `--prefix` of a run.
 #[derive(Deserialize)]
 struct RunSelection {
     bucket: Option<String>,
@@ -49,14 +49,14 @@ pub(super) struct SalvageRun {
 /// Whether a run was interrupted or is in progress. Earlier releases leave no sign of that.
 pub(super) fn is_unfinished(run: &Path) -> bool {
     !run.join("objects.jsonl").exists()
-        || (run.join("started.json").exists() && !run.join("finished.json").exists())
+        || (run.join("started.jsonl").exists() && !run.join("finished.jsonl").exists())
 }
 
 impl SalvageRun {
     pub(super) fn open(path: PathBuf) -> Result<Self, CallError> {
         let mut run = Self { path, selection: None, index: [].into(), unnamed: [].into() };
-        if run.path.join("finished.json").exists() {
-            let selection = run.lines::<RunSelection>("finished.json", 0)?.next().transpose()?;
+        if run.path.join("finished.jsonl").exists() {
+            let selection = run.lines::<RunSelection>("finished.jsonl", 0)?.next().transpose()?;
             run.selection = selection.map(|(_, it)| RunSelection {
                 bucket: it.bucket.as_deref().map(importable_name),
                 ..it

@@ -104,7 +104,7 @@ pub(crate) fn choose(
         let is_during_backup =
             drives.backup_started_micros.is_some_and(|it| entry.ballot.time.micros() >= it);
         // Even if all damaged and missing drives had it, it would have too few shards.
-        let is_short = quorum.n() - (evidence.witnesses - evidence.holders) < entry.data_shards();
+        let is_short = quorum.n() - (evidence.witnesses - evidence.holders) < entry.body_shards();
         let is_new = register
             .entries()
             .all(|(_, it)| it.kind != EntryKind::Put || it.operation == entry.operation);

@@ -73,14 +73,14 @@ pub fn salvage(
     let range = selected_range(options, buckets)?;
     let write = || {
         let target = TargetDirectory::open(&options.to)?;
-        record_run(&target, "started.json", options)?;
+        record_run(&target, "started.jsonl", options)?;
         let report = SalvageReport::create(&target, buckets, scratch, &*progress)?;
         let mut pass = SalvagePass { drives, buckets, scratch, keys, target, report };
         pass.write_versions(&range)?;
         pass.examine_unknown_ranges(&range)?;
         scratch.check()?;
         pass.target.sync()?;
-        record_run(&pass.target, "finished.json", options)?;
+        record_run(&pass.target, "finished.jsonl", options)?;
         Ok((pass.report.totals, options.to.join(pass.target.run)))
     };
     write().map_err(|error| target_error(options, &error))

@@ -57,6 +57,7 @@ use sha2::{Digest as _, Sha256};
 pub use self::{
     local::{LocalSite, SealedDocument, SiteConfig},
     lost_buckets::recreate_lost_buckets,
+    rescue::rejoin_losses,
     startup::start,
     worker::SITE_WORKER,
 };

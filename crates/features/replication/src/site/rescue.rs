@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use holdfast_engine_api::{
     ObjectStore, StoreError,
@@ -15,7 +16,12 @@ use holdfast_engine_api::{
     settings_check::check_change,
     shared_settings::{SITE_BUCKET, SITE_LOCAL, SITE_SOURCE, is_shared, shared_settings},
 };
-use holdfast_types::{DriveState, limits::PAGE_KEYS_MAX};
+use holdfast_macros::dyn_async;
+use holdfast_types::{
+    DriveState,
+    limits::PAGE_KEYS_MAX,
+    view::{LossKind, LossPage, LossView},
+};
 
 use super::{
     buckets::{self, BucketTexts},
@@ -48,6 +54,75 @@ pub(super) async fn rescue_all(site: &LocalSite, peer: &SitePeer) -> Result<(), 
     Ok(())
 }
 
+/// A page of the versions that a rejoin would move, or `None` at a site that sends its changes. A
+/// marker is `BUCKET/KEY`, and the page begins after that key.
+///
+/// # Errors
+/// When either site cannot list its versions.
+#[dyn_async]
+pub async fn rejoin_losses(site: &LocalSite, marker: &str) -> Result<Option<LossPage>, StoreError> {
+    let state = site.state().read().await?;
+    if !state.is_paired() || state.role.sends() {
+        return Ok(None);
+    }
+    let (from, after) = marker.split_once('/').unwrap_or_default();
+    let mut buckets = buckets::list(site).await?.into_iter().filter(|(name, _)| **name >= *from);
+    let Some((bucket, settings)) = buckets.next() else { return Ok(Some(LossPage::default())) };
+    let next_bucket = buckets.next().map(|(name, _)| format!("{name}/"));
+    let after = if bucket == from { after } else { "" };
+    let peer = &SitePeer::new(site, state).await?;
+    let theirs = Box::pin(same_bucket(site, peer, &bucket, &settings)).await?;
+    let next = theirs.map(|_| (after.to_owned(), String::new()));
+    let mut primary =
+        PrimaryVersions { site, peer, bucket: &bucket, listed: BTreeSet::new(), next };
+    let mut request = first_page(&bucket, PAGE_KEYS_MAX);
+    request.list.after = after.to_owned().into();
+    let mut keys = Vec::new();
+    // A page ends between two keys, because the primary may lack the version in a marker.
+    let mut last_key: Option<Bytes> = None;
+    loop {
+        let page = site.store.list_versions(request.clone()).await?;
+        for version in &page.versions {
+            let ListedObject { key, version: id, .. } = &version.object;
+            if let Some(last) = last_key.take_if(|last| *last != *key) {
+                let next = Some(format!("{bucket}/{}", String::from_utf8_lossy(&last)));
+                return Ok(Some(LossPage { keys, next, ..LossPage::default() }));
+            }
+            if !Box::pin(primary.contains(version)).await? {
+                keys.push(LossView {
+                    bucket: bucket.clone(),
+                    key: String::from_utf8_lossy(key).into_owned(),
+                    version: if id.is_null() { String::new() } else { id.to_string() },
+                    outcome: LossKind::Reverted,
+                });
+            }
+        }
+        let Some(next) = page.next else {
+            return Ok(Some(LossPage { keys, next: next_bucket, ..LossPage::default() }));
+        };
+        last_key = Some(next.0.clone());
+        (request.list.after, request.after_version) = next;
+    }
+}
+
+/// The settings of a bucket at the primary, if it has the same bucket and this one can take them.
+async fn same_bucket(
+    site: &LocalSite,
+    peer: &SitePeer,
+    bucket: &str,
+    settings: &BucketSettings,
+) -> Result<Option<BucketTexts>, StoreError> {
+    let theirs: Option<BucketTexts> =
+        peer.call(site, LinkRequest::Settings(bucket.to_owned())).await?;
+    Ok(theirs.filter(|theirs| {
+        let mut opened = settings.texts.clone();
+        open(&mut opened, peer.state.term, Some(theirs));
+        theirs.get(SITE_BUCKET) == settings.texts.get(SITE_BUCKET)
+            && !theirs.contains_key(SITE_LOCAL)
+            && check_change(&settings.texts, &opened, site.store.level()).is_ok()
+    }))
+}
+
 async fn rescue(
     site: &LocalSite,
     peer: &SitePeer,
@@ -55,16 +130,8 @@ async fn rescue(
     settings: &BucketSettings,
 ) -> Result<(), StoreError> {
     let term = peer.state.term;
-    let theirs: Option<BucketTexts> =
-        peer.call(site, LinkRequest::Settings(bucket.to_owned())).await?;
+    let mut theirs = same_bucket(site, peer, bucket, settings).await?;
     let level = site.store.level();
-    let mut theirs = theirs.filter(|theirs| {
-        let mut opened = settings.texts.clone();
-        open(&mut opened, term, Some(theirs));
-        theirs.get(SITE_BUCKET) == settings.texts.get(SITE_BUCKET)
-            && !theirs.contains_key(SITE_LOCAL)
-            && check_change(&settings.texts, &opened, level).is_ok()
-    });
     let store = buckets::while_unchanged(site, settings);
     let target = RescueBucket::new(site, term);
     let mover = VersionMover { site, peer, store: &*store, target, bucket };

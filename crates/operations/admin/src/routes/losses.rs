@@ -9,6 +9,7 @@ use holdfast_engine_api::{
     keys::key_name,
     meta::{Envelope, Mode},
 };
+use holdfast_replication::site::rejoin_losses;
 use holdfast_s3_gateway::admin::{
     AdminRequest,
     error::{AdminResult, invalid, not_implemented},
@@ -67,8 +68,14 @@ pub(crate) async fn of_replica(admin: &Admin, request: &AdminRequest<'_>) -> Adm
     Ok(changes(admin)?.waiting_keys(&ids, request.value("marker")).await?)
 }
 
-/// The changes that wait for the other site.
+/// The changes that wait for the other site. With `rejoin=true`, a site that no longer sends any
+/// returns the versions that only it has.
 pub(crate) async fn of_site(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<LossPage> {
+    if request.is_true("rejoin")
+        && let Some(page) = rejoin_losses(admin.local_site()?, request.value("marker")).await?
+    {
+        return Ok(page);
+    }
     admin.destinations.refresh().await?;
     let sites = admin.destinations.all().into_iter().filter(|it| it.kind == DestinationKind::Site);
     let ids: Vec<_> = sites.map(|it| it.id.clone()).collect();

@@ -204,7 +204,7 @@ impl LossSearch<'_> {
         let entry = &values.max_by_key(|it| it.entry.ballot)?.entry;
         let holders = held.iter().filter(|it| it.entry.operation == entry.operation && it.is_whole);
         let whole: Vec<usize> = holders.map(|it| it.slot).collect();
-        let is_lost = self.is_lost(&whole, entry.data_shards(), entry.ballot, silent);
+        let is_lost = self.is_lost(&whole, entry.body_shards(), entry.ballot, silent);
         if entry.kind == EntryKind::Tombstone || !is_lost {
             return None;
         }
