@@ -358,9 +358,9 @@ def test_an_unfinished_command_is_reported_after_a_restart_and_can_be_repeated(f
     nodes.stop(how=signal.SIGKILL)
     nodes.start()
     nodes.wait_healthy()
-    assert "has not finished" in nodes.admin("status").stdout
+    assert "has not finished" in nodes.admin("status", "problems").stdout
     assert nodes.accept() == {}
-    assert "has not finished" not in nodes.admin("status").stdout
+    assert "has not finished" not in nodes.admin("status", "problems").stdout
     nodes.assert_contents(expected)
 
 
