@@ -52,7 +52,7 @@ pub(crate) struct AcceptArgs {
     #[command(flatten)]
     options: LossOptions,
     /// The whole cluster was restored from a backup: accept every erasure set, even if its drives
-    /// seem to be up to date.
+    /// seem to be up to date. This ends that backup, and separates the cluster from its original.
     #[arg(long)]
     restored: bool,
 }
@@ -69,6 +69,7 @@ struct AcceptReport {
 struct AcceptRun {
     client: Client,
     json: bool,
+    is_restored: bool,
     report: RefCell<AcceptReport>,
 }
 
@@ -78,7 +79,7 @@ pub(crate) async fn run(
     json: bool,
 ) -> Result<String, ClientError> {
     let client = client.at(client.endpoint())?.with_timeout(STEP_TIME);
-    let run = AcceptRun { client, json, report: RefCell::default() };
+    let run = AcceptRun { client, json, is_restored: args.restored, report: RefCell::default() };
     let mut plan = run.plan(args.restored).await?;
     let mut expected = LossList::new(args.options, json);
     if args.options.dry_run {
@@ -168,10 +169,22 @@ impl AcceptRun {
             self.record(change.named(&names))?;
         }
         reconciled?;
+        if self.is_restored {
+            self.note_restore().await?;
+        }
         for set in &plan.sets {
             self.step(set, "finish", &[]).await?;
         }
         Ok(())
+    }
+
+    /// Ends the backup that the copies were taken in, and separates the cluster from its original.
+    async fn note_restore(&self) -> Result<(), ClientError> {
+        match self.post(&[("step", "restored")]).await {
+            // An older release has no such step.
+            Err(ClientError::Refused { code, .. }) if code == "InvalidArgument" => Ok(()),
+            noted => noted.map(drop),
+        }
     }
 
     async fn reconcile_all(

@@ -1,4 +1,4 @@
-//! `adminctl backup`: pauses the rewriting of objects while an operator copies the drives
+//! `adminctl backup`: makes sure that an operator's copies of the drives are of one moment
 //! (docs/backup.md).
 
 use std::time::Duration;
@@ -18,17 +18,38 @@ pub(crate) enum BackupCommand {
         /// Resume after this time, if the backup was not finished.
         #[arg(long, default_value = "24h", value_parser = parse_duration, value_name = "DURATION")]
         limit: Duration,
+        /// Also hold all writes while you take snapshots, until `backup finish` or for at most this
+        /// time (up to 5m). Writers wait, and reads continue.
+        #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
+        hold: Option<Duration>,
     },
-    /// Resume them after the last copy. Exits with code 1 if the time limit had passed.
-    Finish,
+    /// End the backup after the last copy. Exits with code 1 if the copies cannot be trusted: if
+    /// anything was deleted or overwritten meanwhile, or the time limit had passed.
+    Finish {
+        /// Let a restored cluster send to its replication destinations and to the other site. Use
+        /// it only if the original cluster is gone for good, and never in a restore drill.
+        #[arg(long)]
+        resume_replication: bool,
+    },
 }
 
 pub(crate) async fn run(client: &Client, command: &BackupCommand) -> Result<String, ClientError> {
     match command {
-        BackupCommand::Start { limit } => {
+        BackupCommand::Start { limit, hold: None } => {
             let seconds = limit.as_secs().to_string();
             client.post("/_admin/v1/backup/start", &[("seconds", &seconds)]).await
         }
-        BackupCommand::Finish => client.post("/_admin/v1/backup/finish", &[]).await,
+        BackupCommand::Start { limit, hold: Some(hold) } => {
+            let seconds = limit.as_secs().to_string();
+            let hold = hold.as_secs().to_string();
+            let query = [("seconds", seconds.as_str()), ("hold-seconds", hold.as_str())];
+            client.post("/_admin/v1/backup/hold", &query).await
+        }
+        BackupCommand::Finish { resume_replication: false } => {
+            client.post("/_admin/v1/backup/finish", &[]).await
+        }
+        BackupCommand::Finish { resume_replication: true } => {
+            client.post("/_admin/v1/backup/resume-replication", &[]).await
+        }
     }
 }

@@ -8,7 +8,7 @@
 //! | `accept` | continuing with drives that have lost writes |
 //! | `anonymous` | bucket policies for the image's `mc anonymous set` |
 //! | `apply` | buckets and users from a provisioning file |
-//! | `backup` | the pause of background work while the drives are copied |
+//! | `backup` | copies of the drives that are of one moment |
 //! | `buckets` | the usage and quotas of buckets |
 //! | `client` | one signed request |
 //! | `confirm` | the question before a command with lasting effects |
@@ -182,7 +182,7 @@ enum AdminCommand {
     /// silent corruption (bit rot).
     #[command(subcommand)]
     Scrub(ScrubCommand),
-    /// Keep objects from being rewritten while you copy or snapshot the drives. See
+    /// Make sure that your copies or snapshots of the drives are of one moment. See
     /// docs/backup.md.
     #[command(subcommand)]
     Backup(backup::BackupCommand),

@@ -9,6 +9,7 @@ mod minio_source;
 mod opening;
 mod provisioning;
 mod readiness;
+mod replication_pause;
 mod requested_buckets;
 mod secret_check;
 mod sizes;
@@ -40,6 +41,7 @@ use holdfast_node::{
     cluster::{
         addresses,
         bootstrap::check_volumes,
+        copies,
         layout_discovery::{LocalStartup, StartupNode, fetch_layout, find_layout, my_index},
         level::{LevelKeeper, LevelNodes},
         node_level::NodeLevel,
@@ -279,6 +281,10 @@ impl Process {
         let startup = self.startup(&url, pools, directories).await;
         let sizes = startup.sizes.clone();
         let here = watch::Sender::new(self.here(&url));
+        let own = StartupNode::Me(startup.clone()).survey().await;
+        if let Some(count) = addresses::separations_at_start(own, &urls) {
+            here.borrow().separations.raise(count);
+        }
         let host = self.host(here.subscribe(), &startup, &sizes.current());
         let router = RequestRouter::new(Some(FabricService::new(host.clone())));
         router.set_importing(self.config.import_from.is_some());
@@ -289,9 +295,9 @@ impl Process {
         others.set(named.clone());
         let levels = LevelNodes { me: Some((host.clone(), url.clone())), others: others.clone() };
         let nodes = startup_nodes(&urls, me, &startup, &peers);
-        let document = find_layout(me, &nodes, &levels, &fresh, self.clock.as_ref()).await?;
+        let found = find_layout(me, &nodes, &levels, &fresh, self.clock.as_ref()).await?;
         let own = nodes[me].survey().await;
-        let document = addresses::enter_own(document, &urls, &own, &startup, &peers).await?;
+        let document = addresses::enter_own(found.clone(), &urls, &own, &startup, &peers).await?;
         check_volumes(pools, &document.layout)?;
         let my_index = my_index(&document.layout, &url)?;
         here.send_modify(|here| belong(here, &document));
@@ -300,7 +306,9 @@ impl Process {
             .learn_mark(&startup.level, startup.directories.paths(), document.layout.cluster)
             .await;
         let asked = asked_before_opening(named, &others);
-        let drives = self.opening(my_index, &asked, &sizes).open(&startup, &document).await?;
+        let has_moved_alone = copies::moves_alone(&found.layout, &url, &document.layout);
+        let opener = self.opening(my_index, &asked, &sizes);
+        let drives = opener.open(&startup, &document, &urls, has_moved_alone).await?;
         let local: Arc<dyn Node> = Traced::new(drives.node(), Side::Local);
         host.serve(local.clone());
         let local = Some((my_index, local));
@@ -664,6 +672,7 @@ fn asked_before_opening(
 fn belong(here: &mut LocalNodeInfo, document: &LayoutDocument) {
     here.cluster = Some(document.layout.cluster);
     here.layout_generation = document.layout.generation;
+    here.separations.raise(document.layout.separations());
 }
 
 /// The nodes that a starting node queries for the layout: all that the volumes name, or only itself

@@ -26,7 +26,11 @@ pub const PROTOCOL_MIN: u32 = 7;
 pub const RELEASE_MIN: &str = "0.3";
 
 /// The newest protocol version this build speaks.
-pub const PROTOCOL_MAX: u32 = 7;
+pub const PROTOCOL_MAX: u32 = 8;
+
+/// From this version on, a process holds its writes and records its changes during a backup
+/// (INV-BACKUP-2). The version has no new message, and belongs to no cluster level.
+pub const PROTOCOL_BACKUPS: u32 = 8;
 
 /// The protocol version that came with `level`. A cluster at that level allows no older one
 /// (INV-LEVEL-2).

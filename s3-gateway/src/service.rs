@@ -448,6 +448,9 @@ impl GatewayService {
         validation::check(&mut parts, &address, &mut query, &identity)?;
         let makes_bucket = parts.method == Method::PUT && address.resource.key().is_none();
         inner.hosts.check(host, &address, makes_bucket).await?;
+        if !parts.method.is_safe() && !administration::is_asked(&address.resource, &query) {
+            inner.services.store.wait_until_writes_resume().await;
+        }
         let mut held = None;
         // Admin handlers that take a body read it themselves.
         if lacks_declared_length(&parts) && !address.resource.is_admin() {

@@ -138,6 +138,9 @@ pub(crate) async fn run(
             let measured = redundancy::summary(&cluster.sets);
             text += &format!("\nshards    {}; {measured}", survives.text());
             text += &format!("\nversion   {}", versions::summary(&conditions));
+            for problem in problems::find_backup(&conditions).chunks(1) {
+                text += &format!("\nbackup    {}", problems::text(problem));
+            }
             if let Some(summary) = replicate::tables::summary(&destinations) {
                 text += &format!("\nreplicas  {summary}");
             }

@@ -68,6 +68,7 @@ impl ReportSource for LocalReports {
             NodeQuery::Workers => return Ok(parts.workers()),
             NodeQuery::LayoutGeneration => return Ok(parts.layout_generation()),
             NodeQuery::ServingDrives => return Ok(parts.serving_drives()),
+            NodeQuery::PeersWithoutBackups => return Ok(parts.peers_without_backups()),
             NodeQuery::Accept(order) => return Ok(parts.accept_drives(order.clone())),
             NodeQuery::Time => return Ok(links::time(&parts.clock)),
             NodeQuery::Payload(bytes) => return Ok(links::payload(*bytes)),

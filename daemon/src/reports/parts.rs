@@ -1,7 +1,11 @@
 //! [`NodeParts`]: the parts of a node that reports read, and the reports about its condition, log,
 //! settings and machine.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use futures::{StreamExt as _, future::ready, stream};
 use holdfast_admin::reports::documents::{Secrets, document, one};
@@ -10,12 +14,13 @@ use holdfast_admin::{
     reports::{ReportStream, keys},
 };
 use holdfast_drive_api::node::Node as _;
+use holdfast_fabric::Host;
 use holdfast_placement::{PoolSpec, host_warnings};
 use holdfast_preflight::{Computer, MachineFacts, NamedNode, NodeFacts, gather::SystemUsers};
 use holdfast_types::{
     node_url::authority_of,
     seam::Clock,
-    view::{AcceptNodeCommand, LogView, NodeConditionView},
+    view::{AcceptNodeCommand, BackupView, LogView, NodeConditionView, ReplicationPause},
 };
 use tokio::time::MissedTickBehavior;
 
@@ -27,6 +32,9 @@ const RELEASE: &str = env!("CARGO_PKG_VERSION");
 /// The time limit for inspecting the machine, because a hanging disk can block that forever.
 /// `adminctl` waits longer, so that it still gets the other nodes' reports.
 const MACHINE_TIME: Duration = Duration::from_secs(120);
+
+/// The time limit for reading the state of a backup. A set that does not reply is reported anyway.
+const BACKUP_TIME: Duration = Duration::from_secs(2);
 
 /// The interval at which a live log gets new lines. Sending lines can log further ones, and these
 /// wait for the next interval.
@@ -52,6 +60,8 @@ pub struct NodeParts {
     pub secrets: Secrets,
     /// The speed tests in progress.
     pub tests: SpeedTests,
+    /// Its fabric server, unless it is a gateway.
+    pub host: Option<Weak<Host>>,
 }
 
 impl NodeParts {
@@ -77,8 +87,10 @@ impl NodeParts {
         one(async move {
             let abandoned = async { sources.abandoned_counter()?.look().await };
             let ring = keys::status(&sources.engine.keys);
-            let (abandoned_uploads, quarantine, ring) =
-                tokio::join!(abandoned, admin.quarantine(), ring);
+            let backup = tokio::time::timeout(BACKUP_TIME, backup_state(&sources));
+            let (abandoned_uploads, quarantine, ring, backup) =
+                tokio::join!(abandoned, admin.quarantine(), ring, backup);
+            let (backup, replication_pause) = backup.unwrap_or_default();
             Ok(NodeConditionView {
                 node,
                 release: RELEASE.to_owned(),
@@ -99,6 +111,8 @@ impl NodeParts {
                 volume_warnings,
                 abandoned_uploads,
                 destinations: sources.destinations.measured(),
+                backup,
+                replication_pause,
                 error: String::new(),
             })
         })
@@ -146,6 +160,12 @@ impl NodeParts {
     pub(super) fn serving_drives(&self) -> ReportStream {
         let engine = self.sources.engine.clone();
         one(async move { Ok(engine.membership.serving_drives().await) })
+    }
+
+    /// The connected processes whose writes a backup would miss.
+    pub(super) fn peers_without_backups(&self) -> ReportStream {
+        let host = self.host.as_ref().and_then(Weak::upgrade);
+        one(ready(Ok(host.map(|host| host.peers_without_backups()).unwrap_or_default())))
     }
 
     /// Runs a step of `adminctl drive accept` on this node, and reports a document for each drive.
@@ -215,4 +235,13 @@ impl NodeParts {
             }
         })
     }
+}
+
+/// The unfinished backup, and the pause of replication if there is anything to replicate to.
+async fn backup_state(sources: &MetricSources) -> (Option<BackupView>, Option<ReplicationPause>) {
+    let backup = sources.engine.moves.backup().await.unwrap_or_default();
+    if sources.services.destinations.all().is_empty() {
+        return (backup, None);
+    }
+    (backup, sources.engine.replication_pause().await.unwrap_or_default())
 }

@@ -38,7 +38,7 @@ use holdfast_s3_gateway::{
 };
 use holdfast_services::{ClusterSecrets, RootCredentials, Services, ServicesConfig};
 
-use super::Process;
+use super::{Process, replication_pause::PausableNetwork};
 use crate::{
     cluster::{local_node::host_and_port, witnesses::PeerWitnesses},
     config::redacted,
@@ -93,12 +93,18 @@ impl Process {
     }
 
     /// Builds the shared state, and starts to keep it current.
-    fn start_services(&self, config: &GatewayConfig, engine: &Engine, node: &str) -> Arc<Services> {
+    fn start_services(
+        &self,
+        config: &GatewayConfig,
+        engine: &Arc<Engine>,
+        node: &str,
+    ) -> Arc<Services> {
         // A gateway has no URL of its own, so its events name a node.
         let own = node.contains("://").then(|| node.to_owned());
         let url = self.config.console.public_url.clone().or(own);
         let of_node = || self.config.node_urls().into_iter().next();
         let old = self.config.old_secret.as_ref().map(|secret| secret.0.as_bytes().to_vec());
+        let to_destinations = PausableNetwork::new(self.platform.target_network(), engine);
         let config = ServicesConfig {
             root: RootCredentials::new(self.root.user.as_str(), self.root.password.as_str()),
             secrets: ClusterSecrets { current: self.lasting_secret.clone(), old },
@@ -114,6 +120,7 @@ impl Process {
             event_targets: self.config.event_targets.targets.clone(),
             outbound: self.config.outbound.clone(),
             connector: self.config.connector().with_network(self.platform.target_network()),
+            destination_connector: self.config.connector().with_network(to_destinations),
         };
         let services = Services::new(engine.store.clone(), &config);
         services.users.site.hold();
@@ -215,7 +222,7 @@ impl Process {
     /// Adds this node's drives and its peers to the administration's defaults.
     fn admin_config(
         &self,
-        defaults: AdminConfig,
+        gateway: &GatewayConfig,
         here: &LocalReports,
         reports: &Arc<ClusterReports>,
     ) -> AdminConfig {
@@ -229,7 +236,7 @@ impl Process {
             other_nodes: Arc::new(move || peers.hosts()),
             seen_admin_requests: self.orders.clone(),
             replay_peers: vec![Arc::new(PeerWitnesses(reports.peers.clone()))],
-            ..defaults
+            ..AdminConfig::new(here.parts.sources.engine.store.clone(), gateway)
         }
     }
 
@@ -297,13 +304,13 @@ impl Process {
             commit: self.config.commit,
             secrets: Secrets::new(redacted::secrets(&self.config, &self.root)),
             tests: SpeedTests::default(),
+            host: level.nodes.me.as_ref().map(|(host, _)| Arc::downgrade(host)),
         };
         speed::objects::clean(&parts);
         let process = ProcessReports::new(&parts, router.readiness(), self.end_orders.clone());
         let here = Arc::new(LocalReports { node, ending: self.ending.clone(), parts, process });
         let reports = self.cluster_reports(&here, sources.peers.clone());
-        let mut admin =
-            self.admin_config(AdminConfig::new(engine.store.clone(), &config), &here, &reports);
+        let mut admin = self.admin_config(&config, &here, &reports);
         admin.level = Some(level.clone());
         admin.local_site = Some(self.start_site(&config, &sources, replicator, reports.clone()));
         admin.pools = Some(pools.clone());

@@ -8,7 +8,7 @@ use holdfast_drive::{
 };
 use holdfast_fabric::RemoteNode;
 use holdfast_node::{
-    cluster::layout_discovery::LocalStartup,
+    cluster::{copies::StartingNode, layout_discovery::LocalStartup},
     drives::{
         directory_contents::{DirectoryContents, SurveyedDirectory},
         incarnations::{self, Incarnations},
@@ -119,11 +119,13 @@ impl DriveOpener<'_> {
     /// an older state than the peers remember.
     ///
     /// # Errors
-    /// [`FatalError`] as for [`open`].
+    /// [`FatalError`] as for [`open`], or when the drives are copies and their cluster runs.
     pub async fn open(
         self,
         startup: &LocalStartup,
         document: &LayoutDocument,
+        named: &[String],
+        has_moved_alone: bool,
     ) -> Result<NodeHandle, FatalError> {
         incarnations::exchange(&startup.incarnations, self.peers, &[], incarnations::TIMEOUT).await;
         let directories = startup.directories.clone();
@@ -155,6 +157,8 @@ impl DriveOpener<'_> {
                 "some drives are still being opened; they will join when they are ready"
             );
         }
+        let node = StartingNode { layout, me, has_moved_alone, named, peers: self.peers };
+        node.refuse_copy(drives.seats(), &startup.incarnations).await?;
         startup.directories.release();
         for facts in drives.drives(OPEN_TIMEOUT).await {
             if !facts.state.serves() {

@@ -5,6 +5,7 @@
 //! it. Fields are added but never renamed, and a reader uses the default for a missing field.
 
 mod acceptance;
+mod backup;
 mod capacity;
 mod condition;
 mod counters;
@@ -37,6 +38,7 @@ pub use self::{
         ACCEPT_COMMAND, AcceptNodeCommand, AcceptPlan, AcceptProgress, InspectedDrive, LossKind,
         LossPage, LossView, SetAcceptance,
     },
+    backup::{BackupView, ReplicationPause},
     capacity::{Capacity, DriveSpace},
     condition::{AbandonedUploads, LogView, NodeConditionView},
     counters::{CountersView, OperationCounters, PeerCounters},

@@ -194,6 +194,10 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
         pools::start_backup(admin, request).await?;
     POST "backup/finish", Action("admin:Rebalance"), Checked =>
         pools::control(admin, request, FinishBackup).await?;
+    POST "backup/hold", Action("admin:Rebalance"), Checked =>
+        pools::hold_writes(admin, request).await?;
+    POST "backup/resume-replication", Action("admin:SetBucketTarget"), Checked =>
+        pools::control(admin, request, ResumeReplication).await?;
 
     // Encryption keys.
     GET "kms", Action("admin:KMSKeyStatus"), Repeatable => json(&admin.kms_status().await?);

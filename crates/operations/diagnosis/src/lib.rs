@@ -4,6 +4,7 @@
 
 mod background;
 mod fix;
+mod backup;
 mod outage;
 mod redundancy;
 mod replication;
@@ -19,6 +20,7 @@ use serde::Serialize;
 
 use crate::fix::{Fix, Remedy};
 pub use crate::{
+    backup::find_backup,
     background::{BackgroundReports, is_withheld},
     outage::{has_outage, headline},
 };
@@ -112,6 +114,7 @@ pub fn find(
     found.extend(nodes.iter().flat_map(|node| &node.destinations).filter_map(replication::find));
     found.extend(nodes.iter().flat_map(notifications));
     found.extend(nodes.iter().flat_map(volumes));
+    found.extend(find_backup(nodes));
     found.extend(background::find(cluster, background));
     if !has_outage(cluster) {
         found.extend(workers::find(nodes));

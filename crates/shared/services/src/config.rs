@@ -32,8 +32,10 @@ pub struct ServicesConfig {
     pub event_targets: BTreeMap<TargetName, TargetSettings>,
     /// The addresses that targets and destinations may have.
     pub outbound: OutboundGuard,
-    /// Connects to targets and destinations.
+    /// Connects to notification targets.
     pub connector: Connector,
+    /// Connects to replication destinations and to the other site.
+    pub destination_connector: Connector,
 }
 
 impl ServicesConfig {
@@ -51,6 +53,7 @@ impl ServicesConfig {
             event_targets: BTreeMap::new(),
             outbound: OutboundGuard::default(),
             connector: Connector::default(),
+            destination_connector: Connector::default(),
         }
     }
 }

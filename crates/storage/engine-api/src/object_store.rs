@@ -41,6 +41,10 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// How many times an erasure set was abandoned or its loss accepted, as far as this node knows.
     fn losses(&self) -> usize;
 
+    /// Waits while a backup holds writes. Writes wait anyway, but a request that calls this first
+    /// uses no resources meanwhile, which stay free for reads.
+    async fn wait_until_writes_resume(&self);
+
     /// Fails with [`StoreError::LevelTooLow`] unless the cluster has reached `level`. Success
     /// normally costs no I/O.
     async fn require_level(

@@ -10,6 +10,7 @@ use holdfast_placement::Layout;
 use holdfast_types::{
     ClusterLevel, NodeIndex, SetIndex, SharedLevel,
     seam::{Clock, Random},
+    view::ReplicationPause,
 };
 
 use crate::{
@@ -18,7 +19,7 @@ use crate::{
     feed::Feed,
     key_refresh::KeyRefresh,
     knobs::Knobs,
-    moves::{self, Moves, lost_sets::LostSets},
+    moves::{self, Moves, lost_sets::LostSets, restore::RestoreState},
     multipart::Uploads,
     object::{Objects, entry_cache::EntryCache, store::Store},
     overview::Overview,
@@ -212,6 +213,21 @@ impl Engine {
     #[must_use]
     pub fn losses(&self) -> LossFinder {
         LossFinder { sets: self.membership.sets.clone(), buckets: self.store.buckets.clone() }
+    }
+
+    /// The steps after a restore from a backup.
+    #[must_use]
+    pub fn restore(&self) -> RestoreState<'_> {
+        RestoreState(&self.moves)
+    }
+
+    /// Why this process must not connect to replication destinations, if it must not.
+    ///
+    /// # Errors
+    /// When the registry's set has no read quorum.
+    #[dyn_async]
+    pub async fn replication_pause(&self) -> Result<Option<ReplicationPause>, StoreError> {
+        self.restore().replication_pause(self.comparisons.is_suspended()).await
     }
 
     /// The handling of sets that are permanently lost.

@@ -71,7 +71,7 @@ pub use drives::members::DriveLocations;
 pub use engine::{Engine, EngineConfig};
 pub use feed::{ChangeFeed, Feed};
 pub use knobs::Knobs;
-pub use moves::{Moves, lost_sets::LostSets};
+pub use moves::{BackupRequest, Moves, lost_sets::LostSets, restore::RestoreState};
 pub use overview::repairs::PendingRepairs;
 pub use repair::{
     accept::{AcceptStep, Acceptance},

@@ -41,4 +41,4 @@ pub use server::{
     FabricService,
     host::{Host, HostConfig, PeerLimits, Startup},
 };
-pub use shared_settings::SharedSettings;
+pub use shared_settings::{SeparationCount, SharedSettings};

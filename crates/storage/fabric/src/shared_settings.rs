@@ -1,12 +1,33 @@
 //! Settings that must be the same on all nodes. A handshake compares fingerprints of their values,
 //! and the caller reports those that differ.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_proto::v1;
+use parking_lot::Mutex;
 
 use crate::wire::auth::CallKey;
+
+/// The name under which a handshake compares the [`SeparationCount`].
+pub(crate) const SEPARATIONS: &str = "separations";
+
+/// How often this process's cluster was separated from a possible original, once that is known. A
+/// process opens no session with a peer that has another count (INV-BACKUP-3). Clones share it.
+#[derive(Clone, Default, Debug)]
+pub struct SeparationCount(Arc<Mutex<Option<u32>>>);
+
+impl SeparationCount {
+    /// Raises the count, which never falls.
+    pub fn raise(&self, count: u32) {
+        let mut known = self.0.lock();
+        *known = Some(count).max(*known);
+    }
+
+    pub(crate) fn get(&self) -> Option<u32> {
+        *self.0.lock()
+    }
+}
 
 /// Settings by their names.
 #[derive(Clone, Default, PartialEq, Eq)]

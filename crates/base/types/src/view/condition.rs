@@ -2,7 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{DestinationView, HealView, NodeWorkerView, QuarantineView, SizesView};
+use super::{
+    BackupView, DestinationView, HealView, NodeWorkerView, QuarantineView, ReplicationPause,
+    SizesView,
+};
 
 /// A node's own condition.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +42,10 @@ pub struct NodeConditionView {
     pub abandoned_uploads: Option<AbandonedUploads>,
     /// The cluster's replication destinations, if this node is the one that watches them.
     pub destinations: Vec<DestinationView>,
+    /// The cluster's unfinished backup, if there is one.
+    pub backup: Option<BackupView>,
+    /// Why this node does not replicate although the cluster has destinations.
+    pub replication_pause: Option<ReplicationPause>,
     /// Why the node sent no report; empty if it sent one.
     pub error: String,
 }

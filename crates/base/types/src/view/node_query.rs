@@ -66,6 +66,8 @@ pub enum NodeQuery {
     LayoutGeneration,
     /// The IDs of the cluster's drives that serve and that it reaches.
     ServingDrives,
+    /// The names of the connected nodes and gateways that do not record changes for a backup.
+    PeersWithoutBackups,
     /// A step of `adminctl drive accept`: any number of [`InspectedDrive`](super::InspectedDrive)s.
     Accept(AcceptNodeCommand),
     /// The time on its clock, in microseconds since 1970. Nodes request this from each other.

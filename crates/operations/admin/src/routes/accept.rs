@@ -10,6 +10,7 @@
 //! | `records`, `objects` | `set`, `empty`, `from` | Makes the drives agree on some registers |
 //! | `close-ranges` | `set`, `empty`, `epoch` | Lets those key ranges count again |
 //! | `buckets` | | Checks the records of all buckets |
+//! | `restored` | | Ends the backup, and separates the cluster from its original |
 //! | `finish` | `set`, `empty` | Starts the checks of the shards, and removes the marks |
 
 use std::{collections::BTreeMap, str::FromStr};
@@ -20,6 +21,7 @@ use holdfast_s3_gateway::admin::{
     AdminRequest,
     error::{AdminResult, invalid, not_implemented},
 };
+use holdfast_services::control::MoveControl;
 use holdfast_types::{
     SetEpoch, SetIndex,
     view::{AcceptNodeCommand, AcceptPlan, AcceptProgress, InspectedDrive, NodeQuery},
@@ -50,6 +52,11 @@ pub(crate) async fn step(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
     let name = request.required("step")?;
     if name == "buckets" {
         return Ok(acceptance.check_buckets().await);
+    }
+    if name == "restored" {
+        let noted = admin.pools()?.control(MoveControl::NoteRestore).await;
+        let error = noted.err().map(|error| error.to_string()).unwrap_or_default();
+        return Ok(AcceptProgress { error, ..AcceptProgress::default() });
     }
     let set = parse(request.required("set")?)?;
     let from = request.parameter("from").map(hex::decode).transpose();

@@ -65,7 +65,14 @@ pub(crate) async fn control(
 
 pub(crate) async fn start_backup(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {
     let limit = Duration::from_secs(super::number(request, "seconds")?);
-    control(admin, request, MoveControl::StartBackup(limit)).await
+    control(admin, request, MoveControl::StartBackup { limit, hold: None }).await
+}
+
+/// This has a route of its own, because an older release would ignore a new parameter.
+pub(crate) async fn hold_writes(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {
+    let limit = Duration::from_secs(super::number(request, "seconds")?);
+    let hold = Some(Duration::from_secs(super::number(request, "hold-seconds")?));
+    control(admin, request, MoveControl::StartBackup { limit, hold }).await
 }
 
 fn options(request: &AdminRequest<'_>) -> AdminResult<CommandOptions> {

@@ -3,6 +3,9 @@
 //! A node with drives writes its new address into the layout itself. The other nodes read it from
 //! the layout register, or from the layout on that node's drives, which they reach at the address
 //! in their volumes. A node with empty disks has no layout, so the other nodes write its address.
+//!
+//! If the volumes name none of the layout's addresses, the drives may be copies whose originals
+//! still run there. The node then forgets those addresses, and never contacts them (INV-BACKUP-3).
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -13,7 +16,7 @@ use holdfast_types::{ClusterLevel, DriveId, NodeIndex};
 
 use crate::{
     cluster::{
-        bootstrap::{NodeSurvey, drives},
+        bootstrap::{NodeSurvey, current_layout_on_drives, drives},
         layout_discovery::{LocalStartup, StartupNode},
         peers::Peers,
     },
@@ -55,6 +58,12 @@ pub async fn enter_own(
                 "start all nodes at their old addresses, and run `adminctl level raise` first",
             ));
         }
+    }
+    if is_elsewhere(layout, named) {
+        tracing::info!("this node moved from {old} to {new}, and all other addresses are new too");
+        return Ok(LayoutDocument::of(layout.without_addresses().with_address(node, new)?));
+    }
+    if layout.nodes.len() > 1 {
         // If this machine also has the old address, the probe reaches this node itself, which
         // reports its new URL.
         let there = StartupNode::Peer(peers.probe(old)).inventory().await;
@@ -65,12 +74,30 @@ pub async fn enter_own(
         if there.is_ok_and(|there| there.url != *new && there.directories.iter().any(has_copy)) {
             return Err(refused(
                 "a node with the same drives still runs there",
-                "never use a copy of a drive; stop one of the two nodes",
+                "never use a copy of a drive beside its original; for a restore drill, name none \
+                 of the original's addresses in the volumes",
             ));
         }
     }
     tracing::info!("this node moved from {old} to {new}");
     Ok(LayoutDocument::of(layout.with_address(node, new)?))
+}
+
+/// The separations that a starting node shows its peers, according to its `own` drives. `None` if
+/// the node takes them from its peers: it has no layout, or it is about to leave the addresses of a
+/// cluster that was never separated, and the others may have left them one by one.
+#[must_use]
+pub fn separations_at_start(own: NodeSurvey, named: &[String]) -> Option<u32> {
+    let layout = current_layout_on_drives(&[own]).ok()??.layout;
+    match (layout.separations(), is_elsewhere(&layout, named)) {
+        (0, true) => None,
+        (count, is_leaving) => Some(count + u32::from(is_leaving)),
+    }
+}
+
+/// Whether the volumes have hosts, and none of them is in the layout.
+fn is_elsewhere(layout: &Layout, named: &[String]) -> bool {
+    !named.is_empty() && named.iter().all(|url| layout.node(url).is_none())
 }
 
 /// Returns the layout in which new nodes in the volumes replace those that the volumes omit. `None`

@@ -6,12 +6,14 @@
 //! | [`layout_discovery`] | surveying the nodes at startup, until there is a layout |
 //! | [`level`], [`node_level`] | raising the cluster level; marking this node's drives with it |
 //! | [`addresses`] | a node that starts at another address |
+//! | [`copies`] | a node that starts on a copy of drives while the original cluster runs |
 //! | [`peers`] | the links to other nodes, by URL |
 //! | [`worker_peers`] | the queries with which nodes choose the one that runs a worker |
 //! | [`nodes`] | the layout's nodes, and whether enough of them are online |
 
 pub mod addresses;
 pub mod bootstrap;
+pub mod copies;
 pub mod layout_discovery;
 pub mod level;
 pub mod node_level;

@@ -70,6 +70,7 @@ impl ClusterNodes {
     /// Updates the addresses and the list of other nodes. `sets` has the node that each drive is on
     /// now, which may be a node of a retired pool.
     pub fn follow(&self, layout: &Layout, sets: &[Vec<NodeIndex>]) {
+        self.peers.follow(layout);
         for (index, link) in self.links.lock().iter() {
             if let Some(spec) = layout.nodes.get(index.get()) {
                 link.switch_to(self.peers.reach(&spec.url));

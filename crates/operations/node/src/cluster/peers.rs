@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use holdfast_fabric::{
     Dialer, LocalNodeInfo, ProgressWitness, RemoteConfig, RemoteNode, wire::auth::CallKey,
 };
-use holdfast_placement::{Scheme, endpoint::authority_of};
+use holdfast_placement::{Layout, Scheme, endpoint::authority_of};
 use holdfast_types::seam::{Clock, Random};
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::watch};
@@ -71,6 +71,11 @@ impl Peers {
             progress: links.progress.clone(),
         };
         Arc::new(RemoteNode::start_with_runtimes(config, &links.other_runtimes))
+    }
+
+    /// Makes new sessions follow the separations of `layout` (INV-BACKUP-3).
+    pub(crate) fn follow(&self, layout: &Layout) {
+        self.links.here.borrow().separations.raise(layout.separations());
     }
 
     /// All links that are connected. Their nodes may come from the layout or only from the

@@ -138,15 +138,22 @@ impl DriveAcceptance {
         // A drive that hangs is reported as out of service.
         let _ = tokio::time::timeout(BUSY_WAIT, idle).await;
         let layout = self.engine.membership.current_layout();
+        let seats = self.drives.seats();
+        // A directory at a new path expects no drive, and stands in for one that is in none.
+        let slots = layout.active_sets().flat_map(|set| &set.drives);
+        let mut missing = slots.filter(|slot| {
+            slot.node == self.me && seats.iter().all(|seat| seat.drive != Some(slot.drive))
+        });
         let own = |(at, seat): (usize, SeatReport)| {
-            let drive = seat.drive.filter(|_| !seat.is_busy)?;
+            let drive = seat.drive.or_else(|| Some(missing.next()?.drive));
+            let drive = drive.filter(|_| !seat.is_busy)?;
             let (last_node, _) = self.incarnations.place_of(&layout, drive)?;
             let (set, _) = layout.slot_of(drive)?;
             let is_only_drive = set.drives.len() == 1;
             let own = OwnDrive { at, is_only_drive, seat, drive, set: set.index.0 };
             (last_node == self.me || own.is_refused()).then_some(own)
         };
-        self.drives.seats().into_iter().enumerate().filter_map(own).collect()
+        seats.iter().cloned().enumerate().filter_map(own).collect()
     }
 
     async fn inspect(&self, own: Vec<OwnDrive>) -> Result<Vec<InspectedDrive>, String> {

@@ -1,5 +1,6 @@
 //! Operators' pool commands. Each is planned on the current layout, and most store a new map.
 
+use holdfast_engine::BackupRequest;
 use holdfast_engine_api::{ObjectStore as _, StoreError};
 use holdfast_macros::dyn_async;
 use holdfast_placement::{
@@ -17,7 +18,7 @@ use holdfast_types::{
 use super::{
     PoolManager,
     abandoning::AbandonCommand,
-    find_pool, invalid, refused, retiring,
+    backup, find_pool, invalid, refused, retiring,
     view::{describe, is_in_progress, plan_view, pools_to_retire},
 };
 
@@ -67,6 +68,12 @@ impl PoolControl for PoolManager {
     }
 
     async fn control(&self, control: MoveControl) -> Result<String, StoreError> {
+        // A cluster of a lower level has no backups, and its layout cannot record a separation.
+        if control == MoveControl::NoteRestore
+            && self.engine.read_level().await? < ClusterLevel::POOLS
+        {
+            return Ok(String::new());
+        }
         let layout = self.read_layout().await?;
         let moves = &self.engine.moves;
         Ok(match control {
@@ -87,8 +94,18 @@ impl PoolControl for PoolManager {
                 }
                 moves.accept_loss().await?
             }
-            MoveControl::StartBackup(limit) => moves.start_backup(limit).await?,
-            MoveControl::FinishBackup => moves.finish_backup().await?,
+            MoveControl::StartBackup { limit, hold } => {
+                let obstacle = backup::find_obstacle(self).await;
+                moves.start_backup(BackupRequest { limit, hold, obstacle }).await?
+            }
+            MoveControl::FinishBackup => {
+                moves.finish_backup(backup::find_obstacle(self).await).await?
+            }
+            MoveControl::NoteRestore => backup::note_restore(self).await?,
+            MoveControl::ResumeReplication => {
+                self.engine.restore().resume_replication().await?;
+                "replication is resumed".to_owned()
+            }
             MoveControl::Discard(name) => self.discard(&layout, find_pool(&layout, &name)?).await?,
         })
     }

@@ -9,11 +9,13 @@
 //! | `adding` | checking, formatting and activating a new pool |
 //! | `retiring` | checking that the other nodes can do without an emptied pool |
 //! | `abandoning` | giving up a pool or a set that is gone for good |
+//! | `backup` | the steps of a backup and a restore that concern all nodes |
 //! | [`upkeep`] | following the layout, and finishing what commands began |
 //! | [`view`] | the pools and the move as operators see them |
 
 mod abandoning;
 mod adding;
+mod backup;
 mod commands;
 mod retiring;
 pub mod upkeep;

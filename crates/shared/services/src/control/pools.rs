@@ -1,5 +1,7 @@
 //! [`PoolControl`]: adding, emptying and rebalancing pools.
 
+use std::time::Duration;
+
 use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_types::{
@@ -43,10 +45,19 @@ pub enum MoveControl {
     AcceptLoss,
     /// Retires an emptied pool although its final scan found keys.
     Discard(String),
-    /// Pauses moves and re-encoding for a backup, for at most this long.
-    StartBackup(std::time::Duration),
-    /// Ends that pause.
+    /// Starts or extends a backup.
+    StartBackup {
+        /// The backup ends by itself after this time.
+        limit: Duration,
+        /// How long writes are held at most.
+        hold: Option<Duration>,
+    },
+    /// Ends the backup, and fails unless its copies are of one moment.
     FinishBackup,
+    /// Ends the backup in a restored cluster, and separates that cluster from its original.
+    NoteRestore,
+    /// Lets a restored cluster replicate again.
+    ResumeReplication,
 }
 
 /// The pools of a cluster. The node implements it, because it formats drives on other nodes.

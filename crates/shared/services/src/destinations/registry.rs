@@ -53,7 +53,7 @@ impl DestinationRegistry {
             rules_changed: Notify::new(),
             users,
             random: config.random.clone(),
-            connector: config.connector.clone().with_guard(config.outbound.clone()),
+            connector: config.destination_connector.clone().with_guard(config.outbound.clone()),
             opened: RwLock::default(),
             document: EncryptedEntries::new(DOCUMENT, store.clone(), config.clock.clone()),
             store,

@@ -224,7 +224,8 @@ impl Buckets {
                     if let Some(ownership) = &born_as {
                         record = record.owned_as(ownership);
                     }
-                    let draft = Draft { kind, ..Draft::record(operation, record.to_bytes()) };
+                    let draft = Draft::record(operation, record.to_bytes());
+                    let draft = Draft { kind, creates_bucket: born_as.is_some(), ..draft };
                     DraftDecision::Write(draft, BucketReply::Replaced)
                 }
                 ReplacementDecision::AlreadyApplied => DraftDecision::Keep(BucketReply::Replaced),

@@ -1,25 +1,33 @@
-//! Pauses moves and re-encoding while the drives are copied (INV-BACKUP-1).
+//! Starts and finishes a backup.
 //!
-//! Both replace the shards of an object that no client has changed. If that happens between the
-//! copies of two nodes, the backup can have too few shards of either encoding.
+//! Moves and re-encoding pause meanwhile (INV-BACKUP-1), because both replace the shards of an
+//! object that no client has changed. If that happens between the copies of two nodes, the backup
+//! can have too few shards of either encoding. Clients' changes do the same harm, so they are held
+//! or recorded in each set (INV-BACKUP-2), and a recorded one keeps the backup from being accepted.
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use futures::future::{join_all, try_join_all};
 use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
-use holdfast_types::{ClusterLevel, limits};
+use holdfast_types::{ClusterLevel, limits, view::BackupView};
 
 use crate::{
     bucket::{
         backup::{CHECK_EVERY, is_in_progress},
         move_document::{MoveDocument, edit_progress, read_progress},
     },
+    set::{
+        Set,
+        backup_gate::{BackupRecord, HOLD_MAX},
+        membership::SetMembership,
+    },
     task,
 };
 
-use super::Moves;
+use super::{Moves, restore::RestoreState};
 
-/// The time for all nodes to notice a backup, and to finish the commits that they have begun.
+/// The time for all nodes to notice a backup, and to finish the writes that they have begun.
 const NOTICE: Duration = Duration::from_secs(3);
 
 /// The longest wait for movers to pause, after [`NOTICE`]. It is shorter than the timeout of
@@ -29,62 +37,207 @@ const MOVERS_WAIT: Duration = Duration::from_secs(20);
 /// The longest time limit of a backup, so that a forgotten one cannot block a decommission forever.
 const LIMIT_MAX: Duration = Duration::from_secs(90 * 24 * 3600);
 
+/// The attempts at each step in a set, which can conflict with writers and membership changes.
+const ATTEMPTS_MAX: u32 = 3;
+
+/// The parameters of `adminctl backup start`.
+#[derive(Clone, Debug)]
+pub struct BackupRequest {
+    /// The backup ends by itself after this time.
+    pub limit: Duration,
+    /// How long writes are held at most.
+    pub hold: Option<Duration>,
+    /// The reason why some process would neither hold its writes nor record them.
+    pub obstacle: Option<String>,
+}
+
+impl BackupRequest {
+    fn check(&self) -> Result<(), StoreError> {
+        let message = match (self.hold, &self.obstacle) {
+            _ if self.limit.is_zero() || self.limit > LIMIT_MAX => {
+                "the time limit of a backup must be from 1 second to 90 days".to_owned()
+            }
+            (Some(hold), _) if hold.is_zero() || hold > HOLD_MAX.min(self.limit) => {
+                "a hold must last from 1 second to 5 minutes, and not exceed the limit".to_owned()
+            }
+            (Some(_), Some(obstacle)) => format!("cannot hold writes: {obstacle}"),
+            _ => return Ok(()),
+        };
+        Err(StoreError::InvalidArgument { message })
+    }
+}
+
 impl Moves {
-    /// Starts a backup that ends by itself after `limit`, or extends the current one. Returns one
-    /// line for the operator once nothing rewrites objects any more.
+    /// Starts a backup, or extends the current one. Returns a message for the operator once nothing
+    /// rewrites objects any more, and all writes are held or recorded.
     ///
     /// # Errors
-    /// When the registry's set has no write quorum, a mover has not paused yet, or the current
-    /// backup has reached its limit. In the last case, that backup is also ended.
+    /// When a set has no write quorum, a mover has not paused yet, or the current backup has
+    /// reached its limit. In the last case, that backup is also ended.
     #[dyn_async]
-    pub async fn start_backup(&self, limit: Duration) -> Result<String, StoreError> {
-        if limit.is_zero() || limit > LIMIT_MAX {
-            let message = "the time limit of a backup must be from 1 second to 90 days".to_owned();
-            return Err(StoreError::InvalidArgument { message });
-        }
+    pub async fn start_backup(&self, request: BackupRequest) -> Result<String, StoreError> {
+        request.check()?;
         self.sets.require_level(ClusterLevel::INTEGRITY, "`adminctl backup`").await?;
-        // Nodes whose clocks are ahead must not resume before the limit.
-        let until =
-            self.sets.now_micros() + limit.as_micros() as u64 + limits::CLOCK_SKEW_MICROS_MAX;
         let earlier = read_progress(&self.buckets).await?;
+        let is_new = earlier.backup_until_micros == 0;
         let latest_clock = self.sets.now_micros() + limits::CLOCK_SKEW_MICROS_MAX;
-        if earlier.backup_until_micros > 0 && !earlier.is_backing_up(latest_clock) {
+        if !is_new && !earlier.is_backing_up(latest_clock) {
             // The earlier backup has lapsed. Extending it would make its copies look consistent, so
             // end it with an error.
-            return self.finish_backup().await;
+            return self.finish_backup(None).await;
         }
+        RestoreState(self).take_restore_notice().await?;
+        let started = self.begin_copying(&request, is_new).await;
+        if started.is_err() && request.hold.is_some() {
+            let release = |record: &mut BackupRecord| {
+                if is_new || !record.is_copying {
+                    record.hold_until_micros = 0;
+                }
+            };
+            // If this fails too, the hold ends by itself.
+            let _ = self.edit_records(&release).await;
+        }
+        let until = show_time(started? - limits::CLOCK_SKEW_MICROS_MAX);
+        let view = self.backup().await?.unwrap_or_default();
+        let next = match view.hold_seconds_left {
+            _ if !view.refusal.is_empty() => {
+                format!("the copies will not be accepted, because {}", view.refusal)
+            }
+            Some(seconds) => format!(
+                "writes are held for {seconds} s; take the snapshots now, and then run `adminctl \
+                 backup finish`"
+            ),
+            None if request.hold.is_some() => {
+                let message = "the hold ended before all drives had confirmed it; run `adminctl \
+                     backup finish`, check `adminctl status`, and start again with a longer hold";
+                return Err(StoreError::InvalidRequest { message: message.to_owned() });
+            }
+            None => "copy the drives, and then run `adminctl backup finish`".to_owned(),
+        };
+        Ok(format!("moves and re-encoding are paused until {until}; {next}"))
+    }
+
+    /// Takes the steps of a start, and returns the stored time limit.
+    async fn begin_copying(
+        &self,
+        request: &BackupRequest,
+        is_new: bool,
+    ) -> Result<u64, StoreError> {
+        let now = self.sets.now_micros();
+        // Nodes whose clocks are ahead must not resume before the limit.
+        let until = now + request.limit.as_micros() as u64 + limits::CLOCK_SKEW_MICROS_MAX;
+        let hold_from = |from: u64| request.hold.map_or(0, |hold| from + hold.as_micros() as u64);
+        // 1. New requests wait for a hold, and writes in flight finish.
+        let announce = |record: &mut BackupRecord| {
+            if is_new || record.started_micros == 0 {
+                let refusal = if is_new { "" } else { UNRECORDED };
+                *record = BackupRecord::default();
+                record.started_micros = now;
+                refusal.clone_into(&mut record.refusal);
+            }
+            record.until_micros = record.until_micros.max(until);
+            let hold_until = hold_from(now + NOTICE.as_micros() as u64);
+            record.hold_until_micros = record.hold_until_micros.max(hold_until);
+        };
+        self.edit_records(&announce).await?;
         let extend = |progress: &mut MoveDocument| {
             progress.backup_until_micros = progress.backup_until_micros.max(until);
         };
         let until = edit_progress(&self.buckets, extend).await?.backup_until_micros;
+        self.fence().await?;
         tokio::time::sleep(NOTICE).await;
         self.wait_for_movers().await?;
-        let until = show_time(until - limits::CLOCK_SKEW_MICROS_MAX);
-        Ok(format!(
-            "moves and re-encoding are paused until {until}; copy the drives, and then run \
-             `adminctl backup finish`"
-        ))
+        // 2. Every write that has not been chosen yet is held or recorded.
+        let hold_until = hold_from(self.sets.now_micros());
+        let losses = self.sets.losses();
+        let begin = |record: &mut BackupRecord| {
+            if !record.is_copying {
+                record.losses = losses;
+            }
+            record.is_copying = true;
+            record.hold_until_micros = record.hold_until_micros.max(hold_until);
+            if let Some(obstacle) = &request.obstacle {
+                record.refusal.clone_from(obstacle);
+            }
+        };
+        self.edit_records(&begin).await?;
+        self.fence().await?;
+        Ok(until)
     }
 
-    /// Resumes moves and re-encoding. Returns one line for the operator.
+    /// Ends the backup and its hold. `obstacle` is as in [`BackupRequest`]. Returns one line for
+    /// the operator.
     ///
     /// # Errors
-    /// When no backup was started or its time limit has passed, so the copies may be incomplete.
+    /// When the copies may not be of one moment. When a set cannot be reached, the backup stays
+    /// unfinished, and only its hold is lifted.
     #[dyn_async]
-    pub async fn finish_backup(&self) -> Result<String, StoreError> {
-        let until = read_progress(&self.buckets).await?.backup_until_micros;
-        let now = self.sets.now_micros();
-        edit_progress(&self.buckets, |progress| progress.backup_until_micros = 0).await?;
-        let cause = match until.saturating_sub(limits::CLOCK_SKEW_MICROS_MAX) {
-            0 => "no backup is in progress".to_owned(),
-            limit if now < limit => return Ok("the backup is finished".to_owned()),
-            limit => format!("the last backup reached its time limit at {}", show_time(limit)),
+    pub async fn finish_backup(&self, obstacle: Option<String>) -> Result<String, StoreError> {
+        let view = match self.backup().await {
+            Ok(view) => view,
+            Err(error) => {
+                // Writers continue, and record that they did.
+                let release = |record: &mut BackupRecord| {
+                    record.hold_until_micros = record.hold_until_micros.min(1);
+                };
+                let _ = self.edit_records(&release).await;
+                return Err(error);
+            }
+        };
+        self.end_backup().await?;
+        let cause = match view {
+            None if RestoreState(self).take_restore_notice().await? => {
+                return Ok("the cluster was restored, which has ended its backup".to_owned());
+            }
+            None => "no backup is in progress".to_owned(),
+            Some(view) if !view.refusal.is_empty() => view.refusal,
+            Some(_) => match obstacle {
+                Some(obstacle) => obstacle,
+                None => return Ok("the backup is finished".to_owned()),
+            },
         };
         let message = format!(
-            "{cause}, so objects may have been rewritten between the copies; run `adminctl backup \
-             start --limit DURATION`, and copy all drives again"
+            "{cause}, so the copies may lack objects and are not accepted; take snapshots of all \
+             drives during `adminctl backup start --hold DURATION`, or start again and copy all \
+             drives while nothing is deleted or overwritten"
         );
         Err(StoreError::InvalidRequest { message })
+    }
+
+    /// Resumes writes, moves and re-encoding.
+    pub(super) async fn end_backup(&self) -> Result<(), StoreError> {
+        self.edit_records(&|record| *record = BackupRecord::default()).await?;
+        edit_progress(&self.buckets, |progress| progress.backup_until_micros = 0).await.map(drop)
+    }
+
+    /// The backup that was started and has not been finished.
+    ///
+    /// # Errors
+    /// When a set has no read quorum.
+    #[dyn_async]
+    pub async fn backup(&self) -> Result<Option<BackupView>, StoreError> {
+        let until = read_progress(&self.buckets).await?.backup_until_micros;
+        if until == 0 {
+            return Ok(None);
+        }
+        let records = try_join_all(self.sets.all().iter().map(BackupRecord::read)).await?;
+        let limit = until.saturating_sub(limits::CLOCK_SKEW_MICROS_MAX);
+        Ok(Some(evaluate(&records, limit, self.sets.losses(), self.sets.now_micros())))
+    }
+
+    /// Changes the record of every set. One set's failure does not keep the others from changing.
+    async fn edit_records(
+        &self,
+        change: &(dyn Fn(&mut BackupRecord) + Sync),
+    ) -> Result<(), StoreError> {
+        let edit = |set| retried(move || BackupRecord::update(set, change));
+        join_all(self.sets.all().iter().map(edit)).await.into_iter().collect()
+    }
+
+    /// Makes every process read the records again before its next write.
+    async fn fence(&self) -> Result<(), StoreError> {
+        let sets = self.sets.all();
+        try_join_all(sets.iter().map(|set| retried(move || fence(set)))).await.map(drop)
     }
 
     /// Whether a backup is in progress.
@@ -115,6 +268,48 @@ impl Moves {
             tokio::time::sleep(CHECK_EVERY).await;
         }
     }
+}
+
+/// The refusal for a set whose record was missing for some of the time.
+const UNRECORDED: &str = "changes were not recorded for the whole time, because the backup was \
+     started by an older release, its start failed, or a pool was added";
+
+/// The state of a backup with these records and this time limit, in a cluster with `losses`.
+fn evaluate(records: &[BackupRecord], limit: u64, losses: usize, now: u64) -> BackupView {
+    let refusal = |record: &BackupRecord| match record {
+        _ if !record.refusal.is_empty() => Some(record.refusal.clone()),
+        _ if !record.is_copying || record.until_micros < limit => Some(UNRECORDED.to_owned()),
+        _ if record.losses != losses => Some("data was given up during the backup".to_owned()),
+        _ => None,
+    };
+    let lapsed = || format!("the last backup reached its time limit at {}", show_time(limit));
+    let hold_left = records.iter().filter_map(|record| record.hold_left(now)).max();
+    BackupView {
+        seconds_left: limit.checked_sub(now).map(|micros| micros / 1_000_000),
+        hold_seconds_left: hold_left.map(|left| left.as_secs()),
+        refusal: if now < limit {
+            records.iter().find_map(refusal).unwrap_or_default()
+        } else {
+            lapsed()
+        },
+    }
+}
+
+async fn fence(set: &Set) -> Result<(), StoreError> {
+    SetMembership(set).fence().await
+}
+
+/// Runs a step in a set, and again if it lost against another writer.
+async fn retried<F: Future<Output = Result<(), StoreError>>>(
+    step: impl Fn() -> F,
+) -> Result<(), StoreError> {
+    for _ in 1..ATTEMPTS_MAX {
+        match step().await {
+            Err(StoreError::ConditionalConflict | StoreError::SetChanged { .. }) => {}
+            outcome => return outcome,
+        }
+    }
+    step().await
 }
 
 fn show_time(micros: u64) -> String {

@@ -14,7 +14,8 @@
 //! |---|---|
 //! | this one | the operator's commands, and each node's rounds over the buckets |
 //! | `workers` | the background workers that run those rounds and measure free space |
-//! | `backup` | the pause of moves and re-encoding while the drives are copied |
+//! | `backup` | starting a backup, and deciding whether its copies are of one moment |
+//! | `restore` | ending the backup in a restored cluster, and pausing its replication |
 //! | `claim` | a mover's lease and counters, and the commands that it receives |
 //! | `subject` | what is moved: a bucket, or the registry |
 //! | `mover` | the steps of a window |
@@ -48,6 +49,7 @@ mod pace;
 mod pass;
 mod plan;
 mod proof;
+pub(crate) mod restore;
 mod sharing;
 pub(crate) mod space;
 mod subject;
@@ -86,6 +88,7 @@ use crate::{
     set::sets::Sets,
 };
 
+pub use self::backup::BackupRequest;
 use self::{
     claim::MoveLease, headroom::Headroom, mover::Mover, pace::MovePace, subject::MoveSubject,
 };
@@ -119,6 +122,8 @@ pub struct Moves {
     /// The newest goal that is known to be reached.
     reached: AtomicU32,
     moving_registry: Mutex<()>,
+    /// The wall time at which this process started.
+    started_micros: u64,
 }
 
 impl Moves {
@@ -127,6 +132,7 @@ impl Moves {
         let bodies = (knobs.body_bytes_max / BUFFER_BYTES_PER_BODY).min(knobs.rebuilt_at_once / 2);
         let bodies = bodies.clamp(LARGE_BODIES_MIN, LARGE_BODIES_MAX);
         Self {
+            started_micros: uploads.sets.now_micros(),
             sets: uploads.sets.clone(),
             buckets: uploads.buckets.clone(),
             pace: MovePace::new(uploads.sets.seams.clock.clone()),

@@ -23,6 +23,7 @@ use crate::{
     body::admission::Admission,
     bucket::{Buckets, usage_of_all},
     multipart::Uploads,
+    set::backup_gate::BackupGate,
 };
 
 use super::{
@@ -89,6 +90,14 @@ impl ObjectStore for Store {
 
     fn losses(&self) -> usize {
         self.objects.sets.losses()
+    }
+
+    async fn wait_until_writes_resume(&self) {
+        // Every process reads the registry regularly, and so learns of a hold there first.
+        let sets = &self.objects.sets;
+        if let Ok(set) = sets.at(sets.registry_index()) {
+            BackupGate(set).wait_until_writes_resume().await;
+        }
     }
 
     async fn require_level(

@@ -51,6 +51,7 @@ use crate::{
 
 use super::{
     Set,
+    backup_gate::{BackupGate, GatedWrite},
     coordinator_state::{BallotState, DriveFailures, ReadState, RoundState},
     copy_batch::BatchedWrite,
     draft::WriteClient,
@@ -86,6 +87,8 @@ pub(crate) struct QuorumCoordinator<M: Machine> {
     pub(super) batched: Option<Box<BatchedWrite>>,
     /// The operation whose event this coordinator has stored.
     pub(super) event_stored: Option<OperationId>,
+    /// During a backup: whether the writer's own entry replaces something, once that is known.
+    pub(super) replaces: Option<bool>,
 }
 
 impl<M: Machine> QuorumCoordinator<M> {
@@ -102,6 +105,7 @@ impl<M: Machine> QuorumCoordinator<M> {
             staged: None,
             batched: None,
             event_stored: None,
+            replaces: None,
         }
     }
 
@@ -296,6 +300,9 @@ impl<M: Machine> QuorumCoordinator<M> {
         if let Some(reply) = self.follow_bucket(&commands).await {
             return self.rounds.reply_unsent(&commands, &reply);
         }
+        if BackupGate(&self.set).applies(&self.route.key, self.ballots.epoch) {
+            Box::pin(self.pass_backup_gate(&commands)).await;
+        }
         if let Some(client) = self.recording_client() {
             Box::pin(self.record_destination(client, &commands)).await;
         }
@@ -339,6 +346,27 @@ impl<M: Machine> QuorumCoordinator<M> {
         self.bucket.decided(Ok(current));
         self.machine.withdraw();
         commands.first()?.1.refusal_of_accept()
+    }
+
+    /// Waits until a backup allows the writer's own entry to be sent (INV-BACKUP-2). If that fails,
+    /// nothing is sent.
+    async fn pass_backup_gate(&mut self, commands: &[(u8, Command)]) {
+        let Some((_, Command::Accept { version, entry, .. })) = commands.first() else { return };
+        let Some(staged) = self.staged.clone().filter(|it| it.draft.operation == entry.operation)
+        else {
+            return;
+        };
+        let write = GatedWrite {
+            scope: self.bucket.stamp(),
+            epoch: self.ballots.epoch,
+            key: &self.route.key,
+            version: *version,
+            draft: &staged.draft,
+            replaces: &mut self.replaces,
+        };
+        if let Err(error) = BackupGate(&self.set).pass(write).await {
+            self.bucket.decided(Err(error));
+        }
     }
 
     fn recording_client(&self) -> Option<Arc<dyn WriteClient>> {

@@ -42,6 +42,8 @@ pub(crate) struct Draft {
     pub(crate) client: Option<Arc<dyn WriteClient>>,
     /// Whether the draft is a revision of the register's current version, and so keeps its order.
     pub(crate) is_revision: bool,
+    /// Whether the write is a step in the creation of a bucket, which spoils no backup.
+    pub(crate) creates_bucket: bool,
     /// Whether the write may override a retention in governance mode.
     pub(crate) bypass_governance: bool,
     /// The order of a replica of the version `null`, for a conditional write.
@@ -125,6 +127,7 @@ impl Draft {
             guard: None,
             client: None,
             is_revision: false,
+            creates_bucket: false,
             bypass_governance: false,
             replica_order: None,
         }

@@ -113,6 +113,11 @@ impl SetMembership<'_> {
         Ok(self.change_beside(&change, Some(slot)).await?.0)
     }
 
+    /// Raises the set's epoch. From then on, no write under an earlier epoch can be chosen.
+    pub(crate) async fn fence(&self) -> Result<(), StoreError> {
+        self.change(&|known| Ok(known.renewed())).await.map(drop)
+    }
+
     /// Raises the set's epoch for `adminctl drive accept`. If the set's register cannot be written
     /// because it is in a lost key range, the new membership is decided by the drives adopting it.
     pub(crate) async fn renew_after_loss(

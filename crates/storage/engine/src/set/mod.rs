@@ -19,6 +19,7 @@
 //! | `thin` | encoding a thin version again before a client sees it |
 //! | `notes` | the notes that drafts get for notifications and replication |
 //! | `owed` | storing the event of an entry before it is settled |
+//! | `backup_gate` | holding writes for a backup, and recording changes during one |
 //! | `census` | counting the shards of a version on all drives |
 //! | `sets` | all sets of a layout |
 //! | `registry` | the set of the buckets' records and the cluster's documents |
@@ -31,6 +32,7 @@
 //! | `key_locks` | serializing this process's writers of one key |
 
 pub(crate) mod actor;
+pub(crate) mod backup_gate;
 pub(crate) mod census;
 pub(crate) mod coordinator;
 mod coordinator_state;
@@ -90,6 +92,7 @@ use self::{
         DeleteBatcher, SetActor,
         repairs::{RepairJob, ScheduleRepair},
     },
+    backup_gate::BackupGateState,
     copy_batch::CopyBatches,
     draft::{Draft, DraftDecision, ScanResult},
     key_locks::KeyLocks,
@@ -131,6 +134,7 @@ struct Coordination {
     thin_locks: KeyLocks,
     copies: CopyBatches,
     recorder: RecorderSlot,
+    backup: BackupGateState,
 }
 
 impl Set {
@@ -147,8 +151,16 @@ impl Set {
         let locks = KeyLocks::default();
         let thin_locks = KeyLocks::default();
         let copies = CopyBatches::default();
-        let coordination =
-            Arc::new(Coordination { ballots, actor, deletes, locks, thin_locks, copies, recorder });
+        let coordination = Arc::new(Coordination {
+            ballots,
+            actor,
+            deletes,
+            locks,
+            thin_locks,
+            copies,
+            recorder,
+            backup: BackupGateState::default(),
+        });
         let bodies = Bodies {
             drives: drives.clone(),
             admission,

@@ -19,6 +19,7 @@ use crate::{body::hashed::hashed, drives::read_query::ReadQuery, task};
 
 use super::{
     Set,
+    backup_gate::BackupGate,
     draft::{Draft, DraftDecision, FixedStamp},
     owed::ensure_event,
     read::FoundValue,
@@ -72,6 +73,10 @@ impl<'a> ThinVersion<'a> {
 
     async fn run(self) -> Result<(), StoreError> {
         let Self { set, scope, key, version, .. } = self;
+        // A reader must not wait for the end of a backup's hold.
+        if BackupGate(set).holds_writes().await? {
+            return Ok(());
+        }
         let drives = &set.drives;
         let end = task::after(WRITER_TIME);
         let lock = set.coordination.thin_locks.take(key, drives.knobs.call).await;

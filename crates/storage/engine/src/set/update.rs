@@ -20,6 +20,7 @@ use crate::{
 
 use super::{
     Set,
+    backup_gate::BackupGate,
     coordinator::{Pause, QuorumCoordinator},
     copy_batch::BatchedWrite,
     draft::{Draft, DraftDecision, Original},
@@ -83,6 +84,7 @@ impl Updating<'_, IndexedDecider<'_>> {
         // Wait for drives before taking the lock, so that this does not block the key's other
         // writers.
         drives.writable().await?;
+        BackupGate(self.set).wait_before_write(self.key).await;
         let _lock = if self.is_batched() {
             None
         } else {
@@ -261,7 +263,9 @@ impl Updating<'_, IndexedDecider<'_>> {
                     seen = drives.seen(route);
                     let (entry, own) = (staged.entry(Ballot::ZERO), staged.own(seen.up));
                     let machine = coordinator.machine.clone().again(seen, entry, own);
+                    let replaces = coordinator.replaces;
                     coordinator = coordinate(drafts.scope, machine, false);
+                    coordinator.replaces = replaces;
                     coordinator.stage(staged, attempt < WRITE_ATTEMPTS_MAX);
                     step = coordinator.machine.start();
                     continue;

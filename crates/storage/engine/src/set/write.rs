@@ -33,6 +33,7 @@ use crate::{
 
 use super::{
     Set,
+    backup_gate::BackupGate,
     coordinator::{Pause, QuorumCoordinator},
     draft::Draft,
     explain::{UnknownCause, after_overtaken},
@@ -107,6 +108,8 @@ pub(super) struct Writing<'a> {
     /// An attempt that begins after this time is the last. It is set after the first wait for the
     /// key's lock.
     end: Option<Instant>,
+    /// Passed on from one attempt's coordinator to the next.
+    replaces: Option<bool>,
 }
 
 impl<'a> Writing<'a> {
@@ -126,6 +129,7 @@ impl<'a> Writing<'a> {
             was_overtaken: false,
             set_changes: 0,
             end: None,
+            replaces: None,
         }
     }
 
@@ -160,11 +164,21 @@ impl<'a> Writing<'a> {
         Ok(renewed.draft)
     }
 
+    /// Waits out a backup's hold, which does not count as time spent on retries.
+    async fn wait_for_backup(&mut self) {
+        let time_left = self.end.map(task::until);
+        BackupGate(self.set).wait_before_write(&self.route.key).await;
+        self.end = time_left.map(task::after);
+    }
+
     fn drives(&self) -> &'a Arc<SetDrives> {
         &self.set.drives
     }
 
     async fn attempt(&mut self, draft: Draft, last: bool) -> Result<AttemptOutcome, StoreError> {
+        if self.unknown.is_none() {
+            self.wait_for_backup().await;
+        }
         let unknown = self.unknown.take();
         if let Err(below) = self.drives().writable().await {
             return Err(unknown.map_or(below, |unknown| unknown.error));
@@ -189,6 +203,7 @@ impl<'a> Writing<'a> {
         let coordinator = QuorumCoordinator::new(self.set, self.scope, self.route, machine);
         let coordinator = coordinator.staged(staged.clone());
         let mut coordinator = if last { coordinator } else { coordinator.skipping_stuck_drives() };
+        coordinator.replaces = self.replaces;
         let first = coordinator.machine.start();
         let event = expect_event(self.set, &self.route.key, &staged.draft.metadata);
         let Pause::Done(outcome) = coordinator.run(first).await else {
@@ -199,6 +214,7 @@ impl<'a> Writing<'a> {
             Ok(_) if !last && coordinator.needs_more_parity() => Err(coordinator.lack_of_parity()),
             outcome => outcome,
         };
+        self.replaces = coordinator.replaces;
         let written = match outcome {
             Ok(written) => written,
             Err(failure) => {

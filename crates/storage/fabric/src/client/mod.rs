@@ -39,12 +39,12 @@ use crate::{
     },
     progress_witness::ProgressWitness,
     settings,
-    shared_settings::SharedSettings,
+    shared_settings::{SEPARATIONS, SeparationCount, SharedSettings},
     wire::{self, auth::CallKey, fault::CallFault},
 };
 
 /// The facts about this process that it sends in handshakes.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub struct LocalNodeInfo {
     /// Its name, for logs and error messages.
     pub name: String,
@@ -57,6 +57,17 @@ pub struct LocalNodeInfo {
     pub level: SharedLevel,
     /// Settings that must be the same on all nodes. Peers get fingerprints of their values.
     pub settings: SharedSettings,
+    /// Tells a restored cluster from its original.
+    pub separations: SeparationCount,
+}
+
+impl LocalNodeInfo {
+    /// Everything that a handshake compares by fingerprints.
+    pub(crate) fn compared(&self) -> SharedSettings {
+        let mut compared = self.settings.clone();
+        compared.0.extend(self.separations.get().map(|count| (SEPARATIONS, count.to_string())));
+        compared
+    }
 }
 
 /// The address of a node, and everything that is needed to connect to it.

@@ -11,7 +11,7 @@ use holdfast_proto::{
     PROTOCOL_MAX, PROTOCOL_MIN, protocol_of_level,
     v1::{self, control_client::ControlClient, startup_client::StartupClient},
 };
-use holdfast_types::{ClusterId, ErrorClass};
+use holdfast_types::{ClusterId, ErrorClass, node_url::UNKNOWN_HOST_SUFFIX};
 use tokio::sync::watch;
 use tonic::{
     Status,
@@ -20,6 +20,7 @@ use tonic::{
 
 use crate::{
     RemoteConfig, settings,
+    shared_settings::SEPARATIONS,
     wire::{
         auth::check_clock,
         fault::{CallFault, refusal, too_old},
@@ -220,6 +221,10 @@ async fn shake_hands(
     channel: Channel,
     config: &Arc<RemoteConfig>,
 ) -> Result<(PeerInfo, CallSigner), Status> {
+    if config.url.ends_with(UNKNOWN_HOST_SUFFIX) {
+        let why = "it has not started at its new address yet";
+        return Err(refusal(ErrorClass::Unavailable, why));
+    }
     let nonce = config.random.next_u128().to_be_bytes();
     let here = config.here.borrow().clone();
     let cluster =
@@ -231,7 +236,7 @@ async fn shake_hands(
         layout_generation: here.layout_generation,
         wall_micros: config.clock.wall_micros(),
         nonce: Bytes::copy_from_slice(&nonce),
-        name: here.name,
+        name: here.name.clone(),
     };
     let opener = CallSigner::new(config.key.clone(), 0, 0, config.clone());
     let channel = SignedChannel::new(channel, opener);
@@ -245,6 +250,13 @@ async fn shake_hands(
         return Err(too_old(&config.url, reply.protocol));
     }
     check_clock(config.clock.wall_micros(), reply.wall_micros)?;
+    let unlike = here.compared().differing_settings(&config.key, &reply.settings);
+    if unlike.contains(&SEPARATIONS) {
+        let why = "one of the two nodes belongs to a restored or moved copy of the cluster, and \
+             the other to the original; correct the volumes, or give the node that is to change \
+             sides empty disks";
+        return Err(refusal(ErrorClass::Denied, why));
+    }
     let known = |bytes: &[u8], field| {
         holdfast_proto::value::read_id(bytes, field)
             .map_err(|error| crate::wire::fault::malformed(&error))
@@ -262,7 +274,7 @@ async fn shake_hands(
         cluster,
         layout_generation: reply.layout_generation,
         serving: reply.serving,
-        unlike: here.settings.differing_settings(&config.key, &reply.settings),
+        unlike,
     };
     Ok((peer, signer))
 }

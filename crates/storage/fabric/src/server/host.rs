@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use holdfast_drive_api::{DriveError, node::Node};
 use holdfast_macros::dyn_async;
-use holdfast_proto::{PROTOCOL_MAX, PROTOCOL_MIN, protocol_of_level, v1, value};
+use holdfast_proto::{PROTOCOL_BACKUPS, PROTOCOL_MAX, PROTOCOL_MIN, protocol_of_level, v1, value};
 use holdfast_types::{
     ClusterId, ClusterLevel, ErrorClass, SharedLevel,
     seam::{Clock, Random},
@@ -191,11 +191,18 @@ impl Host {
     /// Those of [`Startup::mark_level`].
     pub async fn level(&self, request: v1::LevelRequest) -> Result<v1::LevelReply, DriveError> {
         self.config.startup.mark_level(&request).await?;
+        let newest = protocol_of_level(ClusterLevel::NEWEST);
         Ok(v1::LevelReply {
             level: self.level.get().0.into(),
             newest: ClusterLevel::NEWEST.0.into(),
-            older_peers: self.sessions.lock().connected_below(PROTOCOL_MAX),
+            older_peers: self.sessions.lock().connected_below(newest),
         })
+    }
+
+    /// The names of the connected peers that do not record their changes during a backup.
+    #[must_use]
+    pub fn peers_without_backups(&self) -> Vec<String> {
+        self.sessions.lock().connected_below(PROTOCOL_BACKUPS)
     }
 
     /// Refuses a peer whose build is too old for the cluster level (INV-LEVEL-2).
@@ -350,10 +357,10 @@ impl Host {
             wall_micros: now,
             session: value::id(session.to_be_bytes()),
             nonce: value::id(answer),
+            settings: here.compared().fingerprints(&self.config.key),
             name: here.name,
             serving: self.node.get().is_some(),
             proof: Bytes::copy_from_slice(&self.config.key.proof(&nonce, &answer)),
-            settings: here.settings.fingerprints(&self.config.key),
         })
     }
 }

@@ -15,6 +15,10 @@ use crate::{
     volumes::PoolSpec,
 };
 
+/// A separation raises the epochs of all addresses to the next multiple of this. Older releases
+/// keep such an epoch, whereas they would reject a layout with a new field.
+const EPOCHS_PER_SEPARATION: u32 = 1 << 16;
+
 impl Layout {
     /// The next generation, with one more pool that is joining. Drives without a host are on the
     /// first node.
@@ -142,6 +146,32 @@ impl Layout {
         let spec = &mut next.nodes[node.get()];
         *spec = NodeSpec { url: url.to_owned(), epoch: spec.epoch.saturating_add(1) };
         next.checked()
+    }
+
+    /// How often the cluster was separated from a possible original: by a restore, or by a move of
+    /// all its addresses. Nodes with different counts refuse each other (INV-BACKUP-3).
+    #[must_use]
+    pub fn separations(&self) -> u32 {
+        self.nodes.iter().map(|node| node.epoch / EPOCHS_PER_SEPARATION).max().unwrap_or(0)
+    }
+
+    /// The same layout after one more separation.
+    #[must_use]
+    pub fn separated(&self) -> Self {
+        let epoch = (self.separations() + 1).saturating_mul(EPOCHS_PER_SEPARATION);
+        let nodes = self.nodes.iter().map(|node| NodeSpec { url: node.url.clone(), epoch });
+        Self { nodes: nodes.collect(), ..self.clone() }
+    }
+
+    /// As [`Self::separated`], and each node has an unknown address until it enters its new one.
+    #[must_use]
+    pub fn without_addresses(&self) -> Self {
+        let mut next = self.separated();
+        for (index, node) in next.nodes.iter_mut().enumerate() {
+            node.url =
+                format!("http://node-{index}{}", holdfast_types::node_url::UNKNOWN_HOST_SUFFIX);
+        }
+        next
     }
 
     /// Replaces a set's membership if `newer` has a higher epoch and fits the layout. Returns

@@ -102,6 +102,10 @@ impl Comparisons {
         self.throttle.suspend(is_suspended);
     }
 
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.throttle.is_suspended()
+    }
+
     /// Requests a pass in every set. A pass that is in progress finishes first.
     ///
     /// # Errors

@@ -1,0 +1,85 @@
+//! The steps of a backup and a restore that concern all nodes.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use futures::future::join_all;
+use holdfast_drive_api::node::Node as _;
+use holdfast_engine_api::StoreError;
+use holdfast_placement::Layout;
+use holdfast_proto::PROTOCOL_BACKUPS;
+use holdfast_types::{NodeIndex, view::NodeQuery};
+
+use super::{PoolManager, refused, shorten};
+use crate::cluster::{bootstrap::current_layout_on_drives, layout_discovery::StartupNode};
+
+/// The time limit for one node's reply.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long the nodes have to store a layout.
+const STORE_TIMEOUT: Duration = Duration::from_secs(20);
+const STORE_POLL: Duration = Duration::from_millis(100);
+
+/// Names the connected nodes and gateways of an older release, whose writes a backup would miss.
+pub(super) async fn find_obstacle(manager: &PoolManager) -> Option<String> {
+    let mut older = BTreeSet::new();
+    for peer in manager.nodes.others.now().iter().filter(|peer| peer.is_up()) {
+        if peer.peer().await.is_ok_and(|peer| peer.protocol < PROTOCOL_BACKUPS) {
+            older.insert(peer.name().to_owned());
+        }
+    }
+    // Every gateway connects to every node, so the report of one node is enough.
+    if let Some((host, _)) = &manager.level.nodes.me {
+        older.extend(host.peers_without_backups());
+    } else {
+        let query = NodeQuery::PeersWithoutBackups;
+        let nodes: Vec<_> = manager.nodes.others.now().into_iter().map(StartupNode::Peer).collect();
+        let reports = nodes.iter().map(|node| node.report::<Vec<String>>(&query, REPLY_TIMEOUT));
+        older.extend(join_all(reports).await.into_iter().flatten().flatten());
+    }
+    let names = shorten(older.into_iter().collect(), ", ")?;
+    Some(format!("the release of {names} does not record its writes (finish the upgrade first)"))
+}
+
+/// Ends the backup that a restored cluster was copied in, and separates the cluster from its
+/// original (INV-BACKUP-3).
+pub(super) async fn note_restore(manager: &PoolManager) -> Result<String, StoreError> {
+    manager.engine.restore().note_restore().await?;
+    if manager.layout().nodes.len() > 1 {
+        let layout = manager.engine.change_layout(&|now| Ok(now.separated())).await?;
+        let slots = layout.unretired_sets().flat_map(|set| &set.drives);
+        let nodes: BTreeSet<_> = slots.map(|slot| slot.node).collect();
+        let stored = nodes.into_iter().map(|node| wait_until_stored(manager, &layout, node));
+        join_all(stored).await.into_iter().collect::<Result<(), _>>()?;
+    }
+    Ok("the cluster is separated from its original".to_owned())
+}
+
+/// Waits until a node has the separation on its drives. The others would refuse it if it restarted
+/// before that.
+async fn wait_until_stored(
+    manager: &PoolManager,
+    layout: &Layout,
+    index: NodeIndex,
+) -> Result<(), StoreError> {
+    let node = manager.reach(layout, index);
+    let stored = async {
+        loop {
+            // This query makes the node read the layout now.
+            let _ = node.report::<u32>(&NodeQuery::LayoutGeneration, REPLY_TIMEOUT).await;
+            let survey = node.survey().await;
+            let has_responded = survey.drives.is_ok();
+            // A node with empty disks gets the layout when it formats them.
+            let has_stored = current_layout_on_drives(&[survey]).is_ok_and(|stored| {
+                stored.is_none_or(|it| it.layout.separations() >= layout.separations())
+            });
+            if has_responded && has_stored {
+                return;
+            }
+            tokio::time::sleep(STORE_POLL).await;
+        }
+    };
+    tokio::time::timeout(STORE_TIMEOUT, stored).await.map_err(|_| {
+        let url = &layout.nodes[index.get()].url;
+        refused(format!("{url} has not stored the new layout; check its drives and its log"))
+    })
+}

@@ -1,0 +1,133 @@
+//! Keeps a restored cluster from replicating until an operator says that it has replaced its
+//! original (INV-BACKUP-4). A restore drill would otherwise send old objects and its own deletes to
+//! the original's destinations.
+
+use holdfast_engine_api::StoreError;
+use holdfast_macros::dyn_async;
+use holdfast_register::Candidate;
+use holdfast_types::{RegisterKey, view::ReplicationPause};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    bucket::move_document::read_progress,
+    set::{
+        backup_gate::BackupRecord,
+        draft::{Draft, DraftDecision},
+    },
+};
+
+use super::Moves;
+
+const DOCUMENT: &str = "restore";
+
+/// The stored document, as JSON.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct RestoreDocument {
+    /// Replication may run while the layout has at most this many separations.
+    separations: u32,
+    /// Whether replication is paused whatever the layout says.
+    is_paused: bool,
+    /// Whether the cluster was restored, and no backup was started or finished since.
+    is_just_restored: bool,
+}
+
+impl RestoreDocument {
+    fn decode(found: Option<&Candidate>) -> Self {
+        found.and_then(|it| serde_json::from_slice(&it.entry.metadata).ok()).unwrap_or_default()
+    }
+
+    const fn pauses(self, separations: u32) -> bool {
+        self.is_paused || separations > self.separations
+    }
+}
+
+/// Records a restore, and decides whether replication may run.
+pub struct RestoreState<'a>(pub(crate) &'a Moves);
+
+impl RestoreState<'_> {
+    /// Ends the backup that the copies were taken in, and pauses replication if there was one. The
+    /// caller then separates the layout once more, which alone pauses nothing.
+    ///
+    /// # Errors
+    /// When a set has no write quorum.
+    #[dyn_async]
+    pub async fn note_restore(&self) -> Result<(), StoreError> {
+        let is_from_backup = read_progress(&self.0.buckets).await?.backup_until_micros > 0;
+        let separations = self.0.sets.layout().separations();
+        let edit = |document: &mut RestoreDocument| {
+            document.is_paused = is_from_backup || document.pauses(separations);
+            // A single node is never separated by a restore.
+            document.separations = separations + u32::from(self.0.sets.layout().nodes.len() > 1);
+            document.is_just_restored = true;
+        };
+        self.edit_restore(&edit).await?;
+        self.0.end_backup().await
+    }
+
+    /// Lets a restored or moved cluster replicate again.
+    ///
+    /// # Errors
+    /// When a backup is unfinished, or the registry's set has no write quorum.
+    #[dyn_async]
+    pub async fn resume_replication(&self) -> Result<(), StoreError> {
+        if read_progress(&self.0.buckets).await?.backup_until_micros > 0 {
+            let message = "a backup is unfinished; first run `adminctl drive accept --restored` if \
+                 this cluster was restored, or else `adminctl backup finish` without options";
+            return Err(StoreError::InvalidRequest { message: message.to_owned() });
+        }
+        let separations = self.0.sets.read_layout().await?.separations();
+        let edit = |document: &mut RestoreDocument| {
+            *document = RestoreDocument { separations, ..RestoreDocument::default() };
+        };
+        self.edit_restore(&edit).await.map(drop)
+    }
+
+    /// Why this process must not replicate. `is_accepting` says that `adminctl drive accept` has
+    /// begun here and has not finished.
+    pub(crate) async fn replication_pause(
+        &self,
+        is_accepting: bool,
+    ) -> Result<Option<ReplicationPause>, StoreError> {
+        // Read in the opposite order of `note_restore`, so that one of its two marks is seen.
+        let mut may_be_copy = false;
+        if read_progress(&self.0.buckets).await?.backup_until_micros > 0 {
+            let record = BackupRecord::read(self.0.sets.at(self.0.sets.registry_index())?).await?;
+            // Copies that were taken node by node have no quorum until they are accepted. The
+            // others just start, like a node that has restarted.
+            let just_starts = self.0.sets.layout().nodes.len() == 1 || record.hold_until_micros > 0;
+            may_be_copy =
+                is_accepting || (just_starts && record.started_micros < self.0.started_micros);
+        }
+        let found = self.0.sets.read_registry(&RegisterKey::document(DOCUMENT)).await?;
+        if RestoreDocument::decode(found.as_ref()).pauses(self.0.sets.layout().separations()) {
+            return Ok(Some(ReplicationPause::Restored));
+        }
+        Ok(may_be_copy.then_some(ReplicationPause::UnfinishedBackup))
+    }
+
+    /// Whether the cluster has just been restored. Only the first call says so.
+    pub(super) async fn take_restore_notice(&self) -> Result<bool, StoreError> {
+        let before = self.edit_restore(&|document| document.is_just_restored = false).await?;
+        Ok(before.is_just_restored)
+    }
+
+    /// Changes the document, and returns the one that it replaced.
+    async fn edit_restore(
+        &self,
+        edit: &(dyn Fn(&mut RestoreDocument) + Sync),
+    ) -> Result<RestoreDocument, StoreError> {
+        let decide = |found: Option<&Candidate>| {
+            let stored = RestoreDocument::decode(found);
+            let mut next = stored;
+            edit(&mut next);
+            if next == stored {
+                return Ok(DraftDecision::Keep(stored));
+            }
+            let bytes = serde_json::to_vec(&next).expect("the document has only plain values");
+            let draft = Draft::record(self.0.sets.draw_operation(), bytes.into());
+            Ok(DraftDecision::Write(draft, stored))
+        };
+        self.0.sets.update_registry(&RegisterKey::document(DOCUMENT), decide).await
+    }
+}
