@@ -131,6 +131,11 @@ impl<M: Machine> QuorumCoordinator<M> {
         Self { staged: Some(staged), ..self }
     }
 
+    /// For another attempt at the write that `earlier` has begun.
+    pub(super) fn after(self, earlier: &Self) -> Self {
+        Self { replaces: earlier.replaces, ..self }
+    }
+
     /// For writers that can retry: waits for stuck drives only if the set cannot write without
     /// them.
     pub(crate) fn skipping_stuck_drives(mut self) -> Self {

@@ -263,9 +263,7 @@ impl Updating<'_, IndexedDecider<'_>> {
                     seen = drives.seen(route);
                     let (entry, own) = (staged.entry(Ballot::ZERO), staged.own(seen.up));
                     let machine = coordinator.machine.clone().again(seen, entry, own);
-                    let replaces = coordinator.replaces;
-                    coordinator = coordinate(drafts.scope, machine, false);
-                    coordinator.replaces = replaces;
+                    coordinator = coordinate(drafts.scope, machine, false).after(&coordinator);
                     coordinator.stage(staged, attempt < WRITE_ATTEMPTS_MAX);
                     step = coordinator.machine.start();
                     continue;
