@@ -38,6 +38,9 @@ const OPERATOR_DOCUMENTS: [&str; 4] =
 /// The longest hold. Drives free the shards of an upload that has waited for twice as long.
 pub(crate) const HOLD_MAX: Duration = Duration::from_secs(300);
 
+/// A backup raises a set's epoch at least to this, so writes under a lower one need no check.
+pub(super) const FIRST_BACKUP_EPOCH: SetEpoch = SetEpoch(2);
+
 /// How often a process reads the record during a backup, to learn that it has ended.
 const READ_EVERY: Duration = Duration::from_millis(200);
 
@@ -108,14 +111,23 @@ impl BackupRecord {
 }
 
 /// What this process knows about a set's backup.
-#[derive(Default)]
 pub(super) struct BackupGateState {
-    /// Writes up to this set epoch need no check. A set at epoch 0 has never had a backup.
+    /// Writes up to this set epoch need no check.
     open_through: AtomicU64,
     /// Locked during a read, so that all waiting writers share it.
     last_read: tokio::sync::Mutex<Option<ReadRecord>>,
     /// Held while a change is recorded.
     recording: tokio::sync::Mutex<()>,
+}
+
+impl Default for BackupGateState {
+    fn default() -> Self {
+        Self {
+            open_through: AtomicU64::new(FIRST_BACKUP_EPOCH.0 - 1),
+            last_read: tokio::sync::Mutex::default(),
+            recording: tokio::sync::Mutex::default(),
+        }
+    }
 }
 
 struct ReadRecord {

@@ -32,6 +32,7 @@ use crate::drives::{SetDrives, describe, members::DriveLocations, messages::outd
 
 use super::{
     Set,
+    backup_gate::FIRST_BACKUP_EPOCH,
     draft::{Draft, DraftDecision},
     lacking,
     sets::{EPOCHS_PER_LOSS, Sets},
@@ -113,9 +114,13 @@ impl SetMembership<'_> {
         Ok(self.change_beside(&change, Some(slot)).await?.0)
     }
 
-    /// Raises the set's epoch. From then on, no write under an earlier epoch can be chosen.
+    /// Raises the set's epoch for a backup. No write under an earlier one can be chosen afterwards.
     pub(crate) async fn fence(&self) -> Result<(), StoreError> {
-        self.change(&|known| Ok(known.renewed())).await.map(drop)
+        let renewed = |known: &SetLayout| {
+            let next = known.renewed();
+            Ok(SetLayout { epoch: next.epoch.max(FIRST_BACKUP_EPOCH), ..next })
+        };
+        self.change(&renewed).await.map(drop)
     }
 
     /// Raises the set's epoch for `adminctl drive accept`. If the set's register cannot be written
