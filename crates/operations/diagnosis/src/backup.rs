@@ -2,24 +2,32 @@
 
 use holdfast_types::view::{BackupView, NodeConditionView, ReplicationPause};
 
-use crate::{Area, Problem, Severity, problem};
+use crate::{Area, Fix, Problem, Severity, problem};
 
 /// Finds the problems that concern backups and restores.
 #[must_use]
 pub fn find_backup(nodes: &[NodeConditionView]) -> Vec<Problem> {
-    let mut backup = nodes.iter().find_map(|node| node.backup.as_ref()).map(unfinished);
-    let Some(pause) = nodes.iter().find_map(|node| node.replication_pause) else {
-        return Vec::from_iter(backup);
-    };
-    if let Some(backup) = backup.as_mut().filter(|_| pause == ReplicationPause::UnfinishedBackup) {
-        // Finishing the backup on a copy would let that copy replicate.
-        pause.cure().clone_into(&mut backup.cure);
-    }
-    backup.into_iter().chain([problem(Area::Replication, pause.cause(), pause.cure())]).collect()
+    let pause = nodes.iter().find_map(|node| node.replication_pause);
+    let backup = nodes.iter().find_map(|node| node.backup.as_ref()).map(|it| unfinished(it, pause));
+    let paused = pause.map(|it| problem(Area::Replication, it.cause(), fix_for_pause(it)));
+    backup.into_iter().chain(paused).collect()
 }
 
-fn unfinished(backup: &BackupView) -> Problem {
-    let cure = "`adminctl backup finish` ends it";
+/// Only a person knows whether this cluster is a copy, and whether the original still runs.
+fn fix_for_pause(pause: ReplicationPause) -> Fix {
+    let fix = Fix::external(pause.cure());
+    match pause {
+        ReplicationPause::UnfinishedBackup => fix,
+        ReplicationPause::Restored => fix.or_run("backup finish --resume-replication"),
+    }
+}
+
+fn unfinished(backup: &BackupView, pause: Option<ReplicationPause>) -> Problem {
+    let cure = match pause {
+        // Finishing the backup on a copy would let that copy replicate.
+        Some(pause @ ReplicationPause::UnfinishedBackup) => fix_for_pause(pause),
+        _ => Fix::command("backup finish").explained("`adminctl backup finish` ends it"),
+    };
     if let Some(seconds) = backup.hold_seconds_left {
         let what = format!("a backup holds all writes for up to {seconds} s more");
         return problem(Area::Other, what, cure);
