@@ -26,7 +26,6 @@ use holdfast_node::{
     failure::FatalError,
     system::ending::{ExitReason, STOPPED},
 };
-use holdfast_tls::Certs;
 use tokio::signal::unix::{SignalKind, signal};
 
 #[global_allocator]
@@ -104,7 +103,7 @@ fn check_start() -> Result<(), FatalError> {
     let mut cli = Cli::of(std::env::args_os()).map_err(fatal)?;
     let translated = translate(variables(), &mut cli)?;
     let (_, config) = read(&cli, &translated).map_err(|it| translated.in_their_words(it))?;
-    config.certs_dir.as_deref().map(Certs::open).transpose()?;
+    config.open_certs()?;
     Ok(())
 }
 
@@ -192,7 +191,9 @@ fn translate(
     translated.notes.extend(passed_over);
     let is_missing = |path: &str| Path::new(path).try_exists().is_ok_and(|there| !there);
     let certs = cli.common().certs_dir.clone().filter(|dir| minio::is_empty(dir, is_missing));
-    if let (true, Some(certs)) = (translated.is_used(), certs) {
+    // A gateway needs the directory's CAs even if it has no certificate.
+    let needs_cas = cli.is_gateway_of_tls_nodes(translated.get("HOLDFAST_NODES"));
+    if let (true, Some(certs)) = (translated.is_used() && !needs_cas, certs) {
         translated.notes.push(minio::without_tls("--certs-dir", &certs));
         translated.trust_cas(&certs);
         cli.take_certs_dir();

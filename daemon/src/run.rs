@@ -65,7 +65,7 @@ use holdfast_node::{
         sizing::Sizes,
     },
 };
-use holdfast_placement::{Layout, NodeSpec, PlacementError, PoolSpec};
+use holdfast_placement::{Layout, NodeSpec, PlacementError, PoolSpec, Scheme};
 use holdfast_tls::Certs;
 use holdfast_types::{
     ClusterId, ClusterLevel, NodeIndex, SharedLevel,
@@ -173,7 +173,7 @@ pub async fn run(
     let process = Process::new(platform, config, env, check, other_runtimes)?;
     let _health_url = process.platform.owns_process().then(|| {
         tls::keep_renewing(process.certs.clone(), &process.workers);
-        container::publish_health_url(&process.config)
+        container::publish_health_url(&process.config, process.client_scheme())
             .inspect_err(|error| tracing::debug!("cannot publish the health check's URL: {error}"))
     });
     // A process that is stopped during startup has nothing to undo. The watchdog must be fed during
@@ -236,7 +236,7 @@ impl Process {
             None => generated_secrets::ephemeral_secret()?,
         };
         Ok(Self {
-            certs: config.certs_dir.as_deref().map(Certs::open).transpose()?,
+            certs: config.open_certs()?,
             root_keys: crate::kms::key_settings(&config)?,
             key: CallKey::of_secret(secret.0.as_bytes()),
             lasting_secret: (config.secret.is_some() || defaults)
@@ -554,6 +554,15 @@ impl Process {
         Ok(())
     }
 
+    /// The certificates for clients; `None` if they use plain HTTP.
+    fn served_certs(&self) -> Option<&Arc<Certs>> {
+        self.certs.as_ref().filter(|certs| certs.has_certificate())
+    }
+
+    fn client_scheme(&self) -> Scheme {
+        if self.served_certs().is_some() { Scheme::Https } else { Scheme::Http }
+    }
+
     fn listen(
         &self,
         listener: Listener,
@@ -563,7 +572,7 @@ impl Process {
         let commit = Some(self.config.commit).filter(|commit| !commit.is_empty());
         tracing::info!(commit, "starting holdfastd {}", env!("CARGO_PKG_VERSION"));
         let stop = watch::Sender::new(false);
-        let acceptor = self.certs.as_ref().map(|certs| TlsAcceptor::from(certs.server_config()));
+        let acceptor = self.served_certs().map(|certs| TlsAcceptor::from(certs.server_config()));
         let serving = listener::serve(
             listener,
             router.clone(),

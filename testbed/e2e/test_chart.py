@@ -388,6 +388,28 @@ def test_pod_values_reach_nodes_and_gateways(helm):
     assert [term["topologyKey"] for term in terms] == ["rack", "kubernetes.io/hostname"]
 
 
+@pytest.mark.parametrize(
+    ("values", "scheme", "secret", "keys"),
+    [
+        ({}, "HTTPS", "certificate", ["tls.crt", "tls.key", "ca.crt"]),
+        ({"plainHttp": True}, "HTTP", "certificate", ["ca.crt"]),
+        ({"plainHttp": True, "caSecret": "ca"}, "HTTP", "ca", ["ca.crt"]),
+    ],
+)
+def test_gateways_with_plain_http_get_no_private_key(helm, values, scheme, secret, keys):
+    parts = render(helm, FULL | {"gateway": FULL["gateway"] | values})
+    pod = parts["DaemonSet", "store-gateway"]["spec"]["template"]["spec"]
+    [container] = pod["containers"]
+    [certs] = [volume["secret"] for volume in pod["volumes"] if volume["name"] == "certs"]
+    assert (certs["secretName"], [item["key"] for item in certs["items"]]) == (secret, keys)
+    assert {container[f"{probe}Probe"]["httpGet"]["scheme"] for probe in ("startup", "liveness", "readiness")} == {
+        scheme
+    }
+    assert ({"name": "HOLDFAST_ALLOW_PLAIN_HTTP", "value": "on"} in container["env"]) == (scheme == "HTTP")
+    assert container["args"][-1].startswith("https://")
+    assert parts["StatefulSet", "store"] == render(helm, FULL)["StatefulSet", "store"]
+
+
 def test_s3_and_the_console_are_exposed_separately(helm):
     parts = render(helm, FULL)
     for name, number in [("store", 30900), ("store-console", 30901)]:

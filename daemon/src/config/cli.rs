@@ -33,6 +33,14 @@ impl Cli {
         }
     }
 
+    /// Whether this is a gateway whose nodes use TLS. `variable` is the value of `HOLDFAST_NODES`.
+    #[must_use]
+    pub fn is_gateway_of_tls_nodes(&self, variable: Option<&str>) -> bool {
+        let Some(DaemonCommand::Gateway(args)) = &self.command else { return false };
+        let nodes = args.nodes.first().map(String::as_str).or(variable);
+        nodes.is_some_and(|nodes| nodes.contains("https://"))
+    }
+
     /// Removes and returns the value of `--certs-dir`.
     pub fn take_certs_dir(&mut self) -> Option<PathBuf> {
         let common = match &mut self.command {

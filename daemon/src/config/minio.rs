@@ -142,7 +142,9 @@ impl Translated {
         theirs.unwrap_or(setting)
     }
 
-    fn get(&self, name: &str) -> Option<&str> {
+    /// The value of a variable after the translation.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&str> {
         self.variables.get(name).map(String::as_str).filter(|text| !text.trim().is_empty())
     }
 

@@ -4,6 +4,7 @@
 mod address;
 mod arguments;
 pub mod audit;
+mod certificates;
 pub mod cli;
 pub mod console;
 mod cors;
@@ -53,6 +54,7 @@ use holdfast_providers::{ldap::LdapSettings, openid::OpenIdSettings};
 
 use self::{
     audit::AuditSettings,
+    certificates::parse_plain_http,
     cli::{Cli, CommonArgs, DaemonCommand, GatewayArgs, ServerArgs},
     console::ConsoleSettings,
     kms::KmsSettings,
@@ -104,6 +106,8 @@ pub struct Config {
     pub kms: KmsSettings,
     /// The certificates directory; `None` without TLS.
     pub certs_dir: Option<PathBuf>,
+    /// Whether a gateway of a cluster with TLS may serve plain HTTP beyond loopback.
+    pub allows_plain_http: bool,
     /// The domains for virtual-hosted-style requests.
     pub domains: Vec<String>,
     /// The region of buckets that were created without one; `None` for the default.
@@ -180,13 +184,8 @@ impl Config {
         let openid = openid::read_all(env)?;
         let event_targets = EnvironmentTargets::read(env);
         let env = |name: &str| env.get(name).map(String::as_str).filter(|text| !text.is_empty());
-        let as_server =
-            |args| Ok::<_, FatalError>((server(args, env, base, is_directory)?, &args.common));
-        let (role, common) = match &cli.command {
-            None | Some(DaemonCommand::Salvage(_)) => as_server(&cli.server)?,
-            Some(DaemonCommand::Server(args)) => as_server(args)?,
-            Some(DaemonCommand::Gateway(args)) => (gateway(args, env)?, &args.common),
-        };
+        let role = role(cli, env, base, is_directory)?;
+        let common = cli.common();
         let CommonArgs { address, certs_dir, domain, .. } = common.clone();
         let address = address.as_deref().or(env("HOLDFAST_ADDRESS")).unwrap_or(address::DEFAULT);
         let listen = address::parse(address)?;
@@ -206,6 +205,8 @@ impl Config {
             outbound_cas: TrustedCas::read(certs_dir.as_deref(), owned),
             outbound_proxies: ProxySettings::read(owned),
             certs_dir,
+            allows_plain_http: env("HOLDFAST_ALLOW_PLAIN_HTTP")
+                .map_or(Ok(false), parse_plain_http)?,
             domains: match domain.as_slice() {
                 [] => domains::parse(env("HOLDFAST_DOMAIN"))?,
                 given => domains::parse(given.iter().map(String::as_str))?,
@@ -249,7 +250,7 @@ impl Config {
         Connector::new(self.outbound_cas.clone(), self.outbound_proxies.clone())
     }
 
-    /// The URL scheme of this process and its peers.
+    /// The URL scheme of the nodes.
     #[must_use]
     pub const fn scheme(&self) -> Scheme {
         if self.certs_dir.is_some() { Scheme::Https } else { Scheme::Http }
@@ -328,7 +329,7 @@ impl Config {
             Scheme::Http => FatalError::new(
                 format!("invalid settings: {other} uses TLS, but no certificates are configured"),
                 "set --certs-dir or HOLDFAST_CERTS_DIR to the directory with public.crt, \
-                 private.key and CAs/, or use http://",
+                 private.key and CAs/, of which a gateway needs only CAs/; or use http://",
             ),
             Scheme::Https => FatalError::new(
                 format!(
@@ -350,6 +351,19 @@ fn parse_outbound(text: &str) -> Result<OutboundGuard, FatalError> {
             "list addresses and networks with commas, such as 10.0.0.0/8,127.0.0.1",
         )
     })
+}
+
+fn role<'a>(
+    cli: &Cli,
+    env: impl Fn(&str) -> Option<&'a str>,
+    base: &str,
+    is_directory: &dyn Fn(&str) -> bool,
+) -> Result<Role, FatalError> {
+    match &cli.command {
+        None | Some(DaemonCommand::Salvage(_)) => server(&cli.server, env, base, is_directory),
+        Some(DaemonCommand::Server(args)) => server(args, env, base, is_directory),
+        Some(DaemonCommand::Gateway(args)) => gateway(args, env),
+    }
 }
 
 fn server<'a>(

@@ -44,6 +44,7 @@ pub fn settings(config: &Config) -> BTreeMap<String, String> {
         ("HOLDFAST_NODES", nodes),
         ("HOLDFAST_ADDRESS", Some(listen.to_string())),
         ("HOLDFAST_CERTS_DIR", certs_dir.as_ref().map(|dir| dir.display().to_string())),
+        ("HOLDFAST_ALLOW_PLAIN_HTTP", config.allows_plain_http.then(|| "on".to_owned())),
         ("HOLDFAST_DOMAIN", (!domains.is_empty()).then(|| domains.join(","))),
         ("HOLDFAST_CORS_ALLOW_ORIGIN", config.cors_origins.as_ref().map(|all| all.join(","))),
         ("HOLDFAST_PROVISION_FILE", config.provision.file.as_ref().map(|(path, _)| path.clone())),

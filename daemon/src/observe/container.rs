@@ -14,21 +14,23 @@ use std::{
     },
 };
 
+use holdfast_placement::Scheme;
+
 use crate::config::{Config, Role};
 
 /// Publishes the URL for as long as the returned socket is open.
 ///
 /// # Errors
 /// When the system has no `/proc` or allows no such socket.
-pub(crate) fn publish_health_url(config: &Config) -> io::Result<UnixDatagram> {
+pub(crate) fn publish_health_url(config: &Config, scheme: Scheme) -> io::Result<UnixDatagram> {
     // The name includes the PID namespace, because containers on the host's network see each
     // other's sockets.
     let namespace = fs::read_link("/proc/self/ns/pid")?;
-    let name = format!("holdfastd,{},{}", namespace.display(), health_url(config));
+    let name = format!("holdfastd,{},{}", namespace.display(), health_url(config, scheme));
     UnixDatagram::bind_addr(&net::SocketAddr::from_abstract_name(name)?)
 }
 
-fn health_url(config: &Config) -> String {
+fn health_url(config: &Config, scheme: Scheme) -> String {
     let ip = config.listen.ip.filter(|ip| !ip.is_unspecified());
     let address =
         SocketAddr::new(ip.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)), config.listen.port);
@@ -37,5 +39,5 @@ fn health_url(config: &Config) -> String {
     // is healthy when it serves, which is what `depends_on` waits for.
     let is_single = matches!(config.role, Role::Server { .. }) && config.node_urls().len() < 2;
     let probe = if is_single { "serving" } else { "live" };
-    format!("{}://{address}/_health/{probe}", config.scheme().name())
+    format!("{}://{address}/_health/{probe}", scheme.name())
 }

@@ -81,7 +81,7 @@ impl Process {
         config.held_bytes_max = usize::try_from(bounds.held_bytes).unwrap_or(usize::MAX);
         // Tests that scale the drives down shorten the days of lifecycle rules by the same factor.
         config.lifecycle_day /= bounds.machine.scale.max(1);
-        config.tls = self.certs.is_some();
+        config.tls = self.served_certs().is_some();
         config.domains.clone_from(&self.config.domains);
         if let Some(region) = &self.config.region {
             config.region.clone_from(region);
@@ -364,12 +364,12 @@ impl Process {
             secret: self.lasting_secret.clone().unwrap_or_else(random_secret),
             cluster: engine.membership.current_layout().cluster.to_string(),
             trusted_proxies: self.config.trusted_proxies.clone(),
-            is_tls: self.certs.is_some(),
+            is_tls: self.served_certs().is_some(),
             hub_bucket: self.config.hub_bucket.clone(),
             s3_port: self.config.listen.port,
             public_url: settings.public_url.clone(),
             region: self.config.region.as_deref().unwrap_or("us-east-1").to_owned(),
         };
-        self.console.open(settings, config, self.certs.as_ref(), router);
+        self.console.open(settings, config, self.served_certs(), router);
     }
 }

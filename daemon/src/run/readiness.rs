@@ -68,7 +68,7 @@ impl Process {
             std::net::IpAddr::V4(v4) => v4.to_string(),
             std::net::IpAddr::V6(v6) => format!("[{v6}]"),
         });
-        let endpoint = format!("{}://{ip}:{port}", self.config.scheme().name());
+        let endpoint = format!("{}://{ip}:{port}", self.client_scheme().name());
         tracing::info!(endpoint, "ready");
         generated_secrets::warn_of_readable_secrets(
             self.config.certs_dir.as_deref(),

@@ -103,6 +103,10 @@ gateway:
   resources: {}
   # Added to `env`, and overrides it: {HOLDFAST_READ_CACHE: 8GiB}
   env: {}
+  # Serve plain HTTP although the nodes use TLS. The pods then mount no private key.
+  plainHttp: false
+  # With plainHttp, a Secret with only ca.crt, so that these machines cannot read `tlsSecret`.
+  caSecret: ""
 
 # Accept connections only from the release's own pods and from these peers. Egress stays open.
 networkPolicy:

@@ -37,7 +37,8 @@ pub struct Certs {
 /// The raw content of the files, which a reload compares to detect changes.
 #[derive(PartialEq, Eq)]
 struct CertificateFiles {
-    own: IdentityFiles,
+    /// `None` if only the CAs are used.
+    own: Option<IdentityFiles>,
     further: Vec<IdentityFiles>,
     authorities: Vec<(PathBuf, Vec<u8>)>,
 }
@@ -45,7 +46,7 @@ struct CertificateFiles {
 /// The parsed content of the files.
 struct Loaded {
     files: CertificateFiles,
-    own: ServedCertificate,
+    own: Option<ServedCertificate>,
     /// The certificates for additional host names.
     further: Vec<ServedCertificate>,
     /// The configuration for connections to peers; `None` if `CAs/` has no certificates.
@@ -65,9 +66,33 @@ impl Certs {
     /// # Errors
     /// [`TlsError`] for the first problem found.
     pub fn open(dir: &Path) -> Result<Arc<Self>, TlsError> {
-        let loaded = Loaded::of(CertificateFiles::read(dir)?)?;
+        Self::load(dir, true)
+    }
+
+    /// Like [`Self::open`], but a directory with neither a certificate nor a key is used only to
+    /// verify peers. Reloads do not change that.
+    ///
+    /// # Errors
+    /// [`TlsError`] for the first problem found.
+    pub fn open_with_optional_certificate(dir: &Path) -> Result<Arc<Self>, TlsError> {
+        // A broken link or an unreadable directory must not turn TLS off.
+        let is_absent = |name: &str| {
+            fs::symlink_metadata(dir.join(name))
+                .is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
+        };
+        Self::load(dir, !(is_absent(CERTIFICATE) && is_absent(KEY)))
+    }
+
+    fn load(dir: &Path, has_certificate: bool) -> Result<Arc<Self>, TlsError> {
+        let loaded = Loaded::of(dir, CertificateFiles::read(dir, has_certificate)?)?;
         let current = RwLock::new(Arc::new(loaded));
         Ok(Arc::new(Self { dir: dir.to_owned(), current, peer_facing_host: OnceLock::new() }))
+    }
+
+    /// Whether there is a certificate to serve.
+    #[must_use]
+    pub fn has_certificate(&self) -> bool {
+        self.current().own.is_some()
     }
 
     /// The path of the directory.
@@ -82,11 +107,11 @@ impl Certs {
     /// # Errors
     /// [`TlsError`] for the first problem found. The old content stays in effect.
     pub fn reload(&self) -> Result<bool, TlsError> {
-        let files = CertificateFiles::read(&self.dir)?;
+        let files = CertificateFiles::read(&self.dir, self.has_certificate())?;
         if files == self.current().files {
             return Ok(false);
         }
-        let loaded = Arc::new(Loaded::of(files)?);
+        let loaded = Arc::new(Loaded::of(&self.dir, files)?);
         if let Some(host) = self.peer_facing_host.get() {
             loaded.check_name(&self.dir, host)?;
             loaded.client(&self.dir)?;
@@ -159,15 +184,19 @@ impl Certs {
 
 impl ResolvesServerCert for Certs {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.current().identity(hello.server_name()).key.clone())
+        Some(self.current().identity(hello.server_name())?.key.clone())
     }
 }
 
 impl CertificateFiles {
-    fn read(dir: &Path) -> Result<Self, TlsError> {
+    fn read(dir: &Path, has_certificate: bool) -> Result<Self, TlsError> {
         Ok(Self {
-            own: IdentityFiles::read(dir)?,
-            further: IdentityFiles::read_additional(dir)?,
+            own: has_certificate.then(|| IdentityFiles::read(dir)).transpose()?,
+            further: if has_certificate {
+                IdentityFiles::read_additional(dir)?
+            } else {
+                Vec::new()
+            },
             authorities: authorities(&dir.join(CA_DIRECTORY))?,
         })
     }
@@ -205,10 +234,10 @@ impl Loaded {
 
     fn check_name(&self, dir: &Path, host: &str) -> Result<(), TlsError> {
         let name = host_name(host)?;
-        if self.identity(Some(host)).is_for(&name) {
+        if self.identity(Some(host)).is_some_and(|served| served.is_for(&name)) {
             return Ok(());
         }
-        if self.own.lacks_alt_names() {
+        if self.own.as_ref().is_some_and(ServedCertificate::lacks_alt_names) {
             return Err(TlsError::NoAltNames { path: dir.join(CERTIFICATE) });
         }
         Err(TlsError::HostMismatch { path: dir.join(CERTIFICATE), host: host.to_owned() })
@@ -217,18 +246,23 @@ impl Loaded {
     /// The certificate for the host that a client requests: the node's own, unless only an
     /// additional one is valid for that name. An IP address always gets the node's own, because
     /// clients do not send addresses in SNI (RFC 6066, section 3).
-    fn identity(&self, host: Option<&str>) -> &ServedCertificate {
+    fn identity(&self, host: Option<&str>) -> Option<&ServedCertificate> {
         let name = host.filter(|_| !self.further.is_empty()).and_then(|host| host_name(host).ok());
         let name = name.filter(|name| matches!(name, ServerName::DnsName(_)));
         let is_for =
             |identity: &&ServedCertificate| name.as_ref().is_some_and(|name| identity.is_for(name));
-        let mut all = std::iter::once(&self.own).chain(&self.further);
-        all.find(is_for).unwrap_or(&self.own)
+        self.own.iter().chain(&self.further).find(is_for).or(self.own.as_ref())
     }
 
-    fn of(files: CertificateFiles) -> Result<Self, TlsError> {
-        let own = ServedCertificate::of(&files.own)?;
-        own.check_time(UnixTime::now())?;
+    fn of(dir: &Path, files: CertificateFiles) -> Result<Self, TlsError> {
+        let own = files.own.as_ref().map(ServedCertificate::of).transpose()?;
+        match &own {
+            Some(own) => own.check_time(UnixTime::now())?,
+            None if files.authorities.is_empty() => {
+                return Err(TlsError::NoCaCertificates { path: dir.join(CA_DIRECTORY) });
+            }
+            None => {}
+        }
         // An additional certificate may have expired, because that affects only its own names.
         let further: Vec<_> =
             files.further.iter().map(ServedCertificate::of).collect::<Result<_, _>>()?;
@@ -240,7 +274,7 @@ impl Loaded {
             known.own.extend(found.into_iter().map(|ca| (path.clone(), ca)));
         }
         let mut review = CertificateReview::default();
-        for served in std::iter::once(&own).chain(&further) {
+        for served in own.iter().chain(&further) {
             review.add(&served.path, &fields_of(&served.key.cert), &known);
         }
         let client = (!store.is_empty()).then(|| trusting(store, &[H2]));
@@ -324,7 +358,11 @@ mod tests {
         let authority = Authority::new();
         let good = authority.issue(&["localhost"], 30);
         good.write(dir.path(), &authority).expect("written");
-        let own = Certs::open(dir.path()).expect("good").current().own.key.cert[0].clone();
+        let served = || {
+            let loaded = Certs::open(dir.path()).expect("understood").current();
+            loaded.own.as_ref().expect("a certificate").key.cert.clone()
+        };
+        let own = served()[0].clone();
         let (leaf, root) = (good.certificate.trim_end(), authority.pem());
         let wide = |text: &str| {
             let words = std::iter::once(0xfeff).chain(text.encode_utf16());
@@ -338,7 +376,7 @@ mod tests {
         ];
         for (n, file) in files.iter().enumerate() {
             fs::write(dir.path().join(CERTIFICATE), file).expect("written");
-            let chain = Certs::open(dir.path()).expect("understood").current().own.key.cert.clone();
+            let chain = served();
             assert_eq!((chain.len(), &chain[0]), (2, &own), "file {n}");
         }
         let key = |id: &[u8], len: usize| {
@@ -363,7 +401,8 @@ mod tests {
         let authority = Authority::new();
         authority.issue(&["localhost"], 30).write(dir.path(), &authority).expect("written");
         let certs = Certs::open(dir.path()).expect("good");
-        let shown = |certs: &Certs| certs.current().own.key.cert[0].clone();
+        let shown =
+            |certs: &Certs| certs.current().own.as_ref().expect("served").key.cert[0].clone();
         let first = shown(&certs);
         assert_eq!(certs.reload(), Ok(false));
         authority.issue(&["localhost"], 60).write(dir.path(), &authority).expect("written");

@@ -80,6 +80,12 @@ const DRIVES: SettingGroup = SettingGroup {
         .flag("--certs-dir")
         .minio(&["MINIO_CERTS_DIR"]),
         Setting::new(
+            "HOLDFAST_ALLOW_PLAIN_HTTP",
+            "`off`",
+            "`on` lets a [gateway without a certificate](tls.md#plain-http-at-a-gateway) listen \
+             on other addresses than loopback, although the nodes use TLS",
+        ),
+        Setting::new(
             "HOLDFAST_DOMAIN",
             NONE,
             "Comma-separated domains for [virtual-hosted-style \

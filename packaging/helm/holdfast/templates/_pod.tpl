@@ -1,4 +1,5 @@
-{{/* The parts of a pod that nodes and gateways have in common. */}}
+{{/* The parts of a pod that nodes and gateways have in common. With `plainHttp` in the
+context, the pod gets no certificate of its own. */}}
 
 {{- define "holdfast.podFields" -}}
 automountServiceAccountToken: false
@@ -26,7 +27,7 @@ envFrom:
   - secretRef:
       name: {{ . | quote }}
   {{- end }}
-{{- $probe := dict "port" "s3" "scheme" (include "holdfast.scheme" . | upper) }}
+{{- $probe := dict "port" "s3" "scheme" (.plainHttp | default false | ternary "http" (include "holdfast.scheme" .) | upper) }}
 # A node is live as soon as it listens, also while it waits for its peers.
 startupProbe:
   httpGet: {{- merge (dict "path" "/_health/live") $probe | toYaml | nindent 4 }}
@@ -55,6 +56,10 @@ securityContext: {{- toYaml . | nindent 2 }}
 {{- if .Values.tlsSecret }}
 - name: HOLDFAST_CERTS_DIR
   value: /etc/holdfast/certs
+{{- if .plainHttp }}
+- name: HOLDFAST_ALLOW_PLAIN_HTTP
+  value: "on"
+{{- end }}
 {{- end }}
 {{- if (.Values.serviceAccountAuth).policies }}
 - name: HOLDFAST_OPENID_CONFIG_URL_KUBERNETES
@@ -102,11 +107,13 @@ securityContext: {{- toYaml . | nindent 2 }}
 {{- if .Values.tlsSecret }}
 - name: certs
   secret:
-    secretName: {{ .Values.tlsSecret }}
+    secretName: {{ and .plainHttp .Values.gateway.caSecret | default .Values.tlsSecret }}
     defaultMode: 0440
     items:
+      {{- if not .plainHttp }}
       - { key: tls.crt, path: public.crt }
       - { key: tls.key, path: private.key }
+      {{- end }}
       - { key: ca.crt, path: CAs/ca.crt }
 {{- end }}
 {{- if (.Values.serviceAccountAuth).policies }}

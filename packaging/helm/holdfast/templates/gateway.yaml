@@ -7,6 +7,7 @@
 {{- $selector := include "holdfast.gatewaySelector" . | fromYaml }}
 {{- $pod := include "holdfast.labelsAndAnnotations" (list . .Values.podLabels .Values.podAnnotations) | fromYaml }}
 {{- $env := mergeOverwrite (dict) (.Values.env | default dict) ($gateway.env | default dict) }}
+{{- $context := dict "Values" .Values "Release" .Release "Chart" .Chart "plainHttp" $gateway.plainHttp }}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -28,7 +29,7 @@ spec:
       {{- pick $gateway "nodeSelector" "affinity" "tolerations" | toYaml | nindent 6 }}
       containers:
         - name: holdfast
-          {{- include "holdfast.containerFields" . | nindent 10 }}
+          {{- include "holdfast.containerFields" $context | nindent 10 }}
           args:
             - gateway
             - --console-address=off
@@ -37,7 +38,7 @@ spec:
             - {{ include "holdfast.poolUrl" (list $ .) }}
             {{- end }}
           env:
-            {{- include "holdfast.chartEnv" . | nindent 12 }}
+            {{- include "holdfast.chartEnv" $context | nindent 12 }}
             {{- include "holdfast.userEnv" (list $env .Values.extraEnv) | nindent 12 }}
           ports:
             - name: s3
@@ -48,7 +49,7 @@ spec:
               exec: { command: [sleep, "5"] }
           resources: {{- $gateway.resources | default dict | toYaml | nindent 12 }}
           volumeMounts: {{- include "holdfast.volumeMounts" . | nindent 12 }}
-      volumes: {{- include "holdfast.volumes" . | nindent 8 }}
+      volumes: {{- include "holdfast.volumes" $context | nindent 8 }}
 ---
 apiVersion: v1
 kind: Service
