@@ -3,6 +3,7 @@
 //! INV-START-ORDER: the port is bound before anything is formatted. Peers and clients reach the
 //! drives only after the layout is known and this node's drives are open.
 
+mod disk_cache;
 mod gateway;
 mod minio_import;
 mod minio_source;
@@ -473,6 +474,7 @@ impl Process {
         let listener = self.platform.bind(self.config.listen).await?;
         let router = RequestRouter::new(None);
         let (listener, stop_listener) = self.listen(listener, &router);
+        let disk_cache = disk_cache::start(self)?;
         let peers = self.peers(&name, here.subscribe(), None);
         let nodes: Vec<_> = urls.iter().map(|url| peers.reach(url)).collect();
         let document = fetch_layout(&nodes, self.clock.as_ref()).await?;
@@ -482,6 +484,9 @@ impl Process {
         members.follow(&document.layout, &[]);
         let sizes = node_sizes(&*self.platform, &self.config, &name, &[]).await;
         let engine = self.engine(&document, &members, &sizes.current());
+        if let Some(cache) = disk_cache {
+            engine.attach_disk_cache(cache);
+        }
         let others = members.others.clone();
         let level = self.level_keeper(&engine, LevelNodes { me: None, others: others.clone() });
         let manager = self.pool_manager(&level, &members, &[], None);

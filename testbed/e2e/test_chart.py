@@ -90,6 +90,8 @@ SLIPS = [
     ({"service": {"nodePort": 30900}}, "service.nodePort"),
     ({"console": {"ingress": {"enabled": True}}}, "console.ingress.hosts"),
     ({"gateway": {"enabled": True}}, "gateway.nodeSelector"),
+    ({"gateway": FULL["gateway"] | {"cache": {"hostPath": "/mnt/nvme"}}}, "gateway.cache.size"),
+    ({"gateway": FULL["gateway"] | {"cache": {"size": "1Ti"}}}, "gateway.cache.hostPath"),
     ({"importFrom": {"existingClaim": "minio"}}, "nodes: 1"),
     ({"serviceAccountAuth": {"policies": {"trainer": "readwrite"}}}, "trainer"),
     ({"drive": {"count": 4}}, "drive"),
@@ -408,6 +410,19 @@ def test_gateways_with_plain_http_get_no_private_key(helm, values, scheme, secre
     assert ({"name": "HOLDFAST_ALLOW_PLAIN_HTTP", "value": "on"} in container["env"]) == (scheme == "HTTP")
     assert container["args"][-1].startswith("https://")
     assert parts["StatefulSet", "store"] == render(helm, FULL)["StatefulSet", "store"]
+
+
+@pytest.mark.parametrize("values", [PLAIN, FULL], ids=["plain", "full"])
+def test_gateways_can_cache_on_a_local_disk(helm, values):
+    cache = {"hostPath": "/mnt/nvme/cache", "size": "2Ti"}
+    gateways = render(helm, values | {"gateway": FULL["gateway"] | {"cache": cache}})["DaemonSet", "store-gateway"]
+    assert find_fault(gateways) is None
+    pod = gateways["spec"]["template"]["spec"]
+    [container] = pod["containers"]
+    env = {variable["name"]: variable.get("value") for variable in container["env"]}
+    [mount] = [mount for mount in container["volumeMounts"] if mount["mountPath"] == env["HOLDFAST_CACHE_DIR"]]
+    [volume] = [volume for volume in pod["volumes"] if volume["name"] == mount["name"]]
+    assert {"hostPath": volume["hostPath"]["path"], "size": env["HOLDFAST_CACHE_SIZE"]} == cache
 
 
 def test_s3_and_the_console_are_exposed_separately(helm):

@@ -8,6 +8,7 @@ mod certificates;
 pub mod cli;
 pub mod console;
 mod cors;
+mod disk_cache;
 pub mod domains;
 pub mod environment;
 pub mod generated_secrets;
@@ -36,6 +37,7 @@ use std::{
     time::Duration,
 };
 
+use holdfast_disk_cache::DiskCacheConfig;
 use holdfast_node::drives::{handover::HandoverVolumes, path_checks::DirectoryRules};
 use holdfast_notify::syntax::EnvironmentTargets;
 use holdfast_placement::{
@@ -122,6 +124,8 @@ pub struct Config {
     pub memory_bytes: Option<u64>,
     /// The size of the read cache; `None` to derive it from the memory.
     pub read_cache_bytes: Option<u64>,
+    /// A gateway's disk cache; `None` without one.
+    pub disk_cache: Option<DiskCacheConfig>,
     /// The limit on concurrent requests; `None` to derive it from the memory.
     pub requests: Option<usize>,
     /// Uploads that receive no part for this long are aborted; `None` to keep them.
@@ -219,6 +223,7 @@ impl Config {
             runtimes: env("HOLDFAST_RUNTIMES").map(parse_runtimes).transpose()?,
             memory_bytes: env("HOLDFAST_MEMORY").map(parse_memory).transpose()?,
             read_cache_bytes: env("HOLDFAST_READ_CACHE").map(parse_read_cache).transpose()?,
+            disk_cache: disk_cache::read(env, base)?,
             requests: env("HOLDFAST_REQUESTS").map(parse_requests).transpose()?,
             uploads_expiry: env("HOLDFAST_STALE_UPLOADS_EXPIRY")
                 .map_or(Ok(None), parse_uploads_expiry)?,
@@ -307,6 +312,12 @@ impl Config {
                 "remove it, and run `adminctl import run --drives` once the cluster is ready",
             )
             .in_setting("HOLDFAST_IMPORT_FROM"));
+        }
+        if self.disk_cache.is_some() && matches!(self.role, Role::Server { .. }) {
+            return Err(FatalError::new(
+                "invalid settings: HOLDFAST_CACHE_DIR is only for a gateway",
+                "remove it and HOLDFAST_CACHE_SIZE from the nodes that have drives",
+            ));
         }
         if self.secret.is_none() && !alone {
             return Err(FatalError::new(

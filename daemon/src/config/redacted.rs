@@ -69,6 +69,7 @@ pub fn settings(config: &Config) -> BTreeMap<String, String> {
         ("HOLDFAST_SCALE", (*scale != 1).then(|| scale.to_string())),
     ];
     let all = all.into_iter().chain(config.console.redacted()).chain(config.kms.redacted());
+    let all = all.chain(config.disk_cache.iter().flat_map(super::disk_cache::redacted));
     let all = all.chain(config.ldap.iter().flat_map(super::ldap::redacted));
     let all = all.filter_map(|(name, value)| Some((name.to_owned(), value?)));
     all.chain(openid::redacted(openid)).collect()

@@ -15,6 +15,7 @@
 
 mod access;
 mod cluster;
+mod disk_cache;
 mod drives;
 mod events;
 mod exposition;
@@ -262,6 +263,7 @@ impl Metrics {
         all.push(upkeep::of_certificates(sources));
         all.extend(requests::families(sources, load));
         all.extend(read_cache::families(sources.engine.read_cache()));
+        all.extend(disk_cache::families(sources.engine.disk_cache()));
         all.extend(drives::families(sources, &measured.seats));
         all.extend(process::families(sources, &measured.process));
         all

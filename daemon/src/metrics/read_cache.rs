@@ -17,7 +17,7 @@ pub(super) fn families(stats: ReadCacheStats) -> [MetricFamily; 5] {
         .alone(stats.hit_bytes),
         MetricFamily::counter(
             "holdfast_read_cache_miss_bytes_total",
-            "Bytes that were not in the read cache and were fetched from drives.",
+            "Bytes that were not in the read cache and were fetched from drives or the disk cache.",
         )
         .alone(stats.miss_bytes),
         MetricFamily::counter(

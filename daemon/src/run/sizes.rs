@@ -58,5 +58,10 @@ fn memory(found: MemoryLimit, set: Option<u64>) -> MemoryLimit {
 
 /// The transfer sizes, for connections that are made before the drives are measured.
 pub(super) fn transfer_sizes(platform: &dyn Platform, config: &Config) -> TransferSizes {
-    TransferSizes::of(platform.memory().bytes.min(config.memory_bytes.unwrap_or(u64::MAX)))
+    TransferSizes::of(memory_bytes(platform, config))
+}
+
+/// The memory that the process may use.
+pub(super) fn memory_bytes(platform: &dyn Platform, config: &Config) -> u64 {
+    platform.memory().bytes.min(config.memory_bytes.unwrap_or(u64::MAX))
 }

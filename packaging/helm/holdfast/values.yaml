@@ -107,6 +107,12 @@ gateway:
   plainHttp: false
   # With plainHttp, a Secret with only ca.crt, so that these machines cannot read `tlsSecret`.
   caSecret: ""
+  # A cache on each machine's own disk, which survives restarts.
+  cache:
+    # A directory that the pods' user can write to: /mnt/nvme/holdfast
+    hostPath: ""
+    # The most space that it takes: 2Ti
+    size: ""
 
 # Accept connections only from the release's own pods and from these peers. Egress stays open.
 networkPolicy:

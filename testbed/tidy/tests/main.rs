@@ -72,6 +72,7 @@ const BANNED: &[(&str, &str, &[&str])] = &[
             "crates/operations/node/",
             "crates/features/minio-drives/",
             "crates/storage/salvage/",
+            "crates/storage/disk-cache/src/directory.rs",
             "crates/operations/preflight/src/machine",
             "crates/storage/drive/src/device/real",
             "crates/storage/drive/src/index/sled",

@@ -499,6 +499,22 @@ const MEMORY: SettingGroup = SettingGroup {
              `off`. A value above a quarter of the memory is reduced to that, with a warning",
         ),
         Setting::new(
+            "HOLDFAST_CACHE_DIR",
+            NONE,
+            "The directory of a gateway's [disk cache](serving-models.md#disk-cache)",
+        ),
+        Setting::new(
+            "HOLDFAST_CACHE_SIZE",
+            "Required with a cache directory",
+            "The most space that the disk cache takes, such as `2TiB`",
+        ),
+        Setting::new(
+            "HOLDFAST_CACHE_EXPIRY",
+            "`8d`",
+            "Data that was not read for this long, such as that of deleted objects, leaves the \
+             disk cache",
+        ),
+        Setting::new(
             "HOLDFAST_REQUESTS",
             "One per MiB of memory, from 1,024 to 16,384",
             "The maximum number of concurrent S3 requests",

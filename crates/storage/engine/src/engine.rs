@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_disk_cache::{DiskCache, DiskCacheStats};
 use holdfast_drive_api::node::Node;
 use holdfast_engine_api::{StoreError, keys::KeyRing};
 use holdfast_jobs::WorkerRunner;
@@ -85,6 +86,17 @@ impl Engine {
     #[must_use]
     pub fn read_cache(&self) -> ReadCacheStats {
         self.membership.sets.cache.stats()
+    }
+
+    /// Lets reads use a disk cache. An engine keeps the first one that it gets.
+    pub fn attach_disk_cache(&self, cache: Arc<DiskCache>) {
+        self.membership.sets.cache.disk.get_or_init(|| cache);
+    }
+
+    /// The metrics of the disk cache, if there is one.
+    #[must_use]
+    pub fn disk_cache(&self) -> Option<DiskCacheStats> {
+        self.membership.sets.cache.disk.get().map(|cache| cache.stats())
     }
 
     /// Builds the components, and starts the background work if [`Knobs::background`] is set. Must

@@ -31,7 +31,7 @@ const OTHERS: [(&str, &str); 36] = [
     ("AUTO_ENCRYPTION", OWN_ENCRYPTION),
     ("SSE", OWN_ENCRYPTION),
     ("COMPRESS", AS_THEY_CAME),
-    ("CACHE", "HOLDFAST_READ_CACHE sets the size of the cache, which is in memory"),
+    ("CACHE", "HOLDFAST_READ_CACHE caches in memory, and HOLDFAST_CACHE_DIR on a gateway's disk"),
     ("HEAL", NO_UPKEEP),
     ("SCANNER", NO_UPKEEP),
     ("API_REQUESTS_MAX", "HOLDFAST_REQUESTS limits concurrent requests"),

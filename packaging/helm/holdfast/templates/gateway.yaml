@@ -8,6 +8,7 @@
 {{- $pod := include "holdfast.labelsAndAnnotations" (list . .Values.podLabels .Values.podAnnotations) | fromYaml }}
 {{- $env := mergeOverwrite (dict) (.Values.env | default dict) ($gateway.env | default dict) }}
 {{- $context := dict "Values" .Values "Release" .Release "Chart" .Chart "plainHttp" $gateway.plainHttp }}
+{{- $cache := $gateway.cache | default dict }}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -39,6 +40,14 @@ spec:
             {{- end }}
           env:
             {{- include "holdfast.chartEnv" $context | nindent 12 }}
+            {{- if $cache.hostPath }}
+            - name: HOLDFAST_CACHE_DIR
+              value: /var/cache/holdfast
+            - name: HOLDFAST_CACHE_SIZE
+              value: {{ required "set gateway.cache.size" $cache.size | quote }}
+            {{- else if $cache.size }}
+            {{- fail "set gateway.cache.hostPath" }}
+            {{- end }}
             {{- include "holdfast.userEnv" (list $env .Values.extraEnv) | nindent 12 }}
           ports:
             - name: s3
@@ -49,7 +58,16 @@ spec:
               exec: { command: [sleep, "5"] }
           resources: {{- $gateway.resources | default dict | toYaml | nindent 12 }}
           volumeMounts: {{- include "holdfast.volumeMounts" . | nindent 12 }}
+            {{- if $cache.hostPath }}
+            - name: disk-cache
+              mountPath: /var/cache/holdfast
+            {{- end }}
       volumes: {{- include "holdfast.volumes" $context | nindent 8 }}
+        {{- with $cache.hostPath }}
+        # If the directory is missing, the pod starts and reports that it cannot write there.
+        - name: disk-cache
+          hostPath: { path: {{ . | quote }}, type: DirectoryOrCreate }
+        {{- end }}
 ---
 apiVersion: v1
 kind: Service

@@ -18,11 +18,12 @@
 use std::{
     collections::{HashMap, HashSet, VecDeque},
     ops::Range,
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use bytes::Bytes;
+use holdfast_disk_cache::DiskCache;
 use holdfast_types::{Geometry, OperationId};
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
@@ -77,7 +78,7 @@ pub struct ReadCacheStats {
     pub used_bytes: u64,
     /// Bytes that were served from the cache, or from another reader's fetch.
     pub hit_bytes: u64,
-    /// Bytes that had to be fetched from drives.
+    /// Bytes that had to be fetched from drives or the disk cache.
     pub miss_bytes: u64,
     /// Bytes that were evicted to make space.
     pub evicted_bytes: u64,
@@ -87,6 +88,8 @@ pub struct ReadCacheStats {
 pub(crate) struct ReadCache {
     capacity_bytes: u64,
     state: Mutex<CacheState>,
+    /// The cache that is asked after this one, if there is one.
+    pub(crate) disk: OnceLock<Arc<DiskCache>>,
 }
 
 #[derive(Default)]
@@ -115,7 +118,7 @@ pub(super) enum CacheLookup<'a> {
 
 impl ReadCache {
     pub(crate) fn new(capacity_bytes: u64) -> Self {
-        Self { capacity_bytes, state: Mutex::default() }
+        Self { capacity_bytes, state: Mutex::default(), disk: OnceLock::new() }
     }
 
     pub(crate) fn stats(&self) -> ReadCacheStats {

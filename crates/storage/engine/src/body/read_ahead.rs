@@ -122,6 +122,12 @@ impl BodyReader {
         if is_pinned {
             self.pin(&all, Duration::ZERO);
         }
+        if let Some(disk) = self.bodies.cache.disk.get() {
+            let taken = self.range.start..self.range.start + buffer.taken();
+            for piece in pieces(&self.candidate, &taken) {
+                disk.record_read(piece.operation, piece.geometry, &piece.range);
+            }
+        }
     }
 
     /// Renews the body's pins until the client has been idle for too long, and then returns a

@@ -30,6 +30,7 @@ use futures::{
     future::{BoxFuture, try_join_all},
     stream::FuturesUnordered,
 };
+use holdfast_disk_cache::StripeBlocks;
 use holdfast_drive_api::{DriveError, Excerpt, node::BlockStream};
 use holdfast_engine_api::StoreError;
 use holdfast_erasure::decode_stripe;
@@ -270,7 +271,7 @@ impl StripeReader {
         self.wanted.start.clamp(start, end) - start..self.wanted.end.clamp(start, end) - start
     }
 
-    /// The wanted bytes of a stripe, from the cache or the drives.
+    /// The wanted bytes of a stripe, from memory, the disk cache or the drives.
     async fn read_stripe(
         &mut self,
         stripe: u64,
@@ -281,28 +282,48 @@ impl StripeReader {
         let start = self.block_start(stripe, needed.start);
         let cache = self.cache.clone();
         let key = StripeKey { operation, geometry, stripe, blocks: needed.clone() };
-        if self.suits_excerpts(stripe) && cache.bypass_first_read(&key) {
+        let on_disk = StripeBlocks { operation, geometry, stripe, blocks: needed.clone() };
+        let disk = || cache.disk.get().filter(|disk| disk.may_have(&on_disk));
+        if self.suits_excerpts(stripe) && disk().is_none() && cache.bypass_first_read(&key) {
             return self.fetch_excerpts(stripe, buffer).await;
         }
         let blocks = match cache.lookup(key).await {
-            CacheLookup::Hit(blocks) => {
-                // Close the streams, because the cache supplies the blocks that they would send.
-                self.ready.iter_mut().for_each(|source| source.stream = None);
-                self.after_hit = Some(stripe + 1);
-                if stripe < self.last {
-                    buffer.ask_for_pins();
-                }
-                blocks
-            }
+            CacheLookup::Hit(blocks) => self.use_cached(stripe, blocks, buffer),
             CacheLookup::Miss(ticket) => {
-                let blocks = self.fetch_stripe(stripe, needed, buffer).await?;
+                let mut stored = None;
+                if let Some(disk) = disk() {
+                    // The body may be overwritten while the disk takes its time.
+                    self.pin_later_stripes(stripe, buffer);
+                    stored = disk.read(&on_disk).await;
+                }
+                let blocks = match stored {
+                    Some(blocks) => self.use_cached(stripe, blocks, buffer),
+                    None => self.fetch_stripe(stripe, needed, buffer).await?,
+                };
                 if let Some(ticket) = ticket {
                     ticket.fulfil(&blocks).await;
                 }
                 blocks
             }
         };
+        if let Some(disk) = cache.disk.get() {
+            disk.fill(&on_disk, &blocks, &self.wanted);
+        }
         Ok(trim(blocks, start, &self.wanted))
+    }
+
+    /// Closes the streams, because a cache has supplied the blocks that they would send.
+    fn use_cached(&mut self, stripe: u64, blocks: Vec<Bytes>, buffer: &Buffer) -> Vec<Bytes> {
+        self.ready.iter_mut().for_each(|source| source.stream = None);
+        self.after_hit = Some(stripe + 1);
+        self.pin_later_stripes(stripe, buffer);
+        blocks
+    }
+
+    fn pin_later_stripes(&self, stripe: u64, buffer: &Buffer) {
+        if stripe < self.last {
+            buffer.ask_for_pins();
+        }
     }
 
     /// Whether the piece is at most half a block long, and all data shards that it needs are

@@ -1,0 +1,226 @@
+//! [`DiskCache`], and the threads that read and write its files.
+//!
+//! The threads are the cache's own, so a hung disk blocks neither a shared pool nor a shutdown.
+
+use std::{
+    io,
+    ops::Range,
+    sync::{
+        Arc, Weak,
+        mpsc::{self, Receiver, SyncSender},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use holdfast_blocking::Thread;
+use holdfast_types::{Geometry, OperationId, seam::Clock};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use crate::{
+    directory::CacheDirectory,
+    layout::{CacheFile, SlotFault, StripeBlocks},
+    state::{DiskCacheConfig, DiskCacheState, DiskCacheStats, FileAction, FileChange},
+    upkeep::CacheUpkeep,
+};
+
+/// Each thread has one stripe in flight, and these many keep an NVMe drive busy.
+const READER_THREADS: usize = 16;
+const WRITER_THREADS: usize = 8;
+
+/// Further reads are misses at once.
+const QUEUED_READS_MAX: usize = 4096;
+
+/// The longest that a request waits for the disk. Its open streams from the drives last longer.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A read is slow if it takes this long, plus its transfer at 10 MB/s.
+const SLOW_READ_MICROS: u64 = 100_000;
+const SLOW_BYTES_PER_MICRO: u64 = 10;
+
+/// After this many slow reads in a row, the network is assumed to be faster.
+const SLOW_READS_MAX: u32 = 8;
+
+/// A cache of verified data blocks in a local directory.
+pub struct DiskCache {
+    state: Arc<Mutex<DiskCacheState>>,
+    reads: SyncSender<QueuedRead>,
+}
+
+struct QueuedRead {
+    directory: Arc<CacheDirectory>,
+    blocks: StripeBlocks,
+    /// Dropped on a miss.
+    reply: oneshot::Sender<Vec<Bytes>>,
+}
+
+/// What the reader threads share.
+struct CacheReaders {
+    state: Weak<Mutex<DiskCacheState>>,
+    clock: Arc<dyn Clock>,
+    queue: Mutex<Receiver<QueuedRead>>,
+    slow_in_a_row: Mutex<u32>,
+}
+
+impl DiskCache {
+    /// Returns at once, and opens the directory in the background, with retries. Fills are dropped
+    /// while `queue_bytes_max` wait to be written.
+    ///
+    /// # Errors
+    /// If the system refuses a thread.
+    pub fn start(
+        config: DiskCacheConfig,
+        queue_bytes_max: u64,
+        clock: Arc<dyn Clock>,
+    ) -> io::Result<Self> {
+        let (writers, queues): (Vec<_>, Vec<_>) =
+            (0..WRITER_THREADS).map(|_| mpsc::channel()).unzip();
+        let state = DiskCacheState::new(config, queue_bytes_max, clock.clone(), writers);
+        let state = Arc::new(Mutex::new(state));
+        for queue in queues {
+            let state = Arc::downgrade(&state);
+            Thread::spawn("cache-write", async move { apply_changes(&state, queue) })?;
+        }
+        let (reads, queue) = mpsc::sync_channel(QUEUED_READS_MAX);
+        let readers = Arc::new(CacheReaders {
+            state: Arc::downgrade(&state),
+            clock,
+            queue: Mutex::new(queue),
+            slow_in_a_row: Mutex::new(0),
+        });
+        for _ in 0..READER_THREADS {
+            let readers = readers.clone();
+            Thread::spawn("cache-read", async move { readers.run() })?;
+        }
+        let weak = Arc::downgrade(&state);
+        Thread::spawn("cache-upkeep", async move { CacheUpkeep::default().run(&weak) })?;
+        Ok(Self { state, reads })
+    }
+
+    /// Whether [`Self::read`] would probably find all of these blocks.
+    #[must_use]
+    pub fn may_have(&self, blocks: &StripeBlocks) -> bool {
+        let id = blocks.file().id;
+        self.state.lock().may_have(id, blocks.mask())
+    }
+
+    /// The verified payloads of the blocks; `None` unless the disk delivers them all in time.
+    pub async fn read(&self, blocks: &StripeBlocks) -> Option<Vec<Bytes>> {
+        let directory = self.state.lock().directory.clone()?;
+        let (reply, replied) = oneshot::channel();
+        self.reads.try_send(QueuedRead { directory, blocks: blocks.clone(), reply }).ok()?;
+        let Ok(payloads) = tokio::time::timeout(READ_TIMEOUT, replied).await else {
+            self.state.lock().pause_reads();
+            return None;
+        };
+        payloads.ok()
+    }
+
+    /// Offers verified payloads, which are written in the background if they are missing. `wanted`
+    /// is the range of the body that their request reads. A first read uses only free space.
+    pub fn fill(&self, blocks: &StripeBlocks, payloads: &[Bytes], wanted: &Range<u64>) {
+        assert_eq!(payloads.len(), blocks.blocks.len(), "each block has a payload");
+        self.state.lock().fill(blocks, payloads, wanted);
+    }
+
+    /// Notes that a client has taken `range` of a body, from whatever source. That delays the
+    /// expiry of cached data, and lets the next read of uncached data evict.
+    pub fn record_read(&self, operation: OperationId, geometry: Geometry, range: &Range<u64>) {
+        let mut offset = range.start;
+        while offset < range.end {
+            let file = CacheFile::at(operation, geometry, offset);
+            self.state.lock().record_read(&file, file.overlap(range));
+            offset = file.body.end;
+        }
+    }
+
+    /// The current metrics.
+    #[must_use]
+    pub fn stats(&self) -> DiskCacheStats {
+        let state = self.state.lock();
+        DiskCacheStats {
+            capacity_bytes: state.index.limit_bytes,
+            used_bytes: state.index.used_bytes,
+            files: state.index.file_count() as u64,
+            is_healthy: state.is_scanned && state.problem().is_none(),
+            ..state.stats
+        }
+    }
+
+    /// What keeps the cache from working as configured, now or in the last minute.
+    #[must_use]
+    pub fn problem(&self) -> Option<String> {
+        let state = self.state.lock();
+        let problem = state.problem()?;
+        Some(format!("disk cache in {}: {problem}", state.config.directory.display()))
+    }
+}
+
+impl CacheReaders {
+    fn run(&self) {
+        loop {
+            let Ok(read) = self.queue.lock().recv() else { return };
+            if !read.reply.is_closed()
+                && let Some(payloads) = self.read(&read.directory, &read.blocks)
+            {
+                // The request may have stopped waiting.
+                let _ = read.reply.send(payloads);
+            }
+        }
+    }
+
+    fn read(&self, directory: &CacheDirectory, blocks: &StripeBlocks) -> Option<Vec<Bytes>> {
+        let id = blocks.file().id;
+        let mut buffer = blocks.buffer();
+        let began = self.clock.monotonic_micros();
+        let outcome = directory.read(id, blocks.offset(), &mut buffer);
+        let is_too_slow = self.is_too_slow(self.clock.monotonic_micros() - began, blocks);
+        let outcome = outcome.map(|()| blocks.decode(buffer.freeze()));
+        let state = self.state.upgrade()?;
+        let mut state = state.lock();
+        if is_too_slow {
+            state.pause_reads();
+        }
+        match outcome {
+            Ok(Ok(payloads)) => {
+                state.stats.hit_bytes += blocks.stored_bytes();
+                state.touch(id);
+                return Some(payloads);
+            }
+            Ok(Err(SlotFault::Empty)) => {}
+            Ok(Err(SlotFault::Corrupt)) => state.record_error(
+                "a corrupt block was fetched again; replace the disk if this recurs".to_owned(),
+            ),
+            Err(error) => {
+                state.record_error(format!("cannot read a file: {error}; check the disk"));
+            }
+        }
+        state.index.forget_blocks(id, blocks.mask());
+        None
+    }
+
+    /// Counts a read, and returns whether it completes a series of slow ones.
+    fn is_too_slow(&self, took_micros: u64, blocks: &StripeBlocks) -> bool {
+        let is_slow = took_micros > SLOW_READ_MICROS + blocks.stored_bytes() / SLOW_BYTES_PER_MICRO;
+        let mut count = self.slow_in_a_row.lock();
+        *count = if is_slow { count.saturating_add(1) } else { 0 };
+        *count >= SLOW_READS_MAX
+    }
+}
+
+/// A writer thread, which ends when the cache is dropped.
+fn apply_changes(state: &Weak<Mutex<DiskCacheState>>, queue: Receiver<FileChange>) {
+    for change in queue {
+        let FileChange { directory, id, action } = &change;
+        let outcome = match action {
+            FileAction::Write { blocks, payloads, .. } => {
+                directory.write(*id, blocks.offset(), &blocks.encode(payloads))
+            }
+            FileAction::Touch { wall_micros } => directory.touch(*id, *wall_micros),
+            FileAction::Remove { .. } => directory.remove(*id),
+        };
+        let Some(state) = state.upgrade() else { return };
+        state.lock().finish(&change, outcome);
+    }
+}

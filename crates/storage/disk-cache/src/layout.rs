@@ -1,0 +1,176 @@
+//! Where a block is stored, and its checksum.
+//!
+//! A body is cut into sparse files of whole stripes, with at most 64 data blocks each. Every block
+//! has a slot at a fixed offset, which is aligned for direct I/O.
+//!
+//! ```text
+//! file | stripe n: slot 0 | slot 1 | ... | slot k-1 | stripe n+1: slot 0 | ...
+//! slot | payload | zeros, up to a multiple of 4 KiB less 16 | XXH3-128 of all that, big-endian |
+//! ```
+//!
+//! A file's name is a hash of the format's version, the operation, the geometry and the file's
+//! number. A checksum's seed is a hash of the same with the block's number, so a block in any other
+//! place fails verification.
+
+use std::ops::Range;
+
+use bytes::{Bytes, BytesMut};
+use holdfast_types::{Geometry, OperationId};
+use twox_hash::{XxHash3_64, XxHash3_128};
+
+/// Files of another version have other names, so they are never read and expire.
+const FORMAT_VERSION: u8 = 1;
+
+/// The alignment of offsets, lengths and memory that direct I/O needs.
+const ALIGN_BYTES: usize = 4096;
+
+const CHECKSUM_BYTES: usize = 16;
+
+/// Identifies a file of the cache.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub(crate) struct CacheFileId(pub(crate) u64);
+
+/// A file of the cache, which need not exist.
+pub(crate) struct CacheFile {
+    pub(crate) id: CacheFileId,
+    /// The bytes of the body that belong in it.
+    pub(crate) body: Range<u64>,
+    /// Its size once it has all its blocks.
+    pub(crate) full_bytes: u64,
+}
+
+impl CacheFile {
+    /// The file that has the byte at `offset` of a body.
+    pub(crate) fn at(operation: OperationId, geometry: Geometry, offset: u64) -> Self {
+        let stripes = stripes_per_file(&geometry);
+        let number = offset / geometry.stripe_bytes() / stripes;
+        let first = number * stripes;
+        let last = (first + stripes).min(geometry.stripe_count()) - 1;
+        let last_bytes = geometry.stripe_len(last);
+        let last_blocks = last_bytes.div_ceil(geometry.payload_len(last).into());
+        Self {
+            id: CacheFileId(hash(operation, &geometry, b'f', number)),
+            body: first * geometry.stripe_bytes()..last * geometry.stripe_bytes() + last_bytes,
+            full_bytes: slot_offset(&geometry, last, last_blocks),
+        }
+    }
+
+    /// How many bytes of `range` belong in this file.
+    pub(crate) fn overlap(&self, range: &Range<u64>) -> u64 {
+        range.end.min(self.body.end).saturating_sub(range.start.max(self.body.start))
+    }
+}
+
+/// Consecutive data blocks of one stripe.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct StripeBlocks {
+    /// The operation that wrote the body.
+    pub operation: OperationId,
+    /// The body's geometry.
+    pub geometry: Geometry,
+    /// The stripe's number.
+    pub stripe: u64,
+    /// The data shards, of which there is at least one.
+    pub blocks: Range<u8>,
+}
+
+/// Why slots have no valid blocks.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) enum SlotFault {
+    Empty,
+    Corrupt,
+}
+
+impl StripeBlocks {
+    pub(crate) fn file(&self) -> CacheFile {
+        CacheFile::at(self.operation, self.geometry, self.stripe * self.geometry.stripe_bytes())
+    }
+
+    /// One bit for each of these blocks, at its position in the file.
+    pub(crate) fn mask(&self) -> u64 {
+        let stripe = self.stripe % stripes_per_file(&self.geometry);
+        let first = stripe * u64::from(self.geometry.data_shards) + u64::from(self.blocks.start);
+        ((1_u64 << self.blocks.len()) - 1) << first
+    }
+
+    pub(crate) fn offset(&self) -> u64 {
+        slot_offset(&self.geometry, self.stripe, self.blocks.start.into())
+    }
+
+    pub(crate) fn slot_bytes(&self) -> u64 {
+        slot_bytes(&self.geometry, self.stripe)
+    }
+
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        self.slot_bytes() * self.blocks.len() as u64
+    }
+
+    /// Aligned zeros for all slots.
+    pub(crate) fn buffer(&self) -> BytesMut {
+        let length = self.stored_bytes() as usize;
+        let mut all = BytesMut::zeroed(length + ALIGN_BYTES);
+        let mut aligned = all.split_off(all.as_ptr().addr().wrapping_neg() % ALIGN_BYTES);
+        aligned.truncate(length);
+        aligned
+    }
+
+    /// The slots for these payloads. The body's last payload may lack its padding.
+    pub(crate) fn encode(&self, payloads: &[Bytes]) -> BytesMut {
+        let mut buffer = self.buffer();
+        let slots = buffer.chunks_exact_mut(self.slot_bytes() as usize);
+        for ((block, slot), payload) in self.blocks.clone().zip(slots).zip(payloads) {
+            let (content, checksum) = slot.split_at_mut(slot.len() - CHECKSUM_BYTES);
+            content[..payload.len()].copy_from_slice(payload);
+            checksum.copy_from_slice(&self.checksum(block, content));
+        }
+        buffer
+    }
+
+    /// Verifies the slots, and returns their payloads.
+    pub(crate) fn decode(&self, mut buffer: Bytes) -> Result<Vec<Bytes>, SlotFault> {
+        let verify = |block| {
+            let slot = buffer.split_to(self.slot_bytes() as usize);
+            let (content, checksum) = slot.split_at(slot.len() - CHECKSUM_BYTES);
+            if checksum == [0; CHECKSUM_BYTES] {
+                return Err(SlotFault::Empty);
+            }
+            if checksum != self.checksum(block, content) {
+                return Err(SlotFault::Corrupt);
+            }
+            Ok(slot.slice(..self.geometry.payload_len(self.stripe) as usize))
+        };
+        self.blocks.clone().map(verify).collect()
+    }
+
+    fn checksum(&self, block: u8, content: &[u8]) -> [u8; CHECKSUM_BYTES] {
+        let number = self.stripe * u64::from(self.geometry.data_shards) + u64::from(block);
+        let seed = hash(self.operation, &self.geometry, b'b', number);
+        XxHash3_128::oneshot_with_seed(seed, content).to_be_bytes()
+    }
+}
+
+fn stripes_per_file(geometry: &Geometry) -> u64 {
+    u64::from(u64::BITS) / u64::from(geometry.data_shards)
+}
+
+fn slot_bytes(geometry: &Geometry, stripe: u64) -> u64 {
+    (geometry.payload_len(stripe) as usize + CHECKSUM_BYTES).next_multiple_of(ALIGN_BYTES) as u64
+}
+
+/// Only a body's last stripe has smaller slots than its first.
+fn slot_offset(geometry: &Geometry, stripe: u64, block: u64) -> u64 {
+    let earlier = stripe % stripes_per_file(geometry) * u64::from(geometry.data_shards);
+    earlier * slot_bytes(geometry, 0) + block * slot_bytes(geometry, stripe)
+}
+
+/// A hash of the body's file (`f`) or block (`b`) with this number.
+fn hash(operation: OperationId, geometry: &Geometry, kind: u8, number: u64) -> u64 {
+    let fields: [&[u8]; 5] = [
+        &[FORMAT_VERSION, kind, geometry.data_shards],
+        &operation.to_bytes(),
+        &geometry.block_bytes.to_be_bytes(),
+        &geometry.size.to_be_bytes(),
+        &number.to_be_bytes(),
+    ];
+    XxHash3_64::oneshot(&fields.concat())
+}

@@ -1,0 +1,321 @@
+//! The state that requests and the cache's threads share. Nothing here does I/O.
+//!
+//! The index is changed first, and the change is queued for the disk under the same lock. All
+//! changes of a file go to the same writer thread, so the disk follows the index in order.
+
+use std::{
+    collections::HashMap,
+    ops::Range,
+    path::PathBuf,
+    sync::{Arc, mpsc::Sender},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use holdfast_types::{amount::show_bytes, seam::Clock};
+
+use crate::{
+    directory::CacheDirectory,
+    index::{CacheIndex, IndexedFile},
+    layout::{CacheFile, CacheFileId, StripeBlocks},
+    uncached_reads::UncachedReads,
+};
+
+const SECOND_MICROS: u64 = 1_000_000;
+
+/// A fault is reported for this long, and a failed deletion is retried after it.
+const FAULT_MICROS: u64 = 60 * SECOND_MICROS;
+
+/// Reads stop for this long when the disk is slow, and fills when a write fails.
+const PAUSE_MICROS: u64 = 10 * SECOND_MICROS;
+
+/// Background work that makes no progress for this long is reported.
+const STALL_MICROS: u64 = 30 * SECOND_MICROS;
+
+/// The time of a file's last read is stored at most once in this time.
+const TOUCH_MICROS: u64 = 60 * SECOND_MICROS;
+
+/// Times of reads are not stored while this many changes are queued.
+const QUEUED_CHANGES_MAX: usize = 1 << 16;
+
+/// A cache that is this close to its limit is full, because one eviction can free that much.
+const FULL_WITHIN_BYTES: u64 = 64 << 20;
+
+/// The settings of a disk cache.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DiskCacheConfig {
+    /// The directory, which may also contain other files.
+    pub directory: PathBuf,
+    /// The most disk space that the cache takes.
+    pub capacity_bytes: u64,
+    /// Data that was not read for this long is deleted.
+    pub expiry: Duration,
+}
+
+/// The metrics of a disk cache.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct DiskCacheStats {
+    /// The configured size, or less if the disk has no space for it.
+    pub capacity_bytes: u64,
+    /// The disk space of the cache's files, including queued writes.
+    pub used_bytes: u64,
+    /// The number of those files.
+    pub files: u64,
+    /// Bytes that wait to be written.
+    pub queued_bytes: u64,
+    /// Bytes that were read and verified.
+    pub hit_bytes: u64,
+    /// Bytes that were written.
+    pub written_bytes: u64,
+    /// Bytes that were not written because the disk was too slow.
+    pub dropped_bytes: u64,
+    /// Bytes that were evicted or expired.
+    pub evicted_bytes: u64,
+    /// Calls that failed or were too slow, and reads that found corrupt blocks.
+    pub errors: u64,
+    /// Whether the directory is open and scanned, and there is no problem to report.
+    pub is_healthy: bool,
+}
+
+/// A change that a writer thread applies to a file.
+pub(crate) struct FileChange {
+    pub(crate) directory: Arc<CacheDirectory>,
+    pub(crate) id: CacheFileId,
+    pub(crate) action: FileAction,
+}
+
+pub(crate) enum FileAction {
+    /// `missing` has a bit for each block that the index gained with this write.
+    Write {
+        blocks: StripeBlocks,
+        payloads: Vec<Bytes>,
+        missing: u64,
+    },
+    Touch {
+        wall_micros: u64,
+    },
+    Remove {
+        bytes: u64,
+    },
+}
+
+pub(crate) struct DiskCacheState {
+    pub(crate) config: DiskCacheConfig,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) directory: Option<Arc<CacheDirectory>>,
+    /// Until the scan ends, any file may exist, and nothing is written.
+    pub(crate) is_scanned: bool,
+    pub(crate) index: CacheIndex,
+    recent: UncachedReads,
+    writers: Vec<Sender<FileChange>>,
+    queue_bytes_max: u64,
+    pub(crate) queued_changes: usize,
+    /// The blocks that are in the index, but not on the disk yet.
+    unwritten: HashMap<CacheFileId, u64>,
+    pub(crate) stats: DiskCacheStats,
+    /// Why the last round of upkeep failed.
+    pub(crate) upkeep_error: Option<String>,
+    /// The last fault and its time. These and the following times are monotonic.
+    fault: Option<(String, u64)>,
+    pub(crate) upkeep_moved_at: u64,
+    queue_moved_at: u64,
+    reads_resume_at: u64,
+    fills_resume_at: u64,
+}
+
+impl DiskCacheState {
+    pub(crate) fn new(
+        config: DiskCacheConfig,
+        queue_bytes_max: u64,
+        clock: Arc<dyn Clock>,
+        writers: Vec<Sender<FileChange>>,
+    ) -> Self {
+        Self {
+            directory: None,
+            is_scanned: false,
+            index: CacheIndex::new(config.capacity_bytes),
+            recent: UncachedReads::default(),
+            writers,
+            queue_bytes_max,
+            queued_changes: 0,
+            unwritten: HashMap::new(),
+            stats: DiskCacheStats::default(),
+            upkeep_error: None,
+            fault: None,
+            upkeep_moved_at: clock.monotonic_micros(),
+            queue_moved_at: 0,
+            reads_resume_at: 0,
+            fills_resume_at: 0,
+            config,
+            clock,
+        }
+    }
+
+    /// Whether reading these blocks of a file is worth a try.
+    pub(crate) fn may_have(&self, id: CacheFileId, blocks: u64) -> bool {
+        let unknown = if self.is_scanned { 0 } else { u64::MAX };
+        let indexed = self.index.get(id).map_or(unknown, |file| file.blocks);
+        let written = indexed & !self.unwritten.get(&id).unwrap_or(&0);
+        written & blocks == blocks
+            && self.directory.is_some()
+            && self.clock.monotonic_micros() >= self.reads_resume_at
+    }
+
+    /// Queues a write of the blocks, if some are missing and the cache admits them.
+    pub(crate) fn fill(&mut self, blocks: &StripeBlocks, payloads: &[Bytes], wanted: &Range<u64>) {
+        let target = blocks.file();
+        let id = target.id;
+        let known = self.index.get(id).unwrap_or_default();
+        let missing = blocks.mask() & !known.blocks;
+        if missing == 0 || !self.is_scanned || self.clock.monotonic_micros() < self.fills_resume_at
+        {
+            return;
+        }
+        let bytes = u64::from(missing.count_ones()) * blocks.slot_bytes();
+        let growth = bytes.min(target.full_bytes.saturating_sub(known.bytes));
+        let may_evict = target.full_bytes <= self.index.limit_bytes
+            && self.recent.is_repeated(&target, target.overlap(wanted));
+        if !may_evict && !self.index.has_space(id, growth) {
+            return;
+        }
+        if self.stats.queued_bytes >= self.queue_bytes_max {
+            self.stats.dropped_bytes += bytes;
+            self.report(
+                "writes are slower than the network, so some data is not cached yet".into(),
+            );
+            return;
+        }
+        self.touch(id);
+        while !self.index.has_space(id, growth) && self.evict_oldest() {}
+        let mut file = self.index.get(id).unwrap_or_default();
+        file.blocks |= missing;
+        file.bytes += growth;
+        file.read_at_micros = self.clock.wall_micros();
+        self.index.insert(id, file);
+        *self.unwritten.entry(id).or_default() |= missing;
+        self.stats.queued_bytes += blocks.stored_bytes();
+        let payloads = payloads.to_vec();
+        self.enqueue(id, FileAction::Write { blocks: blocks.clone(), payloads, missing });
+    }
+
+    /// Notes that a client has taken `bytes` that belong in `file`.
+    pub(crate) fn record_read(&mut self, file: &CacheFile, bytes: u64) {
+        self.touch(file.id);
+        if self.index.get(file.id).is_none_or(|known| known.bytes < file.full_bytes) {
+            self.recent.record(file, bytes, &self.index);
+        }
+    }
+
+    /// Makes a file the last to be evicted.
+    pub(crate) fn touch(&mut self, id: CacheFileId) {
+        let Some(file) = self.index.get(id) else { return };
+        let wall_micros = self.clock.wall_micros();
+        self.index.insert(id, IndexedFile { read_at_micros: wall_micros, ..file });
+        if wall_micros / TOUCH_MICROS != file.read_at_micros / TOUCH_MICROS
+            && self.queued_changes < QUEUED_CHANGES_MAX
+        {
+            self.enqueue(id, FileAction::Touch { wall_micros });
+        }
+    }
+
+    /// Returns `false` if there is no file.
+    pub(crate) fn evict_oldest(&mut self) -> bool {
+        let Some((_, id)) = self.index.oldest() else { return false };
+        let bytes = self.index.remove(id).map_or(0, |file| file.bytes);
+        self.enqueue(id, FileAction::Remove { bytes });
+        true
+    }
+
+    /// Files that were last read before this wall time have expired.
+    pub(crate) fn expiry_cutoff_micros(&self) -> u64 {
+        let expiry = u64::try_from(self.config.expiry.as_micros()).unwrap_or(u64::MAX);
+        self.clock.wall_micros().saturating_sub(expiry)
+    }
+
+    fn enqueue(&mut self, id: CacheFileId, action: FileAction) {
+        let directory = self.directory.clone().expect("only an open cache has files");
+        if self.queued_changes == 0 {
+            self.queue_moved_at = self.clock.monotonic_micros();
+        }
+        self.queued_changes += 1;
+        let writer = &self.writers[id.0 as usize % self.writers.len()];
+        // If the thread has panicked, the queue stalls, and that is reported.
+        let _ = writer.send(FileChange { directory, id, action });
+    }
+
+    /// Records the outcome of a queued change.
+    pub(crate) fn finish(&mut self, change: &FileChange, outcome: std::io::Result<()>) {
+        let id = change.id;
+        self.queued_changes -= 1;
+        self.queue_moved_at = self.clock.monotonic_micros();
+        if let FileAction::Write { blocks, missing, .. } = &change.action {
+            self.stats.queued_bytes -= blocks.stored_bytes();
+            let left = self.unwritten.remove(&id).unwrap_or(0) & !missing;
+            self.unwritten.extend((left != 0).then_some((id, left)));
+        }
+        match (&change.action, outcome) {
+            (FileAction::Write { blocks, .. }, Ok(())) => {
+                self.stats.written_bytes += blocks.stored_bytes();
+            }
+            (FileAction::Remove { bytes }, Ok(())) => self.stats.evicted_bytes += bytes,
+            (FileAction::Touch { .. }, Ok(())) => {}
+            (action, Err(error)) => {
+                self.undo(id, action);
+                self.record_error(format!("cannot change a file: {error}; check the disk"));
+            }
+        }
+    }
+
+    /// Corrects the index after a change has failed.
+    fn undo(&mut self, id: CacheFileId, action: &FileAction) {
+        match *action {
+            FileAction::Write { missing, .. } => {
+                self.index.forget_blocks(id, missing);
+                self.fills_resume_at = self.clock.monotonic_micros() + PAUSE_MICROS;
+            }
+            FileAction::Remove { bytes } if self.index.get(id).is_none() => {
+                // The file still takes its space, and expires again soon.
+                let read_at_micros = self.expiry_cutoff_micros() + FAULT_MICROS;
+                self.index.insert(id, IndexedFile { blocks: 0, bytes, read_at_micros });
+            }
+            FileAction::Remove { .. } | FileAction::Touch { .. } => {}
+        }
+    }
+
+    pub(crate) fn pause_reads(&mut self) {
+        self.reads_resume_at = self.clock.monotonic_micros() + PAUSE_MICROS;
+        self.record_error("reads are too slow, so the nodes are used; check the disk".into());
+    }
+
+    pub(crate) fn record_error(&mut self, text: String) {
+        self.stats.errors += 1;
+        self.report(text);
+    }
+
+    fn report(&mut self, text: String) {
+        self.fault = Some((text, self.clock.monotonic_micros()));
+    }
+
+    /// What keeps the cache from working as configured.
+    pub(crate) fn problem(&self) -> Option<String> {
+        let now = self.clock.monotonic_micros();
+        let limit = self.index.limit_bytes;
+        if self.upkeep_error.is_some() {
+            return self.upkeep_error.clone();
+        }
+        if now > self.upkeep_moved_at + STALL_MICROS
+            || (self.queued_changes > 0 && now > self.queue_moved_at + STALL_MICROS)
+        {
+            return Some("the disk does not respond; check it".to_owned());
+        }
+        let unused = limit.saturating_sub(self.index.used_bytes);
+        if limit < self.config.capacity_bytes && unused <= FULL_WITHIN_BYTES.max(limit / 8) {
+            return Some(format!(
+                "the disk is too full for {}; free some space, or lower HOLDFAST_CACHE_SIZE",
+                show_bytes(self.config.capacity_bytes)
+            ));
+        }
+        let fault = self.fault.as_ref().filter(|(_, at)| now < at + FAULT_MICROS);
+        fault.map(|(text, _)| text.clone())
+    }
+}

@@ -1,0 +1,346 @@
+//! The cache on a real directory, used as the engine uses it.
+
+use std::{
+    fs,
+    ops::Range,
+    os::unix::fs::{FileExt as _, MetadataExt as _},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+};
+
+use bytes::Bytes;
+use holdfast_types::{
+    Geometry, OperationId,
+    seam::{ManualClock, Random as _, SeededRandom},
+};
+use rustix::fs::{CWD, FileType, Mode};
+use tempfile::TempDir;
+
+use crate::{
+    DiskCache, DiskCacheConfig, StripeBlocks,
+    index::{CacheIndex, IndexedFile},
+    layout::{CacheFileId, SlotFault},
+};
+
+const MIB: u64 = 1 << 20;
+const HOUR_MICROS: u64 = 3_600_000_000;
+
+struct Body {
+    operation: OperationId,
+    geometry: Geometry,
+    bytes: Bytes,
+}
+
+impl Body {
+    fn new(seed: u64, size: u64) -> Self {
+        let random = SeededRandom::new(seed);
+        let words = (0..size.div_ceil(8)).flat_map(|_| random.next_u64().to_le_bytes());
+        let bytes = words.take(size as usize).collect();
+        let geometry = Geometry::new([3, 1, 12, 16][seed as usize % 4], 16, size);
+        Self { operation: OperationId(seed.into()), geometry, bytes }
+    }
+
+    /// The blocks of each stripe that have bytes of `range`, and their payloads without padding.
+    fn stripes(&self, range: &Range<u64>) -> Vec<(StripeBlocks, Vec<Bytes>)> {
+        let Self { operation, geometry, .. } = *self;
+        let of = |stripe: u64| {
+            let start = stripe * geometry.stripe_bytes();
+            let end = start + geometry.stripe_len(stripe);
+            let length = u64::from(geometry.payload_len(stripe));
+            let first = (range.start.max(start) - start) / length;
+            let after = (range.end.min(end) - start).div_ceil(length);
+            let offset = |block: u64| (start + block * length).min(end) as usize;
+            let payload = |block| self.bytes.slice(offset(block)..offset(block + 1));
+            let blocks = first as u8..after as u8;
+            let payloads = (first..after).map(payload).collect();
+            (StripeBlocks { operation, geometry, stripe, blocks }, payloads)
+        };
+        let bytes = geometry.stripe_bytes();
+        (range.start / bytes..range.end.div_ceil(bytes)).map(of).collect()
+    }
+}
+
+struct Fixture {
+    cache: DiskCache,
+    clock: ManualClock,
+    directory: Arc<TempDir>,
+}
+
+fn until(what: &str, is_so: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while !is_so() {
+        assert!(Instant::now() < deadline, "{what}");
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
+fn files_in(directory: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for path in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
+        files.extend(if path.is_dir() { files_in(&path) } else { vec![path] });
+    }
+    files.retain(|path| !path.ends_with("lock"));
+    files.sort();
+    files
+}
+
+impl Fixture {
+    fn new(capacity_bytes: u64) -> Self {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_micros() as u64;
+        let directory = Arc::new(TempDir::new().unwrap());
+        Self::start(directory, ManualClock::at(now), capacity_bytes).scanned()
+    }
+
+    fn start(directory: Arc<TempDir>, clock: ManualClock, capacity_bytes: u64) -> Self {
+        let expiry = Duration::from_micros(24 * HOUR_MICROS);
+        let config = DiskCacheConfig { directory: directory.path().into(), capacity_bytes, expiry };
+        let cache = DiskCache::start(config, 16 * MIB, Arc::new(clock.clone())).unwrap();
+        Self { cache, clock, directory }
+    }
+
+    fn scanned(self) -> Self {
+        until("the cache opens", || self.cache.stats().is_healthy);
+        self
+    }
+
+    fn restart(self, capacity_bytes: u64) -> Self {
+        let Self { cache, clock, directory } = self;
+        drop(cache);
+        Self::start(directory, clock, capacity_bytes).scanned()
+    }
+
+    fn files(&self) -> Vec<PathBuf> {
+        files_in(self.directory.path())
+    }
+
+    fn has_problem(&self, text: &str) -> bool {
+        self.cache.problem().is_some_and(|problem| problem.contains(text))
+    }
+
+    /// Reads a range, checks the bytes of all hits, and returns the number of stripes that missed.
+    async fn get_range(&self, body: &Body, range: Range<u64>) -> usize {
+        let mut misses = 0;
+        for (blocks, payloads) in body.stripes(&range) {
+            self.clock.advance_micros(1);
+            let is_there = self.cache.may_have(&blocks);
+            match if is_there { self.cache.read(&blocks).await } else { None } {
+                Some(found) => assert!(found.concat().starts_with(&payloads.concat())),
+                None => misses += 1,
+            }
+            self.cache.fill(&blocks, &payloads, &range);
+            until("the writes end", || self.cache.stats().queued_bytes == 0);
+        }
+        self.cache.record_read(body.operation, body.geometry, &range);
+        misses
+    }
+
+    async fn get(&self, body: &Body) -> usize {
+        self.get_range(body, 0..body.geometry.size).await
+    }
+
+    /// Reads the whole body once, in ranges that share blocks, and its end twice.
+    async fn scan(&self, body: &Body) {
+        let size = body.geometry.size;
+        self.get_range(body, size - 65_536..size).await;
+        for start in (0..size).step_by(300_001) {
+            self.get_range(body, start..size.min(start + 300_001)).await;
+        }
+    }
+}
+
+#[test]
+fn a_block_is_valid_only_in_its_own_place() {
+    let body = Body::new(4, MIB);
+    let (blocks, payloads) = body.stripes(&(0..1)).remove(0);
+    let slots = blocks.encode(&payloads).freeze();
+    assert_eq!(blocks.decode(slots.clone()), Ok(payloads));
+    assert_eq!(blocks.decode(blocks.buffer().freeze()), Err(SlotFault::Empty));
+    for other in [
+        StripeBlocks { operation: OperationId(5), ..blocks.clone() },
+        StripeBlocks { geometry: Geometry::new(4, 16, MIB), ..blocks.clone() },
+        StripeBlocks { stripe: 1, ..blocks.clone() },
+        StripeBlocks { blocks: 1..2, ..blocks.clone() },
+    ] {
+        assert_eq!(other.decode(slots.clone()), Err(SlotFault::Corrupt), "{other:?}");
+    }
+}
+
+#[tokio::test]
+async fn blocks_of_unaligned_ranges_serve_whole_reads_after_a_restart() {
+    let bodies = [9 * MIB + 1, 8 * MIB + 77, 2 * MIB, 70_000];
+    let bodies: Vec<_> = (0..).zip(bodies).map(|(seed, size)| Body::new(seed, size)).collect();
+    let fixture = Fixture::new(64 * MIB);
+    for body in &bodies {
+        fixture.scan(body).await;
+    }
+    let sizes = fixture.files().into_iter().map(|path| fs::metadata(path).unwrap().len());
+    assert_eq!(fixture.cache.stats().used_bytes, sizes.sum::<u64>());
+    let fixture = fixture.restart(64 * MIB);
+    for body in &bodies {
+        assert_eq!(fixture.get(body).await, 0);
+    }
+}
+
+#[tokio::test]
+async fn a_scan_evicts_nothing_but_a_second_read_evicts_the_oldest() {
+    let fixture = Fixture::new(8 * MIB);
+    let model = Body::new(100, 4 * MIB);
+    let dataset: Vec<_> = (0..8).map(|seed| Body::new(seed, 3 * MIB)).collect();
+    fixture.get(&model).await;
+    for body in &dataset {
+        fixture.scan(body).await;
+    }
+    assert_eq!(fixture.cache.stats().evicted_bytes, 0);
+    assert_eq!(fixture.get(&model).await, 0);
+    let new_model = Body::new(104, 3 * MIB);
+    assert!(fixture.get(&new_model).await > 0 && fixture.get(&new_model).await > 0);
+    assert_eq!(fixture.get(&new_model).await + fixture.get(&model).await, 0);
+    assert!(fixture.cache.stats().used_bytes <= 8 * MIB);
+}
+
+#[tokio::test]
+async fn unread_data_expires_and_other_files_stay() {
+    let fixture = Fixture::new(64 * MIB);
+    let kept = Body::new(1, MIB);
+    fixture.get(&Body::new(2, MIB)).await;
+    let expiring = fixture.files().remove(0);
+    fixture.get(&kept).await;
+    let others = [
+        fixture.directory.path().join(expiring.file_name().unwrap()),
+        expiring.with_extension("copy"),
+        expiring.with_file_name("abc.blocks"),
+    ];
+    for path in &others {
+        fs::write(path, "mine").unwrap();
+    }
+    fixture.clock.advance_micros(20 * HOUR_MICROS);
+    fixture.cache.record_read(kept.operation, kept.geometry, &(0..1));
+    let later = SystemTime::now() + Duration::from_secs(3600);
+    let is_touched = |path: &PathBuf| fs::metadata(path).unwrap().modified().unwrap() > later;
+    until("the read is stored", || fixture.files().iter().any(is_touched));
+    let fixture = fixture.restart(64 * MIB);
+    assert!(expiring.exists());
+    fixture.clock.advance_micros(5 * HOUR_MICROS);
+    until("the file expires", || !expiring.exists());
+    assert_eq!(fixture.get(&kept).await, 0);
+    let fixture = fixture.restart(MIB / 2);
+    until("the cache shrinks", || fixture.cache.stats().evicted_bytes > 0);
+    assert!(others.iter().all(|path| path.exists()) && fixture.files().len() == others.len());
+}
+
+#[tokio::test]
+async fn a_second_cache_waits_for_the_directory() {
+    let first = Fixture::new(8 * MIB);
+    let body = Body::new(1, MIB);
+    first.get(&body).await;
+    let second = Fixture::start(first.directory.clone(), first.clock.clone(), 8 * MIB);
+    until("it is reported", || second.has_problem("another process uses it"));
+    assert!(second.get(&body).await > 0);
+    assert_eq!(second.cache.stats().written_bytes, 0);
+    drop(first);
+    assert_eq!(second.scanned().get(&body).await, 0);
+}
+
+/// Caches the first block, and replaces its file with a FIFO, which blocks as a hung disk does.
+async fn hang_first_file(fixture: &Fixture, body: &Body) -> (StripeBlocks, PathBuf) {
+    fixture.get_range(body, 0..1).await;
+    let path = fixture.files().remove(0);
+    fs::remove_file(&path).unwrap();
+    rustix::fs::mknodat(CWD, &path, FileType::Fifo, Mode::RWXU, 0).unwrap();
+    (body.stripes(&(0..1)).remove(0).0, path)
+}
+
+/// INV-CACHE-3.
+#[tokio::test]
+async fn a_hung_read_is_a_miss_and_pauses_reads() {
+    let fixture = Fixture::new(8 * MIB);
+    let (first, _) = hang_first_file(&fixture, &Body::new(2, MIB)).await;
+    assert_eq!(fixture.cache.read(&first).await, None);
+    assert!(fixture.has_problem("too slow") && !fixture.cache.may_have(&first));
+    fixture.clock.advance_micros(HOUR_MICROS);
+    assert!(fixture.cache.may_have(&first));
+}
+
+#[tokio::test]
+async fn fills_behind_a_hung_write_are_dropped() {
+    let fixture = Fixture::new(256 * MIB);
+    let body = Body::new(2, 4 * MIB);
+    let (first, path) = hang_first_file(&fixture, &body).await;
+    let all = 0..body.geometry.size;
+    // Every eighth file has the same writer thread as the FIFO, and waits behind it.
+    for operation in (2..1000).map(OperationId) {
+        for (blocks, payloads) in body.stripes(&all) {
+            let blocks = StripeBlocks { operation, ..blocks };
+            if blocks.file().id.0 % 8 == first.file().id.0 % 8 {
+                fixture.cache.fill(&blocks, &payloads, &all);
+            }
+        }
+    }
+    let stats = fixture.cache.stats();
+    assert!(stats.dropped_bytes > 0 && stats.queued_bytes < 18 * MIB, "{stats:?}");
+    fixture.clock.advance_micros(HOUR_MICROS);
+    assert!(fixture.has_problem("does not respond"));
+    let _unblocked = fs::OpenOptions::new().read(true).write(true).open(&path).unwrap();
+    until("the queue drains", || fixture.cache.stats().queued_bytes == 0);
+}
+
+#[tokio::test]
+async fn a_removed_directory_is_reported_until_it_is_back() {
+    let fixture = Fixture::new(8 * MIB);
+    let body = Body::new(1, MIB);
+    fixture.get(&body).await;
+    fs::remove_dir_all(fixture.directory.path()).unwrap();
+    until("it is reported", || fixture.has_problem("No such file"));
+    assert!(fixture.get(&body).await > 0);
+    fs::create_dir(fixture.directory.path()).unwrap();
+    let fixture = fixture.scanned();
+    assert!(fixture.get(&body).await > 0);
+    assert_eq!(fixture.get(&body).await, 0);
+}
+
+#[test]
+fn the_number_of_files_is_limited() {
+    let mut index = CacheIndex::new(1 << 30);
+    let mut ids = (0..).map(CacheFileId);
+    while let Some(id) = ids.next().filter(|id| index.has_space(*id, 4096)) {
+        index.insert(id, IndexedFile { bytes: 4096, ..IndexedFile::default() });
+    }
+    assert_eq!(index.file_count(), 1 << 16);
+    assert!(CacheIndex::new(10 << 40).files_max < 6_000_000);
+}
+
+/// INV-CACHE-3: damaged files cause only misses, and the cache recovers within its size.
+#[tokio::test]
+async fn seeded_damage_never_yields_a_wrong_byte() {
+    let capacity = 12 * MIB;
+    let fixture = Fixture::new(capacity);
+    let random = SeededRandom::new(1);
+    let below = |limit: u64| random.next_u64() % limit;
+    let bodies: Vec<_> = (0..10).map(|seed| Body::new(seed, 1 + below(3 * MIB))).collect();
+    for _ in 0..400 {
+        let body = &bodies[below(10) as usize];
+        let start = below(body.geometry.size) * below(2);
+        fixture.get_range(body, start..body.geometry.size).await;
+        assert!(fixture.cache.stats().used_bytes <= capacity);
+        let files = fixture.files();
+        let pick = || files.get(below(files.len().max(1) as u64) as usize);
+        let Some((path, other)) = pick().zip(pick()) else { continue };
+        // An eviction may delete either file meanwhile.
+        let Ok(file) = fs::OpenOptions::new().write(true).open(path) else { continue };
+        let offset = below(file.metadata().unwrap().size().max(1));
+        let _ = match below(10) {
+            0 => file.write_all_at(&[below(256) as u8], offset),
+            1 => file.set_len(offset),
+            2 => fs::remove_file(path),
+            3 => fs::read(other).and_then(|bytes| file.write_all_at(&bytes, 0)),
+            _ => Ok(()),
+        };
+    }
+    let stats = fixture.cache.stats();
+    assert!(stats.errors > 0 && stats.hit_bytes > capacity && stats.evicted_bytes > 0, "{stats:?}");
+    for _ in 0..8 {
+        fixture.get(&bodies[0]).await;
+    }
+    assert_eq!(fixture.get(&bodies[0]).await, 0);
+}

@@ -1,0 +1,48 @@
+//! Recognizes uncached data that clients read for the second time, which alone may evict.
+//!
+//! The bytes that clients took are counted, not the blocks that were fetched. A single scan fetches
+//! many blocks twice, because its ranges are unaligned or its client pauses.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::{
+    index::CacheIndex,
+    layout::{CacheFile, CacheFileId},
+};
+
+/// One pass may read this much of a file twice, or an eighth of it, such as headers and footers.
+const REPEATED_BYTES_MIN: u64 = 256 << 10;
+
+/// The files that were most recently read without being cached. Together they would fit the cache,
+/// so repeated scans of more than that are not recognized, and evict nothing either.
+#[derive(Default)]
+pub(crate) struct UncachedReads {
+    read_bytes: BTreeMap<CacheFileId, u32>,
+    /// The same files with their full sizes, oldest first.
+    order: VecDeque<(CacheFileId, u64)>,
+    full_bytes: u64,
+}
+
+impl UncachedReads {
+    pub(crate) fn record(&mut self, file: &CacheFile, bytes: u64, limits: &CacheIndex) {
+        let read = self.read_bytes.entry(file.id).or_insert_with(|| {
+            self.order.push_back((file.id, file.full_bytes));
+            self.full_bytes += file.full_bytes;
+            0
+        });
+        *read = read.saturating_add(bytes as u32);
+        while (self.full_bytes > limits.limit_bytes || self.order.len() > limits.files_max)
+            && let Some((oldest, full_bytes)) = self.order.pop_front()
+        {
+            self.read_bytes.remove(&oldest);
+            self.full_bytes -= full_bytes;
+        }
+    }
+
+    /// Whether a request for `bytes` of the file goes beyond one pass over it.
+    pub(crate) fn is_repeated(&self, file: &CacheFile, bytes: u64) -> bool {
+        let read = u64::from(self.read_bytes.get(&file.id).copied().unwrap_or(0));
+        let length = file.body.end - file.body.start;
+        read + bytes > length + (length / 8).max(REPEATED_BYTES_MIN)
+    }
+}

@@ -1,0 +1,126 @@
+//! The thread that opens and scans the directory, expires files, and watches the free space.
+
+use std::{
+    io,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+
+use crate::{
+    directory::CacheDirectory,
+    index::{CacheIndex, IndexedFile},
+    state::DiskCacheState,
+};
+
+/// The pause between rounds.
+const ROUND_PAUSE: Duration = Duration::from_secs(1);
+
+/// The pause while more files are to be deleted.
+const BATCH_PAUSE: Duration = Duration::from_millis(10);
+
+/// Deletions are queued only up to this many changes, so that they do not hold up fills.
+const BATCH_CHANGES: usize = 256;
+
+/// A file that is dated further ahead was written under a wrong clock. It is deleted, because it
+/// would not expire in time.
+const CLOCK_SKEW_MICROS_MAX: u64 = 3_600_000_000;
+
+#[derive(Default)]
+pub(crate) struct CacheUpkeep {
+    /// A directory that disappears later is not created again, because its disk may be unmounted.
+    was_open: bool,
+    /// The next subdirectory to scan.
+    next_prefix: u16,
+}
+
+impl CacheUpkeep {
+    /// Runs until the cache is dropped.
+    pub(crate) fn run(mut self, cache: &Weak<Mutex<DiskCacheState>>) {
+        while let Some(state) = cache.upgrade() {
+            let outcome = self.round(&state);
+            let pause = {
+                let mut state = state.lock();
+                state.upkeep_moved_at = state.clock.monotonic_micros();
+                state.stats.errors += u64::from(outcome.is_err());
+                state.upkeep_error = outcome.as_ref().err().map(|error| {
+                    format!("cannot use it: {error}; check HOLDFAST_CACHE_DIR and its disk")
+                });
+                outcome.unwrap_or(ROUND_PAUSE)
+            };
+            drop(state);
+            std::thread::sleep(pause);
+        }
+    }
+
+    /// Returns the pause before the next round.
+    fn round(&mut self, state: &Mutex<DiskCacheState>) -> io::Result<Duration> {
+        let directory = self.open(state)?;
+        while let Ok(prefix) = u8::try_from(self.next_prefix) {
+            scan(state, &directory, prefix)?;
+            self.next_prefix += 1;
+        }
+        // While changes are queued, the index and the disk disagree about the used space.
+        let settled_bytes = {
+            let state = state.lock();
+            (state.queued_changes == 0).then_some(state.index.used_bytes)
+        };
+        let spare_bytes = directory.spare_bytes()?;
+        let mut state = state.lock();
+        if let Some(used) = settled_bytes {
+            let possible = used.saturating_add_signed(spare_bytes);
+            state.index.limit_bytes = possible.min(state.config.capacity_bytes);
+        }
+        state.is_scanned = true;
+        let cutoff = state.expiry_cutoff_micros();
+        while state.index.is_over_limit() || state.index.oldest().is_some_and(|(at, _)| at < cutoff)
+        {
+            if state.queued_changes >= BATCH_CHANGES {
+                return Ok(BATCH_PAUSE);
+            }
+            state.evict_oldest();
+        }
+        Ok(ROUND_PAUSE)
+    }
+
+    /// The open directory. If that was removed or replaced, the cache starts again.
+    fn open(&mut self, shared: &Mutex<DiskCacheState>) -> io::Result<Arc<CacheDirectory>> {
+        let open = shared.lock().directory.clone();
+        if let Some(directory) = open.filter(|directory| directory.is_in_place()) {
+            return Ok(directory);
+        }
+        let mut state = shared.lock();
+        let config = state.config.clone();
+        let old_index = std::mem::replace(&mut state.index, CacheIndex::new(config.capacity_bytes));
+        let old_directory = state.directory.take();
+        state.is_scanned = false;
+        let is_writing = state.queued_changes > 0;
+        // Freeing the index and closing the lock may take long.
+        drop(state);
+        drop((old_index, old_directory));
+        if is_writing {
+            // The next scan would miss the files of these writes.
+            return Err(io::Error::other("it was removed or replaced"));
+        }
+        let directory = Arc::new(CacheDirectory::open(&config.directory, !self.was_open)?);
+        *self = Self { was_open: true, next_prefix: 0 };
+        let mut state = shared.lock();
+        state.directory = Some(directory.clone());
+        state.upkeep_error = None;
+        Ok(directory)
+    }
+}
+
+/// Adds the files of one subdirectory to the index.
+fn scan(state: &Mutex<DiskCacheState>, directory: &CacheDirectory, prefix: u8) -> io::Result<()> {
+    for file in directory.scan(prefix)? {
+        let mut state = state.lock();
+        let latest = state.clock.wall_micros() + CLOCK_SKEW_MICROS_MAX;
+        let read_at_micros = if file.read_at_micros > latest { 0 } else { file.read_at_micros };
+        let indexed = IndexedFile { blocks: u64::MAX, bytes: file.bytes, read_at_micros };
+        state.index.insert(file.id, indexed);
+        state.upkeep_moved_at = state.clock.monotonic_micros();
+    }
+    Ok(())
+}

@@ -1,0 +1,50 @@
+//! Starts a gateway's disk cache, and reports its problems.
+
+use std::{sync::Arc, time::Duration};
+
+use holdfast_disk_cache::DiskCache;
+use holdfast_jobs::{Worker, WorkerError};
+use holdfast_macros::dyn_async;
+use holdfast_node::failure::FatalError;
+
+use super::{Process, sizes::memory_bytes};
+
+/// Data that waits for the disk takes at most the memory divided by this. A node gives more than
+/// that to its drives, which a gateway does not have.
+const QUEUE_SHARE: u64 = 8;
+
+/// A longer queue would not help a disk that is slower than the network.
+const QUEUE_BYTES_MAX: u64 = 4 << 30;
+
+/// Starts the cache if one is configured. Does not touch the disk.
+pub(super) fn start(process: &Process) -> Result<Option<Arc<DiskCache>>, FatalError> {
+    let Some(config) = process.config.disk_cache.clone() else { return Ok(None) };
+    let queue_bytes = memory_bytes(&*process.platform, &process.config) / QUEUE_SHARE;
+    let cache = DiskCache::start(config, queue_bytes.min(QUEUE_BYTES_MAX), process.clock.clone());
+    let cache = Arc::new(cache.map_err(|error| {
+        FatalError::new(
+            format!("cannot start the disk cache: {error}"),
+            "raise this user's thread limit (`ulimit -u`)",
+        )
+    })?);
+    process.workers.start_after_pause(DiskCacheMonitor(cache.clone()));
+    Ok(Some(cache))
+}
+
+/// Fails while the cache has a problem, which brings that to the log and to `adminctl status`.
+struct DiskCacheMonitor(Arc<DiskCache>);
+
+#[dyn_async]
+impl Worker for DiskCacheMonitor {
+    fn name(&self) -> &'static str {
+        "disk-cache"
+    }
+
+    fn pause(&self) -> Duration {
+        Duration::from_secs(1)
+    }
+
+    async fn round(&mut self) -> Result<(), WorkerError> {
+        self.0.problem().map_or(Ok(()), |problem| Err(WorkerError::Failed(problem)))
+    }
+}
