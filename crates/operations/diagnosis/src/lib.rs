@@ -3,8 +3,8 @@
 //! Works on the reports of the admin API, also those of older releases, and does no I/O.
 
 mod background;
-mod fix;
 mod backup;
+mod fix;
 mod outage;
 mod redundancy;
 mod replication;
@@ -20,8 +20,8 @@ use serde::Serialize;
 
 use crate::fix::{Fix, Remedy};
 pub use crate::{
-    backup::find_backup,
     background::{BackgroundReports, is_withheld},
+    backup::find_backup,
     outage::{has_outage, headline},
 };
 
