@@ -42,6 +42,10 @@ class Gateway:
         wait_ready(self.daemon, port)
         self.s3 = client(self.url, nodes.facts["access_key"], nodes.facts["secret_key"])
 
+    def output(self):
+        """The log since this gateway started. The gateways of a test share one file."""
+        return self.daemon.output().rpartition("starting holdfastd")[2]
+
     def metric(self, name):
         with urllib.request.urlopen(f"{self.url}/_metrics", timeout=TIMEOUT) as response:
             found = samples(response.read().decode())
@@ -50,7 +54,7 @@ class Gateway:
         return sum(values)
 
     def healthy(self):
-        until("the cache should open", lambda: self.metric("disk_cache_healthy"), details=self.daemon.output)
+        until("the cache should open", lambda: self.metric("disk_cache_healthy"), details=self.output)
         return self
 
     def get(self, key, **options):
@@ -70,7 +74,7 @@ class Gateway:
         return sorted(self.directory.glob("holdfast-cache/*/*.blocks"))
 
     def wait_for_problem(self, text):
-        until(f"the log should say {text}", lambda: text in self.daemon.output(), details=self.daemon.output)
+        until(f"the log should say {text}", lambda: text in self.output(), details=self.output)
         assert self.metric("disk_cache_healthy") == 0
 
 
