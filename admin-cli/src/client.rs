@@ -23,7 +23,7 @@ use http::{Method, StatusCode};
 use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
 
-use self::transport::open_transport;
+use self::transport::{AdminHost, open_transport};
 
 /// The default time limit for a response.
 const RESPONSE_SECONDS_MAX: u64 = 30;
@@ -201,6 +201,7 @@ fn fix_for_code(code: &str) -> &'static str {
 
 /// A node's endpoint, and the credentials that sign requests to it.
 pub(crate) struct Client {
+    host: AdminHost,
     endpoint: String,
     signer: S3Endpoint,
     http: HttpClient,
@@ -211,6 +212,7 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn new(
+        host: AdminHost,
         endpoint: &str,
         ca: Option<&Path>,
         user: String,
@@ -218,10 +220,10 @@ impl Client {
     ) -> Result<Self, ClientError> {
         let keys =
             sign::Credentials { access_key: user, secret_key: password, region: REGION.to_owned() };
-        let (http, signer) = open_transport(endpoint, ca, keys, ServerRole::Destination)?;
+        let (http, signer) = open_transport(&host, endpoint, ca, keys, ServerRole::Destination)?;
         let ca = ca.map(Path::to_owned);
         let timeout = Duration::from_secs(RESPONSE_SECONDS_MAX);
-        Ok(Self { endpoint: endpoint.to_owned(), signer, http, ca, timeout })
+        Ok(Self { host, endpoint: endpoint.to_owned(), signer, http, ca, timeout })
     }
 
     /// An S3 client for the same node. It has its own connections, so that it never takes the
@@ -259,7 +261,8 @@ impl Client {
     /// A client for `endpoint` with the same credentials and CA, and the default time limit.
     pub(crate) fn at(&self, endpoint: &str) -> Result<Self, ClientError> {
         let keys = self.signer.credentials.clone();
-        let client = Self::new(endpoint, self.ca.as_deref(), keys.access_key, keys.secret_key)?;
+        let ca = self.ca.as_deref();
+        let client = Self::new(self.host.clone(), endpoint, ca, keys.access_key, keys.secret_key)?;
         Ok(client.with_session_token(self.signer.session_token.clone()))
     }
 
@@ -424,7 +427,9 @@ mod tests {
 
     #[test]
     fn endpoints() {
-        let client = |endpoint: &str| Client::new(endpoint, None, "u".to_owned(), "p".to_owned());
+        let client = |endpoint: &str| {
+            Client::new(AdminHost::real(), endpoint, None, "u".to_owned(), "p".to_owned())
+        };
         assert_eq!(client("http://node:9000/").unwrap().signer.url(), "http://node:9000");
         assert_eq!(client("http://[::1]").unwrap().signer.url(), "http://[::1]");
         for bad in [

@@ -90,6 +90,7 @@ use std::{
 };
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand, parser::ValueSource};
+pub use client::transport::AdminHost;
 use client::{Client, ClientError};
 use holdfast_preflight::text::printable;
 use holdfast_types::{
@@ -450,7 +451,7 @@ pub async fn start() -> ExitCode {
         AdminCommand::AnonymousPolicy(args) => return finish(anonymous::run(args)),
         _ => {}
     }
-    let (text, code) = match run(arguments).await {
+    let (text, code) = match run(AdminHost::real(), arguments).await {
         Ok((text, code)) if json => (as_json(text), code),
         // Keys, paths and what drives say are other people's text.
         Ok((text, code)) => (printable(&text), code),
@@ -468,6 +469,20 @@ pub async fn start() -> ExitCode {
         }
     };
     print(&text, code)
+}
+
+/// Runs a command for a cluster on another host, such as a simulated one, and returns its output.
+/// `line` must name the endpoint and the credentials.
+///
+/// # Errors
+/// The output or the error of a command that would not exit with code 0.
+pub async fn run_on(host: AdminHost, line: Vec<String>) -> Result<String, String> {
+    let parsed = Arguments::try_parse_from(line).map_err(|error| error.to_string())?;
+    match run(host, Arguments { ca: None, session_token: None, ..parsed }).await {
+        Ok((text, code)) if code == ExitCode::SUCCESS => Ok(text),
+        Ok((text, _)) => Err(text),
+        Err(error) => Err(format!("{error}\n{}", error.cure())),
+    }
 }
 
 /// Prints what came of a command that needs no node.
@@ -505,7 +520,7 @@ fn as_json(text: String) -> String {
     }
 }
 
-async fn run(arguments: Arguments) -> Result<(String, ExitCode), ClientError> {
+async fn run(host: AdminHost, arguments: Arguments) -> Result<(String, ExitCode), ClientError> {
     let (user, password) = match (arguments.user, arguments.password) {
         (Some(user), Some(password)) => (user, password),
         // Nobody looks at its keys.
@@ -515,7 +530,7 @@ async fn run(arguments: Arguments) -> Result<(String, ExitCode), ClientError> {
     if let AdminCommand::Metrics(MetricsCommand::Token { days }) = arguments.subject {
         return Ok((metrics::token(&user, &password, days), ExitCode::SUCCESS));
     }
-    let client = Client::new(&arguments.endpoint, arguments.ca.as_deref(), user, password)?
+    let client = Client::new(host, &arguments.endpoint, arguments.ca.as_deref(), user, password)?
         .with_session_token(arguments.session_token);
     let json = arguments.json;
     let (text, is_good) = match arguments.subject {

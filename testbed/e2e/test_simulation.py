@@ -8,7 +8,7 @@ import subprocess
 import pytest
 from harness import BIN
 
-COMMON_PATHS = ["adoption", "seal", "hand-over", "merge", "heal", "resolve"]
+COMMON_PATHS = ["adoption", "seal", "hand-over", "merge", "heal", "resolve", "remedy: hardware", "remedy: command"]
 RAREST_PATHS = ["interrupted write", "re-encode", "purge"]
 REPLICATION_PATHS = [
     "recovery point checked",
@@ -159,6 +159,7 @@ def test_two_way_seeds_that_once_failed_pass(seed):
     ("options", "error"),
     [
         ("--wan-faults late", "--replication"),
+        ("--disasters --shapes 1x4", "needs several nodes"),
         ("--replication --workloads pools", "cannot be used with"),
         ("--replication --faults corrupt", "does not corrupt drives"),
     ],
@@ -206,6 +207,19 @@ def test_a_rolling_restart_never_costs_the_quorum():
 def test_a_drive_that_is_rolled_back_is_rebuilt(shape):
     summary = simulate(f"--seeds 1 --shapes {shape} --workloads objects --faults rollback --overlap 1")
     assert summary["faults"]["rollback"] >= 2, summary
+
+
+@pytest.mark.parametrize("disaster", ["bad-sector", "full-drive", "rollback"])
+def test_the_advice_of_status_restores_full_redundancy_after_a_disaster(disaster):
+    summary = simulate(f"--seeds 1..2 --shapes 4x4 --disasters {disaster}", requests=5)
+    assert summary["faults"][f"lost-node-{disaster}"] == 2 and summary["rare_paths"]["remedy: hardware"] >= 2, summary
+    if disaster == "bad-sector":
+        assert summary["rare_paths"]["remedy: deletion"] == 2, summary
+
+
+def test_a_wait_that_status_hides_is_caught(folder):
+    (report,), printed = run(f"testbed reliability --only controls --bugs wait-hidden --evidence {folder}")
+    assert "status shows no problem, but work has waited" in report["violations"][0], printed
 
 
 def test_concurrent_writers_all_succeed():

@@ -1,4 +1,4 @@
-//! The CAs, proxy and clock with which adminctl reaches a server.
+//! The network, CAs, proxy and clock with which adminctl reaches a server.
 
 use std::{
     path::Path,
@@ -8,6 +8,7 @@ use std::{
 
 use holdfast_remote::{
     Connector, HttpClient, ProxySettings, TlsSettings, TrustedCas,
+    network::{TargetNetwork, TcpNetwork},
     s3::{S3Endpoint, ServerRole},
 };
 use holdfast_sigv4::sign::Credentials;
@@ -15,15 +16,32 @@ use holdfast_types::seam::Clock;
 
 use super::ClientError;
 
+/// The network and the clock of the machine on which adminctl runs.
+#[derive(Clone)]
+pub struct AdminHost {
+    /// Connects to the nodes.
+    pub network: Arc<dyn TargetNetwork>,
+    /// Dates signatures.
+    pub clock: Arc<dyn Clock>,
+}
+
+impl AdminHost {
+    /// This machine.
+    pub(crate) fn real() -> Self {
+        Self { network: Arc::new(TcpNetwork), clock: Arc::new(ProcessClock(Instant::now())) }
+    }
+}
+
 pub(crate) fn open_transport(
+    host: &AdminHost,
     url: &str,
     ca: Option<&Path>,
     keys: Credentials,
     role: ServerRole,
 ) -> Result<(HttpClient, S3Endpoint), ClientError> {
-    let endpoint = S3Endpoint::new(url, keys, Arc::new(ProcessClock(Instant::now())));
+    let endpoint = S3Endpoint::new(url, keys, host.clock.clone());
     let endpoint = endpoint.ok_or_else(|| ClientError::BadEndpoint { endpoint: url.to_owned() })?;
-    let connector = open_connector(ca, role);
+    let connector = open_connector(ca, role).with_network(host.network.clone());
     if endpoint.url().starts_with("https:") {
         connector.tls_config()?;
     }

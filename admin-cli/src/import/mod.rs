@@ -94,7 +94,10 @@ use self::{
     unknown::UnknownKind,
     users::UsersPass,
 };
-use crate::client::{Client, ClientError, transport::open_transport};
+use crate::client::{
+    Client, ClientError,
+    transport::{AdminHost, open_transport},
+};
 
 /// The environment variables with the source's credentials. There are no flags for them, because
 /// every user of a machine can read command lines.
@@ -326,9 +329,14 @@ impl ImportJob<'_> {
         };
         let region = source_region.clone();
         let keys = Credentials { access_key: user.clone(), secret_key: secret, region };
-        let (http, endpoint) =
-            open_transport(&self.url, source_ca.as_deref(), keys, ServerRole::Source)
-                .map_err(|error| ClientError::InvalidArguments(format!("the source: {error}")))?;
+        let (http, endpoint) = open_transport(
+            &AdminHost::real(),
+            &self.url,
+            source_ca.as_deref(),
+            keys,
+            ServerRole::Source,
+        )
+        .map_err(|error| ClientError::InvalidArguments(format!("the source: {error}")))?;
         let http = PooledClient::new(http, endpoint, ServerRole::Source);
         Ok(ImportSource::connect(http, &user).await?)
     }

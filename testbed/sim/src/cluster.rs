@@ -3,7 +3,11 @@
 use std::{io, sync::Arc};
 
 use anyhow::Result;
-use futures::{StreamExt as _, TryStreamExt as _, future::BoxFuture};
+use futures::{
+    StreamExt as _, TryStreamExt as _,
+    future::{BoxFuture, LocalBoxFuture},
+};
+use holdfast_admin_cli::AdminHost;
 use holdfast_testbed::{
     machines::{Action, ClientHost, LinkAction, Listener, Machines, NodeListener},
     simulate::{Scenario, Simulator},
@@ -94,5 +98,20 @@ impl Simulator for SimCluster {
 
     fn configure(&self, node: usize, args: Vec<String>, env: Vec<(String, String)>) {
         self.node(node).configure(args, env);
+    }
+
+    fn adminctl(&self, mut line: Vec<String>) -> LocalBoxFuture<'_, Result<String, String>> {
+        // There is no terminal to confirm at.
+        line.push("--yes".to_owned());
+        if holdfast_admin_cli::command().try_get_matches_from(&line).is_err() {
+            line.pop();
+        }
+        let network = Arc::new(self.network.clone());
+        let host = AdminHost { network, clock: SimClock::start(Arc::default()) };
+        Box::pin(holdfast_admin_cli::run_on(host, line))
+    }
+
+    fn break_sector(&self, node: usize, markers: &[&[u8]]) -> bool {
+        self.node(node).break_sector(markers)
     }
 }

@@ -7,8 +7,17 @@ use holdfast_drive::{
     DriveOptions,
     index::{IndexBackend, MemoryMedium},
     lsm::runs::RunSizes,
+    volume::VolumeSizes,
 };
+use holdfast_testbed::simulate::Scenario;
 use holdfast_types::seam::{Random, SeededRandom};
+
+/// The usual size of a drive. Only written blocks take memory.
+const CAPACITY_BYTES: u64 = 1 << 30;
+
+/// The size of a drive that a run fills, and of its segments and volumes.
+const TINY_CAPACITY_BYTES: u64 = 2560 << 10;
+const TINY_FILE_BYTES: u64 = 256 << 10;
 
 /// What all machines of a run have in common.
 #[derive(Clone, Copy)]
@@ -20,25 +29,38 @@ pub(crate) struct Hardware {
     pub disk_latency_max: Duration,
     /// Whether reads miss the page cache, and so wait in the drive's queue.
     pub has_cold_disks: bool,
+    pub capacity_bytes: u64,
     memtable_bytes: u64,
 }
 
 impl Hardware {
-    pub(crate) fn of_seed(seed: u64) -> Self {
+    pub(crate) fn of(scenario: &Scenario) -> Self {
         // The scenario draws from the seed itself, and its choices must not determine these.
-        let random = SeededRandom::new(!seed);
+        let random = SeededRandom::new(!scenario.seed());
         let tick = Duration::from_millis(pick(&random, &[2, 4, 5]));
         Self {
             tick,
             link_latency_max: tick * pick(&random, &[1, 4, 8]),
             disk_latency_max: Duration::from_millis(pick(&random, &[1, 3, 8])),
             has_cold_disks: pick(&random, &[false, false, true]),
+            capacity_bytes: if scenario.fills_drives() {
+                TINY_CAPACITY_BYTES
+            } else {
+                CAPACITY_BYTES
+            },
             memtable_bytes: pick(&random, &[16 << 10, 48 << 10, 128 << 10]),
         }
     }
 
     /// Shrinks a drive's structures, so that a few hundred writes cause checkpoints and merges.
-    pub(crate) fn drive_options(&self, sized: DriveOptions) -> DriveOptions {
+    pub(crate) fn drive_options(&self, mut sized: DriveOptions) -> DriveOptions {
+        if self.capacity_bytes == TINY_CAPACITY_BYTES {
+            let file = TINY_FILE_BYTES;
+            sized.segment_bytes = file;
+            sized.batch_bytes_max = file as usize / 2;
+            sized.segments_spare = 1;
+            sized.volumes = VolumeSizes { first: file, max: file, reserve: file };
+        }
         DriveOptions {
             // The index is a cache, which each opening rebuilds from the runs.
             index: IndexBackend::Memory(MemoryMedium::new()),

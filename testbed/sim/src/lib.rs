@@ -71,7 +71,7 @@ pub fn run() -> ExitCode {
 fn simulate(scenario: Scenario) -> Report {
     let _virtual_clocks = mad_turmoil::time::SimClocksGuard::init();
     holdfast_blocking::simulate();
-    let hardware = Hardware::of_seed(scenario.seed());
+    let hardware = Hardware::of(&scenario);
     let mut world = turmoil::Builder::new()
         .rng_seed(scenario.seed())
         .simulation_duration(DURATION_MAX)

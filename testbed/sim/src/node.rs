@@ -143,6 +143,10 @@ impl SimNode {
         self.state.lock().storage.apply(drive, action, &*self.random)
     }
 
+    pub(crate) fn break_sector(&self, markers: &[&[u8]]) -> bool {
+        self.state.lock().storage.break_sector(markers)
+    }
+
     /// A hash of all writes to each disk.
     pub(crate) fn disk_digests(&self) -> Vec<u64> {
         self.state.lock().storage.disks.iter().map(SimDisk::digest).collect()

@@ -8,20 +8,18 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use holdfast_drive::device::{Disk, DiskError, DiskErrorKind, sim::SimDisk};
+use holdfast_drive::device::{Access, Disk, DiskError, DiskErrorKind, sim::SimDisk};
 use holdfast_node::drives::storage::Storage;
 use holdfast_testbed::machines::DriveAction;
 use holdfast_types::seam::Random;
 
 use crate::hardware::Hardware;
 
-/// The size of each drive. Only written blocks take memory.
-const CAPACITY_BYTES: u64 = 1 << 30;
-
 /// The disks at `/drive1`, `/drive2` and so on. Clones share the disks.
 #[derive(Clone)]
 pub(crate) struct SimStorage {
     pub disks: Vec<SimDisk>,
+    capacity_bytes: u64,
     latency_max: Duration,
     /// The drives that a fault has corrupted, wiped or rolled back.
     damaged: BTreeSet<usize>,
@@ -32,13 +30,14 @@ impl SimStorage {
     pub(crate) fn new(drives: usize, hardware: &Hardware, random: &dyn Random) -> Self {
         let latency_max = hardware.disk_latency_max;
         let blank = |_| {
-            let disk = SimDisk::new(CAPACITY_BYTES);
+            let disk = SimDisk::new(hardware.capacity_bytes);
             disk.set_latency(Duration::ZERO..=latency_max, random.next_u64());
             disk.set_cold(hardware.has_cold_disks);
             disk
         };
         Self {
             disks: (0..drives).map(blank).collect(),
+            capacity_bytes: hardware.capacity_bytes,
             latency_max,
             damaged: BTreeSet::new(),
             snapshots: BTreeMap::new(),
@@ -55,7 +54,7 @@ impl SimStorage {
         let undamaged = (1..).zip(&self.disks).filter(|(drive, _)| !self.damaged.contains(drive));
         undamaged.map(|(drive, disk)| {
             let copy = disk.fork();
-            copy.set_capacity(CAPACITY_BYTES);
+            copy.set_capacity(self.capacity_bytes);
             copy.resume();
             (drive, copy)
         })
@@ -80,7 +79,7 @@ impl SimStorage {
             DriveAction::Fill => disk.fill(),
             DriveAction::Restore => {
                 delay_by(Duration::ZERO);
-                disk.set_capacity(CAPACITY_BYTES);
+                disk.set_capacity(self.capacity_bytes);
                 disk.resume();
             }
             DriveAction::Corrupt(blocks) => {
@@ -96,6 +95,23 @@ impl SimStorage {
             DriveAction::ScribbleIndex => bail!("a simulated drive has no index files"),
         }
         Ok(())
+    }
+
+    /// Makes the first sector that holds one of `markers` unreadable, if there is one.
+    pub(crate) fn break_sector(&mut self, markers: &[&[u8]]) -> bool {
+        for (drive, disk) in (1..).zip(&self.disks) {
+            for path in disk.files() {
+                let file = disk.open(&path, Access::Cached);
+                let bytes = file.and_then(|file| file.read_new(0, file.len()? as usize));
+                let bytes = bytes.unwrap_or_default();
+                if let Some(at) = markers.iter().find_map(|it| memchr::memmem::find(&bytes, it)) {
+                    disk.make_sector_unreadable(&path, at as u64);
+                    self.damaged.insert(drive);
+                    return true;
+                }
+            }
+        }
+        false
     }
 
     fn index_of(&self, path: &str) -> Option<usize> {
@@ -119,7 +135,7 @@ impl Storage for SimStorage {
     }
 
     fn capacity(&self, path: &str, _: bool) -> Option<(u64, u64)> {
-        Some((self.index_of(path)? as u64, CAPACITY_BYTES))
+        Some((self.index_of(path)? as u64, self.capacity_bytes))
     }
 
     fn check_writable(&self, path: &str) -> io::Result<()> {
@@ -127,8 +143,17 @@ impl Storage for SimStorage {
         if space.free_bytes > 0 { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
     }
 
-    /// Deletes the files, because only people read those that were set aside.
+    /// Replaces the files with one that takes as much space, because only people read them.
     fn set_aside(&self, path: &str) -> Result<(), String> {
-        self.disk(path).map(SimDisk::wipe).map_err(|error| error.to_string())
+        let replace_files = |disk: &SimDisk| {
+            let space = disk.space()?;
+            disk.wipe();
+            disk.create_dir("aside")?;
+            let file = disk.create("aside/files", Access::Cached)?;
+            file.preallocate(0, space.capacity_bytes - space.free_bytes)?;
+            file.sync()?;
+            disk.sync_dir("aside")
+        };
+        self.disk(path).and_then(replace_files).map_err(|error| error.to_string())
     }
 }

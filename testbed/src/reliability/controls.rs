@@ -15,7 +15,7 @@ const REAL_SEEDS: u32 = 5;
 const SIMULATED_SEEDS: u32 = 300;
 
 /// Every bug, with the workloads and faults under which it shows. Others only take time.
-const CONTROLS: [(&str, &str); 30] = [
+const CONTROLS: [(&str, &str); 31] = [
     ("skip-log-sync", "powercut --runs 40"),
     ("skip-volume-sync", "powercut --runs 40"),
     (
@@ -26,6 +26,7 @@ const CONTROLS: [(&str, &str); 30] = [
     ("read-below-quorum", "simulate --shapes 4x1 --workloads objects --faults partition"),
     ("heal-stale-shard", "simulate --shapes 4x1 --workloads versions --faults kill"),
     ("repairs-dropped", "simulate --shapes 4x1 --workloads versions --faults kill"),
+    ("wait-hidden", "simulate --shapes 1x4 --workloads objects --faults hang --overlap 1"),
     ("set-epoch-ignored", "simulate --shapes 4x1 --workloads objects --faults wipe"),
     ("bucket-epoch-ignored", "simulate --shapes 4x1 --workloads buckets --faults none"),
     ("retention-ignored", "simulate --shapes 1x4 --workloads locks --faults none"),

@@ -108,6 +108,7 @@ async fn run_seed(selection: &Selection, program: &Path, seed: u64) -> Result<Re
     let child = Command::new(program)
         .args(["--seed", &seed.to_string()])
         .args(selection.arguments())
+        .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(if selection.log.is_some() { Stdio::inherit() } else { Stdio::piped() })
         .kill_on_drop(true)

@@ -1,4 +1,4 @@
-//! The simulated nodes: their settings, their start, and whether they have converged.
+//! The simulated nodes: their settings, their start, and their metrics.
 
 use std::{
     cell::RefCell,
@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use futures::future::{BoxFuture, try_join_all};
+use futures::future::{BoxFuture, LocalBoxFuture, try_join_all};
 use tokio::sync::Mutex;
 
 use super::{plan::Plan, selection::Workload};
@@ -43,11 +43,8 @@ const KMS_KEYS: [&str; 2] = [
     "simulated:YWJjMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=",
 ];
 
-/// Drives are healthy, and repairs are done, within this time after the last fault.
+/// Drives are healthy within this time after the last fault.
 const CONVERGED_WITHIN: Duration = Duration::from_secs(240);
-
-/// The metrics that are zero when no background work is left.
-const BACKLOGS: [&str; 2] = ["holdfast_drive_repairs", "holdfast_reencode_pending_versions"];
 
 /// Rare paths, and the metrics that count them since a node's last start.
 const RARE_PATHS: [(&str, &str); 4] = [
@@ -70,6 +67,14 @@ pub trait Simulator: Machines {
 
     /// Sets the arguments and the environment for the later starts of a node.
     fn configure(&self, node: usize, args: Vec<String>, env: Vec<(String, String)>);
+
+    /// Runs a command line of `adminctl` on [`CLIENT_HOST`], and confirms what it asks. Returns
+    /// its output, as an error unless it succeeds.
+    fn adminctl(&self, line: Vec<String>) -> LocalBoxFuture<'_, Result<String, String>>;
+
+    /// Makes one sector of a node's disks unreadable that holds any of `markers`. Returns whether
+    /// there is one.
+    fn break_sector(&self, node: usize, markers: &[&[u8]]) -> bool;
 }
 
 /// The machines of one cluster, which numbers its own nodes from 1.
@@ -95,6 +100,8 @@ pub(super) struct SimulatedCluster {
     pub timeline: RefCell<Vec<String>>,
     /// The faults that began, by kind.
     pub faults: RefCell<BTreeMap<String, u64>>,
+    /// How often the operator has applied each kind of remedy.
+    remedies: RefCell<BTreeMap<String, u64>>,
     /// The number of simulated nodes that belong to an earlier cluster.
     nodes_before: usize,
     injector: Injector,
@@ -131,6 +138,7 @@ impl SimulatedCluster {
             restarts: (0..plan.nodes()).map(|_| Mutex::new(())).collect(),
             timeline: RefCell::default(),
             faults: RefCell::default(),
+            remedies: RefCell::default(),
             running: RefCell::default(),
             plan,
             shared,
@@ -161,6 +169,27 @@ impl SimulatedCluster {
     /// The nodes that have not been removed.
     pub(super) fn nodes(&self) -> RangeInclusive<usize> {
         self.shared.nodes().start + 1..=self.shared.nodes().end
+    }
+
+    /// The nodes whose daemons are running.
+    pub(super) fn running(&self) -> Vec<usize> {
+        self.running.borrow().iter().copied().collect()
+    }
+
+    pub(super) fn url(&self, node: usize) -> String {
+        format!("http://{}", self.shared.targets[node - 1].authority)
+    }
+
+    /// Runs `adminctl --json` with a node as its endpoint.
+    pub(super) async fn adminctl(&self, node: usize, words: &[&str]) -> Result<String, String> {
+        let url = self.url(node);
+        let options = ["--json", "--endpoint", &url, "--user", ROOT_USER, "--password"];
+        let line = [&["adminctl"], &options[..], &[self.secret()], words].concat();
+        self.simulator.adminctl(line.into_iter().map(str::to_owned).collect()).await
+    }
+
+    pub(super) fn count_remedy(&self, kind: &str) {
+        *self.remedies.borrow_mut().entry(format!("remedy: {kind}")).or_default() += 1;
     }
 
     /// Turns the first pool off for good, and takes it out of the other nodes' volumes.
@@ -253,29 +282,19 @@ impl SimulatedCluster {
         Ok(())
     }
 
-    /// Waits until no version lacks a shard or waits to be re-encoded.
-    pub(super) async fn wait_repaired(&self) -> Result<()> {
-        let begin = Instant::now();
-        for target in &self.shared.targets[self.shared.nodes()] {
-            loop {
-                let text = metrics(target).await.unwrap_or_default();
-                let left = BACKLOGS.map(|name| (name, sum(&text, name)));
-                if left.iter().all(|(_, count)| *count == Some(0)) {
-                    break;
-                }
-                ensure!(begin.elapsed() < CONVERGED_WITHIN, "{} has {left:?}", target.authority);
-                tokio::time::sleep(Duration::from_secs(1) + begin.elapsed() / 4).await;
-            }
-        }
-        Ok(())
-    }
-
-    pub(super) async fn rare_paths(&self) -> BTreeMap<String, u64> {
+    /// For each prefix, the sum over all nodes of the samples that begin with it.
+    pub(super) async fn metric_sums<const N: usize>(&self, prefixes: [&str; N]) -> [u64; N] {
         let mut text = String::new();
         for target in &self.shared.targets[self.shared.nodes()] {
             text.extend(metrics(target).await);
         }
-        RARE_PATHS.map(|(path, name)| (path.to_owned(), sum(&text, name).unwrap_or(0))).into()
+        prefixes.map(|prefix| sum(&text, prefix))
+    }
+
+    pub(super) async fn rare_paths(&self) -> BTreeMap<String, u64> {
+        let counts = self.metric_sums(RARE_PATHS.map(|(_, prefix)| prefix)).await;
+        let paths = RARE_PATHS.iter().map(|(path, _)| (*path).to_owned());
+        paths.zip(counts).chain(self.remedies.take()).collect()
     }
 
     fn second_pool(&self) -> RangeInclusive<usize> {
@@ -327,9 +346,9 @@ impl SimulatedCluster {
     }
 }
 
-/// The sum of the samples that begin with `prefix`, if there are any.
-fn sum(metrics: &str, prefix: &str) -> Option<u64> {
+/// The sum of the samples that begin with `prefix`.
+fn sum(metrics: &str, prefix: &str) -> u64 {
     let samples = metrics.lines().filter(|line| line.starts_with(prefix));
     let values = samples.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
-    values.map(|value| value as u64).reduce(|sum, value| sum + value)
+    values.map(|value| value as u64).sum()
 }

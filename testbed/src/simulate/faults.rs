@@ -11,6 +11,7 @@ use tokio::time::sleep;
 
 use super::{
     cluster::SimulatedCluster,
+    operator::{BrokenPart, SimulatedOperator},
     plan::{Fault, SKEW_MAX},
     selection::{FaultKind, name_of},
 };
@@ -29,7 +30,7 @@ const HANG_BEFORE_KILL_MAX: Duration = Duration::from_secs(6);
 const OPERATIONS_AFTER_SNAPSHOT: usize = 40;
 
 /// Within this time after a write, all nodes have stored a mark that covers it (INV-MEMBER-3).
-const PROGRESS_STORED_WITHIN: Duration = Duration::from_secs(8);
+pub(super) const PROGRESS_STORED_WITHIN: Duration = Duration::from_secs(8);
 
 /// Runs the faults of a wave at the same time, and repairs all but corruption.
 pub(super) async fn run_wave(cluster: &SimulatedCluster, wave: &[Fault]) -> Result<()> {
@@ -45,7 +46,7 @@ pub(super) async fn run_wave(cluster: &SimulatedCluster, wave: &[Fault]) -> Resu
             sleep(PROGRESS_STORED_WITHIN).await;
         }
     }
-    try_join_all(wave.iter().map(|fault| Injection::new(cluster, *fault, false).run())).await?;
+    try_join_all(wave.iter().map(|fault| Injection::new(cluster, *fault).run())).await?;
     if let Some(wiped) = wiped {
         wiping::after(&cluster.shared, cluster.secret(), &wiped)
             .await
@@ -54,11 +55,39 @@ pub(super) async fn run_wave(cluster: &SimulatedCluster, wave: &[Fault]) -> Resu
     Ok(())
 }
 
-/// Sends requests to a cluster that has at most one fault, which it tolerates.
-pub(super) async fn run_liveness(cluster: &SimulatedCluster) -> Result<()> {
-    match cluster.plan.lasting {
-        Some(fault) => Injection::new(cluster, fault, true).run().await?,
-        None => run_operations(cluster, LIVENESS_OPERATIONS).await,
+/// Sends requests to a cluster that has at most one fault, which it tolerates. The fault is left
+/// to the operator.
+pub(super) async fn run_liveness(
+    cluster: &SimulatedCluster,
+    operator: &mut SimulatedOperator<'_>,
+) -> Result<()> {
+    pause_healing(cluster).await?;
+    let Some(fault) = cluster.plan.lasting.filter(|fault| fault.kind != FaultKind::None) else {
+        run_operations(cluster, LIVENESS_OPERATIONS).await;
+        return Ok(());
+    };
+    let mut injection = Injection::new(cluster, fault);
+    injection.announce().await;
+    let repair = if fault.kind == FaultKind::Kill {
+        injection.stop(fault.node..=fault.node, NodeAction::Kill).await?;
+        vec![Action::Node(fault.node, NodeAction::Start)]
+    } else {
+        injection.begin().await?
+    };
+    run_operations(cluster, LIVENESS_OPERATIONS).await;
+    sleep(fault.length).await;
+    let other = (fault.kind == FaultKind::Hold).then_some(fault.other);
+    let nodes = other.into_iter().chain([fault.node]).collect();
+    operator.broken.push(BrokenPart { nodes, steps: vec![repair] });
+    Ok(())
+}
+
+/// Pauses healing if the plan says so. Only `status` can tell the operator about that.
+pub(super) async fn pause_healing(cluster: &SimulatedCluster) -> Result<()> {
+    if cluster.plan.pauses_healing {
+        cluster.note("somebody pauses healing");
+        let paused = cluster.adminctl(*cluster.nodes().start(), &["heal", "pause"]).await;
+        paused.map_err(|why| anyhow!("`adminctl heal pause` fails: {why}"))?;
     }
     Ok(())
 }
@@ -73,23 +102,27 @@ pub(super) async fn run_operations(cluster: &SimulatedCluster, count: usize) {
 struct Injection<'a> {
     cluster: &'a SimulatedCluster,
     fault: Fault,
-    /// Whether it stays for the liveness phase, instead of its own length.
-    is_lasting: bool,
     random: ChaCha8Rng,
 }
 
 impl<'a> Injection<'a> {
-    fn new(cluster: &'a SimulatedCluster, fault: Fault, is_lasting: bool) -> Self {
-        Self { cluster, fault, is_lasting, random: ChaCha8Rng::seed_from_u64(fault.seed) }
+    fn new(cluster: &'a SimulatedCluster, fault: Fault) -> Self {
+        Self { cluster, fault, random: ChaCha8Rng::seed_from_u64(fault.seed) }
     }
 
-    async fn run(mut self) -> Result<()> {
-        let Fault { number, kind, delay, node, .. } = self.fault;
+    /// Waits until the fault is due, and records it.
+    async fn announce(&self) {
+        let Fault { number, kind, delay, .. } = self.fault;
         sleep(delay).await;
         self.cluster.note(&format!("fault {number}: {}", name_of(&kind)));
         if kind != FaultKind::None {
             *self.cluster.faults.borrow_mut().entry(name_of(&kind)).or_default() += 1;
         }
+    }
+
+    async fn run(mut self) -> Result<()> {
+        let Fault { kind, node, .. } = self.fault;
+        self.announce().await;
         match kind {
             FaultKind::Rolling => self.roll().await?,
             FaultKind::Kill | FaultKind::Rollback => {
@@ -99,15 +132,21 @@ impl<'a> Injection<'a> {
             FaultKind::PowerCut => self.restart(node..=node, NodeAction::PowerCut).await?,
             FaultKind::Blackout => self.restart(self.cluster.nodes(), NodeAction::PowerCut).await?,
             _ => {
-                let (begin, end) = self.steps();
-                self.burst().await;
-                self.apply(begin).await?;
+                let end = self.begin().await?;
                 self.stay().await;
                 self.apply(end).await?;
             }
         }
         self.burst().await;
         Ok(())
+    }
+
+    /// Begins a fault that stops no node, and returns the actions that end it.
+    async fn begin(&mut self) -> Result<Vec<Action>> {
+        let (begin, end) = self.steps();
+        self.burst().await;
+        self.apply(begin).await?;
+        Ok(end)
     }
 
     /// The actions that begin and end a fault that stops no node.
@@ -163,20 +202,30 @@ impl<'a> Injection<'a> {
         for node in nodes.clone() {
             guards.push(cluster.restarts[node - 1].lock().await);
         }
-        // A machine without power does not close its connections.
-        let silent = Vec::from_iter(nodes.clone().filter(|_| stop == NodeAction::PowerCut));
-        let restore = self.hang_before_kill(*nodes.start(), stop).await?;
-        self.burst().await;
-        let held = self.apply(self.border(&silent, LinkAction::Hold));
-        tokio::try_join!(held, cluster.apply_to(nodes.clone(), stop))?;
-        self.apply(Vec::from_iter(restore)).await?;
+        let release = self.stop(nodes.clone(), stop).await?;
         let Fault { kind, node, drive, .. } = self.fault;
         if kind == FaultKind::Rollback {
             cluster.apply(Action::Drive(node, drive, DriveAction::RollBack)).await?;
         }
         self.stay().await;
-        self.apply(self.border(&silent, LinkAction::Release)).await?;
+        self.apply(release).await?;
         cluster.apply_to(nodes, NodeAction::Start).await
+    }
+
+    /// Stops nodes, and returns the actions that must precede their start.
+    async fn stop(
+        &mut self,
+        nodes: RangeInclusive<usize>,
+        stop: NodeAction,
+    ) -> Result<Vec<Action>> {
+        // A machine without power does not close its connections.
+        let silent = Vec::from_iter(nodes.clone().filter(|_| stop == NodeAction::PowerCut));
+        let restore = self.hang_before_kill(*nodes.start(), stop).await?;
+        self.burst().await;
+        let held = self.apply(self.border(&silent, LinkAction::Hold));
+        tokio::try_join!(held, self.cluster.apply_to(nodes, stop))?;
+        self.apply(Vec::from_iter(restore)).await?;
+        Ok(self.border(&silent, LinkAction::Release))
     }
 
     /// Hangs one drive before half of the kills, so that the drives of a node restart from
@@ -192,9 +241,6 @@ impl<'a> Injection<'a> {
     }
 
     async fn stay(&mut self) {
-        if self.is_lasting {
-            run_operations(self.cluster, LIVENESS_OPERATIONS).await;
-        }
         sleep(self.fault.length).await;
         self.burst().await;
     }

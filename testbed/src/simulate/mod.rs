@@ -12,13 +12,19 @@
 //! | `cluster` | The simulated nodes and their settings |
 //! | `workloads` | The clients and their final checks |
 //! | `faults` | The steps of each fault |
+//! | `disaster` | The runs that go past the set's tolerance |
+//! | `operator` | The recovery that follows the advice of `adminctl status` |
+//! | `inventory` | What the drives hold and lack |
 //! | `pools` | The operator who retires and removes the first pool |
 //! | `replication` | The runs of two clusters that replicate |
 //! | `report` | The result of a seed, and the summary of many |
 
 pub(crate) mod batch;
 mod cluster;
+mod disaster;
 mod faults;
+mod inventory;
+mod operator;
 mod plan;
 mod pools;
 mod replication;

@@ -2,6 +2,7 @@
 //!
 //! Any number of drives may be offline. An acknowledged write has only one spare shard for certain,
 //! so a wave destroys data on at most one drive, which is repaired before the next one is damaged.
+//! A disaster goes beyond that, and takes the place of the workloads and the waves.
 
 use std::time::Duration;
 
@@ -9,11 +10,14 @@ use clap::ValueEnum as _;
 use rand::{Rng as _, SeedableRng as _, seq::IndexedRandom as _};
 use rand_chacha::ChaCha8Rng;
 
-use super::selection::{FaultKind, PoolShape, Selection, Workload};
+use super::selection::{Disaster, FaultKind, PoolShape, Selection, Workload};
 use crate::torture::{mix::Mix, plan::Shape};
 
 /// How far a clock is off at most. The manual requires that two nodes agree within 10 s.
 pub(super) const SKEW_MAX: Duration = Duration::from_secs(4);
+
+/// Without options, one in this many seeds has a disaster.
+const DISASTER_EVERY: u64 = 10;
 
 /// Each workload with the percentage of seeds that pick it.
 const WORKLOADS: [(Workload, u32); 14] = [
@@ -67,6 +71,9 @@ pub(super) struct Plan {
     pub lasting: Option<Fault>,
     /// Idle time before the liveness phase, in which tombstones are purged and drives forget.
     pub idle: Duration,
+    /// Whether somebody pauses healing before the last fault, and forgets to resume it.
+    pub pauses_healing: bool,
+    pub disaster: Option<Disaster>,
 }
 
 impl Plan {
@@ -88,7 +95,13 @@ impl Plan {
             waves: Vec::new(),
             lasting: None,
             idle: Duration::from_secs(if random.random_ratio(1, 25) { 320 } else { 0 }),
+            pauses_healing: stream(6).random_ratio(1, 4),
+            disaster: pick_disaster(seed, selection),
         };
+        if plan.disaster.is_some() {
+            let shape = draw_disaster_shape(selection, &mut stream(1));
+            return Self { shape, workloads: Vec::new(), clients: 1, ..plan };
+        }
         plan.draw_faults(selection, &mut stream(3));
         // Stream 4 belongs to runs of two clusters.
         plan.draw_rollbacks(selection, &mut stream(5));
@@ -207,6 +220,26 @@ impl Plan {
     }
 }
 
+fn pick_disaster(seed: u64, selection: &Selection) -> Option<Disaster> {
+    let (all, turn) = if selection.is_free() && seed.is_multiple_of(DISASTER_EVERY) {
+        (Disaster::value_variants(), seed / DISASTER_EVERY)
+    } else {
+        (&selection.disasters[..], seed)
+    };
+    Some(all[(turn as usize).checked_rem(all.len())?])
+}
+
+/// With 4 nodes of 4 drives, the most common cluster, a lost node leaves no spare shard.
+fn draw_disaster_shape(selection: &Selection, random: &mut ChaCha8Rng) -> Shape {
+    let usual = match random.random_range(0..100) {
+        0..60 => PoolShape::FourByFour,
+        60..75 => PoolShape::ThreeByTwo,
+        75..90 => PoolShape::ThreeByOne,
+        _ => PoolShape::FourByOne,
+    };
+    selected_shape(selection, usual, random)
+}
+
 fn draw_shape(selection: &Selection, random: &mut ChaCha8Rng) -> Shape {
     let usual = match random.random_range(0..100) {
         0..50 => PoolShape::FourByOne,
@@ -215,6 +248,10 @@ fn draw_shape(selection: &Selection, random: &mut ChaCha8Rng) -> Shape {
         72..90 => PoolShape::ThreeByTwo,
         _ => PoolShape::FourByFour,
     };
+    selected_shape(selection, usual, random)
+}
+
+fn selected_shape(selection: &Selection, usual: PoolShape, random: &mut ChaCha8Rng) -> Shape {
     match selection.shapes.choose(random).unwrap_or(&usual) {
         PoolShape::FourByOne => Shape::of(4, 1),
         PoolShape::OneByFour => Shape::of(1, 4),
@@ -275,7 +312,7 @@ mod tests {
     #[test]
     fn dropping_a_fault_or_clients_keeps_the_other_faults() {
         let fewer = Selection { drop_faults: vec![0], clients: Some(1), ..Selection::default() };
-        for seed in 0..50 {
+        for seed in (0..50_u64).filter(|seed| !seed.is_multiple_of(DISASTER_EVERY)) {
             let mut expected = Plan::draw(seed, &Selection::default()).waves;
             expected[0][0].kind = FaultKind::None;
             assert_eq!(Plan::draw(seed, &fewer).waves, expected);

@@ -11,15 +11,17 @@ use holdfast_types::sabotage::{self, Bug};
 
 use super::{
     cluster::{SimulatedCluster, Simulator},
+    disaster,
     faults::{run_liveness, run_operations, run_wave},
+    operator::SimulatedOperator,
     plan::Plan,
     pools,
     replication::{self, PairPlan},
     report::Report,
-    selection::{FaultKind, Selection, Workload, name_of},
+    selection::{Disaster, FaultKind, Selection, Workload, name_of},
     workloads::Workloads,
 };
-use crate::torture::{availability::Outage, settle};
+use crate::torture::availability::Outage;
 
 /// Simulate one seed, and print the result as JSON. `testbed simulate` runs this program.
 #[derive(Parser)]
@@ -82,6 +84,11 @@ impl Scenario {
         clusters.iter().flat_map(|plan| vec![plan.shape.drives; plan.nodes()]).collect()
     }
 
+    /// Whether the run fills its drives, which must then be tiny.
+    pub fn fills_drives(&self) -> bool {
+        matches!(self.plans, Plans::Single(Plan { disaster: Some(Disaster::Rollback), .. }))
+    }
+
     /// Runs the scenario on the clients' host.
     pub async fn run(self, simulator: Arc<dyn Simulator>) -> Report {
         match self.plans {
@@ -137,6 +144,10 @@ pub(super) async fn first_violation(cluster: &SimulatedCluster) {
 
 async fn run_phases(cluster: &SimulatedCluster) -> Result<()> {
     let SimulatedCluster { plan, shared, .. } = cluster;
+    if let Some(disaster) = plan.disaster {
+        return Box::pin(disaster::run(cluster, disaster)).await;
+    }
+    let mut operator = SimulatedOperator::new(cluster);
     cluster.start().await?;
     let workloads = Workloads::start(cluster).await?;
     // A move needs something to move.
@@ -155,7 +166,7 @@ async fn run_phases(cluster: &SimulatedCluster) -> Result<()> {
     cluster.note("recovery");
     cluster.wait_healthy().await?;
     if let Some(fault) = plan.waves.iter().flatten().find(|it| it.kind == FaultKind::Corrupt) {
-        settle::scrub_to_full_width(shared).await;
+        operator.scrub().await?;
         shared.end_outage(Outage::Corrupt(fault.node, fault.drive), Duration::ZERO);
     }
     // From here on, no earlier fault explains a failure.
@@ -163,7 +174,8 @@ async fn run_phases(cluster: &SimulatedCluster) -> Result<()> {
     let rest = Duration::from_micros(last_end.saturating_sub(shared.book.now()));
     tokio::time::sleep(plan.idle.max(rest)).await;
     cluster.note("liveness");
-    run_liveness(cluster).await?;
+    run_liveness(cluster, &mut operator).await?;
     cluster.note("convergence");
-    workloads.finish(cluster).await
+    operator.recover().await?;
+    workloads.finish(cluster, &mut operator).await
 }

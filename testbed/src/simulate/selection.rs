@@ -6,6 +6,8 @@ use holdfast_types::sabotage::BUGS;
 const ALL_REPLICATION: &str =
     "one-way,two-way,mirror,site,switch,promote,restore,abandon,rename,expire";
 
+const ALL_DISASTERS: &str = "bad-sector,full-drive,rollback";
+
 /// Nodes times drives of a pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum PoolShape {
@@ -91,6 +93,17 @@ pub(super) enum FaultKind {
     Rollback,
 }
 
+/// What goes wrong in addition to the loss of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Disaster {
+    /// The node's disks are lost, and an object has a bad sector on another node.
+    BadSector,
+    /// The node's disks are lost while a drive of another node is full.
+    FullDrive,
+    /// The node returns from a snapshot, on drives that are 60 % full.
+    Rollback,
+}
+
 /// How two clusters replicate, or which incident they have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Replication {
@@ -159,6 +172,11 @@ pub(super) struct Selection {
     /// Leave faults of these kinds out.
     #[arg(long, value_delimiter = ',', hide_possible_values = true)]
     pub without_faults: Vec<FaultKind>,
+    /// Go past the set's tolerance. The seeds take these disasters in turn, or else all of them.
+    #[arg(long, value_delimiter = ',', num_args = 0..=1, default_missing_value = ALL_DISASTERS)]
+    #[arg(conflicts_with_all = ["workloads", "without_workloads", "faults", "without_faults"])]
+    #[arg(conflicts_with_all = ["replication", "drop_faults", "clients", "burst", "overlap"])]
+    pub disasters: Vec<Disaster>,
     /// Run two clusters. The seeds take these kinds of replication in turn, or else all kinds.
     #[arg(long, value_delimiter = ',', num_args = 0..=1, default_missing_value = ALL_REPLICATION)]
     #[arg(conflicts_with_all = ["workloads", "without_workloads"])]
@@ -203,17 +221,27 @@ impl Selection {
             self.replication.is_empty() || !self.faults.contains(&FaultKind::Corrupt),
             "--replication does not corrupt drives; remove corrupt from --faults"
         );
+        anyhow::ensure!(
+            self.disasters.is_empty() || !self.shapes.contains(&PoolShape::OneByFour),
+            "--disasters needs several nodes; remove 1x4 from --shapes"
+        );
         Ok(())
+    }
+
+    /// Whether no option limits what a seed picks.
+    pub(super) fn is_free(&self) -> bool {
+        Self { sabotage: None, log: None, ..self.clone() }.arguments().is_empty()
     }
 
     /// The arguments that give this selection.
     pub(super) fn arguments(&self) -> Vec<String> {
-        let options: [(&str, Vec<String>); 13] = [
+        let options: [(&str, Vec<String>); 14] = [
             ("shapes", self.shapes.iter().map(name_of).collect()),
             ("workloads", self.workloads.iter().map(name_of).collect()),
             ("without-workloads", self.without_workloads.iter().map(name_of).collect()),
             ("faults", self.faults.iter().map(name_of).collect()),
             ("without-faults", self.without_faults.iter().map(name_of).collect()),
+            ("disasters", self.disasters.iter().map(name_of).collect()),
             ("replication", self.replication.iter().map(name_of).collect()),
             ("wan-faults", self.wan_faults.iter().map(name_of).collect()),
             ("drop-faults", self.drop_faults.iter().map(usize::to_string).collect()),

@@ -10,6 +10,7 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use super::{
     cluster::{SimulatedCluster, WEBHOOK_PORT},
+    operator::SimulatedOperator,
     selection::Workload,
 };
 use crate::{
@@ -83,16 +84,18 @@ impl Workloads {
 
     /// Stops the clients, checks their histories, and checks that the cluster converges and frees
     /// its space.
-    pub(super) async fn finish(self, cluster: &SimulatedCluster) -> Result<()> {
+    pub(super) async fn finish(
+        self,
+        cluster: &SimulatedCluster,
+        operator: &mut SimulatedOperator<'_>,
+    ) -> Result<()> {
         let SimulatedCluster { plan, shared, .. } = cluster;
         shared.pace.stop();
         self.clients.join_all().await;
         settle::check_all(shared);
-        cluster.wait_healthy().await?;
         settle::finish_uploads(shared, plan.seed).await;
-        cluster.wait_repaired().await?;
-        cluster.note("repaired");
-        let corrupt = settle::scrub_to_full_width(shared).await.found;
+        operator.recover().await?;
+        let corrupt = operator.scrub().await?;
         ensure!(corrupt == 0, "the last scrub found {corrupt} shards that no fault has corrupted");
         settle::read_all(shared, plan.seed).await;
         settle::check_all(shared);

@@ -108,7 +108,7 @@ impl Shared {
         self.admin_of(self.nodes())
     }
 
-    pub(super) fn admin_of(self: &Arc<Self>, nodes: Range<usize>) -> Admin {
+    pub(crate) fn admin_of(self: &Arc<Self>, nodes: Range<usize>) -> Admin {
         let shared = self.clone();
         Admin::new(&self.targets[nodes]).reporting_to(move |what| shared.book.violation(what))
     }

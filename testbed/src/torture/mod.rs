@@ -64,6 +64,7 @@ pub(crate) mod availability;
 pub(crate) mod book;
 mod checker;
 mod client;
+pub(crate) mod direct;
 mod epochs;
 pub(crate) mod events;
 mod faults;

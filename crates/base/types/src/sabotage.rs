@@ -65,10 +65,12 @@ pub enum Bug {
     LostSetUnreported,
     /// A repair removes the versions that its source has lost.
     RepairRemovesLost,
+    /// A node does not report what its repairs wait for.
+    WaitHidden,
 }
 
 /// Every bug, with its name on the command line and a description.
-pub const BUGS: [(Bug, &str, &str); 28] = [
+pub const BUGS: [(Bug, &str, &str); 29] = [
     (Bug::AckEarly, "ack-early", "acknowledge a write at one drive fewer than A_v"),
     (Bug::ReadBelowQuorum, "read-below-quorum", "conclude from R - 1 answers"),
     (Bug::HealStaleShard, "heal-stale-shard", "restore a shard from another version's bytes"),
@@ -97,6 +99,7 @@ pub const BUGS: [(Bug, &str, &str); 28] = [
     (Bug::RestoreUnnoticed, "restore-unnoticed", "ignore that a site went back in time"),
     (Bug::LostSetUnreported, "lost-set-unreported", "hide an abandoned set from the other site"),
     (Bug::RepairRemovesLost, "repair-removes-lost", "remove the copies of lost versions"),
+    (Bug::WaitHidden, "wait-hidden", "do not report what repairs wait for"),
 ];
 
 /// The bug called `name`.

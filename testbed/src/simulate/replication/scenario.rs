@@ -26,6 +26,7 @@ use super::{
 use crate::simulate::{
     cluster::{SimulatedCluster, Simulator},
     faults::run_operations,
+    operator::SimulatedOperator,
     report::{RECOVERY_CHECKS, Report},
     scenario::{first_violation, report_of},
     selection::{Replication, name_of},
@@ -78,7 +79,8 @@ async fn run_phases(pair: &Pair) -> Result<()> {
     }
     tokio::try_join!(run_faults(pair).boxed_local(), writer::run(pair).map(Ok).boxed_local())?;
     pair.note("convergence");
-    try_join_all(pair.sides.iter().map(SimulatedCluster::wait_healthy)).await?;
+    let recover = async |side| SimulatedOperator::new(side).recover().boxed_local().await;
+    try_join_all(pair.sides.iter().map(recover)).await?;
     wait_until_quiet(pair).await?;
     if pair.wan.has_kept() {
         sleep(PURGED_WITHIN).await;

@@ -17,6 +17,7 @@ use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_types::{
     Footprint, VersionId,
+    sabotage::{Bug, planted},
     view::{ClusterView, HealView, ObjectView, WorkerView},
 };
 use parking_lot::Mutex;
@@ -99,6 +100,9 @@ impl Overview {
     /// The status of this process's repair work.
     #[must_use]
     pub fn heal(&self) -> HealView {
+        if planted(Bug::WaitHidden) {
+            return HealView { node: self.sets.local_name(), ..HealView::default() };
+        }
         let (paused, bytes_per_second) = self.rebuilds.pause_and_limit();
         let worker = |status: WorkerStatus| WorkerView {
             name: status.name.to_owned(),

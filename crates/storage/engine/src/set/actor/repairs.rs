@@ -9,6 +9,7 @@ use futures::TryFutureExt as _;
 use holdfast_engine_api::StoreError;
 use holdfast_jobs::{WorkerError, WorkerRunner, WorkerTask};
 use holdfast_macros::dyn_async;
+use holdfast_types::sabotage::{Bug, planted};
 
 use crate::background::worker_error;
 
@@ -65,7 +66,7 @@ impl ScheduleRepair {
         if let Err(WorkerError::Panicked(_)) = outcome {
             self.job.reset();
         }
-        self.task.report_stall(self.job.stall().as_deref());
+        self.task.report_stall(self.job.stall().filter(|_| !planted(Bug::WaitHidden)).as_deref());
         self
     }
 }
