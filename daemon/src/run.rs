@@ -417,7 +417,9 @@ impl Process {
             ProgressWatch::new(self.platform.storage(), self.clock.clone(), incarnations.clone());
         progress.read(directories.paths());
         let sizes = node_sizes(&*self.platform, &self.config, url, directories.paths()).await;
-        directories.limit_segment_bytes(&sizes.current());
+        let current = sizes.current();
+        let options = current.drives.iter().map(|it| self.platform.drive_options(it.options()));
+        directories.limit_segment_bytes(options.map(|it| it.segment_bytes));
         let orders = self.orders.clone();
         Arc::new(LocalStartup {
             url: url.to_owned(),

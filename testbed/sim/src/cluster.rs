@@ -111,7 +111,7 @@ impl Simulator for SimCluster {
         Box::pin(holdfast_admin_cli::run_on(host, line))
     }
 
-    fn break_sector(&self, node: usize, markers: &[&[u8]]) -> bool {
+    fn break_sector(&self, node: usize, markers: &[&[u8]]) -> Option<usize> {
         self.node(node).break_sector(markers)
     }
 }

@@ -143,7 +143,7 @@ impl SimNode {
         self.state.lock().storage.apply(drive, action, &*self.random)
     }
 
-    pub(crate) fn break_sector(&self, markers: &[&[u8]]) -> bool {
+    pub(crate) fn break_sector(&self, markers: &[&[u8]]) -> Option<usize> {
         self.state.lock().storage.break_sector(markers)
     }
 

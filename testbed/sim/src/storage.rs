@@ -12,8 +12,12 @@ use holdfast_drive::device::{Access, Disk, DiskError, DiskErrorKind, sim::SimDis
 use holdfast_node::drives::storage::Storage;
 use holdfast_testbed::machines::DriveAction;
 use holdfast_types::seam::Random;
+use parking_lot::Mutex;
 
 use crate::hardware::Hardware;
+
+/// Where a drive's old files are, below its directory.
+const ASIDE: &str = "aside/1";
 
 /// The disks at `/drive1`, `/drive2` and so on. Clones share the disks.
 #[derive(Clone)]
@@ -24,6 +28,9 @@ pub(crate) struct SimStorage {
     /// The drives that a fault has corrupted, wiped or rolled back.
     damaged: BTreeSet<usize>,
     snapshots: BTreeMap<usize, SimDisk>,
+    /// The files that were last set aside on each drive, by their directory. A file of the same
+    /// size takes their space on the drive's disk.
+    old_files: Arc<Mutex<BTreeMap<String, SimDisk>>>,
 }
 
 impl SimStorage {
@@ -41,6 +48,7 @@ impl SimStorage {
             latency_max,
             damaged: BTreeSet::new(),
             snapshots: BTreeMap::new(),
+            old_files: Arc::default(),
         }
     }
 
@@ -97,8 +105,8 @@ impl SimStorage {
         Ok(())
     }
 
-    /// Makes the first sector that holds one of `markers` unreadable, if there is one.
-    pub(crate) fn break_sector(&mut self, markers: &[&[u8]]) -> bool {
+    /// Makes the first sector that holds one of `markers` unreadable, and returns its drive.
+    pub(crate) fn break_sector(&mut self, markers: &[&[u8]]) -> Option<usize> {
         for (drive, disk) in (1..).zip(&self.disks) {
             for path in disk.files() {
                 let file = disk.open(&path, Access::Cached);
@@ -107,11 +115,11 @@ impl SimStorage {
                 if let Some(at) = markers.iter().find_map(|it| memchr::memmem::find(&bytes, it)) {
                     disk.make_sector_unreadable(&path, at as u64);
                     self.damaged.insert(drive);
-                    return true;
+                    return Some(drive);
                 }
             }
         }
-        false
+        None
     }
 
     fn index_of(&self, path: &str) -> Option<usize> {
@@ -127,7 +135,8 @@ impl SimStorage {
 
 impl Storage for SimStorage {
     fn open(&self, path: &str) -> Result<Arc<dyn Disk>, DiskError> {
-        Ok(Arc::new(self.disk(path)?.clone()))
+        let old = self.old_files.lock().get(path).cloned();
+        Ok(Arc::new(old.map_or_else(|| self.disk(path).cloned(), Ok)?))
     }
 
     fn has_drive(&self, path: &str) -> bool {
@@ -143,13 +152,13 @@ impl Storage for SimStorage {
         if space.free_bytes > 0 { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
     }
 
-    /// Replaces the files with one that takes as much space, because only people read them.
     fn set_aside(&self, path: &str) -> Result<(), String> {
         let replace_files = |disk: &SimDisk| {
             let space = disk.space()?;
+            self.old_files.lock().insert(format!("{path}/{ASIDE}"), disk.fork());
             disk.wipe();
             disk.create_dir("aside")?;
-            let file = disk.create("aside/files", Access::Cached)?;
+            let file = disk.create(ASIDE, Access::Cached)?;
             file.preallocate(0, space.capacity_bytes - space.free_bytes)?;
             file.sync()?;
             disk.sync_dir("aside")

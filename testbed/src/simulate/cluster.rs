@@ -72,9 +72,9 @@ pub trait Simulator: Machines {
     /// its output, as an error unless it succeeds.
     fn adminctl(&self, line: Vec<String>) -> LocalBoxFuture<'_, Result<String, String>>;
 
-    /// Makes one sector of a node's disks unreadable that holds any of `markers`. Returns whether
-    /// there is one.
-    fn break_sector(&self, node: usize, markers: &[&[u8]]) -> bool;
+    /// Makes one sector of a node's disks unreadable that holds any of `markers`. Returns its
+    /// drive, if there is such a sector.
+    fn break_sector(&self, node: usize, markers: &[&[u8]]) -> Option<usize>;
 }
 
 /// The machines of one cluster, which numbers its own nodes from 1.

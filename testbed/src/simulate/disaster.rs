@@ -4,6 +4,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     time::Duration,
 };
 
@@ -41,6 +42,10 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(1);
 
 /// All nodes know within this time that a drive is full.
 const FULL_NOTICED_WITHIN: Duration = Duration::from_secs(5);
+
+/// A drive measures its free space every second, and then refuses shards if it is full.
+const FULL_REFUSES_AFTER: Range<Duration> =
+    Duration::from_millis(700)..Duration::from_millis(1_400);
 
 /// How full the drives are at a rollback.
 const FULL_PERCENT: u64 = 60;
@@ -114,12 +119,17 @@ impl DisasterRun<'_> {
         survivors.shuffle(&mut self.random);
         let markers = body.chunks(shard_bytes).map(|it| &it[shard_bytes / 2..][..MARKER_BYTES]);
         let markers = Vec::from_iter(markers);
-        let has_broken = |node: &usize| self.cluster.simulator.break_sector(*node, &markers);
-        let node = survivors.into_iter().find(has_broken).context("no drive has a data shard")?;
+        let break_on = |node| Some((node, self.cluster.simulator.break_sector(node, &markers)?));
+        let (node, drive) = survivors.into_iter().find_map(break_on).context("no data shard")?;
+        let [stop, start] = [NodeAction::Stop, NodeAction::Start].map(|it| Action::Node(node, it));
+        let steps =
+            vec![vec![stop], vec![Action::Drive(node, drive, DriveAction::Wipe)], vec![start]];
+        self.operator.worn = Some(BrokenPart { nodes: vec![node], steps });
         self.cluster.note(&format!("  bad sector in {key} on node {node}"));
         // Otherwise, the rebuild or the scrub is the first to find the bad sector.
-        if self.random.random() {
+        if self.random.random_ratio(2, 3) {
             self.request(self.survivor, Method::GET, &key, None).await.ok();
+            sleep(SETTLED_WITHIN).await;
         }
         Ok(())
     }
@@ -138,6 +148,7 @@ impl DisasterRun<'_> {
             sleep(SETTLED_WITHIN).await;
         } else {
             // The node that acknowledges this overwrite dies before it can settle it.
+            sleep(self.random.random_range(FULL_REFUSES_AFTER)).await;
             let size = self.random.random_range(1..3);
             let key = key_name(size);
             self.write(self.victim, &key, SHARD_BYTES[size]).await.ok();

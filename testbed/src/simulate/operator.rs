@@ -42,6 +42,9 @@ const QUEUES: [&str; 2] = ["holdfast_move_in_progress", "holdfast_events_waiting
 /// Part of the notice about recent failures, which stays for 15 minutes after any fault.
 const FAILED_REQUESTS: &str = "in the last 15 minutes";
 
+/// Part of the warning about a disk that should be replaced.
+const BAD_SECTORS: &str = "has unreadable sectors";
+
 /// A failure describes this many pieces of outstanding work.
 const WORK_SHOWN: usize = 5;
 
@@ -83,6 +86,8 @@ pub(super) struct SimulatedOperator<'a> {
     cluster: &'a SimulatedCluster,
     /// What a visit to the machines would find broken.
     pub broken: Vec<BrokenPart>,
+    /// A disk with bad sectors. It still serves, so it is replaced only after all other work.
+    pub worn: Option<BrokenPart>,
     /// The keys of which the faults have left too few shards. No other object may be given up.
     pub lost: BTreeSet<String>,
     /// The output of all remedies, and all lists of the quarantine.
@@ -98,6 +103,7 @@ impl<'a> SimulatedOperator<'a> {
         Self {
             cluster,
             broken: Vec::new(),
+            worn: None,
             lost: BTreeSet::new(),
             output: String::new(),
             commands: BTreeMap::new(),
@@ -125,6 +131,9 @@ impl<'a> SimulatedOperator<'a> {
             }
             if work.amount < self.progress.1 {
                 self.progress = (Instant::now(), work.amount);
+            }
+            if work.amount == 0 && problems.iter().all(|it| it.what.contains(BAD_SECTORS)) {
+                self.broken.extend(self.worn.take());
             }
             silent_rounds = if problems.is_empty() { silent_rounds + 1 } else { 0 };
             self.check_progress(&problems, &work, silent_rounds >= running.len())?;

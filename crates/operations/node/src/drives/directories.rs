@@ -30,7 +30,6 @@ use crate::{
         storage::Storage,
     },
     failure::FatalError,
-    system::sizing::Sizes,
 };
 
 /// How long a starting node waits for the kernel to release the directory locks of a killed
@@ -96,11 +95,10 @@ impl DriveDirectories {
         Ok(Self { storage, claims, paths, made, clock, rules, options, changing, past, cluster })
     }
 
-    /// Limits the log segments that a new drive is formatted with to the smallest segment size in
-    /// `sizes`. If the first segments were longer than the later ones, a full drive would have no
+    /// Limits the log segments that a new drive is formatted with to the smallest of the
+    /// `later` sizes. If the first segments were longer than those, a full drive would have no
     /// space to compact them.
-    pub fn limit_segment_bytes(&mut self, sizes: &Sizes) {
-        let later = sizes.drives.iter().map(|drive| drive.segment_bytes);
+    pub fn limit_segment_bytes(&mut self, later: impl Iterator<Item = u64>) {
         self.options.segment_bytes = later.fold(self.options.segment_bytes, u64::min);
     }
 
