@@ -15,9 +15,10 @@ use holdfast_types::seam::{Random, SeededRandom};
 /// The usual size of a drive. Only written blocks take memory.
 const CAPACITY_BYTES: u64 = 1 << 30;
 
-/// The size of a drive that a run fills, and of its segments and volumes.
-const TINY_CAPACITY_BYTES: u64 = 2560 << 10;
+/// The size of a drive that a run fills, of its segments and volumes, and of its reserve.
+const TINY_CAPACITY_BYTES: u64 = 4 << 20;
 const TINY_FILE_BYTES: u64 = 256 << 10;
+const TINY_RESERVE_BYTES: u64 = 768 << 10;
 
 /// What all machines of a run have in common.
 #[derive(Clone, Copy)]
@@ -59,7 +60,7 @@ impl Hardware {
             sized.segment_bytes = file;
             sized.batch_bytes_max = file as usize / 2;
             sized.segments_spare = 1;
-            sized.volumes = VolumeSizes { first: file, max: file, reserve: file };
+            sized.volumes = VolumeSizes { first: file, max: file, reserve: TINY_RESERVE_BYTES };
         }
         DriveOptions {
             // The index is a cache, which each opening rebuilds from the runs.
