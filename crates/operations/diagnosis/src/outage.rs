@@ -92,7 +92,7 @@ fn fix_for_set(set: &SetView) -> Fix {
         Fix::hardware("").or_run(&format!("set recover {arguments}")).losing_data()
     } else if cure.contains("adminctl pool abandon") {
         Fix::hardware("").or_run(&format!("pool abandon {pool} --set {index}")).losing_data()
-    } else if set.drives_serving == set.drives && set.drives_rebuilding > 0 {
+    } else if cure.ends_with("writes resume automatically") {
         Fix::automatic("")
     } else {
         Fix::hardware("")
@@ -170,7 +170,7 @@ mod tests {
     use holdfast_types::{DriveState, view::NodeConditionView};
 
     use super::*;
-    use crate::tests::drive;
+    use crate::{fix::RemedyKind, tests::drive};
 
     #[test]
     fn an_outage_of_many_sets_is_one_sentence_without_its_consequences() {
@@ -209,6 +209,17 @@ mod tests {
         );
         let text = crate::text(&found);
         assert!(!text.contains("transport") && !text.contains("recover"), "{text}");
+    }
+
+    #[test]
+    fn a_full_set_needs_hardware_even_while_it_is_rebuilt() {
+        let kind = |cure: &str| {
+            let set = SetView { drives_rebuilding: 1, cure: cure.to_owned(), ..SetView::default() };
+            fix_for_set(&set).into_advice("").1.kind
+        };
+        assert_eq!(kind("drives are full: free up space"), RemedyKind::Hardware);
+        let rebuilding = "a drive is being rebuilt; writes resume automatically";
+        assert_eq!(kind(rebuilding), RemedyKind::Automatic);
     }
 
     #[test]
