@@ -165,4 +165,18 @@ impl Storage for SimStorage {
         };
         self.disk(path).and_then(replace_files).map_err(|error| error.to_string())
     }
+
+    fn oversized_aside(&self, path: &str) -> Vec<String> {
+        let is_oversized =
+            |disk: &SimDisk| Some(disk.len_of(ASIDE)? > disk.space().ok()?.free_bytes);
+        let is_oversized = self.disk(path).ok().and_then(is_oversized) == Some(true);
+        Vec::from_iter(is_oversized.then(|| format!("{path}/{ASIDE}")))
+    }
+
+    fn delete_aside(&self, directory: &str) -> io::Result<()> {
+        self.old_files.lock().remove(directory);
+        let disk = self.disk(directory.trim_end_matches(ASIDE).trim_end_matches('/'));
+        let remove = |disk: &SimDisk| disk.remove(ASIDE).and_then(|()| disk.sync_dir("aside"));
+        disk.and_then(remove).map_err(io::Error::other)
+    }
 }
