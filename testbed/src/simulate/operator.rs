@@ -3,7 +3,7 @@
 //!
 //! | Remedy | The operator |
 //! |---|---|
-//! | `hardware` | Repairs one broken part, which must be on the node that the problem names, if any |
+//! | `hardware` | Repairs one broken part, on the node that the problem names, if any |
 //! | `command` | Runs the command, and confirms it |
 //! | `automatic` | Waits |
 //! | `external` | Last of all, deletes the lost objects in the quarantine, and runs any command |
