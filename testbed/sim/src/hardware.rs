@@ -16,7 +16,7 @@ use holdfast_types::seam::{Random, SeededRandom};
 const CAPACITY_BYTES: u64 = 1 << 30;
 
 /// The size of a drive that a run fills, of its segments and volumes, and of its reserve.
-const TINY_CAPACITY_BYTES: u64 = 4 << 20;
+const TINY_CAPACITY_BYTES: u64 = 5 << 20;
 const TINY_FILE_BYTES: u64 = 256 << 10;
 const TINY_RESERVE_BYTES: u64 = 768 << 10;
 

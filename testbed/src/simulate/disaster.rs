@@ -269,10 +269,11 @@ impl DisasterRun<'_> {
         Ok(response)
     }
 
+    /// How full the drives are, as `adminctl status` measures it.
     async fn used_percent(&self) -> Result<u64> {
         let drives = self.cluster.shared.admin().drives(0).await;
         let [used, free] = ["used_bytes", "free_bytes"]
-            .map(|name| drives.iter().filter_map(|drive| drive[name].as_u64()).sum::<u64>());
+            .map(|name| drives.iter().filter_map(|it| it["share"][name].as_u64()).sum::<u64>());
         (used * 100).checked_div(used + free).context("the first node reports no capacity")
     }
 
