@@ -262,7 +262,7 @@ impl DisasterRun<'_> {
         let mut client = self.client(node);
         let sent = client.ask(method, key, &[], &[], Payload::Whole(body), REQUEST_TIMEOUT).await;
         let response = sent.map_err(|why| anyhow::anyhow!("{key}: {why:?}"))?;
-        book.count(|counts| counts.operations += 1);
+        book.count(|counts| counts.checked += 1);
         if response.status == StatusCode::INTERNAL_SERVER_ERROR {
             book.violation(format!("{key}: internal error: {}", response.message));
         }
