@@ -41,7 +41,8 @@ fn lasting_failure(node: &NodeConditionView, worker: &NodeWorkerView) -> Option<
     let seconds_min = if name == "ldap" { 0 } else { FAILING_SECONDS_MIN };
     let seconds = worker.failing_seconds.filter(|seconds| *seconds >= seconds_min)?;
     let what = format!("{}: worker {name} has failed for {seconds} s ({last_error})", node.node);
-    let fix = Fix::external("fix that cause; `adminctl status workers` shows it on all nodes");
+    let fix = "fix that cause; `adminctl status workers` shows it on all nodes";
+    let fix = if name == "disk-cache" { Fix::hardware(fix) } else { Fix::external(fix) };
     // The site's error is also among the warnings, where older releases look for it.
     let is_listed = name == "site" && node.event_warnings.contains(last_error);
     (!is_listed).then(|| problem(Area::Other, what, fix))
