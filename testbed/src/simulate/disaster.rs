@@ -158,7 +158,10 @@ impl DisasterRun<'_> {
     }
 
     async fn roll_node_back(&mut self) -> Result<()> {
-        while self.used_percent().await? < FULL_PERCENT {
+        // The drives measure their free space too rarely to follow these writes.
+        sleep(SETTLED_WITHIN).await;
+        let space = self.total("used_bytes").await + self.total("free_bytes").await;
+        while self.total("used_bytes").await * 100 < space * FULL_PERCENT {
             self.write_new(SHARD_BYTES[2]).await?;
         }
         for action in self.on_victim_drives(DriveAction::Snapshot) {
@@ -269,12 +272,10 @@ impl DisasterRun<'_> {
         Ok(response)
     }
 
-    /// How full the drives are, as `adminctl status` measures it.
-    async fn used_percent(&self) -> Result<u64> {
+    /// The sum of a field over all drives.
+    async fn total(&self, field: &str) -> u64 {
         let drives = self.cluster.shared.admin().drives(0).await;
-        let [used, free] = ["used_bytes", "free_bytes"]
-            .map(|name| drives.iter().filter_map(|it| it["share"][name].as_u64()).sum::<u64>());
-        (used * 100).checked_div(used + free).context("the first node reports no capacity")
+        drives.iter().filter_map(|drive| drive["share"][field].as_u64()).sum()
     }
 
     fn on_victim_drives(&self, action: DriveAction) -> Vec<Action> {
