@@ -1,12 +1,18 @@
 //! Reports the sets whose drives lack shards.
 
-use holdfast_types::view::{ComparisonView, RedundancyState, SetView};
+use holdfast_types::{
+    sabotage::{Bug, planted},
+    view::{ComparisonView, RedundancyState, SetView},
+};
 
 use crate::{Area, Fix, Problem, critical, problem};
 
 pub(crate) fn find(set: &SetView) -> Option<Problem> {
     let SetView { set, redundancy, .. } = set;
     if redundancy.state != RedundancyState::Reduced && redundancy.unhealed_drives.is_empty() {
+        return None;
+    }
+    if planted(Bug::WaitHidden) {
         return None;
     }
     let passes = || redundancy.last.iter().chain(&redundancy.current);
