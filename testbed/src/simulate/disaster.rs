@@ -47,8 +47,9 @@ const FULL_NOTICED_WITHIN: Duration = Duration::from_secs(5);
 const FULL_REFUSES_AFTER: Range<Duration> =
     Duration::from_millis(700)..Duration::from_millis(1_400);
 
-/// How full the drives are at a rollback.
-const FULL_PERCENT: u64 = 60;
+/// So many more shards fill a tiny drive to about 60 %, and its files then take more than half of
+/// the disk. The free space that such a drive reports is too coarse to go by.
+const FILLING_OBJECTS: usize = 22;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -158,10 +159,7 @@ impl DisasterRun<'_> {
     }
 
     async fn roll_node_back(&mut self) -> Result<()> {
-        // The drives measure their free space too rarely to follow these writes.
-        sleep(SETTLED_WITHIN).await;
-        let space = self.total("used_bytes").await + self.total("free_bytes").await;
-        while self.total("used_bytes").await * 100 < space * FULL_PERCENT {
+        for _ in 0..FILLING_OBJECTS {
             self.write_new(SHARD_BYTES[2]).await?;
         }
         for action in self.on_victim_drives(DriveAction::Snapshot) {
@@ -270,12 +268,6 @@ impl DisasterRun<'_> {
             book.violation(format!("{key}: internal error: {}", response.message));
         }
         Ok(response)
-    }
-
-    /// The sum of a field over all drives.
-    async fn total(&self, field: &str) -> u64 {
-        let drives = self.cluster.shared.admin().drives(0).await;
-        drives.iter().filter_map(|drive| drive["share"][field].as_u64()).sum()
     }
 
     fn on_victim_drives(&self, action: DriveAction) -> Vec<Action> {
