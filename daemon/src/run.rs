@@ -298,7 +298,9 @@ impl Process {
         let nodes = startup_nodes(&urls, me, &startup, &peers);
         let found = find_layout(me, &nodes, &levels, &fresh, self.clock.as_ref()).await?;
         let own = nodes[me].survey().await;
-        let document = addresses::enter_own(found.clone(), &urls, &own, &startup, &peers).await?;
+        let document =
+            addresses::enter_own(found.clone(), &urls, &own, &startup, &peers, &*self.clock)
+                .await?;
         check_volumes(pools, &document.layout)?;
         let my_index = my_index(&document.layout, &url)?;
         here.send_modify(|here| belong(here, &document));

@@ -84,7 +84,7 @@ def test_new_objects_and_restarts_do_not_spoil_a_backup(form):
     nodes.back_up(1)
     nodes.put("large", 400_000)
     nodes.put_parts("parts")
-    nodes.put("key", 10, "versioned")
+    nodes.put("other", 10, "versioned")
     nodes.s3(1).delete_object(Bucket="data", Key="absent")
     nodes.s3(1).create_bucket(Bucket="later")
     succeed(nodes, "backup", "finish")
@@ -101,6 +101,7 @@ def test_each_kind_of_change_spoils_a_backup(form):
     succeed(nodes, "user", "add", "alice")
     changes = {
         '"key" was overwritten': lambda: nodes.put_parts("key"),
+        'object "key" was overwritten': lambda: nodes.put("key", 10, "versioned"),
         '"key" was deleted': lambda: s3.delete_object(Bucket="versioned", Key="key"),
         "the bucket empty was": lambda: s3.delete_bucket(Bucket="empty"),
         "a user, group or policy was changed": lambda: succeed(nodes, "user", "disable", "alice"),
@@ -109,6 +110,14 @@ def test_each_kind_of_change_spoils_a_backup(form):
         succeed(nodes, "backup", "start")
         change()
         assert reason in refusal_of_finish(nodes)
+
+
+def test_a_replaced_drive_spoils_a_backup(form):
+    nodes = form(1, 4)
+    succeed(nodes, "backup", "start")
+    succeed(nodes, "drive", "replace", nodes.data(0) / "3")
+    until("status should say so", lambda: "a drive was replaced" in nodes.admin("status").stdout)
+    assert "a drive was replaced" in refusal_of_finish(nodes)
 
 
 def test_snapshots_under_a_hold_restore_every_renamed_object(form, start_gateway):

@@ -198,11 +198,12 @@ def test_a_node_without_the_root_key_is_not_ready(nodes):
     one.s3.create_bucket(Bucket="safe")
     one.put("old")
     assert two.get("old") == 503
-    until("a running node should notice the new ring", two.misses_key)
+    until("the status should name the node", lambda: f"{two.url}: " in one.problems())
+    assert is_ready(two.port), "one node's new key must not make the running nodes unready"
 
     two.start_without_key(**SECRET)
     assert not is_ready(two.port, "/_health/serving")
-    until("the status should name the fix", lambda: f"{two.url}: not ready: " in one.problems())
+    until("the status should name the fix", lambda: f"{two.url}: not ready" in one.problems())
     assert "restore it as HOLDFAST_KMS_KEY" in one.problems()
     until("the other node should serve", lambda: is_ready(one.port) and one.get("old") == 200)
     two.start(**SECRET, HOLDFAST_KMS_KEY=FIRST)

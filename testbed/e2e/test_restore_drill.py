@@ -34,10 +34,10 @@ def drives_of(nodes):
     return sorted((it["drive"], it["node"], it["state"]) for it in nodes.ask("drive", "list"))
 
 
-def start_one(nodes, node, urls):
+def start_one(nodes, node, urls, own_url=None):
     """Starts a node whose volumes name `urls`, and does not wait for it."""
     volumes = [f"{url}{nodes.data(n)}/0" for n, url in enumerate(urls)]
-    address = urls[node].removeprefix("http://")
+    address = (own_url or urls[node]).removeprefix("http://")
     arguments = ["server", "--address", address, "--allow-root-disk", *volumes]
     nodes.running[node] = Daemon(nodes.data(node).parent, *arguments, env=SECRETS | SETTINGS)
     return nodes.running[node]
@@ -98,6 +98,41 @@ def test_a_copy_whose_volumes_name_some_of_the_original_addresses_does_not_start
     live.wait_healthy()
     assert drives_of(live) == before
     live.assert_contents(expected)
+
+
+def test_nodes_that_were_started_with_wrong_host_names_return_with_the_old_volumes(form):
+    live = form(4, 1)
+    expected = live.put("old", 100_000)
+    live.stop(2, 3)
+    renamed = [live.url(node).replace("127.0.0.1", "localhost") for node in live.all]
+    for mistaken in [start_one(live, node, renamed, live.url(node)) for node in (2, 3)]:
+        until("it should wait", lambda it=mistaken: "restore the old volumes" in it.output(), details=mistaken.output)
+    live.stop(2, 3)
+    live.start(2, 3)
+    live.wait_healthy()
+    live.assert_contents(expected | live.put("new", 100_000))
+
+
+def test_a_copy_at_the_same_addresses_stops_replicating_when_it_is_accepted(form, folder, request):
+    """Before that, it has tried to connect, because all copies were taken at once and have a quorum."""
+    mirror = Nodes(folder / "mirror", 1, 1)
+    request.addfinalizer(lambda: mirror.stop(how=signal.SIGKILL))
+    mirror.start()
+    mirror.wait_healthy()
+    mirror.s3().create_bucket(Bucket="data")
+    copy = form(3, 1)
+    keys = {"DESTINATION_ACCESS_KEY": ROOT[0], "DESTINATION_SECRET_KEY": ROOT[1]}
+    command = ["--endpoint", copy.url(0), "replicate", "mirror", "data", f"{mirror.url(0)}/data"]
+    run(BIN / "adminctl", *command, env=os.environ | SECRETS | keys)
+    mirror.stop(how=signal.SIGKILL)
+    assert copy.admin("backup", "start").returncode == 0
+    copy.accept("--restored")
+    mirror.start()
+    mirror.wait_healthy()
+    for number in range(6):
+        copy.s3(number % 3).put_object(Bucket="data", Key=f"drill-{number}", Body=b"x")
+    until("it should try", lambda: "replication is paused" in copy.admin("replicate", "status", "data").stdout)
+    assert keys_of(mirror.s3()) == []
 
 
 def test_a_drill_that_was_accepted_at_the_same_addresses_is_refused_by_its_original(form, copy_of):

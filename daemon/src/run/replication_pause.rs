@@ -13,12 +13,13 @@ use futures::future::BoxFuture;
 use holdfast_engine::Engine;
 use holdfast_remote::network::{TargetNetwork, TargetStream};
 
-/// The network to destinations and to the other site. It opens no connection until the engine has
-/// confirmed that replication is not paused.
+/// The network to destinations and to the other site. Before each connection, it asks the engine
+/// whether replication is paused.
 pub(super) struct PausableNetwork {
     network: Arc<dyn TargetNetwork>,
     engine: Weak<Engine>,
-    /// Once this is set it stays, because a pause begins only with the start of a process.
+    /// The last result. It is used while the engine has no quorum, because the sites must still
+    /// reach each other then.
     is_allowed: AtomicBool,
 }
 
@@ -32,15 +33,14 @@ impl PausableNetwork {
     }
 
     async fn check(&self) -> io::Result<()> {
-        if self.is_allowed.load(Ordering::Relaxed) {
-            return Ok(());
-        }
         let engine = self.engine.upgrade().ok_or(io::ErrorKind::NotConnected)?;
-        if let Some(pause) = engine.replication_pause().await.map_err(io::Error::other)? {
-            return Err(io::Error::other(format!("{}; {}", pause.cause(), pause.cure())));
-        }
-        self.is_allowed.store(true, Ordering::Relaxed);
-        Ok(())
+        let pause = match engine.replication_pause().await {
+            Ok(pause) => pause,
+            Err(_) if self.is_allowed.load(Ordering::Relaxed) => return Ok(()),
+            Err(error) => return Err(io::Error::other(error)),
+        };
+        self.is_allowed.store(pause.is_none(), Ordering::Relaxed);
+        pause.map_or(Ok(()), |it| Err(io::Error::other(format!("{}; {}", it.cause(), it.cure()))))
     }
 }
 

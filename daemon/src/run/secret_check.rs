@@ -18,15 +18,12 @@ const USERS: &str = "the stored users were encrypted with a different cluster se
     `adminctl user reset` if it is lost";
 
 impl Running {
-    /// Repeats the check until it passes. After that it reads nothing until the cached ring needs a
-    /// key that this node lacks, as when another node has created or rewrapped it. Never returns.
+    /// Repeats the check until it passes. A ring that another node creates or rewraps later leaves
+    /// this node ready, because one node's setting must not stop all others. Never returns.
     pub(super) async fn watch_secret<T>(&self) -> T {
         let mut has_passed = false;
         loop {
-            if !has_passed
-                || self.router.secret_problem().is_some()
-                || self.engine.keys.missing_key().is_some()
-            {
+            if !has_passed || self.router.secret_problem().is_some() {
                 has_passed = self.check_secret().await;
             }
             tokio::time::sleep(CHECK_EVERY).await;

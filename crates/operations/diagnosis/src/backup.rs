@@ -4,6 +4,8 @@ use holdfast_types::view::{BackupView, NodeConditionView, ReplicationPause};
 
 use crate::{Area, Fix, Problem, Severity, problem};
 
+const ENDS: &str = "`adminctl backup finish` ends it";
+
 /// Finds the problems that concern backups and restores.
 #[must_use]
 pub fn find_backup(nodes: &[NodeConditionView]) -> Vec<Problem> {
@@ -26,7 +28,10 @@ fn unfinished(backup: &BackupView, pause: Option<ReplicationPause>) -> Problem {
     let cure = match pause {
         // Finishing the backup on a copy would let that copy replicate.
         Some(pause @ ReplicationPause::UnfinishedBackup) => fix_for_pause(pause),
-        _ => Fix::command("backup finish").explained("`adminctl backup finish` ends it"),
+        _ if !backup.refusal.is_empty() => Fix::command("backup finish").explained(ENDS),
+        // Only the backup's own script knows when the last copy has been taken.
+        _ if backup.hold_seconds_left.is_some() => Fix::automatic(format!("{ENDS} sooner")),
+        _ => Fix::external(format!("after the last copy, {ENDS}")).or_run("backup finish"),
     };
     if let Some(seconds) = backup.hold_seconds_left {
         let what = format!("a backup holds all writes for up to {seconds} s more");

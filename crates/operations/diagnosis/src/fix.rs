@@ -26,8 +26,8 @@ pub(crate) struct Remedy {
     /// The program and its arguments. With another kind than `Command`, this is the last resort if
     /// the cause cannot be repaired.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    command: Vec<String>,
-    /// Whether the command gives up data. It then shows what is lost, and asks first.
+    pub(crate) command: Vec<String>,
+    /// Whether the command gives up data, so that a person should decide.
     loses_data: bool,
 }
 

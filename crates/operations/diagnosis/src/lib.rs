@@ -158,13 +158,13 @@ fn find_quarantined(cluster: &ClusterView, node: &NodeConditionView) -> Option<P
     let count = rows().count();
     let what = format!("{} reports {count} versions that cannot be restored", node.node);
     let records = format!("{:02x}", holdfast_types::Keyspace::Document as u8);
-    let fix = if rows().any(|row| row.register.starts_with(&records)) {
+    let fix = if rows().any(|row| lacks_drives(cluster, row.set)) {
+        Fix::hardware("`adminctl quarantine list` lists them; bring the missing drives back")
+    } else if rows().any(|row| row.register.starts_with(&records)) {
         Fix::command("drive accept").losing_data().explained(
             "`adminctl quarantine list` lists them, and `adminctl drive accept` shows how to \
              continue without the cluster records among them",
         )
-    } else if rows().any(|row| lacks_drives(cluster, row.set)) {
-        Fix::hardware("`adminctl quarantine list` lists them; bring the missing drives back")
     } else {
         Fix::external("`adminctl quarantine list` lists them; upload them again or delete them")
     };
@@ -184,7 +184,7 @@ fn node_warning(area: Area, node: &NodeConditionView, warning: &str) -> Problem 
     } else if warning.contains("run `adminctl kms rewrap` before") {
         Fix::command("kms rewrap")
     } else if warning.ends_with("so run `adminctl site rejoin` here") {
-        Fix::command("site rejoin")
+        Fix::command("site rejoin").losing_data()
     } else {
         Fix::external("")
     };

@@ -17,7 +17,7 @@ pub(crate) fn find(nodes: &[NodeConditionView]) -> Vec<Problem> {
     let describe = |(bucket, key): &(&String, &String)| {
         let name = format!("{bucket}/{}", key.escape_debug());
         let what = format!("{name} has lost a write that may have been acknowledged");
-        let fix = Fix::command("quarantine restore").with_operands(&[bucket, key]);
+        let fix = Fix::command("quarantine restore").with_operands(&[bucket, key]).losing_data();
         critical(Area::Repair, what, fix.explained("upload it again if you need that write"))
     };
     let mut found: Vec<_> = keys.iter().take(NAMED_MAX).map(describe).collect();

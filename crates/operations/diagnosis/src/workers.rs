@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use holdfast_types::view::{NodeConditionView, NodeWorkerView};
 
-use crate::{Area, Fix, Problem, problem};
+use crate::{Area, Fix, Problem, Severity, problem};
 
 /// Shorter failures are usual while nodes restart.
 const FAILING_SECONDS_MIN: u64 = 10;
@@ -71,7 +71,7 @@ pub(crate) fn find_held_up(nodes: &[NodeConditionView], others: &[Problem]) -> O
     );
     let fix = if longest.waiting_for.ends_with("`adminctl level raise`") {
         Fix::command("level raise")
-    } else if others.is_empty() {
+    } else if !others.iter().any(can_hold_up_work) {
         Fix::external(
             "`adminctl status workers` shows each wait; if none names a cause that you can fix, \
              restart the node and report this with a support bundle",
@@ -80,6 +80,17 @@ pub(crate) fn find_held_up(nodes: &[NodeConditionView], others: &[Problem]) -> O
         Fix::automatic("fix the other problems first")
     };
     Some(problem(Area::Repair, what, fix))
+}
+
+/// Whether a problem is about drives, a destination, or work that an operator has paused.
+fn can_hold_up_work(problem: &Problem) -> bool {
+    match problem.area {
+        Area::Drives | Area::Repair | Area::Events | Area::Replication => {
+            problem.severity != Severity::Risk
+        }
+        Area::Other => !problem.remedy.command.is_empty(),
+        Area::Kms => false,
+    }
 }
 
 #[cfg(test)]
@@ -107,7 +118,12 @@ mod tests {
             alone.what.ends_with("(healer, mover); mover on n has waited for 10 minutes: no space")
         );
         assert_eq!(alone.remedy.kind, RemedyKind::External);
-        assert_eq!(find_held_up(&nodes, &[alone]).unwrap().remedy.kind, RemedyKind::Automatic);
+        let kind_beside = |area| {
+            let other = problem(area, "", Fix::external(""));
+            find_held_up(&nodes, &[other]).unwrap().remedy.kind
+        };
+        assert_eq!(kind_beside(Area::Drives), RemedyKind::Automatic);
+        assert_eq!(kind_beside(Area::Other), RemedyKind::External);
     }
 
     #[test]

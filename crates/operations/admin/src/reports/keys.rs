@@ -80,7 +80,8 @@ fn old_root(status: &RingStatus) -> Option<&String> {
 /// The node's problems with the ring, the worst first, each with its fix.
 #[must_use]
 pub fn warnings(status: &RingStatus) -> Vec<String> {
-    let missing = status.missing.map(|missing| format!("not ready: {}", missing.advice()));
+    let unready = "not ready, now or after its next restart";
+    let missing = status.missing.map(|missing| format!("{unready}: {}", missing.advice()));
     missing.into_iter().chain(unwrap_failures(status)).chain(root_warning(status)).collect()
 }
 

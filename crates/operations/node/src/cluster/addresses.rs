@@ -5,19 +5,23 @@
 //! in their volumes. A node with empty disks has no layout, so the other nodes write its address.
 //!
 //! If the volumes name none of the layout's addresses, the drives may be copies whose originals
-//! still run there. The node then forgets those addresses, and never contacts them (INV-BACKUP-3).
+//! still run there. The node never contacts those addresses, and forgets them once most nodes run
+//! at the new ones (INV-BACKUP-3).
 
-use std::collections::{BTreeMap, HashSet};
+use std::{
+    collections::{BTreeMap, HashSet},
+    time::Duration,
+};
 
 use futures::future::join_all;
 use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, PoolSpec, endpoint::authority_of};
-use holdfast_types::{ClusterLevel, DriveId, NodeIndex};
+use holdfast_types::{ClusterLevel, DriveId, NodeIndex, seam::Clock};
 
 use crate::{
     cluster::{
         bootstrap::{NodeSurvey, current_layout_on_drives, drives},
-        layout_discovery::{LocalStartup, StartupNode},
+        layout_discovery::{LocalStartup, StartupNode, WaitLogger},
         peers::Peers,
     },
     drives::{
@@ -26,6 +30,9 @@ use crate::{
     },
     failure::FatalError,
 };
+
+/// How often a node that has left all addresses looks for the others at their new ones.
+const CHECK_EVERY: Duration = Duration::from_millis(200);
 
 /// Returns the layout with this node at the address that its volumes give it. `named` has the URLs
 /// of all nodes in the volumes, and `own` is the survey of this node.
@@ -40,6 +47,7 @@ pub async fn enter_own(
     own: &NodeSurvey,
     startup: &LocalStartup,
     peers: &Peers,
+    clock: &dyn Clock,
 ) -> Result<LayoutDocument, FatalError> {
     let layout = &document.layout;
     let Some(node) = moved_node(layout, named, own) else { return Ok(document) };
@@ -60,6 +68,9 @@ pub async fn enter_own(
         }
     }
     if is_elsewhere(layout, named) {
+        if layout.nodes.len() > 1 {
+            wait_for_most_nodes(named, new, peers, clock).await;
+        }
         tracing::info!("this node moved from {old} to {new}, and all other addresses are new too");
         return Ok(LayoutDocument::of(layout.without_addresses().with_address(node, new)?));
     }
@@ -81,6 +92,32 @@ pub async fn enter_own(
     }
     tracing::info!("this node moved from {old} to {new}");
     Ok(LayoutDocument::of(layout.with_address(node, new)?))
+}
+
+/// Waits until most of the `named` hosts run under their new names. Forgetting the old addresses
+/// cannot be undone, so a mistake in the volumes of a few nodes must not lead to it.
+async fn wait_for_most_nodes(named: &[String], own: &str, peers: &Peers, clock: &dyn Clock) {
+    let has_moved = async |url: &String| {
+        url == own || {
+            let inventory = StartupNode::Peer(peers.reach(url)).inventory().await;
+            inventory.is_ok_and(|there| there.url == *url)
+        }
+    };
+    let mut logger = WaitLogger::new(clock);
+    loop {
+        let moved =
+            join_all(named.iter().map(has_moved)).await.into_iter().filter(|it| *it).count();
+        if 2 * moved > named.len() {
+            return;
+        }
+        logger.waiting(&format!(
+            "the volumes name none of this cluster's addresses, and only {moved} of their {} hosts \
+             run with the new ones; start the other nodes with the same volumes, or restore the \
+             old volumes",
+            named.len()
+        ));
+        tokio::time::sleep(CHECK_EVERY).await;
+    }
 }
 
 /// The separations that a starting node shows its peers, according to its `own` drives. `None` if

@@ -150,9 +150,11 @@ impl Moves {
         // 2. Every write that has not been chosen yet is held or recorded.
         let hold_until = hold_from(self.sets.now_micros());
         let losses = self.sets.losses();
+        let drives = self.drives_fingerprint();
         let begin = |record: &mut BackupRecord| {
             if !record.is_copying {
                 record.losses = losses;
+                record.drives = drives;
             }
             record.is_copying = true;
             record.hold_until_micros = record.hold_until_micros.max(hold_until);
@@ -222,7 +224,21 @@ impl Moves {
         }
         let records = try_join_all(self.sets.all().iter().map(BackupRecord::read)).await?;
         let limit = until.saturating_sub(limits::CLOCK_SKEW_MICROS_MAX);
-        Ok(Some(evaluate(&records, limit, self.sets.losses(), self.sets.now_micros())))
+        let mut view = evaluate(&records, limit, self.sets.losses(), self.sets.now_micros());
+        let drives = self.drives_fingerprint();
+        if view.refusal.is_empty() && records.iter().any(|record| record.drives != drives) {
+            "a drive was replaced during the backup".clone_into(&mut view.refusal);
+        }
+        Ok(Some(view))
+    }
+
+    /// Changes when any drive is replaced. The copy of a replaced drive cannot be restored.
+    fn drives_fingerprint(&self) -> u64 {
+        let of_set = |set: &Set| {
+            let members = set.drives.members.now();
+            members.set.drives.iter().fold(0, |sum, slot| sum ^ slot.drive.0 as u64)
+        };
+        self.sets.all().iter().map(of_set).fold(0, |sum, set| sum ^ set)
     }
 
     /// Changes the record of every set. One set's failure does not keep the others from changing.

@@ -59,6 +59,8 @@ pub(crate) struct BackupRecord {
     pub(crate) is_copying: bool,
     /// The losses that the cluster had accepted at the start.
     pub(crate) losses: usize,
+    /// A fingerprint of the cluster's drives at the start.
+    pub(crate) drives: u64,
     /// The first reason not to accept the copies; empty if there is none.
     pub(crate) refusal: String,
 }
@@ -272,10 +274,14 @@ impl BackupGate<'_> {
         if draft.kind == EntryKind::DeleteMarker {
             return Ok(true);
         }
-        let found = match self.0.read(scope, key, Some(version)).await {
-            Err(StoreError::BucketChanged { current }) => {
-                self.0.read(current, key, Some(version)).await
-            }
+        // A new version replaces the current one, as an overwrite does without versioning.
+        let is_new_version = draft.kind == EntryKind::Put && !draft.is_revision;
+        let read = async |scope| match self.0.read(scope, key, Some(version)).await? {
+            None if is_new_version => self.0.read(scope, key, None).await,
+            found => Ok(found),
+        };
+        let found = match read(scope).await {
+            Err(StoreError::BucketChanged { current }) => read(current).await,
             found => found,
         };
         let found = match found {
