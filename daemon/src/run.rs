@@ -296,11 +296,10 @@ impl Process {
         others.set(named.clone());
         let levels = LevelNodes { me: Some((host.clone(), url.clone())), others: others.clone() };
         let nodes = startup_nodes(&urls, me, &startup, &peers);
-        let found = find_layout(me, &nodes, &levels, &fresh, self.clock.as_ref()).await?;
+        let clock = self.clock.as_ref();
+        let found = find_layout(me, &nodes, &levels, &fresh, clock).await?;
         let own = nodes[me].survey().await;
-        let document =
-            addresses::enter_own(found.clone(), &urls, &own, &startup, &peers, &*self.clock)
-                .await?;
+        let document = addresses::enter_own(&found, &urls, &own, &startup, &peers, clock).await?;
         check_volumes(pools, &document.layout)?;
         let my_index = my_index(&document.layout, &url)?;
         here.send_modify(|here| belong(here, &document));
@@ -322,8 +321,7 @@ impl Process {
         let reconciler = self.reconciler(&manager, &startup, my_index, &drives);
         let control = Arc::new(NodeAdmin::new(&reconciler));
         let admin = Arc::new(EngineAdmin { engine: engine.clone(), drives: Some(control) });
-        let drives = Some(drives);
-        let seats = drives.clone();
+        let seats = Some(drives.clone());
         let reports = self.open_s3(&router, &engine, admin, &level, seats, &sizes, &manager);
         startup.report_by(Box::new(move |query| reports.answer(query)));
         startup.progress.start(&self.workers, members.others.clone());
@@ -333,7 +331,7 @@ impl Process {
             router,
             listener,
             stop_listener,
-            drives,
+            drives: Some(drives),
             members,
             engine,
             level,

@@ -42,7 +42,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(200);
 /// the same drives still runs at the old address.
 #[dyn_async]
 pub async fn enter_own(
-    document: LayoutDocument,
+    document: &LayoutDocument,
     named: &[String],
     own: &NodeSurvey,
     startup: &LocalStartup,
@@ -50,7 +50,7 @@ pub async fn enter_own(
     clock: &dyn Clock,
 ) -> Result<LayoutDocument, FatalError> {
     let layout = &document.layout;
-    let Some(node) = moved_node(layout, named, own) else { return Ok(document) };
+    let Some(node) = moved_node(layout, named, own) else { return Ok(document.clone()) };
     let old = &layout.nodes[node.get()].url;
     let new = &own.url;
     let refused = |cause: &str, cure: &str| {
