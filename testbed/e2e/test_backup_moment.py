@@ -205,6 +205,7 @@ def test_a_backup_restores_without_an_error_after_its_time_limit(form):
     nodes.assert_contents(expected)
 
 
+@pytest.mark.long
 def test_a_gateway_of_the_last_release_is_not_trusted_to_record_its_writes(form, start_gateway, old):
     nodes = form(2, 1)
     start_gateway(nodes, old)

@@ -117,7 +117,7 @@ def problems(report):
     return {it["key"]: it["message"] for it in report["problems"]}
 
 
-@pytest.mark.parametrize("release", ["this", "previous"])
+@pytest.mark.parametrize("release", ["this", pytest.param("previous", marks=pytest.mark.long)])
 def test_versions_metadata_locks_and_settings_are_imported(source, target, folder, release):
     drives, expected = source
     programs = BIN if release == "this" else os.environ.get("HOLDFAST_RELEASED_BIN")

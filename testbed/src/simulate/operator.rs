@@ -39,8 +39,9 @@ const POLL: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(15)];
 /// The metrics of the queues that no drive knows. They are zero or absent if the queues are empty.
 const QUEUES: [&str; 2] = ["holdfast_move_in_progress", "holdfast_events_waiting"];
 
-/// Part of the notice about recent failures, which stays for 15 minutes after any fault.
-const FAILED_REQUESTS: &str = "in the last 15 minutes";
+/// Parts of the notices about the clients' requests. Failures stay listed for 15 minutes, and the
+/// clients abort their unfinished uploads only at the end of the run.
+const CLIENT_NOTICES: [&str; 2] = ["in the last 15 minutes", "abandoned multipart uploads"];
 
 /// Part of the warning about a disk that should be replaced.
 const BAD_SECTORS: &str = "has unreadable sectors";
@@ -158,13 +159,14 @@ impl<'a> SimulatedOperator<'a> {
         self.progress = (Instant::now(), u64::MAX);
     }
 
-    /// All problems but the standing risks of the setup and the notice about recent failures.
+    /// All problems but the standing risks of the setup and the notices about clients.
     async fn read_problems(&self, node: usize) -> Result<Vec<ShownProblem>> {
         let json = self.cluster.adminctl(node, &["status", "problems"]).await;
         let json = json.map_err(|why| anyhow!("`adminctl status problems` fails: {why}"))?;
         let mut problems: Vec<ShownProblem> =
             serde_json::from_str(&json).with_context(|| format!("cannot read {json}"))?;
-        problems.retain(|it| it.severity != "risk" && !it.what.contains(FAILED_REQUESTS));
+        let is_notice = |what: &str| CLIENT_NOTICES.iter().any(|notice| what.contains(notice));
+        problems.retain(|it| it.severity != "risk" && !is_notice(&it.what));
         problems.iter().for_each(|problem| tracing::debug!("{}", problem.describe()));
         Ok(problems)
     }
