@@ -3,7 +3,7 @@
 //! A list that cannot be had does not stop a command, because it may be the only way out. The
 //! operator is then told why the names are missing.
 
-use std::{io::Write as _, time::Duration};
+use std::{collections::BTreeSet, io::Write as _, time::Duration};
 
 use clap::Args;
 use holdfast_preflight::text::printable;
@@ -56,11 +56,20 @@ pub(crate) struct LossList {
     /// Kept only for the JSON output.
     keys: Vec<LossView>,
     unnamed: Vec<String>,
+    /// The buckets and keys that are known to be unreadable, and that no page has listed yet.
+    suspects: BTreeSet<(String, String)>,
 }
 
 impl LossList {
     pub(crate) const fn new(options: LossOptions, json: bool) -> Self {
-        Self { options, json, count: 0, keys: Vec::new(), unnamed: Vec::new() }
+        Self {
+            options,
+            json,
+            count: 0,
+            keys: Vec::new(),
+            unnamed: Vec::new(),
+            suspects: BTreeSet::new(),
+        }
     }
 
     /// Adds all pages of the route `SUBJECT/losses`.
@@ -91,6 +100,21 @@ impl LossList {
     ) -> Result<(), ClientError> {
         let set = set.to_string();
         self.add(client, "set", &[("set", &set), ("scope", scope), ("drives", drives)]).await
+    }
+
+    /// Notes keys that could not be read. The pages list them only once their drives have recorded
+    /// the corruption.
+    pub(crate) fn suspect(&mut self, keys: impl Iterator<Item = (String, String)>) {
+        self.suspects.extend(keys);
+    }
+
+    /// Adds the suspected keys that no page has listed.
+    pub(crate) fn add_suspects(&mut self) -> Result<(), ClientError> {
+        for (bucket, key) in std::mem::take(&mut self.suspects) {
+            let version = String::new();
+            self.add_key(LossView { bucket, key, version, outcome: LossKind::MaybeLost })?;
+        }
+        Ok(())
     }
 
     /// Says what may be given up besides the listed keys, and why its names are not known.
@@ -150,15 +174,19 @@ impl LossList {
             let mut page: LossPage = serde_json::from_slice(&client.get(path, &query).await?)?;
             // The parts of an upload have the same name.
             page.keys.dedup();
-            for loss in page.keys {
-                self.show(&describe_loss(&loss))?;
-                self.count += 1;
-                self.keys.extend(self.json.then_some(loss));
-            }
+            page.keys.into_iter().try_for_each(|loss| self.add_key(loss))?;
             next = page.next;
             // Each page has its own view of which drives respond.
             page.unnamed.iter().try_for_each(|text| self.add_unnamed(text))?;
         }
+        Ok(())
+    }
+
+    fn add_key(&mut self, loss: LossView) -> Result<(), ClientError> {
+        self.show(&describe_loss(&loss))?;
+        self.suspects.remove(&(loss.bucket.clone(), loss.key.clone()));
+        self.count += 1;
+        self.keys.extend(self.json.then_some(loss));
         Ok(())
     }
 

@@ -232,8 +232,7 @@ def test_copies_taken_node_by_node_restore_on_other_hosts(form):
 
     nodes.restore()
     nodes.ports = [free_port() for _ in nodes.all]
-    nodes.start(3)
-    nodes.start(0, 1, 2)
+    nodes.start(3, 0, 1, 2)
     nodes.wait_connected()
     listed = {(it["bucket"], it["key"]) for it in nodes.ask("drive", "accept", "--restored", "--dry-run")["keys"]}
     assert listed >= {("data", "late"), ("data", "parts"), ("data", "replaced"), ("locked", "held")}

@@ -156,14 +156,7 @@ pub(crate) async fn run(
         PoolSubcommand::Rate { bytes } => {
             client.post("/_admin/v1/pool/rate", &[("bytes", &bytes.to_string())]).await
         }
-        PoolSubcommand::AcceptLoss { options } => {
-            let mut losses = LossList::new(*options, json);
-            add_sets(&mut losses, client, None, "moving").await?;
-            let effect = "Object versions that cannot be read now will be lost for good, even if \
-                          an offline drive has their missing shards.";
-            let send = client.post("/_admin/v1/pool/accept-loss", &[]);
-            losses.carry_out(effect, LossPrompt::Always, send).await
-        }
+        PoolSubcommand::AcceptLoss { options } => accept_loss(client, *options, json).await,
         PoolSubcommand::LostVersions => lost_versions::list(client, json).await,
         PoolSubcommand::Discard { pool, options } => {
             let mut losses = LossList::new(*options, json);
@@ -174,6 +167,26 @@ pub(crate) async fn run(
             losses.carry_out(effect, LossPrompt::Always, send).await
         }
     }
+}
+
+async fn accept_loss(
+    client: &Client,
+    options: LossOptions,
+    json: bool,
+) -> Result<String, ClientError> {
+    let mut losses = LossList::new(options, json);
+    // If this fails, `add_sets` fails too, and reports it.
+    if let Ok(view) = client.view::<PoolsView>("/_admin/v1/pools").await {
+        let blockers = view.progress.blockers.into_iter();
+        let unreadable = blockers.filter(|it| !it.key.is_empty() && !it.lacks_space);
+        losses.suspect(unreadable.map(|it| (it.bucket, it.key)));
+    }
+    add_sets(&mut losses, client, None, "moving").await?;
+    losses.add_suspects()?;
+    let effect = "Object versions that cannot be read now will be lost for good, even if an \
+                  offline drive has their missing shards.";
+    let send = client.post("/_admin/v1/pool/accept-loss", &[]);
+    losses.carry_out(effect, LossPrompt::Always, send).await
 }
 
 async fn abandon(

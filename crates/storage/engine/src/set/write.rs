@@ -244,7 +244,10 @@ impl<'a> Writing<'a> {
         let version = coordinator.machine.version();
         // If the bucket or set has changed and nothing was written, the whole request is retried.
         let has_written = matches!(failure, Failure::Unknown { .. } | Failure::Overtaken);
-        let may_retry = !last
+        // A write that has waited out an outage learns only in its last attempt that it was
+        // overtaken. It is sealed then, so it gets one fresh start.
+        let is_first_seal = matches!(failure, Failure::Overtaken) && !self.was_overtaken;
+        let may_retry = (!last || is_first_seal)
             && !self.yields_to_duplicate(&staged.draft)
             && (has_written || self.was_overtaken || !coordinator.is_outdated());
         let scope = if may_retry { coordinator.retry_scope(failure).await } else { None };
