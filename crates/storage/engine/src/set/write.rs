@@ -242,7 +242,7 @@ impl<'a> Writing<'a> {
         let staged = coordinator.staged.clone().expect("every attempt has its entry");
         let draft = || staged.draft.clone();
         let version = coordinator.machine.version();
-        let may_retry = self.may_retry(failure, last, coordinator.is_outdated())
+        let may_retry = self.may_retry(failure, traces, last, coordinator.is_outdated())
             && !self.yields_to_duplicate(&staged.draft);
         let scope = if may_retry { coordinator.retry_scope(failure).await } else { None };
         self.scope = scope.unwrap_or(self.scope);
@@ -300,13 +300,13 @@ impl<'a> Writing<'a> {
         }
     }
 
-    fn may_retry(&self, failure: Failure, last: bool, is_outdated: bool) -> bool {
-        // A write that has waited out an outage learns only in its last attempt that it was
-        // overtaken. It is sealed then, so it gets one fresh start.
-        let is_first_seal = matches!(failure, Failure::Overtaken) && !self.was_overtaken;
+    fn may_retry(&self, failure: Failure, traces: bool, last: bool, is_outdated: bool) -> bool {
+        // A write that has waited out an outage may learn only in its last attempt that it was
+        // overtaken. It is sealed then, so it gets one more attempt, which has no traces.
+        let is_late_seal = traces && matches!(failure, Failure::Overtaken);
         // If the bucket or set has changed and nothing was written, the whole request is retried.
         let has_written = matches!(failure, Failure::Unknown { .. } | Failure::Overtaken);
-        (!last || is_first_seal) && (has_written || self.was_overtaken || !is_outdated)
+        (!last || is_late_seal) && (has_written || self.was_overtaken || !is_outdated)
     }
 
     /// Whether to give up on a feed record whose outcome cannot be determined. A duplicate record
