@@ -38,15 +38,15 @@ async fn quarantined(world: &World) -> Vec<QuarantineRow> {
     world.engine.quarantine.rows()
 }
 
-/// A set of 4 x 4 with the objects `intact` and `rotten`. Nothing has noticed that one drive's
-/// shard of `rotten` is corrupt.
+/// A set of 4 x 4 with the objects `intact` and `one-bad-shard`. Nothing has noticed that one
+/// drive's shard of the second is corrupt.
 async fn with_bad_sector() -> World {
     let world = World::new(4, 4);
-    for key in ["intact", "rotten"] {
+    for key in ["intact", "one-bad-shard"] {
         world.put(key, &pattern(1, 1 << 20)).await.unwrap();
     }
     world.settle().await;
-    let operation = world.operation("rotten").await;
+    let operation = world.operation("one-bad-shard").await;
     let (node, drive) = &world.drives()[0];
     assert!(node.rot(*drive, operation));
     world
@@ -57,14 +57,14 @@ async fn with_bad_sector() -> World {
 async fn blank_drives_join_together_although_an_object_is_lost() {
     let world = with_bad_sector().await;
     world.nodes[3].set_all_down(true);
-    assert!(world.get("rotten").await.is_err());
+    assert!(world.get("one-bad-shard").await.is_err());
     world.settle().await;
     world.nodes[3].set_all_down(false);
     let fresh = lose_four_drives(&world).await;
     assert!(world.engine.membership.check_restorable(SET).await.is_err(), "the loss is known");
     rebuild(&world, fresh).await;
     let keys: Vec<_> = quarantined(&world).await.into_iter().map(|row| row.key).collect();
-    assert_eq!(keys, ["rotten"]);
+    assert_eq!(keys, ["one-bad-shard"]);
     world.nodes[1].set_all_down(true);
     assert!(world.get("intact").await.unwrap() == pattern(1, 1 << 20));
 }
@@ -176,8 +176,8 @@ async fn old_files_are_needed_while_an_object_has_an_unnoticed_bad_sector() {
     let mut check =
         async || world.engine.rebuilds.check_all_readable(SET, &fresh, &mut position).await;
     let error = check().await.unwrap_err();
-    assert!(error.starts_with("cannot read rotten"), "{error}");
-    world.delete("rotten").await.unwrap();
+    assert!(error.starts_with("cannot read one-bad-shard"), "{error}");
+    world.delete("one-bad-shard").await.unwrap();
     check().await.unwrap();
     world.nodes[2].set_all_down(true);
     assert!(check().await.is_err(), "an earlier read does not replace shards that are gone");
