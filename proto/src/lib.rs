@@ -29,7 +29,7 @@ pub const RELEASE_MIN: &str = "0.3";
 pub const PROTOCOL_MAX: u32 = 8;
 
 /// From this version on, a process holds its writes and records its changes during a backup
-/// (INV-BACKUP-2). The version has no new message, and belongs to no cluster level.
+/// (INV-BACKUP-2). It does so at every cluster level.
 pub const PROTOCOL_BACKUPS: u32 = 8;
 
 /// The protocol version that came with `level`. A cluster at that level allows no older one
@@ -45,7 +45,8 @@ pub const fn protocol_of_level(level: holdfast_types::ClusterLevel) -> u32 {
         2 => 4,
         3 => 5,
         4 => 6,
-        _ => 7,
+        5 => 7,
+        _ => 8,
     }
 }
 

@@ -24,7 +24,7 @@ ROOT = {"HOLDFAST_ROOT_USER": "root-user", "HOLDFAST_ROOT_PASSWORD": "root-passw
 ENABLED = {"Status": "Enabled"}
 
 # The highest cluster levels of this build, and of the release that .ci/build-last-release builds.
-LEVEL = 5
+LEVEL = 6
 RELEASED_LEVEL = 5
 ADDS_A_LEVEL = RELEASED_LEVEL < LEVEL
 

@@ -38,8 +38,11 @@ impl ClusterLevel {
     /// Adds the records with which a cluster checks its drives and its copies at other sites.
     pub const INTEGRITY: Self = Self(5);
 
+    /// Adds pools with a chosen parity, and pools that share disks.
+    pub const GROWTH: Self = Self(6);
+
     /// The highest level that this build supports.
-    pub const NEWEST: Self = Self::INTEGRITY;
+    pub const NEWEST: Self = Self::GROWTH;
 }
 
 impl Default for ClusterLevel {

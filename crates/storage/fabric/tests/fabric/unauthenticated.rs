@@ -249,7 +249,7 @@ async fn the_previous_release_is_admitted_up_to_its_own_level() {
 /// INV-LEVEL-1: release 0.3 reads the level from these numbers, and adopts it.
 #[test]
 fn a_handshake_announces_each_level_with_its_released_number() {
-    assert_eq!([1, 2, 3, 4, 5].map(ClusterLevel).map(protocol_of_level), [3, 4, 5, 6, 7]);
+    assert_eq!([1, 2, 3, 4, 5, 6].map(ClusterLevel).map(protocol_of_level), [3, 4, 5, 6, 7, 8]);
 }
 
 /// INV-LEVEL-1: a node that has missed the raise learns of it before the first call of a peer.
