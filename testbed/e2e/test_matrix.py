@@ -5,9 +5,11 @@ import os
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
-from harness import BIN, ROOT, Cluster, free_port, is_taken, run, until
+from harness import BIN, ROOT, Cluster, free_port, is_taken, run, shared, until
+from test_metrics import samples, scrape
 
 SECRET = "0123456789abcdef0123456789abcdef"
 
@@ -72,22 +74,41 @@ def test_a_matrix_of_two_machines(clusters: list[Cluster], load_machines: list[s
         done = run(BIN / "testbed", "matrix", plan, "--out", tmp_path / way, *earlier, "--json", env=env)
         assert cluster.s3().list_buckets()["Buckets"] == [], done.stderr
     matrix = json.loads(done.stdout)
-    assert len(matrix["runs"]) == 10 and matrix == json.loads((tmp_path / "tls.json").read_text())
+    assert len(matrix["runs"]) == 12 and matrix == json.loads((tmp_path / "tls.json").read_text())
     for measured in matrix["runs"]:
         figures = measured["figures"]
         assert measured["failure"] is None and figures["errors"] == 0, measured
         assert len(figures["shares"]) == 2 and figures["requests"] > 0, measured
     page = (tmp_path / "tls.html").read_text()
-    assert "All 10 runs succeeded" in page and "<script" not in page
+    assert "All 12 runs succeeded" in page and "<script" not in page
     results = tmp_path / "plain.json", tmp_path / "tls.json"
-    assert "GET 10 KiB" in run(BIN / "testbed", "matrix", "--compare", *results).stdout
+    assert "GET 10 KiB, cold" in run(BIN / "testbed", "matrix", "--compare", *results).stdout
 
 
 def test_the_small_matrix_takes_clusters(clusters: list[Cluster]) -> None:
     """Goal: the shipped plan measures clusters of `testbed up`. Method: a dry run with both."""
     dirs = [word for cluster in clusters for word in ("--dir", cluster.dir)]
     done = run(BIN / "testbed", "matrix", ROOT / "testbed/matrix/small.toml", *dirs, "--dry-run")
-    assert len(done.stdout.splitlines()) == 30 and "DELETE 64 MiB, TLS" in done.stdout, done
+    assert len(done.stdout.splitlines()) == 36 and "DELETE 64 MiB, TLS" in done.stdout, done
+
+
+def test_a_cached_get_is_served_from_the_read_cache_and_a_cold_get_is_not(tmp_path: Path) -> None:
+    plan = tmp_path / "plan.toml"
+    plan.write_text('objects = { "1MiB" = 4 }\nseconds = 1\nwarm_up = 0\nput_space = "8MiB"\nconcurrency = 2')
+    with shared(2, 2, env={"HOLDFAST_READ_CACHE": "64MiB"}) as cluster:
+        cluster.pause_reencoding()
+
+        def measure(kind: str) -> tuple[dict[str, Any], float]:
+            options = ["--dir", cluster.dir, "--only", kind, "--out", tmp_path / kind, "--json"]
+            [measured] = json.loads(run(BIN / "testbed", "matrix", plan, *options).stdout)["runs"]
+            metrics = [samples(scrape(cluster, node=node)[1]) for node in (1, 2)]
+            return measured["figures"], sum(node["holdfast_read_cache_hit_bytes_total"] for node in metrics)
+
+        cold, hit_bytes = measure("cold")
+        assert cold["requests"] == 8 and hit_bytes == 0
+        cached, hit_bytes = measure("cached")
+        assert cached["requests"] >= 200 and hit_bytes >= cached["requests"] << 20
+        assert cached["server_cpu_micros"] > 0
 
 
 def test_faults_of_a_plan_are_named(clusters: list[Cluster], tmp_path: Path) -> None:

@@ -22,7 +22,7 @@ USED = 3
 VALUES = {
     "15.36TB": "1GB",
     "/mnt/holdfast{1...8}": "/mnt/holdfast{1...2}",
-    "in client{1..8}": "in storage-node{1..2}",
+    "client in storage-node{1..8}": "client in storage-node{1..2}",
     "--cluster ID": "--cluster $CLUSTER",
 }
 # Drives answer whoever may open them, which a node may not.
@@ -32,7 +32,7 @@ NVME = """#!/bin/sh
 # What they change in the plan of a benchmark, so that it takes seconds: `sed`'s commands.
 PLAN = r"""
 /^"(8|64)MiB"/d; s/100_000/50/; s/^operations .*/operations = ["GET"]/; s/^(seconds|warm_up) .*/\1 = 1/
-s/client\{1\.\.\.8}/storage-node{1...2}/
+s/storage-node\{1\.\.\.8}/storage-node{1...2}/
 """
 
 
@@ -135,12 +135,12 @@ class Road:
         self.type(f"sed -Ei '{PLAN}' cluster.toml")
 
     def measure(self, said):
-        assert "GET 10 KiB, TLS" in said and "1 run, 0 of them with faults" in said
-        self.type("grep 'All 1 run succeeded' tls.html")
+        assert "GET 10 KiB, cold, TLS" in said and "2 runs, 0 of them with faults" in said
+        self.type("grep 'All 2 runs succeeded' tls.html")
 
     def measure_without_tls(self, said):
-        assert "1/1 GET 10 KiB  " in said and "2 runs, 0 of them with faults" in said
-        self.type("grep 'All 2 runs succeeded' both.html")
+        assert "2/2 GET 10 KiB, cold  " in said and "4 runs, 0 of them with faults" in said
+        self.type("grep 'All 4 runs succeeded' both.html")
 
     def turn_tls_on(self, said):
         assert "16 of 16 drives serving" in self.type("adminctl cluster info")

@@ -3,7 +3,7 @@
 use std::{
     collections::VecDeque,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
     time::{Duration, Instant},
@@ -60,6 +60,11 @@ pub struct Load {
     pub duration: Option<Duration>,
     /// Before that: the same load, of which only errors are kept.
     pub warm_up: Duration,
+    /// The load continues past its duration until this many requests have succeeded after the
+    /// warm-up, or one has failed.
+    pub requests_min: u64,
+    /// Whether a load with a duration uses each object at most once.
+    pub is_single_pass: bool,
     /// Keys of one delete request; 1: DeleteObject.
     pub batch: u64,
     /// Keys of a page of a list.
@@ -108,6 +113,10 @@ pub struct Progress {
     pub done: AtomicU64,
     /// Requests that failed.
     pub errors: AtomicU64,
+    /// Requests that succeeded after the warm-up.
+    measured: AtomicU64,
+    /// When the load had its minimum of requests, or its first error.
+    enough_at: OnceLock<Instant>,
 }
 
 impl Progress {
@@ -120,6 +129,11 @@ impl Progress {
     /// The number of the next request.
     pub fn next_number(&self) -> u64 {
         self.begun.load(Ordering::Relaxed)
+    }
+
+    /// The end of a load whose duration is over at `planned`; `None` while it lacks requests.
+    pub(crate) fn end(&self, planned: Instant) -> Option<Instant> {
+        self.enough_at.get().map(|enough| planned.max(*enough))
     }
 }
 
@@ -166,6 +180,9 @@ impl Window {
 pub async fn run(load: &Load, clients: VecDeque<Client>, progress: &Arc<Progress>) -> Seen {
     let begin = Instant::now() + load.warm_up;
     let window = Window { from: begin, until: load.duration.map(|duration| begin + duration) };
+    if load.requests_min == 0 {
+        progress.enough_at.get_or_init(|| begin);
+    }
     let mut workers = tokio::task::JoinSet::new();
     for client in clients {
         let worker = Worker {
@@ -196,7 +213,7 @@ impl Worker {
     async fn run(mut self) -> Seen {
         let mut listing = Listing::default();
         let Window { from, until } = self.window;
-        while until.is_none_or(|until| Instant::now() < until) {
+        while self.end().is_none_or(|end| Instant::now() < end) {
             let number = self.progress.begun.fetch_add(1, Ordering::Relaxed);
             let due = self.load.due(number).map(|after| from + after);
             if due.is_some_and(|due| until.is_some_and(|until| due >= until)) {
@@ -224,6 +241,11 @@ impl Worker {
         self.seen
     }
 
+    /// The end of the measured time, once it is known.
+    fn end(&self) -> Option<Instant> {
+        self.progress.end(self.window.until?)
+    }
+
     /// Keeps what became of a request.
     async fn take(
         &mut self,
@@ -238,7 +260,14 @@ impl Worker {
             Ok(done) => {
                 let took = now - sent;
                 self.seen.record(late, took, done);
-                self.seen.record_part(self.window.part(sent, now), done);
+                let part = |until| Window { until, ..self.window }.part(sent, now);
+                let within = part(self.end());
+                self.seen.objects_after_warm_up += part(None) * done.objects as f64;
+                self.seen.record_part(within, done);
+                let measured = self.progress.measured.fetch_add(1, Ordering::Relaxed) + 1;
+                if measured == self.load.requests_min {
+                    self.progress.enough_at.get_or_init(|| now);
+                }
                 if mixed {
                     self.seen.kind(operation).record(late, took, done);
                 }
@@ -247,6 +276,7 @@ impl Worker {
             Err(error) => {
                 self.seen.record_error(&error);
                 self.progress.errors.fetch_add(1, Ordering::Relaxed);
+                self.progress.enough_at.get_or_init(|| now);
                 if mixed {
                     self.seen.kind(operation).record_error(&error);
                 }
@@ -261,7 +291,8 @@ impl Worker {
     async fn one(&mut self, number: u64, operation: Operation) -> Option<Result<Done, OpError>> {
         let Objects { count, size, content, .. } = &self.load.objects;
         let (count, size) = (*count, *size);
-        let i = match (self.window.until, self.load.operation) {
+        let repeats_until = self.window.until.filter(|_| !self.load.is_single_pass);
+        let i = match (repeats_until, self.load.operation) {
             (None, _) if number >= count => return None,
             (None, _) => number,
             // Only a run of nothing but PUTs goes over all objects in turn.

@@ -79,7 +79,7 @@ mod tcp_copy;
 pub mod testing;
 #[cfg(test)]
 mod tests;
-mod threads;
+pub mod threads;
 mod timeline;
 pub mod units;
 mod versions;
@@ -292,6 +292,8 @@ fn load_of(args: &Args) -> Load {
         concurrency: args.concurrency.into(),
         duration: args.duration,
         warm_up: Duration::ZERO,
+        requests_min: 0,
+        is_single_pass: false,
         batch: args.batch,
         page: PAGE_KEYS_MAX,
         rate: args.rate,

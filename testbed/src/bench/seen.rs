@@ -29,6 +29,8 @@ pub struct Seen {
     pub objects_within: f64,
     /// Body bytes, counted in the same way.
     pub bytes_within: f64,
+    /// Objects, each request counted by its part after the warm-up.
+    pub objects_after_warm_up: f64,
     /// Requests that failed.
     pub errors: u64,
     /// Of these, answers that were wrong.
@@ -63,6 +65,7 @@ impl Default for Seen {
             bytes,
             objects_within: 0.0,
             bytes_within: 0.0,
+            objects_after_warm_up: 0.0,
             errors,
             corrupt,
             error_kinds,
@@ -138,6 +141,7 @@ impl Seen {
         self.bytes += other.bytes;
         self.objects_within += other.objects_within;
         self.bytes_within += other.bytes_within;
+        self.objects_after_warm_up += other.objects_after_warm_up;
         self.errors += other.errors;
         self.corrupt += other.corrupt;
         for (kind, count) in &other.error_kinds {

@@ -38,8 +38,8 @@ struct SerialResource {
 }
 
 /// The CPU time of the servers' threads during a run.
-pub(super) struct ThreadNanos {
-    pub(super) all: u64,
+pub(crate) struct ThreadNanos {
+    pub(crate) all: u64,
     pub(super) arbiters: u64,
     pub(super) log_threads: u64,
 }

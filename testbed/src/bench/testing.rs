@@ -50,6 +50,8 @@ pub(crate) const STALL: std::time::Duration = std::time::Duration::from_millis(3
 pub struct Store {
     /// Objects by their keys.
     pub objects: Mutex<BTreeMap<String, Bytes>>,
+    /// The number of GETs of each key.
+    pub reads: Mutex<BTreeMap<String, u64>>,
     /// Whether the bucket is there.
     pub has_bucket: AtomicBool,
     fault: Mutex<Fault>,
@@ -84,6 +86,9 @@ impl Store {
         }
         if !self.has_bucket.load(Ordering::Relaxed) && (method.as_str(), key) != ("PUT", "") {
             return (404, "<Error><Code>NoSuchBucket</Code></Error>".into());
+        }
+        if method == Method::GET {
+            *self.reads.lock().expect("lock").entry(key.to_owned()).or_default() += 1;
         }
         match (method.as_str(), key) {
             ("PUT", "") => match self.has_bucket.swap(true, Ordering::Relaxed) {
@@ -232,6 +237,7 @@ async fn serve(store: Arc<Store>) -> String {
 pub async fn store() -> (Arc<Store>, String) {
     let store = Arc::new(Store {
         objects: Mutex::default(),
+        reads: Mutex::default(),
         has_bucket: AtomicBool::new(false),
         fault: Mutex::new(Fault::None),
     });

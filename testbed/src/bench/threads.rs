@@ -29,7 +29,7 @@ impl ThreadUsage {
 
 /// The threads of all servers at one moment: name and usage, by process and thread id.
 #[derive(Default)]
-pub(super) struct ThreadSnapshot(BTreeMap<u32, BTreeMap<u32, (String, ThreadUsage)>>);
+pub(crate) struct ThreadSnapshot(BTreeMap<u32, BTreeMap<u32, (String, ThreadUsage)>>);
 
 /// What the threads of the servers did during a run.
 #[derive(Clone, PartialEq, Debug, Serialize)]
@@ -43,7 +43,7 @@ pub struct ThreadCost {
 }
 
 impl ThreadSnapshot {
-    pub(super) fn take(pids: &[u32]) -> Self {
+    pub(crate) fn take(pids: &[u32]) -> Self {
         let threads = |pid: u32| {
             let entries = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
             let thread = |entry: fs::DirEntry| {
@@ -72,7 +72,7 @@ impl ThreadSnapshot {
     }
 
     /// The CPU time of all servers since `before`.
-    pub(super) fn nanos_since(&self, before: &Self) -> ThreadNanos {
+    pub(crate) fn nanos_since(&self, before: &Self) -> ThreadNanos {
         let threads: Vec<_> = self.0.keys().flat_map(|pid| self.used_since(before, *pid)).collect();
         let sum = |kind: &str| -> u64 {
             let of_kind = threads.iter().filter(|(name, _)| name.starts_with(kind));

@@ -13,7 +13,7 @@ use super::{
         frame, key, speed,
     },
     result::{Figures, Matrix, Run},
-    text::{Escaped, counted, latency, size_name},
+    text::{Escaped, counted, latency},
     with_end,
 };
 
@@ -105,7 +105,7 @@ fn table(pairs: &[Pair<'_>]) -> String {
     let mut lines = vec![COLUMNS.map(str::to_owned)];
     lines.extend(pairs.iter().map(Pair::columns));
     let show = |[run, a, b, ratio, slow_a, slow_b]: &[String; 6]| {
-        format!("{run:<20}{a:>26}{b:>26}{ratio:>8}{slow_a:>12}{slow_b:>12}")
+        format!("{run:<24}{a:>26}{b:>26}{ratio:>8}{slow_a:>12}{slow_b:>12}")
     };
     lines.iter().map(show).collect::<Vec<_>>().join("\n")
 }
@@ -148,5 +148,5 @@ fn group<'a>(pair: &Pair<'a>) -> Group<(Series, &'a Run)> {
     let way = if pair.cell.tls { " TLS" } else { "" };
     let [a, b] = pair.runs;
     let rows = vec![(Series::One, a), (Series::Two, b)];
-    Group { label: format!("{}{way}", size_name(pair.cell.size)), rows }
+    Group { label: format!("{}{way}", pair.cell.label()), rows }
 }

@@ -155,7 +155,7 @@ impl<'a> Conductor<'a> {
         if let Err(error) = self.finish(side, &mut run, next).await {
             run.failure.get_or_insert(format!("{error:#}"));
         }
-        eprintln!("{title:<28} {}", progress::line(&run));
+        eprintln!("{title:<30} {}", progress::line(&run));
         self.matrix.runs.push(run);
         Ok(())
     }
@@ -171,21 +171,28 @@ impl<'a> Conductor<'a> {
         if let Some(missing) = self.unwritten.iter().find(is_missing).filter(|_| cell.reads()) {
             bail!(missing.why.clone());
         }
-        if cell.operation == Operation::Delete {
-            self.write_for_delete(side, cell.size).await.context("write objects to delete")?;
+        if cell.is_single_pass() {
+            self.write_fresh(side, cell.size).await.context("write the run's objects")?;
+        } else if cell.operation == Operation::Get {
+            self.fill_caches(side, cell.size).await.context("fill the caches")?;
         }
         let warm_up = self.plan.warm_up_of(cell);
         let work = Work::Measure {
             operation: cell.operation,
             millis: self.plan.time.as_millis() as u64,
             warm_up_millis: warm_up.as_millis() as u64,
+            requests_min: self.plan.requests.div_ceil(self.present().len().max(1) as u64),
+            cold: cell.cold,
             page: self.plan.page(),
         };
         let jobs = self.jobs(side, cell.size, |machine| match cell.operation {
             Operation::Put => {
                 (work, put_prefix(cell.size, machine), self.plan.put_objects(cell.size))
             }
-            Operation::Delete => (work, put_prefix(cell.size, machine), self.put[machine.place]),
+            _ if cell.is_single_pass() => {
+                (work, put_prefix(cell.size, machine), self.put[machine.place])
+            }
+            Operation::Get => (work, read_prefix(cell.size), self.plan.cached_objects(cell.size)),
             _ => (work, read_prefix(cell.size), self.plan.objects[&cell.size]),
         });
         let total = Total::Seconds((warm_up + self.plan.time).as_secs());
@@ -198,6 +205,23 @@ impl<'a> Conductor<'a> {
         Ok(outcomes)
     }
 
+    /// Reads the objects of a cached run through every server, because each has its own cache. A
+    /// full cache admits data on its second read. Errors are left for the run itself to report.
+    async fn fill_caches(&mut self, side: &Side, size: u64) -> Result<()> {
+        let count = self.plan.cached_objects(size);
+        let endpoints = &side.servers.endpoints;
+        let there = self.present();
+        let turns = (0..endpoints.len()).step_by(there.len().max(1));
+        for first in turns.flat_map(|first| [first; 2]) {
+            let mut jobs = self.jobs(side, size, |_| (Work::ReadBack, read_prefix(size), count));
+            for (place, endpoint) in there.iter().zip(endpoints.iter().cycle().skip(first)) {
+                jobs[*place].servers.endpoints = vec![endpoint.clone()];
+            }
+            self.work(&jobs, "fill the caches", Total::Objects(count * there.len() as u64)).await?;
+        }
+        Ok(())
+    }
+
     /// After PUT and DELETE: looks whether the servers did what they said, and removes what no later run needs.
     async fn finish(&mut self, side: &Side, run: &mut Run, next: Option<&Cell>) -> Result<()> {
         let cell = run.cell;
@@ -205,13 +229,15 @@ impl<'a> Conductor<'a> {
             return Ok(());
         }
         let is_sound = run.failure.is_none() && run.errors() == 0;
-        let delete = Cell { operation: Operation::Delete, ..cell };
+        let cold = Cell { operation: Operation::Get, cold: true, ..cell };
+        let delete = Cell { operation: Operation::Delete, cold: false, ..cell };
         let mut kept = Ok(());
-        if cell.operation == Operation::Put && is_sound {
+        // A cold GET checks the objects itself, and must be the first to read them.
+        if cell.operation == Operation::Put && is_sound && next != Some(&cold) {
             kept = self.read_back(side, cell.size).await;
-            if kept.is_ok() && next == Some(&delete) {
-                return Ok(());
-            }
+        }
+        if is_sound && kept.is_ok() && (next == Some(&cold) || next == Some(&delete)) {
+            return Ok(());
         }
         let left = bucket::clear(&side.servers, PUT).await?;
         let put: u64 = self.put.iter().sum();
@@ -239,10 +265,10 @@ impl<'a> Conductor<'a> {
         Ok(())
     }
 
-    /// DELETE takes what PUT left. Where that is too little, the rest is written.
-    async fn write_for_delete(&mut self, side: &Side, size: u64) -> Result<()> {
+    /// A cold GET and DELETE use the objects that PUT left. If those are too few, this writes more.
+    async fn write_fresh(&mut self, side: &Side, size: u64) -> Result<()> {
         let there = self.present();
-        let least = self.plan.delete_objects(size, there.len() as u64);
+        let least = self.plan.fresh_objects(size, there.len() as u64);
         let missing: u64 = there.iter().map(|place| least.saturating_sub(self.put[*place])).sum();
         if missing == 0 {
             return Ok(());
@@ -251,7 +277,7 @@ impl<'a> Conductor<'a> {
             let first = self.put[machine.place];
             (Work::Fill { first, step: 1 }, put_prefix(size, machine), first.max(least))
         });
-        let title = format!("write {} objects to delete", thousands(missing));
+        let title = format!("write {} more objects", thousands(missing));
         self.work(&jobs, &title, Total::Objects(missing)).await?;
         there.iter().for_each(|place| self.put[*place] = self.put[*place].max(least));
         Ok(())
@@ -266,7 +292,11 @@ impl<'a> Conductor<'a> {
     ) -> Vec<Job> {
         let job = |machine: &Machine| {
             let (work, prefix, objects) = of(machine);
-            let (servers, concurrency) = (side.servers.clone(), self.plan.concurrency);
+            let concurrency = self.plan.concurrency;
+            let mut servers = side.servers.clone();
+            if self.plan.own_node {
+                servers.endpoints = vec![servers.endpoints.swap_remove(machine.place)];
+            }
             Job { servers, work, prefix, objects, size, concurrency, place: machine.place }
         };
         self.machines.iter().map(job).collect()

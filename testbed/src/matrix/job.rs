@@ -19,6 +19,7 @@ use crate::bench::{
     prepare,
     seen::Seen,
     sign::Credentials,
+    threads::ThreadSnapshot,
     units::show_size,
 };
 
@@ -40,6 +41,8 @@ pub struct Servers {
     pub region: String,
     /// The bucket of the matrix.
     pub bucket: String,
+    /// Their processes, if they run on the machine that generates the load.
+    pub pids: Vec<u32>,
 }
 
 impl Servers {
@@ -103,6 +106,10 @@ pub enum Work {
         millis: u64,
         /// How long before that, without measuring.
         warm_up_millis: u64,
+        /// The run continues past its time until this many requests have succeeded.
+        requests_min: u64,
+        /// Whether each object is read at most once.
+        cold: bool,
         /// Names in an answer to LIST.
         page: u16,
     },
@@ -113,7 +120,8 @@ pub enum Work {
 pub struct Outcome {
     /// What the workers saw.
     pub seen: Seen,
-    /// The measured time. It is shorter than asked for when a DELETE found nothing more.
+    /// The measured time: shorter than planned if no objects were left, and longer if requests were
+    /// missing.
     pub seconds: f64,
     /// How much later than asked for the work began, in microseconds.
     pub late_micros: u64,
@@ -122,6 +130,8 @@ pub struct Outcome {
     pub clock_error_micros: u64,
     /// Requests begun.
     pub begun: u64,
+    /// The CPU time of the servers after the warm-up, if their processes are known.
+    pub server_cpu_nanos: Option<u64>,
 }
 
 /// Work that can begin at once: content is made, connections are open.
@@ -130,6 +140,7 @@ pub(crate) struct Prepared {
     work: Work,
     targets: Vec<Target>,
     clients: VecDeque<Client>,
+    pids: Vec<u32>,
 }
 
 impl Job {
@@ -158,9 +169,13 @@ impl Job {
         let (operation, duration, warm_up, page) = match self.work {
             Work::Fill { .. } => (Operation::Put, None, Duration::ZERO, PAGE_KEYS_MAX),
             Work::ReadBack => (Operation::Get, None, Duration::ZERO, PAGE_KEYS_MAX),
-            Work::Measure { operation, millis: time, warm_up_millis, page } => {
+            Work::Measure { operation, millis: time, warm_up_millis, page, .. } => {
                 (operation, Some(millis(time)), millis(warm_up_millis), page)
             }
+        };
+        let (requests_min, is_single_pass) = match self.work {
+            Work::Measure { requests_min, cold, .. } => (requests_min, cold),
+            _ => (0, false),
         };
         let load = Load {
             operation,
@@ -174,6 +189,8 @@ impl Job {
             concurrency: self.concurrency.into(),
             duration,
             warm_up,
+            requests_min,
+            is_single_pass,
             batch: 1,
             page,
             rate: None,
@@ -183,7 +200,7 @@ impl Job {
             Work::Fill { .. } => VecDeque::new(),
             _ => load::connected(&load, &targets).await,
         };
-        Ok(Prepared { load, work: self.work, targets, clients })
+        Ok(Prepared { load, work: self.work, targets, clients, pids: self.servers.pids })
     }
 }
 
@@ -192,32 +209,45 @@ impl Prepared {
     /// begin far apart.
     pub fn progress(&self, place: usize) -> Arc<Progress> {
         let reads = matches!(self.load.operation, Operation::Get | Operation::Stat)
-            && self.load.duration.is_some();
+            && self.load.duration.is_some()
+            && !self.load.is_single_pass;
         let first = if reads { (place as u64) << 40 } else { 0 };
         Arc::new(Progress::beginning_at(first))
     }
 
     /// Does the work.
     pub async fn run(self, progress: &Arc<Progress>, late: Duration) -> Result<Outcome> {
-        let (begin, first) = (Instant::now(), progress.next_number());
-        let seen = match self.work {
-            Work::Fill { first, step } => {
-                let numbers = (first..self.load.objects.count).step_by(step.max(1) as usize);
-                let filled =
-                    prepare::fill(&self.load, &self.targets, numbers.collect(), progress).await;
-                filled.context("write objects")?;
-                Seen::default()
+        let Self { load, work, targets, clients, pids } = self;
+        let first = progress.next_number();
+        let at_start = ThreadSnapshot::take(&pids);
+        let begin = Instant::now() + load.warm_up;
+        let warm = async {
+            if load.warm_up.is_zero() {
+                return at_start;
             }
-            _ => load::run(&self.load, self.clients, progress).await,
+            tokio::time::sleep_until(begin.into()).await;
+            ThreadSnapshot::take(&pids)
         };
-        let measured = begin.elapsed().saturating_sub(self.load.warm_up);
-        let measured = self.load.duration.map_or(measured, |asked| measured.min(asked));
+        let (seen, before) = match work {
+            Work::Fill { first, step } => {
+                let numbers = (first..load.objects.count).step_by(step.max(1) as usize);
+                let filled = prepare::fill(&load, &targets, numbers.collect(), progress).await;
+                filled.context("write objects")?;
+                (Seen::default(), warm.await)
+            }
+            _ => tokio::join!(load::run(&load, clients, progress), warm),
+        };
+        let now = Instant::now();
+        let end = load.duration.and_then(|duration| progress.end(begin + duration));
+        let measured = end.map_or(now, |end| end.min(now)).saturating_duration_since(begin);
+        let cpu_nanos = ThreadSnapshot::take(&pids).nanos_since(&before).all;
         Ok(Outcome {
             seen,
             seconds: measured.as_secs_f64(),
             late_micros: late.as_micros().try_into().unwrap_or(u64::MAX),
             clock_error_micros: 0,
             begun: progress.next_number() - first,
+            server_cpu_nanos: (cpu_nanos > 0).then_some(cpu_nanos),
         })
     }
 }

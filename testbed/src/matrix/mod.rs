@@ -67,7 +67,8 @@ pub struct Args {
     /// Run a short version of all runs against temporary clusters on this machine.
     #[arg(long, conflicts_with = "plan")]
     small: bool,
-    /// Runs to include, comma-separated: operations, sizes, `plain`, `tls`. Defaults to all.
+    /// Runs to include, comma-separated: operations, sizes, `plain`, `tls`, and `cold` or `cached`
+    /// for one kind of GET. Defaults to all.
     #[arg(long, value_delimiter = ',', value_name = "WORDS")]
     only: Vec<String>,
     /// Seconds per run, overriding the plan.

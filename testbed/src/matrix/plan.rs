@@ -26,6 +26,9 @@ const MACHINES_MAX: usize = 256;
 /// A run has connections to open and answers to wait for, beside the time that it is measured.
 const RUN_EXTRA_SECONDS: u64 = 3;
 
+/// With fewer requests, the first ones dominate a run, and its 99th percentile is a single request.
+pub(crate) const STEADY_REQUESTS: u64 = 200;
+
 /// The servers' region when the file names none.
 pub const REGION: &str = "us-east-1";
 
@@ -51,6 +54,10 @@ struct File {
     warm_up: u64,
     #[serde(default = "default_put_space")]
     put_space: String,
+    #[serde(default = "default_requests")]
+    requests: u32,
+    #[serde(default = "default_cached_space")]
+    cached_space: String,
     #[serde(default)]
     servers: ServersSection,
     #[serde(default)]
@@ -74,6 +81,7 @@ struct ServersSection {
 struct LoadSection {
     machines: String,
     secret: String,
+    own_node: bool,
 }
 
 fn default_title() -> String {
@@ -100,6 +108,14 @@ fn default_put_space() -> String {
     "1TiB".to_owned()
 }
 
+const fn default_requests() -> u32 {
+    STEADY_REQUESTS as u32
+}
+
+fn default_cached_space() -> String {
+    "1GiB".to_owned()
+}
+
 /// What is to be measured.
 pub struct Plan {
     /// The report's title.
@@ -112,6 +128,12 @@ pub struct Plan {
     pub time: Duration,
     /// How long before that the same load runs unmeasured.
     pub warm_up: Duration,
+    /// The minimum number of requests of a run, from all machines together.
+    pub requests: u64,
+    /// The most bytes that a cached GET run reads from.
+    pub cached_space: u64,
+    /// Whether each load machine uses only the server at its own position in the list.
+    pub own_node: bool,
     /// Bytes that the objects of one PUT run take at most.
     pub put_space: u64,
     /// Sizes, and how many objects of each there are to read.
@@ -143,13 +165,15 @@ pub struct Cell {
     pub size: u64,
     /// Whether by TLS.
     pub tls: bool,
+    /// Whether this GET is the first read of its objects. Any other GET is cached.
+    #[serde(default)]
+    pub cold: bool,
 }
 
 impl fmt::Display for Cell {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (name, way) =
-            (self.operation.name().to_uppercase(), if self.tls { ", TLS" } else { "" });
-        write!(f, "{name} {}{way}", size_name(self.size))
+        let way = if self.tls { ", TLS" } else { "" };
+        write!(f, "{} {}{way}", self.operation.name().to_uppercase(), self.label())
     }
 }
 
@@ -187,6 +211,13 @@ impl Plan {
         };
         let put_space =
             parse_size(&file.put_space).map_err(|why| anyhow::anyhow!("put_space: {why}"))?;
+        let cached_space =
+            parse_size(&file.cached_space).map_err(|why| anyhow::anyhow!("cached_space: {why}"))?;
+        let is_paired = |side: &Side| side.servers.endpoints.len() == machines.len();
+        ensure!(
+            !file.load.own_node || sides.iter().all(is_paired),
+            "own_node needs one load machine for each server, in the same order"
+        );
         let runs = runs(&operations, &objects, &sides);
         let plan = Self {
             title: file.title,
@@ -194,6 +225,9 @@ impl Plan {
             concurrency: file.concurrency,
             time: Duration::from_secs(file.seconds),
             warm_up: Duration::from_secs(file.warm_up),
+            requests: file.requests.into(),
+            cached_space,
+            own_node: file.load.own_node,
             put_space,
             objects,
             sides,
@@ -211,22 +245,30 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Keeps the runs that match: words are operations, sizes, `plain` and `tls`.
+    /// Keeps the runs that match: words are operations, sizes, `plain`, `tls`, `cold` and `cached`.
     pub fn keep(&mut self, words: &[String]) -> Result<()> {
         let (mut operations, mut sizes, mut ways) = (Vec::new(), Vec::new(), Vec::new());
+        let mut colds = Vec::new();
         for word in words {
             match (word.to_ascii_lowercase().as_str(), operation(word), parse_size(word)) {
                 ("plain", ..) => ways.push(false),
                 ("tls", ..) => ways.push(true),
+                ("cold", ..) => colds.push(true),
+                ("cached", ..) => colds.push(false),
                 (_, Ok(operation), _) => operations.push(operation),
                 (_, _, Ok(size)) if self.objects.contains_key(&size) => sizes.push(size),
                 _ => bail!(
-                    "--only {word}: this is no operation, no size of the plan, not plain and not tls"
+                    "--only {word}: use an operation, a planned size, plain, tls, cold or cached"
                 ),
             }
         }
         self.runs.retain(|run| {
-            (operations.is_empty() || operations.contains(&run.operation))
+            let is_named = operations.contains(&run.operation);
+            let is_named_read = run.operation == Operation::Get && colds.contains(&run.cold);
+            let has_read_filter = run.operation == Operation::Get && !colds.is_empty();
+            (operations.is_empty() && colds.is_empty()
+                || is_named_read
+                || is_named && !has_read_filter)
                 && (sizes.is_empty() || sizes.contains(&run.size))
                 && (ways.is_empty() || ways.contains(&run.tls))
         });
@@ -240,11 +282,16 @@ impl Plan {
         (self.put_space / size / self.machines.len().max(1) as u64).clamp(1, OBJECTS_MAX)
     }
 
-    /// Objects that there must be for a DELETE run, of each of so many machines: as many as there are to read, and a
-    /// thousand if there is room.
-    pub fn delete_objects(&self, size: u64, machines: u64) -> u64 {
-        let all = self.objects[&size].max(1_000);
+    /// Objects that each of `machines` needs for a run that uses them once: together as many as
+    /// there are to read, and at least a thousand if they fit into `put_space`.
+    pub(crate) fn fresh_objects(&self, size: u64, machines: u64) -> u64 {
+        let all = self.objects[&size].max(self.requests).max(1_000);
         all.div_ceil(machines.max(1)).min(self.put_objects(size))
+    }
+
+    /// The number of objects that a cached GET run reads.
+    pub(crate) fn cached_objects(&self, size: u64) -> u64 {
+        (self.cached_space / size).clamp(1, self.objects[&size])
     }
 
     /// Names in an answer to LIST: as many for each size, or the sizes could not be compared.
@@ -253,9 +300,9 @@ impl Plan {
         u16::try_from(*fewest).map_or(PAGE_KEYS_MAX, |fewest| fewest.min(PAGE_KEYS_MAX))
     }
 
-    /// How long a run of this cell warms up. DELETE would remove what is to be measured.
+    /// How long a run of this cell warms up. A warm-up would use up the objects of a single pass.
     pub(crate) fn warm_up_of(&self, cell: Cell) -> Duration {
-        if cell.operation == Operation::Delete { Duration::ZERO } else { self.warm_up }
+        if cell.is_single_pass() { Duration::ZERO } else { self.warm_up }
     }
 
     /// Bytes of the objects that are there to be read, of one set of servers.
@@ -290,9 +337,31 @@ impl Plan {
 }
 
 impl Cell {
-    /// Whether it needs objects that were written before, and leaves them as they are.
+    /// Whether it reads the objects that were written before all runs.
     pub const fn reads(&self) -> bool {
-        !matches!(self.operation, Operation::Put | Operation::Delete)
+        !self.cold && !matches!(self.operation, Operation::Put | Operation::Delete)
+    }
+
+    /// Whether it uses each object of the PUT run once.
+    pub(crate) const fn is_single_pass(&self) -> bool {
+        self.cold || matches!(self.operation, Operation::Delete)
+    }
+
+    /// All cells of an operation and size without TLS.
+    pub(crate) fn plain(operation: Operation, size: u64) -> impl Iterator<Item = Self> {
+        let cached = Self { operation, size, tls: false, cold: false };
+        let cold = (operation == Operation::Get).then_some(Self { cold: true, ..cached });
+        cold.into_iter().chain([cached])
+    }
+
+    /// The size, and for a GET whether it is cold or cached.
+    pub(crate) fn label(&self) -> String {
+        let size = size_name(self.size);
+        match (self.operation, self.cold) {
+            (Operation::Get, true) => size + ", cold",
+            (Operation::Get, false) => size + ", cached",
+            _ => size,
+        }
     }
 }
 
@@ -353,6 +422,7 @@ fn sides(section: &ServersSection, folder: &Path) -> Result<Vec<Side>> {
         secret_key: read_secret("secret_key", &section.secret_key, folder)?,
         region: or(&section.region, REGION),
         bucket: or(&section.bucket, BUCKET),
+        pids: Vec::new(),
     };
     let mut sides = Vec::new();
     for (tls, endpoints, scheme) in [(false, plain, "http://"), (true, tls, "https://")] {
@@ -368,16 +438,17 @@ fn sides(section: &ServersSection, folder: &Path) -> Result<Vec<Side>> {
     Ok(sides)
 }
 
-/// All cells, size by size: first what reads, plain beside TLS, then PUT and the DELETE of what it wrote. So a plain
-/// run and its twin see the servers in the same state, and the objects of one PUT run are there at a time.
+/// All cells, size by size: first the reads, plain beside TLS, then PUT with the cold GET and the
+/// DELETE of its objects. A plain run and its twin thus see the servers in the same state, and only
+/// one PUT run's objects exist at a time.
 fn runs(operations: &[Operation], objects: &BTreeMap<u64, u64>, sides: &[Side]) -> Vec<Cell> {
     let mut runs = Vec::new();
     for size in objects.keys().copied() {
-        let cells = operations.iter().flat_map(|operation| {
-            sides.iter().map(|side| Cell { operation: *operation, size, tls: side.tls })
-        });
+        let plain = operations.iter().flat_map(|operation| Cell::plain(*operation, size));
+        let cells =
+            plain.flat_map(|cell| sides.iter().map(move |side| Cell { tls: side.tls, ..cell }));
         let (reads, mut writes): (Vec<_>, Vec<_>) = cells.partition(Cell::reads);
-        writes.sort_by_key(|run| (run.tls, run.operation == Operation::Delete));
+        writes.sort_by_key(|run| (run.tls, run.operation == Operation::Delete, run.cold));
         runs.extend(reads.into_iter().chain(writes));
     }
     runs
@@ -410,19 +481,21 @@ mod tests {
     #[test]
     fn a_file_becomes_runs() {
         let mut plan = parse(FILE).expect("sound");
-        assert_eq!((plan.runs.len(), plan.sides.len(), plan.machines.len()), (20, 2, 3));
+        assert_eq!((plan.runs.len(), plan.sides.len(), plan.machines.len()), (24, 2, 3));
         assert_eq!(plan.sides[1].servers.endpoints[7], "https://node8:9000");
         let names: Vec<String> = plan.runs.iter().map(Cell::to_string).collect();
-        assert_eq!(names[..2], ["GET 10 KiB", "GET 10 KiB, TLS"]);
-        assert_eq!(names[6..8], ["PUT 10 KiB", "DELETE 10 KiB"]);
-        assert_eq!(names[18..], ["PUT 64 MiB, TLS", "DELETE 64 MiB, TLS"]);
+        assert_eq!(names[..2], ["GET 10 KiB, cached", "GET 10 KiB, cached, TLS"]);
+        assert_eq!(names[6..9], ["PUT 10 KiB", "GET 10 KiB, cold", "DELETE 10 KiB"]);
+        assert_eq!(names[21..], ["PUT 64 MiB, TLS", "GET 64 MiB, cold, TLS", "DELETE 64 MiB, TLS"]);
         assert_eq!(plan.read_space(), 5 * (64 << 20) + 100 * 10_240);
         assert_eq!(plan.put_objects(64 << 20), 5, "a third of 1 GiB for each machine");
-        assert!(plan.outlook().starts_with("20 runs of 60 s from 3 load machines: 23 min"));
-        assert_eq!([10_240, 64 << 20].map(|size| plan.delete_objects(size, 3)), [334, 5]);
+        assert!(plan.outlook().starts_with("24 runs of 60 s from 3 load machines: 27 min"));
+        assert_eq!([10_240, 64 << 20].map(|size| plan.fresh_objects(size, 3)), [334, 5]);
         assert_eq!(plan.page(), 5, "as many names of 10 KiB as of 64 MiB");
         plan.keep(&["get".into(), "PUT".into(), "10KiB".into(), "tls".into()]).expect("some");
-        assert_eq!((plan.runs.len(), plan.sides.len()), (2, 1));
+        assert_eq!((plan.runs.len(), plan.sides.len()), (3, 1));
+        plan.keep(&["get".into(), "cold".into()]).expect("one");
+        assert!(plan.runs.len() == 1 && plan.runs[0].cold);
         assert!(plan.keep(&["list".into()]).is_err() && plan.keep(&["1MiB".into()]).is_err());
     }
 
@@ -444,6 +517,8 @@ mod tests {
             ("http://node{1...8}", "https://node{1...8}", "begin with http://"),
             ("http://node{1...8}:9000", "http://node/path", "http://node/path"),
             ("{1...2}", "{2...1}", "machines"),
+            ("[load]", "[load]\nown_node = true", "one load machine for each server"),
+            ("put_space", "cached_space = \"much\"\nput_space", "cached_space"),
             ("secret_key = \"env:PATH\"", "secret_key = \"hunter2\"", "secret_key"),
             ("secret_key = \"env:PATH\"", "secret_key = \"env:NO_SUCH\"", "NO_SUCH"),
         ];
@@ -462,6 +537,6 @@ mod tests {
         let cluster = cluster.replace("env:HOLDFAST_ROOT_PASSWORD", "env:PATH");
         let cluster = cluster.replace("env:TESTBED_SECRET", "env:PATH").replace("ca = ", "# ca = ");
         let plan = parse(&cluster).expect("sound");
-        assert_eq!((plan.runs.len(), plan.machines.len()), (30, 8));
+        assert_eq!((plan.runs.len(), plan.machines.len()), (36, 8));
     }
 }

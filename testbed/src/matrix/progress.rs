@@ -59,6 +59,7 @@ pub fn line(run: &Run) -> String {
             counted(figures.requests, "request"),
             figures.seconds,
         ));
+        parts.extend(figures.server_cpu_micros.map(|cpu| format!("CPU {} us", figure(cpu))));
     }
     parts.extend(run.failure.as_ref().map(|failure| format!("FAILED: {failure}")));
     if let Some(figures) = run.figures.as_ref().filter(|figures| figures.errors > 0) {

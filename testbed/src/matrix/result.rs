@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     job::Outcome,
     machines::Machine,
-    plan::{Cell, Plan},
+    plan::{Cell, Plan, STEADY_REQUESTS},
     text::{bytes, counted, size_name, thousands},
 };
 use crate::bench::{
@@ -41,8 +41,17 @@ pub struct Matrix {
     pub concurrency: u16,
     /// How long a run measured.
     pub seconds: f64,
-    /// How long each but DELETE ran before that.
+    /// How long each but DELETE and a cold GET ran before that.
     pub warm_up_seconds: f64,
+    /// The minimum number of requests of a run.
+    #[serde(default)]
+    pub requests_min: u64,
+    /// The most bytes that a cached GET read from; 0 if it read all objects.
+    #[serde(default)]
+    pub cached_space: u64,
+    /// Whether each load machine used only its own server.
+    #[serde(default)]
+    pub own_node: bool,
     /// Names in an answer to LIST.
     pub page: u16,
     /// What the objects of a PUT run took at most.
@@ -81,7 +90,8 @@ pub struct Run {
 /// What was measured.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Figures {
-    /// The measured time. It is shorter than asked for when a DELETE found nothing more.
+    /// The measured time: shorter than planned if no objects were left, and longer if requests were
+    /// missing.
     pub seconds: f64,
     /// Requests that succeeded after the warm-up.
     pub requests: u64,
@@ -91,6 +101,9 @@ pub struct Figures {
     pub objects_per_second: f64,
     /// MiB of bodies a second.
     pub mib_per_second: f64,
+    /// The CPU microseconds of all servers per object, if they ran on the load's machine.
+    #[serde(default)]
+    pub server_cpu_micros: Option<f64>,
     /// Latencies of the requests that succeeded.
     pub latency_ms: Latency,
     /// Latencies in microseconds, each with the number of requests that took it.
@@ -144,6 +157,9 @@ impl Matrix {
             concurrency: plan.concurrency,
             seconds: plan.time.as_secs_f64(),
             warm_up_seconds: plan.warm_up.as_secs_f64(),
+            requests_min: plan.requests,
+            cached_space: plan.cached_space,
+            own_node: plan.own_node,
             page: plan.page(),
             put_space: plan.put_space,
             objects: plan.objects.clone(),
@@ -183,6 +199,11 @@ impl Matrix {
         let sizes: Vec<String> = sizes.collect();
         let machines = self.machines.len() as u64;
         let all = u64::from(self.concurrency) * machines;
+        let servers = if self.own_node { "its own server" } else { "all servers" };
+        let cached = match self.cached_space {
+            0 => "all objects".to_owned(),
+            space => format!("up to {} of objects", bytes(space)),
+        };
         vec![
             ("Objects to read", sizes.join("\n")),
             ("Load", format!("{all} requests at a time, from {}", counted(machines, "machine"))),
@@ -190,6 +211,11 @@ impl Matrix {
                 "Duration",
                 format!("{} s a run, after {} s to warm up", self.seconds, self.warm_up_seconds),
             ),
+            (
+                "Requests",
+                format!("at least {} a run, from each machine to {servers}", self.requests_min),
+            ),
+            ("Cached GET", format!("reads {cached}")),
             ("LIST", format!("answers with up to {}", counted(self.page.into(), "name"))),
             (
                 "PUT",
@@ -265,12 +291,9 @@ impl Run {
 }
 
 impl Figures {
-    /// Requests from which on a percentile says something.
-    const REQUESTS_MIN: u64 = 100;
-
     /// Whether there were too few requests, or too little time, for more than a rough idea.
     pub(crate) fn is_rough(&self) -> bool {
-        self.requests < Self::REQUESTS_MIN || self.seconds < 1.0
+        self.requests < STEADY_REQUESTS || self.seconds < 1.0
     }
 
     fn new(seen: Seen, outcomes: &[(usize, Outcome)], machines: &[MachineFacts]) -> Self {
@@ -285,8 +308,11 @@ impl Figures {
             errors: outcome.seen.errors,
             latency_ms: Latency::of(&outcome.seen.latency),
         };
+        let cpu_nanos: Option<u64> = outcomes.iter().map(|(_, it)| it.server_cpu_nanos).sum();
+        let objects = seen.objects_after_warm_up.max(1.0);
         Self {
             seconds,
+            server_cpu_micros: cpu_nanos.map(|nanos| nanos as f64 / 1e3 / objects),
             requests: seen.operations,
             objects: seen.objects,
             objects_per_second: seen.objects_within / seconds,

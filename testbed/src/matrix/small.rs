@@ -21,6 +21,9 @@ const FILE: &str = include_str!("../../matrix/small.toml");
 const NODES: u16 = 2;
 const DRIVES: u16 = 4;
 
+/// Twice the `cached_space` of the plan.
+const READ_CACHE: &str = "512MiB";
+
 /// Reads a plan from a file; its servers are the clusters in these folders.
 pub(crate) fn read_plan(path: &Path, dirs: &[PathBuf]) -> Result<Plan> {
     let text = fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
@@ -38,6 +41,10 @@ fn plan_for(text: &str, folder: &Path, dirs: &[PathBuf]) -> Result<Plan> {
         "--dir takes one cluster, or one without TLS and one with it"
     );
     let mut plan = Plan::for_sides(text, folder, sides)?;
+    if !plan.machines.is_empty() {
+        // Other machines cannot see this one's processes.
+        plan.sides.iter_mut().for_each(|side| side.servers.pids.clear());
+    }
     if plan.system.is_empty() {
         plan.system = describe(&clusters, plan.machines.is_empty());
     }
@@ -53,6 +60,7 @@ fn side(cluster: &Cluster) -> Result<Side> {
         secret_key: cluster.secret_key.clone(),
         region: REGION.to_owned(),
         bucket: BUCKET.to_owned(),
+        pids: cluster.nodes.iter().filter_map(|node| node.pid).collect(),
     };
     Ok(Side { tls: cluster.ca.is_some(), servers })
 }
@@ -94,6 +102,7 @@ impl Local {
             let mut args = up::Args::detached(&dir, None);
             (args.nodes, args.drives) = (NODES, DRIVES);
             args.no_faults = true;
+            args.env.push(("HOLDFAST_READ_CACHE".to_owned(), READ_CACHE.to_owned()));
             args.certs_dir = tls.then(|| local.dir.join("certs"));
             local.clusters.push(dir);
             up::bring_up(&args)?;
@@ -138,8 +147,8 @@ mod tests {
         cluster.store(dir).expect("written");
     }
 
-    /// Goal: the shipped plan has all 30 runs and ends within 20 minutes; clusters are told apart by TLS. Method: read it
-    /// for the files of two clusters, in both orders, and for two of a kind.
+    /// Goal: the shipped plan has all 36 runs and ends within 20 minutes; clusters are told apart
+    /// by TLS. Method: read it for two clusters, in both orders, and for two of a kind.
     #[test]
     fn the_small_matrix_is_whole() {
         let folder = tempfile::tempdir().expect("temporary folder");
@@ -153,7 +162,7 @@ mod tests {
         assert!(!plan.sides[0].tls && plan.sides[1].tls && plan.machines.is_empty());
         // A third of the time is for writing before, and for large objects that are under way at the end.
         let runs = plan.runs.len() as u32;
-        assert!(runs == 30 && runs * (plan.time + plan.warm_up) <= Duration::from_secs(13 * 60));
+        assert!(runs == 36 && runs * (plan.time + plan.warm_up) <= Duration::from_secs(13 * 60));
         assert!(plan.system.contains("without TLS, and 0 nodes"), "{}", plan.system);
         assert!(read([&plain, &plain]).is_err() && read([&tls, &tls]).is_err());
     }

@@ -56,6 +56,7 @@ fn plan(folder: &Path, endpoint: &str, machines: &[&LoadMachine], millis: u64) -
         objects = {{ "1000B" = 12 }}
         concurrency = 2
         put_space = "1MiB"
+        requests = 0
         [servers]
         plain = "{endpoint}"
         bucket = "bucket"
@@ -99,7 +100,7 @@ async fn two_machines_make_a_matrix() {
     let out = folder.path().join("v1.2");
     let matrix = run(&plan, &out).await;
     assert!(is_gone(&store), "{} objects are left", store.len());
-    assert_eq!((matrix.runs.len(), matrix.faulty().count()), (5, 0), "{}", report::page(&matrix));
+    assert_eq!((matrix.runs.len(), matrix.faulty().count()), (6, 0), "{}", report::page(&matrix));
     for run in &matrix.runs {
         let figures = run.good().expect("measured");
         let parts: Vec<u64> = figures.shares.iter().map(|share| share.objects).collect();
@@ -114,6 +115,61 @@ async fn two_machines_make_a_matrix() {
     assert!(page.contains("Tiny &lt;b&gt;matrix") && !page.contains("<b>matrix"));
     let foreign = ["<script", "<link", "<img", "src=", "url(", "@import", "href="];
     assert!(foreign.iter().all(|word| !page.contains(word)), "the report is one file");
+}
+
+/// Goal: a run that is too short for its minimum of requests continues, and its rate counts the
+/// longer time. Method: 1 ms for 200 requests.
+#[tokio::test]
+async fn a_run_continues_until_it_has_enough_requests() {
+    let folder = tempfile::tempdir().expect("temporary folder");
+    let (_store, endpoint) = store().await;
+    let mut plan = plan(folder.path(), &endpoint, &[], 1);
+    plan.requests = 200;
+    let matrix = run(&plan, &folder.path().join("m")).await;
+    assert_eq!((matrix.runs.len(), matrix.faulty().count()), (6, 0));
+    for run in &matrix.runs {
+        let figures = run.good().expect("measured");
+        assert!(figures.requests >= 200 && figures.seconds > 0.001, "{}", run.cell);
+        assert!(figures.objects_per_second * figures.seconds > 190.0, "{}", run.cell);
+    }
+}
+
+/// Goal: a cold GET reads no object twice, also after the checks of PUT. Method: it wants 200
+/// requests, only 20 objects fit, and the server counts its GETs.
+#[tokio::test]
+async fn a_cold_get_is_the_first_read_of_each_object() {
+    let folder = tempfile::tempdir().expect("temporary folder");
+    let (store, endpoint) = store().await;
+    let mut plan = plan(folder.path(), &endpoint, &[], 100);
+    plan.keep(&["put".to_owned(), "cold".to_owned()]).expect("two runs");
+    plan.put_space = 20_000;
+    plan.requests = 200;
+    let matrix = run(&plan, &folder.path().join("m")).await;
+    assert_eq!(matrix.runs[1].good().expect("measured").requests, 20);
+    let reads = store.reads.lock().expect("lock");
+    let counts = reads.iter().filter(|(key, _)| key.starts_with(bucket::PUT));
+    assert_eq!(counts.map(|(_, count)| *count).collect::<Vec<_>>(), [1; 20]);
+}
+
+/// Goal: with `own_node`, a load machine uses only its own server. Method: the second of two
+/// servers has no bucket, so that all requests of the second machine fail, and none of the first.
+#[tokio::test]
+async fn each_machine_uses_its_own_node() {
+    let folder = tempfile::tempdir().expect("temporary folder");
+    let (_store, endpoint) = store().await;
+    let (_empty, other) = store().await;
+    let machines = [SECRET; 2].map(LoadMachine::start);
+    let mut plan = plan(folder.path(), &endpoint, &[&machines[0], &machines[1]], 100);
+    plan.keep(&["put".to_owned()]).expect("one run");
+    plan.sides[0].servers.endpoints.push(other);
+    plan.own_node = true;
+    plan.requests = 2;
+    let mut conductor = conductor(&plan).await.expect("both are there");
+    conductor.open().await.expect("opened");
+    conductor.run(0).await.expect("the first server is there");
+    let shares = &conductor.matrix.runs[0].good().expect("measured").shares;
+    assert!(shares[0].objects > 0 && shares[0].errors == 0);
+    assert!(shares[1].objects == 0 && shares[1].errors > 0);
 }
 
 /// Goal: two results are compared, and nobody mixes or compares unlike ones unawares. Method: one result with itself, and
@@ -148,7 +204,7 @@ async fn a_dead_machine_costs_one_run() {
     let ((store, endpoint), lasting) = (store().await, LoadMachine::start(SECRET));
     let mut dying = LoadMachine::start(SECRET);
     let mut plan = plan(folder.path(), &endpoint, &[&lasting, &dying], 2_000);
-    plan.keep(&["get".to_owned(), "stat".to_owned()]).expect("two runs");
+    plan.keep(&["cached".to_owned(), "stat".to_owned()]).expect("two runs");
     let killer = tokio::spawn({
         let store = Arc::clone(&store);
         async move {
@@ -198,7 +254,7 @@ async fn errors_are_named() {
     let folder = tempfile::tempdir().expect("temporary folder");
     let (store, endpoint) = store().await;
     let mut plan = plan(folder.path(), &endpoint, &[], 300);
-    plan.keep(&["get".to_owned()]).expect("one run");
+    plan.keep(&["cached".to_owned()]).expect("one run");
     let mut conductor = conductor(&plan).await.expect("this machine is there");
     conductor.open().await.expect("opened");
     conductor.prepare().await.expect("written");

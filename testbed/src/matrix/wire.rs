@@ -11,7 +11,7 @@ use tokio::io::{
 use super::job::{Job, Outcome};
 
 /// Both sides must speak the same one: raise it with every change of a message.
-pub const VERSION: u32 = 1;
+pub const VERSION: u32 = 2;
 
 /// Bytes of a message at most. The largest are a job with a bundle of authorities (1 MiB) and an outcome: two
 /// histograms of 23,000 pairs, some 20 bytes each.

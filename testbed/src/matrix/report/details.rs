@@ -13,10 +13,8 @@ use crate::{
 /// Runs in the order of the report.
 fn ordered(matrix: &Matrix) -> impl Iterator<Item = &Run> {
     let cells = OPERATIONS.into_iter().flat_map(|operation| {
-        matrix
-            .objects
-            .keys()
-            .flat_map(move |size| [false, true].map(|tls| Cell { operation, size: *size, tls }))
+        let plain = matrix.objects.keys().flat_map(move |size| Cell::plain(operation, *size));
+        plain.flat_map(|cell| [false, true].map(|tls| Cell { tls, ..cell }))
     });
     cells.filter_map(|cell| matrix.run(cell))
 }
@@ -118,7 +116,8 @@ fn method(matrix: &Matrix) -> String {
          answer. A request that is under way when the measured time begins or ends counts in part for throughput. Errors \
          count from the first request on. Every byte that is read is compared with what was written. After PUT some of \
          the objects are read back, after DELETE they must be gone from the list. DELETE removes objects one by one, \
-         without warming up, and ends early when none is left. Signatures leave out the bodies. 1 MiB is 1,048,576 \
-         bytes."
+         and a cold GET is the first read of each object that PUT wrote. Both have no warm-up, and \
+         end early when no object is left. Before a cached GET, every server reads its objects \
+         twice. Signatures leave out the bodies. 1 MiB is 1,048,576 bytes."
     )
 }

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use super::{
     plan::Cell,
     result::{Figures, Matrix, Run, reasons},
-    text::{Escaped, counted, figure, latency, rate, size_name},
+    text::{Escaped, counted, figure, latency, rate},
 };
 use crate::bench::mix::Operation;
 
@@ -128,8 +128,8 @@ fn tiles(matrix: &Matrix) -> String {
     let mut out = String::from("<div class=\"tiles\">\n");
     for (what, found, show) in tiles {
         if let Some((cell, figures)) = found {
-            let (value, size) = (rough(figures, show(figures)), size_name(cell.size));
-            let way = if cell.tls { " by TLS" } else { "" };
+            let (value, size) = (rough(figures, show(figures)), cell.label());
+            let way = if cell.tls { ", with TLS" } else { "" };
             put!(
                 &mut out,
                 "<div class=\"card tile\"><b>{value}</b><span>{what} in objects of {size}{way}</span></div>\n"
@@ -179,21 +179,22 @@ pub fn key(one: impl Display, two: impl Display) -> String {
 /// What the charts show, for people who see them for the first time.
 pub(crate) const READING: &str = "<p class=\"soft\">Throughput: objects below 1 MiB are compared by their number, larger ones by \
     their bytes. Latency, on one logarithmic scale: from the median (dot) to 99 % of the requests (thick) and to the \
-    slowest (thin). ≈ marks fewer than 100 requests or less than a second: a rough idea.</p>\n";
+    slowest (thin). ≈ marks fewer than 200 requests or less than a second: a rough idea.</p>\n";
 
 /// The charts: a card for each operation.
 fn charts(matrix: &Matrix) -> String {
     let scale = scale(matrix.runs.iter());
-    let group = |operation: Operation, size: &u64| {
+    let group = |cell: Cell| {
         let ways = [(Series::One, false), (Series::Two, true)].into_iter();
-        let run = |(series, tls)| Some((series, matrix.run(Cell { operation, size: *size, tls })?));
-        Group { label: size_name(*size), rows: ways.filter_map(run).collect() }
+        let run = |(series, tls)| Some((series, matrix.run(Cell { tls, ..cell })?));
+        Group { label: cell.label(), rows: ways.filter_map(run).collect() }
     };
     let has = |tls| matrix.runs.iter().any(|run| run.cell.tls == tls);
     let key = if has(false) && has(true) { key("plain", "TLS") } else { String::new() };
     let mut out = format!("<h2>Results</h2>\n{READING}{key}");
     for operation in OPERATIONS {
-        let groups = matrix.objects.keys().map(|size| group(operation, size));
+        let groups =
+            matrix.objects.keys().flat_map(|size| Cell::plain(operation, *size)).map(group);
         let groups = groups.filter(|group| !group.rows.is_empty());
         out += &card(operation, &groups.collect::<Vec<_>>(), scale);
     }
