@@ -169,22 +169,22 @@ impl SharedDrive {
         catch_unwind(AssertUnwindSafe(search)).unwrap_or_default()
     }
 
-    /// Releases the lock, and then sends the replies that were decided under it.
-    fn end_turn(&self, mut cell: MutexGuard<'_, DriveCell>) {
-        let replies = cell.with_drive("its replies", Drive::take_replies).flatten();
-        drop(cell);
+    /// Runs `turn`, releases the lock, and then sends the replies that were decided under it.
+    fn run_turn(&self, cell: MutexGuard<'_, DriveCell>, turn: impl FnOnce(&mut DriveCell)) {
+        let replies = under_lock(cell, |cell| {
+            turn(cell);
+            cell.with_drive("its replies", Drive::take_replies).flatten()
+        });
         let Some(replies) = replies else { return };
         match catch_unwind(AssertUnwindSafe(|| replies.send())) {
             Ok(reads) => reads.into_iter().for_each(|read| self.send_read(read)),
-            Err(_) => self.cell.lock().die("it panicked in a reply"),
+            Err(_) => under_lock(self.cell.lock(), |cell| cell.die("it panicked in a reply")),
         }
     }
 
     /// Waits for the lock, runs `turn`, and sends its replies.
     fn take_turn(&self, turn: impl FnOnce(&mut DriveCell)) {
-        let mut cell = self.cell.lock();
-        turn(&mut cell);
-        self.end_turn(cell);
+        self.run_turn(self.cell.lock(), turn);
     }
 
     fn send_read(&self, read: ReadJob) {
@@ -195,6 +195,13 @@ impl SharedDrive {
             tracing::debug!("a read was rejected because the drive's queue is full");
         }
     }
+}
+
+/// Runs `work`, and releases the lock. Every holder of the lock goes through this function, and it
+/// is never inlined, so that the example `lock_cost` can count the instructions under the lock.
+#[inline(never)]
+fn under_lock<T>(mut cell: MutexGuard<'_, DriveCell>, work: impl FnOnce(&mut DriveCell) -> T) -> T {
+    work(&mut cell)
 }
 
 /// What was found in the runs for each request of a batch.
@@ -258,7 +265,7 @@ impl DriveHandle {
         let may = all.len() <= IN_PLACE_MAX
             && all.iter().all(is_short)
             && self.queue.len.load(Ordering::Acquire) == 0;
-        let Some(mut cell) = may.then(|| self.shared.cell.try_lock()).flatten() else {
+        let Some(cell) = may.then(|| self.shared.cell.try_lock()).flatten() else {
             self.queue.len.fetch_add(1, Ordering::Relaxed);
             let turn = QueueTurn(self.queue.clone());
             return Err(QueuedRequests {
@@ -267,8 +274,7 @@ impl DriveHandle {
                 turn,
             });
         };
-        cell.handle(requests, searched, deadline);
-        self.shared.end_turn(cell);
+        self.shared.run_turn(cell, |cell| cell.handle(requests, searched, deadline));
         Ok(())
     }
 
@@ -285,11 +291,10 @@ impl DriveHandle {
     /// Opens a shard on the thread of the caller. Returns `done` when the drive is not idle.
     pub(crate) fn try_open_shard(&self, read: &ShardRead, done: ShardDone) -> Option<ShardDone> {
         let is_idle = self.queue.len.load(Ordering::Acquire) == 0;
-        let Some(mut cell) = is_idle.then(|| self.shared.cell.try_lock()).flatten() else {
+        let Some(cell) = is_idle.then(|| self.shared.cell.try_lock()).flatten() else {
             return Some(done);
         };
-        cell.open_shard(read, done);
-        self.shared.end_turn(cell);
+        self.shared.run_turn(cell, |cell| cell.open_shard(read, done));
         None
     }
 
@@ -298,22 +303,25 @@ impl DriveHandle {
     }
 
     /// The drive's metrics; `None` if it has died or was released.
-    pub(crate) fn figures(&self) -> Option<DriveMetrics> {
-        self.shared.cell.lock().with_drive("its figures", |drive| drive.figures())
+    pub fn figures(&self) -> Option<DriveMetrics> {
+        under_lock(self.shared.cell.lock(), |cell| {
+            cell.with_drive("its figures", |drive| drive.figures())
+        })
     }
 
     /// Runs the drive's periodic maintenance.
-    pub(crate) fn tick(&self) {
+    pub fn tick(&self) {
         self.shared.take_turn(DriveCell::tick);
     }
 
     /// Stops starting new work, and passes the parts to `done` as soon as no log batch is being
     /// written. `done` must not block.
     pub(crate) fn release(&self, done: Released) {
-        let mut cell = self.shared.cell.lock();
-        assert!(cell.parts.is_some() && cell.releasing.is_none(), "a drive is released once");
-        cell.releasing = Some(done);
-        cell.pump();
+        under_lock(self.shared.cell.lock(), |cell| {
+            assert!(cell.parts.is_some() && cell.releasing.is_none(), "a drive is released once");
+            cell.releasing = Some(done);
+            cell.pump();
+        });
     }
 }
 
