@@ -5,7 +5,11 @@ use std::{
     error::Error,
     ops::Range,
     path::Path,
-    sync::{Arc, mpsc},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+        mpsc,
+    },
 };
 
 use bytes::Bytes;
@@ -70,12 +74,11 @@ pub struct Workload {
 }
 
 /// A manual clock on which no two decisions happen in the same microsecond.
-struct RunningClock(ManualClock);
+struct RunningClock(ManualClock, AtomicU64);
 
 impl Clock for RunningClock {
     fn wall_micros(&self) -> u64 {
-        self.0.advance_micros(1);
-        self.0.wall_micros()
+        self.0.wall_micros() + self.1.fetch_add(1, Ordering::Relaxed)
     }
 
     fn monotonic_micros(&self) -> u64 {
@@ -106,15 +109,23 @@ pub fn fill(directory: &Path, keys: u64) -> Result<(), Box<dyn Error>> {
 }
 
 impl Workload {
-    /// Opens and starts the drive that [`fill`] has written, an hour later.
+    /// Opens and starts the drive that [`fill`] has written, an hour later. Its limits keep
+    /// checkpoints, merges and compaction out of the phases, where they would fall by chance.
     pub fn open(directory: &Path) -> Result<Self, Box<dyn Error>> {
         let clock = ManualClock::at(START_MICROS + 3_600_000_000);
-        let shared: Arc<dyn Clock> = Arc::new(RunningClock(clock.clone()));
+        let shared: Arc<dyn Clock> = Arc::new(RunningClock(clock.clone(), AtomicU64::new(0)));
         let disk = Arc::new(RealDisk::new(directory)?);
-        let drive = Drive::open(disk, DriveOptions::default(), shared.clone())?;
+        let options = DriveOptions {
+            memtable_bytes_max: 64 << 20,
+            replay_micros_max: 60_000_000,
+            tail_segments_max: 1_000,
+            segments_soft_max: 1_000,
+            ..DriveOptions::default()
+        };
+        let drive = Drive::open(disk, options, shared.clone())?;
         let parts = DriveParts::start(drive, shared, Default::default(), 2, 256, Arc::new(drop))?;
         // A drive that has just been opened refuses the ballots of the next seconds.
-        clock.advance_micros(60_000_000);
+        clock.advance_micros(20_000_000);
         let (sender, replies) = mpsc::channel();
         let drive = DriveHandle::new(parts);
         Ok(Self { drive, clock, ticks: 0, next_tick_micros: 0, sender, replies })
@@ -140,18 +151,15 @@ impl Workload {
         }
     }
 
-    /// Lets the tombstones become old enough for a purge. The writes of that time push them into a
-    /// sorted run.
+    /// Lets the tombstones become old enough for a purge. The drive writes them to a sorted run
+    /// meanwhile, and finishes its merges.
     pub async fn age_tombstones(&mut self) {
-        let runs_written = |drive: &DriveHandle| drive.figures().map(|it| it.index.runs);
-        let before = runs_written(&self.drive);
-        let mut first = 1 << 32;
-        while runs_written(&self.drive) == before {
-            // Deletes of absent keys would add tombstones, so these are PUTs.
-            self.run(self.puts(first..first + 1_000)).await;
-            first += 1_000;
+        for _ in 0..=TOMBSTONE_AGE_MICROS / TICK_MICROS + TICKS_PER_LISTING {
+            self.pass(TICK_MICROS, false).await;
+            tokio::task::yield_now().await;
         }
-        self.pass(TOMBSTONE_AGE_MICROS, false).await;
+        let memtable_bytes = self.drive.figures().map(|it| it.index.memtable_bytes);
+        assert_eq!(memtable_bytes, Some(0), "the memtable was flushed");
     }
 
     /// Lists, reads and purges all tombstones, as the purger does. Returns their number.
