@@ -31,6 +31,7 @@ mod error;
 #[cfg(test)]
 mod harm_tests;
 pub mod host;
+mod id_map;
 pub mod index;
 pub mod log;
 pub mod lsm;

@@ -31,13 +31,11 @@ pub use self::{
     metrics::{DriveMetrics, LogMetrics, LsmMetrics},
     tick::{BackgroundJob, JobOutcome, run_jobs},
 };
-pub use crate::{
-    lsm::prefetched::Prefetched,
-    requests::{
-        parked::{LoadJob, LoadOutcome, ShardDone},
-        search::RunSearcher,
-        view::ReadJob,
-    },
+pub use crate::requests::{
+    parked::{LoadJob, LoadOutcome, ShardDone},
+    prepared::PreparedRequest,
+    search::RunSearcher,
+    view::ReadJob,
 };
 
 use crate::{
@@ -93,19 +91,14 @@ impl Drive {
     /// a [`ReadJob`].
     pub fn handle(&mut self, request: DriveRequest, done: Completion) {
         let deadline = self.parts.core.micros().saturating_add(limits::CALL_MICROS);
-        self.handle_by(request, None, deadline, done);
+        self.handle_by(&mut PreparedRequest::new(request), deadline, done);
     }
 
-    /// As [`Self::handle`], with the result of [`RunSearcher::search`], which may be of any age. A
-    /// request that still waits at `deadline` on the monotonic clock is not carried out.
-    pub fn handle_by(
-        &mut self,
-        request: DriveRequest,
-        searched: Option<Prefetched>,
-        deadline: u64,
-        done: Completion,
-    ) {
-        self.parked.request(&mut self.parts, request, searched.unwrap_or_default(), done, deadline);
+    /// As [`Self::handle`], for a request that may have been prepared at any earlier time. The
+    /// caller drops it afterwards, and must not pass it again. A request that still waits at
+    /// `deadline` on the monotonic clock is not carried out.
+    pub fn handle_by(&mut self, request: &mut PreparedRequest, deadline: u64, done: Completion) {
+        self.parked.request(&mut self.parts, request, done, deadline);
     }
 
     /// A searcher for this drive's runs. It works on any thread, for as long as the drive is open.
@@ -126,6 +119,11 @@ impl Drive {
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.parked.len()
+    }
+
+    /// Whether [`Self::take_load_jobs`] would return any.
+    pub(crate) const fn has_load_jobs(&self) -> bool {
+        self.parked.has_jobs()
     }
 
     /// Takes the lookups that have to be run on I/O threads.
@@ -158,11 +156,13 @@ impl Drive {
         self.parts.deferred.get_or_insert_default();
     }
 
-    /// The replies that were deferred, if there are any.
-    pub(crate) fn take_replies(&mut self) -> Option<Replies> {
-        let deferred = self.parts.deferred.as_mut().filter(|replies| !replies.is_empty())?;
-        let replies = std::mem::take(deferred);
-        Some(Replies { commits: self.parts.core.commits.clone(), replies })
+    /// Exchanges the deferred replies, if there are any, for the empty list `into`. The drive
+    /// reuses that list's memory, and so need not allocate any.
+    pub(crate) fn take_replies(&mut self, into: &mut Replies) {
+        if let Some(deferred) = self.parts.deferred.as_mut().filter(|it| !it.is_empty()) {
+            std::mem::swap(deferred, &mut into.replies);
+            into.commits = Some(self.parts.core.commits.clone());
+        }
     }
 
     /// The entry point for streamed shards. It can be used from any thread.

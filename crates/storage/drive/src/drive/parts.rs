@@ -26,9 +26,10 @@ use crate::{
         verification::{ComplaintStatus, Suspect, Verification},
     },
     requests::{
-        Decide,
+        Decide, DecideKey,
         membership::DriveMembership,
         parked::{Decider, ShardDone},
+        prepared::PreparedRequest,
         view::ReadJob,
     },
     state::{
@@ -108,7 +109,7 @@ impl Parts {
 
     fn decide(
         &mut self,
-        request: &DriveRequest,
+        PreparedRequest { request, derived, .. }: &PreparedRequest,
         basis: &mut BasisBatch,
     ) -> DriveDecision<DecisionReply> {
         let core = &mut self.core;
@@ -116,8 +117,10 @@ impl Parts {
         let view = |view| DecisionReply::Durable(ReplyBody::View(view));
         let whole = |reply| DecisionReply::Durable(ReplyBody::Whole(reply));
         let reply = match request {
-            DriveRequest::Prepare(prepare) => return prepare.decide(core, basis).map(view),
-            DriveRequest::Read(read) => return read.decide(core, basis).map(view),
+            DriveRequest::Prepare(prepare) => {
+                return prepare.decide(derived, core, basis).map(view);
+            }
+            DriveRequest::Read(read) => return read.decide(derived, core, basis).map(view),
             DriveRequest::Scan(scan) => {
                 return scan.decide(core, basis).map(ReplyBody::Scan).map(DecisionReply::Durable);
             }
@@ -128,11 +131,11 @@ impl Parts {
                 let usage = (core.counts() && counts.is_complete()).then(|| each.collect());
                 return Ok(DecisionReply::Now(DriveReply::Usage(usage)));
             }
-            DriveRequest::Accept(accept) => accept.decide(core, basis),
-            DriveRequest::Install(install) => install.decide(core, basis),
-            DriveRequest::Settle(settle) => settle.decide(core, basis),
+            DriveRequest::Accept(accept) => accept.decide(derived, core, basis),
+            DriveRequest::Install(install) => install.decide(derived, core, basis),
+            DriveRequest::Settle(settle) => settle.decide(derived, core, basis),
             DriveRequest::SettleBatch(batch) => batch.decide(core, basis),
-            DriveRequest::Purge(purge) => purge.decide(core, basis),
+            DriveRequest::Purge(purge) => purge.decide(derived, core, basis),
             DriveRequest::ListPending(list) => list.decide(core, basis),
             DriveRequest::InstallBucket(scope) => scope.decide(core, basis),
             DriveRequest::Pin(pin) => pin.decide(core, basis),
@@ -232,11 +235,13 @@ impl Decider for Parts {
 
     fn request(
         &mut self,
-        request: &DriveRequest,
+        request: &PreparedRequest,
         done: Completion,
     ) -> Option<(Completion, Rejection)> {
         let commits = &self.core.commits;
-        if let (Some(cause), false) = (commits.fenced(), *request == DriveRequest::Facts) {
+        if let Some(cause) = commits.fenced()
+            && !matches!(request.request, DriveRequest::Facts)
+        {
             done(Err(commits.fence_error(&cause)));
             return None;
         }

@@ -53,13 +53,20 @@ impl DecidedReply {
 
 /// Replies of one drive, in the order of their decisions.
 pub(crate) struct Replies {
-    pub(super) commits: Arc<CommitWaiters>,
+    /// Set by the drive if there are any replies.
+    pub(super) commits: Option<Arc<CommitWaiters>>,
     pub(super) replies: Vec<DecidedReply>,
 }
 
 impl Replies {
+    /// An empty list with room for `count` replies.
+    pub(crate) fn with_capacity(count: usize) -> Self {
+        Self { commits: None, replies: Vec::with_capacity(count) }
+    }
+
     /// Sends them, and returns jobs for those that have to wait for the device.
     pub(crate) fn send(self) -> Vec<ReadJob> {
-        self.replies.into_iter().filter_map(|reply| reply.send(&self.commits)).collect()
+        let Some(commits) = self.commits else { return Vec::new() };
+        self.replies.into_iter().filter_map(|reply| reply.send(&commits)).collect()
     }
 }

@@ -43,7 +43,11 @@ fn named<T: 'static>(
     jobs: impl IntoIterator<Item = Job<T>>,
     into: fn(T) -> ComponentOutcome,
 ) -> impl Iterator<Item = BackgroundJob> {
-    jobs.into_iter().map(move |job| job.map(move |outcome| JobOutcome(into(outcome))))
+    jobs.into_iter().map(move |job| tagged(job, into))
+}
+
+fn tagged<T: 'static>(job: Job<T>, into: fn(T) -> ComponentOutcome) -> BackgroundJob {
+    job.map(move |outcome| JobOutcome(into(outcome)))
 }
 
 impl Drive {
@@ -113,15 +117,16 @@ impl Drive {
         if core.commits.fenced().is_some() {
             return None;
         }
-        let segment = named(log_segments.urgent_job(core), ComponentOutcome::LogSegment).next();
-        let urgent =
-            segment.or_else(|| named(space.release_job(core), ComponentOutcome::Space).next());
-        let moving = urgent.or_else(|| {
-            named(log_compaction.next_job(core), ComponentOutcome::LogCompaction).next()
-        });
-        moving.or_else(|| {
-            named(defragmentation.next_job(core), ComponentOutcome::Defragmentation).next()
-        })
+        if let Some(job) = log_segments.urgent_job(core) {
+            return Some(tagged(job, ComponentOutcome::LogSegment));
+        }
+        if let Some(job) = space.release_job(core) {
+            return Some(tagged(job, ComponentOutcome::Space));
+        }
+        if let Some(job) = log_compaction.next_job(core) {
+            return Some(tagged(job, ComponentOutcome::LogCompaction));
+        }
+        defragmentation.next_job(core).map(|job| tagged(job, ComponentOutcome::Defragmentation))
     }
 
     /// Delivers a job's outcome to its component.

@@ -75,6 +75,10 @@ impl SegmentMap {
         self.groups.get(&(id / GROUP))?.get(&id)
     }
 
+    fn get_mut(&mut self, id: u32) -> Option<&mut SegmentUse> {
+        Arc::make_mut(self.groups.get_mut(&(id / GROUP))?).get_mut(&id)
+    }
+
     /// Adds a segment, or replaces its usage.
     pub fn set(&mut self, id: u32, used: SegmentUse) {
         Arc::make_mut(self.groups.entry(id / GROUP).or_default()).insert(id, used);
@@ -227,6 +231,9 @@ impl SegmentInventory {
 
     /// Notes that a shard in the segment was dropped, which may change the segment's rank.
     fn end_intact(&mut self, id: u32) {
+        if !self.intact.contains(&id) {
+            return;
+        }
         let Some(used) = self.map.get(id).copied() else { return };
         let rank = self.rank(id, &used);
         if self.intact.remove(&id) && self.live.remove(&(rank, id)) {
@@ -236,12 +243,16 @@ impl SegmentInventory {
 
     /// Changes a segment's usage as of `batch`, and updates the sorted sets.
     fn change(&mut self, id: u32, batch: u64, change: impl FnOnce(&mut SegmentUse)) {
-        let known = self.map.get(id).copied();
+        let stored = self.map.get_mut(id);
+        let known = stored.as_deref().copied();
         let mut used = known.unwrap_or_default();
         self.dead_bytes -= used.dead_bytes();
         change(&mut used);
         self.dead_bytes += used.dead_bytes();
-        self.map.set(id, used);
+        match stored {
+            Some(stored) => *stored = used,
+            None => self.map.set(id, used),
+        }
         self.count += usize::from(known.is_none());
         let place = |used: &SegmentUse| (used.live_shards == 0, used.share());
         if known.is_some_and(|known| place(&known) == place(&used)) {

@@ -36,7 +36,10 @@ use holdfast_types::{
 
 use crate::{
     lsm::checkpoint::RecomputedCounters,
-    value::{EntryLocalData, ShardLocation, decode_held, encode_held, scrub_state::ScrubState},
+    value::{
+        EntryLocalData, ShardLocation, decode_held, encode_held, encode_local,
+        scrub_state::ScrubState,
+    },
 };
 
 const ACCEPT: u8 = 1;
@@ -230,45 +233,45 @@ impl Record {
 
     /// Appends the record without its inline shard. Returns that shard, for the caller to append.
     pub(crate) fn encode_head<'a>(&'a self, out: &mut Writer) -> &'a [u8] {
-        let start = out.len();
-        let (kind, tail) = self.encode_body(out);
-        out.insert_varint(start, (out.len() - start + tail.len()) as u64);
-        out.insert_u8(start, kind);
+        let mut body = Writer::new();
+        let (kind, tail) = self.encode_body(None, &mut body);
+        Self::encode_prefix(kind, body.len() + tail.len(), out);
+        out.raw(&body.into_bytes());
         tail
     }
 
-    fn encode_body<'a>(&'a self, out: &mut Writer) -> (u8, &'a [u8]) {
+    /// Appends the type and length that precede a record's payload.
+    pub(super) fn encode_prefix(kind: u8, payload_bytes: usize, out: &mut Writer) {
+        out.raw(&[kind]);
+        out.varint(payload_bytes as u64);
+    }
+
+    /// Appends the payload without its inline shard. Returns the record's type and that shard.
+    /// `entry` is the entry of an Accept, if the caller has encoded it already.
+    pub(super) fn encode_body(&self, entry: Option<&[u8]>, out: &mut Writer) -> (u8, &[u8]) {
         match self {
             Self::Accept { register, held, note, shard } => {
                 out.blob(register);
-                encode_held(held, note, out);
+                if let Some(entry) = entry {
+                    debug_assert_eq!(entry, held.entry.to_bytes(), "it is this record's entry");
+                    encode_local(held, note, out);
+                    out.blob(entry);
+                } else {
+                    encode_held(held, note, out);
+                }
                 (ACCEPT, shard.encode_head(out))
             }
             Self::Settle { register, operation, holders, set_size, drop_below } => {
                 out.blob(register);
-                out.id(operation.to_bytes());
-                out.raw(&holders.0.to_be_bytes());
-                out.u8(*set_size);
-                out.u8(u8::from(*drop_below));
+                out.raw(&operation.to_bytes());
+                let [high, low] = holders.0.to_be_bytes();
+                out.raw(&[high, low, *set_size, u8::from(*drop_below)]);
                 (SETTLE, &[])
             }
             Self::Purge { register, ballot } => {
                 out.blob(register);
                 ballot.encode(out);
                 (PURGE, &[])
-            }
-            Self::Bucket(stamp) => {
-                stamp.encode(out);
-                (BUCKET, &[])
-            }
-            Self::Ceiling(ballot) => {
-                ballot.encode(out);
-                (CEILING, &[])
-            }
-            Self::Open { open_count, at } => {
-                out.varint(*open_count);
-                out.varint(*at);
-                (OPEN, &[])
             }
             Self::Move { operation, old, new } => {
                 out.id(operation.to_bytes());
@@ -300,9 +303,22 @@ impl Record {
         }
     }
 
-    /// Encodes the record types that concern corruption and the scrub.
+    /// Encodes the rare record types.
     fn encode_rare(&self, out: &mut Writer) -> u8 {
         match self {
+            Self::Bucket(stamp) => {
+                stamp.encode(out);
+                BUCKET
+            }
+            Self::Ceiling(ballot) => {
+                ballot.encode(out);
+                CEILING
+            }
+            Self::Open { open_count, at } => {
+                out.varint(*open_count);
+                out.varint(*at);
+                OPEN
+            }
             Self::Corruption(range) => {
                 range.encode_finding(out);
                 CORRUPTION

@@ -151,23 +151,37 @@ impl LogWriter {
     }
 
     /// Appends a record to the pending batch. An `urgent` record makes that batch due at once.
+    /// `entry` is the entry of an Accept, if the caller has encoded it already.
     ///
     /// # Errors
     /// [`LogFull`] when no segment has room.
-    pub fn append(&mut self, record: &Record, urgent: bool, now: u64) -> Result<Appended, LogFull> {
+    pub fn append(
+        &mut self,
+        record: &Record,
+        entry: Option<&[u8]>,
+        urgent: bool,
+        now: u64,
+    ) -> Result<Appended, LogFull> {
         let mut head = Writer::from(std::mem::take(&mut self.head));
         debug_assert!(head.is_empty(), "nothing is left of the record before");
-        let tail = record.encode_head(&mut head);
+        // The prefix contains the payload's length, so it is encoded last, but copied first.
+        let (kind, tail) = record.encode_body(entry, &mut head);
+        let body_bytes = head.len();
+        Record::encode_prefix(kind, body_bytes + tail.len(), &mut head);
         let mut head = head.into_bytes();
         let bytes = head.len() + tail.len();
         self.make_room(bytes, now)?;
         let pending = self.pending.back_mut().expect("make_room leaves an open batch");
-        pending.push(&self.pool, &head);
+        let (body, prefix) = head.split_at(body_bytes);
+        let (head_space, tail_space) = pending.grow(&self.pool, bytes).split_at_mut(head.len());
+        let (prefix_space, body_space) = head_space.split_at_mut(prefix.len());
+        prefix_space.copy_from_slice(prefix);
+        body_space.copy_from_slice(body);
+        tail_space.copy_from_slice(tail);
         head.clear();
         head.shrink_to(BLOCK);
         self.head = head;
-        let offset = pending.offset + pending.used as u64;
-        pending.push(&self.pool, tail);
+        let offset = pending.offset + (pending.used - tail.len()) as u64;
         pending.records += 1;
         assert!(pending.used <= pending.room, "a batch lies within its segment (INV-LOG-2)");
         pending.urgent |= urgent;
@@ -319,6 +333,11 @@ impl LogWriter {
         self.ready.pop_back()
     }
 
+    /// Whether [`Self::take_begun`] would return any segment.
+    pub(crate) const fn has_begun(&self) -> bool {
+        !self.begun.is_empty()
+    }
+
     /// Returns the segments that were started or skipped since the last call.
     pub(crate) fn take_begun(&mut self) -> Vec<StartedSegment> {
         std::mem::take(&mut self.begun)
@@ -374,8 +393,9 @@ impl LogWriter {
 }
 
 impl PendingBatch {
-    fn push(&mut self, pool: &BufPool, bytes: &[u8]) {
-        let end = self.used + bytes.len();
+    /// Makes the batch `bytes` longer, and returns the new part for the caller to fill.
+    fn grow(&mut self, pool: &BufPool, bytes: usize) -> &mut [u8] {
+        let end = self.used + bytes;
         if end > self.buf.capacity() {
             let mut larger = pool.take((end * 2).next_multiple_of(BLOCK));
             larger[..self.used].copy_from_slice(&self.buf[..self.used]);
@@ -383,8 +403,8 @@ impl PendingBatch {
         }
         let capacity = self.buf.capacity();
         self.buf.set_len(capacity);
-        self.buf[self.used..end].copy_from_slice(bytes);
-        self.used = end;
+        let start = std::mem::replace(&mut self.used, end);
+        &mut self.buf[start..end]
     }
 }
 

@@ -255,7 +255,7 @@ mod tests {
                     assert!(layers.get(key).unwrap().value.is_none());
                 }
                 assert_eq!(base.0.load(Ordering::Relaxed), asked);
-                layers.swap_prefetched(Prefetched::default());
+                layers.end_decision(&mut Prefetched::default());
             }
         }
     }

@@ -1,7 +1,6 @@
 //! The requests that change registers and bucket stamps: Accept, Install, Settle, Purge and
 //! `InstallBucket`.
 
-use bytes::Bytes;
 use holdfast_drive_api::{
     Accept, DriveReply, Guard, Install, Purge, Scope, Settle, SettleBatch, SettleItem, ShardSource,
 };
@@ -15,7 +14,7 @@ use holdfast_types::{
 
 use crate::{
     log::record::{NewShard, Record},
-    lsm::{front::key_of, layers::Missing},
+    lsm::layers::Missing,
     state::{
         core::Core,
         decision::{BasisBatch, DriveDecision, Rejection},
@@ -25,27 +24,32 @@ use crate::{
     value::EntryLocalData,
 };
 
-use super::{Decide, incoming::IncomingShard};
+use super::{Decide, DecideKey, incoming::IncomingShard, prepared::DerivedFields};
 
 /// The maximum length of a key's name. It allows for the escaped names of uploads and parts.
 const NAME_BYTES_MAX: usize = 2 * limits::KEY_BYTES_MAX + 64;
 
-impl Decide for Accept {
-    fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision {
+impl DecideKey for Accept {
+    fn decide(
+        &self,
+        derived: &DerivedFields,
+        core: &mut Core,
+        basis: &mut BasisBatch,
+    ) -> DriveDecision {
         core.admit(&self.scope, true, basis)?;
         let (version, entry) = (self.version, &self.entry);
         check_entry(&self.key, entry, self.shard)?;
         if let Some(guard) = &self.guard {
             check_guard(core, guard, basis)?;
         }
-        let encoded = Bytes::from(self.key.encode_register(version));
-        let key = encoded.slice_ref(key_of(&encoded));
-        let mut found = core.table.key(&key, KeyExtent::Only(version))?;
+        let key = &derived.key;
+        let mut found = core.table.key(key, KeyExtent::Only(version))?;
         basis.add(found.basis);
-        core.promises.complete_at(&key, entry.ballot, &mut found.state);
-        basis.add(core.bounds.apply(&key, &mut found.state));
+        core.promises.complete_at(key, entry.ballot, &mut found.state);
+        basis.add(core.bounds.apply(key, &mut found.state));
         let register = found.state.registers.get(&version);
-        let incoming = IncomingShard::of(core, entry, self.shard, &self.source)?;
+        let incoming =
+            IncomingShard::of(core, entry, self.shard, &self.source, derived.verified_for)?;
         let incoming = incoming.with_parts(core, register, entry)?;
         // Check the ballot before the shard, because a sender retries only if it learns of a higher
         // ballot.
@@ -82,17 +86,26 @@ impl Decide for Accept {
             settled: false,
             holders: HolderMask::default(),
         };
-        let status = incoming.store(core, encoded, (held, note), basis)?;
+        let status = incoming.store(core, derived, register, (held, note), basis)?;
+        // The Settle will drop the older entries, and need the locations of their shards.
+        for older in register.iter().flat_map(|register| &register.entries) {
+            core.table.layers.keep_location(older.entry.operation);
+        }
         let remembered = Remembered { operation: entry.operation, ballot: entry.ballot, at };
-        core.promises.accepted(&key, remembered);
-        core.bounds.note(&key, version, entry.ballot, basis.batch());
+        core.promises.accepted(key, remembered);
+        core.bounds.note(key, version, entry.ballot, basis.batch());
         Ok(DriveReply::Accepted(status))
     }
 }
 
-impl Decide for Install {
-    fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision {
-        let decision = install_entry(self, core, basis);
+impl DecideKey for Install {
+    fn decide(
+        &self,
+        derived: &DerivedFields,
+        core: &mut Core,
+        basis: &mut BasisBatch,
+    ) -> DriveDecision {
+        let decision = install_entry(self, derived, core, basis);
         // Discard an unused upload now. Otherwise, it would occupy its blocks until it expires.
         if let ShardSource::Upload(handle) = self.source
             && is_last_attempt(self, &decision)
@@ -119,23 +132,28 @@ const fn is_last_attempt(install: &Install, decision: &DriveDecision) -> bool {
     }
 }
 
-fn install_entry(install: &Install, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision {
+fn install_entry(
+    install: &Install,
+    derived: &DerivedFields,
+    core: &mut Core,
+    basis: &mut BasisBatch,
+) -> DriveDecision {
     core.admit(&install.scope, false, basis)?;
     let version = install.version;
     let entry = &install.entry;
     check_entry(&install.key, entry, install.shard)?;
-    let encoded = Bytes::from(install.key.encode_register(version));
-    let key = encoded.slice_ref(key_of(&encoded));
-    let found = core.table.key(&key, KeyExtent::Only(version))?;
+    let DerivedFields { key, register: encoded, .. } = derived;
+    let found = core.table.key(key, KeyExtent::Only(version))?;
     basis.add(found.basis);
     let register = found.state.registers.get(&version);
-    let incoming = IncomingShard::of(core, entry, install.shard, &install.source)?;
+    let incoming =
+        IncomingShard::of(core, entry, install.shard, &install.source, derived.verified_for)?;
     let incoming = incoming.with_parts(core, register, entry)?;
     let view = core.view(&install.scope);
-    let view = core.rechecks.context(view, &encoded, entry.ballot, install.recheck);
+    let view = core.rechecks.context(view, encoded, entry.ballot, install.recheck);
     let verdict = decide_install(&found.state, &view, version, entry, incoming.status)?;
     if verdict == AcceptVerdict::Already {
-        core.rechecks.cancel(&encoded);
+        core.rechecks.cancel(encoded);
         return Ok(DriveReply::Accepted(held_status(&found.state, version, entry)));
     }
     core.check_write_backlog()?;
@@ -148,17 +166,22 @@ fn install_entry(install: &Install, core: &mut Core, basis: &mut BasisBatch) -> 
         settled: true,
         holders: install.holders,
     };
-    let status = incoming.store(core, encoded.clone(), (held, note), basis)?;
-    core.rechecks.cancel(&encoded);
-    core.bounds.note(&key, version, entry.ballot, basis.batch());
+    let status = incoming.store(core, derived, register, (held, note), basis)?;
+    core.rechecks.cancel(encoded);
+    core.bounds.note(key, version, entry.ballot, basis.batch());
     Ok(DriveReply::Accepted(status))
 }
 
 /// The reply does not wait for the log, because a lost Settle can safely be repeated.
-impl Decide for Settle {
-    fn decide(&self, core: &mut Core, _: &mut BasisBatch) -> DriveDecision {
+impl DecideKey for Settle {
+    fn decide(
+        &self,
+        derived: &DerivedFields,
+        core: &mut Core,
+        _: &mut BasisBatch,
+    ) -> DriveDecision {
         let quorum = admit_settle(core, &self.scope, self.set_size)?;
-        let register = Bytes::from(self.key.encode_register(self.version));
+        let register = derived.register.clone();
         let &Self { operation, holders, .. } = self;
         settle(core, quorum, &SettleItem { register, operation, holders })?;
         Ok(DriveReply::Done)
@@ -205,20 +228,27 @@ fn settle(core: &mut Core, quorum: Quorum, item: &SettleItem) -> Result<(), Reje
         SettleVerdict::Ignore if note.set_size == set_size => return Ok(()),
         SettleVerdict::Ignore => false,
     };
+    core.table.ready_for_settle(&record, operation, drop_below)?;
     // Release this reference first. Otherwise, the register would be copied instead of changed in
     // place.
     drop(record);
     let register = item.register.clone();
-    core.record(&Record::Settle { register, operation, holders, set_size, drop_below }, false)?;
+    let record = Record::Settle { register, operation, holders, set_size, drop_below };
+    core.record_ready(&record, None, false)?;
     Ok(())
 }
 
 /// Removes a settled tombstone. The reply does not wait for the log, because a lost Purge can
 /// safely be repeated.
-impl Decide for Purge {
-    fn decide(&self, core: &mut Core, _: &mut BasisBatch) -> DriveDecision {
+impl DecideKey for Purge {
+    fn decide(
+        &self,
+        derived: &DerivedFields,
+        core: &mut Core,
+        _: &mut BasisBatch,
+    ) -> DriveDecision {
         core.admit(&self.scope, false, &mut BasisBatch::default())?;
-        let register = Bytes::from(self.key.encode_register(self.version));
+        let register = derived.register.clone();
         core.rechecks.cancel(&register);
         let (record, _) = core.table.register(&register)?;
         let held = (!record.notes.is_empty()).then_some(&record.state);
@@ -266,7 +296,11 @@ fn held_status(state: &KeyState, version: VersionId, entry: &Entry) -> ShardStat
 }
 
 /// Checks the limits that the drive relies on, without trusting the sender to keep them.
-fn check_entry(key: &RegisterKey, entry: &Entry, shard: ShardIndex) -> Result<(), Rejection> {
+pub(super) fn check_entry(
+    key: &RegisterKey,
+    entry: &Entry,
+    shard: ShardIndex,
+) -> Result<(), Rejection> {
     let geometry = &entry.geometry;
     let blocks_fit = !geometry.has_data()
         || (geometry.data_shards >= 1

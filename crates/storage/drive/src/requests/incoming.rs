@@ -17,6 +17,8 @@ use crate::{
     volume::upload::{UploadedShard, fits},
 };
 
+use super::prepared::DerivedFields;
+
 /// The shard status that an entry will have, and the new shard to store with it, if any.
 pub(crate) struct IncomingShard {
     pub status: ShardStatus,
@@ -30,12 +32,13 @@ impl IncomingShard {
     }
 
     /// Determines whether the drive already has the entry's shard, or gets a valid one from
-    /// `source`.
+    /// `source`. `verified_for` is that of [`DerivedFields`].
     pub fn of(
         core: &Core,
         entry: &Entry,
         shard: ShardIndex,
         source: &ShardSource,
+        verified_for: Option<DriveId>,
     ) -> Result<Self, Rejection> {
         if !entry.geometry.has_data() {
             return Ok(Self::nothing(ShardStatus::NoData));
@@ -54,7 +57,9 @@ impl IncomingShard {
             }
             ShardSource::Held | ShardSource::Missing => Ok(Self::nothing(status(true, false))),
             ShardSource::Inline(bytes) => {
-                check_inline(core.id(), entry, shard, bytes)?;
+                if verified_for != Some(core.id()) {
+                    check_inline(core.id(), entry, shard, bytes)?;
+                }
                 let shard = NewShard::Inline(bytes.clone());
                 Ok(Self { status: ShardStatus::Present, shard, upload: None })
             }
@@ -99,16 +104,27 @@ impl IncomingShard {
     }
 
     /// Logs and applies an accepted or installed entry. Its upload, if any, becomes its shard.
+    /// `known` is the register as this decision has looked it up.
     pub fn store(
         self,
         core: &mut Core,
-        register: Bytes,
+        derived: &DerivedFields,
+        known: Option<&RegisterState>,
         (held, note): (Held, EntryLocalData),
         basis: &mut BasisBatch,
     ) -> Result<ShardStatus, Rejection> {
         assert_eq!(held.shard, self.status, "an entry is held as its shard was found");
+        let replaces = known.is_some_and(|it| it.of_operation(held.entry.operation).is_some());
+        let is_plain = !replaces && held.entry.parts.is_empty();
+        let register = derived.register.clone();
         let record = Record::Accept { register, held, note, shard: self.shard };
-        basis.add(core.record(&record, true)?.batch);
+        if is_plain {
+            // `Self::of` has looked up the shard's location.
+            core.table.ready_for_plain_accept(&derived.register)?;
+        } else {
+            core.table.ready_for(&record)?;
+        }
+        basis.add(core.record_ready(&record, Some(&derived.entry), true)?.batch);
         if let Some(handle) = self.upload {
             // From here on the extents belong to the record.
             let taken = core.uploads.take(handle);
@@ -119,7 +135,7 @@ impl IncomingShard {
 }
 
 /// Checks that an inline shard has the entry's length, and that every block passes its checksum.
-fn check_inline(
+pub(super) fn check_inline(
     drive: DriveId,
     entry: &Entry,
     shard: ShardIndex,

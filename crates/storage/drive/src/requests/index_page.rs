@@ -108,7 +108,7 @@ impl Decide for RepairPart {
             parts: PartList::EMPTY,
         };
         let IncomingShard { status, shard, upload } =
-            IncomingShard::of(core, &part, self.shard, &self.source)?;
+            IncomingShard::of(core, &part, self.shard, &self.source, None)?;
         if status != ShardStatus::Present || matches!(shard, NewShard::None) {
             // The drive already has the shard, or the request has none.
             return Ok(DriveReply::Accepted(status));

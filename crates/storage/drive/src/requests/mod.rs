@@ -10,6 +10,7 @@ pub(crate) mod membership;
 pub(crate) mod parked;
 pub(crate) mod pending;
 pub(crate) mod pin;
+pub(crate) mod prepared;
 pub(crate) mod scan;
 pub(crate) mod search;
 pub(crate) mod view;
@@ -21,6 +22,8 @@ use crate::state::{
     decision::{BasisBatch, DriveDecision},
 };
 
+use self::prepared::DerivedFields;
+
 /// A request that needs no state other than the [`Core`].
 pub(crate) trait Decide<T = DriveReply> {
     /// Decides the request, and adds the batches that its reply depends on to `basis`.
@@ -28,4 +31,18 @@ pub(crate) trait Decide<T = DriveReply> {
     /// # Errors
     /// If the request is rejected or has to wait. After a wait, it is decided again from the start.
     fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision<T>;
+}
+
+/// As [`Decide`], for a request about one key.
+pub(crate) trait DecideKey<T = DriveReply> {
+    /// As [`Decide::decide`]. `derived` must be that of this request.
+    ///
+    /// # Errors
+    /// As [`Decide::decide`].
+    fn decide(
+        &self,
+        derived: &DerivedFields,
+        core: &mut Core,
+        basis: &mut BasisBatch,
+    ) -> DriveDecision<T>;
 }

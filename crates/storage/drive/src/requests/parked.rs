@@ -21,8 +21,9 @@ use std::{
     sync::Arc,
 };
 
+use bytes::Bytes;
 use holdfast_drive_api::{DriveError, DriveRequest, ShardRead, ShardSource};
-use holdfast_types::{ErrorClass, RegisterKey};
+use holdfast_types::ErrorClass;
 
 use crate::{
     log::commits::Completion,
@@ -36,6 +37,8 @@ use crate::{
     },
     volume::read::ShardReader,
 };
+
+use super::prepared::PreparedRequest;
 
 /// The most times that one task is parked, which is several times what the longest scan needs.
 /// Every round makes progress, unless a checkpoint invalidates the loaded data.
@@ -61,7 +64,7 @@ pub(crate) trait Decider {
     /// Decides a request and replies to it. Returns `done` if the request cannot be decided yet.
     fn request(
         &mut self,
-        request: &DriveRequest,
+        request: &PreparedRequest,
         done: Completion,
     ) -> Option<(Completion, Rejection)>;
 
@@ -71,7 +74,7 @@ pub(crate) trait Decider {
 
 /// Work that can be parked.
 pub(crate) enum Task<D> {
-    Request(Box<DriveRequest>, Completion),
+    Request(Box<PreparedRequest>, Completion),
     Shard(Box<ShardRead>, ShardDone),
     Work(Work<D>, Cleanup<D>),
 }
@@ -91,7 +94,7 @@ pub(crate) struct Parked<D> {
     waiting: BTreeMap<u64, ParkedTask<D>>,
     bytes: usize,
     /// The numbers of each key's tasks. Only the first task of a key is attempted.
-    lines: HashMap<Vec<u8>, VecDeque<u64>>,
+    lines: HashMap<Bytes, VecDeque<u64>>,
     /// The lookups that have not been handed to an I/O thread yet.
     jobs: Vec<LoadJob>,
     /// The tasks that wait for a log segment.
@@ -136,7 +139,7 @@ impl<D: Decider> Task<D> {
     /// The size of the inline shard that the task keeps in memory.
     fn bytes(&self) -> usize {
         let source = match self {
-            Self::Request(request, _) => match &**request {
+            Self::Request(request, _) => match &request.request {
                 DriveRequest::Accept(accept) => &accept.source,
                 DriveRequest::Install(install) => &install.source,
                 _ => return 0,
@@ -147,9 +150,9 @@ impl<D: Decider> Task<D> {
     }
 
     /// The encoded key in whose line the task must wait, if it has one.
-    fn line(&self) -> Option<Vec<u8>> {
+    fn line(&self) -> Option<Bytes> {
         let Self::Request(request, _) = self else { return None };
-        request.key().map(RegisterKey::encode)
+        request.key().cloned()
     }
 
     /// Reports to the caller that the task was not carried out. For background work, it logs a
@@ -174,6 +177,12 @@ impl<D: Decider> Task<D> {
 impl<D: Decider> ParkedTask<D> {
     const fn new(task: Task<D>, deadline: u64, prefetched: Prefetched) -> Self {
         Self { task, deadline, prefetched, rounds: 0 }
+    }
+
+    /// Moves a request, and the data that was loaded for it, into a task.
+    fn of_request(request: &mut PreparedRequest, done: Completion, deadline: u64) -> Self {
+        let prefetched = std::mem::take(&mut request.prefetched);
+        Self::new(Task::Request(Box::new(request.take()), done), deadline, prefetched)
     }
 
     /// Decides the task. Returns it if it has to wait.
@@ -217,49 +226,45 @@ impl<D: Decider> Parked<D> {
         self.waiting.len()
     }
 
+    /// Whether [`Self::take_jobs`] would return any.
+    pub(crate) const fn has_jobs(&self) -> bool {
+        !self.jobs.is_empty()
+    }
+
     /// Takes the lookups that have to be run on I/O threads.
     pub(crate) fn take_jobs(&mut self) -> Vec<LoadJob> {
         std::mem::take(&mut self.jobs)
     }
 
-    /// Like [`Self::begin`], for a request and the data that its caller has found in the runs. In
-    /// the common case, nothing is parked and all data is in memory, so no task is allocated.
+    /// Like [`Self::begin`], for a request. It stays with the caller unless it has to be parked,
+    /// which it also is behind the parked requests of its key.
     pub fn request(
         &mut self,
         decider: &mut D,
-        request: DriveRequest,
-        prefetched: Prefetched,
+        request: &mut PreparedRequest,
         done: Completion,
         deadline: u64,
     ) {
-        if !self.waiting.is_empty() {
-            let task = Task::Request(Box::new(request), done);
-            return self.begin_in_order(decider, ParkedTask::new(task, deadline, prefetched));
-        }
-        let before = decider.core().table.layers.swap_prefetched(prefetched);
-        let undecided = decider.request(&request, done);
-        let prefetched = decider.core().table.layers.swap_prefetched(before);
-        let Some((done, stop)) = undecided else { return };
-        let waiting = ParkedTask::new(Task::Request(Box::new(request), done), deadline, prefetched);
-        self.wait(decider, None, waiting, stop);
-    }
-
-    /// Decides a task now, or as soon as it can be decided. A task that is still parked at
-    /// `deadline` on the monotonic clock is not carried out.
-    pub fn begin(&mut self, decider: &mut D, task: Task<D>, deadline: u64) {
-        self.begin_in_order(decider, ParkedTask::new(task, deadline, Prefetched::default()));
-    }
-
-    /// Attempts a task, or parks it behind those that wait for its key.
-    fn begin_in_order(&mut self, decider: &mut D, waiting: ParkedTask<D>) {
-        let line = if self.waiting.is_empty() { None } else { waiting.task.line() };
-        if let Some(line) = line.filter(|line| self.lines.contains_key(line)) {
+        if let Some(line) = request.key().filter(|key| self.lines.contains_key(*key)).cloned() {
+            let waiting = ParkedTask::of_request(request, done, deadline);
             if let Some(number) = self.park(decider, waiting) {
                 self.lines.entry(line).or_default().push_back(number);
             }
             return;
         }
-        self.attempt(decider, None, waiting);
+        decider.core().table.layers.begin_decision(&mut request.prefetched);
+        let undecided = decider.request(request, done);
+        decider.core().table.layers.end_decision(&mut request.prefetched);
+        if let Some((done, stop)) = undecided {
+            self.wait(decider, None, ParkedTask::of_request(request, done, deadline), stop);
+        }
+    }
+
+    /// Decides a task that is about no key, now or as soon as it can be decided. A task that is
+    /// still parked at `deadline` on the monotonic clock is not carried out.
+    pub fn begin(&mut self, decider: &mut D, task: Task<D>, deadline: u64) {
+        debug_assert!(task.line().is_none(), "it overtakes no request");
+        self.attempt(decider, None, ParkedTask::new(task, deadline, Prefetched::default()));
     }
 
     /// Like [`Self::begin`], for background work, which has no deadline. `cleanup` runs if the work
@@ -281,10 +286,10 @@ impl<D: Decider> Parked<D> {
         number: Option<u64>,
         mut waiting: ParkedTask<D>,
     ) -> bool {
-        let before =
-            decider.core().table.layers.swap_prefetched(std::mem::take(&mut waiting.prefetched));
+        let mut prefetched = std::mem::take(&mut waiting.prefetched);
+        decider.core().table.layers.begin_decision(&mut prefetched);
         let undecided = waiting.decide(decider);
-        let prefetched = decider.core().table.layers.swap_prefetched(before);
+        decider.core().table.layers.end_decision(&mut prefetched);
         let Some((mut waiting, stop)) = undecided else { return true };
         waiting.prefetched = prefetched;
         self.wait(decider, number, waiting, stop)
@@ -413,7 +418,7 @@ impl<D: Decider> Parked<D> {
         self.leave(number, waiting.task.bytes(), waiting.task.line());
     }
 
-    fn leave(&mut self, number: u64, bytes: usize, line: Option<Vec<u8>>) {
+    fn leave(&mut self, number: u64, bytes: usize, line: Option<Bytes>) {
         assert!(!self.waiting.contains_key(&number), "who leaves does not wait any more");
         self.bytes -= bytes;
         let Some(line) = line else { return };

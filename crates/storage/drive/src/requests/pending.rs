@@ -32,6 +32,7 @@ impl Decide for ListPending {
             PendingKind::Tombstones => TOMBSTONE_SPACE,
         };
         let newest = core.clock.wall_micros().saturating_sub(self.age_micros);
+        let young = newest.saturating_add(1).to_be_bytes();
         let mut start = match &self.after {
             Some(cursor) if cursor.first() == Some(&space) => [cursor, &[0_u8][..]].concat(),
             Some(_) => return Err(Rejection::invalid("list pending items: foreign cursor")),
@@ -55,7 +56,10 @@ impl Decide for ListPending {
                 let register = (key.len() > register_at).then(|| key.slice(register_at..));
                 register.filter(|register| core.table.layers.corruption().of(register).is_none())
             };
-            core.table.layers.ready(page.items.iter().filter_map(|(key, _)| shown(key)))?;
+            // Items with a time are in its order, and the listing ends at the first young one.
+            let is_old = |key: &[u8]| space == REPAIR_SPACE || key[1..] < *young.as_slice();
+            let old = page.items.iter().take_while(|(key, _)| is_old(key));
+            core.table.layers.ready_in_bulk(old.filter_map(|(key, _)| shown(key)).collect())?;
             for (cursor, _) in &page.items {
                 let Some(register) = shown(cursor) else { continue };
                 let register = &register[..];

@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use holdfast_drive_api::DriveRequest;
 use holdfast_register::KeyExtent;
-use holdfast_types::{Entry, RegisterKey, VersionId};
+use holdfast_types::{Entry, VersionId};
 
 use crate::{
     lsm::{
@@ -21,89 +21,92 @@ use crate::{
     value::{LocationRecord, Value},
 };
 
+use super::prepared::PreparedRequest;
+
 /// Searches the runs of one drive without its lock.
 pub struct RunSearcher(pub(crate) PublishedBase);
 
 /// The records that the decision of a request will look up.
 struct WantedRecords<'a> {
-    key: &'a RegisterKey,
     extent: KeyExtent,
     /// Whether it needs the shard locations of the entries that it finds.
-    inline: bool,
+    locations: bool,
     /// The entry that it stores.
     incoming: Option<&'a Entry>,
 }
 
 impl RunSearcher {
-    /// The records for `request` that the runs yield without I/O; `None` if no search ran.
-    #[must_use]
-    pub fn search(&self, request: &DriveRequest) -> Option<Prefetched> {
-        let wanted = WantedRecords::of(request)?;
-        self.0.with(|base, generation| {
-            let mut prefetched = Prefetched::new(generation);
-            wanted.search(base, &mut prefetched);
-            prefetched
-        })
+    /// Adds to `prepared` the records that the runs yield for it without I/O. Returns whether a
+    /// search ran.
+    pub fn search(&self, prepared: &mut PreparedRequest) -> bool {
+        let PreparedRequest { request, derived, prefetched } = prepared;
+        let wanted = WantedRecords::of(request);
+        if wanted.is_none() && !matches!(request, DriveRequest::Purge(_)) {
+            return false;
+        }
+        let searched = self.0.with(|base, generation| {
+            *prefetched = Prefetched::new(generation);
+            match wanted {
+                Some(wanted) => _ = wanted.search(&derived.key, base, prefetched),
+                // A Purge needs only its register, which has no shard.
+                None => _ = prefetched.try_load_key(base, derived.register.clone()),
+            }
+        });
+        searched.is_some()
     }
 }
 
 impl<'a> WantedRecords<'a> {
-    /// `None` for requests that need no search. That includes Settle and Purge, whose register is
-    /// usually in the memtable.
+    /// `None` for requests that read no key with its versions.
     fn of(request: &'a DriveRequest) -> Option<Self> {
-        let reading = |key, extent, inline| Self { key, extent, inline, incoming: None };
-        let storing = |key, version, entry| Self {
-            key,
+        let reading = |extent, locations| Self { extent, locations, incoming: None };
+        let storing = |version, locations, entry| Self {
             extent: KeyExtent::Only(version),
-            inline: false,
+            locations,
             incoming: Some(entry),
         };
         Some(match request {
-            DriveRequest::Read(it) => reading(&it.key, it.extent, it.inline),
-            DriveRequest::Prepare(it) => reading(&it.key, it.extent, it.inline),
-            DriveRequest::Accept(it) => storing(&it.key, it.version, &it.entry),
-            DriveRequest::Install(it) => storing(&it.key, it.version, &it.entry),
+            DriveRequest::Read(it) => reading(it.extent, it.inline),
+            DriveRequest::Prepare(it) => reading(it.extent, it.inline),
+            // An Accept keeps the locations of the entries that it finds for its Settle.
+            DriveRequest::Accept(it) => storing(it.version, true, &it.entry),
+            DriveRequest::Install(it) => storing(it.version, false, &it.entry),
             _ => return None,
         })
     }
 
     /// Returns `None` if it stopped early.
-    fn search(&self, base: &dyn Base, prefetched: &mut Prefetched) -> Option<()> {
-        let key = Bytes::from(self.key.encode());
+    fn search(&self, key: &Bytes, base: &dyn Base, prefetched: &mut Prefetched) -> Option<()> {
         let span = VersionSpan { key: key.clone(), from: VersionId::NULL, versions: 1 };
         let page = base.try_key(&span).ok()??;
         let last = page.items.last().filter(|_| page.more).map(|(last, _)| version_of(last));
         for (register, stored) in &page.items {
             let value = prefetched.add_key(base, register.clone(), Some(stored)).ok()?;
-            self.search_locations(version_of(register), value.as_deref(), base, prefetched)?;
+            self.search_locations(version_of(register), value.as_deref(), base, prefetched);
         }
         prefetched.add_span(span, page);
         if let KeyExtent::Only(version) = self.extent
             && last.is_some_and(|last| last < version)
         {
-            let value = prefetched.try_load_key(base, register_of(&key, version).into())?;
-            self.search_locations(version, value.as_deref(), base, prefetched)?;
+            let value = prefetched.try_load_key(base, register_of(key, version).into())?;
+            self.search_locations(version, value.as_deref(), base, prefetched);
         }
         self.incoming.map_or(Some(()), |entry| search_location(entry, base, prefetched))
     }
 
-    /// Searches for the locations of a register's shards, if the reply will include the shards.
+    /// Searches for the locations of a register's shards, if they are wanted.
     fn search_locations(
         &self,
         version: VersionId,
         value: Option<&Value>,
         base: &dyn Base,
         prefetched: &mut Prefetched,
-    ) -> Option<()> {
+    ) {
         let is_other = matches!(self.extent, KeyExtent::Only(only) if only != version);
-        let Some(Value::Register(record)) = value.filter(|_| self.inline && !is_other) else {
-            return Some(());
-        };
-        record
-            .state
-            .entries
-            .iter()
-            .try_for_each(|held| search_location(&held.entry, base, prefetched))
+        if let Some(Value::Register(record)) = value.filter(|_| self.locations && !is_other) {
+            let mut entries = record.state.entries.iter();
+            entries.try_for_each(|held| search_location(&held.entry, base, prefetched));
+        }
     }
 }
 

@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use holdfast_drive_api::{DriveReply, InlineShard, Prepare, Read, ShardRead};
 use holdfast_register::{KeyExtent, KeyView, decide::remembers_since, decide_prepare};
 use holdfast_types::{ErrorClass, OperationId, ShardIndex};
@@ -23,7 +22,7 @@ use crate::{
     volume::read::ShardReader,
 };
 
-use super::Decide;
+use super::{Decide, DecideKey, prepared::DerivedFields};
 
 /// A decided Prepare or Read, whose inline shards may still have to be read.
 pub(crate) struct ViewReply {
@@ -103,35 +102,45 @@ impl ViewReply {
     }
 }
 
-impl Decide<ViewReply> for Prepare {
-    fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision<ViewReply> {
+impl DecideKey<ViewReply> for Prepare {
+    fn decide(
+        &self,
+        derived: &DerivedFields,
+        core: &mut Core,
+        basis: &mut BasisBatch,
+    ) -> DriveDecision<ViewReply> {
         core.admit(&self.scope, true, basis)?;
-        let key = Bytes::from(self.key.encode());
-        let mut found = core.table.key(&key, self.extent)?;
+        let key = &derived.key;
+        let mut found = core.table.key(key, self.extent)?;
         basis.add(found.basis);
-        core.promises.complete(&key, self.since, &mut found.state);
-        basis.add(core.bounds.apply(&key, &mut found.state));
+        core.promises.complete(key, self.since, &mut found.state);
+        basis.add(core.bounds.apply(key, &mut found.state));
         let drive = core.view(&self.scope);
         decide_prepare(&found.state, &drive, self.ballot)?;
         found.state.promise = self.ballot;
         let remembers = remembers_since(&found.state, &drive, self.since);
-        let view = KeyView { remembers, ..view_of(core, &key, found, self.extent) };
+        let view = KeyView { remembers, ..view_of(core, key, found, self.extent) };
         // This lookup may park the request, so it must precede the promise (INV-WAIT-1).
         let shards = InlineShards::of(core, &view, self.inline, basis)?;
         basis.add(core.raise_ceiling(self.ballot)?);
-        core.promises.promise(key, self.ballot);
+        core.promises.promise(key.clone(), self.ballot);
         Ok(ViewReply { view, shards })
     }
 }
 
-impl Decide<ViewReply> for Read {
-    fn decide(&self, core: &mut Core, basis: &mut BasisBatch) -> DriveDecision<ViewReply> {
+impl DecideKey<ViewReply> for Read {
+    fn decide(
+        &self,
+        derived: &DerivedFields,
+        core: &mut Core,
+        basis: &mut BasisBatch,
+    ) -> DriveDecision<ViewReply> {
         core.admit(&self.scope, false, basis)?;
-        let key = Bytes::from(self.key.encode());
-        let mut found = core.table.key(&key, self.extent)?;
+        let key = &derived.key;
+        let mut found = core.table.key(key, self.extent)?;
         basis.add(found.basis);
-        basis.add(core.bounds.apply(&key, &mut found.state));
-        let mut view = view_of(core, &key, found, self.extent);
+        basis.add(core.bounds.apply(key, &mut found.state));
+        let mut view = view_of(core, key, found, self.extent);
         if let Some(known) = self.known.as_deref() {
             view.omit_known(*known);
         }

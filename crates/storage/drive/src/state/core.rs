@@ -137,7 +137,22 @@ impl Core {
     /// not in memory, this logs nothing and returns [`Rejection::Waits`].
     pub fn record(&mut self, record: &Record, urgent: bool) -> Result<Appended, Rejection> {
         self.table.ready_for(record)?;
-        let appended = self.append(record, urgent)?;
+        self.record_ready(record, None, urgent)
+    }
+
+    /// As [`Self::record`], after the caller has made the checks of [`Table::ready_for`]. `entry`
+    /// is the entry of an Accept, if the caller has encoded it already.
+    pub(crate) fn record_ready(
+        &mut self,
+        record: &Record,
+        entry: Option<&[u8]>,
+        urgent: bool,
+    ) -> Result<Appended, Rejection> {
+        let appended = self.log.append(record, entry, urgent, self.clock.monotonic_micros());
+        let appended = appended.map_err(|_| self.no_room(record))?;
+        if self.log.has_begun() {
+            self.note_begun();
+        }
         debug_assert!(appended.batch > self.commits.durable(), "a durable batch is never changed");
         if let Some((operation, bytes)) = record.inline() {
             self.unsynced.keep(appended.batch, operation, bytes.clone());
@@ -166,13 +181,6 @@ impl Core {
             Err(stop) if stop.must_retry() => Err(stop),
             _ => Ok(()),
         }
-    }
-
-    fn append(&mut self, record: &Record, urgent: bool) -> Result<Appended, Rejection> {
-        let now = self.micros();
-        let appended = self.log.append(record, urgent, now).map_err(|_| self.no_room(record))?;
-        self.note_begun();
-        Ok(appended)
     }
 
     /// The rejection for a record that fits into no available log segment. The request waits for

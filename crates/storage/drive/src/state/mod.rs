@@ -9,7 +9,6 @@ pub(crate) mod audit;
 pub(crate) mod bounds;
 pub(crate) mod core;
 pub(crate) mod decision;
-pub(crate) mod id_map;
 pub(crate) mod notice;
 pub(crate) mod pieces;
 pub(crate) mod pins;

@@ -10,7 +10,9 @@ use holdfast_register::{KeyState, Remembered, state::MEMORY_MAX};
 use holdfast_types::{Ballot, HybridTime, OperationId, limits};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use super::{id_map::IdMap, pieces::ChunkedQueue};
+use crate::id_map::IdMap;
+
+use super::pieces::ChunkedQueue;
 
 /// The most keys with a promise of their own, which limits the memory to about 20 MB. At the limit,
 /// all promises are replaced by one floor for the whole drive. An Accept removes its promise, so

@@ -5,10 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use holdfast_types::OperationId;
 
-use crate::{
-    state::{id_map::IdMap, table::Dropped},
-    value::LocationRecord,
-};
+use crate::{id_map::IdMap, state::table::Dropped, value::LocationRecord};
 
 /// The shards that are added or dropped by batches that are not durable yet.
 #[derive(Default)]

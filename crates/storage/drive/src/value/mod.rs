@@ -126,6 +126,14 @@ impl RegisterRecord {
 
     /// Stores an accepted or installed entry; returns the entries it replaced.
     pub fn accept(&mut self, held: Held, note: EntryLocalData) -> Vec<Held> {
+        if self.notes.is_empty() {
+            // Most registers stay at one entry, and a `Vec` that grows by itself allocates four.
+            self.state.entries.reserve_exact(1);
+            self.notes.reserve_exact(1);
+            self.state.entries.push(held);
+            self.notes.push(note);
+            return Vec::new();
+        }
         let operation = held.entry.operation;
         let known = self.at(operation).map(|at| self.notes.remove(at));
         let note = EntryLocalData {
@@ -206,12 +214,13 @@ impl RegisterRecord {
     /// The keys of this register's pending items.
     #[must_use]
     pub fn pending(&self, register: &[u8]) -> Vec<Vec<u8>> {
-        self.pending_prefixes().into_iter().flatten().map(|prefix| prefix.key(register)).collect()
+        let prefixes = self.pending_prefixes(self.missing());
+        prefixes.into_iter().flatten().map(|prefix| prefix.key(register)).collect()
     }
 
     /// The key prefixes of this register's pending items: first that of an unsettled head or a
-    /// settled tombstone, then that of the repair record.
-    pub(crate) fn pending_prefixes(&self) -> [Option<PendingPrefix>; 2] {
+    /// settled tombstone, then that of the repair record. `missing` is [`Self::missing`].
+    pub(crate) fn pending_prefixes(&self, missing: HolderMask) -> [Option<PendingPrefix>; 2] {
         let (Some(head), Some(note)) = (self.state.head(), self.notes.first()) else {
             return [None; 2];
         };
@@ -223,7 +232,7 @@ impl RegisterRecord {
         let repair = PendingPrefix { space: REPAIR_SPACE, at: None };
         [
             timed.map(|space| PendingPrefix { space, at: Some(note.at) }),
-            (self.missing() != HolderMask::default()).then_some(repair),
+            (!missing.is_empty()).then_some(repair),
         ]
     }
 }
@@ -254,22 +263,29 @@ pub(crate) struct PendingPrefix {
 impl PendingPrefix {
     /// `space u8 | at u64 big-endian, if any | register key`.
     pub fn key(self, register: &[u8]) -> Vec<u8> {
-        let at = self.at.map(u64::to_be_bytes);
-        [&[self.space], at.as_slice().as_flattened(), register].concat()
+        let mut key = Vec::with_capacity(1 + self.at.map_or(0, |_| 8) + register.len());
+        key.push(self.space);
+        if let Some(at) = self.at {
+            key.extend_from_slice(&at.to_be_bytes());
+        }
+        key.extend_from_slice(register);
+        key
     }
 }
 
 /// Appends one entry with the drive's local data about it.
 pub(crate) fn encode_held(held: &Held, note: &EntryLocalData, out: &mut Writer) {
-    out.u8(note.shard.0);
-    out.u8(held.shard as u8);
-    out.u8(u8::from(held.settled));
-    out.raw(&held.holders.0.to_be_bytes());
-    out.u8(note.set_size);
-    out.varint(note.at);
+    encode_local(held, note, out);
     let start = out.len();
     held.entry.encode(out);
     out.insert_varint(start, (out.len() - start) as u64);
+}
+
+/// Appends the fields that precede the entry's blob.
+pub(crate) fn encode_local(held: &Held, note: &EntryLocalData, out: &mut Writer) {
+    let [high, low] = held.holders.0.to_be_bytes();
+    out.raw(&[note.shard.0, held.shard as u8, u8::from(held.settled), high, low, note.set_size]);
+    out.varint(note.at);
 }
 
 /// The inverse of [`encode_held`].
@@ -434,6 +450,11 @@ impl LocationRecord {
         let mut key = [LOCATION_SPACE; 17];
         key[1..].copy_from_slice(&operation.to_bytes());
         key
+    }
+
+    /// The inverse of [`Self::key`]; `None` for other keys.
+    pub(crate) fn operation_of(key: &[u8]) -> Option<OperationId> {
+        key.strip_prefix(&[LOCATION_SPACE])?.try_into().ok().map(OperationId::from_bytes)
     }
 
     /// Encodes the record.

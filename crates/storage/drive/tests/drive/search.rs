@@ -3,7 +3,7 @@
 use std::sync::mpsc;
 
 use holdfast_drive::{
-    drive::Prefetched,
+    drive::PreparedRequest,
     host::actor::{DriveHandle, DriveParts},
     log::commits::Completion,
 };
@@ -46,15 +46,17 @@ fn channel() -> (Completion, mpsc::Receiver<DriveResult>) {
     (Box::new(move |reply| sender.send(reply).unwrap()), receiver)
 }
 
-fn search(rig: &Rig, request: DriveRequest) -> (DriveRequest, Prefetched) {
-    let searched = rig.drive.run_searcher().search(&request).expect("the drive has runs");
-    (request, searched)
+fn search(rig: &Rig, request: DriveRequest) -> PreparedRequest {
+    let mut prepared = PreparedRequest::new(request);
+    prepared.verify_shard(DRIVE);
+    assert!(rig.drive.run_searcher().search(&mut prepared), "the drive has runs");
+    prepared
 }
 
 /// The reply to a request that has been searched for. It must not wait for a lookup.
-fn decide(rig: &mut Rig, (request, searched): (DriveRequest, Prefetched)) -> DriveResult {
+fn decide(rig: &mut Rig, mut request: PreparedRequest) -> DriveResult {
     let (done, reply) = channel();
-    rig.drive.handle_by(request, Some(searched), u64::MAX, done);
+    rig.drive.handle_by(&mut request, u64::MAX, done);
     assert_eq!(rig.drive.waiting(), 0);
     rig.drive.take_read_jobs().into_iter().for_each(holdfast_drive::drive::ReadJob::run);
     rig.drive.flush();
@@ -107,12 +109,12 @@ fn changes_after_a_search_are_never_missed() {
 #[test]
 fn search_of_a_parked_request_expires_too() {
     let (disk, mut rig) = with_a_run();
-    let (request, searched) = search(&rig, read("a"));
+    let mut request = search(&rig, read("a"));
     write(&mut rig, "a", 2);
     disk.set_cold(true);
     rig.drive.handle(read("a"), Box::new(drop));
     let (done, reply) = channel();
-    rig.drive.handle_by(request, Some(searched), u64::MAX, done);
+    rig.drive.handle_by(&mut request, u64::MAX, done);
     assert_eq!(rig.drive.waiting(), 2);
     let held_back = rig.drive.take_load_jobs();
     disk.set_cold(false);
@@ -162,9 +164,9 @@ fn caller_searches_for_requests_that_it_queues() {
 fn searcher_keeps_nothing_of_a_closed_drive() {
     let (_, Rig { drive, disk, .. }) = with_a_run();
     let searcher = drive.run_searcher();
-    assert!(searcher.search(&read("a")).is_some());
+    assert!(searcher.search(&mut PreparedRequest::new(read("a"))));
     drop(drive);
-    assert!(searcher.search(&read("a")).is_none());
+    assert!(!searcher.search(&mut PreparedRequest::new(read("a"))));
     assert_eq!(Arc::strong_count(&disk), 1);
 }
 

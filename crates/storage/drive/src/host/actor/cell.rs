@@ -1,8 +1,9 @@
 //! [`DriveHandle`]: one drive with its threads, behind a lock.
 //!
 //! A *turn* is one period of holding that lock. The actor, the drive's own threads and callers that
-//! find the drive idle all take turns, and never wait for the device during one. Callers search the
-//! sorted runs before their turn, and each thread sends the replies of its turn after unlocking.
+//! find the drive idle all take turns, and never wait for the device during one. Callers prepare
+//! their requests before their turn. Each thread sends the replies of its turn, and frees its
+//! requests, after unlocking.
 
 use std::{
     io,
@@ -25,14 +26,17 @@ use crate::{
         io_pool::{IoPool, Priority},
         suspect::{AwaitedIo, Meter},
     },
-    drive::{BackgroundJob, Drive, DriveMetrics, Prefetched, ReadJob, RunSearcher, ShardDone},
+    drive::{
+        BackgroundJob, Drive, DriveMetrics, PreparedRequest, ReadJob, Replies, RunSearcher,
+        ShardDone,
+    },
     log::{
         commits::Completion,
         writer::{BatchJob, BatchOutcome},
     },
 };
 
-use super::{DriveEvent, EventReporter, Requests, gone, traced};
+use super::{DriveEvent, EventReporter, gone, traced};
 
 /// A drive and its threads. It is `Send`, because drives are opened and closed on separate threads
 /// that may block.
@@ -120,10 +124,10 @@ pub type Released = Box<dyn FnOnce(Option<DriveParts>) + Send>;
 /// 20 % more on the caller's thread.
 const IN_PLACE_MAX: usize = 4;
 
-/// A caller searches the runs for at most this many of its requests to a drive. This limits how
-/// long a large batch holds up the caller's other work, and how many blocks a queued batch keeps in
-/// memory.
-const SEARCHED_MAX: usize = 64;
+/// A caller verifies the shards and searches the runs for at most this many of its requests to a
+/// drive, which is as many as the purger sends. This limits how long a large batch holds up the
+/// caller's other work, and how many blocks a queued batch keeps in memory.
+const SEARCHED_MAX: usize = 128;
 
 /// A shared handle to a running drive.
 #[derive(Clone)]
@@ -143,39 +147,43 @@ struct ActorQueue {
 /// A drive behind its lock, and what is needed to search its runs and send its replies without it.
 struct SharedDrive {
     cell: Mutex<DriveCell>,
+    id: DriveId,
     searcher: Option<RunSearcher>,
     reads: IoPool,
     meter: Arc<Meter>,
 }
 
 impl SharedDrive {
-    /// Searches the runs for up to [`SEARCHED_MAX`] requests. The result may be shorter than that.
-    fn search(&self, requests: &[(DriveRequest, Completion)]) -> Searched {
-        let Some(searcher) = &self.searcher else { return Searched::new() };
+    /// Does the work on requests that needs no lock.
+    fn prepare(&self, requests: impl IntoIterator<Item = (DriveRequest, Completion)>) -> Prepared {
+        let prepare = |(request, done)| (PreparedRequest::new(request), Some(done));
+        let mut prepared: Prepared = requests.into_iter().map(prepare).collect();
         let search = || {
-            let first = &requests[..requests.len().min(SEARCHED_MAX)];
-            let mut searched = Searched::new();
-            for (index, (request, _)) in first.iter().enumerate() {
-                if let Some(found) = searcher.search(request) {
-                    searched.reserve_exact(first.len() - searched.len());
-                    searched.resize_with(index, || None);
-                    searched.push(Some(found));
+            for (request, _) in prepared.iter_mut().take(SEARCHED_MAX) {
+                request.verify_shard(self.id);
+                if let Some(searcher) = &self.searcher {
+                    searcher.search(request);
                 }
             }
-            searched
         };
         // A panic here can be ignored. Processing the request runs into the same panic, and the
         // drive is then reopened.
-        catch_unwind(AssertUnwindSafe(search)).unwrap_or_default()
+        drop(catch_unwind(AssertUnwindSafe(search)));
+        prepared
     }
 
     /// Runs `turn`, releases the lock, and then sends the replies that were decided under it.
-    fn run_turn(&self, cell: MutexGuard<'_, DriveCell>, turn: impl FnOnce(&mut DriveCell)) {
-        let replies = under_lock(cell, |cell| {
+    /// `replies` is an empty list, which the caller has allocated before it took the lock.
+    fn run_turn(
+        &self,
+        mut replies: Replies,
+        cell: MutexGuard<'_, DriveCell>,
+        turn: impl FnOnce(&mut DriveCell),
+    ) {
+        under_lock(cell, |cell| {
             turn(cell);
-            cell.with_drive("its replies", Drive::take_replies).flatten()
+            cell.with_drive("its replies", |drive| drive.take_replies(&mut replies));
         });
-        let Some(replies) = replies else { return };
         match catch_unwind(AssertUnwindSafe(|| replies.send())) {
             Ok(reads) => reads.into_iter().for_each(|read| self.send_read(read)),
             Err(_) => under_lock(self.cell.lock(), |cell| cell.die("it panicked in a reply")),
@@ -184,7 +192,7 @@ impl SharedDrive {
 
     /// Waits for the lock, runs `turn`, and sends its replies.
     fn take_turn(&self, turn: impl FnOnce(&mut DriveCell)) {
-        self.run_turn(self.cell.lock(), turn);
+        self.run_turn(Replies::with_capacity(0), self.cell.lock(), turn);
     }
 
     fn send_read(&self, read: ReadJob) {
@@ -204,14 +212,13 @@ fn under_lock<T>(mut cell: MutexGuard<'_, DriveCell>, work: impl FnOnce(&mut Dri
     work(&mut cell)
 }
 
-/// What was found in the runs for each request of a batch.
-type Searched = Vec<Option<Prefetched>>;
+/// Requests in order, each with its completion until the drive takes that.
+type Prepared = Vec<(PreparedRequest, Option<Completion>)>;
 
 /// Requests that are queued for a drive's actor. While there are any, no caller processes requests
 /// on its own thread, so that requests keep their order.
 pub struct QueuedRequests {
-    requests: Requests,
-    searched: Searched,
+    requests: Prepared,
     turn: QueueTurn,
 }
 
@@ -231,6 +238,7 @@ impl DriveHandle {
         let meter = parts.meter.clone();
         let searcher = parts.drive.as_ref().map(Drive::run_searcher);
         let shared = Arc::new_cyclic(|me| SharedDrive {
+            id: parts.id,
             cell: Mutex::new(DriveCell::new(parts, me.clone())),
             searcher,
             reads,
@@ -257,34 +265,31 @@ impl DriveHandle {
         R: AsRef<[(DriveRequest, Completion)]> + IntoIterator<Item = (DriveRequest, Completion)>,
     {
         let all = requests.as_ref();
-        let searched = self.shared.search(all);
         let is_short = |(request, _): &(DriveRequest, _)| match request {
             DriveRequest::SettleBatch(batch) => batch.items.len() <= IN_PLACE_MAX,
             other => other.key().is_some(),
         };
-        let may = all.len() <= IN_PLACE_MAX
-            && all.iter().all(is_short)
-            && self.queue.len.load(Ordering::Acquire) == 0;
-        let Some(cell) = may.then(|| self.shared.cell.try_lock()).flatten() else {
-            self.queue.len.fetch_add(1, Ordering::Relaxed);
-            let turn = QueueTurn(self.queue.clone());
-            return Err(QueuedRequests {
-                requests: requests.into_iter().collect(),
-                searched,
-                turn,
-            });
-        };
-        self.shared.run_turn(cell, |cell| cell.handle(requests, searched, deadline));
-        Ok(())
+        let is_few = all.len() <= IN_PLACE_MAX && all.iter().all(is_short);
+        let mut requests = self.shared.prepare(requests);
+        if is_few && self.queue.len.load(Ordering::Acquire) == 0 {
+            let replies = Replies::with_capacity(requests.len());
+            if let Some(cell) = self.shared.cell.try_lock() {
+                self.shared.run_turn(replies, cell, |cell| cell.handle(&mut requests, deadline));
+                return Ok(());
+            }
+        }
+        self.queue.len.fetch_add(1, Ordering::Relaxed);
+        Err(QueuedRequests { requests, turn: QueueTurn(self.queue.clone()) })
     }
 
     /// Waits for the lock and processes queued requests. Only the actor calls this, because it
     /// blocks.
     pub fn handle(&self, queued: QueuedRequests, deadline: u64) {
-        let QueuedRequests { requests, searched, turn } = queued;
-        self.shared.take_turn(|cell| {
+        let QueuedRequests { mut requests, turn } = queued;
+        let replies = Replies::with_capacity(requests.len());
+        self.shared.run_turn(replies, self.shared.cell.lock(), |cell| {
             drop(turn);
-            cell.handle(requests, searched, deadline);
+            cell.handle(&mut requests, deadline);
         });
     }
 
@@ -294,7 +299,7 @@ impl DriveHandle {
         let Some(cell) = is_idle.then(|| self.shared.cell.try_lock()).flatten() else {
             return Some(done);
         };
-        self.shared.run_turn(cell, |cell| cell.open_shard(read, done));
+        self.shared.run_turn(Replies::with_capacity(0), cell, |cell| cell.open_shard(read, done));
         None
     }
 
@@ -399,29 +404,25 @@ impl DriveCell {
     }
 
     /// Processes requests in order, and then starts the work that all of them have made ready.
-    fn handle(
-        &mut self,
-        requests: impl AsRef<[(DriveRequest, Completion)]>
-        + IntoIterator<Item = (DriveRequest, Completion)>,
-        searched: Searched,
-        deadline: u64,
-    ) {
+    fn handle(&mut self, requests: &mut Prepared, deadline: u64) {
         let _timed = Counter::DriveLock.time();
-        Counter::DriveRequests.count(requests.as_ref().len());
-        let mut searched = searched.into_iter();
+        Counter::DriveRequests.count(requests.len());
         for (request, done) in requests {
-            let found = searched.next().flatten();
-            let (span, done) = traced(&request, done);
+            let done = done.take().expect("a request is handled once");
+            let (span, done) = traced(&request.request, done);
             let _within = span.enter();
             if self.is_gone() {
                 done(Err(gone(self.id)));
             } else {
-                self.with_drive("a request", |drive| {
-                    drive.handle_by(request, found, deadline, done);
-                });
+                self.with_drive("a request", |drive| drive.handle_by(request, deadline, done));
             }
         }
-        self.pump();
+        if self.is_writing && self.releasing.is_none() {
+            // The log's thread takes a turn soon, and starts the rest of the work then.
+            self.send_loads();
+        } else {
+            self.pump();
+        }
     }
 
     fn open_shard(&mut self, read: &ShardRead, done: ShardDone) {
@@ -486,7 +487,8 @@ impl DriveCell {
     }
 
     fn send_loads(&mut self) {
-        let Some(loads) = self.with_drive("look-ups", Drive::take_load_jobs) else { return };
+        let take = |drive: &mut Drive| drive.has_load_jobs().then(|| drive.take_load_jobs());
+        let Some(Some(loads)) = self.with_drive("look-ups", take) else { return };
         let Some(parts) = &self.parts else { return };
         let mut refused = Vec::new();
         for load in loads {

@@ -161,12 +161,17 @@ impl DeletedRanges {
 
     /// Drops the range that contains a changed register, unless the register has become a skipped
     /// tombstone. Returns whether the register was in a range.
+    #[inline]
     pub(super) fn invalidate(
         &mut self,
         register: &Bytes,
         value: Option<&Value>,
         basis: u64,
     ) -> bool {
+        !self.ranges.is_empty() && self.invalidate_range(register, value, basis)
+    }
+
+    fn invalidate_range(&mut self, register: &Bytes, value: Option<&Value>, basis: u64) -> bool {
         let range = self.last_from(register).filter(|(_, range)| *register < range.end);
         let Some(start) = range.map(|(start, _)| start.clone()) else { return false };
         if value.is_some_and(|value| is_deleted(register, value)) {

@@ -13,7 +13,7 @@ use holdfast_types::{Keyspace, VersionId};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
-    lsm::front::{SCOPE_BYTES, key_of, version_of},
+    lsm::front::{SCOPE_BYTES, version_of},
     value::Value,
 };
 
@@ -73,7 +73,7 @@ pub struct Memtable {
     /// The keyspaces and buckets in which a version other than `null` was written.
     versioned: BTreeSet<[u8; SCOPE_BYTES]>,
     /// Random, because clients choose the keys.
-    seed: u64,
+    seeds: [u64; 2],
     weight: u64,
     replay_micros: u64,
 }
@@ -84,19 +84,11 @@ impl Default for Memtable {
             slots: Slots::default(),
             spaces: Vec::new(),
             versioned: BTreeSet::new(),
-            seed: RandomState::new().hash_one(0_u8),
+            seeds: [0_u8, 1].map(|index| RandomState::new().hash_one(index)),
             weight: 0,
             replay_micros: 0,
         }
     }
-}
-
-/// A key and its hash. The key is split where a register's version begins, so that a register can
-/// be found from its encoded key and version without concatenating them.
-struct HashedKey<'a> {
-    space: u8,
-    parts: (&'a [u8], &'a [u8]),
-    hash: u32,
 }
 
 /// Repeats the hash in both halves, because the table uses both its lowest and its highest bits.
@@ -122,7 +114,7 @@ impl Memtable {
     /// The entry of a key, which may be a removal.
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<&MemtableEntry> {
-        self.find(&self.hash_key(key)).map(|slot| &self.slots[slot].entry)
+        self.find(key, self.hash(key)).map(|slot| &self.slots[slot].entry)
     }
 
     /// Whether the encoded `key` is certain to have no register here other than `null`.
@@ -133,24 +125,40 @@ impl Memtable {
     /// The register `null` of the encoded `key`.
     pub(super) fn null_register(&self, key: &[u8]) -> Option<(&Bytes, &MemtableEntry)> {
         let null = VersionId::NULL.0.to_be_bytes();
-        self.find(&self.hash_parts(space_of(key), (key, &null))).map(|slot| self.item(slot))
+        let is_null = |other: &[u8]| other.split_last_chunk() == Some((key, &null));
+        let hash = self.hash_parts(key, &null);
+        self.find_by(space_of(key), hash, is_null).map(|slot| self.item(slot))
     }
 
-    fn hash_key<'a>(&self, key: &'a [u8]) -> HashedKey<'a> {
-        self.hash_parts(space_of(key), key.split_at(key_of(key).len()))
+    /// Hashes a key in two parts, split where a register's version begins, so that a register can
+    /// be found from its encoded key and version without concatenating them.
+    #[inline]
+    fn hash(&self, key: &[u8]) -> u32 {
+        let (front, last) = key.split_last_chunk().unwrap_or((key, &[0; 16]));
+        self.hash_parts(front, last)
     }
 
-    fn hash_parts<'a>(&self, space: u8, parts: (&'a [u8], &'a [u8])) -> HashedKey<'a> {
-        let hash = xxh3_64_with_seed(parts.0, xxh3_64_with_seed(parts.1, self.seed)) as u32;
-        HashedKey { space, parts, hash }
+    /// One seeded multiplication turns the last 16 bytes into the seed for the others.
+    fn hash_parts(&self, front: &[u8], last: &[u8; 16]) -> u32 {
+        let last = u128::from_le_bytes(*last);
+        let low = last as u64 ^ self.seeds[0];
+        let high = (last >> 64) as u64 ^ self.seeds[1];
+        let product = u128::from(low) * u128::from(high);
+        xxh3_64_with_seed(front, product as u64 ^ (product >> 64) as u64) as u32
     }
 
-    fn find(&self, key: &HashedKey<'_>) -> Option<u32> {
-        let index = self.spaces.iter().find(|index| index.space == key.space)?;
-        let is_key = |&(hash, slot): &(u32, u32)| {
-            hash == key.hash && self.slots[slot].key.strip_prefix(key.parts.0) == Some(key.parts.1)
-        };
-        index.by_hash.find(widen(key.hash), is_key).map(|(_, slot)| *slot)
+    #[inline]
+    fn find(&self, key: &[u8], hash: u32) -> Option<u32> {
+        self.find_by(space_of(key), hash, |other| other == key)
+    }
+
+    #[inline]
+    fn find_by(&self, space: u8, hash: u32, is_key: impl Fn(&[u8]) -> bool) -> Option<u32> {
+        let index = self.spaces.iter().find(|index| index.space == space)?;
+        let mut candidates = index.by_hash.iter_hash(widen(hash));
+        let found =
+            candidates.find(|(other, slot)| *other == hash && is_key(&self.slots[*slot].key));
+        found.map(|(_, slot)| *slot)
     }
 
     fn item(&self, slot: u32) -> (&Bytes, &MemtableEntry) {
@@ -160,9 +168,8 @@ impl Memtable {
 
     /// Puts or removes a key. `was_absent` says that no layer had a value for it.
     pub fn put(&mut self, key: Bytes, value: Option<Arc<Value>>, basis: u64, was_absent: bool) {
-        let hashed = self.hash_key(&key);
-        let hash = hashed.hash;
-        let found = self.find(&hashed);
+        let hash = self.hash(&key);
+        let found = self.find(&key, hash);
         match found {
             Some(slot) if value.is_none() && self.slots[slot].entry.fresh => {
                 self.remove(hash, slot);
@@ -191,7 +198,7 @@ impl Memtable {
         key: &[u8],
         change: impl FnOnce(&mut Value),
     ) -> Option<&MemtableEntry> {
-        let slot = self.find(&self.hash_key(key))?;
+        let slot = self.find(key, self.hash(key))?;
         let entry = &mut self.slots[slot].entry;
         let value = Arc::make_mut(entry.value.as_mut()?);
         self.weight -= value.weight();
@@ -201,14 +208,22 @@ impl Memtable {
         Some(entry)
     }
 
+    /// The position of a space's index, which is added if it is missing.
+    #[inline]
+    fn index_of(&mut self, space: u8) -> usize {
+        self.spaces.iter().position(|index| index.space == space).unwrap_or_else(|| {
+            let at = self.spaces.partition_point(|index| index.space < space);
+            self.spaces.insert(at, SpaceIndex { space, ..SpaceIndex::default() });
+            at
+        })
+    }
+
     fn insert(&mut self, hash: u32, slot: KeySlot) {
         self.weight += weight_of(&slot);
-        self.versioned.extend(scope_of(&slot.key).filter(|_| !version_of(&slot.key).is_null()));
-        let space = space_of(&slot.key);
-        let at = self.spaces.partition_point(|index| index.space < space);
-        if self.spaces.get(at).is_none_or(|index| index.space != space) {
-            self.spaces.insert(at, SpaceIndex { space, ..SpaceIndex::default() });
+        if let Some(scope) = scope_of(&slot.key).filter(|_| !version_of(&slot.key).is_null()) {
+            self.versioned.insert(*scope);
         }
+        let at = self.index_of(space_of(&slot.key));
         let slot = self.slots.insert(slot);
         let index = &mut self.spaces[at];
         index.by_hash.insert_unique(widen(hash), (hash, slot), |(hash, _)| widen(*hash));
@@ -216,8 +231,7 @@ impl Memtable {
     }
 
     fn remove(&mut self, hash: u32, slot: u32) {
-        let space = space_of(&self.slots[slot].key);
-        let at = self.spaces.partition_point(|index| index.space < space);
+        let at = self.index_of(space_of(&self.slots[slot].key));
         let index = &mut self.spaces[at];
         let indexed = index.by_hash.find_entry(widen(hash), |(_, other)| *other == slot);
         indexed.expect("every slot is indexed").remove();
@@ -234,7 +248,7 @@ impl Memtable {
     pub(crate) fn drop_range(&mut self, start: &[u8], end: Option<&[u8]>) {
         let slots: Vec<u32> = self.slots_in(start, end).collect();
         for slot in slots {
-            self.remove(self.hash_key(&self.slots[slot].key).hash, slot);
+            self.remove(self.hash(&self.slots[slot].key), slot);
         }
         debug_assert_eq!(
             self.weight == 0,

@@ -20,6 +20,7 @@ use std::{cell::RefCell, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_drive_api::{CorruptRange, member::Gap};
+use holdfast_types::OperationId;
 use itertools::{EitherOrBoth, Itertools};
 use parking_lot::Mutex;
 
@@ -28,6 +29,7 @@ pub use crate::lsm::base::{Base, BaseError, BasePage, Depth, Missing, VersionSpa
 
 pub use crate::lsm::key_range::prefix_end;
 use crate::{
+    id_map::IdMap,
     lsm::{
         base::DecodedPage,
         corruption::CorruptRanges,
@@ -35,7 +37,7 @@ use crate::{
         published::{BasePublisher, PublishedBase},
         runs::CorruptBlockRange,
     },
-    value::{LOCATION_SPACE, RegisterRecord, Value},
+    value::{LOCATION_SPACE, LocationRecord, RegisterRecord, Value},
 };
 
 use self::{deleted::DeletedRanges, lookup_cache::LookupCache};
@@ -51,6 +53,13 @@ pub(crate) const PAGES_MAX: usize = 16;
 /// number of removed keys that the page may pass. This is the most doublings. It lets the request
 /// pass ten million removed keys before it reaches its limit on waits for I/O threads.
 const BUDGET_DOUBLINGS_MAX: usize = 6;
+
+/// The most shard locations that are kept for Settles, in about 3 MB. A memtable is usually flushed
+/// before there are that many.
+const KEPT_LOCATIONS_MAX: usize = 16_384;
+
+/// From this many keys on, looking them up under the lock costs more than parking the request.
+const BULK_KEYS_MIN: usize = 16;
 
 /// The result of a lookup.
 #[derive(Clone, Debug, Default)]
@@ -140,6 +149,8 @@ pub(crate) struct Layers {
     met: Mutex<Vec<CorruptBlockRange>>,
     /// What was loaded for the current decision.
     prefetched: Prefetched,
+    /// Shard locations of this generation of the base, which earlier requests loaded for Settles.
+    kept_locations: IdMap<OperationId, Arc<Value>>,
     /// What the current decision has looked up.
     looked_up: RefCell<LookupCache>,
     generation: u64,
@@ -166,6 +177,7 @@ impl Layers {
             corruption: CorruptRanges::default(),
             met: Mutex::default(),
             prefetched: Prefetched::default(),
+            kept_locations: IdMap::default(),
             looked_up: RefCell::default(),
             generation: 0,
             publisher: BasePublisher::default(),
@@ -186,13 +198,32 @@ impl Layers {
         self.publisher.subscribe()
     }
 
-    /// Starts or ends a decision by swapping in the data that was loaded for it, and returns the
-    /// previous data. Data from an earlier generation of the base is discarded (INV-SEARCH-1).
-    pub(crate) fn swap_prefetched(&mut self, prefetched: Prefetched) -> Prefetched {
+    /// Starts a decision, which borrows the data that was loaded for it until
+    /// [`Self::end_decision`]. Data from an earlier generation of the base is discarded
+    /// (INV-SEARCH-1).
+    pub(crate) fn begin_decision(&mut self, prefetched: &mut Prefetched) {
         self.forget_lookups();
-        let is_current = prefetched.generation() == self.generation;
-        let current = if is_current { prefetched } else { Prefetched::default() };
-        std::mem::replace(&mut self.prefetched, current)
+        if prefetched.generation() != self.generation {
+            *prefetched = Prefetched::default();
+        }
+        std::mem::swap(&mut self.prefetched, prefetched);
+    }
+
+    /// Ends a decision, and returns its data to where [`Self::begin_decision`] took it from.
+    pub(crate) fn end_decision(&mut self, prefetched: &mut Prefetched) {
+        self.forget_lookups();
+        std::mem::swap(&mut self.prefetched, prefetched);
+    }
+
+    /// Keeps the location of an operation's shard for later decisions, if it was loaded for this
+    /// one. It is the base's value, so it is dropped when the generation ends (INV-SEARCH-1).
+    pub(crate) fn keep_location(&mut self, operation: OperationId) {
+        if let Some(Some(value)) = self.prefetched.key(&LocationRecord::key(operation))
+            && self.prefetched.generation() == self.generation
+            && self.kept_locations.len() < KEPT_LOCATIONS_MAX
+        {
+            self.kept_locations.insert(operation, value.clone());
+        }
     }
 
     /// Clears the lookup cache, because the decision has ended or the base has changed.
@@ -307,6 +338,7 @@ impl Layers {
 
     fn base_changed(&mut self) {
         self.generation += 1;
+        self.kept_locations.clear();
         self.publisher.publish(&self.base, self.generation);
         self.forget_lookups();
     }
@@ -331,8 +363,10 @@ impl Layers {
             return held.map(|bytes| self.base.decode(key, &bytes)).transpose();
         }
         let waits = || BaseError::Waits(Missing::Keys(vec![Bytes::copy_from_slice(key)]));
-        if let Some(held) = self.prefetched.key(key) {
-            return Ok(held.clone());
+        if let Some(operation) = LocationRecord::operation_of(key)
+            && let Some(kept) = self.kept_locations.get(&operation)
+        {
+            return Ok(Some(kept.clone()));
         }
         let held = self.note_if_corrupt(self.base.try_get(key))?.ok_or_else(waits)?;
         held.map(|bytes| self.base.decode(key, &bytes)).transpose()
@@ -368,6 +402,20 @@ impl Layers {
     /// [`BaseError::Waits`] with all keys that must be loaded first; otherwise as [`Self::get`].
     pub fn ready(&self, keys: impl IntoIterator<Item: AsRef<[u8]>>) -> Result<(), BaseError> {
         Self::ready_by(keys, |key| self.get(key))
+    }
+
+    /// As [`Self::ready`], but leaves the search of the base to an I/O thread if many keys need it.
+    ///
+    /// # Errors
+    /// As [`Self::ready`].
+    pub(crate) fn ready_in_bulk(&self, mut keys: Vec<Bytes>) -> Result<(), BaseError> {
+        keys.retain(|key| {
+            self.prefetched.key(key).is_none() && self.memtables().all(|it| it.get(key).is_none())
+        });
+        if keys.len() >= BULK_KEYS_MIN && !self.base.is_empty() {
+            return Err(BaseError::Waits(Missing::Keys(keys)));
+        }
+        self.ready(keys)
     }
 
     /// As [`Self::ready`], for [`Self::get_counted`].
@@ -419,6 +467,9 @@ impl Layers {
         }
         if let Some(found) = self.looked_up.borrow().get(key) {
             return Ok(found);
+        }
+        if let Some(held) = self.prefetched.key(key) {
+            return Ok(Found { value: held.clone(), basis: 0 });
         }
         let found = Found { value: self.base_get(key)?, basis: 0 };
         if !self.replaying {

@@ -226,8 +226,13 @@ impl Table {
         gone: Vec<Held>,
     ) -> Result<Vec<Dropped>, BaseError> {
         self.new_repairs.note(register, before, after);
-        for (before, after) in before.prefixes.into_iter().zip(after.prefixes) {
-            self.change_pending(register, before, after);
+        for (before, after) in before.prefixes.iter().zip(&after.prefixes) {
+            if before != after {
+                self.change_pending(register, *before, *after);
+            }
+        }
+        if gone.is_empty() {
+            return Ok(Vec::new());
         }
         let mut dropped = Vec::new();
         for held in gone {
@@ -245,9 +250,6 @@ impl Table {
         before: Option<PendingPrefix>,
         after: Option<PendingPrefix>,
     ) {
-        if before == after {
-            return;
-        }
         if let Some(key) = before.map(|prefix| prefix.key(register)) {
             let is_repair = key[0] == REPAIR_SPACE;
             self.facts.repairs = self.facts.repairs.saturating_sub(u64::from(is_repair));

@@ -18,12 +18,12 @@ use holdfast_register::RegisterState;
 use holdfast_types::{BucketId, BucketUsage, Keyspace, RegisterKey, VersionId, codec::Reader};
 
 use crate::{
+    id_map::IdMap,
     lsm::{
         checkpoint::CountedBucket,
         front::{key_of, version_of},
         layers::{BaseError, Layers},
     },
-    state::id_map::IdMap,
     value::Value,
 };
 
@@ -115,7 +115,7 @@ impl UsageCounts {
         let is_erased = is.is_none() && !self.buckets.contains_key(&bucket);
         let key = key_of(register);
         if was == is || is_erased || !self.is_counted(key) {
-            return self.latest.note(key, version, is);
+            return self.latest.note(key, version, is.is_some());
         }
         let rival = match self.prepared.take().filter(|(prepared, _)| prepared == register) {
             Some((_, rival)) => Ok(rival),
@@ -123,16 +123,23 @@ impl UsageCounts {
             None => Ok(None),
         };
         let Ok(rival) = rival else { return self.reset() };
-        self.latest.note(key, version, is);
+        self.latest.note(key, version, is.is_some());
         let is_counted = self.is_counted(register);
-        let usage_with = |own: Option<LiveVersion>| BucketUsage {
-            objects: objects_of(own.into_iter().chain(rival)),
-            ..own.filter(|_| is_counted).map(|own| own.usage).unwrap_or_default()
-        };
         let count = self.buckets.entry(bucket).or_default();
         count.has_versions |= !version.is_null();
-        count.usage += usage_with(is);
-        count.usage -= usage_with(was);
+        let usage_with = |own: &Option<LiveVersion>| {
+            let objects = objects_of(own.iter().chain(&rival));
+            match own {
+                Some(own) if is_counted => Some(BucketUsage { objects, ..own.usage }),
+                _ => (objects > 0).then(|| BucketUsage { objects, ..BucketUsage::default() }),
+            }
+        };
+        if let Some(added) = usage_with(&is) {
+            count.usage += added;
+        }
+        if let Some(removed) = usage_with(&was) {
+            count.usage -= removed;
+        }
     }
 
     /// Counts the next page of the walk, except for the buckets for which `is_deleted` is true.
@@ -160,7 +167,7 @@ impl UsageCounts {
             }
         };
         if let Some((key, [null, newest])) = last.as_ref().zip(latest) {
-            let objects = objects_of(null.into_iter().chain(newest));
+            let objects = objects_of(null.iter().chain(&newest));
             add(key, BucketUsage { objects, ..BucketUsage::default() }, newest.is_some());
         }
         for registers in page.items.chunk_by(|(one, _), (next, _)| key_of(one) == key_of(next)) {
@@ -169,7 +176,7 @@ impl UsageCounts {
             let mut usage = BucketUsage::default();
             live.iter().for_each(|(_, live)| usage += live.usage);
             if *key >= cursor[..] && last.as_deref() != Some(key) {
-                usage.objects = objects_of(live.iter().map(|(_, live)| *live));
+                usage.objects = objects_of(live.iter().map(|(_, live)| live));
             }
             add(key, usage, live.iter().any(|(version, _)| !version.is_null()));
         }
@@ -191,7 +198,7 @@ impl UsageCounts {
 }
 
 /// 1 if the latest of a key's versions is an object, else 0.
-fn objects_of(versions: impl Iterator<Item = LiveVersion>) -> u64 {
+fn objects_of<'a>(versions: impl Iterator<Item = &'a LiveVersion>) -> u64 {
     versions.min_by_key(|live| live.rank).map_or(0, |latest| latest.usage.versions)
 }
 

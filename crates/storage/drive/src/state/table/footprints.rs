@@ -88,7 +88,9 @@ impl Footprints {
             return;
         }
         // The registers of a deleted bucket are erased after its count was discarded.
-        if let Some(count) = self.buckets.get_mut(&bucket) {
+        if before != Footprint::default()
+            && let Some(count) = self.buckets.get_mut(&bucket)
+        {
             *count -= before;
             self.total -= before;
         }

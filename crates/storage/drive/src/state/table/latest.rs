@@ -88,8 +88,8 @@ impl LatestVersions {
     }
 
     /// Notes a register's new content, and shortens the cached run if a version in it is now live.
-    pub fn note(&mut self, key: &[u8], version: VersionId, live: Option<LiveVersion>) {
-        if live.is_some()
+    pub fn note(&mut self, key: &[u8], version: VersionId, is_live: bool) {
+        if is_live
             && !version.is_null()
             && let Some(run) = self.runs.get_mut(key).filter(|run| run.contains(&version))
         {

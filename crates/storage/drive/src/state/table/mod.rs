@@ -29,13 +29,13 @@ use holdfast_register::{Held, KeyExtent, KeyState, RegisterState, ShardStatus};
 use holdfast_types::{Ballot, BucketId, BucketStamp, OperationId, VersionId};
 
 use crate::{
+    id_map::IdMap,
     log::{inventory::SegmentInventory, record::Record},
     lsm::{
         checkpoint::{Checkpoint, DurableFacts},
         front::{register_of, version_of},
         layers::{Base, BaseError, Found, Layers},
     },
-    state::id_map::IdMap,
     value::{LocationRecord, RegisterRecord, Value},
 };
 
@@ -241,21 +241,16 @@ impl Table {
     /// # Errors
     /// [`BaseError::Waits`] with the data to load, or the error of a failed lookup.
     pub(crate) fn ready_for(&mut self, record: &Record) -> Result<(), BaseError> {
-        if let Record::Accept { register, .. } = record {
-            self.bucket_usage.prepare(&self.layers, register)?;
-        }
         // These ranges must match the entries that the methods of `RegisterRecord` remove.
         match record {
             Record::Accept { register, held, .. } => {
+                self.ready_for_plain_accept(register)?;
                 self.ready_locations(register, Some(held), |r| {
                     r.at(held.entry.operation).map_or(0..0, |at| at..at + 1)
                 })
             }
             Record::Settle { register, operation, drop_below, .. } => {
-                self.ready_locations(register, None, |r| {
-                    let end = r.notes.len();
-                    r.at(*operation).filter(|_| *drop_below).map_or(end..end, |at| at + 1..end)
-                })
+                self.ready_for_settle(&self.register(register)?.0, *operation, *drop_below)
             }
             Record::Purge { register, ballot } => self.ready_locations(register, None, |r| {
                 r.state.entries.partition_point(|held| held.entry.ballot > *ballot)..r.notes.len()
@@ -289,6 +284,34 @@ impl Table {
         }
     }
 
+    /// As [`Self::ready_for`], for an Accept that has no parts and replaces no entry. This decision
+    /// must have looked up the register, and the shard's location if the entry has data.
+    ///
+    /// # Errors
+    /// As [`Self::ready_for`].
+    pub(crate) fn ready_for_plain_accept(&mut self, register: &Bytes) -> Result<(), BaseError> {
+        self.bucket_usage.prepare(&self.layers, register)
+    }
+
+    /// As [`Self::ready_for`], for a Settle of a register that this decision has looked up.
+    ///
+    /// # Errors
+    /// As [`Self::ready_for`].
+    pub(crate) fn ready_for_settle(
+        &self,
+        record: &RegisterRecord,
+        operation: OperationId,
+        drop_below: bool,
+    ) -> Result<(), BaseError> {
+        let entries = &record.state.entries;
+        match record.at(operation) {
+            Some(at) if drop_below && at + 1 < entries.len() => {
+                self.ready_entries(entries[at + 1..].iter())
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Checks that the shard locations are in memory for the `incoming` entry, and for the entries
     /// that the record removes. `goes` returns the indexes of those entries.
     fn ready_locations(
@@ -298,7 +321,10 @@ impl Table {
         goes: impl FnOnce(&RegisterRecord) -> Range<usize>,
     ) -> Result<(), BaseError> {
         let (record, _) = self.register(register)?;
-        let entries = record.state.entries[goes(&record)].iter().chain(incoming);
+        self.ready_entries(record.state.entries[goes(&record)].iter().chain(incoming))
+    }
+
+    fn ready_entries<'a>(&self, entries: impl Iterator<Item = &'a Held>) -> Result<(), BaseError> {
         let operations = entries.flat_map(|held| held.entry.data_operations());
         self.layers.ready(operations.map(LocationRecord::key))
     }

@@ -27,9 +27,11 @@ pub(super) struct PendingWork {
 }
 
 impl PendingWork {
+    #[inline]
     pub(super) fn of(record: &RegisterRecord) -> Self {
         let settled = record.state.settled().map(|held| held.entry.operation);
-        Self { prefixes: record.pending_prefixes(), settled, missing: record.missing() }
+        let missing = record.missing();
+        Self { prefixes: record.pending_prefixes(missing), settled, missing }
     }
 }
 
