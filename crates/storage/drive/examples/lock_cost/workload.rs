@@ -222,7 +222,7 @@ impl Workload {
         self.next_tick_micros = self.clock.monotonic_micros() + TICK_MICROS;
         self.drive.tick();
         self.ticks += 1;
-        if lists && self.ticks.is_multiple_of(TICKS_PER_LISTING) {
+        if lists && self.ticks % TICKS_PER_LISTING == 1 {
             let unsettled = list_pending(PendingKind::Unsettled, RESOLVE_AGE_MICROS, None);
             let tombstones = list_pending(PendingKind::Tombstones, TOMBSTONE_AGE_MICROS, None);
             self.ask(vec![vec![unsettled], vec![tombstones]]).await;
