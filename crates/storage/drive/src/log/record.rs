@@ -233,22 +233,23 @@ impl Record {
 
     /// Appends the record without its inline shard. Returns that shard, for the caller to append.
     pub(crate) fn encode_head<'a>(&'a self, out: &mut Writer) -> &'a [u8] {
-        let mut body = Writer::new();
-        let (kind, tail) = self.encode_body(None, &mut body);
-        Self::encode_prefix(kind, body.len() + tail.len(), out);
-        out.raw(&body.into_bytes());
+        let start = out.len();
+        let kind = self.encode_body(None, out);
+        let tail = self.inline().map_or(&[][..], |(_, bytes)| bytes);
+        out.insert_varint(start, (out.len() - start + tail.len()) as u64);
+        out.insert_u8(start, kind);
         tail
     }
 
-    /// Appends the type and length that precede a record's payload.
+    /// Appends the type and length that [`Self::encode_head`] puts before a payload.
     pub(super) fn encode_prefix(kind: u8, payload_bytes: usize, out: &mut Writer) {
         out.raw(&[kind]);
         out.varint(payload_bytes as u64);
     }
 
-    /// Appends the payload without its inline shard. Returns the record's type and that shard.
+    /// Appends the payload without its inline shard. Returns the record's type.
     /// `entry` is the entry of an Accept, if the caller has encoded it already.
-    pub(super) fn encode_body(&self, entry: Option<&[u8]>, out: &mut Writer) -> (u8, &[u8]) {
+    pub(super) fn encode_body(&self, entry: Option<&[u8]>, out: &mut Writer) -> u8 {
         match self {
             Self::Accept { register, held, note, shard } => {
                 out.blob(register);
@@ -259,47 +260,49 @@ impl Record {
                 } else {
                     encode_held(held, note, out);
                 }
-                (ACCEPT, shard.encode_head(out))
+                shard.encode_head(out);
+                ACCEPT
             }
             Self::Settle { register, operation, holders, set_size, drop_below } => {
                 out.blob(register);
                 out.raw(&operation.to_bytes());
                 let [high, low] = holders.0.to_be_bytes();
                 out.raw(&[high, low, *set_size, u8::from(*drop_below)]);
-                (SETTLE, &[])
+                SETTLE
             }
             Self::Purge { register, ballot } => {
                 out.blob(register);
                 ballot.encode(out);
-                (PURGE, &[])
+                PURGE
             }
             Self::Move { operation, old, new } => {
                 out.id(operation.to_bytes());
                 old.encode(out);
-                (MOVE, new.encode_head(out))
+                new.encode_head(out);
+                MOVE
             }
             Self::Lost { register, operation, location } => {
                 out.blob(register);
                 out.id(operation.to_bytes());
                 location.encode(out);
-                (LOST, &[])
+                LOST
             }
             Self::Member { epoch, membership } => {
                 out.varint(epoch.0);
                 out.blob(membership);
-                (MEMBER, &[])
+                MEMBER
             }
             Self::Stand { standing, floor, purge_floor } => {
                 out.u8(*standing as u8);
                 floor.encode(out);
                 purge_floor.encode(out);
-                (STAND, &[])
+                STAND
             }
             Self::Erase { register } => {
                 out.blob(register);
-                (ERASE, &[])
+                ERASE
             }
-            rare => (rare.encode_rare(out), &[]),
+            rare => rare.encode_rare(out),
         }
     }
 
@@ -445,13 +448,12 @@ fn decode_ranges(input: &mut Reader<'_>) -> Result<Vec<CorruptRange>, CodecError
 }
 
 impl NewShard {
-    fn encode_head<'a>(&'a self, out: &mut Writer) -> &'a [u8] {
+    fn encode_head(&self, out: &mut Writer) {
         match self {
             Self::None => ShardLocation::None.encode(out),
             Self::Inline(bytes) => {
-                out.u8(INLINE);
+                out.raw(&[INLINE]);
                 out.varint(bytes.len() as u64);
-                return bytes;
             }
             Self::At(location) => {
                 debug_assert!(
@@ -461,7 +463,6 @@ impl NewShard {
                 location.encode(out);
             }
         }
-        &[]
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {

@@ -9,6 +9,7 @@ use std::{
     },
 };
 
+use bytes::Bytes;
 use holdfast_types::{DriveId, codec::Writer};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -77,6 +78,8 @@ struct PendingBatch {
     room: usize,
     buf: AlignedBuf,
     used: usize,
+    /// The inline shards, each with the offset of its space in `buf`. The job copies them there.
+    shards: Vec<(usize, Bytes)>,
     records: u32,
     urgent: bool,
     sealed: bool,
@@ -165,32 +168,32 @@ impl LogWriter {
         let mut head = Writer::from(std::mem::take(&mut self.head));
         debug_assert!(head.is_empty(), "nothing is left of the record before");
         // The prefix contains the payload's length, so it is encoded last, but copied first.
-        let (kind, tail) = record.encode_body(entry, &mut head);
+        let kind = record.encode_body(entry, &mut head);
+        let shard = record.inline().map(|(_, bytes)| bytes).filter(|bytes| !bytes.is_empty());
+        let shard_bytes = shard.map_or(0, Bytes::len);
         let body_bytes = head.len();
-        Record::encode_prefix(kind, body_bytes + tail.len(), &mut head);
+        Record::encode_prefix(kind, body_bytes + shard_bytes, &mut head);
         let mut head = head.into_bytes();
-        let bytes = head.len() + tail.len();
+        let bytes = head.len() + shard_bytes;
         self.make_room(bytes, now)?;
         let pending = self.pending.back_mut().expect("make_room leaves an open batch");
         let (body, prefix) = head.split_at(body_bytes);
-        let (head_space, tail_space) = pending.grow(&self.pool, bytes).split_at_mut(head.len());
-        let (prefix_space, body_space) = head_space.split_at_mut(prefix.len());
-        prefix_space.copy_from_slice(prefix);
-        body_space.copy_from_slice(body);
-        tail_space.copy_from_slice(tail);
+        let space = pending.grow(&self.pool, bytes);
+        space[..prefix.len()].copy_from_slice(prefix);
+        space[prefix.len()..head.len()].copy_from_slice(body);
         head.clear();
         head.shrink_to(BLOCK);
         self.head = head;
-        let offset = pending.offset + (pending.used - tail.len()) as u64;
         pending.records += 1;
         assert!(pending.used <= pending.room, "a batch lies within its segment (INV-LOG-2)");
         pending.urgent |= urgent;
         self.pending_bytes += bytes;
-        let inline = if tail.is_empty() {
-            ShardLocation::None
-        } else {
-            ShardLocation::Inline { segment: pending.segment, offset, len: tail.len() as u32 }
-        };
+        let inline = shard.map_or(ShardLocation::None, |shard| {
+            let at = pending.used - shard_bytes;
+            pending.shards.push((at, shard.clone()));
+            let offset = pending.offset + at as u64;
+            ShardLocation::Inline { segment: pending.segment, offset, len: shard_bytes as u32 }
+        });
         Ok(Appended { batch: pending.number, inline })
     }
 
@@ -236,6 +239,7 @@ impl LogWriter {
             room: (current.bytes - next.offset) as usize,
             buf,
             used: HEADER_BYTES,
+            shards: Vec::new(),
             records: 0,
             urgent: false,
             sealed: false,
@@ -426,6 +430,9 @@ pub struct BatchOutcome {
     pub number: u64,
     /// Its chain value, or why it failed.
     pub chain: Result<u128, DiskError>,
+    /// The batch's inline shards. An owner that keeps them until it has unlocked the drive frees
+    /// them without the lock.
+    pub(crate) shards: Vec<(usize, Bytes)>,
 }
 
 impl BatchJob {
@@ -452,7 +459,7 @@ impl BatchJob {
         }
         self.pool.give(self.pending.buf);
         drop(self.pending.left);
-        BatchOutcome { number, chain }
+        BatchOutcome { number, chain, shards: self.pending.shards }
     }
 
     fn write(&mut self) -> Result<u128, DiskError> {
@@ -467,6 +474,9 @@ impl BatchJob {
         }
         pending.buf.set_len(total);
         pending.buf[pending.used..].fill(0);
+        for (at, shard) in &pending.shards {
+            pending.buf[*at..][..shard.len()].copy_from_slice(shard);
+        }
         let header = BatchHeader {
             drive: self.drive,
             generation: self.generation,

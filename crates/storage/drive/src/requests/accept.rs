@@ -8,9 +8,7 @@ use holdfast_register::{
     AcceptVerdict, Held, HolderMask, KeyExtent, KeyState, Recheck, Refusal, Remembered,
     SettleVerdict, ShardStatus, decide_accept, decide_install, decide_purge, decide_settle,
 };
-use holdfast_types::{
-    BucketPhase, Entry, ErrorClass, Quorum, RegisterKey, ShardIndex, VersionId, limits,
-};
+use holdfast_types::{BucketPhase, Entry, ErrorClass, Quorum, VersionId};
 
 use crate::{
     log::record::{NewShard, Record},
@@ -24,10 +22,9 @@ use crate::{
     value::EntryLocalData,
 };
 
-use super::{Decide, DecideKey, incoming::IncomingShard, prepared::DerivedFields};
-
-/// The maximum length of a key's name. It allows for the escaped names of uploads and parts.
-const NAME_BYTES_MAX: usize = 2 * limits::KEY_BYTES_MAX + 64;
+use super::{
+    Decide, DecideKey, checks::check_entry, incoming::IncomingShard, prepared::DerivedFields,
+};
 
 impl DecideKey for Accept {
     fn decide(
@@ -293,24 +290,4 @@ fn held_status(state: &KeyState, version: VersionId, entry: &Entry) -> ShardStat
     let register = state.registers.get(&version);
     let held = register.and_then(|register| register.of_operation(entry.operation));
     held.map_or_else(|| status(entry.geometry.has_data(), true), |held| held.shard)
-}
-
-/// Checks the limits that the drive relies on, without trusting the sender to keep them.
-pub(super) fn check_entry(
-    key: &RegisterKey,
-    entry: &Entry,
-    shard: ShardIndex,
-) -> Result<(), Rejection> {
-    let geometry = &entry.geometry;
-    let blocks_fit = !geometry.has_data()
-        || (geometry.data_shards >= 1
-            && geometry.block_bytes > 16
-            && geometry.block_bytes <= limits::BLOCK_BYTES_MAX);
-    if key.name.len() > NAME_BYTES_MAX || shard.0 >= 16 || !blocks_fit {
-        return Err(Rejection::invalid("accept: name, shard or geometry beyond its limit"));
-    }
-    if entry.metadata.len() > limits::METADATA_BYTES_MAX || entry.parts.len() > limits::PARTS_MAX {
-        return Err(Rejection::invalid("accept: metadata or part list beyond its limit"));
-    }
-    Ok(())
 }

@@ -1,10 +1,8 @@
 //! [`IncomingShard`]: validates and stores the shard that arrives with an entry.
 
-use bytes::Bytes;
 use holdfast_drive_api::{ShardSource, UploadHandle};
-use holdfast_erasure::{Salt, open_block};
 use holdfast_register::{Held, Refusal, RegisterState, ShardStatus};
-use holdfast_types::{ClusterLevel, DriveId, Entry, ShardIndex, limits};
+use holdfast_types::{ClusterLevel, DriveId, Entry, ShardIndex};
 
 use crate::{
     log::record::{NewShard, Record},
@@ -17,7 +15,7 @@ use crate::{
     volume::upload::{UploadedShard, fits},
 };
 
-use super::prepared::DerivedFields;
+use super::{checks::check_inline, prepared::DerivedFields};
 
 /// The shard status that an entry will have, and the new shard to store with it, if any.
 pub(crate) struct IncomingShard {
@@ -132,29 +130,4 @@ impl IncomingShard {
         }
         Ok(self.status)
     }
-}
-
-/// Checks that an inline shard has the entry's length, and that every block passes its checksum.
-pub(super) fn check_inline(
-    drive: DriveId,
-    entry: &Entry,
-    shard: ShardIndex,
-    bytes: &Bytes,
-) -> Result<(), Rejection> {
-    let geometry = &entry.geometry;
-    let max = limits::INLINE_SHARD_BYTES_MAX + u64::from(geometry.block_bytes.min(4096));
-    if bytes.len() as u64 != geometry.shard_len() || bytes.len() as u64 > max {
-        let (have, want) = (bytes.len(), geometry.shard_len());
-        return Err(Rejection::invalid(format!(
-            "accept: {have} bytes inline, the shard has {want}, at most {max} may ride inline"
-        )));
-    }
-    let salt = Salt { operation: entry.operation, drive, shard };
-    for block in 0..geometry.stripe_count() {
-        let at = geometry.block_offset(block) as usize;
-        let end = at + geometry.block_len(block) as usize;
-        open_block(&salt, block, &bytes[at..end])
-            .map_err(|e| Rejection::Failed(e.class(), e.to_string()))?;
-    }
-    Ok(())
 }

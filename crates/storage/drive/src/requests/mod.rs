@@ -4,6 +4,7 @@
 //! parked while an I/O thread loads the data, and is then decided again ([`parked`]).
 
 pub(crate) mod accept;
+mod checks;
 pub(crate) mod incoming;
 pub(crate) mod index_page;
 pub(crate) mod membership;

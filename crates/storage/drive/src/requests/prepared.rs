@@ -7,7 +7,7 @@ use holdfast_types::{DriveId, Entry, VersionId, codec::Writer};
 
 use crate::lsm::{front::key_of, prefetched::Prefetched};
 
-use super::{accept::check_entry, incoming::check_inline};
+use super::checks::{check_entry, check_inline};
 
 /// The usual length of an encoded entry without its metadata.
 const ENTRY_BYTES: usize = 112;

@@ -220,6 +220,7 @@ impl RegisterRecord {
 
     /// The key prefixes of this register's pending items: first that of an unsettled head or a
     /// settled tombstone, then that of the repair record. `missing` is [`Self::missing`].
+    #[inline]
     pub(crate) fn pending_prefixes(&self, missing: HolderMask) -> [Option<PendingPrefix>; 2] {
         let (Some(head), Some(note)) = (self.state.head(), self.notes.first()) else {
             return [None; 2];
@@ -261,6 +262,11 @@ pub(crate) struct PendingPrefix {
 }
 
 impl PendingPrefix {
+    /// The item's time, if it is that of an unsettled entry.
+    pub(crate) fn unsettled_time(self) -> Option<u64> {
+        self.at.filter(|_| self.space == UNSETTLED_SPACE)
+    }
+
     /// `space u8 | at u64 big-endian, if any | register key`.
     pub fn key(self, register: &[u8]) -> Vec<u8> {
         let mut key = Vec::with_capacity(1 + self.at.map_or(0, |_| 8) + register.len());

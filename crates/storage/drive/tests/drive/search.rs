@@ -199,3 +199,116 @@ fn a_long_part_list_is_decoded_once_and_not_sent_to_a_reader_that_has_it() {
     assert_eq!(confirmed.id(), object.id());
     assert!(confirmed.parts.is_empty() && confirmed.metadata.is_empty());
 }
+
+fn tombstone_of(name: &str, n: u64) -> DriveRequest {
+    let tombstone = Entry { kind: EntryKind::Tombstone, ..entry(n, Geometry::EMPTY) };
+    DriveRequest::Accept(Box::new(accept(name, tombstone, ShardSource::NoData)))
+}
+
+/// The disk is cold after each search, so a Settle or Purge that read a run would be parked.
+#[test]
+fn settle_and_purge_of_a_delete_read_no_run() {
+    let (disk, mut rig) = with_a_run();
+    let deleting = search(&rig, tombstone_of("a", 2));
+    disk.set_cold(true);
+    decide(&mut rig, deleting).unwrap();
+    let settle = holdfast_drive_api::Settle {
+        scope: scope(),
+        key: key("a"),
+        version: VersionId::NULL,
+        operation: OperationId(2),
+        holders: holdfast_register::HolderMask::full(1),
+        set_size: 1,
+    };
+    decide(&mut rig, PreparedRequest::new(DriveRequest::Settle(settle))).unwrap();
+    assert_eq!(rig.drive.facts().used_bytes, 0);
+    disk.set_cold(false);
+    flush(&mut rig);
+    let purging = search(&rig, purge("a", 2));
+    disk.set_cold(true);
+    decide(&mut rig, purging).unwrap();
+    assert_eq!(rig.drive.facts().registers, 0);
+}
+
+/// An Accept keeps a shard's location for its Settle. The shard then gets a second reference, which
+/// stays in the memtable, or is flushed, or is merged. A stale count would free the shard.
+#[test]
+fn location_kept_for_a_settle_is_never_outdated() {
+    for flushes in [0, 1, 20] {
+        let (_, mut rig) = with_a_run();
+        let deleting = search(&rig, tombstone_of("a", 2));
+        decide(&mut rig, deleting).unwrap();
+        let (geometry, shard) = shard_of(1, b"body");
+        let part = holdfast_types::PartRef { number: 1, operation: OperationId(1), geometry };
+        let copy = Entry { parts: [part].into_iter().collect(), ..entry(3, Geometry::EMPTY) };
+        rig.call(DriveRequest::Accept(Box::new(accept("b", copy, ShardSource::NoData)))).unwrap();
+        for round in 0..flushes {
+            write(&mut rig, "other", 4 + round);
+            flush(&mut rig);
+        }
+        rig.settle("a", 2).unwrap();
+        rig.drive.flush();
+        assert_eq!(rig.read_shard(1, geometry), Ok(shard), "after {flushes} flushes");
+        rig.drive.audit().unwrap();
+    }
+}
+
+/// The search finds a tombstone, and the key is written again before the Purge is decided.
+#[test]
+fn purge_never_removes_a_write_after_its_search() {
+    for flushes in [0, 1] {
+        let (_, mut rig) = with_a_run();
+        rig.call(tombstone_of("a", 2)).unwrap();
+        rig.settle("a", 2).unwrap();
+        flush(&mut rig);
+        let purging = search(&rig, purge("a", 2));
+        write(&mut rig, "a", 3);
+        (0..flushes).for_each(|_| flush(&mut rig));
+        let refused = decide(&mut rig, purging);
+        assert!(matches!(refused, Err(DriveError::Refused { .. })), "{flushes}: {refused:?}");
+        assert_eq!(operations(rig.call(read("a"))), [[3], [3]]);
+    }
+}
+
+/// One shard has a flipped bit. The other is intact, but was sealed and verified for another drive.
+#[test]
+fn only_a_shard_verified_for_this_drive_skips_the_check() {
+    let (_, mut rig) = Rig::sim();
+    let (geometry, shard) = shard_of(1, b"body");
+    let mut flipped = shard.to_vec();
+    flipped[0] ^= 1;
+    let other = holdfast_types::DriveId(DRIVE.0 + 1);
+    let index = holdfast_types::ShardIndex(0);
+    let salt = holdfast_erasure::Salt { operation: OperationId(1), drive: other, shard: index };
+    let foreign = holdfast_erasure::seal_owned(&salt, 0, b"body".to_vec());
+    for (bytes, drive) in [(flipped.into(), DRIVE), (foreign, other)] {
+        let request = accept("a", entry(1, geometry), ShardSource::Inline(bytes));
+        let mut prepared = PreparedRequest::new(DriveRequest::Accept(Box::new(request)));
+        prepared.verify_shard(drive);
+        assert!(decide(&mut rig, prepared).is_err());
+    }
+    assert_eq!(rig.drive.facts().registers, 0);
+}
+
+/// An I/O thread loads the registers of a page of tombstones. One is purged meanwhile.
+#[test]
+fn listing_of_many_tombstones_sees_changes_during_its_lookups() {
+    let (_, mut rig) = Rig::sim();
+    for n in 1..=40 {
+        rig.call(tombstone_of(&format!("k{n}"), n)).unwrap();
+        rig.settle(&format!("k{n}"), n).unwrap();
+    }
+    flush(&mut rig);
+    let list = ListPending { kind: PendingKind::Tombstones, age_micros: 0, after: None, limit: 99 };
+    let (done, reply) = channel();
+    rig.drive.handle(DriveRequest::ListPending(list), done);
+    rig.drive.take_load_jobs().into_iter().for_each(|page| rig.drive.on_loaded(page.run()));
+    let registers: Vec<_> =
+        rig.drive.take_load_jobs().into_iter().map(holdfast_drive::LoadJob::run).collect();
+    assert_eq!((registers.len(), rig.drive.waiting()), (1, 1));
+    rig.drive.handle(purge("k7", 7), Box::new(drop));
+    registers.into_iter().for_each(|loaded| rig.drive.on_loaded(loaded));
+    let Ok(Ok(DriveReply::Pending(items))) = reply.try_recv() else { panic!("no page") };
+    assert_eq!(items.len(), 39);
+    assert!(items.iter().all(|item| item.key != key("k7")));
+}

@@ -361,11 +361,14 @@ async fn write_log(cell: &Weak<SharedDrive>, meter: &Arc<Meter>) {
         // saves half of the flushes on a busy machine, and costs very little on an idle one.
         holdfast_blocking::yield_now().await;
         let mut next = None;
-        deliver_result(cell, |cell| next = cell.next_batch());
+        let Some(shared) = cell.upgrade() else { return };
+        shared.take_turn(|cell| next = cell.next_batch());
+        drop(shared);
         let Some(job) = next else { return };
         let write = || catch_unwind(AssertUnwindSafe(|| job.run()));
-        let written = meter.measure_awaited(AwaitedIo::Log, write).await;
-        deliver_result(cell, |cell| cell.batch_written(written.ok()));
+        let mut outcome = meter.measure_awaited(AwaitedIo::Log, write).await.ok();
+        let _freed_unlocked = outcome.as_mut().map(|it| std::mem::take(&mut it.shards));
+        deliver_result(cell, |cell| cell.batch_written(outcome));
     }
 }
 
@@ -477,12 +480,17 @@ impl DriveCell {
 
     /// The next batch for the log's thread. With `None`, that thread stops until it is woken again.
     fn next_batch(&mut self) -> Option<BatchJob> {
+        let _timed = Counter::DriveLock.time();
         let job = if self.releasing.is_some() {
             None
         } else {
             self.with_drive("making a batch", Drive::take_batch).flatten()
         };
         self.is_writing = job.is_some();
+        // After a batch, the turn that delivers its outcome starts the other work.
+        if !self.is_writing {
+            self.pump();
+        }
         job
     }
 

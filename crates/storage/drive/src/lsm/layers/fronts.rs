@@ -82,7 +82,12 @@ impl Layers {
             let last = below.items.last().filter(|_| below.more).map(|(register, _)| register);
             let first = (!span.from.is_null()).then(|| register_of(key, span.from));
             let above = if first.is_none() && self.memtables().all(|it| it.is_unversioned(key)) {
-                Either::Left(self.memtables().find_map(|it| it.null_register(key)).into_iter())
+                let null = self.memtables().find_map(|it| it.null_register(key));
+                if null.is_none() && below.items.is_empty() {
+                    // A new key needs no merge.
+                    break;
+                }
+                Either::Left(null.into_iter())
             } else {
                 // Pass no end key, because finding its position would cost a second search.
                 Either::Right(self.above(first.as_deref().unwrap_or(key), None))

@@ -184,7 +184,7 @@ fn shared_len(one: &[u8], other: &[u8]) -> usize {
 
 /// The bytes after the prefix, padded with zeros.
 #[inline]
-fn bytes_after<const N: usize>(key: &[u8], prefix_len: usize) -> [u8; N] {
+pub(super) fn bytes_after<const N: usize>(key: &[u8], prefix_len: usize) -> [u8; N] {
     let rest = key.get(prefix_len..).unwrap_or_default();
     rest.first_chunk().copied().unwrap_or_else(|| {
         let mut padded = [0; N];

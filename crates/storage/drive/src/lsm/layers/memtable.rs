@@ -10,17 +10,19 @@ use std::{
 use bytes::Bytes;
 use hashbrown::HashTable;
 use holdfast_types::{Keyspace, VersionId};
+use itertools::Either;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
     lsm::front::{SCOPE_BYTES, version_of},
-    value::Value,
+    value::{UNSETTLED_SPACE, Value},
 };
 
 use super::{
     Found,
     key_order::KeyOrder,
     slots::{KeySlot, Slots},
+    unsettled::{UnsettledQueue, time_of},
 };
 
 /// Roughly the memory of a slot (56 bytes) and of its items in both indexes.
@@ -68,8 +70,10 @@ struct SpaceIndex {
 #[derive(Debug)]
 pub struct Memtable {
     slots: Slots,
-    /// Sorted by first byte. Pending items mostly last under a second, so their indexes stay small.
+    /// Sorted by first byte. That of unsettled items always exists.
     spaces: Vec<SpaceIndex>,
+    /// The last keys of that space, which have no slots.
+    unsettled: UnsettledQueue,
     /// The keyspaces and buckets in which a version other than `null` was written.
     versioned: BTreeSet<[u8; SCOPE_BYTES]>,
     /// Random, because clients choose the keys.
@@ -82,7 +86,8 @@ impl Default for Memtable {
     fn default() -> Self {
         Self {
             slots: Slots::default(),
-            spaces: Vec::new(),
+            spaces: vec![SpaceIndex { space: UNSETTLED_SPACE, ..SpaceIndex::default() }],
+            unsettled: UnsettledQueue::default(),
             versioned: BTreeSet::new(),
             seeds: [0_u8, 1].map(|index| RandomState::new().hash_one(index)),
             weight: 0,
@@ -101,8 +106,8 @@ fn scope_of(key: &[u8]) -> Option<&[u8; SCOPE_BYTES]> {
     key.first_chunk().filter(|_| Keyspace::try_from(space_of(key)).is_ok())
 }
 
-fn weight_of(slot: &KeySlot) -> u64 {
-    SLOT_BYTES + slot.key.len() as u64 + slot.entry.value.as_deref().map_or(0, Value::weight)
+fn weight_of(key: &[u8], entry: &MemtableEntry) -> u64 {
+    SLOT_BYTES + key.len() as u64 + entry.value.as_deref().map_or(0, Value::weight)
 }
 
 /// The first byte of a key, which selects its [`SpaceIndex`].
@@ -114,7 +119,11 @@ impl Memtable {
     /// The entry of a key, which may be a removal.
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<&MemtableEntry> {
-        self.find(key, self.hash(key)).map(|slot| &self.slots[slot].entry)
+        match self.find(key, self.hash(key)) {
+            Some(slot) => Some(&self.slots[slot].entry),
+            None if space_of(key) == UNSETTLED_SPACE => self.unsettled.get(key),
+            None => None,
+        }
     }
 
     /// Whether the encoded `key` is certain to have no register here other than `null`.
@@ -147,17 +156,19 @@ impl Memtable {
         xxh3_64_with_seed(front, product as u64 ^ (product >> 64) as u64) as u32
     }
 
-    #[inline]
+    #[inline(always)]
     fn find(&self, key: &[u8], hash: u32) -> Option<u32> {
         self.find_by(space_of(key), hash, |other| other == key)
     }
 
-    #[inline]
+    #[inline(always)]
     fn find_by(&self, space: u8, hash: u32, is_key: impl Fn(&[u8]) -> bool) -> Option<u32> {
         let index = self.spaces.iter().find(|index| index.space == space)?;
-        let mut candidates = index.by_hash.iter_hash(widen(hash));
-        let found =
-            candidates.find(|(other, slot)| *other == hash && is_key(&self.slots[*slot].key));
+        let found = index.by_hash.find(
+            widen(hash),
+            #[inline(always)]
+            |&(other, slot)| other == hash && is_key(&self.slots[slot].key),
+        );
         found.map(|(_, slot)| *slot)
     }
 
@@ -168,6 +179,10 @@ impl Memtable {
 
     /// Puts or removes a key. `was_absent` says that no layer had a value for it.
     pub fn put(&mut self, key: Bytes, value: Option<Arc<Value>>, basis: u64, was_absent: bool) {
+        if let Some(time) = time_of(&key) {
+            self.unsettled.note(time);
+            self.index_unsettled(time);
+        }
         let hash = self.hash(&key);
         let found = self.find(&key, hash);
         match found {
@@ -176,19 +191,52 @@ impl Memtable {
             }
             Some(slot) => {
                 let slot = &mut self.slots[slot];
-                self.weight -= weight_of(slot);
+                self.weight -= weight_of(&slot.key, &slot.entry);
                 slot.entry = MemtableEntry { value, basis, fresh: slot.entry.fresh };
-                self.weight += weight_of(slot);
+                self.weight += weight_of(&slot.key, &slot.entry);
             }
             None if value.is_none() && was_absent => {}
             None => {
                 let entry = MemtableEntry { value, basis, fresh: was_absent };
+                self.weight += weight_of(&key, &entry);
                 self.insert(hash, KeySlot { key, entry });
             }
         }
         debug_assert_eq!(self.weight == 0, self.len() == 0, "slots alone have weight");
         let is_read = !was_absent && found.is_none();
         self.replay_micros += REPLAY_CHANGE_MICROS + u64::from(is_read) * REPLAY_READ_MICROS;
+    }
+
+    /// As [`Self::put`], for a pending item for which no layer has a value.
+    pub(super) fn add_pending(&mut self, key: Bytes) {
+        let Some(time) = time_of(&key).filter(|time| self.unsettled.note(*time)) else {
+            return self.put(key, self.unsettled.entry().value.clone(), 0, true);
+        };
+        self.weight += weight_of(&key, self.unsettled.entry());
+        self.replay_micros += REPLAY_CHANGE_MICROS;
+        if let Some(evicted) = self.unsettled.push(time, key) {
+            self.index_item(evicted);
+        }
+    }
+
+    /// Removes a register's unsettled item of this time, if it is still queued. Otherwise, this
+    /// returns `false`, and [`Self::put`] has to remove it.
+    pub(super) fn remove_unsettled(&mut self, time: u64, register: &[u8]) -> bool {
+        let Some(key) = self.unsettled.remove(time, register) else { return false };
+        self.weight -= weight_of(&key, self.unsettled.entry());
+        self.replay_micros += REPLAY_CHANGE_MICROS;
+        true
+    }
+
+    /// Moves the queued items up to `time` into the indexes.
+    fn index_unsettled(&mut self, time: u64) {
+        while let Some(key) = self.unsettled.pop_through(time) {
+            self.index_item(key);
+        }
+    }
+
+    fn index_item(&mut self, key: Bytes) {
+        self.insert(self.hash(&key), KeySlot { key, entry: self.unsettled.entry().clone() });
     }
 
     /// Changes a value in place, and returns its entry; `None` if the key has no value here. The
@@ -209,17 +257,20 @@ impl Memtable {
     }
 
     /// The position of a space's index, which is added if it is missing.
-    #[inline]
+    #[inline(always)]
     fn index_of(&mut self, space: u8) -> usize {
-        self.spaces.iter().position(|index| index.space == space).unwrap_or_else(|| {
-            let at = self.spaces.partition_point(|index| index.space < space);
-            self.spaces.insert(at, SpaceIndex { space, ..SpaceIndex::default() });
-            at
-        })
+        let known = self.spaces.iter().position(|index| index.space == space);
+        known.unwrap_or_else(|| self.add_index(space))
+    }
+
+    #[cold]
+    fn add_index(&mut self, space: u8) -> usize {
+        let at = self.spaces.partition_point(|index| index.space < space);
+        self.spaces.insert(at, SpaceIndex { space, ..SpaceIndex::default() });
+        at
     }
 
     fn insert(&mut self, hash: u32, slot: KeySlot) {
-        self.weight += weight_of(&slot);
         if let Some(scope) = scope_of(&slot.key).filter(|_| !version_of(&slot.key).is_null()) {
             self.versioned.insert(*scope);
         }
@@ -236,7 +287,8 @@ impl Memtable {
         let indexed = index.by_hash.find_entry(widen(hash), |(_, other)| *other == slot);
         indexed.expect("every slot is indexed").remove();
         index.order.remove(&self.slots, slot);
-        self.weight -= weight_of(&self.slots.remove(slot));
+        let KeySlot { key, entry } = self.slots.remove(slot);
+        self.weight -= weight_of(&key, &entry);
     }
 
     /// Adds the bytes of an inline shard to the estimated replay time.
@@ -246,7 +298,10 @@ impl Memtable {
 
     /// Drops the entries in a range of keys without leaving removals.
     pub(crate) fn drop_range(&mut self, start: &[u8], end: Option<&[u8]>) {
-        let slots: Vec<u32> = self.slots_in(start, end).collect();
+        self.index_unsettled(u64::MAX);
+        let indexes = self.indexes_in(start, end);
+        let slots: Vec<u32> =
+            indexes.flat_map(|it| it.order.range(&self.slots, start, end)).collect();
         for slot in slots {
             self.remove(self.hash(&self.slots[slot].key), slot);
         }
@@ -263,13 +318,23 @@ impl Memtable {
         start: &[u8],
         end: Option<&[u8]>,
     ) -> impl Iterator<Item = (&'a Bytes, &'a MemtableEntry)> {
-        self.slots_in(start, end).map(|slot| self.item(slot))
+        self.indexes_in(start, end).flat_map(move |index| {
+            let slots = index.order.range(&self.slots, start, end).map(|slot| self.item(slot));
+            if index.space == UNSETTLED_SPACE {
+                Either::Left(slots.chain(self.unsettled.range(start, end)))
+            } else {
+                Either::Right(slots)
+            }
+        })
     }
 
-    fn slots_in(&self, start: &[u8], end: Option<&[u8]>) -> impl Iterator<Item = u32> {
+    fn indexes_in<'a>(
+        &'a self,
+        start: &[u8],
+        end: Option<&[u8]>,
+    ) -> impl Iterator<Item = &'a SpaceIndex> + use<'a> {
         let spaces = space_of(start)..=end.map_or(u8::MAX, space_of);
-        let indexes = self.spaces.iter().filter(move |index| spaces.contains(&index.space));
-        indexes.flat_map(move |index| index.order.range(&self.slots, start, end))
+        self.spaces.iter().filter(move |index| spaces.contains(&index.space))
     }
 
     /// Its estimated memory in bytes.
@@ -289,7 +354,7 @@ impl Memtable {
     /// The number of keys, including removals.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.slots.len()
+        self.slots.len() + self.unsettled.len()
     }
 
     /// All entries, in key order.

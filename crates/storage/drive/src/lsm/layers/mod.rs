@@ -15,6 +15,7 @@ pub(crate) mod plain;
 mod slots;
 #[cfg(test)]
 mod tests;
+mod unsettled;
 
 use std::{cell::RefCell, sync::Arc};
 
@@ -37,7 +38,7 @@ use crate::{
         published::{BasePublisher, PublishedBase},
         runs::CorruptBlockRange,
     },
-    value::{LOCATION_SPACE, LocationRecord, RegisterRecord, Value},
+    value::{LOCATION_SPACE, LocationRecord, PendingPrefix, RegisterRecord, Value},
 };
 
 use self::{deleted::DeletedRanges, lookup_cache::LookupCache};
@@ -275,6 +276,21 @@ impl Layers {
         self.memtable.put(key, value, basis, was_absent && !self.replaying);
     }
 
+    /// As [`Self::put`], for a pending item for which no layer has a value.
+    pub(crate) fn add_pending(&mut self, key: Bytes) {
+        if self.replaying {
+            self.put(key, Some(Value::Pending), 0, true);
+        } else {
+            self.memtable.add_pending(key);
+        }
+    }
+
+    /// Removes a register's pending item if it is that of a recent Accept, without building its
+    /// key. Otherwise, this returns `false`, and [`Self::put`] has to remove it.
+    pub(crate) fn remove_unsettled(&mut self, prefix: PendingPrefix, register: &[u8]) -> bool {
+        prefix.unsettled_time().is_some_and(|time| self.memtable.remove_unsettled(time, register))
+    }
+
     /// Changes a register in place, and keeps its basis. `None` if it is not in the memtable.
     pub(crate) fn update_register<T>(
         &mut self,
@@ -448,6 +464,7 @@ impl Layers {
     ///
     /// # Errors
     /// If the key is in a corrupt range, is not in memory, or cannot be read.
+    #[inline]
     pub fn get(&self, key: &[u8]) -> Result<Found, BaseError> {
         if !self.replaying
             && let Some(range) = self.corruption.of(key)
@@ -462,7 +479,8 @@ impl Layers {
     /// # Errors
     /// If the lookup in the base fails or has to wait.
     pub(crate) fn get_counted(&self, key: &[u8]) -> Result<Found, BaseError> {
-        if let Some(entry) = self.memtables().find_map(|memtable| memtable.get(key)) {
+        let flushing = || self.flushing.as_deref()?.get(key);
+        if let Some(entry) = self.memtable.get(key).or_else(flushing) {
             return Ok(entry.found());
         }
         if let Some(found) = self.looked_up.borrow().get(key) {
@@ -471,6 +489,11 @@ impl Layers {
         if let Some(held) = self.prefetched.key(key) {
             return Ok(Found { value: held.clone(), basis: 0 });
         }
+        self.get_from_base(key)
+    }
+
+    #[inline(never)]
+    fn get_from_base(&self, key: &[u8]) -> Result<Found, BaseError> {
         let found = Found { value: self.base_get(key)?, basis: 0 };
         if !self.replaying {
             self.looked_up.borrow_mut().note(key, &found);

@@ -209,3 +209,60 @@ fn update_in_place_is_weighed_and_spares_readers() {
     assert_eq!(memtable.weight(), overhead + Value::Pending.weight());
     assert_eq!(*shared, value(1, 1));
 }
+
+/// Goal: the queue of unsettled items changes nothing that a memtable shows. Method: the same
+/// changes go to a second memtable through `put` alone. Times mostly rise, but also repeat and
+/// fall, items are removed out of order or never, and the queue overflows.
+#[test]
+fn queued_unsettled_items_equal_indexed_ones() {
+    use holdfast_types::seam::{Random, SeededRandom};
+    let random = SeededRandom::new(4);
+    let below = |bound: u64| random.next_u64() % bound;
+    let key_at = |time: u64, register: u8| -> Bytes {
+        [&[UNSETTLED_SPACE][..], &time.to_be_bytes(), &[register]].concat().into()
+    };
+    let shown = |memtable: &Memtable, start: &[u8], end: Option<&[u8]>| -> Vec<_> {
+        let entries = memtable.range(start, end);
+        entries.map(|(key, entry)| (key.clone(), entry.value.is_some(), entry.fresh)).collect()
+    };
+    let [mut queued, mut indexed] = [Memtable::default(), Memtable::default()];
+    for memtable in [&mut queued, &mut indexed] {
+        for space in [UNSETTLED_SPACE - 1, UNSETTLED_SPACE + 1] {
+            memtable.put(vec![space, 1].into(), None, 0, false);
+        }
+    }
+    let mut dequeued = 0;
+    for now in 100..20_000 {
+        // In the second half nothing disturbs the queue, so that it fills up.
+        let is_disturbed = now < 10_000 && below(20) == 0;
+        let added = key_at(if is_disturbed { now - below(50) } else { now }, below(2) as u8);
+        if indexed.get(&added).is_none_or(|entry| entry.value.is_none()) {
+            queued.add_pending(added.clone());
+            indexed.put(added, Some(Arc::new(Value::Pending)), 0, true);
+        }
+        let time = now - below(50);
+        let register = below(2) as u8;
+        let removed = key_at(time, register);
+        assert_eq!(queued.get(&removed).is_some(), indexed.get(&removed).is_some());
+        if is_disturbed || indexed.get(&removed).is_some() {
+            if queued.remove_unsettled(time, &[register]) {
+                dequeued += 1;
+            } else {
+                queued.put(removed.clone(), None, 0, false);
+            }
+            indexed.put(removed.clone(), None, 0, false);
+        }
+        let end = key_at(now - below(50), below(2) as u8);
+        assert_eq!(shown(&queued, &removed, Some(&end)), shown(&indexed, &removed, Some(&end)));
+        if now % 1_000 == 0 {
+            assert_eq!(shown(&queued, &[], None), shown(&indexed, &[], None));
+        }
+        if now == 5_000 {
+            queued.drop_range(&removed, None);
+            indexed.drop_range(&removed, None);
+        }
+        let sizes = |it: &Memtable| (it.len(), it.weight(), it.replay_micros());
+        assert_eq!(sizes(&queued), sizes(&indexed));
+    }
+    assert!(dequeued > 1_000, "{dequeued} items were removed from the queue");
+}

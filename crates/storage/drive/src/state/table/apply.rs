@@ -250,7 +250,10 @@ impl Table {
         before: Option<PendingPrefix>,
         after: Option<PendingPrefix>,
     ) {
-        if let Some(key) = before.map(|prefix| prefix.key(register)) {
+        if let Some(prefix) = before
+            && !self.layers.remove_unsettled(prefix, register)
+        {
+            let key = prefix.key(register);
             let is_repair = key[0] == REPAIR_SPACE;
             self.facts.repairs = self.facts.repairs.saturating_sub(u64::from(is_repair));
             self.count_pending(&key, false);
@@ -265,7 +268,11 @@ impl Table {
 
     pub(super) fn put_pending(&mut self, key: Bytes, was_absent: bool) {
         self.first_pending.comes(&key);
-        self.layers.put(key, Some(Value::Pending), 0, was_absent);
+        if was_absent {
+            self.layers.add_pending(key);
+        } else {
+            self.layers.put(key, Some(Value::Pending), 0, false);
+        }
     }
 
     fn count_pending(&mut self, key: &[u8], comes: bool) {

@@ -1,0 +1,126 @@
+//! [`UnsettledQueue`]: a memtable's newest pending items of unsettled entries.
+//!
+//! Every Accept adds such an item, and its Settle removes it within about 100 ms. Their keys start
+//! with the time of the Accept, so a queue keeps them in order without the memtable's indexes.
+//!
+//! Each queued item has a later time than the one before it, and than all keys of its space in the
+//! indexes. The memtable keeps that true by moving items from the front into its indexes.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use bytes::Bytes;
+
+use crate::value::{UNSETTLED_SPACE, Value};
+
+use super::{MemtableEntry, key_order::bytes_after};
+
+/// The most items, including removed ones: the Accepts of a quarter of a second on a busy drive.
+const ITEMS_MAX: usize = 4096;
+
+/// The bytes of a key before the register: the space and the time.
+const PREFIX_BYTES: usize = 9;
+
+#[derive(Debug)]
+pub(super) struct UnsettledQueue {
+    /// The time and key of each item. A removed item has no key, and stays until it is the first.
+    items: VecDeque<(u64, Option<Bytes>)>,
+    /// The number of items that have a key.
+    len: usize,
+    /// The latest time of any key of this space that the memtable was given.
+    latest: u64,
+    /// The entry of every item.
+    entry: MemtableEntry,
+}
+
+/// The time in the key of an unsettled item; `None` for other keys.
+#[inline]
+pub(super) fn time_of(key: &[u8]) -> Option<u64> {
+    (key.first() == Some(&UNSETTLED_SPACE)).then(|| u64::from_be_bytes(bytes_after(key, 1)))
+}
+
+impl Default for UnsettledQueue {
+    fn default() -> Self {
+        let entry = MemtableEntry { value: Some(Arc::new(Value::Pending)), basis: 0, fresh: true };
+        Self { items: VecDeque::new(), len: 0, latest: 0, entry }
+    }
+}
+
+impl UnsettledQueue {
+    pub(super) const fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(super) const fn entry(&self) -> &MemtableEntry {
+        &self.entry
+    }
+
+    /// Notes the time of a key that the memtable is given. Returns whether it is later than all
+    /// before it, so that the key may be pushed.
+    pub(super) fn note(&mut self, time: u64) -> bool {
+        let is_latest = time > self.latest;
+        self.latest = self.latest.max(time);
+        is_latest
+    }
+
+    /// Adds an item. Returns the key of the first one, if that has to make room.
+    pub(super) fn push(&mut self, time: u64, key: Bytes) -> Option<Bytes> {
+        debug_assert!(self.items.back().is_none_or(|(last, _)| *last < time), "times rise");
+        let evicted = if self.items.len() < ITEMS_MAX { None } else { self.pop_through(time) };
+        self.items.push_back((time, Some(key)));
+        self.len += 1;
+        evicted
+    }
+
+    /// Takes the first item, unless it is later than `time`.
+    pub(super) fn pop_through(&mut self, time: u64) -> Option<Bytes> {
+        self.items.front().filter(|(first, _)| *first <= time)?;
+        self.take(0)
+    }
+
+    /// Removes the item of a register, and returns its key; `None` if it is not here.
+    pub(super) fn remove(&mut self, time: u64, register: &[u8]) -> Option<Bytes> {
+        let (at, _) =
+            self.find(time).filter(|(_, key)| key.get(PREFIX_BYTES..) == Some(register))?;
+        self.take(at)
+    }
+
+    /// The entry of a key, if it is here.
+    pub(super) fn get(&self, key: &[u8]) -> Option<&MemtableEntry> {
+        self.find(time_of(key)?).filter(|(_, found)| *found == key).map(|_| &self.entry)
+    }
+
+    /// The items from `start` up to, not including, `end`.
+    pub(super) fn range<'a>(
+        &'a self,
+        start: &[u8],
+        end: Option<&[u8]>,
+    ) -> impl Iterator<Item = (&'a Bytes, &'a MemtableEntry)> + use<'a> {
+        let from = self.count_before(start);
+        let to = end.map_or(self.items.len(), |end| self.count_before(end)).max(from);
+        self.items.range(from..to).filter_map(|(_, key)| Some((key.as_ref()?, &self.entry)))
+    }
+
+    /// The position from which on no item is below `key`, and before which all are.
+    fn count_before(&self, key: &[u8]) -> usize {
+        let Some(time) = time_of(key) else {
+            return if key < &[UNSETTLED_SPACE][..] { 0 } else { self.items.len() };
+        };
+        self.items.partition_point(|(other, item)| {
+            *other < time || (*other == time && item.as_ref().is_some_and(|item| item[..] < *key))
+        })
+    }
+
+    fn find(&self, time: u64) -> Option<(usize, &Bytes)> {
+        let at = self.items.binary_search_by_key(&time, |(time, _)| *time).ok()?;
+        Some((at, self.items[at].1.as_ref()?))
+    }
+
+    fn take(&mut self, at: usize) -> Option<Bytes> {
+        let key = self.items[at].1.take()?;
+        self.len -= 1;
+        while self.items.front().is_some_and(|(_, key)| key.is_none()) {
+            self.items.pop_front();
+        }
+        Some(key)
+    }
+}
