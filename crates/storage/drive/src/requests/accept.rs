@@ -42,7 +42,8 @@ impl DecideKey for Accept {
         let key = &derived.key;
         let mut found = core.table.key(key, KeyExtent::Only(version))?;
         basis.add(found.basis);
-        core.promises.complete_at(key, entry.ballot, &mut found.state);
+        let hashed = core.promises.key(key);
+        core.promises.complete_at(hashed, entry.ballot, &mut found.state);
         basis.add(core.bounds.apply(key, &mut found.state));
         let register = found.state.registers.get(&version);
         let incoming =
@@ -89,7 +90,7 @@ impl DecideKey for Accept {
             core.table.layers.keep_location(older.entry.operation);
         }
         let remembered = Remembered { operation: entry.operation, ballot: entry.ballot, at };
-        core.promises.accepted(key, remembered);
+        core.promises.accepted(hashed, remembered);
         core.bounds.note(key, version, entry.ballot, basis.batch());
         Ok(DriveReply::Accepted(status))
     }

@@ -60,6 +60,13 @@ pub(crate) struct Promises {
     seed: u64,
 }
 
+/// An encoded key with its hash.
+#[derive(Clone, Copy)]
+pub(crate) struct PromiseKey<'a> {
+    encoded: &'a [u8],
+    id: u128,
+}
+
 /// One remembered accept. The accepts of a key form a linked list, from the newest to the oldest.
 struct Accepted {
     /// The hash of the key, which is much shorter than the key can be.
@@ -133,14 +140,19 @@ impl Promises {
     /// Like [`Self::complete`], but fills in only the accepts under `ballot`, so that a repeated
     /// Accept can be recognized. This is cheap even for a busy key, because the search stops at the
     /// accepts that are older than `ballot`.
-    pub(crate) fn complete_at(&self, key: &[u8], ballot: Ballot, state: &mut KeyState) {
-        state.promise = self.promises.get(key).copied().unwrap_or_default();
-        let recalled = self.accepts_of(self.id(key)).take(MEMORY_MAX);
+    pub(crate) fn complete_at(&self, key: PromiseKey<'_>, ballot: Ballot, state: &mut KeyState) {
+        state.promise = self.promises.get(key.encoded).copied().unwrap_or_default();
+        let recalled = self.accepts_of(key.id).take(MEMORY_MAX);
         let late = recalled.take_while(|accepted| accepted.latest() >= ballot.time);
         state.memory = late
             .filter_map(|accepted| accepted.what)
             .filter(|what| what.ballot == ballot)
             .collect();
+    }
+
+    /// Hashes an encoded key once for several calls.
+    pub(crate) fn key<'a>(&self, encoded: &'a [u8]) -> PromiseKey<'a> {
+        PromiseKey { encoded, id: self.id(encoded) }
     }
 
     fn id(&self, key: &[u8]) -> u128 {
@@ -169,9 +181,9 @@ impl Promises {
 
     /// Remembers an accepted operation. Removes the key's promise if that is at or below the
     /// entry's ballot, because the stored entry now refuses the same ballots.
-    pub fn accepted(&mut self, key: &[u8], what: Remembered) {
-        if self.promises.get(key).is_some_and(|promise| *promise <= what.ballot) {
-            self.promises.remove(key);
+    pub fn accepted(&mut self, key: PromiseKey<'_>, what: Remembered) {
+        if self.promises.get(key.encoded).is_some_and(|promise| *promise <= what.ballot) {
+            self.promises.remove(key.encoded);
         }
         if self.accepts.len() >= self.accepts_max
             && let Some(oldest) = self.forget_oldest()
@@ -182,7 +194,7 @@ impl Promises {
             let forgot = &mut self.forgot[group(oldest.key)];
             *forgot = oldest.latest().max(*forgot);
         }
-        let key = self.id(key);
+        let key = key.id;
         let number = self.first + self.accepts.len() as u64;
         let previous = self.last[part(key)].insert(key, number);
         let before = previous.and_then(|number| self.accept(number)).map(Accepted::latest);
@@ -280,7 +292,9 @@ mod tests {
     #[test]
     fn a_prepare_gets_only_the_accepts_since_its_first_ballot() {
         let mut promises = Promises::new(Ballot::default(), HybridTime::default());
-        (1..=1000).chain([7, 1001]).for_each(|n| promises.accepted(b"key", remembered(n)));
+        (1..=1000)
+            .chain([7, 1001])
+            .for_each(|n| promises.accepted(promises.key(b"key"), remembered(n)));
         let mut state = KeyState::default();
         promises.complete(b"key", at(999), &mut state);
         assert_eq!(state.memory, [999, 1000, 1001].map(remembered));
@@ -293,7 +307,8 @@ mod tests {
     fn room_for_a_burst_is_given_back() {
         let begun = 1_000_000;
         let mut promises = Promises::new(Ballot::default(), HybridTime::default());
-        (0..50_000_u32).for_each(|n| promises.accepted(&n.to_be_bytes(), remembered(begun)));
+        (0..50_000_u32)
+            .for_each(|n| promises.accepted(promises.key(&n.to_be_bytes()), remembered(begun)));
         let knows = |promises: &Promises| {
             state(promises, &7_u32.to_be_bytes()).memory == [remembered(begun)]
         };
@@ -313,12 +328,12 @@ mod tests {
     fn an_accept_is_known_among_those_as_late() {
         let mut promises = Promises::new(Ballot::default(), HybridTime::default());
         let times: Vec<u64> = (1..=300).map(|n| n * 11 % 301).collect();
-        times.iter().for_each(|n| promises.accepted(b"key", remembered(*n)));
+        times.iter().for_each(|n| promises.accepted(promises.key(b"key"), remembered(*n)));
         (1..=300).step_by(9).for_each(|n| promises.lost(b"key", OperationId(n), at(2000)));
         let whole = state(&promises, b"key").memory;
         for n in 1..=301 {
             let mut judged = KeyState::default();
-            promises.complete_at(b"key", remembered(n).ballot, &mut judged);
+            promises.complete_at(promises.key(b"key"), remembered(n).ballot, &mut judged);
             assert_eq!(
                 judged.memory.contains(&remembered(n)),
                 whole.contains(&remembered(n)),
@@ -338,7 +353,7 @@ mod tests {
         promises.accepts_max = 2_000;
         let key = |n: u64| (n * n % 1009).to_be_bytes();
         let count = 20_000;
-        (1..=count).for_each(|n| promises.accepted(&key(n), remembered(n)));
+        (1..=count).for_each(|n| promises.accepted(promises.key(&key(n)), remembered(n)));
         assert_eq!((promises.accepts.len(), promises.since), (2_000, HybridTime::default()));
         for n in 1..=count {
             let state = state(&promises, &key(n));
@@ -356,7 +371,7 @@ mod tests {
     #[test]
     fn of_a_busy_key_the_last_accepts_are_told() {
         let mut promises = Promises::new(Ballot::default(), HybridTime::default());
-        (1..=1000).for_each(|n| promises.accepted(b"key", remembered(n)));
+        (1..=1000).for_each(|n| promises.accepted(promises.key(b"key"), remembered(n)));
         let recalled = state(&promises, b"key");
         let last: Vec<_> = (1001 - MEMORY_MAX as u64..=1000).map(remembered).collect();
         assert_eq!((recalled.memory, recalled.forgot), (last, at(1000 - MEMORY_MAX as u64)));

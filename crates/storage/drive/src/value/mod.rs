@@ -262,6 +262,18 @@ pub(crate) struct PendingPrefix {
 }
 
 impl PendingPrefix {
+    /// The prefix of an entry that was accepted at this time, and is not settled.
+    pub(crate) const fn unsettled(at: u64) -> Self {
+        Self { space: UNSETTLED_SPACE, at: Some(at) }
+    }
+
+    /// A key that is not above any key with this prefix.
+    pub(crate) fn lower_bound(self) -> [u8; 9] {
+        let mut bound = [self.space; 9];
+        bound[1..].copy_from_slice(&self.at.unwrap_or(0).to_be_bytes());
+        bound
+    }
+
     /// The item's time, if it is that of an unsettled entry.
     pub(crate) fn unsettled_time(self) -> Option<u64> {
         self.at.filter(|_| self.space == UNSETTLED_SPACE)

@@ -150,6 +150,7 @@ struct SharedDrive {
     id: DriveId,
     searcher: Option<RunSearcher>,
     reads: IoPool,
+    log: IoPool,
     meter: Arc<Meter>,
 }
 
@@ -175,15 +176,19 @@ impl SharedDrive {
     /// Runs `turn`, releases the lock, and then sends the replies that were decided under it.
     /// `replies` is an empty list, which the caller has allocated before it took the lock.
     fn run_turn(
-        &self,
+        self: &Arc<Self>,
         mut replies: Replies,
         cell: MutexGuard<'_, DriveCell>,
         turn: impl FnOnce(&mut DriveCell),
     ) {
-        under_lock(cell, |cell| {
+        let wakes_log = under_lock(cell, |cell| {
             turn(cell);
             cell.with_drive("its replies", |drive| drive.take_replies(&mut replies));
+            std::mem::take(&mut cell.wakes_log)
         });
+        if wakes_log {
+            self.wake_log();
+        }
         match catch_unwind(AssertUnwindSafe(|| replies.send())) {
             Ok(reads) => reads.into_iter().for_each(|read| self.send_read(read)),
             Err(_) => under_lock(self.cell.lock(), |cell| cell.die("it panicked in a reply")),
@@ -191,8 +196,22 @@ impl SharedDrive {
     }
 
     /// Waits for the lock, runs `turn`, and sends its replies.
-    fn take_turn(&self, turn: impl FnOnce(&mut DriveCell)) {
+    fn take_turn(self: &Arc<Self>, turn: impl FnOnce(&mut DriveCell)) {
         self.run_turn(Replies::with_capacity(0), self.cell.lock(), turn);
+    }
+
+    /// Starts the log's thread. That takes a system call, so it is done without the lock.
+    fn wake_log(self: &Arc<Self>) {
+        // The log's thread keeps the drive alive while it writes, because it has to hand the parts
+        // over if the drive is released meanwhile.
+        let kept = Arc::clone(self);
+        if self.log.submit(Priority::Foreground, async move { write_log(&kept).await }).is_err() {
+            under_lock(self.cell.lock(), |cell| {
+                cell.is_writing = false;
+                cell.die("its log thread has ended");
+                cell.hand_out_if_idle();
+            });
+        }
     }
 
     fn send_read(&self, read: ReadJob) {
@@ -235,6 +254,7 @@ impl DriveHandle {
     /// The handle of an opened drive that has no actor yet.
     pub fn new(parts: DriveParts) -> Self {
         let reads = parts.reads.clone();
+        let log = parts.log.clone();
         let meter = parts.meter.clone();
         let searcher = parts.drive.as_ref().map(Drive::run_searcher);
         let shared = Arc::new_cyclic(|me| SharedDrive {
@@ -242,6 +262,7 @@ impl DriveHandle {
             cell: Mutex::new(DriveCell::new(parts, me.clone())),
             searcher,
             reads,
+            log,
             meter,
         });
         Self { shared, queue: Arc::default() }
@@ -338,6 +359,8 @@ struct DriveCell {
     me: Weak<SharedDrive>,
     /// Whether the log's thread is writing a batch or is about to check for one.
     is_writing: bool,
+    /// Whether this turn has set `is_writing`, and has to wake that thread after unlocking.
+    wakes_log: bool,
     /// The callback that waits for the parts. While it is set, no new work is started.
     releasing: Option<Released>,
 }
@@ -355,27 +378,25 @@ fn deliver_result(cell: &Weak<SharedDrive>, news: impl FnOnce(&mut DriveCell)) {
 }
 
 /// Writes batches of the log for as long as there are any, on the log's thread.
-async fn write_log(cell: &Weak<SharedDrive>, meter: &Arc<Meter>) {
+async fn write_log(shared: &Arc<SharedDrive>) {
     loop {
         // Yield, so that threads that are about to process a request get it into this batch. That
         // saves half of the flushes on a busy machine, and costs very little on an idle one.
         holdfast_blocking::yield_now().await;
         let mut next = None;
-        let Some(shared) = cell.upgrade() else { return };
         shared.take_turn(|cell| next = cell.next_batch());
-        drop(shared);
         let Some(job) = next else { return };
         let write = || catch_unwind(AssertUnwindSafe(|| job.run()));
-        let mut outcome = meter.measure_awaited(AwaitedIo::Log, write).await.ok();
+        let mut outcome = shared.meter.measure_awaited(AwaitedIo::Log, write).await.ok();
         let _freed_unlocked = outcome.as_mut().map(|it| std::mem::take(&mut it.shards));
-        deliver_result(cell, |cell| cell.batch_written(outcome));
+        shared.take_turn(|cell| cell.batch_written(outcome));
     }
 }
 
 impl DriveCell {
     const fn new(parts: DriveParts, me: Weak<SharedDrive>) -> Self {
         let id = parts.id;
-        Self { id, parts: Some(parts), me, is_writing: false, releasing: None }
+        Self { id, parts: Some(parts), me, is_writing: false, wakes_log: false, releasing: None }
     }
 
     /// Calls into the drive; `None` if there is no drive. After a panic the drive is dropped,
@@ -420,12 +441,14 @@ impl DriveCell {
                 self.with_drive("a request", |drive| drive.handle_by(request, deadline, done));
             }
         }
-        if self.is_writing && self.releasing.is_none() {
-            // The log's thread takes a turn soon, and starts the rest of the work then.
-            self.send_loads();
-        } else {
-            self.pump();
+        if self.releasing.is_none() {
+            self.start_log_if_due();
+            if self.is_writing {
+                // The log's thread takes a turn soon, and starts the rest of the work then.
+                return self.send_loads();
+            }
         }
+        self.pump();
     }
 
     fn open_shard(&mut self, read: &ShardRead, done: ShardDone) {
@@ -447,9 +470,7 @@ impl DriveCell {
         if let Some(Some(job)) = self.with_drive("its log", Drive::urgent_job_for_log) {
             self.send_job(job);
         }
-        if !self.is_writing {
-            self.wake_log();
-        }
+        self.start_log_if_due();
     }
 
     fn hand_out_if_idle(&mut self) {
@@ -462,19 +483,12 @@ impl DriveCell {
         }
     }
 
-    fn wake_log(&mut self) {
-        if self.with_drive("its log", |drive| drive.is_batch_due()) != Some(true) {
-            return;
-        }
-        let Some(parts) = &self.parts else { return };
-        // The log's thread keeps the drive alive while it writes, because it has to hand the parts
-        // over if the drive is released meanwhile.
-        let Some(kept) = self.me.upgrade() else { return };
-        let me = self.me.clone();
-        let write = async move { write_log(&me, &kept.meter).await };
-        self.is_writing = parts.log.submit(Priority::Foreground, write).is_ok();
-        if !self.is_writing {
-            self.die("its log thread has ended");
+    fn start_log_if_due(&mut self) {
+        if !self.is_writing
+            && self.with_drive("its log", |drive| drive.is_batch_due()) == Some(true)
+        {
+            self.is_writing = true;
+            self.wakes_log = true;
         }
     }
 
@@ -521,12 +535,14 @@ impl DriveCell {
     }
 
     fn batch_written(&mut self, outcome: Option<BatchOutcome>) {
+        let _timed = Counter::DriveLock.time();
         match outcome {
             Some(outcome) => {
                 self.with_drive("a written batch", |drive| drive.batch_done(outcome));
             }
             None => self.die("its log thread panicked"),
         }
+        self.pump();
     }
 
     fn tick(&mut self) {

@@ -1,5 +1,5 @@
-//! [`LookupCache`]: what the current decision has looked up. It is consulted only for keys that no
-//! memtable has.
+//! [`LookupCache`]: what the current decision has looked up. Once the decision has written to a
+//! key's space, the cache is consulted only if no memtable has the key.
 //!
 //! No key is evicted during a decision. A block can leave the block cache at any moment, but once a
 //! record is in the log, it must be applied without waiting for the device.
@@ -52,6 +52,13 @@ pub(crate) struct LookupCache {
     single_keys: Vec<u8>,
     /// Keys beyond [`SINGLES_MAX`], such as the shard locations of an object's parts.
     more: HashMap<Bytes, Found>,
+    /// The [`space_bit`] of each key that was written since the cache was cleared.
+    written: u64,
+}
+
+/// A bit for the first byte of a key. Spaces that share one only cause more lookups in memtables.
+fn space_bit(key: &[u8]) -> u64 {
+    1 << (key.first().copied().unwrap_or(0) % 64)
 }
 
 impl LookupCache {
@@ -59,7 +66,18 @@ impl LookupCache {
         self.singles.iter().position(|(seen, _)| self.single_keys[seen.clone()] == *key)
     }
 
+    /// Notes that a key is written to the memtable.
+    pub(crate) fn note_write(&mut self, key: &[u8]) {
+        self.written |= space_bit(key);
+    }
+
+    /// Whether what is cached for a key is still current, because no write can have changed it.
+    pub(crate) fn is_current(&self, key: &[u8]) -> bool {
+        self.written & space_bit(key) == 0
+    }
+
     /// The cached result for a key.
+    #[inline(always)]
     pub(crate) fn get(&self, key: &[u8]) -> Option<Found> {
         let single = self.single(key).map(|at| &self.singles[at].1);
         if let Some(found) = single.or_else(|| self.more.get(key)) {
@@ -79,6 +97,13 @@ impl LookupCache {
             self.singles.push((start..self.single_keys.len(), found.clone()));
         } else {
             self.more.insert(Bytes::copy_from_slice(key), found.clone());
+        }
+    }
+
+    /// As [`Self::note`], for a result that stays available without the cache.
+    pub(crate) fn note_if_cheap(&mut self, key: &[u8], found: &Found) {
+        if self.singles.len() < SINGLES_MAX {
+            self.note(key, found);
         }
     }
 
@@ -105,6 +130,7 @@ impl LookupCache {
         self.registers.clear();
         self.singles.clear();
         self.single_keys.clear();
+        self.written = 0;
         // Frees the map's memory too, because few decisions need it.
         if !self.more.is_empty() {
             self.more = HashMap::new();

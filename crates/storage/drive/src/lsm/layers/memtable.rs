@@ -22,7 +22,7 @@ use super::{
     Found,
     key_order::KeyOrder,
     slots::{KeySlot, Slots},
-    unsettled::{UnsettledQueue, time_of},
+    unsettled::{PREFIX_BYTES, UnsettledQueue, time_of},
 };
 
 /// Roughly the memory of a slot (56 bytes) and of its items in both indexes.
@@ -110,6 +110,11 @@ fn weight_of(key: &[u8], entry: &MemtableEntry) -> u64 {
     SLOT_BYTES + key.len() as u64 + entry.value.as_deref().map_or(0, Value::weight)
 }
 
+/// As [`weight_of`], for the unsettled item of a register.
+fn weight_of_queued(register: &[u8]) -> u64 {
+    SLOT_BYTES + (PREFIX_BYTES + register.len()) as u64 + Value::Pending.weight()
+}
+
 /// The first byte of a key, which selects its [`SpaceIndex`].
 fn space_of(key: &[u8]) -> u8 {
     key.first().copied().unwrap_or(0)
@@ -118,6 +123,7 @@ fn space_of(key: &[u8]) -> u8 {
 impl Memtable {
     /// The entry of a key, which may be a removal.
     #[must_use]
+    #[inline(always)]
     pub fn get(&self, key: &[u8]) -> Option<&MemtableEntry> {
         match self.find(key, self.hash(key)) {
             Some(slot) => Some(&self.slots[slot].entry),
@@ -141,13 +147,14 @@ impl Memtable {
 
     /// Hashes a key in two parts, split where a register's version begins, so that a register can
     /// be found from its encoded key and version without concatenating them.
-    #[inline]
+    #[inline(always)]
     fn hash(&self, key: &[u8]) -> u32 {
         let (front, last) = key.split_last_chunk().unwrap_or((key, &[0; 16]));
         self.hash_parts(front, last)
     }
 
     /// One seeded multiplication turns the last 16 bytes into the seed for the others.
+    #[inline(always)]
     fn hash_parts(&self, front: &[u8], last: &[u8; 16]) -> u32 {
         let last = u128::from_le_bytes(*last);
         let low = last as u64 ^ self.seeds[0];
@@ -207,23 +214,27 @@ impl Memtable {
         self.replay_micros += REPLAY_CHANGE_MICROS + u64::from(is_read) * REPLAY_READ_MICROS;
     }
 
-    /// As [`Self::put`], for a pending item for which no layer has a value.
-    pub(super) fn add_pending(&mut self, key: Bytes) {
-        let Some(time) = time_of(&key).filter(|time| self.unsettled.note(*time)) else {
-            return self.put(key, self.unsettled.entry().value.clone(), 0, true);
-        };
-        self.weight += weight_of(&key, self.unsettled.entry());
+    /// Adds a register's unsettled item, for which no layer has a value, if its time is the latest.
+    /// Otherwise, this returns `false`, and [`Self::put`] has to add it.
+    pub(super) fn add_unsettled(&mut self, time: u64, register: &Bytes) -> bool {
+        if !self.unsettled.note(time) {
+            return false;
+        }
+        self.weight += weight_of_queued(register);
         self.replay_micros += REPLAY_CHANGE_MICROS;
-        if let Some(evicted) = self.unsettled.push(time, key) {
+        if let Some(evicted) = self.unsettled.push(time, register.clone()) {
             self.index_item(evicted);
         }
+        true
     }
 
     /// Removes a register's unsettled item of this time, if it is still queued. Otherwise, this
     /// returns `false`, and [`Self::put`] has to remove it.
     pub(super) fn remove_unsettled(&mut self, time: u64, register: &[u8]) -> bool {
-        let Some(key) = self.unsettled.remove(time, register) else { return false };
-        self.weight -= weight_of(&key, self.unsettled.entry());
+        if !self.unsettled.remove(time, register) {
+            return false;
+        }
+        self.weight -= weight_of_queued(register);
         self.replay_micros += REPLAY_CHANGE_MICROS;
         true
     }
@@ -270,6 +281,7 @@ impl Memtable {
         at
     }
 
+    #[inline(always)]
     fn insert(&mut self, hash: u32, slot: KeySlot) {
         if let Some(scope) = scope_of(&slot.key).filter(|_| !version_of(&slot.key).is_null()) {
             self.versioned.insert(*scope);

@@ -38,7 +38,9 @@ use crate::{
         published::{BasePublisher, PublishedBase},
         runs::CorruptBlockRange,
     },
-    value::{LOCATION_SPACE, LocationRecord, PendingPrefix, RegisterRecord, Value},
+    value::{
+        LOCATION_SPACE, LocationRecord, PendingPrefix, RegisterRecord, UNSETTLED_SPACE, Value,
+    },
 };
 
 use self::{deleted::DeletedRanges, lookup_cache::LookupCache};
@@ -273,22 +275,24 @@ impl Layers {
             // in the base might have to wait for the device.
             self.looked_up.get_mut().note(&key, &Found { value: None, basis });
         }
+        self.looked_up.get_mut().note_write(&key);
         self.memtable.put(key, value, basis, was_absent && !self.replaying);
     }
 
-    /// As [`Self::put`], for a pending item for which no layer has a value.
-    pub(crate) fn add_pending(&mut self, key: Bytes) {
-        if self.replaying {
-            self.put(key, Some(Value::Pending), 0, true);
-        } else {
-            self.memtable.add_pending(key);
-        }
+    /// Adds a register's pending item if it is that of a new Accept, without building its key.
+    /// Otherwise, this returns `false`, and [`Self::put`] has to add it.
+    pub(crate) fn add_unsettled(&mut self, prefix: PendingPrefix, register: &Bytes) -> bool {
+        let Some(time) = prefix.unsettled_time().filter(|_| !self.replaying) else { return false };
+        self.looked_up.get_mut().note_write(&[UNSETTLED_SPACE]);
+        self.memtable.add_unsettled(time, register)
     }
 
     /// Removes a register's pending item if it is that of a recent Accept, without building its
     /// key. Otherwise, this returns `false`, and [`Self::put`] has to remove it.
     pub(crate) fn remove_unsettled(&mut self, prefix: PendingPrefix, register: &[u8]) -> bool {
-        prefix.unsettled_time().is_some_and(|time| self.memtable.remove_unsettled(time, register))
+        let Some(time) = prefix.unsettled_time() else { return false };
+        self.looked_up.get_mut().note_write(&[UNSETTLED_SPACE]);
+        self.memtable.remove_unsettled(time, register)
     }
 
     /// Changes a register in place, and keeps its basis. `None` if it is not in the memtable.
@@ -297,6 +301,7 @@ impl Layers {
         register: &Bytes,
         change: impl FnOnce(&mut RegisterRecord) -> T,
     ) -> Option<T> {
+        self.looked_up.get_mut().note_write(register);
         let mut outcome = None;
         let entry = self.memtable.update(register, |value| {
             if let Value::Register(record) = value {
@@ -464,7 +469,7 @@ impl Layers {
     ///
     /// # Errors
     /// If the key is in a corrupt range, is not in memory, or cannot be read.
-    #[inline]
+    #[inline(always)]
     pub fn get(&self, key: &[u8]) -> Result<Found, BaseError> {
         if !self.replaying
             && let Some(range) = self.corruption.of(key)
@@ -479,17 +484,25 @@ impl Layers {
     /// # Errors
     /// If the lookup in the base fails or has to wait.
     pub(crate) fn get_counted(&self, key: &[u8]) -> Result<Found, BaseError> {
-        let flushing = || self.flushing.as_deref()?.get(key);
-        if let Some(entry) = self.memtable.get(key).or_else(flushing) {
+        let cached = self.looked_up.borrow().get(key);
+        if (cached.is_none() || !self.looked_up.borrow().is_current(key))
+            && let Some(entry) = self.memtable.get(key).or_else(|| self.get_flushing(key))
+        {
             return Ok(entry.found());
         }
-        if let Some(found) = self.looked_up.borrow().get(key) {
+        if let Some(found) = cached {
             return Ok(found);
         }
         if let Some(held) = self.prefetched.key(key) {
-            return Ok(Found { value: held.clone(), basis: 0 });
+            let found = Found { value: held.clone(), basis: 0 };
+            self.looked_up.borrow_mut().note_if_cheap(key, &found);
+            return Ok(found);
         }
         self.get_from_base(key)
+    }
+
+    fn get_flushing(&self, key: &[u8]) -> Option<&MemtableEntry> {
+        self.flushing.as_deref()?.get(key)
     }
 
     #[inline(never)]

@@ -235,9 +235,12 @@ fn queued_unsettled_items_equal_indexed_ones() {
     for now in 100..20_000 {
         // In the second half nothing disturbs the queue, so that it fills up.
         let is_disturbed = now < 10_000 && below(20) == 0;
-        let added = key_at(if is_disturbed { now - below(50) } else { now }, below(2) as u8);
+        let time = if is_disturbed { now - below(50) } else { now };
+        let added = key_at(time, below(2) as u8);
         if indexed.get(&added).is_none_or(|entry| entry.value.is_none()) {
-            queued.add_pending(added.clone());
+            if !queued.add_unsettled(time, &added.slice(9..)) {
+                queued.put(added.clone(), Some(Arc::new(Value::Pending)), 0, true);
+            }
             indexed.put(added, Some(Arc::new(Value::Pending)), 0, true);
         }
         let time = now - below(50);

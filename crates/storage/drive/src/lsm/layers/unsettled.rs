@@ -6,11 +6,14 @@
 //! Each queued item has a later time than the one before it, and than all keys of its space in the
 //! indexes. The memtable keeps that true by moving items from the front into its indexes.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::VecDeque,
+    sync::{Arc, OnceLock},
+};
 
 use bytes::Bytes;
 
-use crate::value::{UNSETTLED_SPACE, Value};
+use crate::value::{PendingPrefix, UNSETTLED_SPACE, Value};
 
 use super::{MemtableEntry, key_order::bytes_after};
 
@@ -18,18 +21,31 @@ use super::{MemtableEntry, key_order::bytes_after};
 const ITEMS_MAX: usize = 4096;
 
 /// The bytes of a key before the register: the space and the time.
-const PREFIX_BYTES: usize = 9;
+pub(super) const PREFIX_BYTES: usize = 9;
 
 #[derive(Debug)]
 pub(super) struct UnsettledQueue {
-    /// The time and key of each item. A removed item has no key, and stays until it is the first.
-    items: VecDeque<(u64, Option<Bytes>)>,
-    /// The number of items that have a key.
+    /// By time. A removed item leaves its time behind, until that is the first.
+    items: VecDeque<(u64, Option<QueuedItem>)>,
+    /// The number of items that were not removed.
     len: usize,
     /// The latest time of any key of this space that the memtable was given.
     latest: u64,
     /// The entry of every item.
     entry: MemtableEntry,
+}
+
+#[derive(Debug)]
+struct QueuedItem {
+    register: Bytes,
+    /// Built on demand, because most items are removed before any scan sees them.
+    key: OnceLock<Bytes>,
+}
+
+impl QueuedItem {
+    fn key(&self, time: u64) -> &Bytes {
+        self.key.get_or_init(|| PendingPrefix::unsettled(time).key(&self.register).into())
+    }
 }
 
 /// The time in the key of an unsettled item; `None` for other keys.
@@ -63,30 +79,30 @@ impl UnsettledQueue {
     }
 
     /// Adds an item. Returns the key of the first one, if that has to make room.
-    pub(super) fn push(&mut self, time: u64, key: Bytes) -> Option<Bytes> {
+    pub(super) fn push(&mut self, time: u64, register: Bytes) -> Option<Bytes> {
         debug_assert!(self.items.back().is_none_or(|(last, _)| *last < time), "times rise");
         let evicted = if self.items.len() < ITEMS_MAX { None } else { self.pop_through(time) };
-        self.items.push_back((time, Some(key)));
+        self.items.push_back((time, Some(QueuedItem { register, key: OnceLock::new() })));
         self.len += 1;
         evicted
     }
 
-    /// Takes the first item, unless it is later than `time`.
+    /// Removes the first item and returns its key, unless it is later than `time`.
     pub(super) fn pop_through(&mut self, time: u64) -> Option<Bytes> {
-        self.items.front().filter(|(first, _)| *first <= time)?;
-        self.take(0)
+        let (first, item) = self.items.front().filter(|(first, _)| *first <= time)?;
+        let key = item.as_ref()?.key(*first).clone();
+        self.remove_at(0);
+        Some(key)
     }
 
-    /// Removes the item of a register, and returns its key; `None` if it is not here.
-    pub(super) fn remove(&mut self, time: u64, register: &[u8]) -> Option<Bytes> {
-        let (at, _) =
-            self.find(time).filter(|(_, key)| key.get(PREFIX_BYTES..) == Some(register))?;
-        self.take(at)
+    /// Removes the item of a register. Returns `false` if it is not here.
+    pub(super) fn remove(&mut self, time: u64, register: &[u8]) -> bool {
+        self.find(time, register).map(|at| self.remove_at(at)).is_some()
     }
 
     /// The entry of a key, if it is here.
     pub(super) fn get(&self, key: &[u8]) -> Option<&MemtableEntry> {
-        self.find(time_of(key)?).filter(|(_, found)| *found == key).map(|_| &self.entry)
+        self.find(time_of(key)?, key.get(PREFIX_BYTES..)?).map(|_| &self.entry)
     }
 
     /// The items from `start` up to, not including, `end`.
@@ -97,7 +113,9 @@ impl UnsettledQueue {
     ) -> impl Iterator<Item = (&'a Bytes, &'a MemtableEntry)> + use<'a> {
         let from = self.count_before(start);
         let to = end.map_or(self.items.len(), |end| self.count_before(end)).max(from);
-        self.items.range(from..to).filter_map(|(_, key)| Some((key.as_ref()?, &self.entry)))
+        self.items
+            .range(from..to)
+            .filter_map(|(time, item)| Some((item.as_ref()?.key(*time), &self.entry)))
     }
 
     /// The position from which on no item is below `key`, and before which all are.
@@ -106,21 +124,25 @@ impl UnsettledQueue {
             return if key < &[UNSETTLED_SPACE][..] { 0 } else { self.items.len() };
         };
         self.items.partition_point(|(other, item)| {
-            *other < time || (*other == time && item.as_ref().is_some_and(|item| item[..] < *key))
+            *other < time
+                || (*other == time && item.as_ref().is_some_and(|item| item.key(time)[..] < *key))
         })
     }
 
-    fn find(&self, time: u64) -> Option<(usize, &Bytes)> {
-        let at = self.items.binary_search_by_key(&time, |(time, _)| *time).ok()?;
-        Some((at, self.items[at].1.as_ref()?))
+    fn find(&self, time: u64, register: &[u8]) -> Option<usize> {
+        let at = if self.items.front()?.0 == time {
+            0
+        } else {
+            self.items.binary_search_by_key(&time, |(time, _)| *time).ok()?
+        };
+        self.items[at].1.as_ref().filter(|item| item.register == register).map(|_| at)
     }
 
-    fn take(&mut self, at: usize) -> Option<Bytes> {
-        let key = self.items[at].1.take()?;
+    fn remove_at(&mut self, at: usize) {
+        self.items[at].1 = None;
         self.len -= 1;
-        while self.items.front().is_some_and(|(_, key)| key.is_none()) {
+        while self.items.front().is_some_and(|(_, item)| item.is_none()) {
             self.items.pop_front();
         }
-        Some(key)
     }
 }

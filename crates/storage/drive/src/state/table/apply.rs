@@ -79,12 +79,12 @@ impl Table {
     ) -> Result<Vec<Dropped>, BaseError> {
         let operation = held.entry.operation;
         self.highest = self.highest.max(held.entry.ballot);
-        let mut dropped = Vec::new();
+        let mut unneeded = None;
         self.update_census(register, held.entry.data_operations(), true);
         let mut is_counted = self.is_reference_counted(register, held)?;
         if !location.is_none() {
             let names = u64::from(!is_counted && held.entry.geometry.has_data());
-            dropped.extend(self.put_location(batch, operation, note, location, names)?);
+            unneeded = self.put_location(batch, operation, note, location, names)?;
             is_counted = true;
         }
         for operation in held.entry.data_operations() {
@@ -92,9 +92,11 @@ impl Table {
                 self.refer(operation, 1, note.shard)?;
             }
         }
-        let mut gone =
+        let mut dropped =
             self.change(register, Some(batch), |record| record.accept(held.clone(), *note))?;
-        dropped.append(&mut gone);
+        if let Some(unneeded) = unneeded {
+            dropped.insert(0, unneeded);
+        }
         Ok(dropped)
     }
 
@@ -246,7 +248,7 @@ impl Table {
 
     fn change_pending(
         &mut self,
-        register: &[u8],
+        register: &Bytes,
         before: Option<PendingPrefix>,
         after: Option<PendingPrefix>,
     ) {
@@ -259,7 +261,11 @@ impl Table {
             self.count_pending(&key, false);
             self.layers.put(key.into(), None, 0, false);
         }
-        if let Some(key) = after.map(|prefix| prefix.key(register)) {
+        let Some(prefix) = after else { return };
+        if self.layers.add_unsettled(prefix, register) {
+            self.first_pending.comes(&prefix.lower_bound());
+        } else {
+            let key = prefix.key(register);
             self.facts.repairs += u64::from(key[0] == REPAIR_SPACE);
             self.count_pending(&key, true);
             self.put_pending(key.into(), true);
@@ -268,11 +274,7 @@ impl Table {
 
     pub(super) fn put_pending(&mut self, key: Bytes, was_absent: bool) {
         self.first_pending.comes(&key);
-        if was_absent {
-            self.layers.add_pending(key);
-        } else {
-            self.layers.put(key, Some(Value::Pending), 0, false);
-        }
+        self.layers.put(key, Some(Value::Pending), 0, was_absent);
     }
 
     fn count_pending(&mut self, key: &[u8], comes: bool) {

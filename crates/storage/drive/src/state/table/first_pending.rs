@@ -25,11 +25,11 @@ impl FirstPending {
         self.0.insert(space, key);
     }
 
-    /// Notes a new pending item, which may be below the known start.
-    pub(crate) fn comes(&mut self, key: &Bytes) {
+    /// Notes a new pending item at or after `key`, which may be below the known start.
+    pub(crate) fn comes(&mut self, key: &[u8]) {
         let first = key.first().and_then(|space| self.0.get_mut(space));
-        if let Some(first) = first.filter(|first| key < *first) {
-            first.clone_from(key);
+        if let Some(first) = first.filter(|first| key < &first[..]) {
+            *first = Bytes::copy_from_slice(key);
         }
     }
 }

@@ -29,8 +29,9 @@ pub(super) struct PendingWork {
 impl PendingWork {
     #[inline]
     pub(super) fn of(record: &RegisterRecord) -> Self {
-        let settled = record.state.settled().map(|held| held.entry.operation);
-        let missing = record.missing();
+        let settled = record.state.entries.iter().find(|held| held.settled);
+        let settled = settled.map(|held| held.entry.operation);
+        let missing = if settled.is_some() { record.missing() } else { HolderMask::default() };
         Self { prefixes: record.pending_prefixes(missing), settled, missing }
     }
 }
