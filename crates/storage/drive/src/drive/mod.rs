@@ -175,7 +175,7 @@ impl Drive {
     #[must_use]
     pub fn is_batch_due(&self) -> bool {
         let core = &self.parts.core;
-        core.commits.fenced().is_none() && core.log.is_due(core.micros())
+        core.log.has_pending() && core.log.is_due(core.micros()) && core.commits.fenced().is_none()
     }
 
     /// The next log batch, if one is due. Run it on the log's thread, and pass its outcome to

@@ -295,6 +295,11 @@ impl LogWriter {
         }
     }
 
+    /// Whether any batch is waiting to be written, due or not.
+    pub(crate) fn has_pending(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
     /// Whether no batch is pending or being written.
     #[must_use]
     pub fn is_idle(&self) -> bool {

@@ -48,7 +48,7 @@ impl RunSearcher {
             *prefetched = Prefetched::new(generation);
             match wanted {
                 Some(wanted) => _ = wanted.search(&derived.key, base, prefetched),
-                // A Purge needs only its register, which has no shard.
+                // A Purge reads only its own register, and a tombstone has no shard.
                 None => _ = prefetched.try_load_key(base, derived.register.clone()),
             }
         });

@@ -1,5 +1,5 @@
-//! [`LookupCache`]: what the current decision has looked up. Once the decision has written to a
-//! key's space, the cache is consulted only if no memtable has the key.
+//! [`LookupCache`]: what the current decision has looked up. Once the decision has written a key of
+//! the same kind, a register or another key, the cache counts only if no memtable has the key.
 //!
 //! No key is evicted during a decision. A block can leave the block cache at any moment, but once a
 //! record is in the log, it must be applied without waiting for the device.
@@ -8,6 +8,8 @@ use std::{collections::HashMap, ops::Range};
 
 use bytes::Bytes;
 use holdfast_types::VersionId;
+
+use crate::value::LOCATION_SPACE;
 
 use super::Found;
 
@@ -52,13 +54,13 @@ pub(crate) struct LookupCache {
     single_keys: Vec<u8>,
     /// Keys beyond [`SINGLES_MAX`], such as the shard locations of an object's parts.
     more: HashMap<Bytes, Found>,
-    /// The [`space_bit`] of each key that was written since the cache was cleared.
-    written: u64,
+    /// For each [`kind_of`] key, whether one was written since the cache was cleared.
+    written: [bool; 2],
 }
 
-/// A bit for the first byte of a key. Spaces that share one only cause more lookups in memtables.
-fn space_bit(key: &[u8]) -> u64 {
-    1 << (key.first().copied().unwrap_or(0) % 64)
+/// 0 for a register, and 1 for a shard location or a pending item.
+fn kind_of(key: &[u8]) -> usize {
+    usize::from(key.first() >= Some(&LOCATION_SPACE))
 }
 
 impl LookupCache {
@@ -68,12 +70,12 @@ impl LookupCache {
 
     /// Notes that a key is written to the memtable.
     pub(crate) fn note_write(&mut self, key: &[u8]) {
-        self.written |= space_bit(key);
+        self.written[kind_of(key)] = true;
     }
 
     /// Whether what is cached for a key is still current, because no write can have changed it.
     pub(crate) fn is_current(&self, key: &[u8]) -> bool {
-        self.written & space_bit(key) == 0
+        !self.written[kind_of(key)]
     }
 
     /// The cached result for a key.
@@ -130,7 +132,7 @@ impl LookupCache {
         self.registers.clear();
         self.singles.clear();
         self.single_keys.clear();
-        self.written = 0;
+        self.written = [false; 2];
         // Frees the map's memory too, because few decisions need it.
         if !self.more.is_empty() {
             self.more = HashMap::new();

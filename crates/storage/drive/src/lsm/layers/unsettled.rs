@@ -139,7 +139,11 @@ impl UnsettledQueue {
     }
 
     fn remove_at(&mut self, at: usize) {
-        self.items[at].1 = None;
+        if at == 0 {
+            self.items.pop_front();
+        } else {
+            self.items[at].1 = None;
+        }
         self.len -= 1;
         while self.items.front().is_some_and(|(_, item)| item.is_none()) {
             self.items.pop_front();

@@ -80,7 +80,7 @@ impl Table {
         let operation = held.entry.operation;
         self.highest = self.highest.max(held.entry.ballot);
         let mut unneeded = None;
-        self.update_census(register, held.entry.data_operations(), true);
+        self.update_census(register, held, true);
         let mut is_counted = self.is_reference_counted(register, held)?;
         if !location.is_none() {
             let names = u64::from(!is_counted && held.entry.geometry.has_data());
@@ -238,7 +238,7 @@ impl Table {
         }
         let mut dropped = Vec::new();
         for held in gone {
-            self.update_census(register, held.entry.data_operations(), false);
+            self.update_census(register, &held, false);
             for operation in held.entry.data_operations() {
                 dropped.extend(self.refer(operation, -1, ShardIndex(0))?);
             }
@@ -438,14 +438,11 @@ impl Table {
     }
 
     /// Reports to a running census that an entry of `register` was added (`comes`) or removed.
-    fn update_census(
-        &mut self,
-        register: &[u8],
-        operations: impl Iterator<Item = OperationId>,
-        comes: bool,
-    ) {
+    fn update_census(&mut self, register: &[u8], held: &Held, comes: bool) {
         if let Some(census) = &mut self.census {
-            operations.for_each(|operation| census.name(register, operation, comes));
+            held.entry
+                .data_operations()
+                .for_each(|operation| census.name(register, operation, comes));
         }
     }
 

@@ -117,16 +117,19 @@ impl UsageCounts {
         if was == is || is_erased || !self.is_counted(key) {
             return self.latest.note(key, version, is.is_some());
         }
-        let rival = match self.prepared.take().filter(|(prepared, _)| prepared == register) {
-            Some((_, rival)) => Ok(rival),
-            None if self.has_rivals(register) => self.latest.beside(layers, register),
-            None => Ok(None),
-        };
-        let Ok(rival) = rival else { return self.reset() };
-        self.latest.note(key, version, is.is_some());
         let is_counted = self.is_counted(register);
         let count = self.buckets.entry(bucket).or_default();
         count.has_versions |= !version.is_null();
+        let mut rival = None;
+        if count.has_versions {
+            let found = match self.prepared.take().filter(|(prepared, _)| prepared == register) {
+                Some((_, rival)) => Ok(rival),
+                None => self.latest.beside(layers, register),
+            };
+            let Ok(found) = found else { return self.reset() };
+            rival = found;
+        }
+        self.latest.note(key, version, is.is_some());
         let usage_with = |own: &Option<LiveVersion>| {
             let objects = objects_of(own.iter().chain(&rival));
             match own {

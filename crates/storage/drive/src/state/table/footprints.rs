@@ -156,7 +156,10 @@ impl Footprints {
 
     fn add(&mut self, bucket: BucketId, register: &[u8], footprint: Footprint) {
         if footprint != Footprint::default() {
-            *self.buckets.entry(bucket).or_default() += footprint;
+            match self.buckets.get_mut(&bucket) {
+                Some(count) => *count += footprint,
+                None => _ = self.buckets.insert(bucket, footprint),
+            }
             self.total += footprint;
         }
         if footprint.narrow_versions > 0 {
