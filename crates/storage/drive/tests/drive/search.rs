@@ -308,6 +308,8 @@ fn listing_of_many_tombstones_sees_changes_during_its_lookups() {
     assert_eq!((registers.len(), rig.drive.waiting()), (1, 1));
     rig.drive.handle(purge("k7", 7), Box::new(drop));
     registers.into_iter().for_each(|loaded| rig.drive.on_loaded(loaded));
+    // The listing now starts at its first item, so it reads its page once more.
+    rig.look_up();
     let Ok(Ok(DriveReply::Pending(items))) = reply.try_recv() else { panic!("no page") };
     assert_eq!(items.len(), 39);
     assert!(items.iter().all(|item| item.key != key("k7")));
