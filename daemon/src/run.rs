@@ -41,7 +41,7 @@ use holdfast_macros::dyn_async;
 use holdfast_node::{
     cluster::{
         addresses,
-        bootstrap::check_volumes,
+        bootstrap::{check_volumes, parity::log_pools},
         copies,
         layout_discovery::{LocalStartup, StartupNode, fetch_layout, find_layout, my_index},
         level::{LevelKeeper, LevelNodes},
@@ -147,7 +147,7 @@ struct Running {
 impl Running {
     /// Describes the unreachable nodes that writes need; `None` if enough nodes are connected.
     fn missing(&self) -> Option<String> {
-        self.members.missing(&self.engine.membership.nodes_of_sets())
+        self.members.missing(&self.engine)
     }
 
     /// Follows the stored cluster level. Never returns.
@@ -301,12 +301,11 @@ impl Process {
         let own = nodes[me].survey().await;
         let document = addresses::enter_own(&found, &urls, &own, &startup, &peers, clock).await?;
         check_volumes(pools, &document.layout)?;
+        log_pools(&document.layout, &startup.parity());
         let my_index = my_index(&document.layout, &url)?;
         here.send_modify(|here| belong(here, &document));
         others.set(others_in(&document.layout, &[], Some(my_index), &peers));
-        levels
-            .learn_mark(&startup.level, startup.directories.paths(), document.layout.cluster)
-            .await;
+        levels.learn_mark(&startup.level, startup.directories.paths(), &document.layout).await;
         let asked = asked_before_opening(named, &others);
         let has_moved_alone = copies::moves_alone(&found.layout, &url, &document.layout);
         let opener = self.opening(my_index, &asked, &sizes);
@@ -424,6 +423,7 @@ impl Process {
         Arc::new(LocalStartup {
             url: url.to_owned(),
             arguments: pools.iter().flat_map(PoolSpec::arguments).collect(),
+            parity_settings: self.config.parity_settings.clone(),
             directories: Arc::new(directories),
             incarnations,
             progress,
@@ -669,7 +669,7 @@ impl Process {
 
 /// Returns a function that checks whether the nodes that writes need are connected.
 fn takes_writes(members: Arc<ClusterNodes>, engine: Arc<Engine>) -> impl Fn() -> bool {
-    move || members.missing(&engine.membership.nodes_of_sets()).is_none()
+    move || members.missing(&engine).is_none()
 }
 
 /// The nodes with which this one exchanges incarnations before its drives open. These are the

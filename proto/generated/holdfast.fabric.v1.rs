@@ -1146,6 +1146,9 @@ pub struct SurveyReply {
     /// The volume arguments that the node was started with.
     #[prost(string, repeated, tag = "4")]
     pub arguments: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Its settings for the parity of new pools, each as NAME=VALUE.
+    #[prost(string, repeated, tag = "5")]
+    pub parity_settings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LayoutDocument {

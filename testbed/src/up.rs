@@ -27,6 +27,9 @@ pub struct Args {
     /// Number of drives per node. They are plain directories.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=64))]
     pub drives: u16,
+    /// Parity drives per erasure set, from 1 to half of a set. Defaults to the daemon's default.
+    #[arg(long)]
+    parity: Option<u8>,
     /// Directory for the cluster: `cluster.json`, and `nodeN/` with the log and drives.
     #[arg(long)]
     dir: PathBuf,
@@ -66,6 +69,7 @@ impl Args {
         Self {
             nodes: 4,
             drives: 4,
+            parity: None,
             dir,
             detach: true,
             holdfastd,
@@ -150,6 +154,7 @@ pub fn plan(args: &Args) -> Result<Cluster> {
     // Tests and benchmarks must read what the drives hold, unless they ask for the cache.
     env.push(("HOLDFAST_READ_CACHE".to_owned(), "off".to_owned()));
     env.extend(args.scale.iter().map(|scale| ("HOLDFAST_SCALE".to_owned(), scale.clone())));
+    env.extend(args.parity.map(|parity| ("HOLDFAST_PARITY".to_owned(), parity.to_string())));
     env.extend(args.env.iter().cloned());
     Ok(with_env(cluster, &env))
 }
@@ -330,6 +335,7 @@ mod tests {
         let args = Args {
             nodes: 2,
             drives: 2,
+            parity: None,
             dir: dir.path().join("c"),
             detach: true,
             holdfastd: Some("/bin/true".into()),
@@ -356,6 +362,7 @@ mod tests {
         let args = |name: &str| Args {
             nodes: 2,
             drives: 2,
+            parity: None,
             mixed_threads: true,
             no_faults: false,
             dir: dir.path().join(name),

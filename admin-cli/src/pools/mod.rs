@@ -40,6 +40,10 @@ pub(crate) enum PoolSubcommand {
         /// The pool's volume argument in quotes, such as 'http://new{1...4}:9000/mnt/d{1...4}'.
         #[arg(required = true)]
         volumes: Vec<String>,
+        /// Parity drives per erasure set, from 1 to half of a set [default: the new nodes'
+        /// HOLDFAST_PARITY, or else half of a set, at most 4]
+        #[arg(long, value_name = "N")]
+        parity: Option<u8>,
         #[command(flatten)]
         options: PlanOptions,
     },
@@ -135,8 +139,12 @@ pub(crate) async fn run(
             let view: PoolsView = client.view("/_admin/v1/pools").await?;
             print(json, &view, || tables::status(&view))
         }
-        PoolSubcommand::Add { volumes, options } => {
+        PoolSubcommand::Add { volumes, parity: None, options } => {
             plan("add", &[("volumes", &volumes.join("\n"))], options).await
+        }
+        PoolSubcommand::Add { volumes, parity: Some(parity), options } => {
+            let query = [("volumes", &*volumes.join("\n")), ("parity", &*parity.to_string())];
+            plan("add-with-parity", &query, options).await
         }
         PoolSubcommand::Decommission { pool, options } => {
             plan("decommission", &[("pool", pool)], options).await

@@ -131,12 +131,14 @@ pub(crate) async fn run(
             let all = serde_json::json!({
                 "capacity": capacity, "problems": problems, "stop": stop, "level": level,
                 "destinations": destinations, "site": site, "survives": survives,
+                "pools": cluster.pools,
                 "redundancy": redundancy::to_json(&cluster.sets),
                 "versions": versions::to_json(&conditions),
             });
             let mut text = overview(&capacity, &problems, &stop, &cluster);
             let measured = redundancy::summary(&cluster.sets);
             text += &format!("\nshards    {}; {measured}", survives.text());
+            text.extend(cluster.pools.iter().filter_map(describe_parity));
             text += &format!("\nversion   {}", versions::summary(&conditions));
             for problem in problems::find_backup(&conditions).chunks(1) {
                 text += &format!("\nbackup    {}", problems::text(problem));
@@ -153,6 +155,16 @@ pub(crate) async fn run(
             print(json, &all, || text).map(|text| (text, true))
         }
     }
+}
+
+/// The line with a pool's parity. Older releases do not report it.
+fn describe_parity(pool: &view::PoolView) -> Option<String> {
+    let tolerance = pool.tolerance?;
+    let view::PoolTolerance { data_shards, parity, .. } = tolerance;
+    let index = pool.index;
+    Some(format!(
+        "\nparity    pool {index}: {data_shards} + {parity}; when healthy, it {tolerance}"
+    ))
 }
 
 /// Explains a `NoQuorum` error: without a read quorum, a node cannot read the users, so it

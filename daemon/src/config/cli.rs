@@ -33,6 +33,15 @@ impl Cli {
         }
     }
 
+    /// The value of `--parity`.
+    #[must_use]
+    pub fn parity(&self) -> Option<&str> {
+        match &self.command {
+            Some(DaemonCommand::Server(args)) => args.parity.as_deref(),
+            _ => self.server.parity.as_deref(),
+        }
+    }
+
     /// Whether this is a gateway whose nodes use TLS. `variable` is the value of `HOLDFAST_NODES`.
     #[must_use]
     pub fn is_gateway_of_tls_nodes(&self, variable: Option<&str>) -> bool {
@@ -65,6 +74,7 @@ impl Cli {
         match setting {
             "VOLUMES" => volumes,
             "NODES" => nodes,
+            "PARITY" => self.parity().is_none(),
             "ADDRESS" => common.address.is_none(),
             "CONSOLE_ADDRESS" => common.console_address.is_none(),
             "CERTS_DIR" => common.certs_dir.is_none(),
@@ -122,6 +132,10 @@ pub struct ServerArgs {
     /// development and tests).
     #[arg(long)]
     pub allow_root_disk: bool,
+    /// Parity drives per erasure set in new pools, from 1 to half of a set. Existing pools keep
+    /// theirs [default: half of a set, at most 4]
+    #[arg(long, value_name = "N")]
+    pub parity: Option<String>,
     /// The cluster's drives, identical on all nodes. Each argument is one pool, such as
     /// http://node{1...8}:9000/mnt/holdfast{1...8}. For a single node, pass local directories
     /// [default: ./holdfast-data/drive{1...4}]

@@ -100,6 +100,10 @@ impl Translated {
             if ours.starts_with("OPENID") && !has_openid || ours.starts_with("LDAP") && !has_ldap {
                 continue;
             }
+            // Both variables are read, because a wrong guess would last for the life of a pool.
+            if ours == "PARITY" && is_open(ours) {
+                continue;
+            }
             for name in theirs {
                 let value = all.get(name).map(str::to_owned);
                 value.into_iter().for_each(|value| all.take(ours, name, value, &is_open));
@@ -505,7 +509,7 @@ mod tests {
             ("MINIO_BROWSER", "off"),
             ("MINIO_BROWSER_LOGIN_ANIMATION", "off"),
             ("MINIO_BROWSER_HSTS_SECONDS", "60"),
-            ("MINIO_STORAGE_CLASS_STANDARD", "EC:4"),
+            ("MINIO_STORAGE_CLASS_RRS", "EC:1"),
             ("MINIO_NOTIFY_WEBHOOK_ENABLE_PRIMARY", "on"),
             ("MINIO_NOTIFY_REDIS_ENABLE_PRIMARY", "on"),
             ("MINIO_COLOUR", "red"),

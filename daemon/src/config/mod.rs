@@ -20,6 +20,7 @@ mod names;
 pub(crate) mod numbers;
 pub mod openid;
 pub mod own_addresses;
+mod parity;
 pub mod provision;
 mod proxies;
 mod public;
@@ -116,6 +117,8 @@ pub struct Config {
     pub region: Option<String>,
     /// The drives of a stopped MinIO that are imported once, separated by spaces.
     pub import_from: Option<String>,
+    /// The unchecked settings for the parity of new pools, each as `NAME=VALUE`.
+    pub parity_settings: Vec<String>,
     /// The number of actor threads; `None` to derive it from the drives and processors.
     pub arbiters: Option<usize>,
     /// The number of tokio runtimes; `None` to derive it from the processors.
@@ -219,6 +222,7 @@ impl Config {
             hub_bucket: env("HOLDFAST_HUB_BUCKET").map(hub::parse_bucket).transpose()?,
             hub_upstream: hub::read_upstream(env)?,
             import_from: env("HOLDFAST_IMPORT_FROM").map(str::to_owned),
+            parity_settings: parity::read(cli.parity(), env),
             arbiters: env("HOLDFAST_ARBITERS").map(parse_arbiters).transpose()?,
             runtimes: env("HOLDFAST_RUNTIMES").map(parse_runtimes).transpose()?,
             memory_bytes: env("HOLDFAST_MEMORY").map(parse_memory).transpose()?,

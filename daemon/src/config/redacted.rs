@@ -39,8 +39,10 @@ pub fn settings(config: &Config) -> BTreeMap<String, String> {
         Role::Gateway { nodes } => (None, Some(nodes.join(" "))),
     };
     let pull = config.hub_upstream.as_ref().map(|upstream| &upstream.settings);
+    let parity = config.parity_settings.first().and_then(|it| it.split_once('='));
     let all = [
         ("HOLDFAST_VOLUMES", volumes),
+        ("HOLDFAST_PARITY", parity.map(|(_, value)| value.to_owned())),
         ("HOLDFAST_NODES", nodes),
         ("HOLDFAST_ADDRESS", Some(listen.to_string())),
         ("HOLDFAST_CERTS_DIR", certs_dir.as_ref().map(|dir| dir.display().to_string())),

@@ -12,7 +12,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast_types::{
-    DriveState, Quorum,
+    DriveState,
     view::{ClusterView, SetView},
 };
 
@@ -42,7 +42,7 @@ impl RolloutState {
 pub(crate) fn sets_needing(view: &ClusterView, node: &str) -> Vec<u32> {
     let is_needing = |set: &&SetView| {
         let drives = || view.drives.iter().filter(|it| it.set == set.set && it.node == node);
-        let quorum = Quorum::of(set.drives as u8);
+        let quorum = set.quorum();
         let would_stop = |left: Option<u32>, lost: usize, tolerated: u8| {
             left.is_some_and(|left| (left as usize) < lost) && drives().count() <= tolerated.into()
         };
@@ -95,7 +95,7 @@ mod tests {
             let answers = drives.contains(['h', 'r']);
             view.nodes.push(NodeView { node, answers, ..NodeView::default() });
         }
-        let quorum = Quorum::of(view.drives.len() as u8);
+        let quorum = holdfast_types::Quorum::with_default_parity(view.drives.len() as u8);
         let left = |letters: &[char], need: u8| {
             (nodes.matches(letters).count() as u32).checked_sub(need.into())
         };

@@ -20,7 +20,7 @@ use holdfast_jobs::WorkerRunner;
 use holdfast_placement::{DriveSlot, Layout, NodeSpec, Pool, SetLayout};
 use holdfast_types::{
     BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, ClusterLevel, DriveId, NodeIndex,
-    SetEpoch, SetIndex,
+    Parity, SetEpoch, SetIndex,
     seam::{Clock, SeededRandom},
 };
 
@@ -150,6 +150,7 @@ impl Cluster {
             index: SetIndex(index as u16),
             epoch: SetEpoch(1),
             drives: slots(index).map(slot).collect(),
+            parity: Parity::DEFAULT,
         };
         let specs = (0..nodes).map(|node| NodeSpec::new(format!("http://node{}:9000", node + 1)));
         let pools = vec![Pool::new(1, (0..sets).map(set).collect())];
@@ -185,7 +186,13 @@ impl Cluster {
             self.nodes.push(Arc::new(MemoryNode::new(name, self.clock.clone(), vec![memory])));
             drives.push(DriveSlot { drive, node: NodeIndex(node as u16), path, rebuilding: false });
         }
-        (specs, Pool::new(0, vec![SetLayout { index, epoch: SetEpoch(1), drives }]))
+        (
+            specs,
+            Pool::new(
+                0,
+                vec![SetLayout { index, epoch: SetEpoch(1), drives, parity: Parity::DEFAULT }],
+            ),
+        )
     }
 
     /// An engine of its own over the nodes; engines of one cluster need different seeds.

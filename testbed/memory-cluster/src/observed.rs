@@ -7,7 +7,7 @@ use std::{
 
 use holdfast_drive::{Identity, drive::sim::SimDrive};
 use holdfast_drive_api::{DriveFacts, DriveReply, DriveRequest, DriveResult, Scan, Standing};
-use holdfast_types::{ClusterId, ClusterLevel, DriveId, seam::Clock};
+use holdfast_types::{ClusterId, ClusterLevel, DriveId, Parity, seam::Clock};
 
 /// A [`SimDrive`] as a node presents it.
 pub struct MemoryDrive {
@@ -39,7 +39,13 @@ impl MemoryDrive {
         clock: Arc<dyn Clock>,
     ) -> Self {
         let formatted_at = clock.wall_micros();
-        let identity = Identity { drive: id, cluster: ClusterId(1), set: None, formatted_at };
+        let identity = Identity {
+            drive: id,
+            cluster: ClusterId(1),
+            set: None,
+            parity: Parity::DEFAULT,
+            formatted_at,
+        };
         Self {
             drive: SimDrive::new(&identity, standing, clock),
             path,

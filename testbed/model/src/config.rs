@@ -1,5 +1,7 @@
 //! What a run is made of: set size, kind of bucket, faults, and the clients' scripts.
 
+use holdfast_types::{Parity, Quorum};
+
 use super::rng::Rng;
 
 /// What may go wrong beside slow, lost and doubled messages.
@@ -126,7 +128,7 @@ impl Swarm {
 /// A configuration.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub struct Config {
-    pub drives: u8,
+    pub quorum: Quorum,
     pub versioned: bool,
     pub faults: Faults,
     pub scripts: Vec<Vec<Plan>>,
@@ -167,14 +169,34 @@ pub fn has(index: u64, faults: Faults) -> bool {
 }
 
 /// The name of configuration `index` (of [`COUNT`], [`ROTTEN`] and [`AHEAD`]).
-pub fn name(index: u64) -> String {
+pub fn name(index: u64, quorum: Quorum) -> String {
     let kind = if index / 3 % 2 == 1 { "versioned" } else { "plain" };
-    format!("n{}-{kind}-{}", 3 + index % 3, FAULTS[(index / 6) as usize].1)
+    format!("{}-{kind}-{}", set_name(quorum), FAULTS[(index / 6) as usize].1)
+}
+
+/// For example `n4`, or `n4p1` with a parity other than the default.
+pub fn set_name(quorum: Quorum) -> String {
+    let parity = quorum.stored_parity().0.map(|parity| format!("p{parity}"));
+    format!("n{}{}", quorum.n(), parity.unwrap_or_default())
+}
+
+/// Sizes and parities other than the default. Half of a set is the default up to 9 drives.
+const CHOSEN_PARITIES: [(u8, u8); 5] = [(4, 1), (5, 1), (8, 1), (6, 2), (10, 5)];
+
+/// The set of a run. Of every thousand seeds, those from 600 to 699 have a chosen parity of at
+/// least `parity_min`. The others have 3 to 5 drives, by `index`, and the default.
+pub fn quorum_of(seed: u64, index: u64, parity_min: u8) -> Quorum {
+    if seed / 100 % 10 != 6 {
+        return Quorum::with_default_parity(3 + (index % 3) as u8);
+    }
+    let sets: Vec<_> = CHOSEN_PARITIES.into_iter().filter(|set| set.1 >= parity_min).collect();
+    let (drives, parity) = sets[seed as usize / 6 % sets.len()];
+    Quorum::new(drives, Parity(Some(parity))).expect("these parities are valid")
 }
 
 impl Config {
     /// Configuration `index` (of [`COUNT`], [`ROTTEN`] and [`AHEAD`]) with scripts and budgets drawn.
-    pub fn draw(index: u64, rng: &mut Rng) -> Self {
+    pub fn draw(index: u64, quorum: Quorum, rng: &mut Rng) -> Self {
         let faults = FAULTS[(index / 6) as usize].0;
         let versioned = index / 3 % 2 == 1;
         let few = |rng: &mut Rng, most: u64| rng.below(most + 1) as u32;
@@ -195,15 +217,14 @@ impl Config {
             rots: u32::from(faults == Faults::Rot),
         };
         let scripts = draw_scripts(versioned, rng);
-        let (drives, settles) = (3 + (index % 3) as u8, Settles::Drawn);
         Self {
-            drives,
+            quorum,
             versioned,
             faults,
             scripts,
             budgets,
             drawn: true,
-            settles,
+            settles: Settles::Drawn,
             last_writer_wins: true,
             withdraws: false,
         }

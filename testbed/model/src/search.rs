@@ -75,13 +75,13 @@ fn config_name(part: Part, seed: u64) -> String {
         | Part::Versions
         | Part::Expiry
         | Part::Withdrawals
-        | Part::Events => config::name(walk::config_of(part, seed)),
-        Part::Buckets => format!("n{}-buckets", scopes::drives(seed)),
-        Part::Locks => format!("n{}-locks", scopes::drives(seed)),
-        Part::Moves => format!("n{}-moves", scopes::drives(seed)),
-        Part::Settings => format!("n{}-settings", scopes::drives(seed)),
-        Part::Completions => format!("n{}-completions", scopes::drives(seed)),
-        Part::Uploads => format!("n{}-uploads", scopes::drives(seed)),
+        | Part::Events => config::name(walk::config_of(part, seed), walk::quorum_of(part, seed)),
+        Part::Buckets => format!("{}-buckets", config::set_name(scopes::quorum_of(seed))),
+        Part::Locks => format!("{}-locks", config::set_name(scopes::quorum_of(seed))),
+        Part::Moves => format!("{}-moves", config::set_name(scopes::quorum_of(seed))),
+        Part::Settings => format!("{}-settings", config::set_name(scopes::quorum_of(seed))),
+        Part::Completions => format!("{}-completions", config::set_name(scopes::quorum_of(seed))),
+        Part::Uploads => format!("{}-uploads", config::set_name(scopes::quorum_of(seed))),
     }
 }
 

@@ -39,7 +39,7 @@ pub fn prepare(config: &mut Config, rng: &mut Rng) {
         Get,
         GetVersion,
     ];
-    if config.drives == 3 && rng.chance(10) {
+    if config.quorum.n() == 3 && rng.chance(10) {
         config.scripts = vec![Vec::new(), vec![Get; 2], vec![Put], vec![Put]];
         return;
     }

@@ -1,5 +1,7 @@
 //! Random walks: which of the events that may happen does.
 
+use holdfast_types::Quorum;
+
 use super::{
     bugs::{Bug, Part},
     choices,
@@ -31,7 +33,7 @@ pub struct Report {
 /// The run of a seed. The configuration is the seed's, too.
 pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
     let mut rng = Rng::new(seed);
-    let mut config = Config::draw(config_of(part, seed), &mut rng);
+    let mut config = Config::draw(config_of(part, seed), quorum_of(part, seed), &mut rng);
     if part == Part::Replaced {
         replaced::prepare(&mut config, &mut rng);
     }
@@ -92,6 +94,12 @@ pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
     }
     let World { violation, excused, trace, .. } = world;
     Report { events, violation, excused, trace: trace.unwrap_or_default() }
+}
+
+/// The set of a seed's run.
+pub(crate) fn quorum_of(part: Part, seed: u64) -> Quorum {
+    // Two drives can join together only with a parity of 2 or more.
+    config::quorum_of(seed, config_of(part, seed), if part == Part::Joined { 2 } else { 1 })
 }
 
 /// The configuration that a seed's run has.

@@ -101,14 +101,14 @@ impl World {
             let skew = if config.drawn { rng.below(6_000_000) as i64 - 3_000_000 } else { 0 };
             clients.push(Client { script, next: 0, busy: false, skew, epoch: SetEpoch(0) });
         }
-        let mut drives = vec![SimDrive::new(); usize::from(config.drives)];
+        let mut drives = vec![SimDrive::new(); usize::from(config.quorum.n())];
         if config.faults == Faults::Ahead {
             drives.iter_mut().for_each(|drive| drive.was_ahead(START_MICROS, &mut rng));
         }
         Self {
             bug,
             rng,
-            quorum: Quorum::of(config.drives),
+            quorum: config.quorum,
             now_micros: START_MICROS,
             drives,
             net: Vec::new(),

@@ -20,8 +20,8 @@ use holdfast_erasure::{Salt, encode_body};
 use holdfast_register::{HolderMask, KeyExtent, ShardStatus};
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, DriveState, Entry,
-    EntryKind, ErrorClass, Geometry, HybridTime, OperationId, PartList, RegisterKey, SetEpoch,
-    SetIndex, ShardIndex, VersionId, WriterId, limits, seam::Clock,
+    EntryKind, ErrorClass, Geometry, HybridTime, OperationId, Parity, PartList, RegisterKey,
+    SetEpoch, SetIndex, ShardIndex, VersionId, WriterId, limits, seam::Clock,
 };
 
 use crate::clock::RealClock;
@@ -103,7 +103,13 @@ impl Subject {
         if Identity::load(&*disk).map_err(|fault| anyhow::anyhow!("{fault}"))?.is_none() {
             let formatted_at = clock.wall_micros();
             let set = Some(SetIndex(0));
-            let identity = Identity { drive: DRIVE, cluster: CLUSTER, set, formatted_at };
+            let identity = Identity {
+                drive: DRIVE,
+                cluster: CLUSTER,
+                set,
+                parity: Parity::DEFAULT,
+                formatted_at,
+            };
             Drive::format(&disk, &identity, &options()).context("format the drive")?;
         }
         let seat = named.clone();

@@ -337,6 +337,8 @@ impl SimulatedCluster {
             ("HOLDFAST_READ_CACHE", if self.plan.seed.is_multiple_of(3) { "8MiB" } else { "off" }),
         ];
         let mut env = settings.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
+        let parity = self.plan.shape.quorum.stored_parity().0;
+        env.extend(parity.map(|parity| ("HOLDFAST_PARITY".to_owned(), parity.to_string())));
         if self.plan.has(Workload::Events) {
             env.extend(Webhook::env(&format!("{CLIENT_HOST}:{WEBHOOK_PORT}")));
         }

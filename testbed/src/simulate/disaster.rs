@@ -10,7 +10,6 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
-use holdfast_types::Quorum;
 use http::{Method, StatusCode};
 use rand::{Rng as _, RngCore as _, SeedableRng as _, seq::SliceRandom as _};
 use rand_chacha::ChaCha8Rng;
@@ -239,8 +238,7 @@ impl DisasterRun<'_> {
     }
 
     async fn write(&mut self, node: usize, key: &str, shard_bytes: usize) -> Result<()> {
-        let shape = self.cluster.plan.shape;
-        let data_shards = Quorum::of((shape.nodes * shape.drives) as u8).data();
+        let data_shards = self.cluster.plan.shape.quorum.data();
         let mut body = vec![0; shard_bytes * usize::from(data_shards)];
         self.random.fill_bytes(&mut body);
         let body = Bytes::from(body);

@@ -10,7 +10,7 @@ use clap::ValueEnum as _;
 use rand::{Rng as _, SeedableRng as _, seq::IndexedRandom as _};
 use rand_chacha::ChaCha8Rng;
 
-use super::selection::{Disaster, FaultKind, PoolShape, Selection, Workload};
+use super::selection::{Disaster, FaultKind, PoolParity, PoolShape, Selection, Workload};
 use crate::torture::{mix::Mix, plan::Shape};
 
 /// How far a clock is off at most. The manual requires that two nodes agree within 10 s.
@@ -18,6 +18,9 @@ pub(super) const SKEW_MAX: Duration = Duration::from_secs(4);
 
 /// Without options, one in this many seeds has a disaster.
 const DISASTER_EVERY: u64 = 10;
+
+/// Without options, lower seeds have the default parity. Tests rely on the paths that they reach.
+const FIRST_SEED_WITH_PARITY: u64 = 1_000;
 
 /// Each workload with the percentage of seeds that pick it.
 const WORKLOADS: [(Workload, u32); 14] = [
@@ -100,7 +103,11 @@ impl Plan {
         };
         if plan.disaster.is_some() {
             let shape = draw_disaster_shape(selection, &mut stream(1));
-            return Self { shape, workloads: Vec::new(), clients: 1, ..plan };
+            plan = Self { shape, workloads: Vec::new(), clients: 1, ..plan };
+        }
+        plan.draw_parity(selection, &mut stream(7));
+        if plan.disaster.is_some() {
+            return plan;
         }
         plan.draw_faults(selection, &mut stream(3));
         // Stream 4 belongs to runs of two clusters.
@@ -123,6 +130,21 @@ impl Plan {
     /// The nodes of all pools.
     pub(super) fn nodes(&self) -> usize {
         self.shape.nodes * if self.has(Workload::Pools) { 2 } else { 1 }
+    }
+
+    fn draw_parity(&mut self, selection: &Selection, random: &mut ChaCha8Rng) {
+        let choices = match &selection.parities[..] {
+            [] if self.seed >= FIRST_SEED_WITH_PARITY => PoolParity::value_variants(),
+            given => given,
+        };
+        let half = self.shape.quorum.n() / 2;
+        let parity = match choices.choose(random) {
+            None | Some(PoolParity::Default) => return,
+            Some(PoolParity::One) if self.disaster.is_none() => 1,
+            Some(PoolParity::One | PoolParity::Node) => half.min(self.shape.drives as u8),
+            Some(PoolParity::Half) => half,
+        };
+        self.shape = self.shape.with_parity(parity).expect("it is from 1 to half of the set");
     }
 
     fn draw_mix(&self, random: &mut ChaCha8Rng) -> Mix {
@@ -173,7 +195,8 @@ impl Plan {
             }
             self.waves.push(wave);
         }
-        let mut tolerated = if self.shape.nodes > 1 { vec![Kill, Hold, Hang] } else { vec![Hang] };
+        let spares_a_node = self.shape.away() >= self.shape.drives;
+        let mut tolerated = if spares_a_node { vec![Kill, Hold, Hang] } else { vec![Hang] };
         tolerated.retain(|kind| selection.faults.is_empty() || selection.faults.contains(kind));
         let kind = tolerated.choose(random).filter(|_| random.random());
         self.lasting = kind.map(|kind| self.draw_fault(number, *kind, true, random));

@@ -116,9 +116,10 @@ pub(super) async fn report_of(cluster: &SimulatedCluster, begin: Instant) -> Rep
     let SimulatedCluster { plan, shared, .. } = cluster;
     let rare_paths = cluster.rare_paths().await;
     let explained = shared.check_availability(plan.shape);
+    let parity = plan.shape.quorum.stored_parity().0.map(|parity| format!(" parity {parity}"));
     Report {
         seed: plan.seed,
-        shape: format!("{}x{}", plan.shape.nodes, plan.shape.drives),
+        shape: format!("{}x{}{}", plan.shape.nodes, plan.shape.drives, parity.unwrap_or_default()),
         workloads: plan.workloads.iter().map(name_of).collect(),
         clients: plan.clients,
         virtual_seconds: begin.elapsed().as_secs_f64(),

@@ -23,6 +23,19 @@ pub(super) enum PoolShape {
     FourByFour,
 }
 
+/// The parity of the pools.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum PoolParity {
+    /// The daemon's default.
+    Default,
+    /// One drive. A disaster takes `node` instead.
+    One,
+    /// The drives of one node, at most half of the set.
+    Node,
+    /// Half of the set.
+    Half,
+}
+
 /// What clients and operators do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Workload {
@@ -160,6 +173,9 @@ pub(super) struct Selection {
     /// Pick one of these shapes (nodes x drives).
     #[arg(long, value_delimiter = ',')]
     pub shapes: Vec<PoolShape>,
+    /// Pick one of these parities. Without it, some seeds from 1000 on pick one.
+    #[arg(long, value_delimiter = ',')]
+    pub parities: Vec<PoolParity>,
     /// Run exactly these workloads.
     #[arg(long, value_delimiter = ',')]
     pub workloads: Vec<Workload>,
@@ -235,8 +251,9 @@ impl Selection {
 
     /// The arguments that give this selection.
     pub(super) fn arguments(&self) -> Vec<String> {
-        let options: [(&str, Vec<String>); 14] = [
+        let options: [(&str, Vec<String>); 15] = [
             ("shapes", self.shapes.iter().map(name_of).collect()),
+            ("parities", self.parities.iter().map(name_of).collect()),
             ("workloads", self.workloads.iter().map(name_of).collect()),
             ("without-workloads", self.without_workloads.iter().map(name_of).collect()),
             ("faults", self.faults.iter().map(name_of).collect()),

@@ -211,13 +211,13 @@ impl Availability {
 
     fn lacked_quorum(&self, request: &Request, shape: Shape) -> bool {
         if !request.failure.as_ref().is_some_and(|message| message.contains(UNDETERMINED)) {
-            return self.offline_drives(request, shape) > shape.away;
+            return self.offline_drives(request, shape) > shape.away();
         }
         // Such a write has waited for seconds, so outages that follow each other do not add up.
         self.during(&request.time).any(|(_, time)| {
             let at = time.start.max(request.time.start);
             self.offline_drives(&Request { time: at..at + 1, ..request.clone() }, shape)
-                > shape.away
+                > shape.away()
         })
     }
 

@@ -317,7 +317,12 @@ fn shape_of(cluster: &Cluster) -> Result<Shape> {
     if !(2..=16).contains(&(nodes * drives)) {
         bail!("the schedule is made for one set of up to 16 drives");
     }
-    Ok(Shape::of(nodes, drives))
+    let shape = Shape::of(nodes, drives);
+    let Some(parity) = cluster.env.get("HOLDFAST_PARITY") else { return Ok(shape) };
+    let shape = parity.parse().ok().and_then(|parity| shape.with_parity(parity));
+    shape.ok_or_else(|| {
+        anyhow::anyhow!("HOLDFAST_PARITY must be a number from 1 to half of the set")
+    })
 }
 
 fn schedule(args: &Args, shape: Shape, length: Duration) -> Vec<Episode> {

@@ -7,7 +7,7 @@
 //! all nodes at once. What rots is never more than m drives' worth of shards; a drive is wiped only when
 //! everything is at full width.
 
-use holdfast_types::Quorum;
+use holdfast_types::{Parity, Quorum};
 use rand::{Rng, SeedableRng as _, seq::SliceRandom as _};
 use rand_chacha::ChaCha8Rng;
 
@@ -119,25 +119,35 @@ pub struct Shape {
     pub nodes: usize,
     /// Drives of each.
     pub drives: usize,
-    /// Drives that may be away.
-    pub away: usize,
+    /// The quorums of its one set.
+    pub quorum: Quorum,
 }
 
 impl Shape {
     /// One erasure set, of at most 16 drives.
     pub(crate) const fn of(nodes: usize, drives: usize) -> Self {
-        Self { nodes, drives, away: Quorum::of((nodes * drives) as u8).away() as usize }
+        Self { nodes, drives, quorum: Quorum::with_default_parity((nodes * drives) as u8) }
+    }
+
+    /// The same drives with another parity, if the set can have it.
+    pub(crate) fn with_parity(self, parity: u8) -> Option<Self> {
+        Some(Self { quorum: Quorum::new(self.quorum.n(), Parity(Some(parity)))?, ..self })
+    }
+
+    /// Drives that may be offline while writes continue.
+    pub(crate) const fn away(self) -> usize {
+        self.quorum.away() as usize
     }
 
     /// Whether an object that was written while one node was down can be read without a second.
     pub(super) fn survives_next_node(self) -> bool {
         let drives = self.nodes * self.drives;
-        let needed = Quorum::of(drives as u8).data_shards(self.drives as u8);
+        let needed = self.quorum.data_shards(self.drives as u8);
         usize::from(needed) + 2 * self.drives <= drives
     }
 
     pub(super) const fn parity(self) -> usize {
-        Quorum::of((self.nodes * self.drives) as u8).parity() as usize
+        self.quorum.parity() as usize
     }
 }
 
@@ -186,7 +196,7 @@ fn draw(kind: Kind, at_ms: u64, shape: Shape, random: &mut ChaCha8Rng) -> Episod
             random.random_range(300..4_000)
         }
         Kind::Hang => {
-            for _ in 0..random.random_range(1..=shape.away) {
+            for _ in 0..random.random_range(1..=shape.away()) {
                 drives.push(any(random));
             }
             drives.sort_unstable();
@@ -213,7 +223,7 @@ fn draw(kind: Kind, at_ms: u64, shape: Shape, random: &mut ChaCha8Rng) -> Episod
 mod tests {
     use super::*;
 
-    const SHAPE: Shape = Shape { nodes: 4, drives: 4, away: 4 };
+    const SHAPE: Shape = Shape::of(4, 4);
     const HOUR: u64 = 3_600_000;
 
     /// Goal: the schedule keeps within the promises, and an hour has all kinds many times. Method: many
@@ -229,8 +239,8 @@ mod tests {
                 free_from = episode.at_ms + episode.lasts_ms;
                 let away = episode.away(SHAPE.drives).len();
                 match episode.kind {
-                    Kind::Dark => assert!(away == SHAPE.away + 1 && episode.lasts_ms < 4_000),
-                    _ => assert!(away <= SHAPE.away, "{episode:?}"),
+                    Kind::Dark => assert!(away == SHAPE.away() + 1 && episode.lasts_ms < 4_000),
+                    _ => assert!(away <= SHAPE.away(), "{episode:?}"),
                 }
                 assert!((1..=4).contains(&episode.node) && (1..=4).contains(&episode.other));
                 assert_ne!(episode.node, episode.other);

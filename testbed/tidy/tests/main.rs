@@ -35,6 +35,8 @@ const REAL_THREADS: &[&str] = &[
 ];
 
 /// Calls that belong to one home each: everything else gets them through a seam.
+const QUORUM_FROM_LAYOUT: &str = "a quorum comes from the set's layout or view";
+
 /// (needle, why, path prefixes that may use it)
 const BANNED: &[(&str, &str, &[&str])] = &[
     (
@@ -58,6 +60,18 @@ const BANNED: &[(&str, &str, &[&str])] = &[
     ("thread::spawn", "use holdfast_blocking::Thread", REAL_THREADS),
     ("thread::Builder", "use holdfast_blocking::Thread", REAL_THREADS),
     ("thread::scope", "use holdfast_blocking::Thread", REAL_THREADS),
+    ("with_default_parity(", QUORUM_FROM_LAYOUT, &["crates/base/types/", "testbed/"]),
+    (
+        "Quorum::new(",
+        QUORUM_FROM_LAYOUT,
+        &[
+            "crates/base/types/",
+            "crates/storage/placement/",
+            "crates/storage/drive/",
+            "crates/storage/salvage/",
+            "testbed/",
+        ],
+    ),
     ("thread_rng", "randomness comes through types::seam::Random", &[]),
     ("panic = \"abort\"", "a drive's panic must not take the node down", &[]),
     ("SyncArbiter", "it dies on a panic and its queue is unbounded", &[]),

@@ -5,6 +5,7 @@ use std::ops::{AddAssign, SubAssign};
 use crate::{
     entry::{Entry, EntryKind},
     limits,
+    quorum::Parity,
 };
 
 /// The bytes that a drive stores for a version besides its key, metadata and shard: ballots, IDs,
@@ -32,16 +33,16 @@ pub struct Footprint {
 }
 
 impl Footprint {
-    /// The footprint of one version or delete marker.
+    /// The footprint of one version or delete marker in a set with `parity`.
     #[must_use]
-    pub fn of_version(key_bytes: usize, entry: &Entry) -> Self {
+    pub fn of_version(key_bytes: usize, entry: &Entry, parity: Parity) -> Self {
         if entry.kind == EntryKind::Tombstone {
             return Self::default();
         }
         let mut sum = Self::of_record(key_bytes + entry.metadata.len());
         sum.record_bytes += PART_RECORD_BYTES * entry.parts.len() as u64;
         for body in entry.parts.iter().map(|part| part.geometry).chain([entry.geometry]) {
-            if body.is_narrow() {
+            if body.is_narrow(parity) {
                 sum.narrow_versions = 1;
                 sum.narrow_bytes += body.size;
             }

@@ -15,7 +15,7 @@
 use crate::{
     codec::{CodecError, Reader, Writer},
     limits,
-    quorum::{DRIVES_MAX, Quorum},
+    quorum::{Parity, Quorum},
 };
 
 /// Bytes of the checksum that ends each block (XXH3-128).
@@ -54,12 +54,11 @@ impl Geometry {
         self.size > 0
     }
 
-    /// Whether it has fewer data shards than its set uses while all drives are online.
+    /// Whether it has fewer data shards than a set with `parity` uses while all drives are online.
     #[must_use]
-    pub fn is_narrow(&self) -> bool {
-        self.has_data()
-            && (1..=DRIVES_MAX).contains(&self.total_shards)
-            && self.data_shards < Quorum::of(self.total_shards).width(self.size, 0)
+    pub fn is_narrow(&self, parity: Parity) -> bool {
+        let quorum = Quorum::new(self.total_shards, parity);
+        self.has_data() && quorum.is_some_and(|it| self.data_shards < it.width(self.size, 0))
     }
 
     /// Payload bytes of a full block.

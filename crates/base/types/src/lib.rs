@@ -77,6 +77,6 @@ pub use key::{Keyspace, RegisterKey};
 pub use level::{ClusterLevel, SharedLevel};
 pub use lock::{ObjectLock, Retention, RetentionMode};
 pub use part_list::PartList;
-pub use quorum::Quorum;
+pub use quorum::{Parity, Quorum};
 pub use usage::BucketUsage;
 pub use version::VersionId;

@@ -10,6 +10,8 @@
 //! | `T_v` | drives that must accept one ballot before the version is *chosen* |
 //! | `A_v` | drives that must hold it before it is *acknowledged* |
 
+use serde::{Deserialize, Serialize};
+
 use crate::{
     limits,
     sabotage::{Bug, planted},
@@ -18,21 +20,43 @@ use crate::{
 /// The largest set there is; shard masks are `u16`.
 pub const DRIVES_MAX: u8 = 16;
 
-/// The quorums of a set of `n` drives.
+/// The parity of a set, as its layout and its drives store it. `None` is the default for its size.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Parity(pub Option<u8>);
+
+impl Parity {
+    /// The default for the set's size.
+    pub const DEFAULT: Self = Self(None);
+}
+
+/// The quorums of a set. They depend on its parity, so get them from the set's layout or view.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub struct Quorum {
     n: u8,
+    parity: u8,
 }
 
 impl Quorum {
-    /// The quorums of a set of `n` drives, 1 to 16.
+    /// The quorums of a set of `n` drives. `None` unless `n` is 1 to 16 and the parity is 1 to half
+    /// of `n`, or 0 for a single drive.
+    #[must_use]
+    pub const fn new(n: u8, parity: Parity) -> Option<Self> {
+        let parity = match parity.0 {
+            Some(chosen) => chosen,
+            None => default_parity(n),
+        };
+        let is_valid = n >= 1 && n <= DRIVES_MAX && parity <= n / 2 && (parity >= 1 || n == 1);
+        if is_valid { Some(Self { n, parity }) } else { None }
+    }
+
+    /// The quorums of `n` drives with the default parity, for tests.
     ///
     /// # Panics
-    /// When `n` is outside 1 to 16: set sizes are checked where layouts are made and read.
+    /// When `n` is outside 1 to 16.
     #[must_use]
-    pub const fn of(n: u8) -> Self {
-        assert!(n >= 1 && n <= DRIVES_MAX);
-        Self { n }
+    pub const fn with_default_parity(n: u8) -> Self {
+        Self::new(n, Parity::DEFAULT).expect("a set has 1 to 16 drives")
     }
 
     /// Drives of the set.
@@ -44,12 +68,16 @@ impl Quorum {
     /// Parity m: how many shards of a version at full width may be lost.
     #[must_use]
     pub const fn parity(self) -> u8 {
-        match self.n {
-            1 => 0,
-            2..=3 => 1,
-            4..=5 => 2,
-            6..=7 => 3,
-            _ => 4,
+        self.parity
+    }
+
+    /// The parity in its stored form, in which the default is never written as a number.
+    #[must_use]
+    pub const fn stored_parity(self) -> Parity {
+        if self.parity == default_parity(self.n) {
+            Parity::DEFAULT
+        } else {
+            Parity(Some(self.parity))
         }
     }
 
@@ -118,6 +146,11 @@ impl Quorum {
     }
 }
 
+/// Stored layouts rely on this function, so it never changes.
+const fn default_parity(n: u8) -> u8 {
+    if n < 8 { n / 2 } else { 4 }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -144,16 +177,37 @@ mod tests {
             (16, 4, 12, 4, 12, 5),
         ];
         for (n, m, k, f, w, r) in rows {
-            let q = Quorum::of(n);
+            let q = Quorum::with_default_parity(n);
             let got = (q.n(), q.parity(), q.data(), q.away(), q.write(), q.read());
             assert_eq!(got, (n, m, k, f, w, r));
         }
     }
 
     #[test]
+    fn a_chosen_parity_sets_the_quorums_and_the_width_of_degraded_writes() {
+        // n, m, then f, W, R, and `k_v` with 0 and with f drives offline.
+        for (n, parity, expected) in [
+            (4, 1, [1, 3, 2, 3, 2]),
+            (8, 2, [2, 6, 3, 6, 4]),
+            (16, 1, [1, 15, 2, 15, 14]),
+            (15, 7, [7, 8, 8, 8, 7]),
+            (16, 8, [7, 9, 8, 8, 8]),
+        ] {
+            let q = Quorum::new(n, Parity(Some(parity))).expect("a valid parity");
+            let got = [q.away(), q.write(), q.read(), q.data_shards(0), q.data_shards(q.away())];
+            assert_eq!(got, expected, "{q:?}");
+        }
+    }
+
+    #[test]
     fn quorums_intersect_and_acknowledged_bytes_have_a_spare() {
-        for n in 1..=DRIVES_MAX {
-            let q = Quorum::of(n);
+        let of_size = |n| (0..=n).filter_map(move |parity| Quorum::new(n, Parity(Some(parity))));
+        let all: Vec<Quorum> = (0..=DRIVES_MAX + 1).flat_map(of_size).collect();
+        assert_eq!(all.len(), 1 + (2..=16).map(|n| n / 2).sum::<usize>());
+        for q in all {
+            let n = q.n();
+            assert_eq!(Quorum::new(n, q.stored_parity()), Some(q));
+            assert!(n - q.parity() >= q.read(), "a set that can be decoded has a read quorum");
             // INV-QUORUM-1.
             assert!(q.write() + q.read() > n && 2 * q.write() > n);
             for down in 0..=q.away() {

@@ -27,6 +27,7 @@ mod site;
 mod sizes;
 mod speed;
 mod times;
+mod tolerance;
 mod usage;
 mod users;
 mod workers;
@@ -61,6 +62,7 @@ pub use self::{
     sizes::{DriveSizesView, SizesView},
     speed::{DriveSpeedView, ObjectSpeedView, RequestSpeed, SpeedTestLimits},
     times::RequestTimes,
+    tolerance::PoolTolerance,
     usage::BucketUsageView,
     users::{
         AccessKeyView, CreatedKeyView, DecisionQuery, DecisionView, GroupView, ImportedView,
@@ -134,6 +136,8 @@ pub struct PoolView {
     pub usable_bytes: u64,
     /// [`Capacity::usable_free_bytes`] of the pool; 0 from older releases.
     pub usable_free_bytes: u64,
+    /// Its parity, and the failures that it is designed to survive; `None` from older releases.
+    pub tolerance: Option<PoolTolerance>,
 }
 
 /// An erasure set.
@@ -146,6 +150,8 @@ pub struct SetView {
     pub pool: u32,
     /// How many drives it has.
     pub drives: u32,
+    /// How many of them hold parity; `None` from older releases. Use [`Self::quorum`].
+    pub parity: Option<u8>,
     /// How many of them serve requests and do not hang.
     pub drives_serving: u32,
     /// How many of them are being rebuilt. These accept writes, but are not counting drives yet.

@@ -121,13 +121,10 @@ fn judge(view: &ClusterView, node: &str, check_kind: HealthCheckKind) -> Respons
     answer
 }
 
-/// The headers that MinIO's clients read. The quorum is that of the largest set.
+/// The headers that MinIO's clients read. The quorum is the largest of any set.
 fn describe(view: &ClusterView, is_read: bool, headers: &mut HeaderMap) {
-    let drives = view.sets.iter().filter_map(|set| u8::try_from(set.drives).ok()).max();
-    let quorum = drives.map_or(0, |drives| {
-        let quorum = holdfast_types::quorum::Quorum::of(drives);
-        if is_read { quorum.n() - quorum.parity() } else { quorum.write() }
-    });
+    let quorums = view.sets.iter().map(holdfast_types::view::SetView::quorum);
+    let quorum = quorums.map(|it| if is_read { it.data() } else { it.write() }).max().unwrap_or(0);
     let name = if is_read { "x-minio-read-quorum" } else { "x-minio-write-quorum" };
     headers.insert(name, u16::from(quorum).into());
     headers.insert("x-minio-storage-class-defaults", HeaderValue::from_static("true"));

@@ -169,6 +169,9 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     GET "pool/lost-versions", Action("admin:Decommission"), Repeatable =>
         json(&admin.pools()?.lost_versions(request.value("marker")).await?);
     POST "pool/add", Action("admin:Decommission"), Checked => pools::add(admin, request).await?;
+    // An older node refuses this path. With `pool/add`, it would ignore the parameter `parity`.
+    POST "pool/add-with-parity", Action("admin:Decommission"), Checked =>
+        pools::add(admin, request).await?;
     POST "pool/abandon", Action("admin:Decommission"), Checked =>
         pools::abandon(admin, request).await?;
     POST "pool/decommission", Action("admin:Decommission"), Checked =>

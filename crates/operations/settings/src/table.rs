@@ -53,6 +53,15 @@ const DRIVES: SettingGroup = SettingGroup {
         )
         .minio(&["MINIO_VOLUMES"]),
         Setting::new(
+            "HOLDFAST_PARITY",
+            "Half of a set, at most 4",
+            "The [parity](sizing.md#choose-the-parity) of new pools, from 1 to half of an erasure \
+             set: one number, or a list such as `default,2` with a value for each pool. Existing \
+             pools and gateways ignore it",
+        )
+        .flag("--parity")
+        .minio(&["MINIO_STORAGE_CLASS_STANDARD"]),
+        Setting::new(
             "HOLDFAST_IMPORT_FROM",
             NONE,
             "The drives of a stopped MinIO, which a single node [imports once](import-drives.md) \

@@ -12,7 +12,7 @@ use holdfast_drive_api::{
 use holdfast_register::{Held, HolderMask, RegisterState, ShardStatus};
 use holdfast_types::{
     Ballot, BucketId, BucketStamp, ClusterId, DriveId, Entry, EntryKind, Geometry, HybridTime, Lsn,
-    OperationId, PartRef, RegisterKey, SetEpoch, SetIndex, ShardIndex, VersionId,
+    OperationId, Parity, PartRef, RegisterKey, SetEpoch, SetIndex, ShardIndex, VersionId,
     codec::{Reader, Writer},
     mutant::{CountingAllocator, fuzz_parser},
 };
@@ -258,7 +258,7 @@ fn identities() {
         disk
     };
     let right = SimDisk::new(1 << 20);
-    Identity { drive, cluster, set, formatted_at: NOTE.at }
+    Identity { drive, cluster, set, parity: Parity::DEFAULT, formatted_at: NOTE.at }
         .store(&right, holdfast_types::ClusterLevel::NEWEST)
         .expect("stored");
     let right = crate::device::read_file(&right, IDENTITY_FILE, 1 << 10).expect("there");

@@ -37,7 +37,7 @@ use holdfast_proto::{
 };
 use holdfast_types::{
     BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, Entry, Geometry,
-    OperationId, RegisterKey, SetEpoch, SetIndex, ShardIndex,
+    OperationId, Parity, RegisterKey, SetEpoch, SetIndex, ShardIndex,
     codec::Reader,
     mutant::{CountingAllocator, Mutants, peak_allocated_bytes, rounds},
     seam::ManualClock,
@@ -119,7 +119,13 @@ fn options() -> DriveOptions {
 
 fn identity(n: u128) -> Identity {
     let (drive, set) = (DriveId(n), Some(SetIndex(0)));
-    Identity { drive, cluster: ClusterId(1), set, formatted_at: NOW_MICROS }
+    Identity {
+        drive,
+        cluster: ClusterId(1),
+        set,
+        parity: Parity::DEFAULT,
+        formatted_at: NOW_MICROS,
+    }
 }
 
 fn seat(root: &Path, n: u128) -> Seat {

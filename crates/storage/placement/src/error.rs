@@ -200,6 +200,46 @@ pub enum PlacementError {
         /// Its pool.
         pool: usize,
     },
+    /// A setting that is not a parity.
+    #[error("invalid parity: {setting} is malformed")]
+    ParitySyntax {
+        /// The setting and its value.
+        setting: String,
+    },
+    /// A list of parities that does not match the pools.
+    #[error("invalid parity: {setting} does not have one value for each pool of the volumes")]
+    ParityCount {
+        /// The setting and its value.
+        setting: String,
+    },
+    /// A parity that the pool's sets cannot have.
+    #[error("invalid parity: {setting} is impossible for pool {pool}, {}", describe_range(*.drives))]
+    ParityRange {
+        /// The setting and its value.
+        setting: String,
+        /// The pool.
+        pool: usize,
+        /// The size of its sets.
+        drives: u8,
+    },
+    /// Two settings of one node with different parities.
+    #[error("invalid parity: {one} conflicts with {other}")]
+    ParityConflict {
+        /// One setting and its value.
+        one: String,
+        /// The other one.
+        other: String,
+    },
+    /// Two nodes whose settings give a new pool different parities.
+    #[error("the nodes disagree on the parity of pool {pool}: {one}, but {other}")]
+    ParityDiffers {
+        /// The pool.
+        pool: usize,
+        /// One node and its parity.
+        one: String,
+        /// Another one.
+        other: String,
+    },
 
     // ---- the document is damaged or not ours -------------------------------------------------
     /// Not a layout document.
@@ -285,6 +325,19 @@ impl PlacementError {
             Self::AlreadyMember { .. } => {
                 "specify only the new pool's drives; `adminctl pool rebalance` fills an empty pool"
             }
+            Self::ParitySyntax { .. } => {
+                "write the number of parity drives per erasure set, for example HOLDFAST_PARITY=2 \
+                 or MINIO_STORAGE_CLASS_STANDARD=EC:2"
+            }
+            Self::ParityCount { .. } => {
+                "give one number for all pools, or a number or `default` for each, as in default,2"
+            }
+            Self::ParityRange { .. } => "choose a possible parity, or leave it out for the default",
+            Self::ParityConflict { .. } => "remove one of the two, or give both the same parity",
+            Self::ParityDiffers { .. } => {
+                "start all nodes with the same HOLDFAST_PARITY or MINIO_STORAGE_CLASS_STANDARD, and \
+                 upgrade those whose release ignores it"
+            }
             Self::MemberRebuilding { .. } => {
                 "wait until the rebuild finishes, or bring the drive back"
             }
@@ -306,5 +359,13 @@ impl PlacementError {
             Self::MemberRebuilding { .. } => ErrorClass::Unavailable,
             _ => ErrorClass::Invalid,
         }
+    }
+}
+
+fn describe_range(drives: u8) -> String {
+    match drives {
+        1 => "because a single drive has no parity".to_owned(),
+        2 | 3 => format!("whose sets of {drives} drives allow only parity 1"),
+        _ => format!("whose sets of {drives} drives allow a parity from 1 to {}", drives / 2),
     }
 }

@@ -2,7 +2,8 @@
 //! `docs/internals/format/layout.md` describes the format.
 
 use holdfast_types::{
-    ClusterId, DriveId, NodeIndex, RegisterKey, SetEpoch, SetIndex, codec::CodecError, seam::Random,
+    ClusterId, DriveId, NodeIndex, Parity, Quorum, RegisterKey, SetEpoch, SetIndex,
+    codec::CodecError, seam::Random,
 };
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
@@ -34,6 +35,9 @@ const VERSION_POOLS: u64 = 3;
 
 /// The version with lost sets.
 const VERSION_LOSSES: u64 = 4;
+
+/// The version with the fields of cluster level 6.
+const VERSION_GROWTH: u64 = 5;
 
 /// The size limit of a document, which allows 16,384 drives at under 4 KiB each, with their paths.
 pub const DOCUMENT_BYTES_MAX: usize = 64 << 20;
@@ -143,6 +147,12 @@ impl Pool {
         }
     }
 
+    /// The quorums of each of its sets.
+    #[must_use]
+    pub fn quorum(&self) -> Quorum {
+        self.sets[0].quorum()
+    }
+
     /// The slots of all its sets.
     pub fn slots(&self) -> impl Iterator<Item = &DriveSlot> {
         self.sets.iter().flat_map(|set| &set.drives)
@@ -159,6 +169,17 @@ pub struct SetLayout {
     pub epoch: SetEpoch,
     /// From 1 to 16 slots. A drive that replaces another takes its slot.
     pub drives: Vec<DriveSlot>,
+    /// The same in all sets of a pool. It never changes.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub parity: Parity,
+}
+
+impl SetLayout {
+    /// The set's quorums.
+    #[must_use]
+    pub const fn quorum(&self) -> Quorum {
+        Quorum::new(self.drives.len() as u8, self.parity).expect("a checked set has quorums")
+    }
 }
 
 /// A slot of a set, with the drive that holds it.
@@ -248,7 +269,12 @@ impl Layout {
                 rebuilding: false,
             };
             let drives = endpoints.into_iter().map(slot).collect();
-            sets.push(SetLayout { index: SetIndex(index as u16), epoch: SetEpoch(0), drives });
+            sets.push(SetLayout {
+                index: SetIndex(index as u16),
+                epoch: SetEpoch(0),
+                drives,
+                parity: Parity::DEFAULT,
+            });
         }
         Ok(sets)
     }
@@ -275,7 +301,16 @@ impl Layout {
             || self.pools.iter().any(is_changed)
     }
 
+    /// Whether the layout uses anything that needs cluster level 6.
+    #[must_use]
+    pub fn needs_growth_level(&self) -> bool {
+        self.sets().any(|set| set.parity != Parity::DEFAULT)
+    }
+
     fn version(&self) -> u64 {
+        if self.needs_growth_level() {
+            return VERSION_GROWTH;
+        }
         if !self.losses.is_empty() {
             return VERSION_LOSSES;
         }
@@ -312,7 +347,7 @@ impl Layout {
         if head.format != FORMAT {
             return Err(syntax(format!("format is not {FORMAT}")));
         }
-        if !(VERSION_FIRST..=VERSION_LOSSES).contains(&head.version) {
+        if !(VERSION_FIRST..=VERSION_GROWTH).contains(&head.version) {
             return Err(PlacementError::DocumentVersion { found: head.version });
         }
         let document: LayoutEnvelope<Self> =

@@ -21,6 +21,7 @@
 //! | [`volumes`] | [`parse_volumes`]: arguments to pools, with every refusal |
 //! | [`sets`] | [`set_size`] and [`plan_sets`] |
 //! | [`layout`] | [`Layout`], the document, its validation |
+//! | `parity` | [`ParitySettings`]: the parity of a new pool, and the failures that it survives |
 //! | `weights` | the weights of a new cluster's pools |
 //! | `plan` | [`PoolChange`]: new weights for a running cluster, and what they cost |
 //! | `named` | [`NamedVolumes`]: a node's volumes compared with the layout |
@@ -32,6 +33,7 @@ mod hash;
 pub mod layout;
 mod named;
 pub mod notation;
+mod parity;
 mod plan;
 pub mod sets;
 pub mod typed;
@@ -44,6 +46,7 @@ pub use layout::{
     DriveSlot, Layout, MapId, MapReason, NodeSpec, Pool, PoolMap, PoolState, SetLayout,
 };
 pub use named::{NamedVolumes, host_warnings};
+pub use parity::ParitySettings;
 pub use plan::{MOVE_FREE_PERCENT, PlanError, PoolChange, PoolPlan, PoolSpace, needs_rebalance};
 pub use sets::{plan_sets, set_size};
 pub use volumes::{PoolSpec, parse_volumes};

@@ -1,10 +1,10 @@
 //! Plans a change of the pools' weights: the new map, the bytes that move, and how full each pool
 //! ends up.
 
-use holdfast_types::{Footprint, Quorum};
+use holdfast_types::Footprint;
 
 use crate::{
-    layout::{Layout, MapId, MapReason, Pool, PoolMap, PoolState, SetLayout},
+    layout::{Layout, MapId, MapReason, Pool, PoolMap, PoolState},
     weights::WEIGHT_UNIT_BYTES,
 };
 
@@ -110,8 +110,8 @@ pub enum PlanError {
     /// The new pool survives fewer failures than every pool in use.
     #[error(
         "fewer {what} may fail in the new pool than in the cluster now ({new} instead of {now}), \
-         and a cluster is only as safe as its weakest pool; use a wider pool, or --force to accept \
-         this"
+         and a cluster is only as safe as its weakest pool; use a wider pool or more parity, or \
+         `adminctl pool add --force` to accept this"
     )]
     Weaker {
         /// `drives` or `nodes`.
@@ -248,8 +248,10 @@ fn distribute(layout: &Layout, spaces: &[PoolSpace], map: &PoolMap) -> (Vec<u64>
 }
 
 /// Each kind of failure, with a function that returns how many of them a pool survives.
-const FAILURES_SURVIVED: [(&str, fn(&Pool) -> usize); 2] =
-    [("drives", Pool::drive_failures), ("nodes", Pool::node_failures)];
+const FAILURES_SURVIVED: [(&str, fn(&Pool) -> usize); 2] = [
+    ("drives", |pool| pool.tolerance().parity.into()),
+    ("nodes", |pool| pool.tolerance().nodes.into()),
+];
 
 /// The pools that have a weight in `map`.
 fn pools_in<'a>(layout: &'a Layout, map: &'a PoolMap) -> impl Iterator<Item = &'a Pool> {
@@ -291,29 +293,6 @@ impl Pool {
     fn record_cost(&self, footprint: Footprint) -> u64 {
         footprint.overhead_bytes().saturating_mul(self.quorum().data().into())
     }
-
-    /// The sets of a pool are equally wide.
-    fn quorum(&self) -> Quorum {
-        Quorum::of(self.sets.first().map_or(1, |set| set.drives.len() as u8))
-    }
-
-    /// How many drives of one set can be lost without losing data.
-    fn drive_failures(&self) -> usize {
-        self.sets.iter().map(parity).min().unwrap_or_default()
-    }
-
-    /// How many nodes can be lost without losing data.
-    fn node_failures(&self) -> usize {
-        let of_set = |set: &SetLayout| {
-            let on_node = |node| set.drives.iter().filter(|slot| slot.node == node).count();
-            parity(set) / set.drives.iter().map(|slot| on_node(slot.node)).max().unwrap_or(1)
-        };
-        self.sets.iter().map(of_set).min().unwrap_or_default()
-    }
-}
-
-fn parity(set: &SetLayout) -> usize {
-    usize::from(Quorum::of(set.drives.len() as u8).parity())
 }
 
 /// Gives `pool` a weight on the scale of the others. Their ratios stay exactly the same, so keys

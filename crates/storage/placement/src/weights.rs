@@ -1,7 +1,5 @@
 //! The weights of a new cluster's pools.
 
-use holdfast_types::Quorum;
-
 use crate::layout::{DriveSlot, Layout, Pool, SetLayout};
 
 /// The unit of a weight: 1 MiB. Weights stay exact in programs that read JSON numbers as floats.
@@ -43,7 +41,7 @@ impl Pool {
     }
 
     fn data_shards(&self) -> u64 {
-        let of_set = |set: &SetLayout| u64::from(Quorum::of(set.drives.len() as u8).data());
+        let of_set = |set: &SetLayout| u64::from(set.quorum().data());
         self.sets.iter().map(of_set).sum()
     }
 }

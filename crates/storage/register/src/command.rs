@@ -29,10 +29,10 @@ pub struct Drives {
 }
 
 impl Drives {
-    /// A set of `n` drives, none known to be down.
+    /// A set of which no drive is known to be down.
     #[must_use]
-    pub const fn all_up(n: u8) -> Self {
-        Self { quorum: Quorum::of(n), up: HolderMask::full(n) }
+    pub const fn new(quorum: Quorum) -> Self {
+        Self { quorum, up: HolderMask::full(quorum.n()) }
     }
 
     /// Whether `head` is [thin](Candidate::is_thin), and an adoption could give it `A_v` holders.

@@ -51,7 +51,7 @@
 //!     metadata: bytes::Bytes::new(),
 //!     parts: PartList::EMPTY,
 //! };
-//! let drives = Drives::all_up(4);
+//! let drives = Drives::new(holdfast_types::Quorum::with_default_parity(4));
 //! let mut machine = UnconditionalWrite::new(drives, VersionId::NULL, entry, HolderMask::full(4));
 //! let mut replies = std::collections::VecDeque::new();
 //! let mut step = machine.start();

@@ -32,6 +32,12 @@ use crate::{
 const NULL: VersionId = VersionId::NULL;
 const NOW: u64 = 1_000_000_000;
 
+impl Drives {
+    const fn all_up(n: u8) -> Self {
+        Self::new(Quorum::with_default_parity(n))
+    }
+}
+
 fn ballot(tick: u64) -> Ballot {
     let time = HybridTime(HybridTime::from_micros(NOW).0 + tick);
     Ballot { generation: 1, time, writer: WriterId(u128::from(tick)) }
@@ -178,12 +184,22 @@ fn install_is_bound_by_what_is_settled_only() {
 #[test]
 fn settle_drops_what_lies_below_at_a_v() {
     let state = key(&[(1, 10), (2, 20)]);
-    let ask =
-        |holders| decide_settle(state.registers.get(&NULL), Quorum::of(4), OperationId(2), holders);
+    let ask = |holders| {
+        decide_settle(
+            state.registers.get(&NULL),
+            Quorum::with_default_parity(4),
+            OperationId(2),
+            holders,
+        )
+    };
     assert_eq!(ask(HolderMask(0b11)), SettleVerdict::Mark { drop_below: false });
     assert_eq!(ask(HolderMask(0b111)), SettleVerdict::Mark { drop_below: true });
-    let unknown =
-        decide_settle(state.registers.get(&NULL), Quorum::of(4), OperationId(9), HolderMask(7));
+    let unknown = decide_settle(
+        state.registers.get(&NULL),
+        Quorum::with_default_parity(4),
+        OperationId(9),
+        HolderMask(7),
+    );
     assert_eq!(unknown, SettleVerdict::Ignore);
 }
 
@@ -213,7 +229,7 @@ fn memory_knows_what_it_does_not_know() {
 }
 
 fn verdict(views: &[Answer]) -> Option<(u128, Verdict)> {
-    match judge(Basis::Reads, Quorum::of(4), views, NULL) {
+    match judge(Basis::Reads, Quorum::with_default_parity(4), views, NULL) {
         Judgement::Found(found) => Some((found.entry.operation.0, found.verdict)),
         Judgement::Absent | Judgement::Unknown { .. } => None,
     }
@@ -245,7 +261,8 @@ fn judging_counts_one_ballot_and_every_unknown() {
 fn the_latest_is_judged_on_one_view() {
     let full = view_of(&[(2, &[(1, 10)]), (1, &[(2, 20)])]);
     let views = vec![Answer::View(full); 4];
-    let Judgement::Found(head) = judge_latest(Basis::Reads, Quorum::of(4), &views) else {
+    let Judgement::Found(head) = judge_latest(Basis::Reads, Quorum::with_default_parity(4), &views)
+    else {
         panic!("absent")
     };
     assert_eq!((head.version, head.verdict), (VersionId(1), Verdict::Settled));
@@ -256,7 +273,8 @@ fn the_latest_is_judged_on_one_view() {
     let early = view_of(&[(3, &[(3, 5)])]);
     let views =
         vec![Answer::View(late), Answer::View(early.clone()), Answer::View(early), Answer::None];
-    let Judgement::Found(head) = judge_latest(Basis::Reads, Quorum::of(4), &views) else {
+    let Judgement::Found(head) = judge_latest(Basis::Reads, Quorum::with_default_parity(4), &views)
+    else {
         panic!("absent")
     };
     assert_eq!(head.verdict, Verdict::Open);
@@ -272,7 +290,12 @@ fn effects_are_proved_by_memory() {
             view.remembers = certain;
             Answer::View(view)
         });
-        effect(Quorum::of(4), &views.collect::<Vec<_>>(), OperationId(1), &FailedRounds::default())
+        effect(
+            Quorum::with_default_parity(4),
+            &views.collect::<Vec<_>>(),
+            OperationId(1),
+            &FailedRounds::default(),
+        )
     };
     assert_eq!(judged(3, false), OperationEffect::Took(vec![ballot(10)]));
     assert_eq!(judged(2, true), OperationEffect::None);
@@ -397,7 +420,7 @@ fn an_overtaken_write_waits_for_its_successor() {
 /// Goal: too few drives fail a write before anything is sent. Method: two of four up.
 #[test]
 fn a_write_without_quorum_sends_nothing() {
-    let drives = Drives { quorum: Quorum::of(4), up: HolderMask(0b11) };
+    let drives = Drives { quorum: Quorum::with_default_parity(4), up: HolderMask(0b11) };
     let mut machine =
         UnconditionalWrite::new(drives, NULL, entry(1, Ballot::ZERO), HolderMask::full(4));
     let failure = Failure::Unavailable { need: 3, have: 2 };

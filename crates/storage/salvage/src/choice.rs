@@ -128,7 +128,8 @@ mod tests {
     use super::{Certainty::*, *};
 
     fn of_four(is_settled: bool, witnesses: u8, holders: u8, purgers: u8) -> Option<Certainty> {
-        EntryEvidence { is_settled, witnesses, holders, purgers }.certainty(Quorum::of(4))
+        EntryEvidence { is_settled, witnesses, holders, purgers }
+            .certainty(Quorum::with_default_parity(4))
     }
 
     #[test]

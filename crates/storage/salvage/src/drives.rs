@@ -15,7 +15,9 @@ use holdfast_drive::{
     offline::{OfflineDrive, ScratchSpace},
 };
 use holdfast_placement::{Layout, SetLayout};
-use holdfast_types::{ClusterId, DriveId, Keyspace, Lsn, Quorum, SetIndex, quorum::DRIVES_MAX};
+use holdfast_types::{
+    ClusterId, DriveId, Keyspace, Lsn, Parity, Quorum, SetIndex, quorum::DRIVES_MAX,
+};
 
 use crate::error::SalvageError;
 
@@ -216,10 +218,19 @@ impl SourceDrives {
         }
         let active = self.layout.iter().flat_map(Layout::active_sets).map(|set| set.index);
         for set in active.chain(self.all.iter().map(|drive| drive.set)) {
-            let size = newest.get(&set).map(|set| set.drives.len() as u8);
-            let size = size.or_else(|| self.of_set(set).find_map(SourceDrive::set_size));
-            self.sets.insert(set, Quorum::of(size.unwrap_or(DRIVES_MAX)));
+            let quorum = newest.get(&set).map_or_else(|| self.infer_quorum(set), |it| it.quorum());
+            self.sets.insert(set, quorum);
         }
+    }
+
+    /// The quorums of a set whose membership is lost. Whatever its drives do not show is assumed to
+    /// need the largest read quorum.
+    fn infer_quorum(&self, set: SetIndex) -> Quorum {
+        let size = self.of_set(set).find_map(SourceDrive::set_size).unwrap_or(DRIVES_MAX);
+        let known = self.of_set(set).find_map(|drive| drive.reader.identity?.quorum(size));
+        known
+            .or(Quorum::new(size, Parity(Some(size / 2))))
+            .expect("half of a set is a valid parity")
     }
 
     fn find_old_copies(&mut self, read_progress: ProgressReader) {

@@ -4,7 +4,7 @@
 const OTHERS: [(&str, &str); 36] = [
     ("CONSOLE", NOT_IN_CONSOLE),
     ("BROWSER", NOT_IN_CONSOLE),
-    ("STORAGE_CLASS", "parity is derived from the number of drives in an erasure set"),
+    ("STORAGE_CLASS", "all objects of a pool have the same parity, which HOLDFAST_PARITY sets"),
     (
         "ERASURE_SET_DRIVE_COUNT",
         "the erasure set size is derived from the numbers of hosts and drives",

@@ -1,9 +1,6 @@
 //! Metrics of the whole cluster, under MinIO's names.
 
-use holdfast_types::{
-    Quorum,
-    view::{ClusterView, SetView},
-};
+use holdfast_types::view::{ClusterView, SetView};
 
 use crate::metrics::exposition::{Labels, MetricFamily, Number, labels};
 
@@ -18,10 +15,6 @@ pub fn families(view: &ClusterView, buckets: Option<usize>) -> Vec<MetricFamily>
 
 fn gauge(name: &'static str, help: &'static str, value: impl Number) -> MetricFamily {
     MetricFamily::gauge(name, help).alone(value)
-}
-
-fn quorum(set: &SetView) -> Quorum {
-    Quorum::of(u8::try_from(set.drives).expect("a set has few drives"))
 }
 
 fn of_capacity(view: &ClusterView) -> Vec<MetricFamily> {
@@ -55,7 +48,7 @@ fn of_parts(view: &ClusterView) -> Vec<MetricFamily> {
     let nodes = view.nodes.iter().filter(|node| node.answers).count();
     let drives = view.drives.iter().filter(|drive| drive.state.serves()).count();
     let is_healthy = view.sets.iter().all(|set| set.write_failures_left.is_some());
-    let write = view.sets.iter().map(|set| u32::from(quorum(set).write())).max();
+    let write = view.sets.iter().map(|set| u32::from(set.quorum().write())).max();
     let drive_counts = [
         gauge("minio_cluster_drive_total", "Drives.", view.drives.len()),
         gauge("minio_cluster_drive_online_total", "Online drives.", drives),
@@ -103,12 +96,12 @@ fn of_sets(view: &ClusterView) -> Vec<MetricFamily> {
             "minio_cluster_health_erasure_set_read_quorum",
             "Drives that a read needs.",
         )
-        .with(each(view, |set| u32::from(quorum(set).data()))),
+        .with(each(view, |set| u32::from(set.quorum().data()))),
         MetricFamily::gauge(
             "minio_cluster_health_erasure_set_write_quorum",
             "Drives that a write needs.",
         )
-        .with(each(view, |set| u32::from(quorum(set).write()))),
+        .with(each(view, |set| u32::from(set.quorum().write()))),
     ]
 }
 
@@ -156,7 +149,7 @@ mod tests {
         let view =
             ClusterView { nodes: nodes.into(), sets: vec![set], drives, ..ClusterView::default() };
         let written = text(&families(&view, Some(7)));
-        let parity = Quorum::of(4).parity();
+        let parity = holdfast_types::Quorum::with_default_parity(4).parity();
         let usable = (500 + 250) * u64::from(4 - parity);
         for expected in [
             "minio_cluster_capacity_raw_total_bytes 3000".to_owned(),

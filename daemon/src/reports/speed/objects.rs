@@ -112,8 +112,9 @@ fn room(cluster: &ClusterView, object_bytes: u64) -> Result<u64, String> {
     let known = cluster.drives.iter().filter(|drive| drive.capacity_bytes > 0);
     let of_set = |drive: &holdfast_types::view::DriveView| {
         let set = cluster.sets.iter().find(|set| set.set == drive.set);
-        // At least half of a set's drives hold data, the others parity.
-        let data = set.map_or(1, |set| u64::from(set.drives / 2).max(1));
+        // Assume the fewest data shards that such an object can get.
+        let quorum = set.map(holdfast_types::view::SetView::quorum);
+        let data = quorum.map_or(1, |it| u64::from(it.width(object_bytes, it.away())));
         let space = drive.space();
         let left = space.shard_space_bytes() / 100 * LEFT_PERCENT;
         space.free_bytes.saturating_sub(left).saturating_mul(data)

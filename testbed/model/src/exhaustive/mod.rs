@@ -116,7 +116,7 @@ struct Search {
 impl Search {
     fn new(config: Config, bug: Option<Bug>, reductions: Reductions) -> Self {
         let result = Exhausted {
-            drives: config.drives,
+            drives: config.quorum.n(),
             versioned: config.versioned,
             clients: config.scripts.iter().map(|script| format!("{script:?}")).collect(),
             lost: config.budgets.timeouts,

@@ -3,7 +3,6 @@
 use std::hash::{Hash, Hasher as _};
 
 use holdfast_register::{HolderMask, Round, ShardStatus};
-use holdfast_types::Quorum;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
@@ -257,7 +256,7 @@ fn changes_nothing(drive: &SimDrive, request: &Request) -> bool {
 /// reads, those that a reader asks first (it asks them at once, the others later).
 fn alike(config: &Config) -> HolderMask {
     let reads = config.scripts.iter().flatten().any(|plan| matches!(plan, Plan::Get));
-    let quorum = Quorum::of(config.drives);
+    let quorum = config.quorum;
     HolderMask::full(if reads { quorum.read() } else { quorum.n() })
 }
 

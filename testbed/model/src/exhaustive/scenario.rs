@@ -1,6 +1,8 @@
 //! What is searched exhaustively: set sizes, who is at work, and what goes wrong.
 
-use super::super::config::{Budgets, Config, Faults, Plan, Settles};
+use holdfast_types::{Parity, Quorum};
+
+use super::super::config::{Budgets, Config, Faults, Plan, Settles, set_name};
 
 /// Who is at work: a name, whether the bucket is versioned, the clients' scripts.
 type Mix = (&'static str, bool, &'static [&'static [Plan]]);
@@ -35,15 +37,17 @@ const TROUBLES: [Trouble; 5] = [
 /// Ballots drawn anew by all coordinators together, by the size of the set.
 const REDRAWS: [u32; 3] = [1, 0, 0];
 
-/// The sizes of sets.
-const DRIVES: std::ops::RangeInclusive<u8> = 3..=5;
+/// Sets of 3 to 5 drives with half of them as parity, and one with less.
+fn sets() -> impl Iterator<Item = Quorum> {
+    (3..=5).map(Quorum::with_default_parity).chain(Quorum::new(4, Parity(Some(1))))
+}
 
 /// The scenarios: `n4-put-delete-lost` is four drives, a writer beside a deleter, one message lost.
 pub fn names() -> Vec<String> {
     let mut names = Vec::new();
-    for drives in DRIVES {
+    for set in sets().map(set_name) {
         for (mix, ..) in MIXES {
-            names.extend(TROUBLES.map(|(trouble, ..)| format!("n{drives}-{mix}-{trouble}")));
+            names.extend(TROUBLES.map(|(trouble, ..)| format!("{set}-{mix}-{trouble}")));
         }
     }
     names
@@ -51,20 +55,20 @@ pub fn names() -> Vec<String> {
 
 /// The configuration of a name.
 pub fn config(name: &str) -> Option<Config> {
-    let (drives, rest) = name.strip_prefix('n')?.split_once('-')?;
-    let drives = drives.parse().ok().filter(|drives| DRIVES.contains(drives))?;
+    let (set, rest) = name.split_once('-')?;
+    let quorum = sets().find(|quorum| set_name(*quorum) == set)?;
     let (mix, trouble) = rest.rsplit_once('-')?;
     let (_, versioned, scripts) = *MIXES.iter().find(|(name, ..)| *name == mix)?;
     let found = TROUBLES.iter().find(|(name, ..)| *name == trouble)?;
     let (_, timeouts, restarts, crashes, settles) = *found;
-    let redraws = REDRAWS[usize::from(drives - 3)];
+    let redraws = REDRAWS[usize::from(quorum.n() - 3)];
     let budgets = Budgets { timeouts, restarts, crashes, redraws, ..Budgets::NONE };
     let scripts = scripts.iter().map(|script| script.to_vec()).collect();
     let faults = Faults::Restarts;
     // The Read after a refusal multiplies the states, so only one mix has it.
     let last_writer_wins = mix == "overwrite";
     Some(Config {
-        drives,
+        quorum,
         versioned,
         faults,
         scripts,

@@ -42,7 +42,7 @@ use super::{
 pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
     let mut rng = Rng::new(seed);
     let scripts = Rng::new(rng.next());
-    let mut sim = sim::Sim::new(drives(seed), bug, rng, traced);
+    let mut sim = sim::Sim::new(quorum_of(seed), bug, rng, traced);
     let events = match part {
         Part::Uploads => upload_checks::run(&mut sim, scripts),
         Part::Completions => completions::run(&mut sim, scripts),
@@ -56,7 +56,7 @@ pub fn run(part: Part, seed: u64, bug: Option<Bug>, traced: bool) -> Report {
     Report { events, violation: state.violation.take(), excused: false, trace }
 }
 
-/// Drives of a seed's set.
-pub const fn drives(seed: u64) -> u8 {
-    3 + (seed % 3) as u8
+/// The set of a seed's run.
+pub fn quorum_of(seed: u64) -> holdfast_types::Quorum {
+    super::config::quorum_of(seed, seed, 1)
 }

@@ -237,7 +237,7 @@ fn leave_trace(sim: &mut Sim, at: At, value: Id, is_promised: bool) {
         let mut state = of.shared.borrow_mut();
         let now = HybridTime::from_micros(state.now);
         let quorum = state.quorum;
-        let entry = Entry { ballot, order: ballot, ..draft.entry(Drives::all_up(quorum.n())) };
+        let entry = Entry { ballot, order: ballot, ..draft.entry(Drives::new(quorum)) };
         let mut send = |drive: u8, request| {
             let ask = Ask::Of { key: at.key, request, guard: None };
             state.drives[usize::from(drive)].handle(at.stamp, ask, now, quorum, None);

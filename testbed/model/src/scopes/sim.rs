@@ -25,9 +25,9 @@ pub(crate) struct Sim {
 }
 
 impl Sim {
-    /// `n` fresh drives.
-    pub fn new(n: u8, bug: Option<Bug>, rng: Rng, traced: bool) -> Self {
-        let state = State::new(n, bug, rng, traced);
+    /// A set of fresh drives.
+    pub fn new(quorum: holdfast_types::Quorum, bug: Option<Bug>, rng: Rng, traced: bool) -> Self {
+        let state = State::new(quorum, bug, rng, traced);
         Self { shared: Rc::new(RefCell::new(state)), programs: BTreeMap::new() }
     }
 

@@ -110,7 +110,7 @@ pub enum Event {
 }
 
 impl State {
-    pub fn new(n: u8, bug: Option<Bug>, mut rng: Rng, traced: bool) -> Self {
+    pub fn new(quorum: Quorum, bug: Option<Bug>, mut rng: Rng, traced: bool) -> Self {
         let mut few = |most: u64| rng.below(most + 1);
         let budgets = Budgets {
             timeouts: few(8),
@@ -125,9 +125,9 @@ impl State {
         Self {
             rng,
             bug,
-            quorum: Quorum::of(n),
+            quorum,
             now: START_MICROS,
-            drives: (0..n).map(|_| Drive::default()).collect(),
+            drives: (0..quorum.n()).map(|_| Drive::default()).collect(),
             net: Vec::new(),
             budgets,
             violation: None,

@@ -319,7 +319,7 @@ impl UploadClient {
         let chosen = choose(&named, |number| *number, &found, |_, _| true);
         let parts = chosen.map_err(|_| Fail::Mismatch)?.into_iter().cloned().collect();
         let draft = Draft { parts, guard, ..Draft::record(operation, Bytes::new()) };
-        let entry = draft.entry(Drives::all_up(self.shared.borrow().quorum.n()));
+        let entry = draft.entry(Drives::new(self.shared.borrow().quorum));
         let at = At { until: Some(until_micros), ..OBJECT };
         if self.shared.borrow().is_versioned {
             let record =

@@ -17,7 +17,7 @@ use holdfast_drive::{
     volume::VolumeSizes,
 };
 use holdfast_drive_api::{DriveReply, DriveRequest, DriveResult};
-use holdfast_types::{ClusterId, DriveId, SetIndex, seam::Clock};
+use holdfast_types::{ClusterId, DriveId, Parity, SetIndex, seam::Clock};
 
 use crate::clock::RealClock;
 
@@ -89,7 +89,8 @@ impl Subject {
     pub fn format(args: &Args) -> Result<()> {
         let clock = RealClock::new();
         let (set, formatted_at) = (Some(SetIndex(0)), clock.wall_micros());
-        let identity = Identity { drive: DRIVE, cluster: CLUSTER, set, formatted_at };
+        let identity =
+            Identity { drive: DRIVE, cluster: CLUSTER, set, parity: Parity::DEFAULT, formatted_at };
         Drive::format(&disk(&args.dir)?, &identity, &options(args)).map_err(|e| anyhow!("{e}"))
     }
 

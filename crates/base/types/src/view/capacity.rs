@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{ClusterView, DriveView, SetView};
-use crate::Quorum;
 
 /// The space of one drive in a form that can be added up. A file system with several drives is
 /// divided between them, and an offline drive has an estimate instead of zeros.
@@ -117,7 +116,7 @@ impl ClusterView {
             // A drive that is being healed or rebuilt will get as much as the fullest one has.
             let used = drives.iter().map(|drive| drive.used_bytes).max().unwrap_or_default();
             let room = drives.iter().map(DriveSpace::shard_space_bytes).min().unwrap_or_default();
-            let data = u64::from(Quorum::of(set.drives.clamp(1, 16) as u8).data());
+            let data = u64::from(set.quorum().data());
             sum.usable_used_bytes = sum.usable_used_bytes.saturating_add(used.saturating_mul(data));
             let free = room.saturating_sub(used).saturating_mul(data);
             // A pool that is being emptied takes no new objects.

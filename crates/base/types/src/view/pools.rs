@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::PoolView;
+use super::{PoolTolerance, PoolView};
 use crate::moves::MoveStatus;
 
 /// All pools, and the last command that changed their weights.
@@ -126,6 +126,8 @@ pub struct PlannedPool {
     pub final_bytes: u64,
     /// Its share of the keys afterwards, from 0 to 1.
     pub share_goal: f64,
+    /// The failures that it survives; `None` from older releases.
+    pub tolerance: Option<PoolTolerance>,
 }
 
 impl PoolView {

@@ -7,7 +7,6 @@ use holdfast_s3_gateway::admin::error::AdminResult;
 use holdfast_types::{
     DriveState,
     node_url::authority_of,
-    quorum::Quorum,
     view::{ClusterView, DriveSpace, DriveView, NodeQuery, ProcessView, SetView},
 };
 use serde_json::{Map, Value, json};
@@ -90,10 +89,6 @@ fn drives_with_space(
     shown.collect()
 }
 
-fn parity(set: &SetView) -> u8 {
-    u8::try_from(set.drives).map_or(0, |drives| Quorum::of(drives.clamp(1, 16)).parity())
-}
-
 /// The first set of each pool. All sets of a pool have the same size.
 fn first_sets(view: &ClusterView) -> impl Iterator<Item = &SetView> {
     view.pools.iter().filter_map(|pool| view.sets.iter().find(|set| set.pool == pool.index))
@@ -101,7 +96,7 @@ fn first_sets(view: &ClusterView) -> impl Iterator<Item = &SetView> {
 
 /// The parity of each pool.
 pub(super) fn parities(view: &ClusterView) -> Vec<u8> {
-    first_sets(view).map(parity).collect()
+    first_sets(view).map(|set| set.quorum().parity()).collect()
 }
 
 /// The number of sets in each pool, and the number of drives per set in each pool.

@@ -29,7 +29,11 @@ pub(crate) async fn add(
     request: &AdminRequest<'_>,
 ) -> AdminResult<Response<AdminBody>> {
     let volumes = request.required("volumes")?.lines().map(str::to_owned).collect();
-    command(admin, request, PoolCommand::Add(volumes)).await
+    let parity = request.parameter("parity").map(str::parse).transpose();
+    let parity = parity.map_err(|_| {
+        invalid("InvalidArgument", "parity must be a number from 1 to half of an erasure set")
+    })?;
+    command(admin, request, PoolCommand::Add(volumes, parity)).await
 }
 
 pub(crate) async fn rebalance(

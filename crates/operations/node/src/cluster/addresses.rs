@@ -244,7 +244,11 @@ mod tests {
                 },
             });
             let named = hosts.map(|host| format!("http://{host}:9000"));
-            let own = NodeSurvey { url: named[1].clone(), drives: Ok(directories.collect()) };
+            let own = NodeSurvey {
+                url: named[1].clone(),
+                drives: Ok(directories.collect()),
+                parity: Default::default(),
+            };
             moved_node(&layout, &named, &own)
         };
         assert_eq!(moved(["m1", "m2"], 4), Some(NodeIndex(1)));

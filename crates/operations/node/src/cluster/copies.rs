@@ -12,7 +12,7 @@ use holdfast_drive_api::node::Node as _;
 use holdfast_fabric::RemoteNode;
 use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, SetLayout, endpoint::authority_of};
-use holdfast_types::{DriveId, NodeIndex, Quorum, node_url::UNKNOWN_HOST_SUFFIX, view::NodeQuery};
+use holdfast_types::{DriveId, NodeIndex, node_url::UNKNOWN_HOST_SUFFIX, view::NodeQuery};
 
 use crate::{
     cluster::layout_discovery::StartupNode, drives::incarnations::Incarnations, failure::FatalError,
@@ -77,7 +77,7 @@ impl StartingNode<'_> {
         // Without a quorum, the other nodes may have been restored too, and need these drives.
         let has_quorum = |set: &SetLayout| {
             let count = set.drives.iter().filter(|slot| serving.contains(&slot.drive)).count();
-            count >= usize::from(Quorum::of(set.drives.len() as u8).write())
+            count >= usize::from(set.quorum().write())
         };
         let mut sets = own.iter().filter_map(|drive| self.layout.slot_of(*drive));
         let has_other_addresses = self.has_moved_alone || omitted.is_some();

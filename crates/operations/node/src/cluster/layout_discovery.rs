@@ -15,7 +15,9 @@ use futures::{StreamExt as _, TryStreamExt as _, future::join_all, stream::BoxSt
 use holdfast_drive_api::{DriveError, node::Node};
 use holdfast_fabric::{ProgressWitness, RemoteNode, Startup};
 use holdfast_macros::dyn_async;
-use holdfast_placement::{DriveSlot, Layout, PlacementError, PoolState, weighted_by_bytes};
+use holdfast_placement::{
+    DriveSlot, Layout, ParitySettings, PlacementError, PoolState, weighted_by_bytes,
+};
 use holdfast_proto::{v1, value};
 use holdfast_types::{
     ClusterId, ClusterLevel, DriveId, ErrorClass, NodeIndex, error::limit_message, seam::Clock,
@@ -27,7 +29,7 @@ use crate::{
     cluster::{
         bootstrap::{
             BootstrapStep, NodeSurvey, START_OVER_HINT, existing_cluster, merge_surveyed_layouts,
-            new_cluster_message, next_step, proposals,
+            new_cluster_message, next_step, parity, proposals,
         },
         level::LevelNodes,
         node_level::NodeLevel,
@@ -50,6 +52,10 @@ const LOOK_AGAIN: Duration = Duration::from_millis(300);
 /// An additional pause while only an operator can help, which may take days.
 const CALL_AGAIN: Duration = Duration::from_millis(700);
 
+/// A node that refuses to form a cluster responds to surveys for this long, so that the other nodes
+/// find the cause too.
+const REFUSAL_LINGER: Duration = Duration::from_secs(2);
+
 /// How often the node logs what it is waiting for.
 pub(crate) const REPORT_MICROS: u64 = 10_000_000;
 
@@ -67,6 +73,8 @@ pub struct LocalStartup {
     pub url: String,
     /// The volume arguments that it was started with.
     pub arguments: Vec<String>,
+    /// Its settings for the parity of new pools, each as `NAME=VALUE`.
+    pub parity_settings: Vec<String>,
     /// The directories of its drives.
     pub directories: Arc<DriveDirectories>,
     /// The incarnations of all drives.
@@ -87,6 +95,16 @@ impl LocalStartup {
     /// Starts to serve reports. Panics if it is called twice.
     pub fn report_by(&self, reports: ReportHandler) {
         assert!(self.reports.set(reports).is_ok(), "a node has one source of reports");
+    }
+
+    /// This node's settings for the parity of new pools.
+    #[must_use]
+    pub fn parity(&self) -> ParitySettings {
+        ParitySettings {
+            node: self.url.clone(),
+            assignments: self.parity_settings.clone(),
+            arguments: self.arguments.clone(),
+        }
     }
 
     async fn blocking<T: Send + 'static>(
@@ -159,8 +177,8 @@ impl Startup for LocalStartup {
             }
         }
         let incarnations = self.incarnations.to_wire();
-        let arguments = self.arguments.clone();
-        Ok(v1::SurveyReply { node: self.url.clone(), drives, incarnations, arguments })
+        let ParitySettings { node, assignments: parity_settings, arguments } = self.parity();
+        Ok(v1::SurveyReply { node, drives, incarnations, arguments, parity_settings })
     }
 
     async fn propose(&self, document: Bytes) -> Result<(), DriveError> {
@@ -168,6 +186,9 @@ impl Startup for LocalStartup {
         let me = self.node_of(&document)?;
         let is_joining = |pool: &usize| document.layout.pools[*pool].state == PoolState::Joining;
         let pool = document.layout.adding().filter(is_joining);
+        if document.layout.generation == 1 {
+            parity::check_proposal(&document.layout, &self.parity()).map_err(conflict)?;
+        }
         let propose = move |directories: &DriveDirectories| match pool {
             Some(pool) => directories.propose_pool(&document, pool, me),
             None => directories.propose(&document),
@@ -289,6 +310,14 @@ fn from_wire(drives: Vec<v1::SurveyedDrive>) -> Vec<SurveyedDirectory> {
     drives.into_iter().map(one).collect()
 }
 
+fn parity_of(reply: &v1::SurveyReply) -> ParitySettings {
+    ParitySettings {
+        node: reply.node.clone(),
+        assignments: reply.parity_settings.clone(),
+        arguments: reply.arguments.clone(),
+    }
+}
+
 /// Everything that a node reports about its directories.
 pub(crate) struct NodeInventory {
     /// The URL by which the node knows itself.
@@ -299,6 +328,8 @@ pub(crate) struct NodeInventory {
     pub usable_bytes: HashMap<String, u64>,
     /// The volume arguments that it was started with.
     pub arguments: Vec<String>,
+    /// Its settings for the parity of new pools.
+    pub parity: ParitySettings,
 }
 
 /// The target of a startup call: this process or a peer.
@@ -317,16 +348,18 @@ impl StartupNode {
         match self {
             Self::Me(local) => {
                 let drives = local.blocking(DriveDirectories::survey).await;
-                NodeSurvey { url: local.url.clone(), drives: Ok(drives) }
+                NodeSurvey { url: local.url.clone(), drives: Ok(drives), parity: local.parity() }
             }
             Self::Peer(peer) => {
-                let drives =
+                let reply =
                     match tokio::time::timeout(SURVEY_TIMEOUT, peer.survey(Vec::new())).await {
-                        Ok(Ok(reply)) => Ok(from_wire(reply.drives)),
+                        Ok(Ok(reply)) => Ok(reply),
                         Ok(Err(error)) => Err(peer.why_down().unwrap_or_else(|| error.to_string())),
                         Err(_) => Err("no response".to_owned()),
                     };
-                NodeSurvey { url: peer.name().to_owned(), drives }
+                let parity = reply.as_ref().map(parity_of).unwrap_or_default();
+                let drives = reply.map(|reply| from_wire(reply.drives));
+                NodeSurvey { url: peer.name().to_owned(), drives, parity }
             }
         }
     }
@@ -346,8 +379,15 @@ impl StartupNode {
         };
         let known = reply.drives.iter().filter(|drive| drive.usable_bytes > 0);
         let usable_bytes = known.map(|drive| (drive.path.clone(), drive.usable_bytes)).collect();
+        let parity = parity_of(&reply);
         let directories = from_wire(reply.drives);
-        Ok(NodeInventory { url: reply.node, directories, usable_bytes, arguments: reply.arguments })
+        Ok(NodeInventory {
+            url: reply.node,
+            directories,
+            usable_bytes,
+            arguments: reply.arguments,
+            parity,
+        })
     }
 
     /// The first document of one of the node's reports.
@@ -422,7 +462,12 @@ pub async fn find_layout(
         };
         match step {
             BootstrapStep::Open(document) => return Ok(merge_surveyed_layouts(document, &nodes)),
-            BootstrapStep::Refuse(failure) => return Err(failure),
+            BootstrapStep::Refuse(failure) => {
+                if nodes.len() > 1 && nodes.iter().all(|node| node.drives.is_ok()) {
+                    tokio::time::sleep(REFUSAL_LINGER).await;
+                }
+                return Err(failure);
+            }
             BootstrapStep::Wait(why) => reports.waiting(&why),
             BootstrapStep::WaitForOperator(why) => {
                 reports.calling(&why);

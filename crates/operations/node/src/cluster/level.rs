@@ -18,6 +18,7 @@ use holdfast_engine::Engine;
 use holdfast_engine_api::StoreError;
 use holdfast_fabric::{Host, PeerList, RemoteNode};
 use holdfast_macros::dyn_async;
+use holdfast_placement::Layout;
 use holdfast_proto::{v1, value};
 use holdfast_services::control::LevelControl;
 use holdfast_types::{
@@ -97,9 +98,14 @@ impl LevelNodes {
         me.into_iter().chain(self.others.now().into_iter().map(LevelNode::Peer)).collect()
     }
 
-    /// Raises the mark of a starting node to the highest one on its drives at `paths` or on a peer.
+    /// Raises the mark of a starting node to the level that its layout needs, and to the highest
+    /// mark on its drives at `paths` or on a peer.
     #[dyn_async]
-    pub async fn learn_mark(&self, mark: &NodeLevel, paths: &[String], cluster: ClusterId) {
+    pub async fn learn_mark(&self, mark: &NodeLevel, paths: &[String], layout: &Layout) {
+        let cluster = layout.cluster;
+        if layout.needs_growth_level() {
+            mark.level.raise(ClusterLevel::GROWTH);
+        }
         // A single node has no peers to stay compatible with.
         if self.others.now().is_empty() {
             mark.level.raise(ClusterLevel::NEWEST);

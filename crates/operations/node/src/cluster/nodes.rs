@@ -9,6 +9,7 @@ use holdfast_drive_api::{
     node::Node,
     traced::{Side, Traced},
 };
+use holdfast_engine::Engine;
 use holdfast_fabric::{PeerList, RemoteNode};
 use holdfast_placement::{Layout, NodeSpec};
 use holdfast_types::{NodeIndex, Quorum};
@@ -86,12 +87,13 @@ impl ClusterNodes {
     }
 
     /// A message about the first set that lacks a write quorum on the connected nodes; `None` if
-    /// there is no such set. `sets` has the node of each drive, by set.
+    /// there is no such set.
     #[must_use]
-    pub fn missing(&self, sets: &[Vec<NodeIndex>]) -> Option<String> {
+    pub fn missing(&self, engine: &Engine) -> Option<String> {
+        let sets = engine.membership.nodes_of_sets();
         let last = sets.iter().flatten().max()?;
         let up: Vec<bool> = (0..=last.0).map(|node| self.is_up(NodeIndex(node))).collect();
-        let short = sets_short(sets, &up)?;
+        let short = sets_short(&sets, &engine.membership.quorums_of_sets(), &up)?;
         let away = self.others.now().into_iter().filter(|peer| !peer.is_up());
         let away: Vec<_> = away
             .map(|peer| format!("{} ({})", peer.name(), peer.why_down().unwrap_or_default()))
@@ -114,10 +116,10 @@ pub fn others_in(
 }
 
 /// The first set that cannot take writes with the nodes that are `up`.
-fn sets_short(sets: &[Vec<NodeIndex>], up: &[bool]) -> Option<String> {
+fn sets_short(sets: &[Vec<NodeIndex>], quorums: &[Quorum], up: &[bool]) -> Option<String> {
     // The sets of joining and retired pools have no drives here.
     sets.iter().enumerate().filter(|(_, drives)| !drives.is_empty()).find_map(|(index, drives)| {
-        let need = usize::from(Quorum::of(drives.len() as u8).write());
+        let need = usize::from(quorums[index].write());
         let have = drives.iter().filter(|node| up.get(node.get()) == Some(&true)).count();
         (have < need)
             .then(|| format!("set {index} has {have} of the {need} drives that writes need"))
@@ -133,13 +135,18 @@ mod tests {
     /// drives of two nodes are moved to the other two.
     #[test]
     fn a_cluster_is_short_when_two_of_four_nodes_are_away() {
+        let quorums = [Quorum::with_default_parity(16)];
         let planned = vec![(0..16).map(|n| NodeIndex(n % 4)).collect()];
-        assert_eq!(sets_short(&planned, &[true, true, true, true]), None);
-        assert_eq!(sets_short(&planned, &[true, false, true, true]), None);
-        let short = sets_short(&planned, &[true, false, false, true]).expect("short");
+        assert_eq!(sets_short(&planned, &quorums, &[true, true, true, true]), None);
+        assert_eq!(sets_short(&planned, &quorums, &[true, false, true, true]), None);
+        let short = sets_short(&planned, &quorums, &[true, false, false, true]).expect("short");
         assert!(short.contains("8 of the 12"), "{short}");
         let moved = vec![(0..16).map(|n| NodeIndex(3 * (n % 2))).collect()];
-        assert_eq!(sets_short(&moved, &[true, false, false, true]), None);
-        assert_eq!(sets_short(&[Vec::new()], &[false; 4]), None, "a retired set needs no drives");
+        assert_eq!(sets_short(&moved, &quorums, &[true, false, false, true]), None);
+        assert_eq!(
+            sets_short(&[Vec::new()], &quorums, &[false; 4]),
+            None,
+            "a retired set needs no drives"
+        );
     }
 }

@@ -293,12 +293,14 @@ impl DriveDirectories {
         if self.contents(path) != DirectoryContents::Blank {
             return Err(format!("cannot format drive {path}: it is not empty"));
         }
+        let parity = document.layout.set(set).ok_or("the layout lacks the drive's set")?.parity;
         let disk = self.storage.open(path).map_err(|error| error.to_string())?;
         replace_file(&*disk, LAYOUT, &document.bytes).map_err(|error| error.to_string())?;
         let identity = Identity {
             drive: fresh,
             cluster: document.layout.cluster,
             set: Some(set),
+            parity,
             formatted_at: self.clock.wall_micros(),
         };
         Drive::format_as(&disk, &identity, &self.options, Standing::Joining)
@@ -416,14 +418,14 @@ impl DriveDirectories {
     ///    read from `layout.proposed`.
     fn format(&self, path: &str, document: &LayoutDocument, me: NodeIndex) -> Result<(), String> {
         let layout = &document.layout;
-        let slot = layout.slot_at(me, path).map(|(set, at)| (set.drives[at].drive, set.index));
-        let Some((drive, set)) = slot else {
+        let Some((set, at)) = layout.slot_at(me, path) else {
             return Err(format!("cannot format drive {path}: the layout has no drive there"));
         };
         let identity = Identity {
-            drive,
+            drive: set.drives[at].drive,
             cluster: layout.cluster,
-            set: Some(set),
+            set: Some(set.index),
+            parity: set.parity,
             formatted_at: self.clock.wall_micros(),
         };
         let disk = self.storage.open(path).map_err(|error| error.to_string())?;

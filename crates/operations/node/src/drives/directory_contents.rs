@@ -183,7 +183,13 @@ mod tests {
         let layout = Layout::plan(ClusterId(7), &pools, "http://me:1", &SeededRandom::new(1));
         let document = LayoutDocument::of(layout.expect("planned"));
         let drive = document.layout.registry_set().drives[0].drive;
-        let identity = Identity { drive, cluster: ClusterId(7), set: None, formatted_at: 1 };
+        let identity = Identity {
+            drive,
+            cluster: ClusterId(7),
+            set: None,
+            parity: holdfast_types::Parity::DEFAULT,
+            formatted_at: 1,
+        };
         identity
             .store(
                 &*LocalStorage.open(&path).expect("a folder"),

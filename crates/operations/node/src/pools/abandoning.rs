@@ -9,7 +9,7 @@ use holdfast_engine_api::StoreError;
 use holdfast_placement::{DriveSlot, Layout, PoolState, SetLayout};
 use holdfast_services::control::{CommandOptions, LevelControl as _};
 use holdfast_types::{
-    ClusterLevel, DriveId, Quorum, SetIndex,
+    ClusterLevel, DriveId, SetIndex,
     limits::SET_SILENCE_MIN,
     view::{BucketLoss, NodeQuery, PoolPlanView},
 };
@@ -36,7 +36,7 @@ impl LiveDrives {
 
     /// Whether a set has a read quorum, from which `set recover` can restore it.
     fn is_alive(&self, set: &SetLayout) -> bool {
-        self.count(set) >= quorum_of(set).read().into()
+        self.count(set) >= set.quorum().read().into()
     }
 }
 
@@ -183,7 +183,7 @@ impl AbandonCommand<'_> {
              least {} of its {} drives, in any node, and run `adminctl set recover {index}` for \
              the others; if that is impossible, create a new cluster (\"Start over\" in deploy.md, \
              which deletes all objects) and restore it from a backup",
-            quorum_of(set).read(),
+            set.quorum().read(),
             set.drives.len(),
             index = set.index
         ))
@@ -239,7 +239,7 @@ fn check_dead(
             "give up only a dead set with `adminctl pool abandon {pool} --set {}`",
             dead.index
         ),
-        None if online >= quorum_of(set).write().into() => {
+        None if online >= set.quorum().write().into() => {
             format!("`adminctl pool decommission {pool}` removes the pool and keeps its objects")
         }
         None => "`adminctl set list` shows the `set recover` command that saves what they store; \
@@ -271,8 +271,4 @@ fn describe_losses(subject: &str, losses: &[BucketLoss]) -> Vec<String> {
         "The objects in {subject} are lost for good, with all their versions, locks and uploads:"
     );
     [head].into_iter().chain(losses.iter().map(describe)).chain([events]).collect()
-}
-
-fn quorum_of(set: &SetLayout) -> Quorum {
-    Quorum::of(set.drives.len() as u8)
 }

@@ -12,13 +12,13 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::join_all;
 use holdfast_drive_api::{DriveRequest, MemberRequest};
-use holdfast_engine_api::StoreError;
+use holdfast_engine_api::{ObjectStore as _, StoreError};
 use holdfast_placement::{
-    DriveSlot, Layout, NamedVolumes, Pool, PoolChange, PoolSpace, PoolSpec, PoolState, Scheme,
-    parse_volumes,
+    DriveSlot, Layout, NamedVolumes, ParitySettings, PoolChange, PoolSpace, PoolSpec, PoolState,
+    Scheme, parse_volumes,
 };
 use holdfast_services::control::CommandOptions;
-use holdfast_types::{NodeIndex, Quorum, amount::show_bytes, view::PoolPlanView};
+use holdfast_types::{ClusterLevel, NodeIndex, Parity, amount::show_bytes, view::PoolPlanView};
 
 use super::{PoolManager, invalid, refused, shorten, view::plan_view};
 use crate::{
@@ -31,27 +31,54 @@ const SERVING_TIMEOUT: Duration = Duration::from_secs(2);
 
 const REUSE_HINT: &str = "; the drives of a retired pool need `adminctl cluster wipe` before reuse";
 
+/// Where a new pool's parity comes from.
+pub(super) enum ParitySource {
+    /// The command.
+    Command(u8),
+    /// The settings of the pool's nodes, which must agree with each other and with these.
+    Settings(Vec<ParitySettings>),
+}
+
 impl PoolManager {
     /// Checks a new pool, and takes steps 1 and 2 unless it is a dry run.
     pub(super) async fn add(
         &self,
         layout: &Layout,
         spec: &PoolSpec,
+        parity: ParitySource,
         options: CommandOptions,
     ) -> Result<PoolPlanView, StoreError> {
         self.check_form(spec)?;
         let joining = layout.with_pool(spec, self.random.as_ref()).map_err(invalid)?;
         let pool = layout.pools.len();
-        let usable_bytes = self.measure(&joining, pool).await?;
+        let nodes = self.waiting_nodes(&joining, pool).await?;
+        let joining = match parity {
+            ParitySource::Command(parity) => {
+                joining.with_parity(pool, Parity(Some(parity)), &format!("parity {parity}"))
+            }
+            ParitySource::Settings(others) => {
+                joining.with_agreed_parity(pool, nodes.values().map(|it| &it.parity).chain(&others))
+            }
+        };
+        let joining = joining.map_err(invalid)?;
+        if joining.needs_growth_level() {
+            let feature = "a pool with a parity other than the default";
+            self.engine.store.require_level(ClusterLevel::GROWTH, feature).await?;
+        }
+        let size_of = |it: &DriveSlot| nodes.get(&it.node)?.usable_bytes.get(&it.path).copied();
+        let usable_bytes = joining.pools[pool].usable_bytes(size_of);
+        let usable_bytes = usable_bytes
+            .ok_or_else(|| cannot_add("not all of its drives report their size".to_owned()))?;
         let mut spaces = self.spaces(layout).await;
         spaces.push(PoolSpace { usable_bytes, ..PoolSpace::default() });
         let joined = joining.with_joined(pool);
         let plan = PoolChange::Add(pool).plan(&joined, &spaces).map_err(refused)?;
         plan.check(&joined, &spaces, options.force).map_err(refused)?;
         let summary = format!(
-            "pool {pool}: {}, {} usable; about {} will move to it",
-            shape(&joined.pools[pool]),
+            "pool {pool}: {}, {} usable; it {}; about {} will move to it",
+            joined.pools[pool].describe_sets(),
             show_bytes(usable_bytes),
+            joined.pools[pool].tolerance(),
             show_bytes(plan.map.planned_bytes)
         );
         if !options.dry_run {
@@ -108,7 +135,17 @@ impl PoolManager {
             )));
         }
         let dry_run = listing.first().copied() != self.nodes.me();
-        self.add(&layout, spec, CommandOptions { dry_run, force: false }).await.map(drop)
+        // A setting on the old nodes counts too, so that it is never silently overruled.
+        let old = inventories.into_iter().flatten().filter(|it| lists_it(it).is_some());
+        let settings = old.map(|it| it.parity).filter(|it| !it.assignments.is_empty()).collect();
+        self.add(
+            &layout,
+            spec,
+            ParitySource::Settings(settings),
+            CommandOptions { dry_run, force: false },
+        )
+        .await
+        .map(drop)
     }
 
     /// The drives of a joining pool that are not open; `None` when all are.
@@ -147,17 +184,21 @@ impl PoolManager {
         }
     }
 
-    /// The usable bytes of a proposed pool, if all its nodes are waiting with empty drives.
-    async fn measure(&self, joining: &Layout, pool: usize) -> Result<u64, StoreError> {
+    /// The nodes of a proposed pool, if all of them are waiting with empty drives.
+    async fn waiting_nodes(
+        &self,
+        joining: &Layout,
+        pool: usize,
+    ) -> Result<BTreeMap<NodeIndex, NodeInventory>, StoreError> {
         let nodes = by_node(joining.pools[pool].slots());
         let mut problems = Vec::new();
-        let mut sizes = BTreeMap::new();
+        let mut waiting = BTreeMap::new();
         for ((node, slots), reply) in nodes.iter().zip(self.inventories(joining, &nodes).await) {
             let url = &joining.nodes[node.get()].url;
             match reply {
                 Ok(inventory) => {
                     problems.extend(formatting_obstacle(url, slots, &inventory));
-                    sizes.insert(*node, inventory.usable_bytes);
+                    waiting.insert(*node, inventory);
                 }
                 Err(why) => problems.push(format!(
                     "{url} is unreachable ({why}); start it with the cluster's secret, the \
@@ -165,12 +206,7 @@ impl PoolManager {
                 )),
             }
         }
-        if let Some(problems) = shorten(problems, ". ") {
-            return Err(cannot_add(problems));
-        }
-        let size_of = |slot: &DriveSlot| sizes.get(&slot.node)?.get(&slot.path).copied();
-        let usable = joining.pools[pool].usable_bytes(size_of);
-        usable.ok_or_else(|| cannot_add("not all of its drives report their size".to_owned()))
+        shorten(problems, ". ").map_or(Ok(waiting), |problems| Err(cannot_add(problems)))
     }
 
     async fn inventories(
@@ -225,13 +261,6 @@ fn formatting_obstacle(url: &str, slots: &[DriveSlot], node: &NodeInventory) -> 
             )),
         }
     })
-}
-
-/// For example, `4 sets of 12 + 4 drives`.
-fn shape(pool: &Pool) -> String {
-    let quorum = Quorum::of(pool.sets[0].drives.len() as u8);
-    let sets = if pool.sets.len() == 1 { "set" } else { "sets" };
-    format!("{} {sets} of {} + {} drives", pool.sets.len(), quorum.data(), quorum.parity())
 }
 
 fn cannot_add(why: String) -> StoreError {

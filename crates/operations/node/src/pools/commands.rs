@@ -18,6 +18,7 @@ use holdfast_types::{
 use super::{
     PoolManager,
     abandoning::AbandonCommand,
+    adding::ParitySource,
     backup, find_pool, invalid, refused, retiring,
     view::{describe, is_in_progress, plan_view, pools_to_retire},
 };
@@ -42,11 +43,13 @@ impl PoolControl for PoolManager {
         options: CommandOptions,
     ) -> Result<PoolPlanView, StoreError> {
         match command {
-            PoolCommand::Add(arguments) => {
+            PoolCommand::Add(arguments, parity) => {
                 let layout = self.changeable_layout().await?;
                 let specs = parse_volumes(&arguments).map_err(invalid)?;
                 let [spec] = &specs[..] else { return Err(refused("add one pool at a time")) };
-                self.add(&layout, spec, options).await
+                let parity =
+                    parity.map_or(ParitySource::Settings(Vec::new()), ParitySource::Command);
+                self.add(&layout, spec, parity, options).await
             }
             PoolCommand::Decommission(name) => {
                 let layout = self.changeable_layout().await?;

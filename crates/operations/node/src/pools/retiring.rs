@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed, time::Duration
 use futures::future::join_all;
 use holdfast_placement::{Layout, PoolState, SetLayout};
 use holdfast_types::{
-    DriveId, NodeIndex, Quorum,
+    DriveId, NodeIndex,
     view::{NodeKmsView, NodeQuery},
 };
 
@@ -48,7 +48,7 @@ pub(super) async fn check_remaining_nodes(
     }
     let lacks_quorum = |set: &&SetLayout| {
         let have = set.drives.iter().filter(|slot| confirmed.contains(&slot.drive)).count();
-        let need = usize::from(Quorum::of(set.drives.len() as u8).write());
+        let need = usize::from(set.quorum().write());
         (have < need).then(|| {
             format!(
                 "{have} drives of set {} are known to store the new layout, and {need} must; \

@@ -129,8 +129,7 @@ impl PoolUpkeep {
             return Ok(());
         }
         let read = self.manager.engine.search_layout().await;
-        let sets = self.manager.engine.membership.nodes_of_sets();
-        if read.is_err() || self.manager.nodes.missing(&sets).is_some() {
+        if read.is_err() || self.manager.nodes.missing(&self.manager.engine).is_some() {
             self.learn_from_peers().await;
         }
         let PoolManager { engine, nodes, volumes, .. } = &*self.manager;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use holdfast_placement::{Endpoint, Layout, MapId, PoolPlan, PoolSpace, PoolSpec, PoolState};
 use holdfast_types::{
-    ClusterLevel, Quorum,
+    ClusterLevel,
     moves::{MoveBlocker, MoveStatus},
     view::{
         ClusterView, PlannedPool, PoolPhase, PoolPlanView, PoolStatus, PoolView, PoolsView, SetView,
@@ -137,6 +137,7 @@ pub(super) fn plan_view(
         stored_bytes: spaces[pool].used_bytes,
         final_bytes: plan.final_bytes[pool],
         share_goal: plan.map.share(pool),
+        tolerance: Some(layout.pools[pool].tolerance()),
     });
     let planned_bytes = plan.map.planned_bytes;
     PoolPlanView {
@@ -162,6 +163,7 @@ fn pool_status(
         index: index as u32,
         sets: planned.sets.len() as u32,
         drives: drives as u32,
+        tolerance: Some(planned.tolerance()),
         ..PoolView::default()
     });
     // Prefer the argument from the volumes setting to the one in the layout. The setting has the
@@ -203,8 +205,7 @@ fn sets_without_quorum(layout: &Layout, cluster: &ClusterView) -> Vec<String> {
     };
     // Count drives instead of checking whether the set takes writes. A full set takes no writes
     // either, but objects can still move off it.
-    let lacks_drives =
-        |set: &&SetView| set.drives_serving < Quorum::of(set.drives as u8).write().into();
+    let lacks_drives = |set: &&SetView| set.drives_serving < set.quorum().write().into();
     cluster.sets.iter().filter(is_active).filter(lacks_drives).map(describe).collect()
 }
 

@@ -37,7 +37,7 @@ impl DriveInventory {
         for slot in layout.active_sets().flat_map(|set| &set.drives) {
             directories[slot.node.get()] = None;
         }
-        for NodeSurvey { url, drives } in surveys {
+        for NodeSurvey { url, drives, .. } in surveys {
             if let Some(node) = layout.node(&url) {
                 directories[node.get()] = drives.ok();
             }

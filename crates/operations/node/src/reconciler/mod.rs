@@ -416,7 +416,7 @@ impl Reconciler {
         let ask = peers.map(|peer| async move { peer.survey().await });
         let mut all = join_all(ask).await;
         let url = layout.nodes[self.me.get()].url.clone();
-        all.push(NodeSurvey { url, drives: Ok(own.to_vec()) });
+        all.push(NodeSurvey { url, drives: Ok(own.to_vec()), parity: Default::default() });
         all
     }
 

@@ -13,8 +13,8 @@ use holdfast_types::{
 /// A command that changes where objects are stored. It replaces the command in progress.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PoolCommand {
-    /// Adds the pool that these volume arguments name.
-    Add(Vec<String>),
+    /// Adds the pool that these volume arguments name, with this parity or that of its nodes.
+    Add(Vec<String>, Option<u8>),
     /// Empties and retires a pool, which is named by its index or its volume argument.
     Decommission(String),
     /// Sets the weights of these pools, or those of all pools by size if there are none.

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! magic 7 "HFDRIVE" | cluster level u8 | drive 16 | cluster 16 | set hint u16 (0xffff: none)
-//!   | formatted at, us u64 | XXH3-128 of all before, 16
+//!   | parity u8 (0: the default) | formatted at, us u56 | XXH3-128 of all before, 16
 //! ```
 //!
 //! Formatting writes this file last, so a drive without it was never in use. If the file is
@@ -13,7 +13,7 @@
 //! (INV-LEVEL-1).
 
 use holdfast_types::{
-    ClusterId, ClusterLevel, DriveId, SetIndex,
+    ClusterId, ClusterLevel, DriveId, Parity, Quorum, SetIndex,
     codec::{CodecError, Reader, Writer},
 };
 use xxhash_rust::xxh3::xxh3_128;
@@ -45,19 +45,31 @@ pub struct Identity {
     pub cluster: ClusterId,
     /// The set that the drive was formatted for. This is only a hint; the layout is authoritative.
     pub set: Option<SetIndex>,
+    /// The parity of its set, which decides when the drive may drop older entries.
+    pub parity: Parity,
     /// When it was formatted, in microseconds since the Unix epoch.
     pub formatted_at: u64,
 }
 
 impl Identity {
+    /// The quorums of the drive's set, or `None` if that set cannot have `set_size` drives.
+    #[must_use]
+    pub const fn quorum(&self, set_size: u8) -> Option<Quorum> {
+        Quorum::new(set_size, self.parity)
+    }
+
     fn encode(&self, level: ClusterLevel) -> Vec<u8> {
+        // Older releases must refuse such a drive from the moment that it is formatted.
+        let level =
+            if self.parity == Parity::DEFAULT { level } else { level.max(ClusterLevel::GROWTH) };
         let mut out = Writer::with_capacity(IDENTITY_BYTES as usize);
         out.raw(&MAGIC);
         out.raw(&[level.0]);
         out.id(self.drive.to_bytes());
         out.id(self.cluster.to_bytes());
         out.raw(&self.set.map_or(u16::MAX, |set| set.0).to_be_bytes());
-        out.raw(&self.formatted_at.to_be_bytes());
+        out.raw(&[self.parity.0.unwrap_or_default()]);
+        out.raw(&self.formatted_at.to_be_bytes()[1..]);
         let mut bytes = out.into_bytes();
         let checksum = xxh3_128(&bytes);
         bytes.extend_from_slice(&checksum.to_be_bytes());
@@ -74,14 +86,16 @@ impl Identity {
         let drive = DriveId::from_bytes(input.array()?);
         let cluster = ClusterId::from_bytes(input.array()?);
         let set = u16::from_be_bytes(input.array()?);
-        let formatted_at = u64::from_be_bytes(input.array()?);
+        let mut time: [u8; 8] = input.array()?;
+        let parity = Parity(Some(std::mem::take(&mut time[0])).filter(|parity| *parity > 0));
+        let formatted_at = u64::from_be_bytes(time);
         let checksum = u128::from_be_bytes(input.array()?);
         input.finish()?;
         if checksum != xxh3_128(&bytes[..bytes.len() - 16]) {
             return Err(CodecError::Unknown("identity checksum"));
         }
         let set = (set != u16::MAX).then_some(SetIndex(set));
-        Ok((Self { drive, cluster, set, formatted_at }, ClusterLevel(level)))
+        Ok((Self { drive, cluster, set, parity, formatted_at }, ClusterLevel(level)))
     }
 
     /// The identity of the drive on `disk`, `None` when it is blank.
@@ -184,10 +198,12 @@ mod tests {
             drive: DriveId(7),
             cluster: ClusterId(8),
             set: Some(SetIndex(3)),
+            parity: Parity(Some(2)),
             formatted_at: 9,
         };
         assert_eq!(Identity::load(&disk), Ok(None));
-        identity.store(&disk, ClusterLevel::NEWEST).unwrap();
+        identity.store(&disk, ClusterLevel::FIRST).unwrap();
+        assert_eq!(Identity::load_with_level(&disk), Ok(Some((identity, ClusterLevel::GROWTH))));
         disk.crash(&holdfast_types::seam::SeededRandom::new(1));
         assert_eq!(Identity::load(&disk), Ok(Some(identity)));
         for at in 0..IDENTITY_BYTES {

@@ -355,7 +355,7 @@ fn load(
         LostTail::find(disk, identity.drive, checkpoint.log)?.erase(&**disk)?;
     }
     let keeper = Arc::new(IndexKeeper::new(options.index.clone()));
-    let table = Table::restore(&checkpoint, Arc::new(RunsBase::new(runs.clone())));
+    let table = Table::restore(&checkpoint, Arc::new(RunsBase::new(runs.clone())), identity.parity);
     Ok((table, Saved::new(manifests, checkpoint, runs, keeper)))
 }
 
@@ -448,7 +448,6 @@ fn port(
     commits: &Arc<CommitWaiters>,
     clock: &Arc<dyn Clock>,
 ) -> UploadPort {
-    let shared =
-        PortShared::new(identity.drive, open, volumes.clone(), commits.clone(), clock.clone());
+    let shared = PortShared::new(identity, open, volumes.clone(), commits.clone(), clock.clone());
     UploadPort { shared: Arc::new(shared) }
 }

@@ -210,10 +210,8 @@ impl Decide for SettleBatch {
 
 fn admit_settle(core: &mut Core, scope: &Scope, set_size: u8) -> Result<Quorum, Rejection> {
     core.admit(scope, false, &mut BasisBatch::default())?;
-    if !(1..=16).contains(&set_size) {
-        return Err(Rejection::invalid("settle: a set has 1 to 16 drives"));
-    }
-    Ok(Quorum::of(set_size))
+    let quorum = core.identity.quorum(set_size);
+    quorum.ok_or_else(|| Rejection::invalid("settle: this drive's set cannot have that size"))
 }
 
 fn settle(core: &mut Core, quorum: Quorum, item: &SettleItem) -> Result<(), Rejection> {

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use holdfast_drive_api::scrub::ScrubPhase;
 use holdfast_types::{
-    BucketId, BucketPhase, BucketUsage, EntryKind, Footprint, Keyspace, OperationId, RegisterKey,
-    VersionId,
+    BucketId, BucketPhase, BucketUsage, EntryKind, Footprint, Keyspace, OperationId, Parity,
+    RegisterKey, VersionId,
 };
 
 use crate::{
@@ -22,6 +22,7 @@ use crate::{
 /// The values that the audit recomputes from the records.
 #[derive(Default)]
 struct AuditCount {
+    parity: Parity,
     registers: u64,
     /// By bucket and key: the rank and usage of each of its versions.
     versions: BTreeMap<(BucketId, Bytes), Vec<(VersionId, BucketUsage)>>,
@@ -40,7 +41,7 @@ struct AuditCount {
 /// # Errors
 /// A description of the first mismatch.
 pub(crate) fn records(table: &Table) -> Result<(), String> {
-    let mut count = AuditCount::default();
+    let mut count = AuditCount { parity: table.footprints.parity, ..AuditCount::default() };
     walk(table, &[1], &[LOCATION_SPACE], |key, value| count.register(key, value))?;
     walk(table, &[LOCATION_SPACE], &[REPAIR_SPACE], |key, value| count.location(key, value))?;
     let mut pending = BTreeSet::new();
@@ -161,7 +162,7 @@ impl AuditCount {
         if let Some(head) = live.filter(|_| object.space == Keyspace::Object) {
             let counted = (version.rank(head.entry.order), BucketUsage::of_version(&head.entry));
             *self.footprints.entry(object.bucket).or_default() +=
-                Footprint::of_version(key.len(), &head.entry);
+                Footprint::of_version(key.len(), &head.entry, self.parity);
             self.versions.entry((object.bucket, object.name)).or_default().push(counted);
         }
         self.pending.extend(record.pending(key));

@@ -47,7 +47,9 @@ pub(crate) fn complete(
     if !manifests.lacks_blocks() && !manifests.lacks_segments() {
         return Ok(());
     }
-    let mut layers = Table::restore(checkpoint, Arc::new(RunsBase::new(runs.clone()))).layers;
+    // The layers do not depend on the parity.
+    let base = Arc::new(RunsBase::new(runs.clone()));
+    let mut layers = Table::restore(checkpoint, base, holdfast_types::Parity::DEFAULT).layers;
     let uncounted = |cause: String| {
         let path = disk.name().to_owned();
         DriveFault::Unread { path, cause, is_log: false }

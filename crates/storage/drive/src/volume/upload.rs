@@ -21,11 +21,11 @@ use std::{
 use bytes::BytesMut;
 use holdfast_drive_api::{DriveError, UploadHandle, UploadTarget};
 use holdfast_erasure::{Salt, aligned_buffer};
-use holdfast_types::{DriveId, ErrorClass, Geometry, Keyspace, OperationId, ShardIndex};
+use holdfast_types::{DriveId, ErrorClass, Geometry, Keyspace, OperationId, Parity, ShardIndex};
 use parking_lot::Mutex;
 
 use crate::{
-    device::{BLOCK, BLOCK_U64, DiskError, DiskErrorKind, whole_blocks},
+    device::{BLOCK, BLOCK_U64, DiskError, DiskErrorKind, identity::Identity, whole_blocks},
     log::commits::CommitWaiters,
     value::{Extent, LocationRecord, ShardLocation},
     volume::{
@@ -73,6 +73,7 @@ pub struct UploadPort {
 /// What the port's clones share.
 pub(crate) struct PortShared {
     pub(crate) drive: DriveId,
+    pub(crate) parity: Parity,
     pub(crate) open: u64,
     pub(crate) volumes: Arc<VolumeSet>,
     pub(crate) commits: Arc<CommitWaiters>,
@@ -83,14 +84,15 @@ pub(crate) struct PortShared {
 
 impl PortShared {
     pub(crate) fn new(
-        drive: DriveId,
+        identity: &Identity,
         open: u64,
         volumes: Arc<VolumeSet>,
         commits: Arc<CommitWaiters>,
         clock: Arc<dyn holdfast_types::seam::Clock>,
     ) -> Self {
         Self {
-            drive,
+            drive: identity.drive,
+            parity: identity.parity,
             open,
             volumes,
             commits,

@@ -35,7 +35,7 @@ use holdfast_erasure::{Salt, encode_body};
 use holdfast_register::{HolderMask, KeyExtent, ShardStatus};
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, ClusterLevel, DriveId,
-    Entry, EntryKind, ErrorClass, Geometry, HybridTime, OperationId, PartList, PartRef,
+    Entry, EntryKind, ErrorClass, Geometry, HybridTime, OperationId, Parity, PartList, PartRef,
     RegisterKey, SetEpoch, SetIndex, ShardIndex, SharedLevel, VersionId, WriterId,
     seam::ManualClock,
 };
@@ -136,6 +136,7 @@ impl Rig {
             drive: DRIVE,
             cluster: ClusterId(0xc),
             set: Some(SetIndex(0)),
+            parity: Parity::DEFAULT,
             formatted_at: 1,
         };
         Drive::format(&disk, &identity, &options).unwrap();

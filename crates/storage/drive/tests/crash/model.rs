@@ -186,7 +186,7 @@ impl Model {
     /// Whether anything changed.
     pub fn settle(&mut self, settle: &Settle) -> bool {
         let Some(state) = self.keys.get_mut(&settle.key) else { return false };
-        let quorum = Quorum::of(settle.set_size);
+        let quorum = Quorum::with_default_parity(settle.set_size);
         let (version, operation) = (settle.version, settle.operation);
         match decide_settle(state.registers.get(&version), quorum, operation, settle.holders) {
             SettleVerdict::Ignore => false,

@@ -22,7 +22,7 @@ use holdfast_drive_api::{Accept, DriveRequest, DriveResult, Scope};
 use holdfast_register::{Refusal, ShardStatus};
 use holdfast_types::{
     BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, HybridTime, OperationId,
-    RegisterKey, ScrubOrder, SetEpoch, SetIndex, ShardIndex, VersionId,
+    Parity, RegisterKey, ScrubOrder, SetEpoch, SetIndex, ShardIndex, VersionId,
     seam::{Clock, ManualClock, Random, SeededRandom},
 };
 
@@ -117,7 +117,13 @@ fn formatted() -> SimDisk {
     static DISK: OnceLock<SimDisk> = OnceLock::new();
     let disk = DISK.get_or_init(|| {
         let disk = SimDisk::new(64 << 20);
-        let identity = Identity { drive: DRIVE, cluster: ClusterId(1), set: None, formatted_at: 1 };
+        let identity = Identity {
+            drive: DRIVE,
+            cluster: ClusterId(1),
+            set: None,
+            parity: Parity::DEFAULT,
+            formatted_at: 1,
+        };
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
         Drive::format(&shared, &identity, &options(&MemoryMedium::default())).unwrap();
         disk
@@ -128,7 +134,13 @@ fn formatted() -> SimDisk {
 /// A formatted disk whose log went through more segments than a manifest lists itself, and kept them all.
 pub fn long_log() -> SimDisk {
     let (disk, medium) = (SimDisk::new(64 << 20), MemoryMedium::default());
-    let identity = Identity { drive: DRIVE, cluster: ClusterId(1), set: None, formatted_at: 1 };
+    let identity = Identity {
+        drive: DRIVE,
+        cluster: ClusterId(1),
+        set: None,
+        parity: Parity::DEFAULT,
+        formatted_at: 1,
+    };
     let (segment_bytes, segments_first) = (8 << 10, 1_100);
     let options = DriveOptions {
         segment_bytes,

@@ -17,8 +17,8 @@ use holdfast_drive_api::{
 use holdfast_erasure::{Salt, encode_body};
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, Entry, EntryKind,
-    Geometry, HybridTime, OperationId, PartList, RegisterKey, SetEpoch, SetIndex, ShardIndex,
-    VersionId, WriterId, seam::ManualClock,
+    Geometry, HybridTime, OperationId, Parity, PartList, RegisterKey, SetEpoch, SetIndex,
+    ShardIndex, VersionId, WriterId, seam::ManualClock,
 };
 
 const START_MICROS: u64 = 1_700_000_000_000_000;
@@ -49,7 +49,13 @@ impl Rig {
     fn new() -> Self {
         let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1 << 30));
         let set = Some(SetIndex(0));
-        let identity = Identity { drive: DRIVE, cluster: ClusterId(1), set, formatted_at: 1 };
+        let identity = Identity {
+            drive: DRIVE,
+            cluster: ClusterId(1),
+            set,
+            parity: Parity::DEFAULT,
+            formatted_at: 1,
+        };
         Drive::format(&disk, &identity, &options()).unwrap();
         let drive = open(&disk);
         Self { disk, drive, ballots: 0 }

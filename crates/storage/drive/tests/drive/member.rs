@@ -18,7 +18,7 @@ use holdfast_erasure::{Salt, encode_body};
 use holdfast_register::{KeyExtent, Refusal, ShardStatus};
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, DriveState, Entry,
-    EntryKind, Geometry, HybridTime, OperationId, PartRef, RegisterKey, SetEpoch, SetIndex,
+    EntryKind, Geometry, HybridTime, OperationId, Parity, PartRef, RegisterKey, SetEpoch, SetIndex,
     ShardIndex, VersionId, WriterId,
     seam::{ManualClock, SeededRandom},
 };
@@ -60,7 +60,8 @@ impl Rig {
         let disk = SimDisk::new(1 << 30);
         let shared: Arc<dyn Disk> = Arc::new(disk.clone());
         let (cluster, set) = (ClusterId(0xc), Some(SetIndex(0)));
-        let identity = Identity { drive: DRIVE, cluster, set, formatted_at: 1 };
+        let identity =
+            Identity { drive: DRIVE, cluster, set, parity: Parity::DEFAULT, formatted_at: 1 };
         Drive::format_as(&shared, &identity, &options(), standing).unwrap();
         let clock = ManualClock::at(START_MICROS);
         let drive = Drive::open(shared, options(), Arc::new(clock.clone())).unwrap();

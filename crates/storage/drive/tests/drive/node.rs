@@ -24,8 +24,8 @@ use holdfast_erasure::{Salt, encode_body};
 use holdfast_register::KeyExtent;
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, DriveState, Entry,
-    EntryKind, ErrorClass, Geometry, HybridTime, OperationId, PartList, RegisterKey, SetEpoch,
-    SetIndex, ShardIndex, VersionId, WriterId, seam::ManualClock,
+    EntryKind, ErrorClass, Geometry, HybridTime, OperationId, Parity, PartList, RegisterKey,
+    SetEpoch, SetIndex, ShardIndex, VersionId, WriterId, seam::ManualClock,
 };
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(1);
@@ -64,7 +64,13 @@ fn format(path: &Path, drive: DriveId, cluster: ClusterId) {
 }
 
 pub(crate) fn identity(drive: DriveId, cluster: ClusterId) -> Identity {
-    Identity { drive, cluster, set: Some(SetIndex(0)), formatted_at: START_MICROS }
+    Identity {
+        drive,
+        cluster,
+        set: Some(SetIndex(0)),
+        parity: Parity::DEFAULT,
+        formatted_at: START_MICROS,
+    }
 }
 
 fn seat(path: PathBuf, expected: Option<DriveId>) -> Seat {

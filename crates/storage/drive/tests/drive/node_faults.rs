@@ -25,7 +25,7 @@ use holdfast_erasure::{Salt, encode_body};
 use holdfast_register::KeyExtent;
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, DriveIo,
-    DriveState, Entry, EntryKind, ErrorClass, Geometry, HybridTime, OperationId, PartList,
+    DriveState, Entry, EntryKind, ErrorClass, Geometry, HybridTime, OperationId, Parity, PartList,
     RegisterKey, SetEpoch, SetIndex, ShardIndex, VersionId, WriterId, limits, seam::ManualClock,
 };
 
@@ -123,7 +123,13 @@ async fn stage_with(operations: usize, options: DriveOptions) -> Stage {
     for (n, (disk, panics)) in disks.iter().zip(&panics).enumerate() {
         let drive = DriveId(n as u128 + 1);
         let set = Some(SetIndex(0));
-        let identity = Identity { drive, cluster: CLUSTER, set, formatted_at: START_MICROS };
+        let identity = Identity {
+            drive,
+            cluster: CLUSTER,
+            set,
+            parity: Parity::DEFAULT,
+            formatted_at: START_MICROS,
+        };
         let dynamic: Arc<dyn Disk> = Arc::new(disk.clone());
         Drive::format(&dynamic, &identity, &options).unwrap();
         let (inner, panics) = (disk.clone(), Arc::clone(panics));

@@ -18,8 +18,8 @@ use holdfast_erasure::{Salt, encode_body};
 use holdfast_register::{Refusal, ShardStatus};
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, Entry, EntryKind,
-    Geometry, HybridTime, OperationId, PartList, RegisterKey, SetEpoch, SetIndex, ShardIndex,
-    VersionId, WriterId, seam::ManualClock,
+    Geometry, HybridTime, OperationId, Parity, PartList, RegisterKey, SetEpoch, SetIndex,
+    ShardIndex, VersionId, WriterId, seam::ManualClock,
 };
 
 const START_MICROS: u64 = 1_700_000_000_000_000;
@@ -28,8 +28,13 @@ const OPERATION: OperationId = OperationId(7);
 
 fn open() -> Drive {
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1 << 30));
-    let identity =
-        Identity { drive: DRIVE, cluster: ClusterId(1), set: Some(SetIndex(0)), formatted_at: 1 };
+    let identity = Identity {
+        drive: DRIVE,
+        cluster: ClusterId(1),
+        set: Some(SetIndex(0)),
+        parity: Parity::DEFAULT,
+        formatted_at: 1,
+    };
     let options = DriveOptions { segment_bytes: 1 << 20, ..DriveOptions::default() };
     Drive::format(&disk, &identity, &options).unwrap();
     Drive::open(disk, options, Arc::new(ManualClock::at(START_MICROS))).unwrap()

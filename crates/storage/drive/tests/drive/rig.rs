@@ -16,8 +16,8 @@ use holdfast_erasure::{Salt, encode_body};
 use holdfast_register::{HolderMask, KeyExtent};
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, Entry, EntryKind,
-    Geometry, HybridTime, OperationId, PartList, RegisterKey, SetEpoch, SetIndex, ShardIndex,
-    VersionId, WriterId, seam::ManualClock,
+    Geometry, HybridTime, OperationId, Parity, PartList, RegisterKey, SetEpoch, SetIndex,
+    ShardIndex, VersionId, WriterId, seam::ManualClock,
 };
 
 /// Where a shard's reader comes to.
@@ -29,7 +29,13 @@ pub const BUCKET: BucketStamp =
     BucketStamp { id: BucketId(0xb), epoch: BucketEpoch(1), phase: BucketPhase::Live };
 
 pub fn identity() -> Identity {
-    Identity { drive: DRIVE, cluster: ClusterId(0xc), set: Some(SetIndex(0)), formatted_at: 1 }
+    Identity {
+        drive: DRIVE,
+        cluster: ClusterId(0xc),
+        set: Some(SetIndex(0)),
+        parity: Parity::DEFAULT,
+        formatted_at: 1,
+    }
 }
 
 pub fn options() -> DriveOptions {

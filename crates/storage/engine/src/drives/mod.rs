@@ -123,7 +123,7 @@ impl SetDrives {
         let EngineContext { nodes, local, clock, random, knobs, level, runner } = seams.clone();
         Arc::new(Self {
             index: set.index,
-            quorum: Quorum::of(set.drives.len() as u8),
+            quorum: set.quorum(),
             members: Members::new(set.clone()),
             health: SetHealth::new(set.drives.len(), knobs.clone()),
             restarts: Restarts::new(clock.clone()),

@@ -53,7 +53,8 @@ pub(super) async fn may_be_in_use(upload: UploadParts<'_>) -> Result<bool, Store
     }
     let Some(version) = staged_version(upload).await? else { return Ok(true) };
     let current = set.read(at.stamp, &at.object(), Some(version)).await?;
-    Ok(current.is_some_and(|it| it.entry.parts.iter().any(|part| part.geometry.is_narrow())))
+    let parity = set.quorum().stored_parity();
+    Ok(current.is_some_and(|it| it.entry.parts.iter().any(|part| part.geometry.is_narrow(parity))))
 }
 
 /// Seals the version that the parts were staged for, and returns it; `None` without parts.

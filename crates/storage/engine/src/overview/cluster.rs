@@ -35,9 +35,10 @@ pub(super) fn view(sets: &Sets, answers: DriveResults, shares: &mut DriveShares)
     let layout = sets.layout();
     let goal = layout.goal_map();
     let in_service = layout.pools.iter().enumerate();
-    for (index, _) in in_service.filter(|(_, pool)| pool.state == PoolState::Active) {
+    for (index, pool) in in_service.filter(|(_, pool)| pool.state == PoolState::Active) {
         let weight = goal.weight(index);
-        let mut view = PoolView { index: index as u32, weight, ..PoolView::default() };
+        let tolerance = Some(pool.tolerance());
+        let mut view = PoolView { index: index as u32, weight, tolerance, ..PoolView::default() };
         for set in layout.remaining_sets(index) {
             let mine = drives.iter().filter(|drive| drive.set == u32::from(set.index.0));
             let mine: Vec<&DriveView> = mine.collect();
@@ -179,6 +180,7 @@ fn set_view(set: &Set, pool: u32, drives: &[&DriveView]) -> SetView {
         set: set.index().0.into(),
         pool,
         drives: quorum.n().into(),
+        parity: Some(quorum.parity()),
         drives_serving: count(&works).into(),
         drives_rebuilding: members.set.rebuilding().count() as u32,
         epoch: members.epoch.0,

@@ -229,7 +229,7 @@ mod tests {
     fn fate(drives: &str) -> EntryFate {
         let copies = copies(drives);
         let ballot = copies.head.entry.ballot;
-        copies.fate(Quorum::of(drives.len() as u8), |shard| {
+        copies.fate(Quorum::with_default_parity(drives.len() as u8), |shard| {
             match drives.as_bytes()[shard as usize] {
                 b'b' => Some(Ballot::ZERO),
                 b'u' => None,
@@ -241,7 +241,9 @@ mod tests {
     /// INV-PURGE-3. The last drive is being rebuilt. In the first list, no drive was rolled back.
     #[test]
     fn a_rebuild_copies_entries_that_the_other_drives_only_missed() {
-        let is_unfit = |it: &&str| copies(it).is_unfit_for_rebuild(Quorum::of(it.len() as u8));
+        let is_unfit = |it: &&str| {
+            copies(it).is_unfit_for_rebuild(Quorum::with_default_parity(it.len() as u8))
+        };
         assert!(!["h-", "hm-", "hb-", "hm--", "hhm-", "hhmm-", "hmm--"].iter().any(is_unfit));
         assert!(!["hhw-", "hhhhhhhhhhhwwww-"].iter().any(is_unfit));
         assert!(["hw-", "hw--", "hmm-", "hhwm-"].iter().all(is_unfit));

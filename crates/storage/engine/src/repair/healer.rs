@@ -14,7 +14,7 @@ use holdfast_engine_api::StoreError;
 use holdfast_register::{
     Candidate, HolderMask, Recheck, Refusal, ResolveMode, ShardStatus, Target,
 };
-use holdfast_types::{BucketStamp, OperationId, Quorum, RegisterKey, ShardIndex, VersionId};
+use holdfast_types::{BucketStamp, OperationId, RegisterKey, ShardIndex, VersionId};
 
 use crate::{
     body::{restore::Restored, stored::RegisterLocator},
@@ -147,7 +147,7 @@ impl EntryRepair<'_> {
         lacking: &[u8],
     ) -> Result<Option<HolderMask>, StoreError> {
         assert!(!lacking.is_empty(), "an entry is brought to drives that lack it");
-        if !self.candidate.is_firm(Quorum::of(self.set.drives.n())) {
+        if !self.candidate.is_firm(self.set.quorum()) {
             // The entry may be chosen but unacknowledged. Another coordinator could then declare it
             // lost while an Install is in flight.
             return self.rewrite_register().await;

@@ -25,7 +25,7 @@ use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, SetLayout};
 use holdfast_register::Candidate;
 use holdfast_types::{
-    BucketStamp, DriveId, EntryKind, NodeIndex, OperationId, SetEpoch, SetIndex, VersionId,
+    BucketStamp, DriveId, EntryKind, NodeIndex, OperationId, Quorum, SetEpoch, SetIndex, VersionId,
 };
 
 use crate::drives::{SetDrives, describe, members::DriveLocations, messages::outdated};
@@ -568,6 +568,12 @@ impl Membership {
             false => Vec::new(),
         };
         self.sets.every().iter().map(of).collect()
+    }
+
+    /// The quorums of each set, in the order of [`Self::nodes_of_sets`].
+    #[must_use]
+    pub fn quorums_of_sets(&self) -> Vec<Quorum> {
+        self.sets.every().iter().map(|set| set.drives.quorum).collect()
     }
 
     /// Fetches the newest memberships from the online drives. A starting node does this, because

@@ -13,7 +13,8 @@ use holdfast_drive::{
 };
 use holdfast_drive_api::Scope;
 use holdfast_types::{
-    BucketEpoch, BucketId, BucketPhase, BucketStamp, DriveId, SetEpoch, SetIndex, seam::ManualClock,
+    BucketEpoch, BucketId, BucketPhase, BucketStamp, DriveId, Parity, SetEpoch, SetIndex,
+    seam::ManualClock,
 };
 
 use crate::rig::{CLUSTER, NOW_MICROS, Server};
@@ -37,7 +38,7 @@ fn options() -> DriveOptions {
 
 fn identity(n: u128) -> Identity {
     let (drive, set) = (DriveId(n), Some(SetIndex(0)));
-    Identity { drive, cluster: CLUSTER, set, formatted_at: NOW_MICROS }
+    Identity { drive, cluster: CLUSTER, set, parity: Parity::DEFAULT, formatted_at: NOW_MICROS }
 }
 
 fn seat(root: &std::path::Path, n: u128) -> Seat {

@@ -181,6 +181,7 @@ impl Layout {
         let mine = self.pools.iter_mut().flat_map(|pool| &mut pool.sets);
         let Some(set) = mine.into_iter().find(|set| set.index == newer.index) else { return false };
         let fits = newer.drives.len() == set.drives.len()
+            && newer.parity == set.parity
             && newer.drives.iter().all(|slot| slot.node.get() < nodes);
         if newer.epoch <= set.epoch || !fits {
             return false;

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use holdfast_types::{ClusterId, DriveId, SetIndex, quorum::DRIVES_MAX};
+use holdfast_types::{ClusterId, DriveId, Quorum, SetIndex, quorum::DRIVES_MAX};
 
 use super::{DriveSlot, Layout, Pool, PoolState, SetLayout};
 use crate::{
@@ -44,6 +44,9 @@ pub(super) fn check_layout(layout: &Layout) -> Result<(), PlacementError> {
                 ));
             }
         }
+    }
+    if layout.pools.iter().any(|pool| pool.sets.iter().any(|it| it.parity != pool.sets[0].parity)) {
+        return invalid("the sets of a pool differ in their parity".to_owned());
     }
     check_maps(layout)?;
     check_losses(layout)
@@ -143,6 +146,9 @@ impl SetLayout {
         let (index, count) = (self.index, self.drives.len());
         if self.drives.is_empty() || count > usize::from(DRIVES_MAX) {
             return invalid(format!("set {index} has {count} drives"));
+        }
+        if Quorum::new(count as u8, self.parity).map(Quorum::stored_parity) != Some(self.parity) {
+            return invalid(format!("set {index} has an impossible parity, or names the default"));
         }
         for (at, DriveSlot { drive, path, .. }) in self.drives.iter().enumerate() {
             if *drive == DriveId::NIL {

@@ -1,7 +1,7 @@
 //! A set's membership as a separate document, and its changes. The document is the value of a
 //! register in that set, and each drive also keeps a copy (`docs/internals/format/layout.md`).
 
-use holdfast_types::{DriveId, Keyspace, Quorum, RegisterKey, SetEpoch, SetIndex};
+use holdfast_types::{DriveId, Keyspace, Parity, RegisterKey, SetEpoch, SetIndex};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -11,8 +11,11 @@ use crate::error::PlacementError;
 /// The value of the document's `format` field.
 const FORMAT: &str = "holdfast-set";
 
-/// The only version of the format.
-const VERSION: u64 = 1;
+/// The version of a set with the default parity.
+const VERSION_FIRST: u64 = 1;
+
+/// The version of a set with another parity.
+const VERSION_PARITY: u64 = 2;
 
 /// The size limit of a document, which allows 16 drives with the longest paths.
 const BYTES_MAX: usize = 128 << 10;
@@ -45,9 +48,12 @@ impl SetLayout {
     /// Encodes the membership document.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
-        let (format, version) = (FORMAT.to_owned(), VERSION);
-        let document =
-            MembershipEnvelope { format, version, checksum: self.checksum(), set: self.clone() };
+        let document = MembershipEnvelope {
+            format: FORMAT.to_owned(),
+            version: self.version(),
+            checksum: self.checksum(),
+            set: self.clone(),
+        };
         serde_json::to_vec(&document).expect("numbers, strings and lists always serialize")
     }
 
@@ -66,7 +72,7 @@ impl SetLayout {
         if document.format != FORMAT {
             return Err(syntax(format!("format is not {FORMAT}")));
         }
-        if document.version != VERSION {
+        if document.version != document.set.version() {
             return Err(PlacementError::DocumentVersion { found: document.version });
         }
         if document.checksum != document.set.checksum() {
@@ -74,6 +80,10 @@ impl SetLayout {
         }
         document.set.check()?;
         Ok(document.set)
+    }
+
+    fn version(&self) -> u64 {
+        if self.parity == Parity::DEFAULT { VERSION_FIRST } else { VERSION_PARITY }
     }
 
     fn checksum(&self) -> String {
@@ -119,7 +129,7 @@ impl SetLayout {
     /// As [`Self::with_replaced`], when fewer drives would count.
     pub fn with_lost_replaced(&self, slot: usize, drive: DriveId) -> Result<Self, PlacementError> {
         let next = self.with_given_up(&[(slot, drive)]);
-        if next.counting() >= usize::from(Quorum::of(self.drives.len() as u8).write()) {
+        if next.counting() >= usize::from(self.quorum().write()) {
             return Ok(next);
         }
         self.with_replaced(slot, drive)

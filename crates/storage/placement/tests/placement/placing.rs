@@ -18,7 +18,12 @@ fn layout(pools: &[(u64, usize)]) -> Layout {
             rebuilding: false,
         };
         let drives = (0..4).map(slot).collect();
-        let made = SetLayout { index: SetIndex(index), epoch: SetEpoch(0), drives };
+        let made = SetLayout {
+            index: SetIndex(index),
+            epoch: SetEpoch(0),
+            drives,
+            parity: holdfast_types::Parity::DEFAULT,
+        };
         index += 1;
         made
     };

@@ -18,7 +18,7 @@ const HERE: ShardStatus = ShardStatus::Present;
 const GONE: ShardStatus = ShardStatus::Missing;
 
 fn judged(basis: Basis, views: [KeyView; 3]) -> Option<Verdict> {
-    match judge(basis, Quorum::of(3), &views.map(Answer::View), NULL) {
+    match judge(basis, Quorum::with_default_parity(3), &views.map(Answer::View), NULL) {
         Judgement::Found(found) => Some(found.verdict),
         Judgement::Absent | Judgement::Unknown { .. } => None,
     }
@@ -61,7 +61,7 @@ fn nothing_is_lost_while_a_drive_is_silent() {
             .map(Answer::View)
             .chain([fifth])
             .collect();
-        judge(Basis::Prepare, Quorum::of(5), &answers, NULL)
+        judge(Basis::Prepare, Quorum::with_default_parity(5), &answers, NULL)
     };
     let silent = with(Answer::None);
     assert!(
@@ -89,7 +89,8 @@ fn answers_to_reads_never_show_that_a_version_is_lost() {
         let views = [showing(vec![mine(HERE)]), showing(vec![mine(GONE)]), third.clone()];
         let answers = views.map(Answer::View);
         let ignored = [OperationId(7)];
-        let judged = |basis| judge_without(basis, Quorum::of(3), &answers, NULL, &ignored);
+        let judged =
+            |basis| judge_without(basis, Quorum::with_default_parity(3), &answers, NULL, &ignored);
         let open = |found: &Judgement| matches!(found, Judgement::Found(head) if head.verdict == Verdict::Open);
         assert!(open(&judged(Basis::Reads)), "{third:?}");
         assert_eq!(judged(Basis::Prepare), Judgement::Absent);
@@ -115,7 +116,7 @@ fn a_drive_does_not_vouch_for_what_it_lost() {
         let views = states.map(|state| Answer::View(state.view(Ballot::ZERO, true, true)));
         let third = Answer::View(KeyView { remembers: true, ..view(&[]) });
         let found = effect(
-            Quorum::of(3),
+            Quorum::with_default_parity(3),
             &[views[0].clone(), views[1].clone(), third],
             OperationId(1),
             &FailedRounds::default(),

@@ -50,7 +50,7 @@ proptest! {
         n in 1_u8..6,
         views in prop::collection::vec(prop::option::weighted(0.85, some_view()), 5),
     ) {
-        let quorum = Quorum::of(n);
+        let quorum = Quorum::with_default_parity(n);
         let views = &views[..usize::from(n)];
         let said: Vec<(u8, KeyView)> =
             (0..n).zip(views).filter_map(|(index, view)| Some((index, view.clone()?))).collect();
@@ -66,7 +66,7 @@ proptest! {
 /// show the one settled entry, a tombstone, or the same by as many drives as choose it.
 #[test]
 fn what_is_settled_takes_the_short_way() {
-    let quorum = Quorum::of(4);
+    let quorum = Quorum::with_default_parity(4);
     let show = |held: Held| {
         let registers =
             Registers::from_iter([(NULL, RegisterState { entries: vec![held.clone()] })]);

@@ -92,8 +92,14 @@ fn a_rewritten_head_counts_as_unchanged_only_if_its_value_is_older() {
         state::entries_mut(&mut view.registers).for_each(|held| held.entry.order = order);
         let answers = vec![Answer::View(view); 4];
         let own = [ballot(10)];
-        let is_unchanged =
-            is_unchanged_since(Quorum::of(4), &answers, NULL, &own, own_order, OperationId(99));
+        let is_unchanged = is_unchanged_since(
+            Quorum::with_default_parity(4),
+            &answers,
+            NULL,
+            &own,
+            own_order,
+            OperationId(99),
+        );
         assert_eq!(is_unchanged, expected, "{case}");
     }
 }

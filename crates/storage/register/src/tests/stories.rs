@@ -246,7 +246,7 @@ fn a_version_that_stands_alone_is_judged_on_one_view() {
         let [first, second] = answers;
         match judge_latest(
             Basis::Reads,
-            Quorum::of(4),
+            Quorum::with_default_parity(4),
             &[first, second, Answer::None, Answer::None],
         ) {
             Judgement::Found(head) => head.verdict,
@@ -283,7 +283,7 @@ fn early_answers_prove_nothing_beside_late_ones() {
     };
     let judged = |first: Answer| match judge_latest(
         Basis::Reads,
-        Quorum::of(4),
+        Quorum::with_default_parity(4),
         &[first, late(true), late(false), Answer::None],
     ) {
         Judgement::Found(head) => (head.version.0, head.verdict),

@@ -17,7 +17,7 @@ struct TestSet {
 impl TestSet {
     /// The first `holders` of `n` drives hold an unsettled entry, and the first `up` are online.
     fn new(n: u8, holders: usize, up: u8) -> Self {
-        let quorum = Quorum::of(n);
+        let quorum = Quorum::with_default_parity(n);
         let mut held = held(1, ballot(10));
         held.entry.geometry = Geometry::new(quorum.data(), n, 1);
         let mut keys = vec![KeyState::default(); n.into()];

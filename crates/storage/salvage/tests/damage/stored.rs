@@ -19,8 +19,8 @@ use holdfast_erasure::{Salt, encode_body};
 use holdfast_register::HolderMask;
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, Entry, EntryKind,
-    Geometry, HybridTime, OperationId, PartList, RegisterKey, SetEpoch, SetIndex, ShardIndex,
-    VersionId, WriterId, seam::ManualClock,
+    Geometry, HybridTime, OperationId, Parity, PartList, RegisterKey, SetEpoch, SetIndex,
+    ShardIndex, VersionId, WriterId, seam::ManualClock,
 };
 
 const START_MICROS: u64 = 1_700_000_000_000_000;
@@ -52,7 +52,13 @@ pub fn drive_with(objects: u64) -> DriveFiles {
         ..DriveOptions::default()
     };
     let set = Some(SetIndex(0));
-    let identity = Identity { drive: DRIVE, cluster: ClusterId(0xc), set, formatted_at: 1 };
+    let identity = Identity {
+        drive: DRIVE,
+        cluster: ClusterId(0xc),
+        set,
+        parity: Parity::DEFAULT,
+        formatted_at: 1,
+    };
     Drive::format(&device, &identity, &options).unwrap();
     let clock = Arc::new(ManualClock::at(START_MICROS));
     let mut drive = Drive::open(device, options, clock).unwrap();

@@ -6,7 +6,6 @@
 //! wiped too, or the missing drives are mounted.
 
 use holdfast_placement::{DriveSlot, Layout, SetLayout};
-use holdfast_types::Quorum;
 
 use crate::{
     cluster::bootstrap::{
@@ -82,7 +81,7 @@ fn there(nodes: &[NodeSurvey], layout: &Layout, set: &SetLayout) -> (usize, usiz
     };
     let count = set.drives.len();
     let counting: Vec<&DriveSlot> = set.drives.iter().filter(|slot| !slot.rebuilding).collect();
-    let write = usize::from(Quorum::of(count as u8).write());
+    let write = usize::from(set.quorum().write());
     let need = write.min(count - 1).min(counting.len());
     (counting.into_iter().filter(is_there).count(), need)
 }
@@ -125,7 +124,11 @@ mod tests {
             };
             let drives = has.map(|_| (1..=2).map(directory).collect());
             let url = format!("http://n{}:9000", n + 1);
-            NodeSurvey { url, drives: drives.ok_or_else(|| "refused".to_owned()) }
+            NodeSurvey {
+                url,
+                drives: drives.ok_or_else(|| "refused".to_owned()),
+                parity: Default::default(),
+            }
         };
         has.into_iter().enumerate().map(node).collect()
     }
@@ -189,7 +192,11 @@ mod tests {
             let mut all = nodes(layout, [Some(true); NODES]);
             let blank =
                 SurveyedDirectory { path: "/d1".to_owned(), found: DirectoryContents::Blank };
-            all.push(NodeSurvey { url: "http://new:9000".to_owned(), drives: Ok(vec![blank]) });
+            all.push(NodeSurvey {
+                url: "http://new:9000".to_owned(),
+                drives: Ok(vec![blank]),
+                parity: Default::default(),
+            });
             next_step(NODES, &all, &planned(2))
         };
         assert!(matches!(step(&joining), BootstrapStep::Wait(_)));

@@ -17,10 +17,11 @@
 //! decides whether a node without drives joins an existing cluster.
 
 pub mod join;
+pub mod parity;
 
 use std::collections::BTreeMap;
 
-use holdfast_placement::{Layout, NamedVolumes, PoolSpec, host_warnings};
+use holdfast_placement::{Layout, NamedVolumes, ParitySettings, PoolSpec, host_warnings};
 use holdfast_types::ClusterId;
 
 use self::join::join;
@@ -45,6 +46,8 @@ pub struct NodeSurvey {
     pub url: String,
     /// The contents of its directories, or why it does not respond.
     pub drives: Result<Vec<SurveyedDirectory>, String>,
+    /// Its settings for the parity of new pools.
+    pub parity: ParitySettings,
 }
 
 /// The next step of a starting node.
@@ -78,7 +81,14 @@ pub(crate) fn next_step(me: usize, nodes: &[NodeSurvey], fresh: &Layout) -> Boot
         ));
     }
     if let Some(away) = away(nodes) {
-        return BootstrapStep::Wait(format!("to form the cluster, this node needs {away}"));
+        // The other nodes may have an existing cluster, which an invalid parity must not stop.
+        return match parity::agreed(fresh, &nodes[me..=me]) {
+            Ok(_) => BootstrapStep::Wait(format!("to form the cluster, this node needs {away}")),
+            Err(failure) => BootstrapStep::WaitForOperator(format!(
+                "{}; until then, this node can only join an existing cluster, and needs {away}",
+                failure.line()
+            )),
+        };
     }
     if let Some(unusable) = first_unusable(nodes) {
         return BootstrapStep::Wait(format!(
@@ -88,11 +98,15 @@ pub(crate) fn next_step(me: usize, nodes: &[NodeSurvey], fresh: &Layout) -> Boot
     if let Some(failure) = other_volumes(nodes, fresh) {
         return BootstrapStep::Refuse(failure);
     }
+    let fresh = match parity::agreed(fresh, nodes) {
+        Ok(fresh) => fresh,
+        Err(failure) => return BootstrapStep::Refuse(failure),
+    };
     if me != 0 {
         return BootstrapStep::Wait(format!("{} is formatting the cluster", nodes[0].url));
     }
-    let earlier = proposals(nodes).find(|document| same_drives(&document.layout, fresh));
-    BootstrapStep::Form(earlier.cloned().unwrap_or_else(|| LayoutDocument::of(fresh.clone())))
+    let earlier = proposals(nodes).find(|document| is_same_plan(&document.layout, &fresh));
+    BootstrapStep::Form(earlier.cloned().unwrap_or_else(|| LayoutDocument::of(fresh)))
 }
 
 /// The next step of node `me`, if it or another node has formatted drives.
@@ -319,8 +333,10 @@ pub fn check_volumes(volumes: &[PoolSpec], in_force: &Layout) -> Result<(), Fata
     Ok(())
 }
 
-fn same_drives(one: &Layout, other: &Layout) -> bool {
+/// Whether two layouts have the same directories and the same parity.
+fn is_same_plan(one: &Layout, other: &Layout) -> bool {
     places(one) == places(other)
+        && one.sets().map(|it| it.parity).eq(other.sets().map(|it| it.parity))
 }
 
 /// URL and path of every drive, sorted.
@@ -365,13 +381,18 @@ mod tests {
     fn node(n: usize, found: [DirectoryContents; 2]) -> NodeSurvey {
         let drive = |(i, found)| SurveyedDirectory { path: format!("/d{}", i + 1), found };
         let drives = found.into_iter().enumerate().map(drive).collect();
-        NodeSurvey { url: format!("http://n{n}:9000"), drives: Ok(drives) }
+        NodeSurvey {
+            url: format!("http://n{n}:9000"),
+            drives: Ok(drives),
+            parity: Default::default(),
+        }
     }
 
     fn away(n: usize) -> NodeSurvey {
         NodeSurvey {
             url: format!("http://n{n}:9000"),
             drives: Err("connection refused".to_owned()),
+            parity: Default::default(),
         }
     }
 
@@ -437,6 +458,29 @@ mod tests {
             [DirectoryContents::Proposed(LayoutDocument::of(other)), DirectoryContents::Blank];
         let all = [node(1, other), node(2, BLANK)];
         assert_eq!(step(0, &all), BootstrapStep::Form(LayoutDocument::of(layout(9))));
+    }
+
+    #[test]
+    fn a_cluster_forms_only_with_the_parity_that_all_nodes_have() {
+        let with = |parity: &str, mut node: NodeSurvey| {
+            node.parity.assignments.push(format!("HOLDFAST_PARITY={parity}"));
+            node
+        };
+        let before = DirectoryContents::Proposed(LayoutDocument::of(layout(3)));
+        let first = node(1, [before, DirectoryContents::Blank]);
+        let BootstrapStep::Form(formed) = step(0, &[with("1", first), with("1", node(2, BLANK))])
+        else {
+            panic!("the nodes agree")
+        };
+        assert_eq!(formed.layout.pools[0].quorum().parity(), 1, "the old proposal is not reused");
+        for me in [0, 1] {
+            refused_for(step(me, &[with("1", node(1, BLANK)), node(2, BLANK)]), "disagree");
+        }
+        let invalid = with("3", node(1, BLANK));
+        refused_for(step(0, &[invalid.clone(), node(2, BLANK)]), "impossible");
+        assert!(matches!(step(0, &[invalid, away(2)]), BootstrapStep::WaitForOperator(_)));
+        let existing = with("3", node(1, [1, 2].map(|drive| formatted(&formed, drive))));
+        assert_eq!(step(0, &[existing, away(2)]), BootstrapStep::Open(formed));
     }
 
     /// Goal: a widened pool is refused with a message that says so; other volumes are not refused.

@@ -59,7 +59,11 @@ impl World {
             let drives =
                 directories.as_ref().map(|it| it.iter().enumerate().map(directory).collect());
             let url = format!("http://n{}:9000", n + 1);
-            NodeSurvey { url, drives: drives.ok_or_else(|| "no answer".to_owned()) }
+            NodeSurvey {
+                url,
+                drives: drives.ok_or_else(|| "no answer".to_owned()),
+                parity: Default::default(),
+            }
         };
         self.nodes.iter().enumerate().map(survey).collect()
     }

@@ -15,7 +15,7 @@ use std::{
 use bytes::Bytes;
 use holdfast_drive_api::{DriveError, UploadHandle, UploadTarget, node::ShardUpload};
 use holdfast_macros::dyn_async;
-use holdfast_types::{DriveId, ErrorClass, Geometry, Quorum, limits, quorum::DRIVES_MAX};
+use holdfast_types::{DriveId, ErrorClass, Geometry, Quorum, limits};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
@@ -136,7 +136,13 @@ impl LocalUpload {
     /// others.
     pub fn begin(shared: &NodeShared, targets: Vec<UploadTarget>) -> Self {
         let routes = shared.routes();
-        let spare = targets.first().map_or(0, |one| share_of_spare(targets.len(), &one.geometry));
+        let spare_of = |target: &UploadTarget| {
+            let parity = routes.route_to(target.drive).ok()?.bulk.uploads.shared.parity;
+            let quorum = Quorum::new(target.geometry.total_shards, parity)?;
+            Some(share_of_spare(targets.len(), &target.geometry, quorum))
+        };
+        // The geometry comes from the sender and has not been validated yet.
+        let spare = targets.iter().find_map(spare_of).unwrap_or(targets.len());
         let open = |target: UploadTarget| {
             let lane = routes.route_to(target.drive).and_then(|route| {
                 let upload = Box::new(route.bulk.uploads.begin(&target)?);
@@ -189,12 +195,7 @@ async fn write_paused_runs(lanes: Weak<[Arc<ShardQueue>]>) {
 /// How many drives a node with `count` targets may give up early: its proportional share of the
 /// drives that an upload of this geometry can do without. It is 0 if the upload can do without the
 /// whole node, because the sender then drops the node once enough others are done.
-fn share_of_spare(count: usize, shape: &Geometry) -> usize {
-    // The geometry comes from the sender and has not been validated yet.
-    if !(1..=DRIVES_MAX).contains(&shape.total_shards) {
-        return count;
-    }
-    let quorum = Quorum::of(shape.total_shards);
+fn share_of_spare(count: usize, shape: &Geometry, quorum: Quorum) -> usize {
     // The version has one data shard fewer for each drive that is already offline.
     let down = quorum.data().saturating_sub(shape.data_shards);
     let spare = quorum.n().saturating_sub(quorum.acknowledged(shape.data_shards) + down);
@@ -422,14 +423,16 @@ mod tests {
 
     /// A node gives up drives early only if the sender cannot do without the whole node, and then
     /// only its share. The cases are 16 drives on 16, 8, 5, 4, 2 and 1 nodes, the same with two
-    /// drives offline, and an invalid geometry.
+    /// drives offline, and parity 8.
     #[test]
     fn a_node_leaves_its_part_behind() {
         let shape = |data| Geometry::new(data, 16, 64 << 20);
-        let of = |data| [1, 2, 3, 4, 8, 16].map(|count| share_of_spare(count, &shape(data)));
+        let usual = Quorum::with_default_parity(16);
+        let of = |data| [1, 2, 3, 4, 8, 16].map(|count| share_of_spare(count, &shape(data), usual));
         assert_eq!(of(12), [0, 0, 0, 1, 1, 3]);
         assert_eq!(of(10), [0, 0, 1, 1, 1, 2]);
-        assert_eq!(share_of_spare(1, &Geometry::EMPTY), 1);
+        let half = Quorum::new(16, holdfast_types::Parity(Some(8))).expect("a valid parity");
+        assert_eq!([4, 8].map(|count| share_of_spare(count, &shape(8), half)), [0, 3]);
     }
 
     /// An upload waits if several drives stall together for seconds, as they do on a shared disk.

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use holdfast_register::RegisterState;
-use holdfast_types::{BucketId, Footprint};
+use holdfast_types::{BucketId, Footprint, Parity};
 
 use crate::{
     lsm::layers::{BaseError, Layers, prefix_end},
@@ -29,6 +29,8 @@ const CACHE_ENTRY_BYTES: usize = 48;
 /// The footprints of all buckets.
 #[derive(Default)]
 pub struct Footprints {
+    /// The parity of the drive's set.
+    pub(crate) parity: Parity,
     buckets: BTreeMap<BucketId, Footprint>,
     total: Footprint,
     /// Where the walk continues; `None` when the counts are complete.
@@ -41,10 +43,11 @@ pub struct Footprints {
 impl Footprints {
     /// Restores the counts from a manifest. `saved` is `None` if the manifest has none, and the
     /// walk then starts from the beginning.
-    pub(crate) fn restore(saved: Option<&[(BucketId, Footprint)]>) -> Self {
+    pub(crate) fn restore(saved: Option<&[(BucketId, Footprint)]>, parity: Parity) -> Self {
         let mut total = Footprint::default();
         saved.into_iter().flatten().for_each(|(_, footprint)| total += *footprint);
         Self {
+            parity,
             buckets: saved.into_iter().flatten().copied().collect(),
             total,
             cursor: saved.is_none().then(|| Bytes::from_static(&OBJECTS)),
@@ -65,7 +68,7 @@ impl Footprints {
 
     /// Discards all counts, so that the walk restores them.
     pub(crate) fn reset(&mut self) {
-        *self = Self::restore(None);
+        *self = Self::restore(None, self.parity);
     }
 
     /// Discards the count of a deleted bucket.
@@ -82,8 +85,8 @@ impl Footprints {
     pub(super) fn change(&mut self, register: &[u8], from: &RegisterState, to: &RegisterState) {
         let is_counted = self.cursor.as_ref().is_none_or(|cursor| register < &cursor[..]);
         let Some(bucket) = bucket_of(register).filter(|_| is_counted) else { return };
-        let before = footprint_of(register, from);
-        let after = footprint_of(register, to);
+        let before = footprint_of(register, from, self.parity);
+        let after = footprint_of(register, to, self.parity);
         if before == after {
             return;
         }
@@ -115,7 +118,7 @@ impl Footprints {
             if let Value::Register(record) = &**value
                 && let Some(bucket) = bucket_of(register).filter(|bucket| !is_deleted(*bucket))
             {
-                self.add(bucket, register, footprint_of(register, &record.state));
+                self.add(bucket, register, footprint_of(register, &record.state, self.parity));
             }
         }
         self.cursor = page.next;
@@ -145,9 +148,10 @@ impl Footprints {
         let Some(prefix) = ahead.min() else { return Ok((Vec::new(), None)) };
         let end = prefix_end(&prefix).map(Bytes::from);
         let page = layers.scan(start.max(&prefix[..]), end.as_deref(), PAGE)?;
+        let parity = self.parity;
         let mut narrow = page.items.into_iter().filter_map(|(register, value)| {
             let Value::Register(record) = &*value else { return None };
-            (footprint_of(&register, &record.state).narrow_versions > 0).then_some(register)
+            (footprint_of(&register, &record.state, parity).narrow_versions > 0).then_some(register)
         });
         let found: Vec<Bytes> = narrow.by_ref().take(limit).collect();
         found.iter().for_each(|register| self.cache_key(register));
@@ -177,6 +181,7 @@ impl Footprints {
 }
 
 /// A register counts as its entry with the highest ballot.
-fn footprint_of(register: &[u8], state: &RegisterState) -> Footprint {
-    state.head().map(|head| Footprint::of_version(register.len(), &head.entry)).unwrap_or_default()
+fn footprint_of(register: &[u8], state: &RegisterState, parity: Parity) -> Footprint {
+    let footprint = state.head().map(|it| Footprint::of_version(register.len(), &it.entry, parity));
+    footprint.unwrap_or_default()
 }

@@ -26,7 +26,7 @@ use std::{
 
 use bytes::Bytes;
 use holdfast_register::{Held, KeyExtent, KeyState, RegisterState, ShardStatus};
-use holdfast_types::{Ballot, BucketId, BucketStamp, OperationId, VersionId};
+use holdfast_types::{Ballot, BucketId, BucketStamp, OperationId, Parity, VersionId};
 
 use crate::{
     id_map::IdMap,
@@ -162,13 +162,14 @@ impl Table {
 
     /// Restores the table that `checkpoint` describes. `base` must serve the checkpoint's runs.
     #[must_use]
-    pub fn restore(checkpoint: &Checkpoint, base: Arc<dyn Base>) -> Self {
+    pub fn restore(checkpoint: &Checkpoint, base: Arc<dyn Base>, parity: Parity) -> Self {
         let buckets = checkpoint.buckets.iter();
         let nothing = checkpoint.runs.is_empty().then_some(&[][..]);
         let mut table = Self {
             bucket_usage: UsageCounts::restore(checkpoint.usage.as_deref().or(nothing)),
             footprints: Footprints::restore(
                 checkpoint.footprints.as_deref().or(nothing.map(|_| &[][..])),
+                parity,
             ),
             facts: checkpoint.facts,
             membership: checkpoint.membership.clone(),

@@ -2,10 +2,7 @@
 //! current state of its drives.
 
 use holdfast_register::HolderMask;
-use holdfast_types::{
-    Quorum,
-    view::{DriveView, RedundancyState, RedundancyView, SetView},
-};
+use holdfast_types::view::{DriveView, RedundancyState, RedundancyView, SetView};
 
 use crate::{
     drives::nodes_within,
@@ -50,7 +47,7 @@ pub(super) fn describe(set: &mut SetView, drives: &[&DriveView], record: &Compar
 /// Lowers the failures that a set survives to those of the versions that wait for healing.
 pub(super) fn describe_unhealed(set: &mut SetView, drives: &[&DriveView], unhealed: &Unhealed) {
     let online = online_without(drives, None);
-    let usual = i32::from(online.count()) - i32::from(Quorum::of(set.drives as u8).data());
+    let usual = i32::from(online.count()) - i32::from(set.quorum().data());
     let mut lacking = HolderMask::default();
     for shortfall in unhealed.shortfalls.iter().filter(|it| it.spare_in(online) < usual) {
         limit_reads(set, drives, *shortfall);

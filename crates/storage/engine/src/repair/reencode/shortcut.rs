@@ -38,7 +38,8 @@ impl<'a> ReencodeShortcut<'a> {
         holders: HolderMask,
     ) -> bool {
         key.space == Keyspace::Object
-            && Footprint::of_version(0, entry).narrow_versions > 0
+            && Footprint::of_version(0, entry, self.set.quorum().stored_parity()).narrow_versions
+                > 0
             && holders.count() >= entry.body_shards() + self.set.quorum().parity()
             && self.reencoder.uploads.sets.level() >= ClusterLevel::INTEGRITY
             && self.reencoder.obstacle(self.set).is_none()

@@ -67,8 +67,10 @@ impl NarrowVersion<'_> {
         let mut is_changed = false;
         loop {
             let (query, found) = self.as_owner(|stamp| self.look(stamp)).await?;
-            let is_narrow =
-                |it: &FoundValue| Footprint::of_version(0, &it.candidate.entry).narrow_versions > 0;
+            let parity = self.set.quorum().stored_parity();
+            let is_narrow = |it: &FoundValue| {
+                Footprint::of_version(0, &it.candidate.entry, parity).narrow_versions > 0
+            };
             let Some(found) = found.filter(is_narrow) else { return Ok(is_changed) };
             // The writer of an unsettled entry may still be active, or may not have stored its
             // event yet (INV-FEED-1). Neither applies to this loop's own previous revision.
@@ -172,7 +174,7 @@ impl NarrowVersion<'_> {
             for part in &mut parts {
                 let range = offset..offset + part.geometry.size;
                 offset = range.end;
-                if !part.geometry.is_narrow() {
+                if !part.geometry.is_narrow(set.quorum().stored_parity()) {
                     continue;
                 }
                 if !is_first && task::until(end).is_zero() {
@@ -221,7 +223,7 @@ impl NarrowVersion<'_> {
                 && let Entry { operation, geometry, .. } = part.entry
                 && operation == draft.operation
                 && part.shards == HolderMask::full(set.drives.n())
-                && !geometry.is_narrow()
+                && !geometry.is_narrow(set.quorum().stored_parity())
             {
                 return Ok(PartRef { number, operation, geometry });
             }
@@ -255,7 +257,9 @@ impl NarrowVersion<'_> {
         let received = set.bodies.receive(scope, to, operation, body, Some(size)).await?;
         assert_eq!(received.size, size, "a body keeps its size");
         if let Data::Uploaded(shards) = &received.data {
-            if shards.geometry.is_narrow() || shards.holders().count() < set.drives.n() {
+            if shards.geometry.is_narrow(set.quorum().stored_parity())
+                || shards.holders().count() < set.drives.n()
+            {
                 return Err(lost_a_drive());
             }
             let uploader = Uploader { bodies: &set.bodies, scope, route: &set.drives.route(to)? };
