@@ -96,6 +96,7 @@ SLIPS = [
     ({"serviceAccountAuth": {"policies": {"trainer": "readwrite"}}}, "trainer"),
     ({"drive": {"count": 4}}, "drive"),
     ({"nodes": "four"}, "nodes"),
+    ({"parity": 0}, "parity"),
     ({"nodes": 0}, "no nodes"),
     ({"pools": [{"name": "b"}]}, "nodes"),
     ({"pools": [{"name": "b", "nodes": 4}] * 2}, "two entries"),
@@ -138,6 +139,18 @@ def find_fault(part):
         except kubernetes_validate.ValidationError as error:
             return f"Kubernetes {version}, {part['kind']}, {list(error.path)}: {error.message}"
     return None
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "expected"),
+    [({}, {}, None), ({"parity": 2}, {}, "2"), ({}, {"parity": 8}, "default,8"), ({"parity": 2}, {"parity": 4}, "2,4")],
+)
+def test_all_nodes_get_the_parity_of_each_pool(helm, first, second, expected):
+    values = first | {"pools": [{"name": "b", "nodes": 4} | second]}
+    parts = filter(None, yaml.safe_load_all(helm("template", "store", values=values).stdout))
+    pods = [part["spec"]["template"]["spec"] for part in parts if part["kind"] == "StatefulSet"]
+    settings = [{it["name"]: it.get("value") for it in pod["containers"][0]["env"] or []} for pod in pods]
+    assert [it.get("HOLDFAST_PARITY") for it in settings] == [expected] * 2
 
 
 @pytest.mark.parametrize("values", [PLAIN, FULL], ids=["plain", "full"])

@@ -9,6 +9,9 @@ fullnameOverride: ""
 # `nodes` and `drives.count` cannot change, except that `nodes: 0` removes a retired pool.
 # To add capacity, append to `pools`.
 nodes: 4
+# Parity drives per erasure set, from 1 to half of a set. Empty means half of a set, at most 4.
+# It applies only when a pool is created. See docs/sizing.md.
+parity: null
 drives:
   # Drives per node.
   count: 4
@@ -22,8 +25,8 @@ persistence:
   # With `false`, the drives are emptyDir volumes, which are deleted with their pod. For tests only.
   enabled: true
 
-# Further pools, each a StatefulSet named NAME-POOL. An entry may also have its own `nodeSelector`,
-# `tolerations` and `affinity`, and inherits what its `drives` leaves out.
+# Further pools, each a StatefulSet named NAME-POOL. An entry may also have its own `parity`,
+# `nodeSelector`, `tolerations` and `affinity`, and inherits what it leaves out.
 #   - {name: second, nodes: 8, drives: {count: 8, size: 15Ti}}
 # Remove an entry only after `adminctl pool status` shows its pool as retired.
 pools: []

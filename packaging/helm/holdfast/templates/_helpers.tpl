@@ -115,7 +115,7 @@ The first pool has no label of its own, because a StatefulSet's selector cannot 
 */}}
 {{- define "holdfast.pools" -}}
 {{- $name := include "holdfast.fullname" . }}
-{{- $defaults := pick .Values "drives" "nodeSelector" "tolerations" "affinity" }}
+{{- $defaults := pick .Values "drives" "parity" "nodeSelector" "tolerations" "affinity" }}
 {{- $all := list }}
 {{- if .Values.nodes }}
   {{- $all = append $all (merge (dict "statefulSet" $name "nodes" .Values.nodes "labels" dict) $defaults) }}
@@ -128,13 +128,22 @@ The first pool has no label of its own, because a StatefulSet's selector cannot 
   {{- $_ := set $pool "statefulSet" (printf "%s-%s" $name .name) }}
   {{- $_ = set $pool "labels" (dict "app.kubernetes.io/component" (printf "pool-%s" .name)) }}
   {{- $_ = set $pool "drives" (mergeOverwrite (deepCopy $defaults.drives) (.drives | default dict)) }}
-  {{- range $key := list "nodeSelector" "tolerations" "affinity" }}
+  {{- range $key := list "parity" "nodeSelector" "tolerations" "affinity" }}
     {{- if not (hasKey $pool $key) }}{{ $_ = set $pool $key (get $defaults $key) }}{{ end }}
   {{- end }}
   {{- $all = append $all $pool }}
 {{- end }}
 {{- if not $all }}{{ fail "nodes is 0 and pools is empty, so the cluster has no nodes" }}{{ end }}
 {{- toYaml $all }}
+{{- end }}
+
+{{/* The value of HOLDFAST_PARITY: one for all pools if they agree, and empty for the default. */}}
+{{- define "holdfast.parity" -}}
+{{- $all := list }}
+{{- range include "holdfast.pools" . | fromYamlArray }}
+  {{- $all = append $all (.parity | default "default" | toString) }}
+{{- end }}
+{{- if gt (len (uniq $all)) 1 }}{{ join "," $all }}{{ else }}{{ first $all | trimPrefix "default" }}{{ end }}
 {{- end }}
 
 {{/* A pool's topology spread constraints, as a YAML list. Takes a list of the root and its labels. */}}

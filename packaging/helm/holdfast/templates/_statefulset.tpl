@@ -71,6 +71,10 @@ spec:
             - name: HOLDFAST_ENDPOINT
               value: https://$(POD_NAME).{{ include "holdfast.domain" . }}:9000
             {{- end }}
+            {{- with include "holdfast.parity" . }}
+            - name: HOLDFAST_PARITY
+              value: {{ quote . }}
+            {{- end }}
             {{- if $provision }}
             - name: HOLDFAST_PROVISION_FILE
               value: /etc/holdfast/provision/provision.json

@@ -220,6 +220,7 @@ async function showLostVersions() {
 
 function addPool() {
   const volumes = input({ class: "mono", required: true });
+  const parity = input({ type: "number", min: 1, max: 8 });
   const force = input({ type: "checkbox" });
   const content = [
     field(
@@ -228,14 +229,22 @@ function addPool() {
       "For example http://new{1...4}:9000/mnt/d{1...4}. Start the new nodes first, with the " +
         "cluster's volumes followed by this argument.",
     ),
+    field(
+      "Parity",
+      parity,
+      "Parity drives per erasure set, from 1 to half of a set. Leave it empty for the new nodes' " +
+        "setting or the default.",
+    ),
     choice("Accept a pool that survives fewer failures, or ends up over 90% full", force),
   ];
   async function submit() {
     const query = {
       volumes: volumes.value.trim().replace(/\s+/g, "\n"),
       force: String(force.checked),
+      ...(parity.value ? { parity: parity.value } : {}),
     };
-    confirmPlan("Add pool", "add", query, await getPlan("add", query));
+    const name = parity.value ? "add-with-parity" : "add";
+    confirmPlan("Add pool", name, query, await getPlan(name, query));
   }
   openDialog("New pool", content, { label: "Show plan", submit });
 }
