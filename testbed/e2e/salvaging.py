@@ -19,9 +19,10 @@ INCOMPLETE = 3
 class Store:
     """A node with small files and the bucket `data`. It runs only within `running`."""
 
-    def __init__(self, root: Path, drives: int, pools: str = "d") -> None:
+    def __init__(self, root: Path, drives: int, pools: str = "d", options: Sequence[str] = ()) -> None:
         root.mkdir(exist_ok=True)
         self.root = root
+        self.options = options
         self.port = free_port()
         self.url = f"http://127.0.0.1:{self.port}"
         self.drives = [root / f"{pool}{n + 1}" for pool in pools for n in range(drives)]
@@ -32,7 +33,7 @@ class Store:
     def running(self, stop: signal.Signals = signal.SIGTERM) -> Iterator[Any]:
         is_new = not self.drives[0].exists()
         env = LOGIN | SECRET | {"HOLDFAST_SCALE": "8", "HOLDFAST_TRUSTED_PROXIES": "127.0.0.1"}
-        options = ["--address", f"127.0.0.1:{self.port}", "--allow-root-disk"]
+        options = ["--address", f"127.0.0.1:{self.port}", "--allow-root-disk", *self.options]
         daemon = Daemon(self.root, *options, *self.volumes, env=env)
         try:
             wait_ready(daemon, self.port)

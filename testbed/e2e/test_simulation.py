@@ -91,6 +91,19 @@ def test_more_seeds_pass_and_reach_every_rare_path():
     assert all(summary["rare_paths"].get(path) for path in COMMON_PATHS + RAREST_PATHS), summary
 
 
+@pytest.mark.parametrize(("shape", "parity", "name"), [("3x2", "one", "3x2 parity 1"), ("4x4", "half", "4x4 parity 8")])
+def test_low_and_high_parity_pass(shape, parity, name):
+    summary = simulate(f"--seeds 1 --shapes {shape} --parities {parity}")
+    assert summary["shapes"] == {name: 1}, summary
+
+
+@pytest.mark.long("CI runs one seed with low and one with high parity")
+@pytest.mark.timeout(3600)
+def test_more_seeds_pass_with_other_parities():
+    simulate("--seeds 1..12 --shapes 4x1,3x2,4x4 --parities one,node,half")
+    simulate("--seeds 1..6 --shapes 4x1,3x2,4x4 --parities node,half --disasters", requests=0)
+
+
 def test_a_two_way_pair_converges_and_replays():
     summary = simulate("--seeds 1 --twice --replication two-way --shapes 1x4 --wan-faults late")
     assert summary["rare_paths"].get("replica echo") and summary["rare_paths"]["recovery point checked"], summary
