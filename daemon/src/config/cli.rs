@@ -134,7 +134,7 @@ pub struct ServerArgs {
     pub allow_root_disk: bool,
     /// Parity drives per erasure set in new pools, from 1 to half of a set. Existing pools keep
     /// theirs [default: half of a set, at most 4]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", hide_short_help = true)]
     pub parity: Option<String>,
     /// The cluster's drives, identical on all nodes. Each argument is one pool, such as
     /// http://node{1...8}:9000/mnt/holdfast{1...8}. For a single node, pass local directories

@@ -175,7 +175,7 @@ pub fn name(index: u64, quorum: Quorum) -> String {
 }
 
 /// For example `n4`, or `n4p1` with a parity other than the default.
-pub fn set_name(quorum: Quorum) -> String {
+pub(crate) fn set_name(quorum: Quorum) -> String {
     let parity = quorum.stored_parity().0.map(|parity| format!("p{parity}"));
     format!("n{}{}", quorum.n(), parity.unwrap_or_default())
 }
@@ -185,7 +185,7 @@ const CHOSEN_PARITIES: [(u8, u8); 5] = [(4, 1), (5, 1), (8, 1), (6, 2), (10, 5)]
 
 /// The set of a run. Of every thousand seeds, those from 600 to 699 have a chosen parity of at
 /// least `parity_min`. The others have 3 to 5 drives, by `index`, and the default.
-pub fn quorum_of(seed: u64, index: u64, parity_min: u8) -> Quorum {
+pub(crate) fn quorum_of(seed: u64, index: u64, parity_min: u8) -> Quorum {
     if seed / 100 % 10 != 6 {
         return Quorum::with_default_parity(3 + (index % 3) as u8);
     }

@@ -213,7 +213,10 @@ pub enum PlacementError {
         setting: String,
     },
     /// A parity that the pool's sets cannot have.
-    #[error("invalid parity: {setting} is impossible for pool {pool}, {}", describe_range(*.drives))]
+    #[error(
+        "invalid parity: {setting} is impossible for pool {pool}, {}",
+        describe_range(*.drives)
+    )]
     ParityRange {
         /// The setting and its value.
         setting: String,
@@ -335,8 +338,8 @@ impl PlacementError {
             Self::ParityRange { .. } => "choose a possible parity, or leave it out for the default",
             Self::ParityConflict { .. } => "remove one of the two, or give both the same parity",
             Self::ParityDiffers { .. } => {
-                "start all nodes with the same HOLDFAST_PARITY or MINIO_STORAGE_CLASS_STANDARD, and \
-                 upgrade those whose release ignores it"
+                "start all nodes with the same HOLDFAST_PARITY or MINIO_STORAGE_CLASS_STANDARD, \
+                 and upgrade those whose release ignores it"
             }
             Self::MemberRebuilding { .. } => {
                 "wait until the rebuild finishes, or bring the drive back"

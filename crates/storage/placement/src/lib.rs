@@ -21,7 +21,7 @@
 //! | [`volumes`] | [`parse_volumes`]: arguments to pools, with every refusal |
 //! | [`sets`] | [`set_size`] and [`plan_sets`] |
 //! | [`layout`] | [`Layout`], the document, its validation |
-//! | `parity` | [`ParitySettings`]: the parity of a new pool, and the failures that it survives |
+//! | `parity` | [`ParitySettings`]: the parity of a new pool |
 //! | `weights` | the weights of a new cluster's pools |
 //! | `plan` | [`PoolChange`]: new weights for a running cluster, and what they cost |
 //! | `named` | [`NamedVolumes`]: a node's volumes compared with the layout |

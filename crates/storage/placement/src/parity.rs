@@ -1,10 +1,10 @@
-//! Chooses the parity of a new pool, and describes the failures that a pool survives.
+//! Chooses the parity of a new pool from the settings of nodes.
 
-use holdfast_types::{Parity, Quorum, view::PoolTolerance};
+use holdfast_types::{Parity, Quorum};
 
 use crate::{
     error::PlacementError,
-    layout::{Layout, Pool, SetLayout},
+    layout::Layout,
     volumes::{PoolSpec, parse_volumes},
 };
 
@@ -28,7 +28,6 @@ impl ParitySettings {
     /// [`PlacementError`] when a value is malformed or impossible, or two are in conflict.
     pub fn quorum_of(&self, layout: &Layout, pool: usize) -> Result<Quorum, PlacementError> {
         let name = |assignment: &str| format!("{assignment} on {}", self.node);
-        let sets = &layout.pools[pool];
         let mut chosen: Option<(&String, Quorum)> = None;
         for assignment in &self.assignments {
             let setting = name(assignment);
@@ -38,13 +37,16 @@ impl ParitySettings {
             let Some(parity) = self.pick(&values, layout, pool) else {
                 return Err(PlacementError::ParityCount { setting });
             };
-            let quorum = sets.quorum_with(parity, pool, &setting)?;
+            let quorum = quorum_with(layout, pool, parity, &setting)?;
             if let Some((one, _)) = chosen.filter(|(_, earlier)| *earlier != quorum) {
                 return Err(PlacementError::ParityConflict { one: one.clone(), other: setting });
             }
             chosen = Some((assignment, quorum));
         }
-        chosen.map_or_else(|| sets.quorum_with(Parity::DEFAULT, pool, ""), |(_, quorum)| Ok(quorum))
+        chosen.map_or_else(
+            || quorum_with(layout, pool, Parity::DEFAULT, ""),
+            |(_, quorum)| Ok(quorum),
+        )
     }
 
     /// The value that applies to a pool.
@@ -58,7 +60,7 @@ impl ParitySettings {
         Some(values[specs.iter().position(names_pool)?])
     }
 
-    fn describe(&self, quorum: Quorum) -> String {
+    pub(crate) fn describe(&self, quorum: Quorum) -> String {
         let source = self.assignments.first().map_or("the default", String::as_str);
         format!("{} has parity {} ({source})", self.node, quorum.parity())
     }
@@ -78,87 +80,16 @@ fn parse(assignment: &str) -> Option<Vec<Parity>> {
     value.split(',').map(one).collect()
 }
 
-impl Layout {
-    /// The same layout with another parity for a pool that is not formatted yet. `setting` names
-    /// the parity's source in an error.
-    ///
-    /// # Errors
-    /// [`PlacementError::ParityRange`] when the pool's sets cannot have that parity.
-    pub fn with_parity(
-        mut self,
-        pool: usize,
-        parity: Parity,
-        setting: &str,
-    ) -> Result<Self, PlacementError> {
-        let parity = self.pools[pool].quorum_with(parity, pool, setting)?.stored_parity();
-        for set in &mut self.pools[pool].sets {
-            set.parity = parity;
-        }
-        Ok(self)
-    }
-
-    /// As [`Self::with_parity`], with the parity on which the settings of all `nodes` agree.
-    ///
-    /// # Errors
-    /// [`PlacementError`] when a node's settings are invalid, or differ from another node's.
-    pub fn with_agreed_parity<'a>(
-        self,
-        pool: usize,
-        nodes: impl IntoIterator<Item = &'a ParitySettings>,
-    ) -> Result<Self, PlacementError> {
-        let mut agreed: Option<(&ParitySettings, Quorum)> = None;
-        for node in nodes {
-            let quorum = node.quorum_of(&self, pool)?;
-            let (first, expected) = *agreed.get_or_insert((node, quorum));
-            if quorum != expected {
-                let one = first.describe(expected);
-                let other = node.describe(quorum);
-                return Err(PlacementError::ParityDiffers { pool, one, other });
-            }
-        }
-        let parity = agreed.map_or(Parity::DEFAULT, |(_, quorum)| quorum.stored_parity());
-        self.with_parity(pool, parity, "")
-    }
-}
-
-impl Pool {
-    /// The failures that the pool survives while its drives are healthy and on their home nodes.
-    #[must_use]
-    pub fn tolerance(&self) -> PoolTolerance {
-        let most_on_a_node = |set: &SetLayout| {
-            let on_node = |node| set.drives.iter().filter(|slot| slot.node == node).count();
-            set.drives.iter().map(|slot| on_node(slot.node)).max()
-        };
-        let per_node = self.sets.iter().filter_map(most_on_a_node).max().unwrap_or(1) as u8;
-        let quorum = self.quorum();
-        PoolTolerance {
-            data_shards: quorum.data(),
-            parity: quorum.parity(),
-            nodes: quorum.parity() / per_node,
-            write_drives: quorum.away(),
-            write_nodes: quorum.away() / per_node,
-        }
-    }
-
-    /// For example, `4 sets of 12 + 4 drives`.
-    #[must_use]
-    pub fn describe_sets(&self) -> String {
-        let quorum = self.quorum();
-        let sets = if self.sets.len() == 1 { "set" } else { "sets" };
-        format!("{} {sets} of {} + {} drives", self.sets.len(), quorum.data(), quorum.parity())
-    }
-
-    fn quorum_with(
-        &self,
-        parity: Parity,
-        pool: usize,
-        setting: &str,
-    ) -> Result<Quorum, PlacementError> {
-        let drives = self.quorum().n();
-        let impossible =
-            || PlacementError::ParityRange { setting: setting.to_owned(), pool, drives };
-        Quorum::new(drives, parity).ok_or_else(impossible)
-    }
+/// The quorums that a pool's sets would have with `parity`. `setting` names its source.
+pub(crate) fn quorum_with(
+    layout: &Layout,
+    pool: usize,
+    parity: Parity,
+    setting: &str,
+) -> Result<Quorum, PlacementError> {
+    let drives = layout.pools[pool].quorum().n();
+    let impossible = || PlacementError::ParityRange { setting: setting.to_owned(), pool, drives };
+    Quorum::new(drives, parity).ok_or_else(impossible)
 }
 
 #[cfg(test)]
@@ -166,6 +97,7 @@ mod tests {
     use holdfast_types::{ClusterId, DriveId, seam::SeededRandom};
 
     use super::*;
+    use crate::SetLayout;
 
     const VOLUMES: [&str; 2] = ["http://a{1...4}/d{1...2}", "http://b{1...4}/d{1...4}"];
 

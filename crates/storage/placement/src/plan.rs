@@ -1,10 +1,10 @@
 //! Plans a change of the pools' weights: the new map, the bytes that move, and how full each pool
 //! ends up.
 
-use holdfast_types::Footprint;
+use holdfast_types::{Footprint, view::PoolTolerance};
 
 use crate::{
-    layout::{Layout, MapId, MapReason, Pool, PoolMap, PoolState},
+    layout::{Layout, MapId, MapReason, Pool, PoolMap, PoolState, SetLayout},
     weights::WEIGHT_UNIT_BYTES,
 };
 
@@ -282,6 +282,32 @@ pub fn needs_rebalance(layout: &Layout, spaces: &[PoolSpace]) -> bool {
 }
 
 impl Pool {
+    /// The failures that the pool survives while its drives are healthy and on their home nodes.
+    #[must_use]
+    pub fn tolerance(&self) -> PoolTolerance {
+        let most_on_a_node = |set: &SetLayout| {
+            let on_node = |node| set.drives.iter().filter(|slot| slot.node == node).count();
+            set.drives.iter().map(|slot| on_node(slot.node)).max()
+        };
+        let per_node = self.sets.iter().filter_map(most_on_a_node).max().unwrap_or(1) as u8;
+        let quorum = self.quorum();
+        PoolTolerance {
+            data_shards: quorum.data(),
+            parity: quorum.parity(),
+            nodes: quorum.parity() / per_node,
+            write_drives: quorum.away(),
+            write_nodes: quorum.away() / per_node,
+        }
+    }
+
+    /// For example, `4 sets of 12 + 4 drives`.
+    #[must_use]
+    pub fn describe_sets(&self) -> String {
+        let quorum = self.quorum();
+        let sets = if self.sets.len() == 1 { "set" } else { "sets" };
+        format!("{} {sets} of {} + {} drives", self.sets.len(), quorum.data(), quorum.parity())
+    }
+
     /// The usable bytes that tiny objects take beyond their size, because they have more parity.
     fn tiny_cost(&self, footprint: Footprint) -> u64 {
         let tiny = self.quorum().data_shards_tiny(0);

@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 
-use holdfast_types::{DriveId, NodeIndex, SetIndex, seam::Random};
+use holdfast_types::{DriveId, NodeIndex, Parity, Quorum, SetIndex, seam::Random};
 
 use super::{
     DriveSlot, Layout, MapId, MapReason, NodeSpec, Pool, PoolMap, PoolState, SetLayout, SetLoss,
@@ -12,6 +12,7 @@ use super::{
 use crate::{
     endpoint::{Endpoint, authority_of},
     error::PlacementError,
+    parity::{ParitySettings, quorum_with},
     volumes::PoolSpec,
 };
 
@@ -37,6 +38,47 @@ impl Layout {
         let argument = spec.arguments().join(" ");
         next.pools.push(Pool { state: PoolState::Joining, argument, ..Pool::new(0, sets) });
         next.checked()
+    }
+
+    /// The same layout with another parity for a pool that is not formatted yet. `setting` names
+    /// the parity's source in an error.
+    ///
+    /// # Errors
+    /// [`PlacementError::ParityRange`] when the pool's sets cannot have that parity.
+    pub fn with_parity(
+        mut self,
+        pool: usize,
+        parity: Parity,
+        setting: &str,
+    ) -> Result<Self, PlacementError> {
+        let parity = quorum_with(&self, pool, parity, setting)?.stored_parity();
+        for set in &mut self.pools[pool].sets {
+            set.parity = parity;
+        }
+        Ok(self)
+    }
+
+    /// As [`Self::with_parity`], with the parity on which the settings of all `nodes` agree.
+    ///
+    /// # Errors
+    /// [`PlacementError`] when a node's settings are invalid, or differ from another node's.
+    pub fn with_agreed_parity<'a>(
+        self,
+        pool: usize,
+        nodes: impl IntoIterator<Item = &'a ParitySettings>,
+    ) -> Result<Self, PlacementError> {
+        let mut agreed: Option<(&ParitySettings, Quorum)> = None;
+        for node in nodes {
+            let quorum = node.quorum_of(&self, pool)?;
+            let (first, expected) = *agreed.get_or_insert((node, quorum));
+            if quorum != expected {
+                let one = first.describe(expected);
+                let other = node.describe(quorum);
+                return Err(PlacementError::ParityDiffers { pool, one, other });
+            }
+        }
+        let parity = agreed.map_or(Parity::DEFAULT, |(_, quorum)| quorum.stored_parity());
+        self.with_parity(pool, parity, "")
     }
 
     /// The next generation, in which a joining pool is active. It has no weight yet.
