@@ -81,6 +81,9 @@ fn seeds_that_broke_a_property_do_so_no_more() {
         (Part::Versions, 50_877),
         // A part was chosen, by a drive that had missed the freeze, after it was judged.
         (Part::Uploads, 1_055_164),
+        // A write went on after its key had left the set and returned.
+        (Part::Moves, 2_610),
+        (Part::Moves, 26_779),
     ];
     for (part, seed) in found {
         let report = run(part, seed, None, false);

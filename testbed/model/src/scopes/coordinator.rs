@@ -24,6 +24,8 @@ pub struct Coordinator {
     pub skew: i64,
     /// Who decides anew whether a client's write goes on, when its bucket changed.
     pub reconsider: Reconsider,
+    /// The map that placed the key when the write was decided.
+    pub decided_map: u32,
 }
 
 /// Returns `None` when the write sends nothing more.

@@ -65,7 +65,8 @@ async fn decided_anew(of: Coordinator, changed: BucketStamp) -> Option<Reconside
     }
     let record = unfrozen_record(&of).await;
     let stamp = register(record.owner(), record.epoch).stamp;
-    Some(match stamp.id == changed.id {
+    // The maps alternate between the sets, so the key has returned if it is two maps further.
+    Some(match stamp.id == changed.id && record.ownership.map_of(b"") < of.decided_map + 2 {
         true => Reconsidered::Continue(stamp),
         false => Reconsidered::Withdraw(BucketStamp { id: changed.id, ..stamp }),
     })
@@ -116,7 +117,8 @@ impl Client {
     }
 
     async fn attempt(&self, plan: Plan, id: Id) -> Result<ClientResult, Fail> {
-        let Self { of, known, .. } = self;
+        let known = &self.known;
+        let of = &Coordinator { decided_map: known.ownership.map_of(b""), ..self.of.clone() };
         let at = register(known.owner(), known.epoch);
         let put = Draft::record(of.operation(), stored(id)).of_client();
         match plan {

@@ -48,6 +48,7 @@ impl Sim {
                 shared: self.shared.clone(),
                 task,
                 skew,
+                decided_map: 1,
                 reconsider: |_, changed| {
                     Box::pin(async move { Some(Reconsidered::Continue(changed)) })
                 },

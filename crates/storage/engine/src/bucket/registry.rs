@@ -381,14 +381,18 @@ impl WriteClient for BucketClient {
             Ok((self.buckets.set_of(&live, object_key).await?.index(), live))
         };
         let unchecked = Buckets { hook: None, ..self.buckets.clone() };
-        let (owner, LiveBucket { stamp, settings, .. }) = unchecked.with_live(name, owned).await?;
+        let (owner, live) = unchecked.with_live(name, owned).await?;
+        let may_have_left = |decided| self.buckets.may_have_left(decided, &live, object_key);
+        let has_moved = owner != set || self.decided.as_ref().is_some_and(may_have_left);
+        let LiveBucket { stamp, settings, .. } = live;
         if stamp.id != changed.id {
             // The bucket was deleted and recreated, so the write was deleted with the old one.
             return Err(StoreError::NoSuchBucket { bucket: name.clone() });
         }
         // INV-MOVE-1. The key has moved, so the write must be withdrawn. The move has copied the
-        // write only if the old set had chosen it.
-        if owner != set {
+        // write only if the old set had chosen it. That also holds if the key has returned, because
+        // a mover may have adopted the write while another set owned the key.
+        if has_moved {
             return Err(StoreError::BucketChanged { current: stamp });
         }
         // INV-BUCKET-5, INV-VERSION-5. A denial is reported when the request starts again.

@@ -29,6 +29,11 @@ use super::{
 /// How often a write that waits for free space checks for it.
 const FREE_SPACE_POLL: Duration = Duration::from_millis(500);
 
+/// The map that places an object key.
+fn map_of(live: &LiveBucket, key: &[u8]) -> u32 {
+    live.ownership().map_or(MapId::FIRST.0, |ownership| ownership.map_of(key))
+}
+
 impl Buckets {
     /// The set in which `map` places an object key.
     pub(crate) fn set_in(&self, map: u32, bucket: BucketId, key: &[u8]) -> &Set {
@@ -43,8 +48,14 @@ impl Buckets {
     /// The set that owns an object key under the bucket's stamp. This ignores frozen windows, so
     /// only a body may be sent there. Other requests need [`Self::set_of`].
     pub(crate) fn owner(&self, live: &LiveBucket, key: &[u8]) -> &Set {
-        let map = live.ownership().map_or(MapId::FIRST.0, |ownership| ownership.map_of(key));
-        self.set_in(map, live.stamp.id, key)
+        self.set_in(map_of(live, key), live.stamp.id, key)
+    }
+
+    /// Whether a key may have been in another set than its present one since `earlier`.
+    pub(super) fn may_have_left(&self, earlier: &LiveBucket, now: &LiveBucket, key: &[u8]) -> bool {
+        let owner = self.owner(now, key).index();
+        let mut between = map_of(earlier, key) + 1..map_of(now, key);
+        between.any(|map| self.set_in(map, now.stamp.id, key).index() != owner)
     }
 
     /// The set to which a request for an object key, its uploads or their parts is sent.

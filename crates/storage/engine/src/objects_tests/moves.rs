@@ -146,6 +146,24 @@ async fn a_new_pool_gets_its_share_and_nothing_else_moves() {
     }
 }
 
+/// INV-MOVE-1. A stalled write was acknowledged although it had only taken effect in a set that
+/// did not own its key at that time.
+#[tokio::test(start_paused = true)]
+async fn a_write_is_withdrawn_if_its_key_has_left_and_returned() {
+    let pools = Pools::new(4).await;
+    let buckets = &pools.mover.store.buckets;
+    let writer = buckets.writer_of("b", &buckets.newest("b").await.unwrap());
+    for (weights, may_continue) in
+        [([2, 0], true), ([3, 0], true), ([0, 1], false), ([1, 0], false)]
+    {
+        pools.move_to(weights).await;
+        let stamp = buckets.newest("b").await.unwrap().stamp;
+        let key = holdfast_types::RegisterKey::object(stamp.id, "k".to_owned());
+        let decision = writer.reconsider(stamp, SetIndex(0), &key).await;
+        assert_eq!(decision.is_ok(), may_continue, "{weights:?}: {decision:?}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn bodies_of_every_shape_move_to_narrower_and_wider_sets() {
     for width in [1, 16] {
