@@ -33,6 +33,7 @@ use crate::{
     server::{
         connections::{ClientConnection, ClientConnections, ConnectionPermit},
         gathered_body::GatheredBody,
+        header_case,
         idle_timeout::MonitoredStream,
         router::RequestRouter,
         tls,
@@ -268,8 +269,14 @@ impl ConnectionHandler {
                 http::Version::HTTP_2 => 0,
                 _ => chunk_bytes,
             };
+            let has_letter_case = request.version() < http::Version::HTTP_2;
             let answer = router.clone().answer(request, asking.clone());
-            answer.map_ok(move |response| response.map(|body| GatheredBody::new(body, limit)))
+            answer.map_ok(move |mut response| {
+                if has_letter_case {
+                    header_case::apply(&mut response);
+                }
+                response.map(|body| GatheredBody::new(body, limit))
+            })
         });
         let mut stream = MonitoredStream::new(stream, client.clone());
         let is_http2 = tokio::select! {

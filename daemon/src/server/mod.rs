@@ -7,6 +7,7 @@
 //! | [`connections`] | the limits on the number and idle time of client connections |
 //! | [`idle_timeout`] | the timeout for clients that stop reading |
 //! | `gathered_body` | several pieces of a response in one vectored write |
+//! | `header_case` | the letter case of response headers |
 //! | `console`, `console_redirect` | the web console's listener, and the redirect to it |
 //! | [`health`] | health checks |
 //! | [`rollout`] | whether a node should get clients, and whether it may stop |
@@ -16,6 +17,7 @@ pub mod connections;
 pub(crate) mod console;
 mod console_redirect;
 mod gathered_body;
+mod header_case;
 pub mod health;
 pub mod idle_timeout;
 pub mod listener;
