@@ -108,6 +108,10 @@ pub struct GatewayConfig {
     pub deployment_id: String,
     /// The host names of the cluster's nodes, which are never read as virtual-hosted-style names.
     pub hosts: Vec<String>,
+    /// The host of the public URL. Requests to it are always path-style.
+    pub public_host: Option<String>,
+    /// Whether the node has MinIO's settings. Requests to unknown hosts are then always path-style.
+    pub is_for_minio: bool,
     /// Counts requests and reports them to listeners.
     pub activity: Arc<Activity>,
     /// The length of a day in lifecycle rules. Tests shorten it.
@@ -138,6 +142,8 @@ impl GatewayConfig {
             tls: false,
             domains: Vec::new(),
             hosts: Vec::new(),
+            public_host: None,
+            is_for_minio: false,
             lifecycle_day: DAY,
         }
     }

@@ -62,7 +62,7 @@ use crate::{
     query::{self, Pair},
     request::{
         access::{AccessCheck, BucketNames, NoSecrets},
-        address::{Address, HostNames},
+        address::Address,
         authentication::{self, VerifiedRequest},
         caller,
         host_resolver::HostResolver,
@@ -109,8 +109,7 @@ pub fn service(services: Arc<Services>, config: GatewayConfig) -> GatewayService
     let store = &services.store;
     let mut bounds = S3Config::default();
     bounds.xml_max_body_size = request_xml::BYTES_MAX;
-    let host_names = HostNames::new(&config.domains, &config.hosts);
-    let hosts = HostResolver::new(host_names, store.clone(), config.clock.clone());
+    let hosts = HostResolver::new(store.clone(), &config);
     let authorizer = Arc::new(Authorizer {
         users: services.users.clone(),
         store: store.clone(),

@@ -89,6 +89,9 @@ impl Process {
         let urls = self.config.node_urls();
         config.hosts =
             urls.iter().filter_map(|url| host_and_port(url).ok()).map(|at| at.0).collect();
+        let public_url = self.config.console.public_url.as_ref();
+        config.public_host = public_url.and_then(|url| Some(url.split_once("://")?.1.to_owned()));
+        config.is_for_minio = self.config.is_for_minio;
         config
     }
 

@@ -7,13 +7,16 @@
 //!
 //! | host | location of the bucket |
 //! |---|---|
-//! | an IP address, a name without dots, a node's name, or a domain itself | path |
+//! | an IP address, a name without dots, a node's name, a domain itself, or an endpoint | path |
 //! | below a domain (`--domain`), or below `localhost` | host |
+//! | below an endpoint that is below a domain | host; refused if a bucket has the longer name |
 //! | a node's name below a domain | path; refused if a bucket has the node's name |
 //! | any other | path; refused if the host begins with the name of an existing bucket |
 //!
+//! The *endpoints* are the host of the public URL, and `s3` and `minio` below each domain.
+//!
 //! The last row stops `PUT /logs/app.log` at `data.store.example` from writing to the bucket `logs`
-//! when the domain is not configured. Hosts such as `s3.example.com` and service names still work.
+//! when the domain is not configured. [`crate::request::host_resolver`] has the exceptions.
 //!
 //! The paths of MinIO's own APIs are recognized only if the bucket is not in the host.
 
@@ -37,21 +40,27 @@ pub(crate) struct HostNames {
     domains: Vec<String>,
     /// The names of the nodes, which never mean a bucket.
     hosts: Vec<String>,
+    /// The names under which clients reach the whole store.
+    endpoints: Vec<String>,
 }
 
 impl HostNames {
-    pub(crate) fn new(domains: &[String], hosts: &[String]) -> Self {
+    pub(crate) fn new(domains: &[String], hosts: &[String], public_host: Option<&str>) -> Self {
         let plain = |names: &[String]| names.iter().map(|name| without_port(name)).collect();
         let mut domains: Vec<String> = plain(domains);
         domains.push(LOCALHOST.to_owned());
         // If one domain is below another, the longest match wins.
         domains.sort_by_key(|domain| std::cmp::Reverse(domain.len()));
-        Self { domains, hosts: plain(hosts) }
+        // No bucket can have these names.
+        let usual = |domain: &String| [format!("s3.{domain}"), format!("minio.{domain}")];
+        let endpoints =
+            domains.iter().flat_map(usual).chain(public_host.map(without_port)).collect();
+        Self { domains, hosts: plain(hosts), endpoints }
     }
 
     /// Whether `host` is one of the gateway's own names, even if it is below a domain.
     fn has(&self, host: &str) -> bool {
-        self.domains.iter().chain(&self.hosts).any(|name| name == host)
+        self.domains.iter().chain(&self.hosts).chain(&self.endpoints).any(|name| name == host)
     }
 }
 
@@ -60,6 +69,9 @@ impl HostNames {
 pub(crate) enum AddressingStyle {
     Path,
     Host,
+    /// From the host, in front of an endpoint. The request must be refused if a bucket has this
+    /// name, which is all of the host in front of the domain.
+    BelowEndpoint(String),
     /// From the path, but the host begins with these names, so the request must be refused if a
     /// bucket has one of them.
     Ambiguous(Vec<String>),
@@ -86,11 +98,18 @@ impl Address {
         let path = &decoded[1..];
         let host = without_port(host);
         let in_host = names.domains.iter().find_map(|domain| below(&host, domain));
-        if let Some(bucket) = in_host.filter(|_| !names.has(&host)) {
+        if let Some(front) = in_host.filter(|_| !names.has(&host)) {
+            let shorter = names.endpoints.iter().filter_map(|endpoint| below(&host, endpoint));
+            let (bucket, style) = match shorter.min_by_key(|bucket| bucket.len()) {
+                Some(bucket) if bucket.len() < front.len() => {
+                    (bucket, AddressingStyle::BelowEndpoint(front.to_owned()))
+                }
+                _ => (front, AddressingStyle::Host),
+            };
             if !is_bucket_name(bucket) {
                 return Err(error::bucket_name(bucket));
             }
-            return Ok(Self { resource: Resource::of(bucket, path), style: AddressingStyle::Host });
+            return Ok(Self { resource: Resource::of(bucket, path), style });
         }
         if is_minio_api(&decoded) {
             let resource = Resource::MinioApi(decoded);
@@ -139,7 +158,7 @@ fn buckets_at_the_front(names: &HostNames, host: &str) -> Vec<String> {
     let is_address = host.starts_with('[') || host.parse::<IpAddr>().is_ok();
     // A node below a domain may have the name of a bucket.
     let below_domain = names.domains.iter().find_map(|domain| below(host, domain));
-    if names.hosts.iter().any(|name| name == host) {
+    if names.hosts.iter().any(|name| name == host) && !names.endpoints.iter().any(|it| it == host) {
         return below_domain
             .filter(|front| is_bucket_name(front))
             .map(str::to_owned)
@@ -162,6 +181,7 @@ mod tests {
         let names = HostNames::new(
             &domains,
             &["node1.rack.example".to_owned(), "n01.store.example".to_owned()],
+            Some("files.store.example:443"),
         );
         let address = Address::read(&names, host, path).expect("an address");
         (address.resource.path(), address.style)
@@ -179,6 +199,9 @@ mod tests {
             "10.0.0.1:9000",
             "[::1]:1",
             "s3.store.example",
+            "minio.store.example",
+            "files.store.example",
+            "s3.localhost:9000",
         ];
         for host in in_path.iter().chain(&["::1", "node1.rack.example:9000", "localhost:9000"]) {
             assert_eq!(

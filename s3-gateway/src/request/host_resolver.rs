@@ -1,14 +1,19 @@
 //! Refuses ambiguous hosts, which begin with the name of an existing bucket although their domain
 //! is not configured (see [`crate::request::address`]).
+//!
+//! MinIO reads the bucket of such a request from its path, so its applications may use an endpoint
+//! that begins with a bucket's name. The host is therefore accepted if that bucket was imported, or
+//! if the node has MinIO's settings.
 
 use std::{collections::HashMap, sync::Arc};
 
-use holdfast_engine_api::{ObjectStore, StoreError};
+use holdfast_engine_api::{ObjectStore, StoreError, settings::IMPORTED};
 use holdfast_types::seam::Clock;
 use parking_lot::Mutex;
 use s3s::{S3Error, S3Result};
 
 use crate::{
+    config::GatewayConfig,
     error::{refusal_log, s3_error},
     request::{
         address::{Address, AddressingStyle, HostNames},
@@ -31,6 +36,7 @@ fn unclear(host: &str) -> S3Error {
 /// The gateway's own names, and a cache of the hosts that were checked.
 pub(crate) struct HostResolver {
     names: HostNames,
+    is_for_minio: bool,
     store: Arc<dyn ObjectStore>,
     clock: Arc<dyn Clock>,
     /// Hosts that do not begin with a bucket's name, and when each was checked.
@@ -38,12 +44,14 @@ pub(crate) struct HostResolver {
 }
 
 impl HostResolver {
-    pub(crate) fn new(
-        names: HostNames,
-        store: Arc<dyn ObjectStore>,
-        clock: Arc<dyn Clock>,
-    ) -> Self {
-        Self { names, store, clock, clear: Mutex::default() }
+    pub(crate) fn new(store: Arc<dyn ObjectStore>, config: &GatewayConfig) -> Self {
+        Self {
+            names: HostNames::new(&config.domains, &config.hosts, config.public_host.as_deref()),
+            is_for_minio: config.is_for_minio,
+            store,
+            clock: config.clock.clone(),
+            clear: Mutex::default(),
+        }
     }
 
     pub(crate) fn read(&self, host: &str, path: &str) -> S3Result<Address> {
@@ -53,7 +61,7 @@ impl HostResolver {
     /// Whether the host names a bucket.
     pub(crate) fn is_bucket(&self, host: &str) -> bool {
         Address::read(&self.names, host, "/")
-            .is_ok_and(|address| address.style == AddressingStyle::Host)
+            .is_ok_and(|address| address.resource.bucket().is_some())
     }
 
     /// Refuses a request whose bucket could be in either the host or the path. Also refuses to
@@ -64,7 +72,11 @@ impl HostResolver {
         address: &Address,
         makes_bucket: bool,
     ) -> S3Result<()> {
-        let AddressingStyle::Ambiguous(buckets) = &address.style else { return Ok(()) };
+        let (buckets, is_path_style) = match &address.style {
+            AddressingStyle::Ambiguous(buckets) if !self.is_for_minio => (&buckets[..], true),
+            AddressingStyle::BelowEndpoint(bucket) => (std::slice::from_ref(bucket), false),
+            _ => return Ok(()),
+        };
         let named = address.resource.bucket().filter(|_| makes_bucket);
         if named.is_some_and(|named| buckets.iter().any(|bucket| bucket == named)) {
             return Err(unclear(host));
@@ -75,7 +87,8 @@ impl HostResolver {
             return Ok(());
         }
         for bucket in buckets {
-            match self.store.bucket(bucket).await {
+            match self.store.newest_settings(bucket).await {
+                Ok(it) if is_path_style && (it.is_importing() || it.get(IMPORTED).is_some()) => {}
                 Ok(_) => return Err(unclear(host)),
                 Err(StoreError::NoSuchBucket { .. }) => {}
                 // The last result stays valid while the store is unavailable.

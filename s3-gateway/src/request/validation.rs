@@ -168,7 +168,8 @@ fn refuse_no_service(method: &Method, address: &Address, query: &[Pair<'_>]) -> 
 /// The error for a host that may begin with a bucket's name.
 pub(crate) fn ambiguous_host() -> S3Error {
     let detail = "this may be a virtual-hosted-style request; start the nodes with --domain \
-         (HOLDFAST_DOMAIN) set to the cluster's domain name, or use path-style requests";
+         (HOLDFAST_DOMAIN) set to the cluster's domain name, or with HOLDFAST_PUBLIC_URL if this \
+         host is the endpoint";
     invalid("InvalidHostHeader", detail)
 }
 

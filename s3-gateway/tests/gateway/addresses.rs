@@ -150,3 +150,35 @@ async fn spaces_of_other_scripts() {
         assert_eq!(read.headers["content-disposition"].as_bytes(), name.as_bytes());
     }
 }
+
+/// The endpoint may be below the domain, or begin with a bucket's name.
+#[tokio::test]
+async fn the_endpoint_is_not_taken_for_a_bucket() {
+    let below = Harness::with(|config| {
+        config.domains = vec!["example.com".to_owned()];
+        config.public_host = Some("data.example.com".to_owned());
+    });
+    let for_minio = Harness::with(|config| config.is_for_minio = true);
+    let imported = Harness::new();
+    for harness in [&below, &for_minio, &imported] {
+        for path in ["/data", "/logs", "/logs/a"] {
+            put(harness, path, b"").await.ok();
+        }
+    }
+    let read = |host, path| Call::new("GET", path).host(host);
+    read("data.example.com", "/logs/a").send(&imported).await.refused(400, "InvalidHostHeader");
+    let start = "/_admin/v1/import/start?bucket=data&source=old";
+    Call::new("POST", start).send(&imported).await.ok();
+    for harness in [&below, &for_minio, &imported] {
+        read("data.example.com", "/logs/a").send(harness).await.ok();
+        assert_eq!(read("data.example.com", "/").send(harness).await.tags("Name").len(), 2);
+    }
+    for host in ["s3.example.com", "minio.example.com"] {
+        read(host, "/logs/a").send(&below).await.ok();
+    }
+    for host in ["logs.example.com", "logs.s3.example.com", "logs.data.example.com"] {
+        read(host, "/a").send(&below).await.ok();
+    }
+    put(&below, "/logs.s3", b"").await.ok();
+    read("logs.s3.example.com", "/a").send(&below).await.refused(400, "InvalidHostHeader");
+}

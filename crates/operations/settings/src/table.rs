@@ -480,7 +480,7 @@ const CONSOLE: SettingGroup = SettingGroup {
         Setting::new(
             "HOLDFAST_PUBLIC_URL",
             "The browser's host with the S3 port",
-            "The S3 URL in share links",
+            "The S3 URL in share links. Its host is never taken for a bucket",
         )
         .minio(&["MINIO_SERVER_URL"]),
         Setting::new(

@@ -32,6 +32,12 @@ pub const QUOTA: &str = "quota";
 /// its objects then, and its quota and lifecycle rules do not apply.
 pub const IMPORTING: &str = "importing";
 
+/// The name of the setting that takes the place of [`IMPORTING`] when the import is finished.
+pub const IMPORTED: &str = "imported";
+
+/// The name of the setting with which a bucket drops the leading slash of keys, as MinIO does.
+pub const LEADING_SLASH: &str = "leading-slash";
+
 /// The name of the setting that lists the access keys that may replicate into a bucket, one on
 /// each line.
 pub const REPLICA_WRITERS: &str = "replica-writers";
@@ -124,6 +130,12 @@ impl BucketSettings {
     #[must_use]
     pub fn is_importing(&self) -> bool {
         self.texts.contains_key(IMPORTING)
+    }
+
+    /// Whether the bucket has the setting [`LEADING_SLASH`].
+    #[must_use]
+    pub fn drops_leading_slash(&self) -> bool {
+        self.texts.contains_key(LEADING_SLASH)
     }
 
     /// Whether lifecycle rules and notifications pause, because clients cannot write: the bucket is
