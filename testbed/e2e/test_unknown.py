@@ -1,6 +1,8 @@
 """What is not there says so and touches nothing, asked by a stock client as new as there is. Every operation that its
 model of S3 has and Holdfast has not is sent, so that a newer client asks more of this test by itself."""
 
+import os
+
 import boto3
 import botocore.auth
 import botocore.awsrequest
@@ -8,6 +10,8 @@ import botocore.session
 import pytest
 import urllib3
 from botocore.exceptions import ClientError
+from harness import run
+from minio_server import MC
 
 SERVED = """
 AbortMultipartUpload CompleteMultipartUpload CopyObject CreateBucket CreateMultipartUpload DeleteBucket
@@ -42,9 +46,9 @@ def others():
     return sorted((name, *route) for name, route in routes.items() if route not in served and "{Bucket}" in route[1])
 
 
-def send(cluster, method, path, body=b"<X/>"):
+def send(cluster, method, path, body=b"<X/>", headers=None):
     keys = boto3.Session(cluster.facts["access_key"], cluster.facts["secret_key"]).get_credentials()
-    request = botocore.awsrequest.AWSRequest(method, cluster.endpoints[0] + path, data=body)
+    request = botocore.awsrequest.AWSRequest(method, cluster.endpoints[0] + path, data=body, headers=headers)
     request.headers["x-amz-content-sha256"] = "UNSIGNED-PAYLOAD"
     botocore.auth.S3SigV4Auth(keys, "s3", "us-east-1").add_auth(request)
     sent = request.prepare()
@@ -114,3 +118,33 @@ def test_reads_ignore_cache_busters(checked):
                 assert (response.status, response.data) == (200, body), query
             for query in ("1723456789&annotation", "annotation=", "v=&lambdaArn=a"):
                 assert send(cluster, method, f"/sums/a.jpg?{query}", b"").status == 501
+
+
+def test_a_write_is_refused_only_for_what_could_change_its_meaning(checked):
+    """Names that no S3 has yet. A response shows its standard headers in their usual case."""
+    cluster, _ = checked
+    harmless = {"x-amz-invented": "1", "x-amz-storage-class": "", "x-amz-meta-lock": "1"}
+    assert send(cluster, "PUT", "/sums/extras?trace=1", b"precious", harmless).status == 200
+    topics = "server-side-encryption object-lock if grant acl append rename copy-source expected checksum"
+    for name in [*(f"x-amz-{topic}-invented" for topic in topics.split()), "x-minio-invented", "if-invented"]:
+        # A DELETE has no data that a checksum could protect.
+        for method in ("PUT", "DELETE") if "checksum" not in name else ("PUT",):
+            assert send(cluster, method, "/sums/extras", b"", {name: "1"}).status in (400, 501), (method, name)
+    response = send(cluster, "GET", "/sums/extras", b"")
+    assert response.data == b"precious"
+    assert {"ETag", "Content-Length", "Last-Modified", "x-amz-meta-lock"} <= set(response.headers)
+
+
+@pytest.mark.skipif(not MC, reason="MinIO's client is not installed")
+def test_mc_uploads_in_parts_only_if_the_object_does_not_exist(checked, tmp_path):
+    cluster, _ = checked
+    keys = f"{cluster.facts['access_key']}:{cluster.facts['secret_key']}"
+    env = os.environ | {"MC_HOST_new": cluster.endpoints[0].replace("://", f"://{keys}@")}
+    env |= {"SSL_CERT_FILE": cluster.facts["ca"]} if cluster.facts["ca"] else {}
+    put = [MC, "--config-dir", tmp_path / "mc", "put", "--if-not-exists", tmp_path / "file", "new/sums/once"]
+    for size, is_stored in [(17 << 20, True), (18 << 20, False)]:
+        (tmp_path / "file").write_bytes(bytes(size))
+        done = run(*put, env=env, check=False)
+        assert (done.returncode == 0) == is_stored, done.stdout + done.stderr
+    stored = cluster.s3().head_object(Bucket="sums", Key="once")
+    assert stored["ContentLength"] == 17 << 20 and "-" in stored["ETag"]

@@ -168,8 +168,9 @@ mod tests {
     /// Goal: no operation is refused that a node tells of. Method: the list by which nodes serve them.
     #[test]
     fn every_operation_is_known() {
-        let served = include_str!("../../../s3-gateway/src/request/allow_list.rs");
-        let names = served.split("operation: \"").skip(1).filter_map(|rest| rest.split('"').next());
+        let served = include_str!("../../../s3-gateway/src/ops/mod.rs");
+        let names = served.lines().filter(|line| !line.starts_with("//"));
+        let names = names.filter_map(|line| line.split_once("Input => ")?.0.rsplit(' ').next());
         let names: Vec<&str> = names.collect();
         assert!(names.len() > 50, "{names:?}");
         assert!(names.iter().all(|name| OPERATIONS.contains(name)), "{names:?}");

@@ -206,7 +206,12 @@ impl RequestFacts {
     /// The names and values in the request's `x-amz-tagging` header.
     fn tags(&self) -> &[(String, String)] {
         self.tags.get_or_init(|| {
-            let text = self.header("x-amz-tagging").unwrap_or_default();
+            // Other writes ignore the header, so it must not satisfy a policy's condition.
+            let operation = self.routed_operation();
+            let mut writes = ["Abort", "CreateBucket", "Delete", "Put"].into_iter();
+            let is_ignored = writes.any(|kind| operation.starts_with(kind))
+                && !matches!(operation, "PutObject" | "PutObjectTagging");
+            let text = self.header("x-amz-tagging").filter(|_| !is_ignored).unwrap_or_default();
             let pairs = query::pairs(&text).into_iter().take(TAGS_MAX);
             pairs.map(|(name, value)| (name.into_owned(), value.into_owned())).collect()
         })

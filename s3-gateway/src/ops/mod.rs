@@ -275,10 +275,19 @@ macro_rules! operations {
     };
 }
 
+/// The name and the policy action of each operation that is served.
+pub(crate) fn all_served() -> impl Iterator<Item = (&'static str, &'static str)> {
+    ACTIONS.iter().map(|(input, action)| (&input[..input.len() - "Input".len()], *action))
+}
+
+/// An operation's name as a static string; `None` if the operation is not supported.
+pub(crate) fn served(operation: &str) -> Option<&'static str> {
+    all_served().map(|(name, _)| name).find(|name| *name == operation)
+}
+
 /// The policy action of an operation; `None` if the operation is not supported.
 pub(crate) fn action_of(operation: &str) -> Option<&'static str> {
-    let is_it = |input: &str| input.strip_suffix("Input") == Some(operation);
-    ACTIONS.iter().find(|(input, _)| is_it(input)).map(|(_, action)| *action)
+    all_served().find(|(name, _)| *name == operation).map(|(_, action)| action)
 }
 
 operations! {

@@ -8,9 +8,13 @@ use holdfast_engine_api::{
     api::{self, UploadInfo},
     attributes::encode_tags,
     checksum::Algorithm,
+    conditions::{check_write, to_upload_headers},
     meta::{INITIATOR, REDIRECT},
 };
-use holdfast_types::limits::{PAGE_KEYS_MAX, PARTS_MAX};
+use holdfast_types::{
+    ClusterLevel,
+    limits::{PAGE_KEYS_MAX, PARTS_MAX},
+};
 use s3s::{S3Request, S3Response, S3Result, dto::*};
 
 use crate::{
@@ -45,7 +49,12 @@ pub(crate) async fn create(
         attributes(gateway, bucket, (&request.headers, &original), metadata).await?;
     let initiator = gateway.authority.initiator().await.map_err(s3_error)?;
     attributes.headers.extend(initiator.map(|user| (INITIATOR.to_owned(), user)));
+    let conditions = conditions::of_write(&original)?;
     let input = request.input;
+    if !conditions.is_empty() {
+        Box::pin(check_early(gateway, &input.bucket, &input.key, &conditions)).await?;
+        attributes.headers.extend(to_upload_headers(&conditions));
+    }
     let replica = replica::of_new_upload(gateway)?;
     // MinIO sends the object's checksum instead of its algorithm, and labels every checksum
     // COMPOSITE. The real type is therefore derived from the value and the algorithm.
@@ -76,6 +85,26 @@ pub(crate) async fn create(
         ..Default::default()
     };
     Ok(Encrypting(gateway).respond(output, upload.envelope.as_ref()))
+}
+
+/// Evaluates the conditions of a new upload, so that its client does not send the parts in vain.
+/// The completion evaluates them again, because minio-go states them only here.
+async fn check_early(
+    gateway: &Gateway,
+    bucket: &str,
+    key: &str,
+    conditions: &api::Conditions,
+) -> S3Result<()> {
+    let key = Bytes::copy_from_slice(key.as_bytes());
+    let get = api::GetObject { bucket: bucket.to_owned(), key, ..Default::default() };
+    let current = match gateway.store.head_object(get).await {
+        Err(StoreError::NoSuchKey { .. }) => None,
+        found => Some(found.map_err(s3_error)?.info.meta),
+    };
+    // A node of a lower level would complete the upload without its conditions.
+    let feature = "a condition on CreateMultipartUpload";
+    gateway.store.require_level(ClusterLevel::GROWTH, feature).await.map_err(s3_error)?;
+    check_write(conditions, current.as_ref()).map_err(s3_error)
 }
 
 fn composite(algorithm: Option<Algorithm>, kind: Option<&ChecksumType>) -> S3Result<bool> {

@@ -13,6 +13,7 @@ use s3s::{
 
 use crate::{
     error::{invalid, not_implemented},
+    headers::significance::is_significant,
     post_form::fields::{Fields, argument},
 };
 
@@ -41,15 +42,6 @@ const GROUPS: [&str; 4] =
     ["x-amz-checksum-", "x-amz-grant-", METADATA, "x-amz-server-side-encryption"];
 
 const METADATA: &str = "x-amz-meta-";
-
-/// The `x-amz-` fields that authenticate the form, and do not become headers.
-const OF_THE_FORM: [&str; 5] = [
-    "x-amz-algorithm",
-    "x-amz-credential",
-    "x-amz-date",
-    "x-amz-security-token",
-    "x-amz-signature",
-];
 
 /// Builds the headers. The PUT validates their values later, including the 2 KB limit for metadata.
 /// As in S3, fields that have no meaning for S3 are ignored.
@@ -83,11 +75,11 @@ fn is_header(field: &str) -> bool {
     HEADERS.contains(&field) || GROUPS.iter().any(|group| field.starts_with(group))
 }
 
-/// Whether a field outside the allow list requests an S3 or MinIO feature. It is refused, so that
+/// Whether a field outside the allow list may change the upload's meaning. It is refused, so that
 /// the client does not believe that it took effect (INV-GATE-3).
 fn is_unsupported_feature_field(field: &str) -> bool {
     let begins = field.starts_with("x-amz-") || field.starts_with("x-minio-");
-    begins && !OF_THE_FORM.contains(&field)
+    begins && is_significant(field)
 }
 
 /// Converts the XML of the `tagging` field into the query string that `x-amz-tagging` takes.
@@ -131,6 +123,7 @@ mod tests {
             ("success_action_status", "201"),
             ("content-length", "5"),
             ("host", "h"),
+            ("x-amz-invented", "1"),
             ("submit", "Send"),
         ]);
         let headers = of(&fields).expect("headers");

@@ -40,7 +40,7 @@ pub(crate) struct AccessCheck {
 impl S3Access for AccessCheck {
     async fn check(&self, context: &mut S3AccessContext<'_>) -> S3Result<()> {
         let name = context.s3_op().name();
-        let operation = allow_list::served(name).unwrap_or(activity::NOT_IMPLEMENTED);
+        let operation = ops::served(name).unwrap_or(activity::NOT_IMPLEMENTED);
         let request = context.extensions_mut().get::<Arc<RequestInfo>>().cloned();
         let request = request.ok_or_else(|| denied("AccessDenied", None, &[]))?;
         let resource = request.resource.get().unwrap_or(&Resource::Service);
@@ -115,12 +115,10 @@ mod tests {
     use super::*;
 
     /// Goal: every operation that is served has an action that policies can name. Method: look up
-    /// each operation of the allow list in the tables of operations and actions.
+    /// the action of each operation in the table of actions.
     #[test]
     fn every_operation_has_an_action() {
-        for operation in allow_list::all_served() {
-            let action =
-                ops::action_of(operation).unwrap_or_else(|| panic!("{operation} has none"));
+        for (operation, action) in ops::all_served() {
             assert!(holdfast_iam::actions::find(action).is_some(), "{operation}: {action}");
         }
     }

@@ -1,108 +1,125 @@
-//! The query parameters and `x-amz-*` headers that each operation accepts. A request with any
-//! others is refused, because executing only a part of it would do something that the client did
-//! not intend.
+//! Refuses a request if ignoring one of its query parameters or headers would change its meaning
+//! (INV-GATE-3). Everything else that an operation does not evaluate is ignored, as S3 does.
 //!
-//! s3s routes a request by the names that it knows and ignores the rest. For example, it does not
-//! know annotations, so it routes `PUT /bucket/key?annotation` to PutObject, and the annotation
-//! would replace the object. The gateway therefore checks every routed request against its
-//! operation's lists (INV-GATE-3), and refuses operations that have none. The check runs after the
-//! signature was verified and before the operation begins.
+//! s3s routes a request by the names that it knows. For example, it does not know annotations, so
+//! it routes `PUT /bucket/key?annotation` to PutObject, and the annotation would replace the
+//! object. This check runs after routing, and before the operation begins.
 //!
-//! | request | parameter | response |
+//! | request | has | response |
 //! |---|---|---|
-//! | PUT, POST, DELETE | belongs to another S3 operation | 400 InvalidArgument |
-//! | PUT, POST, DELETE | unknown | 501 NotImplemented |
-//! | GET, HEAD | another subresource, written as `name` or `name=` | as above |
-//! | GET, HEAD | any other, such as a cache buster | ignored, as S3 does |
+//! | any | a subresource of another operation | 400 InvalidArgument |
+//! | any | an unknown subresource, which is a word without a value | 501 NotImplemented |
+//! | write | a significant parameter or header of another operation | 400 InvalidArgument |
+//! | write | any other [significant](crate::headers::significance) one | 501 NotImplemented |
 //!
-//! On PUT, POST and DELETE, `x-amz-*` headers and HTTP's conditional headers are checked in the
-//! same way, because an ignored condition would look fulfilled. GET and HEAD change nothing, and
-//! [`crate::request::validation`] refuses those of their headers that would change the response.
+//! GET and HEAD change nothing, and [`crate::request::validation`] refuses those of their headers
+//! that would change the response.
 
 use holdfast_sigv4::version_2::SUB_RESOURCES;
 use holdfast_types::replica;
 use http::{HeaderMap, Method};
-use s3s::{S3Result, access::S3AccessContext};
+use s3s::{S3Error, S3Result, access::S3AccessContext};
 
 use crate::{
+    activity::shown::OF_LISTS,
     error::{header_not_implemented, invalid, not_implemented},
-    headers::{minio_extensions, replica::STATUS},
+    headers::{minio_extensions, significance::is_significant},
+    ops,
     query::{Pair, pairs},
     request::unserved,
 };
 
-/// The parameters and headers that an operation accepts.
-struct AllowedNames {
-    operation: &'static str,
-    query: &'static [&'static str],
-    /// The headers that a writing operation accepts besides [`HARMLESS`].
-    headers: &'static [&'static [&'static str]],
-}
-
-/// Headers that every operation accepts. Most of them have no effect on the operation,
-///
-/// - because they describe only the transfer;
-/// - because they ask for the default: [`crate::request::validation`] refuses other values, such as
-///   `x-amz-storage-class: GLACIER`;
-/// - or because they refer to something that does not exist here: annotations, MFA devices, or the
-///   source of a request that is not a copy.
-const HARMLESS: [&str; 22] = [
-    "x-amz-api-version",
-    "x-amz-bucket-namespace",
-    // Only operations that could break a retention need this header, and they read it themselves.
-    "x-amz-bypass-governance-retention",
-    "x-amz-cf-id",
-    "x-amz-checksum-mode",
-    "x-amz-content-sha256",
-    "x-amz-date",
-    "x-amz-decoded-content-length",
-    "x-amz-expected-bucket-owner",
-    // A header of copies. s3fs and s3cmd send it with uploads, too.
-    "x-amz-metadata-directive",
-    "x-amz-mfa",
-    "x-amz-object-annotation-directive",
-    "x-amz-object-lock-event-hold",
-    // Holdfast has no Requester Pays buckets.
-    "x-amz-request-payer",
-    "x-amz-sdk-checksum-algorithm",
-    // Verified with the signature.
-    "x-amz-security-token",
-    "x-amz-server-side-encryption-bucket-key-enabled",
-    "x-amz-source-expected-bucket-owner",
-    "x-amz-storage-class",
-    "x-amz-tagging-directive",
-    "x-amz-trailer",
-    "x-amz-user-agent",
+/// The operations that no subresource selects. s3s falls back to them.
+const PLAIN: [&str; 11] = [
+    "CopyObject",
+    "CreateBucket",
+    "DeleteBucket",
+    "DeleteObject",
+    "GetObject",
+    "HeadBucket",
+    "HeadObject",
+    "ListBuckets",
+    "ListObjects",
+    "ListObjectsV2",
+    "PutObject",
 ];
 
-/// Checksums of a body. [`crate::body::integrity_headers`] checks the algorithm.
-const CHECKSUM: &[&str] = &["x-amz-checksum-*"];
-/// Checksums that the server is to compute.
-const ALGORITHM: &[&str] = &["x-amz-checksum-algorithm", "x-amz-checksum-type"];
-/// Attributes of a new object. S3 ignores them on parts and completions, because the object gets
-/// the attributes that its upload was created with.
-const OBJECT: &[&str] = &[
+/// Subresources of objects that are newer than [`SUB_RESOURCES`]. `test_unknown.py` fails when a
+/// new release of boto3 can read a subresource that neither list has.
+const NEWER_OF_OBJECTS: [&str; 3] = ["annotation", "part", "renameObject"];
+
+/// The writes that take a `versionId`, besides replica writes.
+const OF_VERSIONS: [&str; 6] = [
+    "DeleteObject",
+    "DeleteObjectTagging",
+    "PutObjectAcl",
+    "PutObjectLegalHold",
+    "PutObjectRetention",
+    "PutObjectTagging",
+];
+
+/// The operations that create an object. Parts and completions need the customer's key. S3 ignores
+/// their other attributes, because the object gets those that its upload was created with.
+const UPLOADS: &[&str] = &[
+    "CompleteMultipartUpload",
+    "CopyObject",
+    "CreateMultipartUpload",
+    "PutObject",
+    "UploadPart",
+    "UploadPartCopy",
+];
+
+/// Headers that look significant, and that every write accepts.
+const EVERYWHERE: &[&str] = &[
+    // The gateway evaluates these for every operation.
+    "x-amz-content-sha256",
+    "x-amz-expected-bucket-owner",
+    "x-amz-source-expected-bucket-owner",
+    // [`crate::request::validation`] accepts only the default value.
+    "x-amz-object-annotation-directive",
+    "x-amz-object-lock-event-hold",
+    // These state a preference, or permit something that the operation may not need.
+    "x-amz-bucket-object-lock-token",
+    "x-amz-bypass-governance-retention",
+    "x-amz-checksum-algorithm",
+    "x-amz-checksum-mode",
+    "x-amz-checksum-type",
+    "x-amz-mfa",
+    "x-amz-sdk-checksum-algorithm",
+    "x-amz-server-side-encryption-bucket-key-enabled",
+    "x-minio-force-create",
+    // These describe the client or its data.
+    "x-amz-api-version",
+    "x-amz-client-version",
+    "x-amz-expires",
+    "x-amz-sdk-version",
+    "x-minio-deployment-id",
+];
+
+const ACL: &[&str] = &[
     "x-amz-acl",
-    "x-amz-grant-*",
-    "x-amz-meta-*",
+    "x-amz-grant-full-control",
+    "x-amz-grant-read",
+    "x-amz-grant-read-acp",
+    "x-amz-grant-write",
+    "x-amz-grant-write-acp",
+];
+
+/// The other attributes of a new object.
+const OBJECT: &[&str] = &[
     "x-amz-object-lock-legal-hold",
     "x-amz-object-lock-mode",
     "x-amz-object-lock-retain-until-date",
     "x-amz-server-side-encryption",
     "x-amz-server-side-encryption-aws-kms-key-id",
     "x-amz-server-side-encryption-context",
-    // Parts and completions do need the customer's key.
     "x-amz-server-side-encryption-customer-algorithm",
     "x-amz-server-side-encryption-customer-key",
     "x-amz-server-side-encryption-customer-key-md5",
-    "x-amz-tagging",
-    "x-amz-website-redirect-location",
+    // The Java SDK 1.x sends the headers of a HEAD response back as an object's metadata.
+    "x-amz-version-id",
 ];
-/// The headers that set an ACL.
-const ACL: &[&str] = &["x-amz-acl", "x-amz-grant-*"];
-const NEW_BUCKET: &[&str] = &["x-amz-bucket-object-lock-enabled", "x-amz-object-ownership"];
-/// This confirmation has no effect, because root can always change a bucket's policy.
-const CONFIRMED: &[&str] = &["x-amz-confirm-remove-self-bucket-access"];
+
 /// The source of a copy.
 const SOURCE: &[&str] = &[
     "x-amz-copy-source",
@@ -114,277 +131,74 @@ const SOURCE: &[&str] = &[
     "x-amz-copy-source-server-side-encryption-customer-key",
     "x-amz-copy-source-server-side-encryption-customer-key-md5",
 ];
-/// Conditions on the object that is replaced.
-const CONDITIONS: &[&str] = &["if-match", "if-none-match"];
-const RANGE: &[&str] = &["x-amz-copy-source-range"];
-const WHOLE: &[&str] = &["x-amz-mp-object-size"];
-/// The conditions of DeleteObject. The operation itself refuses those that it does not support.
-const DELETED: &[&str] = &["if-match", "x-amz-if-match-last-modified-time", "x-amz-if-match-size"];
-/// An extension of MinIO. It has no effect, because creating a bucket that the caller already owns
-/// succeeds anyway.
-const FORCE_CREATE: &[&str] = &["x-minio-force-create"];
-const FORCE_DELETE: &[&str] = &[minio_extensions::FORCE_DELETE];
-const TRANSITION: &[&str] = &["x-amz-transition-default-minimum-object-size"];
-const INITIATED: &[&str] = &["x-amz-if-match-initiated-time"];
-/// A placeholder for reads, whose headers are not checked.
-const READS: &[&[&str]] = &[];
 
-const READ: &[&str] = &[
-    "partNumber",
-    "response-cache-control",
-    "response-content-disposition",
-    "response-content-encoding",
-    "response-content-language",
-    "response-content-type",
-    "response-expires",
-    "versionId",
-];
-const RETENTION: &[&str] = &["retention", "versionId"];
-const LEGAL_HOLD: &[&str] = &["legal-hold", "versionId"];
-const PART: &[&str] = &["partNumber", "uploadId"];
-/// `allow-unordered` is an extension of Ceph. An ordered listing satisfies it.
-const LIST_1: &[&str] =
-    &["allow-unordered", "delimiter", "encoding-type", "marker", "max-keys", "prefix"];
-const LIST_2: &[&str] = &[
-    "continuation-token",
-    "delimiter",
-    "encoding-type",
-    "fetch-owner",
-    "list-type",
-    "max-keys",
-    "prefix",
-    "start-after",
-];
-const LIST_VERSIONS: &[&str] = &[
-    "delimiter",
-    "encoding-type",
-    "key-marker",
-    "max-keys",
-    "prefix",
-    "version-id-marker",
-    "versions",
-];
-const LIST_UPLOADS: &[&str] = &[
-    "delimiter",
-    "encoding-type",
-    "key-marker",
-    "max-uploads",
-    "prefix",
-    "upload-id-marker",
-    "uploads",
-];
-const LIST_BUCKETS: &[&str] = &["bucket-region", "continuation-token", "max-buckets", "prefix"];
-const LIST_PARTS: &[&str] = &["encoding-type", "max-parts", "part-number-marker", "uploadId"];
+/// Groups of headers, each with the operations that evaluate it.
+type HeaderTable = [(&'static [&'static str], &'static [&'static str])];
 
-/// The headers that carry a replica's identity and times.
-const REPLICA: &[&str] = &[
-    replica::REQUEST,
-    replica::ORDER,
-    replica::EXACT_ORDER,
-    replica::MODIFIED,
-    replica::ETAG,
-    replica::READ_TIME,
-    replica::OWNER,
-    replica::TAGS_TIME,
-    replica::ACL_TIME,
-    replica::RETENTION_TIME,
-    replica::LEGAL_HOLD_TIME,
-    STATUS,
-    // This size differs from the body's size only with SSE-C, whose other headers are refused.
-    "x-minio-replication-actual-object-size",
+/// The headers of all writes. Operations refuse the conditions that they do not support.
+const OF_WRITES: &HeaderTable = &[
+    (OBJECT, UPLOADS),
+    (ACL, UPLOADS),
+    (&["x-amz-mp-object-size"], &["CompleteMultipartUpload"]),
+    (ACL, &["CreateBucket", "PutBucketAcl", "PutObjectAcl"]),
+    (&["x-amz-bucket-object-lock-enabled", "x-amz-object-ownership"], &["CreateBucket"]),
 ];
 
-/// The lists that replace those of [`OPERATIONS`] for replica writes. None accepts conditions.
-const REPLICA_OPERATIONS: &[AllowedNames] = &[
-    AllowedNames {
-        operation: "PutObject",
-        query: &["versionId"],
-        headers: &[CHECKSUM, OBJECT, REPLICA, &[replica::CHECK]],
-    },
-    AllowedNames {
-        operation: "CopyObject",
-        query: &["versionId"],
-        headers: &[OBJECT, REPLICA, &["x-amz-copy-source"]],
-    },
-    AllowedNames {
-        operation: "DeleteObject",
-        query: &["versionId"],
-        headers: &[OBJECT, REPLICA, &[replica::DELETE_MARKER, replica::CHECK]],
-    },
-    AllowedNames {
-        operation: "CreateMultipartUpload",
-        query: &["uploads", "versionId"],
-        headers: &[CHECKSUM, OBJECT, REPLICA],
-    },
-    AllowedNames {
-        operation: "UploadPart",
-        query: PART,
-        headers: &[CHECKSUM, &[replica::REQUEST]],
-    },
-    AllowedNames {
-        operation: "CompleteMultipartUpload",
-        query: &["uploadId", "versionId"],
-        headers: &[CHECKSUM, WHOLE, OBJECT, REPLICA, &[replica::SINGLE_PART]],
-    },
+/// The further headers of writes that are not replica writes.
+const OF_CLIENTS: &HeaderTable = &[
+    (
+        &["if-match", "if-none-match"],
+        &["CompleteMultipartUpload", "CopyObject", "CreateMultipartUpload", "PutObject"],
+    ),
+    (SOURCE, &["CopyObject", "UploadPartCopy"]),
+    (&["x-amz-copy-source-range"], &["UploadPartCopy"]),
+    (&["if-match", "x-amz-if-match-last-modified-time", "x-amz-if-match-size"], &["DeleteObject"]),
+    (&["x-amz-if-match-initiated-time"], &["AbortMultipartUpload"]),
+    (&[minio_extensions::FORCE_DELETE], &["DeleteBucket", "DeleteObject"]),
 ];
 
-/// The operations of [`crate::ops`], under the names that both s3s and S3 use.
-#[rustfmt::skip]
-const OPERATIONS: &[AllowedNames] = &[
-    AllowedNames {
-        operation: "CreateBucket",
-        query: &[],
-        headers: &[ACL, NEW_BUCKET, CHECKSUM, FORCE_CREATE],
-    },
-    AllowedNames { operation: "HeadBucket", query: &[], headers: READS },
-    AllowedNames { operation: "ListBuckets", query: LIST_BUCKETS, headers: READS },
-    AllowedNames { operation: "DeleteBucket", query: &[], headers: &[FORCE_DELETE] },
-    AllowedNames { operation: "GetBucketLocation", query: &["location"], headers: READS },
-
-    AllowedNames { operation: "PutObject", query: &[], headers: &[CHECKSUM, OBJECT, CONDITIONS] },
-    AllowedNames { operation: "GetObject", query: READ, headers: READS },
-    AllowedNames { operation: "HeadObject", query: READ, headers: READS },
-    AllowedNames { operation: "GetObjectAttributes", query: &["attributes", "versionId"], headers: READS },
-    AllowedNames { operation: "CopyObject", query: &[], headers: &[ALGORITHM, OBJECT, CONDITIONS, SOURCE] },
-    AllowedNames { operation: "DeleteObject", query: &["versionId"], headers: &[DELETED, FORCE_DELETE] },
-    AllowedNames { operation: "DeleteObjects", query: &["delete"], headers: &[CHECKSUM] },
-
-    AllowedNames { operation: "ListObjects", query: LIST_1, headers: READS },
-    AllowedNames { operation: "ListObjectsV2", query: LIST_2, headers: READS },
-    AllowedNames { operation: "ListObjectVersions", query: LIST_VERSIONS, headers: READS },
-
-    AllowedNames { operation: "CreateMultipartUpload", query: &["uploads"], headers: &[ALGORITHM, OBJECT] },
-    AllowedNames { operation: "CompleteMultipartUpload", query: &["uploadId"], headers: &[CHECKSUM, OBJECT, WHOLE, CONDITIONS] },
-    AllowedNames { operation: "AbortMultipartUpload", query: &["uploadId"], headers: &[INITIATED] },
-    AllowedNames { operation: "ListMultipartUploads", query: LIST_UPLOADS, headers: READS },
-    AllowedNames { operation: "UploadPart", query: PART, headers: &[CHECKSUM, OBJECT] },
-    AllowedNames { operation: "UploadPartCopy", query: PART, headers: &[OBJECT, SOURCE, RANGE] },
-    AllowedNames { operation: "ListParts", query: LIST_PARTS, headers: READS },
-
-    AllowedNames { operation: "GetBucketAcl", query: &["acl"], headers: READS },
-    AllowedNames { operation: "PutBucketAcl", query: &["acl"], headers: &[ACL, CHECKSUM] },
-    AllowedNames { operation: "GetObjectAcl", query: &["acl", "versionId"], headers: READS },
-    AllowedNames { operation: "PutObjectAcl", query: &["acl", "versionId"], headers: &[ACL, CHECKSUM] },
-    AllowedNames { operation: "GetBucketPolicy", query: &["policy"], headers: READS },
-    AllowedNames { operation: "GetBucketPolicyStatus", query: &["policyStatus"], headers: READS },
-    AllowedNames { operation: "PutBucketPolicy", query: &["policy"], headers: &[CONFIRMED, CHECKSUM] },
-    AllowedNames { operation: "DeleteBucketPolicy", query: &["policy"], headers: &[] },
-    AllowedNames { operation: "GetPublicAccessBlock", query: &["publicAccessBlock"], headers: READS },
-    AllowedNames { operation: "PutPublicAccessBlock", query: &["publicAccessBlock"], headers: &[CHECKSUM] },
-    AllowedNames { operation: "DeletePublicAccessBlock", query: &["publicAccessBlock"], headers: &[] },
-    AllowedNames { operation: "GetBucketOwnershipControls", query: &["ownershipControls"], headers: READS },
-    AllowedNames { operation: "PutBucketOwnershipControls", query: &["ownershipControls"], headers: &[CHECKSUM] },
-    AllowedNames { operation: "DeleteBucketOwnershipControls", query: &["ownershipControls"], headers: &[] },
-    AllowedNames { operation: "GetBucketTagging", query: &["tagging"], headers: READS },
-    AllowedNames { operation: "PutBucketTagging", query: &["tagging"], headers: &[CHECKSUM] },
-    AllowedNames { operation: "DeleteBucketTagging", query: &["tagging"], headers: &[] },
-    AllowedNames { operation: "GetObjectTagging", query: &["tagging", "versionId"], headers: READS },
-    AllowedNames { operation: "PutObjectTagging", query: &["tagging", "versionId"], headers: &[CHECKSUM] },
-    AllowedNames { operation: "DeleteObjectTagging", query: &["tagging", "versionId"], headers: &[] },
-    AllowedNames { operation: "GetBucketEncryption", query: &["encryption"], headers: READS },
-    AllowedNames { operation: "PutBucketEncryption", query: &["encryption"], headers: &[CHECKSUM] },
-    AllowedNames { operation: "DeleteBucketEncryption", query: &["encryption"], headers: &[] },
-    AllowedNames { operation: "GetBucketCors", query: &["cors"], headers: READS },
-    AllowedNames { operation: "PutBucketCors", query: &["cors"], headers: &[CHECKSUM] },
-    AllowedNames { operation: "DeleteBucketCors", query: &["cors"], headers: &[] },
-    AllowedNames { operation: "GetBucketLifecycleConfiguration", query: &["lifecycle"], headers: READS },
-    AllowedNames { operation: "PutBucketLifecycleConfiguration", query: &["lifecycle"], headers: &[CHECKSUM, TRANSITION] },
-    AllowedNames { operation: "DeleteBucketLifecycle", query: &["lifecycle"], headers: &[] },
-
-    AllowedNames { operation: "GetBucketVersioning", query: &["versioning"], headers: READS },
-    AllowedNames { operation: "PutBucketVersioning", query: &["versioning"], headers: &[CHECKSUM] },
-
-    AllowedNames { operation: "GetBucketLogging", query: &["logging"], headers: READS },
-    AllowedNames { operation: "GetBucketNotificationConfiguration", query: &["notification"], headers: READS },
-    AllowedNames { operation: "GetBucketRequestPayment", query: &["requestPayment"], headers: READS },
-    AllowedNames { operation: "GetBucketAccelerateConfiguration", query: &["accelerate"], headers: READS },
-    AllowedNames { operation: "GetBucketWebsite", query: &["website"], headers: READS },
-    AllowedNames { operation: "GetBucketReplication", query: &["replication"], headers: READS },
-    AllowedNames {
-        operation: "PutBucketReplication",
-        query: &["replication"],
-        headers: &[CHECKSUM, &["x-amz-bucket-object-lock-token"]],
-    },
-    AllowedNames { operation: "GetObjectLockConfiguration", query: &["object-lock"], headers: READS },
-    AllowedNames {
-        operation: "PutObjectLockConfiguration",
-        query: &["object-lock"],
-        // S3 does not need this token to enable object lock on an existing bucket.
-        headers: &[CHECKSUM, &["x-amz-bucket-object-lock-token"]],
-    },
-    AllowedNames { operation: "GetObjectRetention", query: RETENTION, headers: READS },
-    AllowedNames { operation: "PutObjectRetention", query: RETENTION, headers: &[CHECKSUM] },
-    AllowedNames { operation: "GetObjectLegalHold", query: LEGAL_HOLD, headers: READS },
-    AllowedNames { operation: "PutObjectLegalHold", query: LEGAL_HOLD, headers: &[CHECKSUM] },
-
-    AllowedNames { operation: "PutBucketLogging", query: &["logging"], headers: &[CHECKSUM] },
-    AllowedNames {
-        operation: "PutBucketNotificationConfiguration",
-        query: &["notification"],
-        headers: &[CHECKSUM, &["x-amz-skip-destination-validation"]],
-    },
-    AllowedNames {
-        operation: "PutBucketRequestPayment",
-        query: &["requestPayment"],
-        headers: &[CHECKSUM],
-    },
-
-    AllowedNames { operation: "DeleteBucketWebsite", query: &["website"], headers: &[] },
-    AllowedNames { operation: "DeleteBucketReplication", query: &["replication"], headers: &[] },
-
-    AllowedNames { operation: "GetBucketAnalyticsConfiguration", query: &["analytics", "id"], headers: READS },
-    AllowedNames { operation: "ListBucketAnalyticsConfigurations", query: &["analytics", "continuation-token"], headers: READS },
-    AllowedNames { operation: "DeleteBucketAnalyticsConfiguration", query: &["analytics", "id"], headers: &[] },
-    AllowedNames { operation: "GetBucketIntelligentTieringConfiguration", query: &["intelligent-tiering", "id"], headers: READS },
-    AllowedNames { operation: "ListBucketIntelligentTieringConfigurations", query: &["intelligent-tiering", "continuation-token"], headers: READS },
-    AllowedNames { operation: "DeleteBucketIntelligentTieringConfiguration", query: &["intelligent-tiering", "id"], headers: &[] },
-    AllowedNames { operation: "GetBucketInventoryConfiguration", query: &["inventory", "id"], headers: READS },
-    AllowedNames { operation: "ListBucketInventoryConfigurations", query: &["inventory", "continuation-token"], headers: READS },
-    AllowedNames { operation: "DeleteBucketInventoryConfiguration", query: &["inventory", "id"], headers: &[] },
-    AllowedNames { operation: "GetBucketMetricsConfiguration", query: &["metrics", "id"], headers: READS },
-    AllowedNames { operation: "ListBucketMetricsConfigurations", query: &["metrics", "continuation-token"], headers: READS },
-    AllowedNames { operation: "DeleteBucketMetricsConfiguration", query: &["metrics", "id"], headers: &[] },
+/// The operations that store a replica's identity and times.
+const REPLICA_WRITES: &[&str] = &[
+    "CompleteMultipartUpload",
+    "CopyObject",
+    "CreateMultipartUpload",
+    "DeleteObject",
+    "PutObject",
 ];
 
-/// The HTTP headers that a write must obey or refuse. `content-range` would mean that the body is
-/// only a part of the object (RFC 9110, 14.5).
-const HTTP: [&str; 6] = [
-    "content-range",
-    "if-match",
-    "if-modified-since",
-    "if-none-match",
-    "if-range",
-    "if-unmodified-since",
+/// The further headers of replica writes.
+const OF_REPLICAS: &HeaderTable = &[
+    (
+        &[
+            replica::REQUEST,
+            replica::ORDER,
+            replica::EXACT_ORDER,
+            replica::MODIFIED,
+            replica::ETAG,
+            replica::READ_TIME,
+            replica::OWNER,
+            replica::TAGS_TIME,
+            replica::ACL_TIME,
+            replica::RETENTION_TIME,
+            replica::LEGAL_HOLD_TIME,
+            // This differs from the body's size only with SSE-C, whose other headers are refused.
+            "x-minio-replication-actual-object-size",
+        ],
+        REPLICA_WRITES,
+    ),
+    (&[replica::REQUEST], &["UploadPart"]),
+    (&["x-amz-copy-source"], &["CopyObject"]),
+    (OBJECT, &["DeleteObject"]),
+    (ACL, &["DeleteObject"]),
+    (&[replica::DELETE_MARKER], &["DeleteObject"]),
+    (&[replica::CHECK], &["DeleteObject", "PutObject"]),
+    (&[replica::SINGLE_PART], &["CompleteMultipartUpload"]),
 ];
-
-/// S3 parameters that none of [`OPERATIONS`] accepts. S3 would refuse them with a client error.
-const OTHERS_OF_S3: [&str; 4] = ["restore", "select", "select-type", "torrent"];
-
-/// Subresources of objects that are newer than [`SUB_RESOURCES`]. `test_unknown.py` fails when a
-/// new release of boto3 can read a subresource that neither list has.
-const NEWER_OF_OBJECTS: [&str; 3] = ["annotation", "part", "renameObject"];
 
 /// Checks a request that s3s has routed.
 pub(crate) fn check(context: &S3AccessContext<'_>) -> S3Result<()> {
     let query = pairs(context.uri().query().unwrap_or_default());
     judge(context.s3_op().name(), context.method(), &query, context.headers())
-}
-
-/// The operation's name as a static string, if the gateway serves it.
-pub(crate) fn served(operation: &str) -> Option<&'static str> {
-    OPERATIONS.iter().map(|takes| takes.operation).find(|name| *name == operation)
-}
-
-/// The parameters of all operations that are served.
-#[cfg(test)]
-pub(crate) fn all_parameters() -> impl Iterator<Item = &'static str> {
-    OPERATIONS.iter().flat_map(|takes| takes.query).copied()
-}
-
-/// The names of all operations that are served.
-#[cfg(test)]
-pub(crate) fn all_served() -> impl Iterator<Item = &'static str> {
-    OPERATIONS.iter().map(|takes| takes.operation)
 }
 
 fn judge(
@@ -393,55 +207,96 @@ fn judge(
     query: &[Pair<'_>],
     headers: &HeaderMap,
 ) -> S3Result<()> {
-    let is_replica = minio_extensions::is_replica_write(headers);
-    let of_replica = if is_replica { REPLICA_OPERATIONS } else { &[] };
-    let takes = of_replica.iter().chain(OPERATIONS).find(|takes| takes.operation == operation);
-    let takes = takes.ok_or_else(|| unserved::refused(operation))?;
+    ops::served(operation).ok_or_else(|| unserved::refused(operation))?;
     let reads = *method == Method::GET || *method == Method::HEAD;
     minio_extensions::check(reads, query, headers)?;
-    for (name, value) in query {
-        let is_ignored = may_stay(name) || (reads && !is_subresource(operation, name, value));
-        if !is_ignored && !takes.query.contains(&name.as_ref()) {
-            return Err(unwanted(operation, name, is_of_s3(name), "query parameter"));
-        }
-    }
+    check_subresources(operation, reads, query)?;
     if reads {
         return refuse_list_type(operation, query);
     }
-    refuse_another_meaning(operation, query)?;
-    refuse_headers(takes, headers)
+    let is_replica = minio_extensions::is_replica_write(headers)
+        && (REPLICA_WRITES.contains(&operation) || operation == "UploadPart");
+    for (name, value) in query {
+        check_parameter(operation, is_replica, name, value)?;
+    }
+    headers.keys().try_for_each(|name| check_header(operation, is_replica, name.as_str()))
 }
 
-/// Whether every operation accepts a parameter: those of signatures, headers that were moved into
-/// the query, the SDKs' `x-id`, and `response-*` (Bun adds them to presigned uploads).
-fn may_stay(name: &str) -> bool {
-    let is_header = name.get(..6).is_some_and(|start| start.eq_ignore_ascii_case("x-amz-"));
-    let overrides_response = name.starts_with("response-") && READ.contains(&name);
-    is_header || name == "x-id" || overrides_response
+/// Checks that a query has no subresource but the one that selected its operation. That one must be
+/// in [`SUB_RESOURCES`], so that the holder of a Version 2 URL cannot change it.
+fn check_subresources(operation: &str, reads: bool, query: &[Pair<'_>]) -> S3Result<()> {
+    let is_plain = PLAIN.contains(&operation);
+    let mut selecting = None;
+    for (name, value) in query {
+        let name = name.as_ref();
+        let is_known = SUB_RESOURCES.contains(&name) || NEWER_OF_OBJECTS.contains(&name);
+        let is_subresource = match operation {
+            _ if !reads => is_subresource_of_write(name, value),
+            _ if is_argument(name) || OF_LISTS.contains(&name) => false,
+            // Web pages add all kinds of words to the URLs of objects.
+            "GetObject" | "HeadObject" => is_known && value.is_empty(),
+            // A listing in place of an unknown configuration would be parsed as an empty one.
+            _ => (is_known && !is_plain) || (is_word(name) && value.is_empty()),
+        };
+        if !is_subresource {
+            continue;
+        }
+        // On an object, `encryption` selects UpdateObjectEncryption, which s3s does not know.
+        if !SUB_RESOURCES.contains(&name) || (is_plain && name == "encryption") {
+            return Err(unknown_parameter(operation, name));
+        }
+        if is_plain {
+            return Err(misplaced(operation, "query parameter", name));
+        }
+        let first = *selecting.get_or_insert(name);
+        if first != name {
+            let message = format!("the subresources {first} and {name} cannot be combined");
+            return Err(invalid("InvalidArgument", message));
+        }
+    }
+    Ok(())
 }
 
-/// Whether a parameter of a read selects an operation. For an object only known names do, because
-/// web pages add all kinds of words to object URLs. For other reads any word does, because S3 adds
-/// bucket subresources every year. If such a word were ignored, the response would be a listing,
-/// which SDKs would parse as an empty configuration.
-fn is_subresource(operation: &str, name: &str, value: &str) -> bool {
-    if !value.is_empty() {
-        return false;
-    }
-    if matches!(operation, "GetObject" | "HeadObject") {
-        return SUB_RESOURCES.contains(&name) || NEWER_OF_OBJECTS.contains(&name);
-    }
+/// Whether a parameter is an argument of operations, and selects none.
+fn is_argument(name: &str) -> bool {
+    matches!(name, "partNumber" | "versionId" | "x-id") || name.starts_with("response-")
+}
+
+/// Whether a name looks like a subresource, of which S3 adds some every year.
+fn is_word(name: &str) -> bool {
     name.len() >= "acl".len() && name.bytes().all(|it| it.is_ascii_alphabetic() || it == b'-')
 }
 
-/// Refuses a request whose `x-id`, in which SDKs name the intended operation, differs from the
-/// routed operation. A newer operation may differ from an older one only in something that s3s does
-/// not read.
-fn refuse_another_meaning(operation: &str, query: &[Pair<'_>]) -> S3Result<()> {
-    match query.iter().find(|(name, value)| name == "x-id" && value != operation) {
-        Some((_, meant)) => Err(not_implemented(&format!("{meant}, requested as {operation},"))),
-        None => Ok(()),
-    }
+/// Whether a parameter of a write may select an operation. If it were ignored, the write would
+/// replace or delete its object. Cache busters such as `v` and `1723456789` select none.
+pub(super) fn is_subresource_of_write(name: &str, value: &str) -> bool {
+    let is_known = SUB_RESOURCES.contains(&name) || NEWER_OF_OBJECTS.contains(&name);
+    let is_name = name.len() >= "acl".len() && name.contains(char::is_alphabetic);
+    !is_argument(name) && (is_known || (is_name && value.is_empty()))
+}
+
+/// Checks a parameter of a write, whose subresource has been checked.
+fn check_parameter(operation: &str, is_replica: bool, name: &str, value: &str) -> S3Result<()> {
+    let is_taken = match name {
+        "versionId" if is_replica => operation != "UploadPart",
+        "versionId" => OF_VERSIONS.contains(&operation),
+        "partNumber" => operation.starts_with("UploadPart"),
+        // SDKs name the intended operation. A newer one may differ from the routed one only in
+        // something that s3s does not read.
+        "x-id" if value != operation => {
+            return Err(not_implemented(&format!("{value}, requested as {operation},")));
+        }
+        // Bun adds `response-*` to presigned uploads.
+        _ if SUB_RESOURCES.contains(&name) || name.starts_with("response-") => true,
+        _ => {
+            let is_misspelled = SUB_RESOURCES.iter().any(|known| known.eq_ignore_ascii_case(name));
+            if is_misspelled || is_significant(name) {
+                return Err(unknown_parameter(operation, name));
+            }
+            true
+        }
+    };
+    if is_taken { Ok(()) } else { Err(misplaced(operation, "query parameter", name)) }
 }
 
 /// Refuses an invalid `list-type`, such as 3, which s3s would serve as version 1.
@@ -452,17 +307,35 @@ fn refuse_list_type(operation: &str, query: &[Pair<'_>]) -> S3Result<()> {
     Ok(())
 }
 
-fn refuse_headers(takes: &AllowedNames, headers: &HeaderMap) -> S3Result<()> {
-    let names = headers.keys().map(http::HeaderName::as_str);
-    let judged = names.filter(|name| is_s3_header(name) || HTTP.contains(name));
-    let taken = |name: &str| takes.headers.iter().any(|group| holds(group, name));
-    let Some(name) = judged.filter(|name| !HARMLESS.contains(name)).find(|name| !taken(name))
-    else {
+/// Checks a header of a write.
+fn check_header(operation: &str, is_replica: bool, name: &str) -> S3Result<()> {
+    // `content-range` would mean that the body is only a part of the object (RFC 9110, 14.5).
+    let is_of_http = name.starts_with("if-") || name == "content-range";
+    if !(is_of_http || is_s3_header(name))
+        || name.starts_with("x-amz-meta-")
+        || EVERYWHERE.contains(&name)
+    {
         return Ok(());
-    };
-    let of_s3 = !HTTP.contains(&name)
-        && OPERATIONS.iter().flat_map(|takes| takes.headers).any(|group| holds(group, name));
-    Err(unwanted(takes.operation, name, of_s3, "header"))
+    }
+    if name.starts_with("x-amz-checksum-") {
+        // These have no data to compare. For the others, [`crate::body::integrity_headers`] refuses
+        // unknown algorithms. MinIO names the algorithm of a new upload by the object's checksum.
+        let is_unverified = matches!(operation, "CopyObject" | "UploadPartCopy")
+            || (operation == "CreateMultipartUpload" && !is_replica);
+        return if is_unverified { Err(misplaced(operation, "header", name)) } else { Ok(()) };
+    }
+    let rows = OF_WRITES.iter().chain(if is_replica { OF_REPLICAS } else { OF_CLIENTS });
+    let mut rows = rows.filter(|(group, _)| group.contains(&name)).peekable();
+    let is_known = rows.peek().is_some();
+    if rows.any(|(_, operations)| operations.contains(&operation)) {
+        Ok(())
+    } else if is_known && !is_of_http {
+        Err(misplaced(operation, "header", name))
+    } else if is_significant(name) {
+        Err(header_not_implemented(&format!("header {name:?} of {operation}")))
+    } else {
+        Ok(())
+    }
 }
 
 /// Whether a header belongs to S3 or MinIO rather than to HTTP.
@@ -470,29 +343,11 @@ pub(crate) fn is_s3_header(name: &str) -> bool {
     name.starts_with("x-amz-") || name.starts_with("x-minio-")
 }
 
-/// Whether `name` is in `group`, where a trailing `*` matches any suffix.
-fn holds(group: &[&str], name: &str) -> bool {
-    group.iter().any(|held| match held.strip_suffix('*') {
-        Some(start) => name.starts_with(start),
-        None => *held == name,
-    })
+fn unknown_parameter(operation: &str, name: &str) -> S3Error {
+    not_implemented(&format!("query parameter {name:?} of {operation}"))
 }
 
-fn is_of_s3(name: &str) -> bool {
-    // On an object, `encryption` selects UpdateObjectEncryption, which s3s does not know.
-    name != "encryption"
-        && (OPERATIONS.iter().any(|takes| takes.query.contains(&name))
-            || OTHERS_OF_S3.contains(&name))
-}
-
-fn unwanted(operation: &str, name: &str, of_s3: bool, kind: &str) -> s3s::S3Error {
-    if !of_s3 {
-        let what = format!("{kind} {name:?} of {operation}");
-        return match kind {
-            "header" => header_not_implemented(&what),
-            _ => not_implemented(&what),
-        };
-    }
+fn misplaced(operation: &str, kind: &str, name: &str) -> S3Error {
     let hint = match name {
         "partNumber" | "uploadId" => ": a part of an upload needs both partNumber and uploadId",
         _ => "",
@@ -514,20 +369,6 @@ mod tests {
         }
     }
 
-    /// Goal: every operation that is served has an allow list, and every allow list has an
-    /// operation. Method: parse the table of operations from its source text.
-    #[test]
-    fn every_operation_has_its_list() {
-        let code = include_str!("../ops/mod.rs").lines().filter(|line| !line.starts_with("//"));
-        let served = code.filter_map(|line| {
-            let (_, input) = line.split_once(": ")?;
-            Some(input.split_once("Input => ")?.0)
-        });
-        let served: Vec<&str> = served.collect();
-        let listed: Vec<&str> = OPERATIONS.iter().map(|takes| takes.operation).collect();
-        assert_eq!(served, listed);
-    }
-
     /// Goal: every header that SDKs may send is accepted, or is refused as a known unsupported
     /// feature. Method: the headers in the SDKs' newest model of the S3 API.
     #[test]
@@ -545,6 +386,18 @@ mod tests {
         }
     }
 
+    /// Goal: the holder of a Version 2 URL cannot turn it into another operation. Method: a
+    /// subresource that this version does not sign is refused, whichever operation it selects.
+    #[test]
+    fn what_chooses_an_operation_is_signed() {
+        for (operation, _) in ops::all_served() {
+            for method in [Method::GET, Method::PUT] {
+                let code = judged(operation, &method, "renameObject", &[]);
+                assert_eq!(code, "NotImplemented", "{operation}");
+            }
+        }
+    }
+
     /// Goal: an operation refuses parameters that request another operation. Method: a table of
     /// names.
     #[test]
@@ -555,9 +408,21 @@ mod tests {
             ("PutObject", &put, "x-id=PutObject&X-Amz-Date=d&x-amz-meta-a=b", ""),
             ("PutObject", &put, "x-id=PutObjectNote", "NotImplemented"),
             ("PutObject", &put, "annotation&annotationName=n", "NotImplemented"),
-            ("PutObject", &put, "v=2", "NotImplemented"),
+            ("PutObject", &put, "v=2&id=7&utm_source=x&trace-id=1", ""),
+            ("PutObject", &put, "invented", "NotImplemented"),
+            ("PutObject", &put, "invented_v2=", "NotImplemented"),
+            ("PutObject", &put, "append=true", "NotImplemented"),
+            ("PutObject", &put, "ifGenerationMatch=0", "NotImplemented"),
+            ("PutObject", &put, "restore=1", "InvalidArgument"),
+            ("PutObjectAcl", &put, "acl=1&tagging=1", "InvalidArgument"),
+            ("PutObjectAcl", &put, "acl&invented", "NotImplemented"),
+            ("DeleteObject", &delete, "dryRun=true", "NotImplemented"),
+            ("DeleteObject", &delete, "uploadid=u", "NotImplemented"),
+            ("DeleteBucket", &delete, "prefix=a", "NotImplemented"),
+            ("DeleteBucketMetricsConfiguration", &delete, "metrics&id=a", ""),
+            ("AbortMultipartUpload", &delete, "uploadId=u&partNumber=1", "InvalidArgument"),
             ("PutObject", &put, "response-content-type=text/plain", ""),
-            ("PutObject", &put, "response-invented=1", "NotImplemented"),
+            ("PutObject", &put, "response-expires=1", ""),
             ("PutObject", &put, "uploadId=u", "InvalidArgument"),
             ("PutObject", &put, "versionId=v", "InvalidArgument"),
             ("UploadPart", &put, "uploadId=u&partNumber=1", ""),
@@ -572,7 +437,7 @@ mod tests {
             ("GetObject", &get, "x-id=Another&versionId", ""),
             ("GetObject", &get, "annotation&annotationName=n", "NotImplemented"),
             ("GetObject", &get, "1723456789&v=&download&id=", ""),
-            ("PutObject", &put, "1723456789", "NotImplemented"),
+            ("PutObject", &put, "1723456789", ""),
             ("ListObjects", &get, "1723456789&v=", ""),
             ("ListObjects", &get, "invented-tomorrow", "NotImplemented"),
             ("GetObject", &get, "uploads=", "InvalidArgument"),
@@ -596,12 +461,25 @@ mod tests {
             ("PutObject", &put, "if-none-match", ""),
             ("PutObject", &put, "if-unmodified-since", "NotImplemented"),
             ("PutObject", &put, "content-range", "NotImplemented"),
-            ("PutObject", &put, "x-amz-invented-tomorrow", "NotImplemented"),
+            ("PutObject", &put, "x-amz-invented-tomorrow", ""),
+            ("PutObject", &put, "if-invented", "NotImplemented"),
+            ("PutObject", &put, "x-amz-if-invented", "NotImplemented"),
+            ("PutObject", &put, "x-amz-server-side-encryption-invented", "NotImplemented"),
+            ("PutObject", &put, "x-amz-object-lock-invented", "NotImplemented"),
+            ("PutObject", &put, "x-amz-acl-invented", "NotImplemented"),
+            ("PutObject", &put, "x-amz-rename-source", "NotImplemented"),
+            ("PutObject", &put, "x-amz-expected-invented", "NotImplemented"),
+            ("PutObject", &put, "x-amz-meta-lock", ""),
+            ("PutObject", &put, "x-minio-meta-colour", "NotImplemented"),
+            ("CopyObject", &put, "x-amz-checksum-crc32", "InvalidArgument"),
+            ("CopyObject", &put, "x-amz-version-id", ""),
+            ("CopyObject", &put, "x-amz-replication-status", ""),
+            ("DeleteObject", &Method::DELETE, "x-amz-version-id", "InvalidArgument"),
             ("PutObject", &put, "x-minio-source-mtime", "NotImplemented"),
             ("DeleteObject", &Method::DELETE, "x-minio-force-delete", ""),
             ("PutObject", &put, "x-amz-copy-source-range", "InvalidArgument"),
             ("UploadPart", &put, "x-amz-meta-colour", ""),
-            ("DeleteObject", &Method::DELETE, "x-amz-meta-colour", "InvalidArgument"),
+            ("DeleteObject", &Method::DELETE, "x-amz-meta-colour", ""),
             ("UploadPart", &put, "if-match", "NotImplemented"),
             ("CreateBucket", &put, "x-amz-bucket-namespace", ""),
             ("CopyObject", &put, "x-amz-object-annotation-directive", ""),
@@ -609,7 +487,7 @@ mod tests {
             ("PutObject", &put, "x-amz-grant-read", ""),
             ("CreateBucket", &put, "x-amz-object-ownership", ""),
             ("PutBucketCors", &put, "x-amz-acl", "InvalidArgument"),
-            ("DeleteObject", &Method::DELETE, "x-amz-tagging", "InvalidArgument"),
+            ("DeleteObject", &Method::DELETE, "x-amz-tagging", ""),
             ("GetObject", &get, "x-amz-invented-tomorrow", ""),
             ("GetObject", &get, "if-modified-since", ""),
         ];

@@ -6,7 +6,7 @@
 //! | `caller` | the authentication of requests outside the S3 API |
 //! | `address`, `host_resolver` | finding the bucket and key in the path and the host |
 //! | `validation` | checks before s3s routes a request: unsigned headers, unsupported values |
-//! | `allow_list` | the check after routing: the parameters and headers of each operation |
+//! | `allow_list` | the check after routing: parameters and headers that must not be ignored |
 //! | `unserved` | the errors for unsupported S3 operations |
 //! | `access` | the hooks that s3s calls for access checks and bucket names |
 

@@ -20,10 +20,12 @@ use crate::{
     query::{Pair, pairs, value},
     request::{
         address::{Address, AddressingStyle},
-        allow_list::is_s3_header,
+        allow_list::{is_s3_header, is_subresource_of_write},
         authentication::{VerifiedRequest, not_signed, version_2, version_2_refused},
     },
 };
+
+const STORAGE_CLASS: &str = "x-amz-storage-class";
 
 /// Headers that proxies and browsers may add after signing, and that cannot change the operation.
 /// The payload is compared with its hash whether or not the hash is signed.
@@ -74,6 +76,10 @@ pub(crate) fn check(
     if address.resource == Resource::Service {
         refuse_no_service(&parts.method, address, query)?;
     }
+    // The JavaScript SDK sends an empty value for a storage class that is set to "".
+    if parts.headers.get(STORAGE_CLASS).is_some_and(HeaderValue::is_empty) {
+        parts.headers.remove(STORAGE_CLASS);
+    }
     refuse_unsupported(&parts.headers)
 }
 
@@ -87,9 +93,8 @@ pub(crate) fn has_object_body(method: &Method, resource: &Resource, query: &[Pai
 
 /// Whether a request is a PUT that names no subresource. On a bucket, that is CreateBucket.
 pub(crate) fn may_create_bucket(parts: &Parts) -> bool {
-    let names_nothing = |(name, _): &Pair<'_>| {
-        let name = name.to_ascii_lowercase();
-        name.starts_with("x-") || ["awsaccesskeyid", "expires", "signature"].contains(&&*name)
+    let names_nothing = |(name, value): &Pair<'_>| {
+        name.to_ascii_lowercase().starts_with("x-amz-") || !is_subresource_of_write(name, value)
     };
     parts.method == Method::PUT
         && pairs(parts.uri.query().unwrap_or_default()).iter().all(names_nothing)

@@ -31,10 +31,10 @@ pub(crate) fn write(value: &impl Serialize) -> S3Result<String> {
 /// Parses a document with the same checks as a request body.
 ///
 /// # Errors
-/// The error that a request would get. Unknown elements are refused, not ignored.
+/// The error that a request would get.
 pub(crate) fn read<T: for<'xml> Deserialize<'xml>>(text: &[u8]) -> S3Result<T> {
-    schema::check(text).map_err(s3_error)?;
-    let mut deserializer = Deserializer::new(text);
+    let shortened = schema::check(text).map_err(s3_error)?;
+    let mut deserializer = Deserializer::new(shortened.as_deref().unwrap_or(text));
     let read = T::deserialize(&mut deserializer).and_then(|read| {
         deserializer.expect_eof()?;
         Ok(read)

@@ -6,7 +6,7 @@
 //! | `document` | Stored settings, and the files of archives |
 //! | `request_xml` | Reading and verifying the XML body of a request |
 //! | `replication` | Replication rules |
-//! | `schema` | The elements that each operation accepts |
+//! | `schema` | The elements that an operation must not ignore |
 //! | `list_xml` | The objects of a listing, which s3s is slow to write |
 
 pub(crate) mod bucket_tags;

@@ -39,6 +39,5 @@ pub(crate) async fn read(
     let body = UploadBody::new(incoming, announced);
     let xml = held.collect(body, BYTES_MAX, COPIES).await?.ok_or_else(too_long)?;
     let xml = extra_checksums::for_s3s(xml);
-    schema::check(&xml)?;
-    Ok(xml)
+    Ok(schema::check(&xml)?.map_or(xml, Bytes::from))
 }

@@ -1,211 +1,108 @@
-//! Allow lists for the XML elements of each operation (INV-GATE-3).
+//! Refuses the XML elements that an operation must not ignore, and removes the harmless unknown
+//! ones (INV-GATE-3).
 //!
-//! S3 validates XML against its schema, but s3s silently ignores unknown elements. For example, it
-//! would drop a part's `<ChecksumSHA512>`, which would then never be compared.
+//! s3s cannot tell them apart. It skips all unknown children of a root or a list, and fails on all
+//! others.
+
+use std::{ops::Range, sync::LazyLock};
 
 use holdfast_engine_api::StoreError;
 use quick_xml::{Reader, events::Event};
 
-/// The elements that may appear, at any depth, under one root element.
-struct Schema {
-    root: &'static [u8],
-    elements: &'static [&'static [u8]],
-}
+use crate::headers::significance::is_significant;
 
-const SCHEMAS: &[Schema] = &[
+/// Documents that delete data, protect it or grant access. None of their elements is harmless. Each
+/// text is a root, followed by the elements that may appear in it at any depth.
+const STRICT: &[&str] = &[
+    "AccessControlPolicy AccessControlList DisplayName EmailAddress Grant Grantee ID Owner \
+     Permission URI",
     // Only the empty configuration, which turns logging off, is accepted.
-    Schema { root: b"BucketLoggingStatus", elements: &[] },
-    Schema {
-        root: b"NotificationConfiguration",
-        elements: &[
-            b"CloudFunction",
-            b"CloudFunctionConfiguration",
-            b"Event",
-            b"Filter",
-            b"FilterRule",
-            b"Id",
-            b"Name",
-            b"Queue",
-            b"QueueConfiguration",
-            b"S3Key",
-            b"Topic",
-            b"TopicConfiguration",
-            b"Value",
-        ],
-    },
-    Schema { root: b"RequestPaymentConfiguration", elements: &[b"Payer"] },
-    Schema {
-        root: b"AccessControlPolicy",
-        elements: &[
-            b"AccessControlList",
-            b"DisplayName",
-            b"EmailAddress",
-            b"Grant",
-            b"Grantee",
-            b"ID",
-            b"Owner",
-            b"Permission",
-            b"URI",
-        ],
-    },
-    Schema {
-        root: b"CORSConfiguration",
-        elements: &[
-            b"AllowedHeader",
-            b"AllowedMethod",
-            b"AllowedOrigin",
-            b"CORSRule",
-            b"ExposeHeader",
-            b"ID",
-            b"MaxAgeSeconds",
-        ],
-    },
-    Schema {
-        root: b"LifecycleConfiguration",
-        elements: &[
-            b"AbortIncompleteMultipartUpload",
-            b"And",
-            b"Date",
-            b"Days",
-            b"DaysAfterInitiation",
-            b"DelMarkerExpiration",
-            b"Expiration",
-            b"ExpiredObjectAllVersions",
-            b"ExpiredObjectDeleteMarker",
-            // MinIO's archives record here when the rules last changed.
-            b"ExpiryUpdatedAt",
-            b"Filter",
-            b"ID",
-            b"Key",
-            b"NewerNoncurrentVersions",
-            b"NoncurrentDays",
-            b"NoncurrentVersionExpiration",
-            b"ObjectSizeGreaterThan",
-            b"ObjectSizeLessThan",
-            b"Prefix",
-            b"Rule",
-            b"Status",
-            b"StorageClass",
-            b"Tag",
-            b"Transition",
-            b"Value",
-        ],
-    },
-    Schema {
-        root: b"ObjectLockConfiguration",
-        elements: &[b"Days", b"DefaultRetention", b"Mode", b"ObjectLockEnabled", b"Rule", b"Years"],
-    },
-    Schema { root: b"Retention", elements: &[b"Mode", b"RetainUntilDate"] },
-    Schema { root: b"LegalHold", elements: &[b"Status"] },
-    Schema { root: b"OwnershipControls", elements: &[b"ObjectOwnership", b"Rule"] },
-    Schema {
-        root: b"PublicAccessBlockConfiguration",
-        elements: &[
-            b"BlockPublicAcls",
-            b"BlockPublicPolicy",
-            b"IgnorePublicAcls",
-            b"RestrictPublicBuckets",
-        ],
-    },
-    Schema {
-        root: b"ServerSideEncryptionConfiguration",
-        elements: &[
-            b"ApplyServerSideEncryptionByDefault",
-            b"BucketKeyEnabled",
-            b"KMSMasterKeyID",
-            b"Rule",
-            b"SSEAlgorithm",
-        ],
-    },
-    Schema { root: b"VersioningConfiguration", elements: &[b"MfaDelete", b"Status"] },
-    Schema { root: b"Tagging", elements: &[b"Key", b"Tag", b"TagSet", b"Value"] },
-    Schema {
-        root: b"CreateBucketConfiguration",
-        // The operation refuses `Bucket` and `Location`, which describe directory buckets.
-        elements: &[
-            b"Bucket",
-            b"DataRedundancy",
-            b"Key",
-            b"Location",
-            b"LocationConstraint",
-            b"Name",
-            b"Tag",
-            b"Tags",
-            b"Type",
-            b"Value",
-        ],
-    },
-    Schema {
-        root: b"Delete",
-        elements: &[
-            b"ETag",
-            b"Key",
-            b"LastModifiedTime",
-            b"Object",
-            b"Quiet",
-            b"Size",
-            b"VersionId",
-        ],
-    },
-    Schema {
-        root: b"CompleteMultipartUpload",
-        elements: &[
-            b"ChecksumCRC32",
-            b"ChecksumCRC32C",
-            b"ChecksumCRC64NVME",
-            b"ChecksumSHA1",
-            b"ChecksumSHA256",
-            b"ETag",
-            b"Part",
-            b"PartNumber",
-        ],
-    },
+    "BucketLoggingStatus",
+    "LegalHold Status",
+    // `ExpiryUpdatedAt` is where MinIO's archives record when the rules last changed.
+    "LifecycleConfiguration AbortIncompleteMultipartUpload And Date Days DaysAfterInitiation \
+     DelMarkerExpiration Expiration ExpiredObjectAllVersions ExpiredObjectDeleteMarker \
+     ExpiryUpdatedAt Filter ID Key NewerNoncurrentVersions NoncurrentDays \
+     NoncurrentVersionExpiration ObjectSizeGreaterThan ObjectSizeLessThan Prefix Rule Status \
+     StorageClass Tag Transition Value",
+    "ObjectLockConfiguration Days DefaultRetention Mode ObjectLockEnabled Rule Years",
+    "OwnershipControls ObjectOwnership Rule",
+    "PublicAccessBlockConfiguration BlockPublicAcls BlockPublicPolicy IgnorePublicAcls \
+     RestrictPublicBuckets",
+    "Retention Mode RetainUntilDate",
+    "ServerSideEncryptionConfiguration ApplyServerSideEncryptionByDefault BucketKeyEnabled \
+     KMSMasterKeyID Rule SSEAlgorithm",
 ];
+
+/// The other documents, in the same form. Their unknown elements may be harmless.
+const LENIENT: &[&str] = &[
+    "CompleteMultipartUpload ChecksumCRC32 ChecksumCRC32C ChecksumCRC64NVME ChecksumSHA1 \
+     ChecksumSHA256 ETag Part PartNumber",
+    "CORSConfiguration AllowedHeader AllowedMethod AllowedOrigin CORSRule ExposeHeader ID \
+     MaxAgeSeconds",
+    // The operation refuses `Bucket` and `Location`, which describe directory buckets.
+    "CreateBucketConfiguration Bucket DataRedundancy Key Location LocationConstraint Name Tag \
+     Tags Type Value",
+    "Delete ETag Key LastModifiedTime Object Quiet Size VersionId",
+    "NotificationConfiguration CloudFunction CloudFunctionConfiguration Event Filter FilterRule \
+     Id Name Queue QueueConfiguration S3Key Topic TopicConfiguration Value",
+    "RequestPaymentConfiguration Payer",
+    "Tagging Key Tag TagSet Value",
+    "VersioningConfiguration MfaDelete Status",
+];
+
+/// Elements that select objects. Every child narrows the selection, so none is harmless.
+const SELECTORS: &str = "Filter FilterRule Object S3Key";
 
 /// Elements that contain integers. s3s stops at the first character that is not a digit, so it
 /// would read `1,000` days as one day.
-const NUMBERS: &[&[u8]] = &[
-    b"Days",
-    b"DaysAfterInitiation",
-    b"MaxAgeSeconds",
-    b"NewerNoncurrentVersions",
-    b"NoncurrentDays",
-    b"ObjectSizeGreaterThan",
-    b"ObjectSizeLessThan",
-    b"PartNumber",
-    b"Size",
-    b"Years",
-];
+const NUMBERS: &str = "Days DaysAfterInitiation MaxAgeSeconds NewerNoncurrentVersions \
+    NoncurrentDays ObjectSizeGreaterThan ObjectSizeLessThan PartNumber Size Years";
 
 /// Elements that contain only other elements. s3s ignores text in them, so `<Filter>tmp/</Filter>`
 /// would select every object.
-const CONTAINER_ELEMENTS: &[&[u8]] = &[
-    b"AbortIncompleteMultipartUpload",
-    b"AccessControlList",
-    b"And",
-    b"Bucket",
-    b"CORSRule",
-    b"CloudFunctionConfiguration",
-    b"DefaultRetention",
-    b"DelMarkerExpiration",
-    b"Expiration",
-    b"Filter",
-    b"FilterRule",
-    b"Grant",
-    b"Grantee",
-    b"Location",
-    b"NoncurrentVersionExpiration",
-    b"Object",
-    b"Owner",
-    b"Part",
-    b"QueueConfiguration",
-    b"Rule",
-    b"S3Key",
-    b"Tag",
-    b"TagSet",
-    b"Tags",
-    b"TopicConfiguration",
-];
+const CONTAINER_ELEMENTS: &str = "AbortIncompleteMultipartUpload AccessControlList And Bucket \
+    CORSRule CloudFunctionConfiguration DefaultRetention DelMarkerExpiration Expiration Filter \
+    FilterRule Grant Grantee Location NoncurrentVersionExpiration Object Owner Part \
+    QueueConfiguration Rule S3Key Tag TagSet Tags TopicConfiguration";
+
+/// The known elements of one kind of document.
+struct Schema {
+    root: &'static str,
+    /// Each element with its content, and whether it is one of [`SELECTORS`].
+    elements: Vec<(&'static str, AllowedContent, bool)>,
+    is_strict: bool,
+}
+
+impl Schema {
+    fn of(root: &str) -> Option<&'static Self> {
+        static ALL: LazyLock<Vec<Schema>> = LazyLock::new(|| {
+            let strict = STRICT.iter().map(|text| Schema::parse(text, true));
+            strict.chain(LENIENT.iter().map(|text| Schema::parse(text, false))).collect()
+        });
+        ALL.iter().find(|schema| schema.root == root)
+    }
+
+    fn parse(text: &'static str, is_strict: bool) -> Self {
+        let mut names = text.split(' ');
+        let root = names.next().unwrap_or_default();
+        let elements = names.map(|name| (name, AllowedContent::of(name), lists(SELECTORS, name)));
+        Self { root, elements: elements.collect(), is_strict }
+    }
+
+    /// Whether an unknown element, or one inside it, can be ignored. A known name in another case
+    /// or at such a place is the client's mistake. A `*Configuration` asks for a feature.
+    fn is_harmless(&self, name: &str) -> bool {
+        !self.is_strict
+            && !is_significant(name)
+            && !name.ends_with("Configuration")
+            && !self.elements.iter().any(|(known, ..)| known.eq_ignore_ascii_case(name))
+    }
+}
+
+fn lists(names: &str, name: &str) -> bool {
+    names.split(' ').any(|listed| listed == name)
+}
 
 /// The content that is allowed at the current position.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -216,10 +113,10 @@ enum AllowedContent {
 }
 
 impl AllowedContent {
-    fn of(element: &[u8]) -> Self {
+    fn of(element: &str) -> Self {
         match element {
-            element if NUMBERS.contains(&element) => Self::Number,
-            element if CONTAINER_ELEMENTS.contains(&element) => Self::Elements,
+            element if lists(NUMBERS, element) => Self::Number,
+            element if lists(CONTAINER_ELEMENTS, element) => Self::Elements,
             _ => Self::Text,
         }
     }
@@ -239,55 +136,103 @@ impl AllowedContent {
     }
 }
 
-/// Refuses elements and text that the operation of `xml` would ignore (INV-GATE-3). Malformed XML
-/// and unknown roots pass, because s3s refuses them itself.
-pub(crate) fn check(xml: &[u8]) -> Result<(), StoreError> {
+/// Returns `xml` without its harmless unknown elements; `None` if it has none. Malformed XML and
+/// unknown roots pass, because s3s refuses them itself.
+///
+/// # Errors
+/// When the operation would ignore another element, or text.
+pub(crate) fn check(xml: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    // The reader's positions do not count a byte order mark.
+    let xml = xml.strip_prefix("\u{feff}".as_bytes()).unwrap_or(xml);
+    let mut kept = Vec::new();
+    let mut from = 0;
+    for_each_harmless(xml, |range| {
+        kept.extend_from_slice(&xml[from..range.start]);
+        from = range.end;
+    })?;
+    Ok((from > 0).then(|| {
+        kept.extend_from_slice(&xml[from..]);
+        kept
+    }))
+}
+
+/// Calls `found` with the position of each harmless unknown element, in order.
+fn for_each_harmless(xml: &[u8], mut found: impl FnMut(Range<usize>)) -> Result<(), StoreError> {
     let mut reader = Reader::from_reader(xml);
-    let mut known: Option<&Schema> = None;
-    let mut inside = AllowedContent::Elements;
+    let mut schema: Option<&Schema> = None;
+    // For each open element, its content and whether it is a selector.
+    let mut open: Vec<(AllowedContent, bool)> = Vec::new();
     loop {
-        let (name, holds) = match reader.read_event() {
-            Ok(Event::Start(element)) => {
-                let name = element.local_name().into_inner().to_owned();
-                let holds = known.map_or(AllowedContent::Elements, |_| AllowedContent::of(&name));
-                (name, holds)
-            }
-            Ok(Event::Empty(element)) => {
-                (element.local_name().into_inner().to_owned(), AllowedContent::Elements)
-            }
-            Ok(Event::Text(text)) if known.is_some() => {
+        let start = reader.buffer_position() as usize;
+        let (inside, in_selector) =
+            open.last().copied().unwrap_or((AllowedContent::Elements, false));
+        let (element, is_open) = match reader.read_event() {
+            Ok(Event::Start(element)) => (element, true),
+            Ok(Event::Empty(element)) => (element, false),
+            Ok(Event::Text(text)) if schema.is_some() => {
                 inside.check(&text)?;
                 continue;
             }
-            Ok(Event::GeneralRef(name)) if known.is_some() => {
+            Ok(Event::GeneralRef(name)) if schema.is_some() => {
                 inside.check(&name)?;
                 continue;
             }
-            Ok(Event::CData(_)) if known.is_some() => {
+            Ok(Event::CData(_)) if schema.is_some() => {
                 let message =
                     "CDATA is not supported; send plain text, escaped with &lt; and &amp;";
                 return Err(malformed(message));
             }
-            // The parser is back in the parent, which has a child element and so must have no text.
             Ok(Event::End(_)) => {
-                inside = AllowedContent::Elements;
+                open.pop();
                 continue;
             }
             Ok(Event::Eof) | Err(_) => return Ok(()),
             Ok(_) => continue,
         };
-        inside = holds;
-        match known {
-            None => known = SCHEMAS.iter().find(|schema| schema.root == name),
-            Some(schema) if !schema.elements.contains(&name.as_slice()) => {
-                return Err(unknown(schema, &name));
+        let name = String::from_utf8_lossy(element.local_name().into_inner());
+        let Some(schema) = schema else {
+            schema = Schema::of(&name);
+            if schema.is_none() {
+                return Ok(());
             }
-            Some(_) => {}
-        }
-        if known.is_none() {
-            return Ok(());
+            continue;
+        };
+        if let Some((_, content, selects)) = schema.elements.iter().find(|it| it.0 == name) {
+            open.extend(is_open.then_some((*content, *selects)));
+        } else if inside == AllowedContent::Elements && !in_selector && schema.is_harmless(&name) {
+            if is_open {
+                skip_content(&mut reader, schema)?;
+            }
+            found(start..reader.buffer_position() as usize);
+        } else {
+            return Err(unknown(schema, &name));
         }
     }
+}
+
+/// Reads to the end of an unknown element, all of whose descendants must be harmless too.
+fn skip_content(reader: &mut Reader<&[u8]>, schema: &Schema) -> Result<(), StoreError> {
+    let mut depth = 1_usize;
+    while depth > 0 {
+        let element = match reader.read_event() {
+            Ok(Event::Start(element)) => {
+                depth += 1;
+                element
+            }
+            Ok(Event::Empty(element)) => element,
+            Ok(Event::End(_)) => {
+                depth -= 1;
+                continue;
+            }
+            Ok(Event::Eof) | Err(_) => return Err(malformed("an element is not closed")),
+            Ok(_) => continue,
+        };
+        let name = String::from_utf8_lossy(element.local_name().into_inner());
+        if !schema.is_harmless(&name) {
+            return Err(unknown(schema, &name));
+        }
+    }
+    Ok(())
 }
 
 /// Whether a document has nothing but its root element.
@@ -313,15 +258,14 @@ fn malformed(message: &str) -> StoreError {
     StoreError::BodyRejected { code: "MalformedXML", message: message.to_owned() }
 }
 
-fn unknown(schema: &Schema, name: &[u8]) -> StoreError {
-    let (name, root) = (String::from_utf8_lossy(name), String::from_utf8_lossy(schema.root));
+fn unknown(schema: &Schema, name: &str) -> StoreError {
     let message = match schema.root {
-        b"VersioningConfiguration" if name.starts_with("Exclude") => {
+        "VersioningConfiguration" if name.starts_with("Exclude") => {
             "excluding prefixes or folders from versioning is not implemented; add a lifecycle \
              rule that expires their noncurrent versions"
                 .to_owned()
         }
-        _ => format!("element {name:?} of {root} is not implemented"),
+        root => format!("element {name:?} of {root} is not implemented"),
     };
     StoreError::BodyRejected { code: "NotImplemented", message }
 }
@@ -350,7 +294,19 @@ mod tests {
         }
     }
 
-    /// Goal: exactly the elements that would be ignored are refused. Method: a table.
+    /// Harmless elements are cut out, and all other bytes stay.
+    #[test]
+    fn harmless_elements_are_removed() {
+        let with =
+            |extra| format!("<CompleteMultipartUpload>\n<Part>{extra}<ETag>a</ETag>{extra}</Part>");
+        for mark in ["", "\u{feff}"] {
+            let xml = mark.to_owned() + &with("<Size>1</Size><A/><B><C>&amp;</C></B>");
+            assert_eq!(check(xml.as_bytes()).expect("harmless"), Some(with("").into_bytes()));
+        }
+        assert_eq!(check(with("").as_bytes()).expect("known"), None);
+    }
+
+    /// Goal: exactly the elements that must not be ignored are refused. Method: a table.
     #[test]
     fn elements_that_are_passed_over() {
         let rows = [
@@ -371,7 +327,16 @@ mod tests {
             ("<CompleteMultipartUpload><Part><PartNumber>1</PartNumber></Part>", true),
             ("<CompleteMultipartUpload><Part><PartNumber>1x</PartNumber></Part>", false),
             ("<Tagging><TagSet/></Tagging>", true),
-            ("<Tagging><TagSet><Tag><Key>k</Key><Hidden/></Tag></TagSet></Tagging>", false),
+            ("<Tagging><TagSet><Tag><Key>k</Key><Hidden/></Tag></TagSet></Tagging>", true),
+            ("<Tagging><TagSet><Tag><Key>a<Hidden/>b</Key></Tag></TagSet></Tagging>", false),
+            ("<Tagging><TagSet><Tag><Key>k</Key><value/></Tag></TagSet></Tagging>", false),
+            ("<Tagging><TagSet><Label><Key>k</Key></Label></TagSet></Tagging>", false),
+            ("<Tagging><Note><OnlyIfNew/></Note></Tagging>", false),
+            ("<Tagging><Note>", false),
+            ("<Delete><DryRun>true</DryRun></Delete>", false),
+            ("<LifecycleConfiguration><Rule><Filter><Colour/></Filter></Rule>", false),
+            ("<NotificationConfiguration><EventBridgeConfiguration/>", false),
+            ("<Retention><Note/></Retention>", false),
             (
                 "<CORSConfiguration><CORSRule><AllowCredentials/></CORSRule></CORSConfiguration>",
                 false,

@@ -1,7 +1,9 @@
 //! A request that asks for more than its operation does is refused. Method: the whole service over HTTP; after each
 //! request the object and the bucket must be unchanged.
 
-use crate::support::{Call, Harness, get, put};
+use holdfast_types::ClusterLevel;
+
+use crate::support::{Call, Harness, begun_in_parts, get, put};
 
 /// Goal: no subresource is carried out on the object or the bucket itself. The story: S3 got annotations
 /// after our s3s was written, so that `put_object_annotation` of a stock boto3 was routed as PutObject and
@@ -17,7 +19,7 @@ async fn subresources_are_not_the_object() {
         ("PUT", "/bkt/k?restore", misplaced),
         ("PUT", "/bkt/k?renameObject", unknown),
         ("PUT", "/bkt/k?append&position=0", unknown),
-        ("PUT", "/bkt/k?foo=bar", unknown),
+        ("PUT", "/bkt/k?ifGenerationMatch=0", unknown),
         ("PUT", "/bkt/k?%66oo", unknown),
         ("PUT", "/bkt/k?acl", (400, "MalformedXML")),
         ("PUT", "/bkt/k?tagging", (400, "MalformedXML")),
@@ -93,6 +95,8 @@ async fn subresources_are_not_the_bucket() {
 async fn parameters_that_change_nothing_pass() {
     let harness = Harness::with_bucket().await;
     Call::new("PUT", "/bkt/k?x-id=PutObject").body("v").send(&harness).await.ok();
+    let extras = Call::new("PUT", "/bkt/k?foo=bar&1723456789").header("x-amz-invented", "yes");
+    extras.header("x-amz-storage-class", "").body("v").send(&harness).await.ok();
     for path in ["/bkt/k?v=2", "/bkt/k?utm_source=a&utm_medium=b", "/bkt/k?x-id=GetObject"] {
         assert_eq!(get(&harness, path).await.ok().text(), "v", "{path}");
         let presigned = Call::new("GET", path).send_presigned(&harness, 60).await;
@@ -111,13 +115,16 @@ async fn headers_are_not_passed_over() {
     put(&harness, "/bkt/k", b"precious").await.ok();
     let past = "Sat, 29 Oct 1994 19:43:31 GMT";
     for (method, path, name, value, (status, code)) in [
-        ("PUT", "/bkt/k", "x-amz-invented-tomorrow", "yes", (501, "NotImplemented")),
+        ("PUT", "/bkt/k", "x-amz-if-invented", "yes", (501, "NotImplemented")),
+        ("PUT", "/bkt/k", "x-amz-object-lock-invented", "yes", (501, "NotImplemented")),
+        ("PUT", "/bkt/k", "x-amz-append", "true", (501, "NotImplemented")),
+        ("PUT", "/bkt/k", "x-minio-invented", "yes", (501, "NotImplemented")),
         ("PUT", "/bkt/k", "x-amz-mp-object-size", "4", (400, "InvalidArgument")),
         ("PUT", "/bkt/k", "if-unmodified-since", past, (501, "NotImplemented")),
         ("PUT", "/bkt/k", "content-range", "bytes 0-3/8", (501, "NotImplemented")),
         ("DELETE", "/bkt/k", "if-none-match", "*", (501, "NotImplemented")),
         ("DELETE", "/bkt/k", "x-amz-copy-source", "/bkt/o", (400, "InvalidArgument")),
-        ("POST", "/bkt/k?uploads", "if-none-match", "*", (501, "NotImplemented")),
+        ("POST", "/bkt/k?uploads", "if-none-match", "*", (412, "PreconditionFailed")),
         ("PUT", "/new", "x-amz-bucket-namespace", "account-regional", (501, "NotImplemented")),
     ] {
         let call = Call::new(method, path).header(name, value).body("note");
@@ -155,7 +162,54 @@ async fn elements_are_not_passed_over() {
     };
     let unknown = complete("<ChecksumBLAKE3>AAAA</ChecksumBLAKE3>").send(&harness).await;
     unknown.refused(501, "NotImplemented");
-    complete("").send(&harness).await.ok();
+    complete("<Size>1</Size><LastModified>now</LastModified>").send(&harness).await.ok();
     assert_eq!(get(&harness, "/bkt/k").await.text(), "precious");
     assert_eq!(get(&harness, "/new").await.status, 404);
+}
+
+/// minio-go states a condition only when it creates an upload. The completion must not replace an
+/// object that was written meanwhile, however often it is retried.
+#[tokio::test]
+async fn the_conditions_of_a_new_upload_hold_at_its_completion() {
+    let harness = Harness::with_bucket().await;
+    let create = |name, value: &str| Call::new("POST", "/bkt/k?uploads").header(name, value);
+    let late = begun_in_parts(&harness, create("if-none-match", "*")).await;
+    let etag = put(&harness, "/bkt/k", b"first").await.ok().header("etag").to_owned();
+    for _ in 0..2 {
+        late.clone().send(&harness).await.refused(412, "PreconditionFailed");
+    }
+    let outdated = begun_in_parts(&harness, create("if-match", &format!("\"a\", {etag}"))).await;
+    put(&harness, "/bkt/k", b"second").await.ok();
+    outdated.send(&harness).await.refused(412, "PreconditionFailed");
+    assert_eq!(get(&harness, "/bkt/k").await.text(), "second");
+
+    Call::new("DELETE", "/bkt/k").send(&harness).await.ok();
+    for _ in 0..2 {
+        late.clone().send(&harness).await.ok();
+    }
+    let head = holdfast_engine_api::api::GetObject {
+        bucket: "bkt".to_owned(),
+        key: "k".into(),
+        ..Default::default()
+    };
+    let stored = harness.parts().0.head_object(head).await.expect("the object");
+    assert!(!stored.info.meta.headers.contains_key("if-none-match"));
+
+    // A node of the last release would complete the upload without its condition.
+    let mixed = Harness::at_level(ClusterLevel::INTEGRITY, |_| {});
+    put(&mixed, "/bkt", b"").await.ok();
+    create("if-none-match", "*").send(&mixed).await.refused(501, "NotImplemented");
+}
+
+/// A header that an operation ignores does not satisfy the condition of a policy.
+#[tokio::test]
+async fn ignored_tags_grant_nothing() {
+    let harness = Harness::with_bucket().await;
+    let statement = r#"{"Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::bkt/*",
+        "Condition": {"StringEquals": {"s3:RequestObjectTag/team": "a"}}}"#;
+    harness.user("anna", statement).await;
+    let tagged = |method| Call::new(method, "/bkt/k").header("x-amz-tagging", "team=a");
+    tagged("PUT").by("anna").send(&harness).await.ok();
+    tagged("DELETE").by("anna").send(&harness).await.refused(403, "AccessDenied");
+    tagged("DELETE").send(&harness).await.ok();
 }

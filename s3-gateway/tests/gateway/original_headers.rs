@@ -56,9 +56,10 @@ async fn lists_of_entity_tags() {
     two("if-match", without).send(&harness).await.refused(412, "PreconditionFailed");
     call("DELETE", "if-match", without).send(&harness).await.refused(412, "PreconditionFailed");
     two("if-none-match", "\"a\", *").send(&harness).await.refused(400, "InvalidArgument");
-    // A list where no condition is taken is refused as one tag is.
     let create = Call::new("POST", "/bkt/k?uploads").header("if-none-match", &with);
-    create.send(&harness).await.refused(501, "NotImplemented");
+    create.send(&harness).await.refused(412, "PreconditionFailed");
+    // A list where no condition is taken is refused as one tag is.
+    call("DELETE", "if-none-match", &with).send(&harness).await.refused(501, "NotImplemented");
     assert_eq!(get(&harness, "/bkt/k").await.text(), "one");
     let copy = |name: &str, value: &str| {
         Call::new("PUT", "/bkt/c").header("x-amz-copy-source", "/bkt/k").header(name, value)

@@ -3,9 +3,43 @@
 //! The order of evaluation is that of RFC 9110, section 13.2.2. Times are compared in whole
 //! seconds, because HTTP dates are no more precise.
 
-use crate::{api::Conditions, error::StoreError, meta::ObjectMeta};
+use std::{collections::HashMap, hash::BuildHasher};
+
+use crate::{
+    api::{Conditions, EtagCondition},
+    error::StoreError,
+    meta::ObjectMeta,
+};
 
 const SECOND_MICROS: u64 = 1_000_000;
+
+/// The headers in which a multipart upload keeps the conditions that it was created with. Each
+/// holds `*`, or one ETag on each line. They need cluster level 6.
+const UPLOAD_CONDITIONS: [&str; 2] = ["if-match", "if-none-match"];
+
+/// The headers in which a new multipart upload keeps these conditions until its completion.
+#[must_use]
+pub fn to_upload_headers(conditions: &Conditions) -> Vec<(String, String)> {
+    let values = [&conditions.if_match, &conditions.if_none_match];
+    let header = |(name, value): (&str, &Option<EtagCondition>)| match value.as_ref()? {
+        EtagCondition::Any => Some((name.to_owned(), "*".to_owned())),
+        EtagCondition::Tags(tags) => Some((name.to_owned(), tags.join("\n"))),
+    };
+    UPLOAD_CONDITIONS.into_iter().zip(values).filter_map(header).collect()
+}
+
+/// Removes the conditions from the headers of an upload, and returns them.
+pub fn take_upload_conditions<S: BuildHasher>(
+    headers: &mut HashMap<String, String, S>,
+) -> Conditions {
+    let [if_match, if_none_match] = UPLOAD_CONDITIONS.map(|name| {
+        headers.remove(name).map(|text| match text.as_str() {
+            "*" => EtagCondition::Any,
+            tags => EtagCondition::Tags(tags.lines().map(str::to_owned).collect()),
+        })
+    });
+    Conditions { if_match, if_none_match, ..Conditions::default() }
+}
 
 /// Checks that a write may replace `current`, which is `None` if there is no object.
 ///

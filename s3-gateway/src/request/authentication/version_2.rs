@@ -281,21 +281,7 @@ fn mismatch(host: &str, url: &SignedParts<'_>, access_key: &str, signature: &str
 
 #[cfg(test)]
 mod tests {
-    use holdfast_sigv4::version_2::SUB_RESOURCES;
-
     use super::*;
-    use crate::{activity::shown::OF_LISTS, request::allow_list};
-
-    /// Goal: the holder of a URL cannot turn it into another operation. Method: check that every
-    /// parameter of every operation is signed. Listing parameters are exempt, because a listing
-    /// needs the same permission whatever their values.
-    #[test]
-    fn what_chooses_an_operation_is_signed() {
-        for name in allow_list::all_parameters() {
-            let is_signed = SUB_RESOURCES.contains(&name);
-            assert!(is_signed != OF_LISTS.contains(&name), "{name}");
-        }
-    }
 
     /// Goal: a signature covers one bucket, whether the host or the path names it. Method: hosts
     /// that may begin with a bucket name, and a very long host.

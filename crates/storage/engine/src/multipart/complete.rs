@@ -12,7 +12,7 @@ use holdfast_engine_api::{
     ObjectMeta, StoreError,
     api::{CompleteUpload, ObjectInfo},
     bucket_lock::lock_of_new_version,
-    conditions::check_write,
+    conditions::{check_write, take_upload_conditions},
     error::damaged,
     events::ObjectChange,
 };
@@ -363,6 +363,7 @@ impl Uploads {
             .collect();
         let mut made =
             encrypted::assemble(&self.keys, at, upload.record(), parts, complete).await?;
+        let since_creation = take_upload_conditions(&mut made.meta.headers);
         let _reserved = self.finish_record(&live, complete, &mut made.meta).await?;
         let to = live.destination();
         let mut client = self.buckets.writer_of(&complete.bucket, &live);
@@ -383,7 +384,7 @@ impl Uploads {
             return Ok(without_parts(register, made.meta));
         }
         let draft = draft.noting(&complete.key, ObjectChange::Created);
-        if complete.conditions.is_empty() {
+        if complete.conditions.is_empty() && since_creation.is_empty() {
             let version = set.write(at.stamp, at.object(), to, draft).await?;
             return Ok(without_parts(version, made.meta));
         }
@@ -391,7 +392,9 @@ impl Uploads {
             if let Some(own) = latest.filter(|found| found.entry.operation == operation) {
                 return Ok(DraftDecision::Keep(Some(own.clone())));
             }
-            check_write(&complete.conditions, live_meta(latest)?.as_ref())?;
+            let current = live_meta(latest)?;
+            check_write(&since_creation, current.as_ref())?;
+            check_write(&complete.conditions, current.as_ref())?;
             Ok(DraftDecision::Write(draft.clone(), None))
         };
         let (found, written) = set.update_latest(at.stamp, at.object(), to, decide).await?;

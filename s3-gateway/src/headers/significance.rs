@@ -1,0 +1,66 @@
+//! Decides from its name whether an unknown header, query parameter, form field or XML element may
+//! change the meaning of a write (INV-GATE-3).
+//!
+//! S3 and its relatives name new features with the words of the old ones. A name is *significant*
+//! if one of its words begins with one of [`STEMS`]. A write is refused if it has a significant
+//! name that its operation does not evaluate. Other names are ignored.
+
+/// The beginnings of significant words, by the harm of ignoring them.
+const STEMS: [&[&str]; 8] = [
+    // Data would be stored without the requested encryption.
+    &["cipher", "decrypt", "encrypt", "kms", "sse"],
+    // Data would be stored without the requested protection.
+    &["hold", "immutab", "legal", "lock", "mfa", "protect", "retain", "retention", "worm"],
+    // A condition would look fulfilled.
+    &["condition", "dry", "expected", "forbid", "if", "match", "overwrite", "precond", "unless"],
+    // Other users would have access than the client believes.
+    &["acl", "allow", "deny", "grant", "owner", "permission", "policy", "private", "public"],
+    // The body is not the whole object, and would replace it.
+    &["annotation", "append", "copy", "move", "offset", "patch", "position", "range", "rename"],
+    // The client would believe that its data was verified.
+    &["checksum", "crc", "digest", "md5", "sha1", "sha2", "sha5"],
+    // The request would apply to other objects than the client means.
+    &["exclude", "filter", "prefix", "recursive", "suffix", "symlink", "version"],
+    // Data would be kept longer, or in another place, than requested.
+    &["delete", "expire", "force", "ttl", "zone"],
+];
+
+/// Whether a name in `kebab-case`, `snake_case` or `CamelCase` is significant. All of MinIO's
+/// headers are, because they carry a replica's identity, metadata, or another operation.
+pub(crate) fn is_significant(name: &str) -> bool {
+    let bytes = name.as_bytes();
+    let begins_word = |at: &usize| match at.checked_sub(1).map(|before| bytes[before]) {
+        Some(before) if before.is_ascii_alphabetic() => {
+            let is_lower = |at: usize| bytes.get(at).is_some_and(u8::is_ascii_lowercase);
+            bytes[*at].is_ascii_uppercase() && (before.is_ascii_lowercase() || is_lower(at + 1))
+        }
+        _ => true,
+    };
+    let has_at = |at: usize, stem: &str| {
+        let found = bytes.get(at..at + stem.len());
+        found.is_some_and(|found| found.eq_ignore_ascii_case(stem.as_bytes()))
+    };
+    let has_stem = |at| STEMS.iter().copied().flatten().any(|stem| has_at(at, stem));
+    has_at(0, "x-minio-") || (0..bytes.len()).filter(begins_word).any(has_stem)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A stem counts at the beginning of a word in every spelling, and not inside a word.
+    #[test]
+    fn names_are_split_into_words() {
+        let significant = "x-amz-if-cold x-amz-server-side-encryption-new x-amz-object-lock-new \
+            x-amz-rename-source x-amz-holdfast-order X-Minio-New dry_run OnlyIfCold ObjectACL \
+            ChecksumBLAKE3 AWSKmsKey append";
+        for name in significant.split(' ') {
+            assert!(is_significant(name), "{name}");
+        }
+        let harmless = "x-amz-clock-skew x-amz-request-id x-amz-expiration utm_source LastModified \
+            NOTIFY Classes \u{e9} ";
+        for name in harmless.split(' ') {
+            assert!(!is_significant(name), "{name}");
+        }
+    }
+}
