@@ -1,4 +1,4 @@
-//! `adminctl bucket`: the usage and quotas of buckets.
+//! `adminctl bucket`: the usage, quotas and leading-slash setting of buckets.
 
 use clap::Subcommand;
 use comfy_table::Cell;
@@ -8,6 +8,11 @@ use crate::{
     client::{Client, ClientError},
     tables::{bytes, number, print, table},
 };
+
+/// The name of the setting with which a bucket drops the leading slash of keys.
+pub(crate) const LEADING_SLASH: &str = "leading-slash";
+
+const LEADING_SLASH_PATH: &str = "/_admin/v1/leading-slash";
 
 #[derive(Subcommand)]
 pub(crate) enum BucketSubcommand {
@@ -19,6 +24,17 @@ pub(crate) enum BucketSubcommand {
     /// Limit the size of a bucket.
     #[command(subcommand)]
     Quota(QuotaCommand),
+    /// Show or set whether a bucket drops the leading slash of keys, as MinIO does.
+    ///
+    /// With `drop`, /a.txt and a.txt are the same object. With `keep`, the default, they are two
+    /// objects, as in S3. An import from MinIO sets `drop`.
+    LeadingSlash {
+        /// Name of the bucket.
+        bucket: String,
+        /// The new value.
+        #[arg(value_parser = ["drop", "keep"])]
+        mode: Option<String>,
+    },
 }
 
 #[derive(Subcommand)]
@@ -59,10 +75,22 @@ pub(crate) async fn run(
             let buckets: Vec<BucketUsageView> = serde_json::from_slice(&answer)?;
             return print(json, &buckets, || usage_table(&buckets));
         }
+        BucketSubcommand::LeadingSlash { bucket, mode: Some(mode) } => {
+            return client.post(LEADING_SLASH_PATH, &[("bucket", bucket), ("mode", mode)]).await;
+        }
+        BucketSubcommand::LeadingSlash { bucket, mode: None } => {
+            let mode = leading_slash(client, bucket).await?;
+            return print(json, &mode, || mode.clone());
+        }
         BucketSubcommand::Quota(QuotaCommand::Set { bucket, size }) => (bucket, *size),
         BucketSubcommand::Quota(QuotaCommand::Clear { bucket }) => (bucket, 0),
     };
     client.post("/_admin/v1/quota", &[("bucket", bucket), ("bytes", &size.to_string())]).await
+}
+
+/// A bucket's leading-slash setting: `drop` or `keep`.
+pub(crate) async fn leading_slash(client: &Client, bucket: &str) -> Result<String, ClientError> {
+    Ok(serde_json::from_slice(&client.get(LEADING_SLASH_PATH, &[("bucket", bucket)]).await?)?)
 }
 
 fn usage_table(buckets: &[BucketUsageView]) -> String {

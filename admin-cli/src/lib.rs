@@ -196,7 +196,7 @@ enum AdminCommand {
     /// Validates the whole file first, and never deletes anything that the file omits. Needs the
     /// root credentials. See docs/provisioning.md for the format.
     Apply(apply::ApplyArgs),
-    /// Show how much each bucket contains, and set quotas.
+    /// Show how much each bucket contains, and set its quota and handling of keys.
     #[command(subcommand)]
     Bucket(buckets::BucketSubcommand),
     /// Manage the webhook, Kafka and NATS targets of bucket notifications, and show their backlogs.

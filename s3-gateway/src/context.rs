@@ -8,6 +8,7 @@ use std::sync::{
 
 use holdfast_sigv4::text;
 use http::{HeaderMap, HeaderValue, Method, Uri, Version, header, request::Parts};
+use parking_lot::Mutex;
 
 use crate::{activity::RequestActivity, query};
 
@@ -128,6 +129,9 @@ pub(crate) struct RequestInfo {
     pub(crate) is_tls: bool,
     /// The resource, once it is known.
     pub(crate) resource: OnceLock<Resource>,
+    /// The buckets in which the request names a key with a leading slash, and whether the slash was
+    /// dropped.
+    pub(crate) slash_decisions: Mutex<Vec<(String, bool)>>,
     /// Whether the client waits for `100 Continue`.
     waits: bool,
     has_no_body: bool,
@@ -155,6 +159,7 @@ impl RequestInfo {
             is_sts: is_sts_request(parts),
             is_tls,
             resource: OnceLock::new(),
+            slash_decisions: Mutex::default(),
             waits: parts.version < Version::HTTP_2 && is(header::EXPECT, "100-continue"),
             has_no_body: is(header::CONTENT_LENGTH, "0"),
             is_body_asked_for: Arc::default(),

@@ -21,7 +21,7 @@ use holdfast_macros::dyn_async;
 use holdfast_services::Services;
 use holdfast_sigv4::text;
 use holdfast_types::seam::{Clock, Random};
-use http::{Method, Request, Response, Uri, request::Parts};
+use http::{HeaderMap, Method, Request, Response, Uri, request::Parts};
 use s3s::{
     S3Result,
     config::{S3Config, StaticConfigProvider},
@@ -56,7 +56,7 @@ use crate::{
         authority::Authorizer, facts::RequestFacts, rules::RuleCache,
     },
     idle_timeout::IdleTimeoutBody,
-    ops::Operations,
+    ops::{Operations, leading_slash::KeyResolver},
     post_form,
     proxies::TrustedProxies,
     query::{self, Pair},
@@ -411,9 +411,7 @@ impl GatewayService {
         let mut query = query::pairs(&text);
         let host = request_info.host.as_str();
         let address = inner.hosts.read(host, parts.uri.path());
-        if let Ok(Address { resource, .. }) = &address {
-            record_resource(request_info, resource);
-        }
+        address.iter().for_each(|address| record_resource(request_info, &address.resource));
         if parts.method == Method::OPTIONS {
             let resource = &address?.resource;
             return Box::pin(cross_origin::preflight(self, &parts, resource, request_info)).await;
@@ -431,13 +429,13 @@ impl GatewayService {
         let identity = authentication::verify(&parts, host, &query, users, self.now()).await?;
         let activity = &request_info.activity;
         inner.authorizer.introduce(activity, &identity.caller, &identity.access_key).await;
-        let address = address?;
+        let mut address = address?;
         let asks_for_keys =
             context::is_sts_request(&parts) && address.resource == Resource::Service;
         let sender = (&identity.caller, &**request_info);
         let anonymous_permit =
             self.anonymous_permit(&parts, &address.resource, &query, sender).await?;
-        let _ = request_info.resource.set(address.resource.clone());
+        let used = self.resolve_object(&address.resource, &parts.headers, sender).await?;
         parts.extensions.insert(identity.signed);
         if asks_for_keys {
             let call = self.handle_sts(&parts, body, identity, request_info);
@@ -445,6 +443,7 @@ impl GatewayService {
             return Ok((answer, AdmissionPermit::new(turn, anonymous_permit)));
         }
         validation::check(&mut parts, &address, &mut query, &identity)?;
+        address.resource = used.unwrap_or(address.resource);
         let makes_bucket = parts.method == Method::PUT && address.resource.key().is_none();
         inner.hosts.check(host, &address, makes_bucket).await?;
         if !parts.method.is_safe() && !administration::is_asked(&address.resource, &query) {
@@ -466,9 +465,23 @@ impl GatewayService {
             Box::pin(listen::answer(&self.inner, parts, &query, identity, request_info)).await
         } else {
             parts.extensions.insert(identity.caller.clone());
-            self.answer(parts, query, address, RequestBody::new(body, identity.payload)).await
+            let body = RequestBody::new(body, identity.payload);
+            self.answer(parts, query, address, body, (&identity.caller, request_info)).await
         };
         Ok(inner.admission.leave(answer.unwrap_or_else(response::of_error), turn, anonymous_permit))
+    }
+
+    /// Records the resource that a request uses. Returns it if it differs from the `named` one.
+    async fn resolve_object(
+        &self,
+        named: &Resource,
+        headers: &HeaderMap,
+        (caller, request): (&Caller, &RequestInfo),
+    ) -> S3Result<Option<Resource>> {
+        let keys = KeyResolver { store: &*self.inner.authorizer.store, caller, request };
+        let used = keys.object(named, headers).await?;
+        let _ = request.resource.set(used.as_ref().unwrap_or(named).clone());
+        Ok(used)
     }
 
     /// Waits until a request may be processed. Admin requests never queue for an upload slot.
@@ -534,13 +547,16 @@ impl GatewayService {
         mut query: Vec<Pair<'_>>,
         address: Address,
         incoming: RequestBody,
+        (caller, request): (&Caller, &RequestInfo),
     ) -> S3Result<Response<s3s::Body>> {
         let resource = address.resource;
         original_headers::take_response_headers(&mut parts, &mut query)?;
+        original_headers::replace_misread(&mut parts)?;
+        let keys = KeyResolver { store: &*self.inner.authorizer.store, caller, request };
+        keys.arguments(&mut parts, &resource, &mut query).await?;
         if !query.is_empty() || !resource.is_plain_target(&parts.uri) {
             parts.uri = written(&resource, &query)?;
         }
-        original_headers::replace_misread(&mut parts)?;
         self.attach_facts(&mut parts)?;
         let makes_bucket = parts.method == Method::PUT && resource.key().is_none();
         let mut held = None;

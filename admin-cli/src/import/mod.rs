@@ -94,9 +94,12 @@ use self::{
     unknown::UnknownKind,
     users::UsersPass,
 };
-use crate::client::{
-    Client, ClientError,
-    transport::{AdminHost, open_transport},
+use crate::{
+    buckets::{LEADING_SLASH, leading_slash},
+    client::{
+        Client, ClientError,
+        transport::{AdminHost, open_transport},
+    },
 };
 
 /// The environment variables with the source's credentials. There are no flags for them, because
@@ -429,7 +432,7 @@ impl ImportJob<'_> {
         let problem = match self.report.mode {
             PassMode::Run => {
                 bucket.create().await?;
-                return self.mark(name, &self.url, &source.catalog.identity(name)).await;
+                return self.mark_new(source, name).await;
             }
             PassMode::Plan if bucket.list("", PageMarker::default()).await?.0.is_empty() => {
                 return Ok(());
@@ -488,7 +491,22 @@ impl ImportJob<'_> {
             now.created_micros = now.created_micros.or(mark.identity.created_micros);
         }
         if self.report.mode == PassMode::Run && now != mark.identity {
-            self.mark(name, &mark.source, &now).await?;
+            self.mark(name, &mark.source, &now, false).await?;
+        }
+        Ok(())
+    }
+
+    /// Marks a new import. Its bucket treats the leading slash of keys as the source does.
+    async fn mark_new(&self, source: &ImportSource, name: &str) -> Result<(), ClientError> {
+        let is_skipped = self.args.skipped_settings.iter().any(|it| it == LEADING_SLASH);
+        let drops = source.drops_leading_slash(name) && !is_skipped;
+        self.mark(name, &self.url, &source.catalog.identity(name), drops).await?;
+        if drops && !leading_slash(&self.admin, name).await.is_ok_and(|mode| mode == "drop") {
+            let message = format!(
+                "it may keep the leading slash of keys, which the source drops; at cluster level \
+                 6, run `adminctl bucket leading-slash {name} drop`"
+            );
+            self.report.warn(FindingSubject::bucket(name), &message);
         }
         Ok(())
     }
@@ -498,9 +516,11 @@ impl ImportJob<'_> {
         bucket: &str,
         url: &str,
         identity: &ImportSourceIdentity,
+        drops_slash: bool,
     ) -> Result<(), ClientError> {
         let identity = serde_json::to_string(identity)?;
-        let query = [("bucket", bucket), ("source", url), ("identity", &identity)];
+        let mut query = vec![("bucket", bucket), ("source", url), ("identity", &identity)];
+        query.extend(drops_slash.then_some((LEADING_SLASH, "drop")));
         self.admin.post("/_admin/v1/import/start", &query).await.map(drop)
     }
 

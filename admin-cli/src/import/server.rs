@@ -15,6 +15,7 @@ use super::{
     local::BucketInFiles,
     salvage::{SalvageOutput, SalvagedBucket},
 };
+use crate::buckets::LEADING_SLASH;
 
 /// The owner ID that MinIO always reports. It identifies MinIO behind a proxy that replaces the
 /// `Server` header.
@@ -120,6 +121,14 @@ impl ImportSource {
                 Some(BucketInFiles::Salvage(SalvagedBucket { output, name: name.to_owned() }))
             }
         })
+    }
+
+    /// Whether a bucket of the source drops the leading slash of keys.
+    pub(super) fn drops_leading_slash(&self, bucket: &str) -> bool {
+        match &self.access {
+            SourceAccess::Salvage(output) => output.has_setting(bucket, LEADING_SLASH),
+            SourceAccess::Server(_) | SourceAccess::Drives(_) => self.is_minio,
+        }
     }
 
     pub(super) const fn drives(&self) -> Option<&MinioDrives> {

@@ -19,7 +19,7 @@ use super::{
     report::{FindingSubject, ImportReport, PassMode},
     source::SourceBucket,
 };
-use crate::client::Client;
+use crate::{buckets::LEADING_SLASH, client::Client};
 
 /// The XML settings that are imported, by their query parameter and root element.
 const DOCUMENTS: [(&str, &str); 8] = [
@@ -52,7 +52,7 @@ const QUOTA_PATH: &str = "/minio/admin/v3/get-bucket-quota";
 
 /// The names of the settings that a pass can leave out.
 pub(super) fn optional_settings() -> impl Iterator<Item = &'static str> {
-    DOCUMENTS.into_iter().map(|(name, _)| name).chain([POLICY, QUOTA])
+    DOCUMENTS.into_iter().map(|(name, _)| name).chain([POLICY, QUOTA, LEADING_SLASH])
 }
 
 pub(super) struct SettingsPass<'a> {

@@ -60,7 +60,8 @@ pub(crate) fn code_of(error: &StoreError) -> (&'static str, StatusCode) {
         | StoreError::UploadNotOpen => ("OperationAborted", S::CONFLICT),
         StoreError::Overloaded { .. }
         | StoreError::BucketRecreated
-        | StoreError::DefaultEncryptionChanged => ("SlowDown", S::SERVICE_UNAVAILABLE),
+        | StoreError::DefaultEncryptionChanged
+        | StoreError::LeadingSlashChanged => ("SlowDown", S::SERVICE_UNAVAILABLE),
         StoreError::Unsupported { .. } | StoreError::LevelTooLow { .. } => {
             ("NotImplemented", S::NOT_IMPLEMENTED)
         }
@@ -120,7 +121,8 @@ pub(crate) fn s3_error(error: StoreError) -> S3Error {
         }
         StoreError::Overloaded { .. }
         | StoreError::BucketRecreated
-        | StoreError::DefaultEncryptionChanged => {
+        | StoreError::DefaultEncryptionChanged
+        | StoreError::LeadingSlashChanged => {
             headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
         }
         StoreError::LevelTooLow { .. } => {

@@ -21,7 +21,7 @@ use s3s::{
 
 use crate::{error::invalid, query::Pair};
 
-const COPY_SOURCE: &str = "x-amz-copy-source";
+pub(crate) const COPY_SOURCE: &str = "x-amz-copy-source";
 
 /// Headers that are stored with an object as they were sent. The exception is `aws-chunked` in
 /// `content-encoding`, which is removed because it describes only the transfer.

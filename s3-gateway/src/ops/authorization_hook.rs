@@ -19,7 +19,7 @@ use holdfast_types::OperationId;
 use crate::{
     headers::minio_extensions,
     identity::{RequestAuthorizer, asks::RequiredAction},
-    ops::{events::RequestEvents, grants::NamedAcl, write_gate},
+    ops::{events::RequestEvents, grants::NamedAcl, leading_slash, write_gate},
     sse,
 };
 
@@ -51,6 +51,9 @@ pub(crate) struct PreauthorizedActions {
 #[dyn_async]
 impl AuthorizationHook for RequestAuthorizationHook {
     async fn check(&self, bucket: &str, settings: &Arc<BucketSettings>) -> Result<(), StoreError> {
+        if let Some(request) = &self.events.request {
+            leading_slash::check_unchanged(request, bucket, settings)?;
+        }
         self.authority.check(bucket, settings).await?;
         let allowed = self.decided.as_ref().map_or(&[][..], |decided| &decided.allowed);
         write_gate::check(&self.authority, allowed, bucket, settings)?;

@@ -11,7 +11,12 @@ use crate::{
     error::{invalid, messages, not_implemented, s3_error},
     headers::{conditions, minio_extensions, original_headers::OriginalHeaders},
     identity::{RequestAuthorizer, asks::RequiredAction},
-    ops::{Gateway, authorization_hook::PreauthorizedActions, object_lock, replica},
+    ops::{
+        Gateway,
+        authorization_hook::PreauthorizedActions,
+        leading_slash::{KeyResolver, without_slash},
+        object_lock, replica,
+    },
 };
 
 pub(crate) async fn one(
@@ -117,8 +122,10 @@ pub(crate) async fn many(
     let (mut deleted, mut errors) = (Vec::new(), Vec::new());
     // An error in one key is reported for that key. The others are deleted.
     let (mut keys, mut asked) = (Vec::new(), Vec::new());
-    for object in objects {
-        match to_delete(&object) {
+    let has_slashes = objects.iter().any(|object| object.key.starts_with('/'));
+    let drops_slashes = has_slashes && drops_slashes(gateway, &input.bucket).await?;
+    for mut object in objects {
+        match to_delete(&mut object, drops_slashes) {
             Ok(key) => {
                 keys.push(api::DeleteKey { bypass_governance, ..key });
                 asked.push(object);
@@ -220,7 +227,17 @@ async fn judge(
     Ok(Ok(()))
 }
 
-fn to_delete(object: &ObjectIdentifier) -> S3Result<api::DeleteKey> {
+async fn drops_slashes(gateway: &Gateway, bucket: &str) -> S3Result<bool> {
+    let RequestAuthorizer { authorizer, caller, .. } = &*gateway.authority;
+    let Some(request) = &gateway.events.request else { return Ok(false) };
+    KeyResolver { store: &*authorizer.store, caller, request }.drops(bucket).await
+}
+
+/// As in MinIO, the response names a key without its dropped slash.
+fn to_delete(object: &mut ObjectIdentifier, drops_slashes: bool) -> S3Result<api::DeleteKey> {
+    if drops_slashes && object.key.starts_with('/') {
+        object.key = without_slash(&object.key)?;
+    }
     if object.size.is_some() || object.last_modified_time.is_some() {
         return Err(not_implemented("conditional delete by size or time"));
     }

@@ -14,6 +14,7 @@ mod delete;
 mod encryption;
 mod events;
 mod grants;
+pub(crate) mod leading_slash;
 mod lifecycle;
 mod list;
 mod list_token;

@@ -31,6 +31,7 @@ use crate::{
     ops::{
         Gateway,
         encryption::Encrypting,
+        leading_slash::SentKey,
         new_object::attributes,
         object_lock,
         object_metadata::{ACL, TAGGING},
@@ -267,16 +268,9 @@ pub(crate) async fn list(
     gateway: &Gateway,
     request: S3Request<ListMultipartUploadsInput>,
 ) -> S3Result<S3Response<ListMultipartUploadsOutput>> {
-    let input = request.input;
+    let mut input = request.input;
     let keys = KeyText::new(input.encoding_type.as_ref().map(EncodingType::as_str))?;
-    let limit = input.max_uploads.map_or(Ok(PAGE_KEYS_MAX), usize::try_from);
-    let limit = limit.map_err(|_| {
-        invalid(
-            "InvalidArgument",
-            "Argument max-uploads must be an integer between 0 and 2147483647",
-        )
-    })?;
-    let limit = limit.min(PAGE_KEYS_MAX);
+    let limit = page_limit(input.max_uploads)?;
     let key_marker = input.key_marker.unwrap_or_default();
     // Without a key marker the upload-id marker is ignored (S3 API, ListMultipartUploads).
     let upload_marker = input.upload_id_marker.filter(|marker| !marker.is_empty());
@@ -297,7 +291,11 @@ pub(crate) async fn list(
         after_upload,
         limit,
     };
-    let page = gateway.store.list_uploads(list).await.map_err(s3_error)?;
+    let mut page = gateway.store.list_uploads(list).await.map_err(s3_error)?;
+    if let Some(sent) = request.extensions.get::<SentKey>() {
+        sent.restrict(&mut page, input.prefix.as_deref().unwrap_or_default());
+        input.prefix = Some(sent.0.clone());
+    }
     let next_key = page
         .uploads
         .last()
@@ -331,6 +329,12 @@ pub(crate) async fn list(
         upload_id_marker: Some(upload_marker.unwrap_or_default()),
         uploads: (!page.uploads.is_empty()).then(|| uploads.collect()),
     }))
+}
+
+fn page_limit(max_uploads: Option<i32>) -> S3Result<usize> {
+    let limit = max_uploads.map_or(Ok(PAGE_KEYS_MAX), usize::try_from);
+    let message = "Argument max-uploads must be an integer between 0 and 2147483647";
+    Ok(limit.map_err(|_| invalid("InvalidArgument", message))?.min(PAGE_KEYS_MAX))
 }
 
 /// The owner of an upload's future object, and the user who initiated the upload. Earlier releases

@@ -29,6 +29,11 @@ impl PostResponseSpec {
         Self { bucket: bucket.to_owned(), key: key.to_owned(), redirect, status }
     }
 
+    /// Makes the response name the key under which the file is stored.
+    pub(crate) fn set_key(&mut self, key: &str) {
+        key.clone_into(&mut self.key);
+    }
+
     /// Converts the response of the PUT into the form's response. Errors are returned unchanged.
     /// `form_url` is the URL that the form was posted to, and the key is appended to it for the
     /// object's URL.

@@ -13,7 +13,7 @@ use crate::{
     context::{RequestInfo, Resource, Signature},
     error::{coded, invalid, s3_error},
     identity::{Caller, facts::SignatureFacts},
-    post_form::{HELD_BYTES, PostForm, PostedObject},
+    post_form::{HELD_BYTES, PostForm, PostedObject, SignedForm},
     request::{address::Address, authentication::VerifiedRequest, validation},
 };
 
@@ -61,21 +61,18 @@ impl GatewayService {
         };
         let posted = read.verify(secret.as_deref(), bucket, self.now())?;
         drop(unread);
-        let PostedObject { signed, key, headers, file, answer } = posted;
-        let resource = Resource::of(bucket, &key);
+        let PostedObject { signed, key, headers, file, mut answer } = posted;
+        let named = Resource::of(bucket, &key);
         request_info.activity.concern(bucket, &key);
-        let _ = request_info.resource.set(resource.clone());
+        let used = self.resolve_object(&named, &headers, (&caller, request_info)).await?;
+        let resource = used.unwrap_or(named);
+        answer.set_key(resource.key().unwrap_or_default());
         let (mut put, ()) = Request::put(resource.path()).body(()).map_err(bad_key)?.into_parts();
         put.headers = with_own(headers, &form.headers);
         put.extensions.insert(request_info.clone());
         put.extensions.insert(Signature(String::new()));
         put.extensions.insert(caller.clone());
-        let facts = SignatureFacts {
-            kind: signed.as_ref().map(|_| "POST"),
-            version: signed.as_ref().map(|signed| signed.version),
-            signed_at: signed.as_ref().and_then(|signed| signed.signed_at),
-            omits_payload: false,
-        };
+        let facts = signature_facts(signed.as_ref());
         put.extensions.insert(facts);
         let access_key = signed.map(|signed| signed.access_key).unwrap_or_default();
         inner.authorizer.introduce(&request_info.activity, &caller, &access_key).await;
@@ -92,7 +89,8 @@ impl GatewayService {
         held.grow(HELD_BYTES).map_err(s3_error)?;
         let (turn, _slot) = self.admit(&put, &address, &identity.caller, request_info).await?;
         drop(held);
-        let stored = self.answer(put, query, address, RequestBody::posted(file)).await?;
+        let sender = (&identity.caller, &**request_info);
+        let stored = self.answer(put, query, address, RequestBody::posted(file), sender).await?;
         let url = format!("{}://{}{}", request_info.scheme(), request_info.host, request_info.path);
         Ok((answer.of(stored, &url), AdmissionPermit::new(turn, anonymous_permit)))
     }
@@ -108,6 +106,15 @@ impl GatewayService {
             None if signer.session_token.is_some() => Err(invalid("InvalidToken", "")),
             None => Ok((Caller::Anonymous, None)),
         }
+    }
+}
+
+fn signature_facts(signed: Option<&SignedForm>) -> SignatureFacts {
+    SignatureFacts {
+        kind: signed.map(|_| "POST"),
+        version: signed.map(|signed| signed.version),
+        signed_at: signed.and_then(|signed| signed.signed_at),
+        omits_payload: false,
     }
 }
 

@@ -14,6 +14,7 @@ mod forms;
 mod fuzz;
 mod held_bodies;
 mod idle_timeout;
+mod leading_slash;
 mod lifecycle;
 mod minio_extensions;
 mod object_lock;

@@ -46,6 +46,11 @@ pub(super) struct SalvageOutput {
 }
 
 impl SalvageOutput {
+    /// Whether a bucket had the setting with this stored name.
+    pub(super) fn has_setting(&self, bucket: &str, name: &str) -> bool {
+        self.buckets.get(bucket).is_some_and(|it| it.settings.contains_key(name))
+    }
+
     /// Reads and indexes the reports. Blocks.
     pub(super) fn open(directory: &Path) -> Result<Self, CallError> {
         let invalid = |why: &str| CallError::Invalid(format!("{} {why}", directory.display()));

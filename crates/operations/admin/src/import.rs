@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use holdfast_engine_api::{
     ObjectStore, StoreError,
     api::{ListObjects, ListVersions, ListedVersion, ObjectAttributes},
-    settings::IMPORTING,
+    settings::{IMPORTED, IMPORTING},
 };
 use holdfast_macros::dyn_async;
 use holdfast_s3_gateway::{
@@ -25,10 +25,7 @@ use holdfast_types::{
     view::{ImportMarkView, ImportSourceIdentity, ImportedPage, ImportedVersion, VersionDetails},
 };
 
-use crate::operations::Admin;
-
-/// The setting that takes the place of [`IMPORTING`] when the import is finished.
-const IMPORTED: &str = "imported";
+use crate::{leading_slash, operations::Admin};
 
 /// The setting with an [`ImportSourceIdentity`] as JSON.
 const IDENTITY: &str = "import-identity";
@@ -101,16 +98,23 @@ pub(crate) async fn check_start(admin: &Admin, bucket: &str) -> AdminResult<()> 
 }
 
 /// Marks an empty bucket as importing from `source`, unless it has that mark. An `identity`
-/// replaces the recorded one.
+/// replaces the recorded one. With `drops_slash`, the bucket also gets the leading-slash setting
+/// if the cluster level allows it.
 pub(crate) async fn start(
     admin: &Admin,
     bucket: &str,
     source: &str,
     identity: Option<ImportSourceIdentity>,
+    drops_slash: bool,
 ) -> AdminResult<()> {
     // A node of a lower level would ignore the mark, and drop foreign version IDs.
     admin.store.require_level(ClusterLevel::POOLS, "an import").await?;
     change_source_if_empty(admin, bucket, source).await?;
+    let drops_slash = drops_slash
+        && match leading_slash::check_level(admin).await {
+            Err(StoreError::LevelTooLow { .. }) => false,
+            checked => checked.map(|()| true)?,
+        };
     let mark = format!("{} {source}", admin.clock.wall_micros());
     let identity = identity.map(|it| serde_json::to_string(&it).expect("it has only plain values"));
     let set = |texts: &mut SettingTexts| {
@@ -118,8 +122,14 @@ pub(crate) async fn start(
             texts.insert(IMPORTING.to_owned(), mark.clone());
         }
         texts.extend(identity.clone().map(|json| (IDENTITY.to_owned(), json)));
+        if drops_slash {
+            leading_slash::edit(texts, true);
+        }
         Ok(())
     };
+    if drops_slash {
+        leading_slash::check_keys(admin, bucket).await?;
+    }
     if has_mark(bucket, source, &admin.store.newest_settings(bucket).await?.texts)? {
         return Ok(admin.store.configure(bucket, &set).await?);
     }
@@ -131,6 +141,9 @@ pub(crate) async fn start(
         let unset = |texts: &mut SettingTexts| {
             texts.remove(IMPORTING);
             texts.remove(IDENTITY);
+            if drops_slash {
+                leading_slash::edit(texts, false);
+            }
             Ok(())
         };
         admin.store.configure(bucket, &unset).await?;

@@ -26,6 +26,7 @@
 //! | [`provision`] | making buckets and users match a provisioning file |
 //! | `job_verdict` | the result of a bucket job in one sentence |
 //! | `quota` | the usage and quotas of buckets |
+//! | `leading_slash` | the setting with which a bucket drops the leading slash of keys |
 //! | `import` | the marks and versions of buckets that are imported |
 //! | `restart` | restarting and stopping all nodes |
 //! | [`reports`] | the reports of each node about itself |
@@ -44,6 +45,7 @@ mod kms;
 mod kms_removal;
 mod kms_rewrap;
 mod kms_usage;
+mod leading_slash;
 mod minio;
 mod operations;
 pub mod provision;

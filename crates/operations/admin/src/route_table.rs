@@ -24,6 +24,7 @@ use crate::{
     job_verdict::JobWithVerdict,
     kms_removal::{reset_key_ring, restore_kms_key},
     kms_rewrap::{REWRAP, start_rewrap},
+    leading_slash,
     minio::{
         self,
         identity::{account, exchange, groups, keys, ldap, openid, policies, users},
@@ -108,6 +109,10 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
         json(&quota::bucket_usage(admin, request.parameter("bucket")).await?);
     POST "quota", Action("admin:SetBucketQuota"), Checked =>
         cluster::set_quota(admin, request).await?;
+    GET "leading-slash", Action("admin:ImportBucketMetadata"), Repeatable =>
+        json(&leading_slash::get(admin, request.required("bucket")?).await?);
+    POST "leading-slash", Action("admin:ImportBucketMetadata"), Checked =>
+        cluster::set_leading_slash(admin, request).await?;
     GET "import", Action("admin:ImportBucketMetadata"), Repeatable =>
         json(&import::list_marks(&*admin.store).await?);
     GET "import/versions", Action("admin:InspectData"), Repeatable =>

@@ -38,6 +38,7 @@ pub fn parse_default_buckets(text: &str) -> Result<Vec<BucketSpec>, String> {
 /// Reads an entry of `buckets`.
 pub(crate) fn read(entry: &FileValue) -> Parsed<BucketSpec> {
     let mut known = vec!["name", "policy", VERSIONING.field, OBJECT_LOCK.field, "quota", "purge"];
+    known.push("leadingSlash");
     known.extend(REMOVABLE.iter().map(|format| format.field));
     entry.check_fields(&known)?;
     if let Some(purge) = entry.get("purge")
@@ -62,6 +63,13 @@ pub(crate) fn read(entry: &FileValue) -> Parsed<BucketSpec> {
             text => parse_quantity(text).map_err(|why| field.error(why))?,
         };
         settings.push(field.locate(SettingSpec::Quota(bytes)));
+    }
+    if let Some(field) = entry.get("leadingSlash") {
+        let mode = field.text()?;
+        if !matches!(mode, "drop" | "keep") {
+            return Err(field.error("leadingSlash must be drop or keep"));
+        }
+        settings.push(field.locate(SettingSpec::DropsLeadingSlash(mode == "drop")));
     }
     Ok(BucketSpec { name: entry.required_text("name")?, settings })
 }

@@ -67,6 +67,7 @@ impl SettingSpec {
             Self::Versioning(_) => "versioning",
             Self::ObjectLock(_) => "object-lock",
             Self::Quota(_) => "quota",
+            Self::DropsLeadingSlash(_) => "leading-slash",
         }
     }
 }

@@ -66,6 +66,8 @@ pub enum SettingSpec {
     ObjectLock(bool),
     /// The quota in bytes; 0 for none.
     Quota(u64),
+    /// Whether the leading slash of keys is dropped, as in MinIO.
+    DropsLeadingSlash(bool),
 }
 
 /// The permissions of anonymous clients, as `mc anonymous set` names them.

@@ -227,6 +227,9 @@ pub enum StoreError {
     /// S3: 503 SlowDown. Nothing was stored, because the body was prepared for an earlier default.
     #[error("the bucket's default encryption changed during the request; retry")]
     DefaultEncryptionChanged,
+    /// S3: 503 SlowDown. Nothing was done, because the request's key now means another object.
+    #[error("the bucket's leading-slash setting changed during the request; retry")]
+    LeadingSlashChanged,
     /// S3: 503; the effect of the operation is unknown.
     #[error("outcome unknown: {message}")]
     Unknown {
@@ -306,9 +309,10 @@ impl StoreError {
                 ErrorClass::Outdated
             }
             Self::BelowQuorum { .. } | Self::KeyUnavailable { .. } => ErrorClass::Unavailable,
-            Self::Overloaded { .. } | Self::BucketRecreated | Self::DefaultEncryptionChanged => {
-                ErrorClass::Overloaded
-            }
+            Self::Overloaded { .. }
+            | Self::BucketRecreated
+            | Self::DefaultEncryptionChanged
+            | Self::LeadingSlashChanged => ErrorClass::Overloaded,
             Self::Unknown { .. } => ErrorClass::TimedOut,
             Self::Full { .. } => ErrorClass::Full,
             Self::Unsupported { .. } | Self::LevelTooLow { .. } => ErrorClass::Unsupported,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_engine_api::{
     StoreError,
     bucket_lock::BucketLock,
-    settings::{OBJECT_LOCK, VERSIONING, Versioning},
+    settings::{LEADING_SLASH, OBJECT_LOCK, VERSIONING, Versioning},
     settings_check::check_change,
 };
 use holdfast_iam::Policy;
@@ -21,7 +21,7 @@ use holdfast_s3_gateway::{
 };
 
 use super::error::ProvisionError;
-use crate::{operations::Admin, quota};
+use crate::{leading_slash, operations::Admin, quota};
 
 pub(super) type StoredSettings = BTreeMap<String, String>;
 
@@ -97,6 +97,15 @@ impl BucketPlan {
                 quota::check_level(admin, *bytes).await?;
                 quota::edit(&mut self.new, *bytes);
             }
+            SettingSpec::DropsLeadingSlash(drops) => {
+                leading_slash::edit(&mut self.new, *drops);
+                if self.starts_to_drop_slashes() {
+                    leading_slash::check_level(admin).await?;
+                    if !self.is_new {
+                        leading_slash::check_keys(admin, &self.name).await?;
+                    }
+                }
+            }
         }
         Ok(check_change(&self.old, &self.new, admin.store.level())?)
     }
@@ -145,7 +154,15 @@ impl BucketPlan {
             }
             Ok(())
         };
-        admin.store.configure(&self.name, &edit).await
+        admin.store.configure(&self.name, &edit).await?;
+        if self.starts_to_drop_slashes() {
+            leading_slash::confirm(admin, &self.name).await?;
+        }
+        Ok(())
+    }
+
+    fn starts_to_drop_slashes(&self) -> bool {
+        self.new.contains_key(LEADING_SLASH) && !self.old.contains_key(LEADING_SLASH)
     }
 
     pub(super) fn differences(&self) -> Vec<Difference> {

@@ -7,7 +7,7 @@ use holdfast_s3_gateway::admin::{
 use holdfast_types::{ClusterLevel, DriveId, SetIndex, amount::show_bytes, view::ObjectView};
 
 use super::number;
-use crate::{cluster::AdminAction, operations::Admin, quota};
+use crate::{cluster::AdminAction, leading_slash, operations::Admin, quota};
 
 pub(crate) async fn act(
     admin: &Admin,
@@ -41,6 +41,20 @@ pub(crate) async fn set_quota(admin: &Admin, request: &AdminRequest<'_>) -> Admi
         0 => format!("{bucket} has no quota"),
         _ => format!("the quota of {bucket} is {}", show_bytes(bytes)),
     })
+}
+
+pub(crate) async fn set_leading_slash(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+) -> AdminResult<String> {
+    let bucket = request.required("bucket")?;
+    let mode = request.required("mode")?;
+    if !matches!(mode, "drop" | "keep") {
+        return Err(invalid("InvalidArgument", "mode must be drop or keep"));
+    }
+    admin.replay_guard.admit_request(request).await?;
+    leading_slash::set(admin, bucket, mode == "drop").await?;
+    Ok(format!("{bucket} {mode}s the leading slash of keys"))
 }
 
 pub(crate) async fn recover_set(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {

@@ -21,7 +21,8 @@ pub(crate) async fn start(admin: &Admin, request: &AdminRequest<'_>) -> AdminRes
     let identity =
         identity.map_err(|error| invalid("InvalidArgument", format!("identity: {error}")))?;
     admin.replay_guard.admit_request(request).await?;
-    import::start(admin, bucket, source, identity).await?;
+    let drops_slash = request.value("leading-slash") == "drop";
+    import::start(admin, bucket, source, identity, drops_slash).await?;
     Ok(format!("{bucket} is being imported from {source}"))
 }
 

@@ -1,0 +1,92 @@
+//! The setting with which a bucket drops the leading slash of keys, as MinIO does. Clients could
+//! not reach a key that has one, so a bucket with such a key cannot get the setting (INV-GATE-5).
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use holdfast_engine_api::{
+    StoreError,
+    api::{ListObjects, ListUploads, ListVersions},
+    settings::LEADING_SLASH,
+};
+use holdfast_types::ClusterLevel;
+
+use crate::operations::Admin;
+
+/// The setting's value as the admin API names it.
+pub(crate) async fn get(admin: &Admin, bucket: &str) -> Result<&'static str, StoreError> {
+    Ok(if admin.store.settings(bucket).await?.drops_leading_slash() { "drop" } else { "keep" })
+}
+
+/// Turns the setting on or off.
+pub(crate) async fn set(admin: &Admin, bucket: &str, drops: bool) -> Result<(), StoreError> {
+    if !drops {
+        return store(admin, bucket, false).await;
+    }
+    check_level(admin).await?;
+    check_keys(admin, bucket).await?;
+    if admin.store.settings(bucket).await?.drops_leading_slash() {
+        return Ok(());
+    }
+    store(admin, bucket, true).await?;
+    confirm(admin, bucket).await
+}
+
+/// Turns a new setting off again unless the bucket still has no key with a leading slash. A client
+/// may have written one before the setting took effect.
+pub(crate) async fn confirm(admin: &Admin, bucket: &str) -> Result<(), StoreError> {
+    let checked = check_keys(admin, bucket).await;
+    if checked.is_err() {
+        store(admin, bucket, false).await?;
+    }
+    checked
+}
+
+/// Fails while older nodes would keep the setting, but not apply it.
+pub(crate) async fn check_level(admin: &Admin) -> Result<(), StoreError> {
+    admin.store.require_level(ClusterLevel::GROWTH, "dropping leading slashes").await
+}
+
+/// Fails if the key of a version, delete marker or upload begins with a slash.
+pub(crate) async fn check_keys(admin: &Admin, bucket: &str) -> Result<(), StoreError> {
+    let prefix = Bytes::from_static(b"/");
+    let uploads = ListUploads {
+        bucket: bucket.to_owned(),
+        prefix: prefix.clone(),
+        limit: 1,
+        ..ListUploads::default()
+    };
+    // Uploads come first, so that one that is completed meanwhile is found as a version.
+    let mut found = admin.store.list_uploads(uploads).await?.uploads.pop().map(|it| it.key);
+    let list = ListObjects { bucket: bucket.to_owned(), prefix, limit: 1, ..Default::default() };
+    let mut request = ListVersions { list, after_version: None };
+    while found.is_none() {
+        let mut page = admin.store.list_versions(request.clone()).await?;
+        found = page.versions.pop().map(|version| version.object.key);
+        let Some(next) = page.next else { break };
+        (request.list.after, request.after_version) = next;
+    }
+    let Some(key) = found else { return Ok(()) };
+    let message = format!(
+        "{bucket} has keys with a leading slash, such as {:?}, which clients could no longer \
+         reach; copy them to keys without it, delete their versions and uploads, and retry",
+        String::from_utf8_lossy(&key)
+    );
+    Err(StoreError::InvalidBucketState { message })
+}
+
+/// Changes the setting in a bucket's settings.
+pub(crate) fn edit(texts: &mut BTreeMap<String, String>, drops: bool) {
+    match drops {
+        true => texts.insert(LEADING_SLASH.to_owned(), "drop".to_owned()),
+        false => texts.remove(LEADING_SLASH),
+    };
+}
+
+async fn store(admin: &Admin, bucket: &str, drops: bool) -> Result<(), StoreError> {
+    let change = |texts: &mut BTreeMap<String, String>| {
+        edit(texts, drops);
+        Ok(())
+    };
+    admin.store.configure(bucket, &change).await
+}
