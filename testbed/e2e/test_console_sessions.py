@@ -284,7 +284,7 @@ def test_a_gateway_behind_a_proxy_with_a_path_prefix(tabs, cluster, start):
             response = send(f"http://127.0.0.1:{console_port}{self.path[9:]}", self.command, body or None, headers)
             self.send_response(response.status)
             for name, value in response.headers.items():
-                if name != "transfer-encoding":
+                if name.lower() != "transfer-encoding":
                     self.send_header(name, value)
             self.end_headers()
             self.wfile.write(response.data)
