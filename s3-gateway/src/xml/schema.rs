@@ -51,6 +51,9 @@ const LENIENT: &[&str] = &[
     "VersioningConfiguration MfaDelete Status",
 ];
 
+/// Lenient documents that remove a setting if they have no value. Then no element is harmless.
+const CLEARING: &str = "NotificationConfiguration Tagging";
+
 /// Elements that select objects. Every child narrows the selection, so none is harmless.
 const SELECTORS: &str = "Filter FilterRule Object S3Key";
 
@@ -162,6 +165,8 @@ fn for_each_harmless(xml: &[u8], mut found: impl FnMut(Range<usize>)) -> Result<
     let mut schema: Option<&Schema> = None;
     // For each open element, its content and whether it is a selector.
     let mut open: Vec<(AllowedContent, bool)> = Vec::new();
+    let mut has_value = false;
+    let mut ignored: Option<String> = None;
     loop {
         let start = reader.buffer_position() as usize;
         let (inside, in_selector) =
@@ -186,7 +191,8 @@ fn for_each_harmless(xml: &[u8], mut found: impl FnMut(Range<usize>)) -> Result<
                 open.pop();
                 continue;
             }
-            Ok(Event::Eof) | Err(_) => return Ok(()),
+            Ok(Event::Eof) => break,
+            Err(_) => return Ok(()),
             Ok(_) => continue,
         };
         let name = String::from_utf8_lossy(element.local_name().into_inner());
@@ -199,15 +205,19 @@ fn for_each_harmless(xml: &[u8], mut found: impl FnMut(Range<usize>)) -> Result<
         };
         if let Some((_, content, selects)) = schema.elements.iter().find(|it| it.0 == name) {
             open.extend(is_open.then_some((*content, *selects)));
+            has_value |= *content != AllowedContent::Elements;
         } else if inside == AllowedContent::Elements && !in_selector && schema.is_harmless(&name) {
             if is_open {
                 skip_content(&mut reader, schema)?;
             }
             found(start..reader.buffer_position() as usize);
+            ignored = Some(name.into_owned());
         } else {
             return Err(unknown(schema, &name));
         }
     }
+    let clearing = schema.filter(|it| !has_value && lists(CLEARING, it.root));
+    clearing.zip(ignored).map_or(Ok(()), |(schema, name)| Err(unknown(schema, &name)))
 }
 
 /// Reads to the end of an unknown element, all of whose descendants must be harmless too.
@@ -333,6 +343,9 @@ mod tests {
             ("<Tagging><TagSet><Label><Key>k</Key></Label></TagSet></Tagging>", false),
             ("<Tagging><Note><OnlyIfNew/></Note></Tagging>", false),
             ("<Tagging><Note>", false),
+            ("<Tagging><TagSet><Tags>a=b</Tags></TagSet></Tagging>", false),
+            ("<NotificationConfiguration><Hook>a</Hook></NotificationConfiguration>", false),
+            ("<CreateBucketConfiguration><Note/></CreateBucketConfiguration>", true),
             ("<Delete><DryRun>true</DryRun></Delete>", false),
             ("<LifecycleConfiguration><Rule><Filter><Colour/></Filter></Rule>", false),
             ("<NotificationConfiguration><EventBridgeConfiguration/>", false),
