@@ -289,7 +289,7 @@ fn check_parameter(operation: &str, is_replica: bool, name: &str, value: &str) -
         // Bun adds `response-*` to presigned uploads.
         _ if SUB_RESOURCES.contains(&name) || name.starts_with("response-") => true,
         _ => {
-            let is_misspelled = SUB_RESOURCES.iter().any(|known| known.eq_ignore_ascii_case(name));
+            let is_misspelled = SUB_RESOURCES.iter().any(|known| letters(known).eq(letters(name)));
             if is_misspelled || is_significant(name) {
                 return Err(unknown_parameter(operation, name));
             }
@@ -297,6 +297,11 @@ fn check_parameter(operation: &str, is_replica: bool, name: &str, value: &str) -
         }
     };
     if is_taken { Ok(()) } else { Err(misplaced(operation, "query parameter", name)) }
+}
+
+/// A name without its letter case and separators, so that `upload-id` equals `uploadId`.
+fn letters(name: &str) -> impl Iterator<Item = u8> {
+    name.bytes().filter(u8::is_ascii_alphanumeric).map(|byte| byte.to_ascii_lowercase())
 }
 
 /// Refuses an invalid `list-type`, such as 3, which s3s would serve as version 1.
@@ -418,6 +423,8 @@ mod tests {
             ("PutObjectAcl", &put, "acl&invented", "NotImplemented"),
             ("DeleteObject", &delete, "dryRun=true", "NotImplemented"),
             ("DeleteObject", &delete, "uploadid=u", "NotImplemented"),
+            ("DeleteObject", &delete, "upload_id=u", "NotImplemented"),
+            ("PutObject", &put, "part-number=1&upload-id=u", "NotImplemented"),
             ("DeleteBucket", &delete, "prefix=a", "NotImplemented"),
             ("DeleteBucketMetricsConfiguration", &delete, "metrics&id=a", ""),
             ("AbortMultipartUpload", &delete, "uploadId=u&partNumber=1", "InvalidArgument"),
