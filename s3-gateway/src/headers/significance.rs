@@ -25,6 +25,9 @@ const STEMS: [&[&str]; 8] = [
     &["delete", "expire", "force", "ttl", "zone"],
 ];
 
+/// These count inside a word too, because a header's name loses the case that separates its words.
+const FRAGMENTS: [&str; 5] = ["encrypt", "legalhold", "objectacl", "objectlock", "retention"];
+
 /// Whether a name in `kebab-case`, `snake_case` or `CamelCase` is significant. All of MinIO's
 /// headers are, because they carry a replica's identity, metadata, or another operation.
 pub(crate) fn is_significant(name: &str) -> bool {
@@ -41,19 +44,22 @@ pub(crate) fn is_significant(name: &str) -> bool {
         found.is_some_and(|found| found.eq_ignore_ascii_case(stem.as_bytes()))
     };
     let has_stem = |at| STEMS.iter().copied().flatten().any(|stem| has_at(at, stem));
-    has_at(0, "x-minio-") || (0..bytes.len()).filter(begins_word).any(has_stem)
+    let has_fragment = |at| FRAGMENTS.iter().any(|fragment| has_at(at, fragment));
+    has_at(0, "x-minio-")
+        || (0..bytes.len()).filter(begins_word).any(has_stem)
+        || (0..bytes.len()).any(has_fragment)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// A stem counts at the beginning of a word in every spelling, and not inside a word.
+    /// A stem counts at the beginning of a word in every spelling, and a fragment anywhere.
     #[test]
     fn names_are_split_into_words() {
         let significant = "x-amz-if-cold x-amz-server-side-encryption-new x-amz-object-lock-new \
             x-amz-rename-source x-amz-holdfast-order X-Minio-New dry_run OnlyIfCold ObjectACL \
-            ChecksumBLAKE3 AWSKmsKey append";
+            ChecksumBLAKE3 AWSKmsKey append x-amz-serversideencryption x-amz-objectlock-mode";
         for name in significant.split(' ') {
             assert!(is_significant(name), "{name}");
         }
