@@ -18,6 +18,7 @@ const STRICT: &[&str] = &[
      Permission URI",
     // Only the empty configuration, which turns logging off, is accepted.
     "BucketLoggingStatus",
+    "Delete ETag Key LastModifiedTime Object Quiet Size VersionId",
     "LegalHold Status",
     // `ExpiryUpdatedAt` is where MinIO's archives record when the rules last changed.
     "LifecycleConfiguration AbortIncompleteMultipartUpload And Date Days DaysAfterInitiation \
@@ -43,7 +44,6 @@ const LENIENT: &[&str] = &[
     // The operation refuses `Bucket` and `Location`, which describe directory buckets.
     "CreateBucketConfiguration Bucket DataRedundancy Key Location LocationConstraint Name Tag \
      Tags Type Value",
-    "Delete ETag Key LastModifiedTime Object Quiet Size VersionId",
     "NotificationConfiguration CloudFunction CloudFunctionConfiguration Event Filter FilterRule \
      Id Name Queue QueueConfiguration S3Key Topic TopicConfiguration Value",
     "RequestPaymentConfiguration Payer",
@@ -55,7 +55,7 @@ const LENIENT: &[&str] = &[
 const CLEARING: &str = "NotificationConfiguration Tagging";
 
 /// Elements that select objects. Every child narrows the selection, so none is harmless.
-const SELECTORS: &str = "Filter FilterRule Object S3Key";
+const SELECTORS: &str = "Filter FilterRule S3Key";
 
 /// Elements that contain integers. s3s stops at the first character that is not a digit, so it
 /// would read `1,000` days as one day.
@@ -347,6 +347,7 @@ mod tests {
             ("<NotificationConfiguration><Hook>a</Hook></NotificationConfiguration>", false),
             ("<CreateBucketConfiguration><Note/></CreateBucketConfiguration>", true),
             ("<Delete><DryRun>true</DryRun></Delete>", false),
+            ("<Delete><Simulate/><Object><Key>k</Key></Object></Delete>", false),
             ("<LifecycleConfiguration><Rule><Filter><Colour/></Filter></Rule>", false),
             ("<NotificationConfiguration><EventBridgeConfiguration/>", false),
             ("<Retention><Note/></Retention>", false),
