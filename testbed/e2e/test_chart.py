@@ -92,6 +92,7 @@ SLIPS = [
     ({"gateway": {"enabled": True}}, "gateway.nodeSelector"),
     ({"gateway": FULL["gateway"] | {"cache": {"hostPath": "/mnt/nvme"}}}, "gateway.cache.size"),
     ({"gateway": FULL["gateway"] | {"cache": {"size": "1Ti"}}}, "gateway.cache.hostPath"),
+    ({"gateway": FULL["gateway"] | {"cache": {"hostPath": "/a", "volume": {"emptyDir": {}}}}}, "only one of"),
     ({"importFrom": {"existingClaim": "minio"}}, "nodes: 1"),
     ({"serviceAccountAuth": {"policies": {"trainer": "readwrite"}}}, "trainer"),
     ({"drive": {"count": 4}}, "drive"),
@@ -425,9 +426,21 @@ def test_gateways_with_plain_http_get_no_private_key(helm, values, scheme, secre
     assert parts["StatefulSet", "store"] == render(helm, FULL)["StatefulSet", "store"]
 
 
-@pytest.mark.parametrize("values", [PLAIN, FULL], ids=["plain", "full"])
-def test_gateways_can_cache_on_a_local_disk(helm, values):
-    cache = {"hostPath": "/mnt/nvme/cache", "size": "2Ti"}
+CACHE_CLAIM = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "3Ti"}}}
+
+
+@pytest.mark.parametrize(
+    ("values", "disk"),
+    [
+        (PLAIN, {"hostPath": "/mnt/nvme/cache"}),
+        (FULL, {"hostPath": "/mnt/nvme/cache"}),
+        (PLAIN, {"volume": {"emptyDir": {}}}),
+        (FULL, {"volume": {"ephemeral": {"volumeClaimTemplate": {"spec": CACHE_CLAIM}}}}),
+    ],
+    ids=["plain", "full", "emptyDir", "ephemeral"],
+)
+def test_gateways_can_cache_on_a_local_disk(helm, values, disk):
+    cache = disk | {"size": "2Ti"}
     gateways = render(helm, values | {"gateway": FULL["gateway"] | {"cache": cache}})["DaemonSet", "store-gateway"]
     assert find_fault(gateways) is None
     pod = gateways["spec"]["template"]["spec"]
@@ -435,7 +448,9 @@ def test_gateways_can_cache_on_a_local_disk(helm, values):
     env = {variable["name"]: variable.get("value") for variable in container["env"]}
     [mount] = [mount for mount in container["volumeMounts"] if mount["mountPath"] == env["HOLDFAST_CACHE_DIR"]]
     [volume] = [volume for volume in pod["volumes"] if volume["name"] == mount["name"]]
-    assert {"hostPath": volume["hostPath"]["path"], "size": env["HOLDFAST_CACHE_SIZE"]} == cache
+    source = disk.get("volume") or {"hostPath": {"path": disk["hostPath"], "type": "DirectoryOrCreate"}}
+    assert volume == {"name": mount["name"], **source}
+    assert env["HOLDFAST_CACHE_SIZE"] == "2Ti"
 
 
 def test_s3_and_the_console_are_exposed_separately(helm):

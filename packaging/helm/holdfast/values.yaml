@@ -114,6 +114,8 @@ gateway:
   cache:
     # A directory that the pods' user can write to: /mnt/nvme/holdfast
     hostPath: ""
+    # Or a volume that ends with the pod: {emptyDir: {}} or {ephemeral: {volumeClaimTemplate: ...}}
+    volume: {}
     # The most space that it takes: 2Ti
     size: ""
 

@@ -9,6 +9,9 @@
 {{- $env := mergeOverwrite (dict) (.Values.env | default dict) ($gateway.env | default dict) }}
 {{- $context := dict "Values" .Values "Release" .Release "Chart" .Chart "plainHttp" $gateway.plainHttp }}
 {{- $cache := $gateway.cache | default dict }}
+{{- if and $cache.hostPath $cache.volume }}
+{{- fail "set only one of gateway.cache.hostPath and gateway.cache.volume" }}
+{{- end }}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -40,13 +43,13 @@ spec:
             {{- end }}
           env:
             {{- include "holdfast.chartEnv" $context | nindent 12 }}
-            {{- if $cache.hostPath }}
+            {{- if or $cache.hostPath $cache.volume }}
             - name: HOLDFAST_CACHE_DIR
               value: /var/cache/holdfast
             - name: HOLDFAST_CACHE_SIZE
               value: {{ required "set gateway.cache.size" $cache.size | quote }}
             {{- else if $cache.size }}
-            {{- fail "set gateway.cache.hostPath" }}
+            {{- fail "set gateway.cache.hostPath or gateway.cache.volume" }}
             {{- end }}
             {{- include "holdfast.userEnv" (list $env .Values.extraEnv) | nindent 12 }}
           ports:
@@ -58,7 +61,7 @@ spec:
               exec: { command: [sleep, "5"] }
           resources: {{- $gateway.resources | default dict | toYaml | nindent 12 }}
           volumeMounts: {{- include "holdfast.volumeMounts" . | nindent 12 }}
-            {{- if $cache.hostPath }}
+            {{- if or $cache.hostPath $cache.volume }}
             - name: disk-cache
               mountPath: /var/cache/holdfast
             {{- end }}
@@ -67,6 +70,10 @@ spec:
         # If the directory is missing, the pod starts and reports that it cannot write there.
         - name: disk-cache
           hostPath: { path: {{ . | quote }}, type: DirectoryOrCreate }
+        {{- end }}
+        {{- with $cache.volume }}
+        - name: disk-cache
+          {{- toYaml . | nindent 10 }}
         {{- end }}
 ---
 apiVersion: v1
