@@ -10,6 +10,7 @@
 //! | `apply` | buckets and users from a provisioning file |
 //! | `backup` | copies of the drives that are of one moment |
 //! | `buckets` | the usage and quotas of buckets |
+//! | `cache` | warming the disk caches of gateways |
 //! | `client` | one signed request |
 //! | `confirm` | the question before a command with lasting effects |
 //! | `events` | the targets of bucket notifications |
@@ -48,6 +49,7 @@ mod anonymous;
 mod apply;
 mod backup;
 mod buckets;
+mod cache;
 mod client;
 mod confirm;
 mod events;
@@ -214,6 +216,9 @@ enum AdminCommand {
     /// datasets/ORG/NAME, and a kernel as kernels/ORG/NAME.
     #[command(subcommand)]
     Hub(hub::HubCommand),
+    /// Fill the disk caches of gateways before a rollout, and show what they have.
+    #[command(subcommand)]
+    Cache(cache::CacheCommand),
     /// Move buckets and users from MinIO or another S3 server into this cluster.
     ///
     /// Keeps versions with their IDs, times, ETags, tags and locks, and never writes to the source.
@@ -582,6 +587,7 @@ async fn answer(client: &Client, subject: AdminCommand, json: bool) -> Result<St
         AdminCommand::Events(command) => events::run(client, &command, json).await,
         AdminCommand::Site(command) => Box::pin(site::run(client, &command, json)).await,
         AdminCommand::Hub(command) => Box::pin(hub::run(client, &command, json)).await,
+        AdminCommand::Cache(command) => Box::pin(cache::run(client, &command, json)).await,
         AdminCommand::Jobs(command) => jobs::run(client, &command, json).await,
         AdminCommand::Replicate(command) => replicate::run(client, &command, json).await,
         AdminCommand::Level(command) => level::run(client, &command, json).await,

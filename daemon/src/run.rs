@@ -24,7 +24,9 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use holdfast_admin::{EngineAdmin, SeenAdminRequests, reports::cluster::ReportSource as _};
+use holdfast_admin::{
+    CacheAgent, EngineAdmin, SeenAdminRequests, reports::cluster::ReportSource as _,
+};
 use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_drive_api::{
     node::Node,
@@ -124,6 +126,8 @@ struct Process {
     end_orders: ExitRequests,
     console: ConsoleListener,
     workers: Arc<WorkerRunner>,
+    /// A gateway's part in `adminctl cache`.
+    cache_agent: OnceLock<Arc<CacheAgent>>,
     /// The cluster level that drives are marked with, and below which peers are refused.
     level_mark: SharedLevel,
     /// The runtimes that share the work with the one that [`run`] was called on.
@@ -248,6 +252,7 @@ impl Process {
             end_orders: ExitRequests::new(check),
             console: ConsoleListener::default(),
             workers: WorkerRunner::new(clock.clone(), platform.worker_faults()),
+            cache_agent: OnceLock::new(),
             level_mark: SharedLevel::default(),
             other_runtimes,
             clock,
@@ -486,9 +491,7 @@ impl Process {
         members.follow(&document.layout, &[]);
         let sizes = node_sizes(&*self.platform, &self.config, &name, &[]).await;
         let engine = self.engine(&document, &members, &sizes.current());
-        if let Some(cache) = disk_cache {
-            engine.attach_disk_cache(cache);
-        }
+        disk_cache::attach(self, &engine, disk_cache);
         let others = members.others.clone();
         let level = self.level_keeper(&engine, LevelNodes { me: None, others: others.clone() });
         let manager = self.pool_manager(&level, &members, &[], None);
@@ -649,6 +652,9 @@ impl Process {
         }
         self.audit.finish().await;
         self.workers.stop();
+        if let Some(agent) = self.cache_agent.get() {
+            agent.leave().await;
+        }
         if let Some(progress) = &running.progress {
             progress.publish(&running.members.others.now()).await;
         }

@@ -30,6 +30,7 @@ PAGES: dict[str, dict[str, str]] = {
     "settings": {"bucket": "models"},
     "settings.locked": {"bucket": "backups"},
     "pools": {},
+    "caches": {},
     "events": {},
     "replication": {},
     "jobs": {},

@@ -17,8 +17,8 @@ PAGES = {
     "object": {"bucket": "docs", "key": "table.csv"},
     "deleted": {"bucket": "docs"},
     "settings": {"bucket": "docs"},
-    **{name: {} for name in ("models", "overview", "drives", "pools", "repair", "jobs", "trace", "events")},
-    **{name: {} for name in ("replication", "kms", "users", "groups", "policies", "keys")},
+    **{name: {} for name in ("models", "overview", "drives", "pools", "caches", "repair", "jobs", "trace")},
+    **{name: {} for name in ("events", "replication", "kms", "users", "groups", "policies", "keys")},
 }
 # A button on a page that opens a dialog.
 DIALOGS = {"object": "Share", "settings": "Add policy", "users": "Create user"}

@@ -7,6 +7,7 @@ import os
 import random
 import shutil
 import signal
+import socket
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
@@ -30,10 +31,11 @@ def nodes():
 class Gateway:
     """A gateway with a disk cache, and by default without a cache in memory."""
 
-    def __init__(self, nodes, start, directory, size, **env):
+    def __init__(self, nodes, start, directory, size, port=None, **env):
         self.nodes = nodes
         self.directory = directory
-        port = free_port()
+        self.port = port = port or free_port()
+        self.name = f"{socket.gethostname()}:{port}"
         self.url = f"http://127.0.0.1:{port}"
         cache = {"HOLDFAST_CACHE_DIR": str(directory), "HOLDFAST_CACHE_SIZE": size, "HOLDFAST_READ_CACHE": "off"}
         env = nodes.facts["env"] | {"HOLDFAST_METRICS": "public", "HOLDFAST_MEMORY": "1GiB"} | cache | env

@@ -240,7 +240,7 @@ fn parse_key_prefix(text: &str) -> Result<String, &'static str> {
     Ok(parse_repository(text)?.prefix())
 }
 
-fn parse_target(text: &str) -> Result<RevisionTarget, &'static str> {
+pub(super) fn parse_target(text: &str) -> Result<RevisionTarget, &'static str> {
     let (name, revision) = text.split_once('@').map_or((text, None), |(name, it)| (name, Some(it)));
     if !revision.is_none_or(is_revision) {
         return Err("a revision is made of letters, digits, '-', '_', '.' and '/'");

@@ -80,6 +80,29 @@ pub(crate) async fn run(
     tables::print(json, &publication, || publication.describe(client.endpoint()))
 }
 
+/// The query that names `ORG/NAME[@REVISION]` in an admin request. Follows an alias, and completes
+/// a short commit ID.
+pub(crate) async fn locate_revision(
+    client: &Client,
+    text: &str,
+) -> Result<Vec<(&'static str, String)>, ClientError> {
+    let commands::RevisionTarget { mut repository, revision } = commands::parse_target(text)
+        .map_err(|why| format!("{text} is neither s3://BUCKET/PREFIX nor a model: {why}"))
+        .map_err(ClientError::InvalidArguments)?;
+    let mut revision = revision.unwrap_or_else(|| "main".to_owned());
+    let bucket = HubBucket::open(client).await?;
+    if !bucket.repo(&repository).exists().await.map_err(failure)? {
+        let other = bucket.repo(&repository).read_alias().await.map_err(failure)?;
+        let missing = || format!("the hub has no {repository}; see `adminctl hub list`");
+        repository = other.ok_or_else(|| ClientError::Hub(missing()))?;
+    }
+    let names = bucket.repo(&repository).list_names().await.map_err(failure)?;
+    if let Some(commit) = names.expand(&revision).filter(|_| !names.tags.contains(&revision)) {
+        revision = commit.to_owned();
+    }
+    Ok(vec![("bucket", bucket.name), ("repository", repository.url_path()), ("revision", revision)])
+}
+
 async fn push(bucket: &HubBucket, args: &commands::HubPushArgs) -> Result<Publication, CallError> {
     let source = &directory::LocalDirectory(args);
     let list = source.list().await?;

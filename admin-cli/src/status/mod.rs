@@ -212,17 +212,18 @@ async fn conditions(client: &Client) -> Result<Vec<NodeConditionView>, ClientErr
     documents(&client.get("/_admin/v1/nodes", &[]).await?)
 }
 
-/// Requests the state of moves, scrubs and jobs, unless an outage holds them all up.
+/// Requests the state of moves, scrubs, jobs and caches, unless an outage holds them all up.
 async fn background(client: &Client, cluster: &ClusterView) -> BackgroundReports {
     if problems::has_outage(cluster) {
         return BackgroundReports::default();
     }
-    let (pools, scrub, jobs) = tokio::join!(
+    let (pools, scrub, jobs, caches) = tokio::join!(
         permitted_view(client, "/_admin/v1/pools"),
         permitted_view(client, "/_admin/v1/scrub"),
-        permitted_view(client, "/_admin/v1/jobs")
+        permitted_view(client, "/_admin/v1/jobs"),
+        permitted_view(client, "/_admin/v1/cache")
     );
-    BackgroundReports { pools, scrub, jobs }
+    BackgroundReports { pools, scrub, jobs, caches }
 }
 
 /// A view that is empty if the caller may not read it, or the node does not have it.

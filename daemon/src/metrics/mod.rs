@@ -34,7 +34,7 @@ mod workers;
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use holdfast_admin::Admin;
+use holdfast_admin::{Admin, CacheAgent};
 use holdfast_drive::host::supervisor::{NodeHandle, SeatMetrics};
 use holdfast_engine::Engine;
 use holdfast_fabric::PeerList;
@@ -189,6 +189,7 @@ impl MetricsPage {
 pub struct Metrics {
     sources: Arc<MetricSources>,
     admin: Arc<Admin>,
+    cache_agent: Option<Arc<CacheAgent>>,
     access: MetricsAccess,
     scrapes: Semaphore,
 }
@@ -201,12 +202,13 @@ impl Metrics {
         sources: Arc<MetricSources>,
         gateway: &GatewayService,
         admin: Arc<Admin>,
+        cache_agent: Option<Arc<CacheAgent>>,
         reader: Option<String>,
         names_buckets: bool,
     ) -> Self {
         let access = MetricsAccess::new(reader, names_buckets, gateway.clone());
         let scrapes = Semaphore::new(SCRAPES_MAX);
-        Self { sources, admin, access, scrapes }
+        Self { sources, admin, cache_agent, access, scrapes }
     }
 
     /// Responds to a request for a page.
@@ -264,6 +266,7 @@ impl Metrics {
         all.extend(requests::families(sources, load));
         all.extend(read_cache::families(sources.engine.read_cache()));
         all.extend(disk_cache::families(sources.engine.disk_cache()));
+        all.extend(disk_cache::of_warming(self.cache_agent.as_deref()));
         all.extend(drives::families(sources, &measured.seats));
         all.extend(process::families(sources, &measured.process));
         all

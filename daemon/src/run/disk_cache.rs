@@ -1,8 +1,10 @@
-//! Starts a gateway's disk cache, and reports its problems.
+//! Starts a gateway's disk cache and its warming, and reports its problems.
 
 use std::{sync::Arc, time::Duration};
 
+use holdfast_admin::CacheAgent;
 use holdfast_disk_cache::DiskCache;
+use holdfast_engine::Engine;
 use holdfast_jobs::{Worker, WorkerError};
 use holdfast_macros::dyn_async;
 use holdfast_node::failure::FatalError;
@@ -31,7 +33,19 @@ pub(super) fn start(process: &Process) -> Result<Option<Arc<DiskCache>>, FatalEr
     Ok(Some(cache))
 }
 
-/// Fails while the cache has a problem, which brings that to the log and to `adminctl status`.
+/// Lets reads use the cache, and starts to follow `adminctl cache warm`.
+pub(super) fn attach(process: &Process, engine: &Arc<Engine>, cache: Option<Arc<DiskCache>>) {
+    if let Some(cache) = &cache {
+        engine.attach_disk_cache(cache.clone());
+    }
+    let Process { workers, clock, random, config, .. } = process;
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let name = format!("{}:{}", host.trim(), config.listen.port);
+    let start = || CacheAgent::start(name, engine, cache, workers, clock, random.as_ref());
+    process.cache_agent.get_or_init(start);
+}
+
+/// Fails while the cache has a problem, which brings that to the log.
 struct DiskCacheMonitor(Arc<DiskCache>);
 
 #[dyn_async]

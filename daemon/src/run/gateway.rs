@@ -254,7 +254,8 @@ impl Process {
         admin: Arc<Admin>,
     ) -> Metrics {
         let reader = (!self.config.metrics_are_public).then(|| self.root.user.clone());
-        Metrics::new(sources, gateway, admin, reader, self.config.bucket_metrics_are_public)
+        let agent = self.cache_agent.get().cloned();
+        Metrics::new(sources, gateway, admin, agent, reader, self.config.bucket_metrics_are_public)
     }
 
     /// Starts S3, and returns the source of this node's reports.

@@ -61,6 +61,9 @@ impl Process {
             self.tell(&format!("READY=1\nSTATUS=not ready: {problem}"));
             return Ok(());
         }
+        if let Some(agent) = self.cache_agent.get() {
+            agent.wait_until_listed().await;
+        }
         running.router.set_ready(true);
         self.tell("READY=1");
         let port = self.config.listen.port;

@@ -21,6 +21,7 @@
 //! | `kms` | the key ring for encryption at rest |
 //! | `kms_rewrap` | the bucket job that rewraps object keys |
 //! | `kms_removal`, `kms_usage` | removing keys, resetting the ring, and what depends on a key |
+//! | `cache` | warming the disk caches of gateways, with [`CacheAgent`] in each gateway |
 //! | `events` | the targets of bucket notifications |
 //! | `replication` | the destinations of replication, and their state |
 //! | [`provision`] | making buckets and users match a provisioning file |
@@ -35,6 +36,7 @@
 //! | `incoming`, `response`, `archive`, `sealed` | bodies of requests and responses |
 
 mod archive;
+mod cache;
 mod cluster;
 mod events;
 pub mod health;
@@ -62,6 +64,7 @@ mod sealed;
 mod service;
 mod users;
 
+pub use cache::agent::CacheAgent;
 pub use cluster::{AdminAction, AdminView, EngineAdmin};
 pub use import::import_marks;
 pub use minio::cluster::uuid;

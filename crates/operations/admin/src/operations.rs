@@ -28,6 +28,7 @@ use holdfast_types::{
 };
 
 use crate::{
+    cache::documents::CacheDocuments,
     cluster::AdminView,
     health::ClusterHealth,
     replay_guard::{NodeHosts, ReplayGuard, ReplayPeer, SeenAdminRequests},
@@ -116,6 +117,7 @@ pub struct Admin {
     pub(crate) feed: Option<Arc<Feed>>,
     pub(crate) notifier: Arc<Notifier>,
     pub(crate) jobs: Arc<Jobs>,
+    pub(crate) caches: CacheDocuments,
     pub(crate) sizes: SizesSource,
     pub(crate) settings_editor: SettingsEditor,
     pub(crate) replay_guard: Arc<ReplayGuard>,
@@ -153,6 +155,7 @@ impl Admin {
             usage: services.usage.clone(),
             services: services.clone(),
             destinations: services.destinations.clone(),
+            caches: CacheDocuments::new(config.store.clone(), config.clock.clone()),
             store: config.store,
             view: config.view,
             level: config.level,

@@ -18,6 +18,7 @@ use http::Response;
 use serde_json::json;
 
 use crate::{
+    cache,
     cluster::AdminAction::*,
     events, import,
     incoming::BodyLimit,
@@ -206,6 +207,12 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
         pools::hold_writes(admin, request).await?;
     POST "backup/resume-replication", Action("admin:SetBucketTarget"), Checked =>
         pools::control(admin, request, ResumeReplication).await?;
+
+    // The disk caches of gateways.
+    GET "cache", Action("admin:ServerInfo"), Repeatable => json(&cache::view(admin).await?);
+    POST "cache/warm", Action("admin:StartBatchJob"), Checked => cache::warm(admin, request).await?;
+    POST "cache/forget", Action("admin:CancelBatchJob"), Once =>
+        cache::forget(admin, request).await?;
 
     // Encryption keys.
     GET "kms", Action("admin:KMSKeyStatus"), Repeatable => json(&admin.kms_status().await?);

@@ -65,6 +65,7 @@ const FILES: &[(&str, &str)] = embed![
     "versions.js",
     "xml.js",
     "pages/buckets.js",
+    "pages/caches.js",
     "pages/deleted.js",
     "pages/drives.js",
     "pages/events.js",

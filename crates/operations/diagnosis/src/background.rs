@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use holdfast_types::view::{ClusterView, JobsView, PoolPhase, PoolsView, ScrubView};
 
-use crate::{Area, Fix, Problem, Severity, problem};
+use crate::{Area, CacheView, Fix, Problem, Severity, problem};
 
 /// The reports on the background work that belongs to the whole cluster. Each is an error if it
 /// could not be read.
@@ -16,6 +16,8 @@ pub struct BackgroundReports {
     pub scrub: Result<ScrubView, String>,
     /// The bucket jobs.
     pub jobs: Result<JobsView, String>,
+    /// The disk caches of the gateways.
+    pub caches: Result<CacheView, String>,
 }
 
 impl Default for BackgroundReports {
@@ -24,6 +26,7 @@ impl Default for BackgroundReports {
             pools: Ok(PoolsView::default()),
             scrub: Ok(ScrubView::default()),
             jobs: Ok(JobsView::default()),
+            caches: Ok(CacheView::default()),
         }
     }
 }
@@ -40,6 +43,7 @@ pub(crate) fn find(cluster: &ClusterView, reports: &BackgroundReports) -> Vec<Pr
         ("pools", reports.pools.as_ref().map(|pools| held_move(cluster, pools))),
         ("scrub", reports.scrub.as_ref().map(paused_scrub)),
         ("jobs", reports.jobs.as_ref().map(paused_jobs)),
+        ("gateways", reports.caches.as_ref().map(crate::cache::find)),
     ];
     let or_unknown = |(name, found): (&str, Result<Vec<Problem>, &String>)| {
         found.unwrap_or_else(|error| {
@@ -133,8 +137,12 @@ mod tests {
             jobs: vec![JobView { kind: "heal".to_owned(), ..JobView::default() }],
             paces: [("heal".to_owned(), 0), ("verify".to_owned(), 0)].into(),
         };
-        let reports =
-            BackgroundReports { pools: Ok(pools), scrub: Ok(ScrubView { drives }), jobs: Ok(jobs) };
+        let reports = BackgroundReports {
+            pools: Ok(pools),
+            scrub: Ok(ScrubView { drives }),
+            jobs: Ok(jobs),
+            ..Default::default()
+        };
         let found = find(&ClusterView::default(), &reports);
         assert_eq!(
             found.iter().map(|problem| problem.cure.as_str()).collect::<Vec<_>>(),

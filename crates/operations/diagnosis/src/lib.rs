@@ -4,6 +4,7 @@
 
 mod background;
 mod backup;
+mod cache;
 mod fix;
 mod outage;
 mod redundancy;
@@ -22,6 +23,7 @@ use crate::fix::{Fix, Remedy};
 pub use crate::{
     background::{BackgroundReports, is_withheld},
     backup::find_backup,
+    cache::{CacheView, GatewayCacheView, WarmProgress, WarmRequestView, WarmState},
     outage::{has_outage, headline},
 };
 
@@ -56,6 +58,7 @@ enum Area {
     Kms,
     Events,
     Replication,
+    Caches,
     Other,
 }
 

@@ -42,10 +42,11 @@ fn lasting_failure(node: &NodeConditionView, worker: &NodeWorkerView) -> Option<
     let seconds = worker.failing_seconds.filter(|seconds| *seconds >= seconds_min)?;
     let what = format!("{}: worker {name} has failed for {seconds} s ({last_error})", node.node);
     let fix = "fix that cause; `adminctl status workers` shows it on all nodes";
-    let fix = if name == "disk-cache" { Fix::hardware(fix) } else { Fix::external(fix) };
     // The site's error is also among the warnings, where older releases look for it.
-    let is_listed = name == "site" && node.event_warnings.contains(last_error);
-    (!is_listed).then(|| problem(Area::Other, what, fix))
+    // A disk cache's fault is in the view of the caches.
+    let is_listed =
+        (name == "site" && node.event_warnings.contains(last_error)) || name == "disk-cache";
+    (!is_listed).then(|| problem(Area::Other, what, Fix::external(fix)))
 }
 
 fn past_panic(node: &NodeConditionView, worker: &NodeWorkerView) -> Option<Problem> {
@@ -89,7 +90,7 @@ fn can_hold_up_work(problem: &Problem) -> bool {
             problem.severity != Severity::Risk
         }
         Area::Other => !problem.remedy.command.is_empty(),
-        Area::Kms => false,
+        Area::Kms | Area::Caches => false,
     }
 }
 

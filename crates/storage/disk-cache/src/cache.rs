@@ -20,8 +20,8 @@ use tokio::sync::oneshot;
 
 use crate::{
     directory::CacheDirectory,
-    layout::{CacheFile, SlotFault, StripeBlocks},
-    state::{DiskCacheConfig, DiskCacheState, DiskCacheStats, FileAction, FileChange},
+    layout::{CacheFile, CacheFileId, StripeBlocks},
+    state::{ChangeFault, DiskCacheConfig, DiskCacheState, DiskCacheStats, FileAction, FileChange},
     upkeep::CacheUpkeep,
 };
 
@@ -44,7 +44,7 @@ const SLOW_READS_MAX: u32 = 8;
 
 /// A cache of verified data blocks in a local directory.
 pub struct DiskCache {
-    state: Arc<Mutex<DiskCacheState>>,
+    pub(crate) state: Arc<Mutex<DiskCacheState>>,
     reads: SyncSender<QueuedRead>,
 }
 
@@ -65,7 +65,7 @@ struct CacheReaders {
 
 impl DiskCache {
     /// Returns at once, and opens the directory in the background, with retries. Fills are dropped
-    /// while `queue_bytes_max` wait to be written.
+    /// while `queue_bytes_max` wait to be written. Eviction waits for [`Self::resume_eviction`].
     ///
     /// # Errors
     /// If the system refuses a thread.
@@ -124,6 +124,11 @@ impl DiskCache {
         self.state.lock().fill(blocks, payloads, wanted);
     }
 
+    /// Counts blocks that a client's request has fetched from the nodes.
+    pub fn record_miss(&self, blocks: &StripeBlocks) {
+        self.state.lock().stats.miss_bytes += blocks.stored_bytes();
+    }
+
     /// Notes that a client has taken `range` of a body, from whatever source. That delays the
     /// expiry of cached data, and lets the next read of uncached data evict.
     pub fn record_read(&self, operation: OperationId, geometry: Geometry, range: &Range<u64>) {
@@ -142,6 +147,7 @@ impl DiskCache {
         DiskCacheStats {
             capacity_bytes: state.index.limit_bytes,
             used_bytes: state.index.used_bytes,
+            pinned_bytes: state.index.pins.bytes,
             files: state.index.file_count() as u64,
             is_healthy: state.is_scanned && state.problem().is_none(),
             ..state.stats
@@ -152,8 +158,7 @@ impl DiskCache {
     #[must_use]
     pub fn problem(&self) -> Option<String> {
         let state = self.state.lock();
-        let problem = state.problem()?;
-        Some(format!("disk cache in {}: {problem}", state.config.directory.display()))
+        Some(state.describe(&state.problem()?))
     }
 }
 
@@ -172,29 +177,21 @@ impl CacheReaders {
 
     fn read(&self, directory: &CacheDirectory, blocks: &StripeBlocks) -> Option<Vec<Bytes>> {
         let id = blocks.file().id;
-        let mut buffer = blocks.buffer();
         let began = self.clock.monotonic_micros();
-        let outcome = directory.read(id, blocks.offset(), &mut buffer);
+        let outcome = read_blocks(directory, id, blocks);
         let is_too_slow = self.is_too_slow(self.clock.monotonic_micros() - began, blocks);
-        let outcome = outcome.map(|()| blocks.decode(buffer.freeze()));
         let state = self.state.upgrade()?;
         let mut state = state.lock();
         if is_too_slow {
             state.pause_reads();
         }
         match outcome {
-            Ok(Ok(payloads)) => {
+            Ok(payloads) => {
                 state.stats.hit_bytes += blocks.stored_bytes();
                 state.touch(id);
                 return Some(payloads);
             }
-            Ok(Err(SlotFault::Empty)) => {}
-            Ok(Err(SlotFault::Corrupt)) => state.record_error(
-                "a corrupt block was fetched again; replace the disk if this recurs".to_owned(),
-            ),
-            Err(error) => {
-                state.record_error(format!("cannot read a file: {error}; check the disk"));
-            }
+            Err(fault) => drop(state.record_fault(&fault)),
         }
         state.index.forget_blocks(id, blocks.mask());
         None
@@ -209,18 +206,30 @@ impl CacheReaders {
     }
 }
 
+fn read_blocks(
+    directory: &CacheDirectory,
+    id: CacheFileId,
+    blocks: &StripeBlocks,
+) -> Result<Vec<Bytes>, ChangeFault> {
+    let mut buffer = blocks.buffer();
+    directory.read(id, blocks.offset(), &mut buffer).map_err(ChangeFault::Disk)?;
+    blocks.decode(buffer.freeze()).map_err(ChangeFault::Slot)
+}
+
 /// A writer thread, which ends when the cache is dropped.
 fn apply_changes(state: &Weak<Mutex<DiskCacheState>>, queue: Receiver<FileChange>) {
+    let disk = ChangeFault::Disk;
     for change in queue {
-        let FileChange { directory, id, action } = &change;
+        let FileChange { directory, id, action, .. } = &change;
         let outcome = match action {
             FileAction::Write { blocks, payloads, .. } => {
-                directory.write(*id, blocks.offset(), &blocks.encode(payloads))
+                directory.write(*id, blocks.offset(), &blocks.encode(payloads)).map_err(disk)
             }
-            FileAction::Touch { wall_micros } => directory.touch(*id, *wall_micros),
-            FileAction::Remove { .. } => directory.remove(*id),
+            FileAction::Verify { blocks } => read_blocks(directory, *id, blocks).map(drop),
+            FileAction::Touch { wall_micros } => directory.touch(*id, *wall_micros).map_err(disk),
+            FileAction::Remove { .. } => directory.remove(*id).map_err(disk),
         };
         let Some(state) = state.upgrade() else { return };
-        state.lock().finish(&change, outcome);
+        state.lock().finish(change, outcome);
     }
 }

@@ -103,6 +103,11 @@ impl CacheDirectory {
         file.write_all_at(slots, offset)
     }
 
+    /// The length of a file, which is zero if it is missing.
+    pub(crate) fn length(&self, id: CacheFileId) -> io::Result<u64> {
+        Ok(if_present(fs::symlink_metadata(self.path(id)))?.map_or(0, |file| file.len()))
+    }
+
     /// Stores when a file was last read.
     pub(crate) fn touch(&self, id: CacheFileId, wall_micros: u64) -> io::Result<()> {
         let time = UNIX_EPOCH + Duration::from_micros(wall_micros);

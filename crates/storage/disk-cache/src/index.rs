@@ -1,4 +1,4 @@
-//! Which files the cache has, and which of them is evicted next.
+//! Which files the cache has, which are pinned, and which of the others is evicted next.
 //!
 //! B-trees are used because they never stall a request to rehash, and never double their memory.
 
@@ -23,10 +23,23 @@ pub(crate) struct IndexedFile {
     pub(crate) read_at_micros: u64,
 }
 
+/// The files of a pin, which need not exist yet, with their full sizes.
+pub(crate) type PinnedFiles = BTreeMap<CacheFileId, u64>;
+
+#[derive(Default)]
+pub(crate) struct CachePins {
+    by_name: BTreeMap<String, PinnedFiles>,
+    /// The full size of each pinned file, and the number of its pins.
+    files: BTreeMap<CacheFileId, (u64, u32)>,
+    /// The sum of those sizes.
+    pub(crate) bytes: u64,
+}
+
 #[derive(Default)]
 pub(crate) struct CacheIndex {
+    pub(crate) pins: CachePins,
     files: BTreeMap<CacheFileId, IndexedFile>,
-    /// The candidates for eviction and expiry, by the time of their last read.
+    /// The files that are not pinned, by the time of their last read.
     by_age: BTreeSet<(u64, CacheFileId)>,
     pub(crate) used_bytes: u64,
     /// The cache's size, or less if the disk has no space for that.
@@ -52,7 +65,9 @@ impl CacheIndex {
     pub(crate) fn insert(&mut self, id: CacheFileId, file: IndexedFile) {
         self.remove(id);
         self.files.insert(id, file);
-        self.by_age.insert((file.read_at_micros, id));
+        if !self.pins.files.contains_key(&id) {
+            self.by_age.insert((file.read_at_micros, id));
+        }
         self.used_bytes += file.bytes;
     }
 
@@ -69,7 +84,7 @@ impl CacheIndex {
         }
     }
 
-    /// The file that was not read for the longest time, and the time of that read.
+    /// The unpinned file that was not read for the longest time, and the time of that read.
     pub(crate) fn oldest(&self) -> Option<(u64, CacheFileId)> {
         self.by_age.first().copied()
     }
@@ -78,6 +93,59 @@ impl CacheIndex {
     pub(crate) fn has_space(&self, id: CacheFileId, bytes: u64) -> bool {
         (bytes == 0 || self.used_bytes + bytes <= self.limit_bytes)
             && (self.files.len() < self.files_max || self.files.contains_key(&id))
+    }
+
+    /// Checks that `files` fit beside the pins. The error is the space that all would take.
+    pub(crate) fn check_fit(&self, files: &PinnedFiles) -> Result<(), u64> {
+        let added = files.iter().filter(|(id, _)| !self.pins.files.contains_key(id));
+        let pinned = (self.pins.files.len(), self.pins.bytes);
+        let (count, bytes) = added.fold(pinned, |sum, (_, bytes)| (sum.0 + 1, sum.1 + bytes));
+        if bytes <= self.limit_bytes && count <= self.files_max { Ok(()) } else { Err(bytes) }
+    }
+
+    /// Replaces the files of a pin. If they do not fit, it only loses files, and gains none.
+    pub(crate) fn set_pin(&mut self, name: &str, mut files: PinnedFiles) -> Result<(), u64> {
+        let old = self.pins.by_name.remove(name).unwrap_or_default();
+        if old == files {
+            self.pins.by_name.insert(name.to_owned(), old);
+            return self.check_fit(&PinnedFiles::new());
+        }
+        old.keys().filter(|id| !files.contains_key(id)).for_each(|id| self.release(*id));
+        let fit = self.check_fit(&files);
+        files.retain(|id, _| fit.is_ok() || old.contains_key(id));
+        for (id, bytes) in files.iter().filter(|(id, _)| !old.contains_key(id)) {
+            let (_, count) = self.pins.files.entry(*id).or_insert((*bytes, 0));
+            *count += 1;
+            self.pins.bytes += if *count == 1 { *bytes } else { 0 };
+            if let Some(file) = self.files.get(id) {
+                self.by_age.remove(&(file.read_at_micros, *id));
+            }
+        }
+        self.pins.by_name.insert(name.to_owned(), files);
+        fit
+    }
+
+    pub(crate) fn retain_pins(&mut self, is_wanted: impl Fn(&str) -> bool) {
+        let names = self.pins.by_name.keys().filter(|name| !is_wanted(name));
+        for name in names.cloned().collect::<Vec<_>>() {
+            let files = self.pins.by_name.remove(&name).unwrap_or_default();
+            files.into_keys().for_each(|id| self.release(id));
+        }
+    }
+
+    fn release(&mut self, id: CacheFileId) {
+        let (bytes, count) = self.pins.files.get_mut(&id).expect("a pin's files are counted");
+        *count -= 1;
+        if *count == 0 {
+            self.pins.bytes -= *bytes;
+            self.pins.files.remove(&id);
+            self.by_age.extend(self.files.get(&id).map(|file| (file.read_at_micros, id)));
+        }
+    }
+
+    /// The pinned files from `first` on, with their full sizes.
+    pub(crate) fn pinned(&self, first: CacheFileId) -> impl Iterator<Item = (CacheFileId, u64)> {
+        self.pins.files.range(first..).map(|(id, (bytes, _))| (*id, *bytes))
     }
 
     pub(crate) fn is_over_limit(&self) -> bool {

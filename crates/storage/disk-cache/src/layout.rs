@@ -37,6 +37,8 @@ pub(crate) struct CacheFile {
     pub(crate) body: Range<u64>,
     /// Its size once it has all its blocks.
     pub(crate) full_bytes: u64,
+    /// A bit for each of those blocks.
+    pub(crate) full_blocks: u64,
 }
 
 impl CacheFile {
@@ -47,17 +49,49 @@ impl CacheFile {
         let first = number * stripes;
         let last = (first + stripes).min(geometry.stripe_count()) - 1;
         let last_bytes = geometry.stripe_len(last);
-        let last_blocks = last_bytes.div_ceil(geometry.payload_len(last).into());
+        let last_blocks = data_blocks(&geometry, last);
+        let blocks = (last - first) * u64::from(geometry.data_shards) + last_blocks;
         Self {
             id: CacheFileId(hash(operation, &geometry, b'f', number)),
             body: first * geometry.stripe_bytes()..last * geometry.stripe_bytes() + last_bytes,
             full_bytes: slot_offset(&geometry, last, last_blocks),
+            full_blocks: u64::MAX >> (u64::from(u64::BITS) - blocks),
         }
     }
 
     /// How many bytes of `range` belong in this file.
     pub(crate) fn overlap(&self, range: &Range<u64>) -> u64 {
         range.end.min(self.body.end).saturating_sub(range.start.max(self.body.start))
+    }
+}
+
+/// An object's own data, or one of its parts. It is not empty.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct CachedBody {
+    /// The operation that wrote it.
+    pub operation: OperationId,
+    /// Its geometry.
+    pub geometry: Geometry,
+}
+
+impl CachedBody {
+    /// All blocks of a stripe that have bytes of the body.
+    #[must_use]
+    pub fn whole_stripe(self, stripe: u64) -> StripeBlocks {
+        let Self { operation, geometry } = self;
+        StripeBlocks {
+            operation,
+            geometry,
+            stripe,
+            blocks: 0..data_blocks(&geometry, stripe) as u8,
+        }
+    }
+
+    pub(crate) fn files(self) -> impl Iterator<Item = CacheFile> {
+        let Self { operation, geometry } = self;
+        let step = stripes_per_file(&geometry) * geometry.stripe_bytes();
+        let starts = (0..geometry.size).step_by(step as usize);
+        starts.map(move |offset| CacheFile::at(operation, geometry, offset))
     }
 }
 
@@ -147,6 +181,10 @@ impl StripeBlocks {
         let seed = hash(self.operation, &self.geometry, b'b', number);
         XxHash3_128::oneshot_with_seed(seed, content).to_be_bytes()
     }
+}
+
+fn data_blocks(geometry: &Geometry, stripe: u64) -> u64 {
+    geometry.stripe_len(stripe).div_ceil(geometry.payload_len(stripe).into())
 }
 
 fn stripes_per_file(geometry: &Geometry) -> u64 {

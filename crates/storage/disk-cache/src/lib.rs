@@ -2,15 +2,16 @@
 //!
 //! Blocks are stored under the operation that wrote their body, as they are on the drives, so the
 //! cache never sees keys or decrypted data, and nothing is ever invalidated (INV-CACHE-1). It never
-//! syncs, and has no log: a block that fails its checksum is a miss. No call fails, and none waits
-//! for the disk for longer than a short timeout (INV-CACHE-3).
+//! syncs, and has no log: a block that fails its checksum is a miss. No call for a client fails,
+//! and none waits for the disk for longer than a short timeout (INV-CACHE-3).
 //!
 //! | module | contents |
 //! |---|---|
 //! | `cache` | [`DiskCache`]: reads, fills, and the threads that do the I/O |
+//! | `warming` | pins, and fills that wait for the disk |
 //! | `upkeep` | opening and scanning the directory, expiry, and the disk's free space |
-//! | `state` | what those two share: the queue of changes, counters and problems |
-//! | `index` | which files exist, and which is evicted next |
+//! | `state` | what those share: the queue of changes, counters and problems |
+//! | `index` | which files exist, which are pinned, and which is evicted next |
 //! | `uncached_reads` | which uncached data is being read for the second time |
 //! | `directory` | the files and the lock |
 //! | `layout` | where a block is stored, and its checksum |
@@ -24,7 +25,8 @@ mod state;
 mod tests;
 mod uncached_reads;
 mod upkeep;
+mod warming;
 
 pub use cache::DiskCache;
-pub use layout::StripeBlocks;
+pub use layout::{CachedBody, StripeBlocks};
 pub use state::{DiskCacheConfig, DiskCacheStats};

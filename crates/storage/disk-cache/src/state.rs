@@ -13,11 +13,12 @@ use std::{
 
 use bytes::Bytes;
 use holdfast_types::{amount::show_bytes, seam::Clock};
+use tokio::sync::oneshot;
 
 use crate::{
     directory::CacheDirectory,
     index::{CacheIndex, IndexedFile},
-    layout::{CacheFile, CacheFileId, StripeBlocks},
+    layout::{CacheFile, CacheFileId, SlotFault, StripeBlocks},
     uncached_reads::UncachedReads,
 };
 
@@ -31,6 +32,9 @@ const PAUSE_MICROS: u64 = 10 * SECOND_MICROS;
 
 /// Background work that makes no progress for this long is reported.
 const STALL_MICROS: u64 = 30 * SECOND_MICROS;
+
+/// After a start, eviction and expiry wait at most this long for the pins to be known.
+const PINS_WAIT_MICROS: u64 = 600 * SECOND_MICROS;
 
 /// The time of a file's last read is stored at most once in this time.
 const TOUCH_MICROS: u64 = 60 * SECOND_MICROS;
@@ -61,10 +65,14 @@ pub struct DiskCacheStats {
     pub used_bytes: u64,
     /// The number of those files.
     pub files: u64,
+    /// The space that is reserved for pins.
+    pub pinned_bytes: u64,
     /// Bytes that wait to be written.
     pub queued_bytes: u64,
     /// Bytes that were read and verified.
     pub hit_bytes: u64,
+    /// Bytes that clients needed from the nodes instead.
+    pub miss_bytes: u64,
     /// Bytes that were written.
     pub written_bytes: u64,
     /// Bytes that were not written because the disk was too slow.
@@ -77,11 +85,21 @@ pub struct DiskCacheStats {
     pub is_healthy: bool,
 }
 
+/// Receives the outcome of a change.
+pub(crate) type ChangeReply = oneshot::Sender<Result<(), String>>;
+
+/// Why a change has failed.
+pub(crate) enum ChangeFault {
+    Disk(std::io::Error),
+    Slot(SlotFault),
+}
+
 /// A change that a writer thread applies to a file.
 pub(crate) struct FileChange {
     pub(crate) directory: Arc<CacheDirectory>,
     pub(crate) id: CacheFileId,
     pub(crate) action: FileAction,
+    reply: Option<ChangeReply>,
 }
 
 pub(crate) enum FileAction {
@@ -90,6 +108,9 @@ pub(crate) enum FileAction {
         blocks: StripeBlocks,
         payloads: Vec<Bytes>,
         missing: u64,
+    },
+    Verify {
+        blocks: StripeBlocks,
     },
     Touch {
         wall_micros: u64,
@@ -105,6 +126,8 @@ pub(crate) struct DiskCacheState {
     pub(crate) directory: Option<Arc<CacheDirectory>>,
     /// Until the scan ends, any file may exist, and nothing is written.
     pub(crate) is_scanned: bool,
+    /// How many scans have begun.
+    pub(crate) scans: u64,
     pub(crate) index: CacheIndex,
     recent: UncachedReads,
     writers: Vec<Sender<FileChange>>,
@@ -121,6 +144,7 @@ pub(crate) struct DiskCacheState {
     queue_moved_at: u64,
     reads_resume_at: u64,
     fills_resume_at: u64,
+    pub(crate) evictions_resume_at: u64,
 }
 
 impl DiskCacheState {
@@ -133,6 +157,7 @@ impl DiskCacheState {
         Self {
             directory: None,
             is_scanned: false,
+            scans: 0,
             index: CacheIndex::new(config.capacity_bytes),
             recent: UncachedReads::default(),
             writers,
@@ -146,6 +171,7 @@ impl DiskCacheState {
             queue_moved_at: 0,
             reads_resume_at: 0,
             fills_resume_at: 0,
+            evictions_resume_at: clock.monotonic_micros() + PINS_WAIT_MICROS,
             config,
             clock,
         }
@@ -153,40 +179,68 @@ impl DiskCacheState {
 
     /// Whether reading these blocks of a file is worth a try.
     pub(crate) fn may_have(&self, id: CacheFileId, blocks: u64) -> bool {
-        let unknown = if self.is_scanned { 0 } else { u64::MAX };
-        let indexed = self.index.get(id).map_or(unknown, |file| file.blocks);
-        let written = indexed & !self.unwritten.get(&id).unwrap_or(&0);
-        written & blocks == blocks
+        (self.has_written(id, blocks) || (!self.is_scanned && self.index.get(id).is_none()))
             && self.directory.is_some()
             && self.clock.monotonic_micros() >= self.reads_resume_at
+    }
+
+    /// Whether the index has these blocks of a file, and none of them waits to be written.
+    pub(crate) fn has_written(&self, id: CacheFileId, blocks: u64) -> bool {
+        let indexed = self.index.get(id).map_or(0, |file| file.blocks);
+        indexed & !self.unwritten.get(&id).unwrap_or(&0) & blocks == blocks
+    }
+
+    pub(crate) fn awaits_pins(&self) -> bool {
+        self.clock.monotonic_micros() < self.evictions_resume_at
     }
 
     /// Queues a write of the blocks, if some are missing and the cache admits them.
     pub(crate) fn fill(&mut self, blocks: &StripeBlocks, payloads: &[Bytes], wanted: &Range<u64>) {
         let target = blocks.file();
-        let id = target.id;
-        let known = self.index.get(id).unwrap_or_default();
-        let missing = blocks.mask() & !known.blocks;
+        let (missing, growth) = self.gain(blocks, &target);
         if missing == 0 || !self.is_scanned || self.clock.monotonic_micros() < self.fills_resume_at
         {
             return;
         }
-        let bytes = u64::from(missing.count_ones()) * blocks.slot_bytes();
-        let growth = bytes.min(target.full_bytes.saturating_sub(known.bytes));
-        let may_evict = target.full_bytes <= self.index.limit_bytes
+        let may_evict = target.full_bytes + self.index.pins.bytes <= self.index.limit_bytes
             && self.recent.is_repeated(&target, target.overlap(wanted));
-        if !may_evict && !self.index.has_space(id, growth) {
+        if !may_evict && !self.index.has_space(target.id, growth) {
             return;
         }
         if self.stats.queued_bytes >= self.queue_bytes_max {
-            self.stats.dropped_bytes += bytes;
+            self.stats.dropped_bytes += u64::from(missing.count_ones()) * blocks.slot_bytes();
             self.report(
                 "writes are slower than the network, so some data is not cached yet".into(),
             );
             return;
         }
+        self.write(blocks, payloads, None);
+    }
+
+    /// The bits of the blocks that the index lacks, and the space that they would add.
+    fn gain(&self, blocks: &StripeBlocks, target: &CacheFile) -> (u64, u64) {
+        let known = self.index.get(target.id).unwrap_or_default();
+        let missing = blocks.mask() & !known.blocks;
+        let bytes = u64::from(missing.count_ones()) * blocks.slot_bytes();
+        (missing, bytes.min(target.full_bytes.saturating_sub(known.bytes)))
+    }
+
+    /// Evicts for the blocks, and queues their write. Returns `false` if there is no space.
+    pub(crate) fn write(
+        &mut self,
+        blocks: &StripeBlocks,
+        payloads: &[Bytes],
+        reply: Option<ChangeReply>,
+    ) -> bool {
+        let target = blocks.file();
+        let id = target.id;
         self.touch(id);
-        while !self.index.has_space(id, growth) && self.evict_oldest() {}
+        while !self.index.has_space(id, self.gain(blocks, &target).1) {
+            if !self.evict_oldest() {
+                return false;
+            }
+        }
+        let (missing, growth) = self.gain(blocks, &target);
         let mut file = self.index.get(id).unwrap_or_default();
         file.blocks |= missing;
         file.bytes += growth;
@@ -195,7 +249,8 @@ impl DiskCacheState {
         *self.unwritten.entry(id).or_default() |= missing;
         self.stats.queued_bytes += blocks.stored_bytes();
         let payloads = payloads.to_vec();
-        self.enqueue(id, FileAction::Write { blocks: blocks.clone(), payloads, missing });
+        self.enqueue(id, FileAction::Write { blocks: blocks.clone(), payloads, missing }, reply);
+        true
     }
 
     /// Notes that a client has taken `bytes` that belong in `file`.
@@ -214,15 +269,17 @@ impl DiskCacheState {
         if wall_micros / TOUCH_MICROS != file.read_at_micros / TOUCH_MICROS
             && self.queued_changes < QUEUED_CHANGES_MAX
         {
-            self.enqueue(id, FileAction::Touch { wall_micros });
+            self.enqueue(id, FileAction::Touch { wall_micros }, None);
         }
     }
 
-    /// Returns `false` if there is no file.
+    /// Returns `false` if no file may be evicted.
     pub(crate) fn evict_oldest(&mut self) -> bool {
-        let Some((_, id)) = self.index.oldest() else { return false };
+        let Some((_, id)) = self.index.oldest().filter(|_| !self.awaits_pins()) else {
+            return false;
+        };
         let bytes = self.index.remove(id).map_or(0, |file| file.bytes);
-        self.enqueue(id, FileAction::Remove { bytes });
+        self.enqueue(id, FileAction::Remove { bytes }, None);
         true
     }
 
@@ -232,7 +289,12 @@ impl DiskCacheState {
         self.clock.wall_micros().saturating_sub(expiry)
     }
 
-    fn enqueue(&mut self, id: CacheFileId, action: FileAction) {
+    pub(crate) fn enqueue(
+        &mut self,
+        id: CacheFileId,
+        action: FileAction,
+        reply: Option<ChangeReply>,
+    ) {
         let directory = self.directory.clone().expect("only an open cache has files");
         if self.queued_changes == 0 {
             self.queue_moved_at = self.clock.monotonic_micros();
@@ -240,11 +302,11 @@ impl DiskCacheState {
         self.queued_changes += 1;
         let writer = &self.writers[id.0 as usize % self.writers.len()];
         // If the thread has panicked, the queue stalls, and that is reported.
-        let _ = writer.send(FileChange { directory, id, action });
+        let _ = writer.send(FileChange { directory, id, action, reply });
     }
 
     /// Records the outcome of a queued change.
-    pub(crate) fn finish(&mut self, change: &FileChange, outcome: std::io::Result<()>) {
+    pub(crate) fn finish(&mut self, change: FileChange, outcome: Result<(), ChangeFault>) {
         let id = change.id;
         self.queued_changes -= 1;
         self.queue_moved_at = self.clock.monotonic_micros();
@@ -253,22 +315,38 @@ impl DiskCacheState {
             let left = self.unwritten.remove(&id).unwrap_or(0) & !missing;
             self.unwritten.extend((left != 0).then_some((id, left)));
         }
-        match (&change.action, outcome) {
+        match (&change.action, &outcome) {
             (FileAction::Write { blocks, .. }, Ok(())) => {
                 self.stats.written_bytes += blocks.stored_bytes();
             }
             (FileAction::Remove { bytes }, Ok(())) => self.stats.evicted_bytes += bytes,
-            (FileAction::Touch { .. }, Ok(())) => {}
-            (action, Err(error)) => {
-                self.undo(id, action);
-                self.record_error(format!("cannot change a file: {error}; check the disk"));
-            }
+            (FileAction::Touch { .. } | FileAction::Verify { .. }, Ok(())) => {}
+            (action, Err(_)) => self.undo(id, action),
         }
+        let outcome = outcome.map_err(|fault| self.record_fault(&fault));
+        if let Some(reply) = change.reply {
+            // The caller may have stopped waiting.
+            let _ = reply.send(outcome);
+        }
+    }
+
+    /// Reports a fault, unless it is only a missing block, and returns its description.
+    pub(crate) fn record_fault(&mut self, fault: &ChangeFault) -> String {
+        let text = match fault {
+            ChangeFault::Slot(SlotFault::Empty) => return "a block is missing".to_owned(),
+            ChangeFault::Slot(SlotFault::Corrupt) => {
+                "a corrupt block was fetched again; replace the disk if this recurs".to_owned()
+            }
+            ChangeFault::Disk(error) => format!("cannot access a file: {error}; check the disk"),
+        };
+        self.record_error(text.clone());
+        text
     }
 
     /// Corrects the index after a change has failed.
     fn undo(&mut self, id: CacheFileId, action: &FileAction) {
         match *action {
+            FileAction::Verify { ref blocks } => self.index.forget_blocks(id, blocks.mask()),
             FileAction::Write { missing, .. } => {
                 self.index.forget_blocks(id, missing);
                 self.fills_resume_at = self.clock.monotonic_micros() + PAUSE_MICROS;
@@ -296,17 +374,31 @@ impl DiskCacheState {
         self.fault = Some((text, self.clock.monotonic_micros()));
     }
 
+    /// Adds the directory to the text of a problem.
+    pub(crate) fn describe(&self, problem: &str) -> String {
+        format!("disk cache in {}: {problem}", self.config.directory.display())
+    }
+
+    /// What keeps the cache from working at all.
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        let now = self.clock.monotonic_micros();
+        let is_stalled = now > self.upkeep_moved_at + STALL_MICROS
+            || (self.queued_changes > 0 && now > self.queue_moved_at + STALL_MICROS);
+        let stall = is_stalled.then(|| "the disk does not respond; check it".to_owned());
+        self.upkeep_error.clone().or(stall)
+    }
+
+    /// Fails if a queued change would probably not be applied.
+    pub(crate) fn check_queue(&self) -> Result<(), String> {
+        self.obstacle().map_or(Ok(()), |obstacle| Err(self.describe(&obstacle)))
+    }
+
     /// What keeps the cache from working as configured.
     pub(crate) fn problem(&self) -> Option<String> {
         let now = self.clock.monotonic_micros();
         let limit = self.index.limit_bytes;
-        if self.upkeep_error.is_some() {
-            return self.upkeep_error.clone();
-        }
-        if now > self.upkeep_moved_at + STALL_MICROS
-            || (self.queued_changes > 0 && now > self.queue_moved_at + STALL_MICROS)
-        {
-            return Some("the disk does not respond; check it".to_owned());
+        if let Some(obstacle) = self.obstacle() {
+            return Some(obstacle);
         }
         let unused = limit.saturating_sub(self.index.used_bytes);
         if limit < self.config.capacity_bytes && unused <= FULL_WITHIN_BYTES.max(limit / 8) {

@@ -5,20 +5,23 @@ use std::{
     ops::Range,
     os::unix::fs::{FileExt as _, MetadataExt as _},
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
 use bytes::Bytes;
 use holdfast_types::{
     Geometry, OperationId,
-    seam::{ManualClock, Random as _, SeededRandom},
+    seam::{Clock, ManualClock, Random as _, SeededRandom},
 };
 use rustix::fs::{CWD, FileType, Mode};
 use tempfile::TempDir;
 
 use crate::{
-    DiskCache, DiskCacheConfig, StripeBlocks,
+    CachedBody, DiskCache, DiskCacheConfig, StripeBlocks,
     index::{CacheIndex, IndexedFile},
     layout::{CacheFileId, SlotFault},
 };
@@ -39,6 +42,10 @@ impl Body {
         let bytes = words.take(size as usize).collect();
         let geometry = Geometry::new([3, 1, 12, 16][seed as usize % 4], 16, size);
         Self { operation: OperationId(seed.into()), geometry, bytes }
+    }
+
+    fn id(&self) -> CachedBody {
+        CachedBody { operation: self.operation, geometry: self.geometry }
     }
 
     /// The blocks of each stripe that have bytes of `range`, and their payloads without padding.
@@ -100,6 +107,7 @@ impl Fixture {
     }
 
     fn scanned(self) -> Self {
+        self.cache.resume_eviction();
         until("the cache opens", || self.cache.stats().is_healthy);
         self
     }
@@ -137,6 +145,19 @@ impl Fixture {
 
     async fn get(&self, body: &Body) -> usize {
         self.get_range(body, 0..body.geometry.size).await
+    }
+
+    /// Stores the stripes that are not intact on the disk, and returns their number.
+    async fn warm(&self, body: &Body) -> Result<usize, String> {
+        let mut stored = 0;
+        for (blocks, payloads) in body.stripes(&(0..body.geometry.size)) {
+            assert_eq!(blocks, body.id().whole_stripe(blocks.stripe));
+            if !self.cache.verify(&blocks).await? {
+                self.cache.store(&blocks, &payloads).await?;
+                stored += 1;
+            }
+        }
+        Ok(stored)
     }
 
     /// Reads the whole body once, in ranges that share blocks, and its end twice.
@@ -297,6 +318,133 @@ async fn a_removed_directory_is_reported_until_it_is_back() {
     let fixture = fixture.scanned();
     assert!(fixture.get(&body).await > 0);
     assert_eq!(fixture.get(&body).await, 0);
+}
+
+/// While the flag is set, each read of a reader thread seems to take a second.
+struct SlowReadClock(ManualClock, AtomicBool);
+
+impl Clock for SlowReadClock {
+    fn wall_micros(&self) -> u64 {
+        self.0.wall_micros()
+    }
+
+    fn monotonic_micros(&self) -> u64 {
+        if self.1.load(SeqCst) && std::thread::current().name() == Some("cache-read") {
+            self.0.advance_micros(1_000_000);
+        }
+        self.0.monotonic_micros()
+    }
+}
+
+#[tokio::test]
+async fn eight_slow_reads_in_a_row_pause_reads() {
+    let Fixture { cache, clock, directory } = Fixture::new(8 * MIB);
+    let config = cache.state.lock().config.clone();
+    drop(cache);
+    let slow = Arc::new(SlowReadClock(clock.clone(), AtomicBool::new(false)));
+    let cache = DiskCache::start(config, 16 * MIB, slow.clone()).unwrap();
+    let fixture = Fixture { cache, clock, directory }.scanned();
+    let body = Body::new(1, MIB);
+    fixture.get(&body).await;
+    let blocks = body.id().whole_stripe(0);
+    for (is_slow, count) in [(true, 7), (false, 1), (true, 8)] {
+        slow.1.store(is_slow, SeqCst);
+        for _ in 0..count {
+            assert!(fixture.cache.may_have(&blocks) && fixture.cache.read(&blocks).await.is_some());
+        }
+    }
+    assert!(!fixture.cache.may_have(&blocks));
+    until("it is reported", || fixture.has_problem("too slow"));
+    fixture.clock.advance_micros(10_000_000);
+    assert!(fixture.cache.may_have(&blocks));
+}
+
+#[tokio::test]
+async fn pinned_data_is_neither_evicted_nor_expired_until_it_is_released() {
+    let fixture = Fixture::new(8 * MIB);
+    let model = Body::new(1, 4 * MIB);
+    fixture.cache.pin("one", &[model.id()]).unwrap();
+    fixture.cache.pin("two", &[model.id()]).unwrap();
+    assert!(fixture.warm(&model).await.unwrap() > 0);
+    for seed in [2, 2, 3, 3, 4, 4] {
+        fixture.get(&Body::new(seed, 3 * MIB)).await;
+    }
+    fixture.cache.retain_pins(|name| name == "two");
+    fixture.clock.advance_micros(25 * HOUR_MICROS);
+    let is_alone = || fixture.cache.stats().used_bytes == fixture.cache.stats().pinned_bytes;
+    until("only the pin remains", is_alone);
+    assert!(fixture.cache.has_body(model.id()));
+    fixture.cache.pin("two", &[]).unwrap();
+    until("the released data expires", || fixture.files().is_empty());
+}
+
+#[tokio::test]
+async fn a_pin_that_does_not_fit_is_refused_and_keeps_what_it_had() {
+    let fixture = Fixture::new(8 * MIB);
+    let [old, new] = [1, 2].map(|seed| Body::new(seed, 5 * MIB));
+    fixture.cache.pin("pin", &[old.id()]).unwrap();
+    fixture.warm(&old).await.unwrap();
+    assert!(fixture.cache.pin("pin", &[old.id(), new.id()]).unwrap_err().contains("not fit"));
+    assert!(fixture.cache.prepare_for(&[new.id()]).is_err());
+    let _ = fixture.warm(&new).await;
+    assert!(!fixture.cache.has_body(new.id()) && fixture.cache.stats().used_bytes <= 8 * MIB);
+    assert_eq!(fixture.warm(&old).await, Ok(0));
+    fixture.cache.pin("pin", &[new.id()]).unwrap();
+    fixture.warm(&new).await.unwrap();
+    assert!(fixture.cache.has_body(new.id()) && !fixture.cache.has_body(old.id()));
+}
+
+#[tokio::test]
+async fn nothing_expires_after_a_restart_until_the_pins_are_known() {
+    let fixture = Fixture::new(8 * MIB);
+    let [pinned, other] = [1, 2].map(|seed| Body::new(seed, MIB));
+    fixture.warm(&pinned).await.unwrap();
+    fixture.warm(&other).await.unwrap();
+    let Fixture { cache, clock, directory } = fixture;
+    drop(cache);
+    clock.advance_micros(25 * HOUR_MICROS);
+    let fixture = Fixture::start(directory, clock, 8 * MIB);
+    until("the cache opens", || fixture.cache.stats().is_healthy);
+    assert!(fixture.cache.has_body(other.id()));
+    fixture.cache.pin("pin", &[pinned.id()]).unwrap();
+    fixture.cache.resume_eviction();
+    until("the other file expires", || !fixture.cache.has_body(other.id()));
+    assert_eq!(fixture.warm(&pinned).await, Ok(0));
+}
+
+#[tokio::test]
+async fn warming_repairs_corrupt_and_deleted_files() {
+    let fixture = Fixture::new(64 * MIB);
+    let model = Body::new(2, 9 * MIB + 1);
+    fixture.cache.pin("pin", &[model.id()]).unwrap();
+    fixture.warm(&model).await.unwrap();
+    let path = fixture.files().remove(0);
+    fs::OpenOptions::new().write(true).open(&path).unwrap().write_all_at(b"wrong", 9).unwrap();
+    assert_eq!(fixture.warm(&model).await, Ok(1));
+    fs::remove_file(path).unwrap();
+    until("the deletion is noticed", || !fixture.cache.has_body(model.id()));
+    fixture.warm(&model).await.unwrap();
+    assert_eq!(fixture.get(&model).await, 0);
+    assert_eq!(fixture.cache.stats().used_bytes, fixture.cache.stats().pinned_bytes);
+}
+
+#[tokio::test]
+async fn warming_is_not_dropped_when_the_queue_is_full_and_reports_a_hung_disk() {
+    let directory = Arc::new(TempDir::new().unwrap());
+    let clock = ManualClock::at(1);
+    let path = directory.path().into();
+    let config =
+        DiskCacheConfig { directory: path, capacity_bytes: 8 * MIB, expiry: Duration::MAX };
+    let cache = DiskCache::start(config, 0, Arc::new(clock.clone())).unwrap();
+    let fixture = Fixture { cache, clock, directory }.scanned();
+    let model = Body::new(2, MIB);
+    assert!(fixture.get(&model).await > 0 && fixture.cache.stats().written_bytes == 0);
+    fixture.warm(&model).await.unwrap();
+    assert_eq!(fixture.get(&model).await, 0);
+    hang_first_file(&fixture, &model).await;
+    let wait = async { fixture.clock.advance_micros(HOUR_MICROS) };
+    let (outcome, ()) = tokio::join!(biased; fixture.warm(&model), wait);
+    assert!(outcome.unwrap_err().contains("does not respond"));
 }
 
 #[test]

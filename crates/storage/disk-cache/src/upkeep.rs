@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use crate::{
     directory::CacheDirectory,
     index::{CacheIndex, IndexedFile},
+    layout::CacheFileId,
     state::DiskCacheState,
 };
 
@@ -23,6 +24,9 @@ const BATCH_PAUSE: Duration = Duration::from_millis(10);
 /// Deletions are queued only up to this many changes, so that they do not hold up fills.
 const BATCH_CHANGES: usize = 256;
 
+/// A round checks the lengths of this many pinned files.
+const CHECKED_FILES: usize = 256;
+
 /// A file that is dated further ahead was written under a wrong clock. It is deleted, because it
 /// would not expire in time.
 const CLOCK_SKEW_MICROS_MAX: u64 = 3_600_000_000;
@@ -33,6 +37,8 @@ pub(crate) struct CacheUpkeep {
     was_open: bool,
     /// The next subdirectory to scan.
     next_prefix: u16,
+    /// The ID from which pinned files are checked next.
+    next_checked: u64,
 }
 
 impl CacheUpkeep {
@@ -61,6 +67,7 @@ impl CacheUpkeep {
             scan(state, &directory, prefix)?;
             self.next_prefix += 1;
         }
+        self.check_pinned_files(state, &directory)?;
         // While changes are queued, the index and the disk disagree about the used space.
         let settled_bytes = {
             let state = state.lock();
@@ -79,9 +86,37 @@ impl CacheUpkeep {
             if state.queued_changes >= BATCH_CHANGES {
                 return Ok(BATCH_PAUSE);
             }
-            state.evict_oldest();
+            if !state.evict_oldest() {
+                break;
+            }
         }
         Ok(ROUND_PAUSE)
+    }
+
+    /// Notices pinned files that were deleted or truncated, which no client may read for weeks.
+    fn check_pinned_files(
+        &mut self,
+        state: &Mutex<DiskCacheState>,
+        directory: &CacheDirectory,
+    ) -> io::Result<()> {
+        let first = CacheFileId(self.next_checked);
+        let files: Vec<_> = state.lock().index.pinned(first).take(CHECKED_FILES).collect();
+        self.next_checked = files.get(CHECKED_FILES - 1).map_or(0, |(id, _)| id.0);
+        for (id, full_bytes) in files {
+            let is_full = {
+                let state = state.lock();
+                let file = state.index.get(id);
+                file.is_some_and(|it| it.bytes >= full_bytes && state.has_written(id, it.blocks))
+            };
+            if is_full && directory.length(id)? < full_bytes {
+                // Without its size, the file is not checked again while it is being filled.
+                let index = &mut state.lock().index;
+                if let Some(file) = index.get(id) {
+                    index.insert(id, IndexedFile { blocks: 0, bytes: 0, ..file });
+                }
+            }
+        }
+        Ok(())
     }
 
     /// The open directory. If that was removed or replaced, the cache starts again.
@@ -92,7 +127,9 @@ impl CacheUpkeep {
         }
         let mut state = shared.lock();
         let config = state.config.clone();
-        let old_index = std::mem::replace(&mut state.index, CacheIndex::new(config.capacity_bytes));
+        let mut index = CacheIndex::new(config.capacity_bytes);
+        index.pins = std::mem::take(&mut state.index.pins);
+        let old_index = std::mem::replace(&mut state.index, index);
         let old_directory = state.directory.take();
         state.is_scanned = false;
         let is_writing = state.queued_changes > 0;
@@ -104,9 +141,10 @@ impl CacheUpkeep {
             return Err(io::Error::other("it was removed or replaced"));
         }
         let directory = Arc::new(CacheDirectory::open(&config.directory, !self.was_open)?);
-        *self = Self { was_open: true, next_prefix: 0 };
+        *self = Self { was_open: true, ..Self::default() };
         let mut state = shared.lock();
         state.directory = Some(directory.clone());
+        state.scans += 1;
         state.upkeep_error = None;
         Ok(directory)
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use holdfast_disk_cache::{DiskCache, DiskCacheStats};
 use holdfast_drive_api::node::Node;
 use holdfast_engine_api::{StoreError, keys::KeyRing};
@@ -15,7 +16,7 @@ use holdfast_types::{
 };
 
 use crate::{
-    body::{admission::Admission, cache::ReadCacheStats},
+    body::{admission::Admission, cache::ReadCacheStats, stored_object::StoredObject},
     bucket::{Buckets, cleanup},
     feed::Feed,
     key_refresh::KeyRefresh,
@@ -91,6 +92,19 @@ impl Engine {
     /// Lets reads use a disk cache. An engine keeps the first one that it gets.
     pub fn attach_disk_cache(&self, cache: Arc<DiskCache>) {
         self.membership.sets.cache.disk.get_or_init(|| cache);
+    }
+
+    /// The latest version of a key, for warming the disk cache. Checks no permission.
+    ///
+    /// # Errors
+    /// As a HEAD request.
+    #[dyn_async]
+    pub async fn stored_object(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+    ) -> Result<StoredObject, StoreError> {
+        self.store.objects.stored(bucket, key).await
     }
 
     /// The metrics of the disk cache, if there is one.

@@ -66,7 +66,7 @@ mod testing;
 #[cfg(test)]
 extern crate self as holdfast_engine;
 
-pub use body::cache::ReadCacheStats;
+pub use body::{cache::ReadCacheStats, stored_object::StoredObject};
 pub use drives::members::DriveLocations;
 pub use engine::{Engine, EngineConfig};
 pub use feed::{ChangeFeed, Feed};

@@ -188,6 +188,11 @@ impl Admission {
         CountGuard::of(&self.readers)
     }
 
+    /// Whether a GET is reading a streamed body.
+    pub(super) fn has_readers(&self) -> bool {
+        self.readers.load(Ordering::Relaxed) > 0
+    }
+
     /// Each GET's share of the read-ahead budget; unlimited for a single one.
     pub(super) fn read_ahead_share(&self) -> u64 {
         match self.readers.load(Ordering::Relaxed) {

@@ -20,6 +20,7 @@
 //! | `hedge_budget` | limits the reads of spare shards |
 //! | `lease` | frees uploads that no entry refers to |
 //! | `restore` | computes missing shards from the others |
+//! | `stored_object` | reads whole stripes for warming a disk cache |
 //! | `reupload`, `source` | restart an upload that lost a node, and replay its bytes |
 
 pub(crate) mod admission;
@@ -38,6 +39,7 @@ pub(crate) mod restore;
 pub(crate) mod reupload;
 mod source;
 pub(crate) mod stored;
+pub(crate) mod stored_object;
 mod stripes;
 mod upload;
 

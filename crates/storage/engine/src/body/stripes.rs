@@ -48,7 +48,7 @@ use crate::{
 };
 
 use super::{
-    buffer::Buffer,
+    buffer::{Buffer, buffer},
     cache::{CacheLookup, ReadCache, StripeKey},
     hedge_budget::HedgeBudget,
     stored::{RegisterLocator, StoredBody, affects_only_one_block},
@@ -211,6 +211,16 @@ impl StripeReader {
         self.ahead = Some(self.read_stripe(self.stripe, buffer).await);
     }
 
+    /// The blocks of every stripe, from the drives and without any cache.
+    pub(super) async fn fetch_all(mut self) -> Result<Vec<Vec<Bytes>>, StoreError> {
+        let (unused, _client) = buffer(0);
+        let mut stripes = Vec::new();
+        for stripe in self.stripe..=self.last {
+            stripes.push(self.fetch_stripe(stripe, self.needed(stripe), &unused).await?);
+        }
+        Ok(stripes)
+    }
+
     /// Puts the next stripe's wanted bytes into the buffer.
     pub(super) async fn deliver_stripe(&mut self, buffer: &Buffer) -> Result<(), StoreError> {
         let stripe = self.stripe;
@@ -298,7 +308,10 @@ impl StripeReader {
                 }
                 let blocks = match stored {
                     Some(blocks) => self.use_cached(stripe, blocks, buffer),
-                    None => self.fetch_stripe(stripe, needed, buffer).await?,
+                    None => {
+                        cache.disk.get().inspect(|disk| disk.record_miss(&on_disk));
+                        self.fetch_stripe(stripe, needed, buffer).await?
+                    }
                 };
                 if let Some(ticket) = ticket {
                     ticket.fulfil(&blocks).await;

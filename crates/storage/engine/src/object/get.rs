@@ -1,5 +1,6 @@
 //! GetObject and HeadObject: a quorum read of the key, and then a read of the body that it found.
 
+use bytes::Bytes;
 use futures::{StreamExt, stream};
 use holdfast_engine_api::{
     StoreError,
@@ -10,6 +11,7 @@ use holdfast_engine_api::{
 use holdfast_types::{EntryKind, RegisterKey, VersionId};
 
 use crate::{
+    body::{stored::RegisterLocator, stored_object::StoredObject},
     bucket::LiveBucket,
     drives::read_query::ReadQuery,
     encryption,
@@ -48,6 +50,28 @@ impl Objects {
         get: &GetObject,
     ) -> Result<ObjectRead, StoreError> {
         self.read_under(bucket, get, BodyOrHead::Bytes).await
+    }
+
+    /// The latest version of a key as it is stored.
+    pub(crate) async fn stored(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+    ) -> Result<StoredObject, StoreError> {
+        check_key(key)?;
+        let find = |bucket: LiveBucket| async move {
+            let scope = bucket.stamp;
+            let set = self.buckets.set_of(&bucket, key).await?;
+            let route = set.drives.route(&RegisterKey::object(scope.id, key.clone()))?;
+            let query = ReadQuery { scope, route, version: None, inline: false };
+            let found = set.read_for_client(&query, bucket.destination().is_ranked(), None).await?;
+            let candidate = live(found, None)?.candidate;
+            let drives = set.drives.clone();
+            let version = candidate.version;
+            let register = RegisterLocator { drives, route: query.route, scope, version };
+            Ok(StoredObject { bodies: set.bodies.clone(), register, candidate })
+        };
+        self.buckets.with_live(bucket, find).await
     }
 
     async fn read_under(

@@ -1,0 +1,246 @@
+//! `adminctl cache`: warms the disk caches of gateways, and shows what they have.
+
+use std::{
+    io::{IsTerminal as _, Write as _},
+    time::{Duration, Instant},
+};
+
+use clap::{Args, Subcommand};
+use comfy_table::Cell;
+use holdfast_diagnosis::{CacheView, GatewayCacheView, WarmProgress, WarmState};
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::{
+    client::{Client, ClientError},
+    hub,
+    tables::{bytes, number, print, table},
+};
+
+const VIEW: &str = "/_admin/v1/cache";
+
+const POLL_PAUSE: Duration = Duration::from_millis(500);
+
+/// Polls may fail for this long, for example while the node restarts.
+const FAILING_MAX: Duration = Duration::from_secs(60);
+
+/// The pause between lines of progress that do not go to a terminal.
+const LINE_PAUSE: Duration = Duration::from_secs(10);
+
+const BAR_WIDTH: u64 = 20;
+
+#[derive(Subcommand)]
+pub(crate) enum CacheCommand {
+    /// Fill the disk cache of every gateway, and wait until each has everything.
+    ///
+    /// Exits with code 1 if there is no gateway, or one is unreachable, has no disk cache or lacks
+    /// space. Gateways that start in the next 24 hours are filled too. Warming continues after
+    /// Ctrl-C.
+    Warm(WarmArgs),
+    /// Show each gateway's cache, and its progress with each request.
+    Status,
+    /// Withdraw a request and its pin. Its data stays cached until it is evicted or expires.
+    #[command(visible_alias = "unpin")]
+    Forget {
+        /// The request, as `cache status` shows it.
+        #[arg(required_unless_present = "gateway")]
+        target: Option<String>,
+        /// Instead, stop waiting for a gateway that is gone. That happens by itself after five
+        /// minutes.
+        #[arg(long, value_name = "NAME", conflicts_with = "target")]
+        gateway: Option<String>,
+    },
+}
+
+#[derive(Args)]
+pub(crate) struct WarmArgs {
+    /// s3://BUCKET/PREFIX, or ORG/NAME[@REVISION] for a model of the hub.
+    target: String,
+    /// Keep the data cached until `cache forget`, and follow overwrites, new keys and tags.
+    #[arg(long)]
+    pin: bool,
+    /// Only store the request.
+    #[arg(long)]
+    no_wait: bool,
+    /// Wait only for the gateways that have a disk cache.
+    #[arg(long, conflicts_with = "no_wait")]
+    only_with_cache: bool,
+}
+
+#[derive(Deserialize)]
+struct AcceptedWarm {
+    target: String,
+    older_gateways: Vec<String>,
+}
+
+pub(crate) async fn run(
+    client: &Client,
+    command: &CacheCommand,
+    json: bool,
+) -> Result<String, ClientError> {
+    match command {
+        CacheCommand::Warm(args) => warm(client, args, json).await,
+        CacheCommand::Status => {
+            let view: CacheView = client.view(VIEW).await?;
+            print(json, &view, || status(&view))
+        }
+        CacheCommand::Forget { target, gateway } => {
+            let mut target = target.clone().unwrap_or_default();
+            if !target.contains('@') && !target.starts_with("s3://") {
+                target += "@main";
+            } else if target.strip_prefix("s3://").is_some_and(|path| !path.contains('/')) {
+                target += "/";
+            }
+            let query = gateway.as_deref().map_or(("target", &*target), |name| ("gateway", name));
+            client.post("/_admin/v1/cache/forget", &[query]).await
+        }
+    }
+}
+
+async fn warm(client: &Client, args: &WarmArgs, json: bool) -> Result<String, ClientError> {
+    let mut query = match args.target.strip_prefix("s3://") {
+        Some(path) => {
+            let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
+            vec![("bucket", bucket.to_owned()), ("prefix", prefix.to_owned())]
+        }
+        None => hub::locate_revision(client, &args.target).await?,
+    };
+    query.push(("pin", args.pin.to_string()));
+    let query: Vec<_> = query.iter().map(|(name, value)| (*name, value.as_str())).collect();
+    let accepted = client.post("/_admin/v1/cache/warm", &query).await?;
+    let AcceptedWarm { target, older_gateways: mut problems } = serde_json::from_str(&accepted)?;
+    if args.no_wait {
+        let text = || format!("requested {target}; `adminctl cache status` shows the progress");
+        return print(json, &json!({ "target": target }), text);
+    }
+    let gateways = wait(client, &target, args.only_with_cache).await?;
+    let failed = gateways.iter().filter(|(_, it)| it.state != WarmState::Ready);
+    problems.extend(failed.map(|(name, it)| format!("gateway {name}: {}", it.error)));
+    if gateways.is_empty() {
+        let which = if args.only_with_cache { " with a disk cache" } else { "" };
+        problems.push(format!("there is no gateway{which}; see docs/serving-models.md"));
+    }
+    let rows = gateways.iter().map(|(name, it)| json!({ "name": name, "progress": it }));
+    let rows: Vec<_> = rows.collect();
+    let is_ready = problems.is_empty();
+    let view =
+        json!({ "target": target, "ready": is_ready, "gateways": rows, "problems": problems });
+    let text = print(json, &view, || match gateways.first().filter(|_| is_ready) {
+        Some((_, it)) => format!("{target} is on every gateway ({}): {}", gateways.len(), size(it)),
+        None => format!(
+            "{target} is not on every gateway:\n  {}\nthe request stays until it is withdrawn with \
+             `adminctl cache forget`, or for 24 hours if it has no pin",
+            problems.join("\n  ")
+        ),
+    })?;
+    if is_ready { Ok(text) } else { Err(ClientError::PartlyDone(text)) }
+}
+
+/// Shows the progress until no gateway is warming, and returns that of each gateway.
+async fn wait(
+    client: &Client,
+    target: &str,
+    only_with_cache: bool,
+) -> Result<Vec<(String, WarmProgress)>, ClientError> {
+    let is_terminal = std::io::stderr().is_terminal();
+    let mut answered_at = Instant::now();
+    let mut next_line_at = answered_at;
+    loop {
+        tokio::time::sleep(POLL_PAUSE).await;
+        let mut view: CacheView = match client.view(VIEW).await {
+            Ok(view) => view,
+            Err(error) if is_denied(&error) || answered_at.elapsed() > FAILING_MAX => {
+                return Err(error);
+            }
+            Err(_) => continue,
+        };
+        answered_at = Instant::now();
+        if !view.requests.iter().any(|request| request.target == target) {
+            return Err(ClientError::PartlyDone(format!("the request {target} was withdrawn")));
+        }
+        view.gateways.retain(|gateway| gateway.has_cache || !only_with_cache);
+        let of =
+            |mut it: GatewayCacheView| (it.name, it.requests.remove(target).unwrap_or_default());
+        let gateways: Vec<_> = view.gateways.into_iter().map(of).collect();
+        let is_over = gateways.iter().all(|(_, it)| it.state != WarmState::Warming);
+        let (percent, line) = progress_line(&gateways);
+        // The command continues if nobody reads its progress.
+        if is_terminal {
+            let bar = "#".repeat((percent * BAR_WIDTH / 100) as usize);
+            let width = BAR_WIDTH as usize;
+            let end = if is_over { "\n" } else { "" };
+            let _ = write!(std::io::stderr(), "\r\x1b[K[{bar:width$}] {line}{end}");
+        } else if !is_over && answered_at >= next_line_at {
+            let _ = writeln!(std::io::stderr(), "{line}");
+            next_line_at = answered_at + LINE_PAUSE;
+        }
+        if is_over {
+            return Ok(gateways);
+        }
+    }
+}
+
+fn is_denied(error: &ClientError) -> bool {
+    matches!(error, ClientError::Refused { code, .. } if code == "AccessDenied")
+}
+
+fn progress_line(gateways: &[(String, WarmProgress)]) -> (u64, String) {
+    let all = || gateways.iter().map(|(_, progress)| progress);
+    // A gateway that has not begun does not know the size yet.
+    let total = all().map(|it| it.total_bytes).max().unwrap_or(0) * gateways.len() as u64;
+    let cached = all().map(|it| it.cached_bytes).sum::<u64>().min(total);
+    let percent = (cached * 100).checked_div(total).unwrap_or(0);
+    let ready = all().filter(|it| it.state == WarmState::Ready).count();
+    let amounts = format!("{} of {}", bytes(cached), bytes(total));
+    (percent, format!("{percent} %, {amounts}, {ready} of {} gateways ready", gateways.len()))
+}
+
+fn size(progress: &WarmProgress) -> String {
+    let size = format!("{} in {} objects", bytes(progress.total_bytes), progress.objects);
+    match progress.small_objects {
+        0 => size,
+        small => {
+            format!("{size}; {small} more are too small to be cached, and come from the nodes")
+        }
+    }
+}
+
+fn status(view: &CacheView) -> String {
+    let mut gateways = table(&["GATEWAY", "SIZE", "USED", "PINNED", "HIT RATE", "STATE"]);
+    for it in &view.gateways {
+        let state = match it.silent_seconds {
+            Some(seconds) => format!("unreachable for {seconds} s"),
+            None if !it.has_cache => "no disk cache".to_owned(),
+            None if it.fault.is_empty() => "ok".to_owned(),
+            None => it.fault.clone(),
+        };
+        let rate = (it.hit_bytes * 100).checked_div(it.hit_bytes + it.miss_bytes);
+        let rate = number(rate.map_or_else(String::new, |percent| format!("{percent} %")));
+        let [size, used, pinned] =
+            [it.capacity_bytes, it.used_bytes, it.pinned_bytes].map(|it| number(bytes(it)));
+        gateways.add_row([Cell::new(&it.name), size, used, pinned, rate, Cell::new(state)]);
+    }
+    let mut requests = table(&["REQUEST", "PINNED", "GATEWAY", "STATE", "CACHED", "DETAIL"]);
+    for request in &view.requests {
+        let pinned = if request.pinned { "yes" } else { "no" };
+        if view.gateways.is_empty() {
+            requests.add_row([&*request.target, pinned]);
+        }
+        for gateway in &view.gateways {
+            let Some(it) = gateway.requests.get(&request.target) else { continue };
+            let state = match it.state {
+                WarmState::Warming => "warming",
+                WarmState::Ready => "ready",
+                WarmState::Failed => "failed",
+            };
+            let detail = if it.error.is_empty() { size(it) } else { it.error.clone() };
+            let cached = bytes(it.cached_bytes);
+            requests.add_row([&*request.target, pinned, &gateway.name, state, &cached, &detail]);
+        }
+    }
+    let gateways =
+        if view.gateways.is_empty() { "no gateways".into() } else { gateways.to_string() };
+    let requests =
+        if view.requests.is_empty() { "no requests".into() } else { requests.to_string() };
+    format!("{gateways}\n{requests}")
+}

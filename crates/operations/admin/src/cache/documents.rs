@@ -1,0 +1,172 @@
+//! The cluster documents through which nodes and gateways communicate, because nodes may be unable
+//! to connect to gateways.
+//!
+//! The [`CachePlan`] has the requests, and a slot for each gateway. A gateway writes its reports to
+//! its slot's own document, so gateways do not contend. Slots are reused, because documents are
+//! never deleted.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use holdfast_diagnosis::GatewayCacheView;
+use holdfast_engine_api::{
+    ObjectStore, StoreError,
+    api::Document,
+    cached_document::{CachedDocument, DocumentOwner},
+};
+use holdfast_types::{OperationId, seam::Clock};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use super::target::WarmTarget;
+
+/// A gateway reports at least this often.
+pub(super) const REPORT_SECONDS: u64 = 5;
+
+/// A gateway is unreachable after this long without a report. That is well over
+/// [`REPORT_SECONDS`] plus the skew of clocks that the cluster tolerates.
+pub(super) const SILENT_SECONDS: u64 = 30;
+
+/// It is then gone after this long. If it still runs, it cannot serve, and joins again when it can.
+pub(super) const GONE_SECONDS: u64 = 300;
+
+/// A request without a pin ends after this long, so that new gateways do not fetch old models.
+const REQUEST_SECONDS: u64 = 86_400;
+
+const READS_AT_ONCE: usize = 32;
+
+/// What operators have requested, and which gateways there are.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct CachePlan {
+    /// Oldest first.
+    pub(super) requests: Vec<WarmRequest>,
+    pub(super) slots: BTreeMap<u32, GatewaySlot>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct WarmRequest {
+    /// Changes when the request is repeated, so that no earlier report satisfies it.
+    pub(super) id: String,
+    pub(super) target: WarmTarget,
+    pub(super) pinned: bool,
+    pub(super) created_seconds: u64,
+}
+
+impl WarmRequest {
+    pub(super) const fn is_active(&self, now_seconds: u64) -> bool {
+        self.pinned || now_seconds < self.created_seconds.saturating_add(REQUEST_SECONDS)
+    }
+}
+
+/// The process that has a slot.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct GatewaySlot {
+    pub(super) name: String,
+    /// Random for each start.
+    pub(super) instance: String,
+    pub(super) has_cache: bool,
+    pub(super) joined_seconds: u64,
+}
+
+/// The document of a slot. The requests in its view are named by their IDs.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct GatewayReport {
+    pub(super) instance: String,
+    pub(super) written_seconds: u64,
+    pub(super) view: GatewayCacheView,
+}
+
+pub(crate) struct CacheDocuments {
+    store: Arc<dyn ObjectStore>,
+    clock: Arc<dyn Clock>,
+    plan: CachedDocument<Arc<CachePlan>>,
+}
+
+impl CacheDocuments {
+    pub(crate) fn new(store: Arc<dyn ObjectStore>, clock: Arc<dyn Clock>) -> Self {
+        Self { store, plan: CachedDocument::new("cache", clock.clone()), clock }
+    }
+
+    pub(super) fn now_seconds(&self) -> u64 {
+        self.clock.wall_micros() / 1_000_000
+    }
+
+    pub(super) async fn plan(&self) -> Result<Arc<CachePlan>, StoreError> {
+        Ok(self.plan.read(self).await?.content)
+    }
+
+    /// Changes the plan, and drops the requests that have ended.
+    pub(super) async fn change<R, E: From<StoreError>>(
+        &self,
+        edit: impl Fn(&mut CachePlan) -> Result<R, E>,
+    ) -> Result<R, E> {
+        let now = self.now_seconds();
+        let edit = |plan: &mut Arc<CachePlan>| {
+            let plan = Arc::make_mut(plan);
+            plan.requests.retain(|request| request.is_active(now));
+            edit(plan)
+        };
+        self.plan.change(self, edit).await
+    }
+
+    /// The last report of each gateway; an empty one if it has only joined.
+    pub(super) async fn reports(&self, plan: &CachePlan) -> Result<Vec<GatewayReport>, StoreError> {
+        let reads: Vec<_> = plan.slots.iter().map(|(slot, it)| self.report(*slot, it)).collect();
+        stream::iter(reads).buffered(READS_AT_ONCE).try_collect().await
+    }
+
+    async fn report(&self, slot: u32, owner: &GatewaySlot) -> Result<GatewayReport, StoreError> {
+        let report: GatewayReport = parse(self.read_slot(slot).await?.1)?;
+        if report.instance == owner.instance {
+            return Ok(report);
+        }
+        let GatewaySlot { name, instance, has_cache, joined_seconds } = owner.clone();
+        let view = GatewayCacheView { name, has_cache, ..GatewayCacheView::default() };
+        Ok(GatewayReport { instance, written_seconds: joined_seconds, view })
+    }
+
+    /// Returns `false` if the slot's previous owner has written meanwhile.
+    pub(super) async fn write_report(
+        &self,
+        slot: u32,
+        report: &GatewayReport,
+    ) -> Result<bool, StoreError> {
+        let (version, _) = self.read_slot(slot).await?;
+        let bytes = serde_json::to_vec(report).expect("a report has only plain values");
+        self.store.replace_document(&slot_document(slot), version, bytes.into()).await
+    }
+
+    async fn read_slot(&self, slot: u32) -> Result<(OperationId, Option<Bytes>), StoreError> {
+        Ok(match self.store.document(&slot_document(slot), OperationId::NIL).await? {
+            Document::Changed(version, bytes) => (version, Some(bytes)),
+            Document::Absent | Document::Unchanged => (OperationId::NIL, None),
+        })
+    }
+}
+
+impl DocumentOwner<Arc<CachePlan>> for CacheDocuments {
+    fn store(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
+        Ok(self.store.clone())
+    }
+
+    async fn decode(&self, bytes: Option<Bytes>) -> Result<Arc<CachePlan>, StoreError> {
+        parse(bytes).map(Arc::new)
+    }
+
+    async fn encode(&self, plan: &Arc<CachePlan>) -> Result<Vec<u8>, StoreError> {
+        Ok(serde_json::to_vec(&**plan).expect("the plan has only plain values"))
+    }
+}
+
+fn slot_document(slot: u32) -> String {
+    format!("cache-gateway-{slot}")
+}
+
+fn parse<T: DeserializeOwned + Default>(bytes: Option<Bytes>) -> Result<T, StoreError> {
+    let Some(bytes) = bytes else { return Ok(T::default()) };
+    serde_json::from_slice(&bytes).map_err(|error| StoreError::Internal {
+        message: format!("read the state of the gateways' caches: {error}"),
+    })
+}

@@ -1,0 +1,339 @@
+//! [`WarmTask`]: keeps the data of one request on a gateway's disk.
+//!
+//! Each *pass* finds the request's keys and their stored bodies, which change with overwrites and
+//! moves. A body is verified on the disk or fetched once. Later passes only look it up in the
+//! cache's index. Without a pin, they fetch nothing, and only report what is left.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    ops::Range,
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use holdfast_diagnosis::{WarmProgress, WarmState};
+use holdfast_disk_cache::{CachedBody, DiskCache};
+use holdfast_engine::{Engine, StoredObject};
+use holdfast_engine_api::StoreError;
+use holdfast_jobs::WorkerRunner;
+use holdfast_macros::dyn_async;
+use holdfast_types::seam::Clock;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use super::{documents::WarmRequest, target::OBJECTS_MAX};
+
+pub(super) const WORKER: &str = "cache-warming";
+
+/// All requests together have this many chunks in flight, which leaves the rest to clients.
+const CHUNKS_AT_ONCE: usize = 4;
+
+/// A chunk has this many bytes, or one stripe.
+const CHUNK_BYTES: u64 = 8 << 20;
+
+const LOOKUPS_AT_ONCE: usize = 8;
+
+/// The pause between passes is this many times as long as finding the bodies, within limits.
+const PAUSE_FACTOR: u32 = 50;
+const PAUSE_MIN: Duration = Duration::from_secs(5);
+const PAUSE_MAX: Duration = Duration::from_secs(300);
+
+/// A request has failed after this many errors in a row. Their pauses outlast a node's restart.
+const ATTEMPTS_MAX: u32 = 5;
+
+/// A pin whose keys cannot be listed lasts at least this long, and at least for the cache's expiry.
+const UNLISTED_PIN_MIN: Duration = Duration::from_secs(3_600);
+
+/// What the tasks of a gateway share.
+pub(super) struct WarmContext {
+    engine: Arc<Engine>,
+    pub(super) cache: Arc<DiskCache>,
+    workers: Arc<WorkerRunner>,
+    clock: Arc<dyn Clock>,
+    chunks: Semaphore,
+}
+
+impl WarmContext {
+    pub(super) fn new(
+        engine: &Arc<Engine>,
+        cache: Arc<DiskCache>,
+        workers: &Arc<WorkerRunner>,
+        clock: &Arc<dyn Clock>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            engine: engine.clone(),
+            cache,
+            workers: workers.clone(),
+            clock: clock.clone(),
+            chunks: Semaphore::new(CHUNKS_AT_ONCE),
+        })
+    }
+}
+
+/// Why a pass has not cached everything.
+enum WarmFailure {
+    /// Another attempt may succeed.
+    Temporary(String),
+    /// Only an operator can help.
+    Lasting(String),
+}
+
+impl From<String> for WarmFailure {
+    fn from(error: String) -> Self {
+        Self::Temporary(error)
+    }
+}
+
+pub(super) struct WarmTask {
+    context: Arc<WarmContext>,
+    request: WarmRequest,
+    pub(super) progress: Arc<Mutex<WarmProgress>>,
+    pub(super) turn_ended: CancellationToken,
+    /// The bodies of each key, as last seen.
+    objects: BTreeMap<Bytes, Vec<CachedBody>>,
+    /// When the keys were last listed, by monotonic time.
+    listed_micros: u64,
+    /// The bodies that were verified or stored since the scan with the number `scan`.
+    checked: Mutex<HashSet<CachedBody>>,
+    scan: u64,
+    /// Without a pin, a request stops fetching, because it would evict newer data.
+    fills_left: u32,
+    failures: u32,
+    pause: Duration,
+}
+
+#[dyn_async]
+impl WarmTask {
+    pub(super) fn new(context: Arc<WarmContext>, request: WarmRequest) -> Self {
+        Self {
+            listed_micros: context.clock.monotonic_micros(),
+            context,
+            request,
+            progress: Arc::default(),
+            turn_ended: CancellationToken::new(),
+            objects: BTreeMap::new(),
+            checked: Mutex::default(),
+            scan: 0,
+            fills_left: ATTEMPTS_MAX,
+            failures: 0,
+            pause: PAUSE_MIN,
+        }
+    }
+
+    /// Waits for the turns of the `earlier` requests to end, and never returns.
+    pub(super) fn run(mut self, earlier: Vec<CancellationToken>) -> impl Future<Output = ()> {
+        // The guard also ends the turn of a task that is dropped before it has begun.
+        let guard = self.turn_ended.clone().drop_guard();
+        async move {
+            let _guard = guard;
+            for turn in earlier {
+                turn.cancelled().await;
+            }
+            let workers = self.context.workers.clone();
+            loop {
+                let outcome = workers.catch_panic(WORKER, self.pass()).await;
+                let pause = self.record(outcome.unwrap_or_else(|it| Err(it.to_string().into())));
+                tokio::time::sleep(pause).await;
+            }
+        }
+    }
+
+    /// Publishes the outcome of a pass, and returns the pause before the next one.
+    fn record(&mut self, outcome: Result<(), WarmFailure>) -> Duration {
+        let is_temporary = matches!(outcome, Err(WarmFailure::Temporary(_)));
+        self.failures = if is_temporary { self.failures.saturating_add(1) } else { 0 };
+        let mut progress = self.progress.lock();
+        progress.error = match outcome {
+            Ok(()) => String::new(),
+            Err(WarmFailure::Temporary(error) | WarmFailure::Lasting(error)) => error,
+        };
+        if is_temporary && self.failures < ATTEMPTS_MAX {
+            return Duration::from_secs(1 << (self.failures - 1));
+        }
+        progress.state =
+            if progress.error.is_empty() { WarmState::Ready } else { WarmState::Failed };
+        self.turn_ended.cancel();
+        self.pause
+    }
+
+    async fn pass(&mut self) -> Result<(), WarmFailure> {
+        let cache = self.context.cache.clone();
+        let name = self.request.target.to_string();
+        let is_pinned = self.request.pinned;
+        let began = self.context.clock.monotonic_micros();
+        let found = self.find_bodies().await;
+        self.pause = (self.since(began) * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
+        let gap = found.inspect_err(|_| {
+            // Otherwise the data of deleted objects could stay forever.
+            if self.since(self.listed_micros) > cache.expiry().max(UNLISTED_PIN_MIN) {
+                cache.retain_pins(|pin| pin != name);
+            }
+        })?;
+        self.listed_micros = began;
+        let bodies: Vec<CachedBody> = self.objects.values().flatten().copied().collect();
+        if is_pinned && !self.turn_ended.is_cancelled() {
+            // The cache opens only once it knows all pins. The disk's real space is checked below.
+            let _ = cache.pin(&name, &bodies);
+            self.turn_ended.cancel();
+        }
+        let scan = cache.wait_until_open().await?;
+        let is_same_scan = std::mem::replace(&mut self.scan, scan) == scan;
+        let current: HashSet<&CachedBody> = bodies.iter().collect();
+        self.checked.lock().retain(|body| is_same_scan && current.contains(body));
+        let is_complete = self.count();
+        if is_pinned {
+            cache.pin(&name, &bodies).map_err(WarmFailure::Lasting)?;
+        } else if !is_complete && self.fills_left == 0 {
+            let why = "some data was evicted or has changed; warm it again, or pin it";
+            return Err(WarmFailure::Lasting(why.to_owned()));
+        } else if !is_complete {
+            cache.prepare_for(&bodies).map_err(WarmFailure::Lasting)?;
+        }
+        if !is_complete {
+            self.fill().await?;
+            self.fills_left = self.fills_left.saturating_sub(1);
+            if !self.count() {
+                return Err("data was evicted or changed while it was fetched".to_owned().into());
+            }
+        }
+        if gap.is_none() {
+            self.fills_left = 0;
+        }
+        gap.map_or(Ok(()), Err)
+    }
+
+    fn since(&self, micros: u64) -> Duration {
+        Duration::from_micros(self.context.clock.monotonic_micros().saturating_sub(micros))
+    }
+
+    /// Updates `objects`. Returns why they are not all that was requested, if they are not.
+    async fn find_bodies(&mut self) -> Result<Option<WarmFailure>, WarmFailure> {
+        let engine = self.context.engine.clone();
+        let target = self.request.target.clone();
+        let found = target.keys(&*engine.store, OBJECTS_MAX).await;
+        let found = found.map_err(|error| format!("cannot list its objects: {error}"))?;
+        if found.keys.len() > OBJECTS_MAX {
+            let why = format!("it has more than {OBJECTS_MAX} objects; request longer prefixes");
+            return Err(WarmFailure::Lasting(why));
+        }
+        let mut gap = (found.unfetched > 0).then(|| {
+            let count = found.unfetched;
+            format!("pull-through has not fetched {count} of its files; run `adminctl hub import`")
+        });
+        let mut unread = None;
+        let mut objects = BTreeMap::new();
+        let lookups = found.keys.into_iter().map(|key| lookup(&engine, &target.bucket, key));
+        let mut lookups = stream::iter(lookups.collect::<Vec<_>>()).buffered(LOOKUPS_AT_ONCE);
+        while let Some((key, bodies)) = lookups.next().await {
+            match bodies {
+                Ok(bodies) => drop(objects.insert(key, bodies)),
+                Err(StoreError::NoSuchKey { .. }) if target.revision.is_none() => {}
+                Err(error) => {
+                    unread = Some(describe(&key, &error));
+                    // Unless it is known to be deleted, it stays pinned.
+                    let is_unknown = !matches!(error, StoreError::NoSuchKey { .. });
+                    objects.extend(self.objects.remove_entry(&key).filter(|_| is_unknown));
+                }
+            }
+        }
+        if objects.is_empty() {
+            gap.get_or_insert_with(|| "it has no objects".to_owned());
+        }
+        self.objects = objects;
+        Ok(unread.map(WarmFailure::Temporary).or(gap.map(WarmFailure::Lasting)))
+    }
+
+    fn has(&self, body: CachedBody) -> bool {
+        self.checked.lock().contains(&body) && self.context.cache.has_body(body)
+    }
+
+    /// Publishes the totals, and returns whether everything is cached.
+    fn count(&self) -> bool {
+        let bodies = || self.objects.values().flatten();
+        let size = |body: &CachedBody| body.geometry.size;
+        let total_bytes = bodies().map(size).sum();
+        let cached_bytes = bodies().filter(|body| self.has(**body)).map(size).sum();
+        let small_objects = self.objects.values().filter(|bodies| bodies.is_empty()).count() as u64;
+        let objects = self.objects.len() as u64 - small_objects;
+        let mut progress = self.progress.lock();
+        *progress =
+            WarmProgress { objects, small_objects, total_bytes, cached_bytes, ..progress.clone() };
+        if cached_bytes < total_bytes && progress.state == WarmState::Ready {
+            progress.state = WarmState::Warming;
+        }
+        cached_bytes == total_bytes
+    }
+
+    /// Caches what is missing. An object that cannot be read does not hold up the others.
+    async fn fill(&self) -> Result<(), WarmFailure> {
+        if self.failures < ATTEMPTS_MAX {
+            self.progress.lock().state = WarmState::Warming;
+        }
+        let missing = self.objects.iter().filter(|(_, all)| !all.iter().all(|it| self.has(*it)));
+        let fills: Vec<_> = missing.map(|(key, bodies)| self.fill_object(key, bodies)).collect();
+        let outcomes: Vec<_> = stream::iter(fills).buffer_unordered(CHUNKS_AT_ONCE).collect().await;
+        Ok(outcomes.into_iter().collect::<Result<(), String>>()?)
+    }
+
+    async fn fill_object(&self, key: &Bytes, bodies: &[CachedBody]) -> Result<(), String> {
+        self.context.cache.wait_until_open().await?;
+        let object = self.context.engine.stored_object(&self.request.target.bucket, key).await;
+        let object = object.map_err(|error| describe(key, &error))?;
+        if object.cacheable_bodies() != bodies {
+            return Err(describe(key, &"it has changed meanwhile"));
+        }
+        for body in bodies.iter().copied().filter(|body| !self.has(*body)).collect::<Vec<_>>() {
+            let count = body.geometry.stripe_count();
+            let step = (CHUNK_BYTES / body.geometry.stripe_bytes()).max(1);
+            let firsts = (0..count).step_by(step as usize);
+            let chunks =
+                firsts.map(|it| self.fill_chunk(key, &object, body, it..count.min(it + step)));
+            let chunks = stream::iter(chunks.collect::<Vec<_>>()).buffer_unordered(CHUNKS_AT_ONCE);
+            chunks.try_collect::<()>().await?;
+            self.checked.lock().insert(body);
+        }
+        Ok(())
+    }
+
+    /// Verifies these stripes on the disk, and fetches them from the first one that is not intact.
+    async fn fill_chunk(
+        &self,
+        key: &Bytes,
+        object: &StoredObject,
+        body: CachedBody,
+        stripes: Range<u64>,
+    ) -> Result<(), String> {
+        let WarmContext { cache, chunks, .. } = &*self.context;
+        let _permit = chunks.acquire().await;
+        let mut first = stripes.start;
+        while first < stripes.end && cache.verify(&body.whole_stripe(first)).await? {
+            first += 1;
+        }
+        if first < stripes.end {
+            let fetched = object.fetch_stripes(body, first..stripes.end).await;
+            for (stripe, payloads) in (first..).zip(fetched.map_err(|error| describe(key, &error))?)
+            {
+                cache.store(&body.whole_stripe(stripe), &payloads).await?;
+            }
+        }
+        let bytes: u64 = stripes.map(|stripe| body.geometry.stripe_len(stripe)).sum();
+        self.progress.lock().cached_bytes += bytes;
+        Ok(())
+    }
+}
+
+async fn lookup(
+    engine: &Engine,
+    bucket: &str,
+    key: Bytes,
+) -> (Bytes, Result<Vec<CachedBody>, StoreError>) {
+    let bodies = engine.stored_object(bucket, &key).await.map(|it| it.cacheable_bodies());
+    (key, bodies)
+}
+
+fn describe(key: &[u8], error: &impl std::fmt::Display) -> String {
+    format!("cannot read {}: {error}", String::from_utf8_lossy(key))
+}

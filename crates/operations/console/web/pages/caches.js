@@ -1,0 +1,115 @@
+// The disk caches of gateways, and their progress with the requests of `adminctl cache warm`.
+
+import { command, getJson, may } from "../api.js";
+import { notify, openDialog, sentence } from "../dialogs.js";
+import {
+  badge,
+  emptyState,
+  fill,
+  h,
+  heading,
+  mono,
+  muted,
+  refill,
+  section,
+  table,
+  textButton,
+} from "../dom.js";
+import { bytes, duration, plural } from "../format.js";
+import { poll, showPage } from "../router.js";
+
+/**
+ * Defined in crates/operations/diagnosis.
+ * @typedef {{state: "warming" | "ready" | "failed", total_bytes: number, cached_bytes: number,
+ *   small_objects: number, error: string}} WarmProgress
+ * @typedef {{name: string, silent_seconds: number | null, has_cache: boolean, fault: string,
+ *   capacity_bytes: number, used_bytes: number, pinned_bytes: number, hit_bytes: number,
+ *   miss_bytes: number, requests: Record<string, WarmProgress>}} Gateway
+ * @typedef {{target: string, pinned: boolean}} WarmRequest
+ */
+
+const CACHE = "/_admin/v1/cache";
+
+/** @type {import("../dom.js").Column[]} */
+const COLUMNS = [
+  ["Gateway", "grow"],
+  ["State"],
+  ["Size", "end wide"],
+  ["Used", "end"],
+  ["Pinned", "end wide"],
+  ["Hit rate", "end wide"],
+];
+
+/** @param {Page} page */
+export default async function render(page) {
+  const allowed = await may({ forget: ["admin:CancelBatchJob"] });
+  const content = h("div");
+  fill(page.main, heading("Gateway caches"), content);
+  await poll(page, 3, async () => {
+    /** @type {{gateways: Gateway[], requests: WarmRequest[]}} */
+    const { gateways, requests } = await getJson(CACHE, { signal: page.signal });
+    const hint = [
+      "Start one on each GPU node, and fill it with ",
+      mono("adminctl cache warm"),
+      ".",
+    ];
+    refill(
+      content,
+      gateways.length
+        ? section("Gateways", null, table(COLUMNS, gateways.map(gatewayRow)))
+        : emptyState("drive", "No gateways", hint),
+      requests.map((request) => requestSection(request, gateways, allowed.forget)),
+    );
+  });
+}
+
+/** @param {string} name @param {string} note */
+const named = (name, note) => [mono(name), note && h("p", {}, muted(sentence(note)))];
+
+/** @param {Gateway} gateway */
+function gatewayState({ silent_seconds, has_cache, fault }) {
+  if (silent_seconds !== null) return badge("bad", `Unreachable for ${duration(silent_seconds)}`);
+  if (!has_cache) return badge("warn", "No disk cache");
+  return fault ? badge("bad", "Faulty") : badge("good", "OK");
+}
+
+/** @param {Gateway} gateway */
+function gatewayRow(gateway) {
+  const read = gateway.hit_bytes + gateway.miss_bytes;
+  return [
+    named(gateway.name, gateway.fault),
+    gatewayState(gateway),
+    ...[gateway.capacity_bytes, gateway.used_bytes, gateway.pinned_bytes].map((it) => bytes(it)),
+    read > 0 && `${Math.floor((100 * gateway.hit_bytes) / read)}%`,
+  ];
+}
+
+/** @param {WarmRequest} request @param {Gateway[]} gateways @param {boolean} mayForget */
+function requestSection({ target, pinned }, gateways, mayForget) {
+  const rows = gateways.map(({ name, requests }) => {
+    const { state, cached_bytes, total_bytes, small_objects, error } = requests[target];
+    const small = small_objects ? `not cached: ${plural(small_objects, "small object")}` : "";
+    const states = {
+      warming: badge("warn", "Warming"),
+      ready: badge("good", "Ready"),
+      failed: badge("bad", "Failed"),
+    };
+    const cached = `${bytes(cached_bytes)} of ${bytes(total_bytes)}`;
+    return [named(name, error || small), states[state], cached];
+  });
+  return section(
+    pinned ? `${target} (pinned)` : target,
+    mayForget && textButton("Withdraw", () => withdraw(target)),
+    table([["Gateway", "grow"], ["State"], ["Cached", "end"]], rows),
+  );
+}
+
+/** @param {string} target */
+function withdraw(target) {
+  async function submit() {
+    notify(await command(`${CACHE}/forget`, { query: { target } }));
+    showPage();
+  }
+  const content = h("p", {}, "Gateways may then evict ", mono(target), ", and new ones skip it.");
+  openDialog("Withdraw request", content, { label: "Withdraw", submit });
+}

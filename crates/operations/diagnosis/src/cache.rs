@@ -1,0 +1,158 @@
+//! The view of the gateways' disk caches, and their problems.
+
+use std::collections::BTreeMap;
+
+use holdfast_types::amount::show_bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::{Area, Fix, Problem, problem};
+
+/// Shorter faults are usual while a gateway replaces its predecessor.
+const FAULT_SECONDS_MIN: u64 = 10;
+
+/// A pin may be incomplete for this long before that is a problem. It covers a terabyte.
+const INCOMPLETE_SECONDS_MIN: u64 = 3_600;
+
+/// What the gateways should cache, and what they have.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CacheView {
+    /// The requests, oldest first.
+    pub requests: Vec<WarmRequestView>,
+    /// The gateways that have reported recently, by name.
+    pub gateways: Vec<GatewayCacheView>,
+}
+
+/// A request of `adminctl cache warm`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WarmRequestView {
+    /// `s3://BUCKET/PREFIX`, or `ORG/NAME@REVISION`.
+    pub target: String,
+    /// Whether the data stays cached, and follows its keys.
+    pub pinned: bool,
+}
+
+/// One gateway's report.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GatewayCacheView {
+    /// Its host name and port.
+    pub name: String,
+    /// The age of this report, if the gateway is unreachable.
+    pub silent_seconds: Option<u64>,
+    /// Whether it has a disk cache.
+    pub has_cache: bool,
+    /// The cache's size, or less if its disk is full.
+    pub capacity_bytes: u64,
+    /// The space of its files.
+    pub used_bytes: u64,
+    /// The space that is reserved for pins.
+    pub pinned_bytes: u64,
+    /// Bytes that clients have read from the disk since the gateway started.
+    pub hit_bytes: u64,
+    /// Bytes that they needed from the nodes instead.
+    pub miss_bytes: u64,
+    /// What keeps the cache from working as configured; empty if nothing does.
+    pub fault: String,
+    /// For how long there has been a fault.
+    pub fault_seconds: u64,
+    /// The progress of each request, by its target.
+    pub requests: BTreeMap<String, WarmProgress>,
+}
+
+/// The state of a request at one gateway.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum WarmState {
+    /// The gateway has not begun, or is fetching or verifying data.
+    #[default]
+    Warming,
+    /// Everything is on its disk.
+    Ready,
+    /// Something is missing, and waiting will probably not help.
+    Failed,
+}
+
+/// The progress of a request at one gateway.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WarmProgress {
+    /// Its state.
+    pub state: WarmState,
+    /// The objects that can be cached.
+    pub objects: u64,
+    /// Further objects, which are so small that they are always read from the nodes.
+    pub small_objects: u64,
+    /// The stored size of the objects that can be cached.
+    pub total_bytes: u64,
+    /// How much of that is on the disk.
+    pub cached_bytes: u64,
+    /// Why the last attempt has failed; empty if it has not.
+    pub error: String,
+    /// For how long the state has not been `ready`.
+    pub incomplete_seconds: u64,
+}
+
+pub(crate) fn find(view: &CacheView) -> Vec<Problem> {
+    let is_faulty = |it: &&GatewayCacheView| {
+        it.silent_seconds.is_none() && it.fault_seconds >= FAULT_SECONDS_MIN
+    };
+    let faults = view.gateways.iter().filter(is_faulty).map(|gateway| {
+        let what = format!("gateway {}: {}", gateway.name, gateway.fault);
+        problem(Area::Caches, what, Fix::hardware("meanwhile, it reads from the nodes"))
+    });
+    let pins = view.requests.iter().filter(|request| request.pinned);
+    faults.chain(pins.filter_map(|pin| incomplete_pin(view, &pin.target))).collect()
+}
+
+/// One problem for a pin, however many gateways lack it.
+fn incomplete_pin(view: &CacheView, target: &str) -> Option<Problem> {
+    let cached = view.gateways.iter().filter(|gateway| gateway.has_cache);
+    let lacking = cached.filter_map(|gateway| Some((gateway, gateway.requests.get(target)?)));
+    let lacking = lacking.filter(|(_, it)| {
+        it.state == WarmState::Failed || it.incomplete_seconds >= INCOMPLETE_SECONDS_MIN
+    });
+    let count = lacking.clone().count();
+    let (gateway, progress) = lacking.min_by_key(|(_, it)| it.state != WarmState::Failed)?;
+    let others = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
+    let (why, fix) = if progress.state != WarmState::Failed {
+        let [cached, total] = [progress.cached_bytes, progress.total_bytes].map(show_bytes);
+        let why = format!("{cached} of {total} after {} minutes", progress.incomplete_seconds / 60);
+        (why, Fix::hardware("check the speed of that gateway's disk and network"))
+    } else if gateway.silent_seconds.is_some() {
+        let fix = Fix::hardware("start that gateway, or connect it again");
+        (
+            progress.error.clone(),
+            fix.or_run("cache forget --gateway").with_operands(&[&gateway.name]),
+        )
+    } else {
+        let fix = Fix::external("fix that cause").or_run("cache forget").with_operands(&[target]);
+        (progress.error.clone(), fix)
+    };
+    let what =
+        format!("the pin {target} is incomplete on gateway {}{others} ({why})", gateway.name);
+    Some(problem(Area::Caches, what, fix))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_pin_that_has_failed_or_is_slow_is_a_problem() {
+        let found = |pinned, state, incomplete_seconds| {
+            let progress = WarmProgress { state, incomplete_seconds, ..WarmProgress::default() };
+            let requests = [("s3://b/".to_owned(), progress)].into();
+            let gateway = GatewayCacheView { has_cache: true, requests, ..Default::default() };
+            let requests = vec![WarmRequestView { target: "s3://b/".to_owned(), pinned }];
+            find(&CacheView { requests, gateways: vec![gateway; 3] })
+        };
+        assert_eq!(found(false, WarmState::Failed, 0), []);
+        assert_eq!(found(true, WarmState::Warming, INCOMPLETE_SECONDS_MIN - 1), []);
+        let slow = found(true, WarmState::Warming, INCOMPLETE_SECONDS_MIN);
+        assert!(slow.len() == 1 && slow[0].what.contains("and 2 more"), "{slow:?}");
+        let failed = found(true, WarmState::Failed, 0);
+        assert_eq!(failed[0].remedy.command, ["adminctl", "cache", "forget", "s3://b/"]);
+    }
+}

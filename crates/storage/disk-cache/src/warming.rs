@@ -1,0 +1,176 @@
+//! Pins, and fills that an operator has requested.
+//!
+//! These calls wait for the disk and report its errors, so nothing is dropped. They use the writer
+//! threads, which leaves the reader threads to clients, and orders them after a file's writes.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_types::amount::show_bytes;
+use tokio::sync::oneshot;
+
+use crate::{
+    DiskCache,
+    index::PinnedFiles,
+    layout::{CachedBody, StripeBlocks},
+    state::{ChangeReply, FileAction},
+};
+
+/// While a call waits, it checks this often whether the cache can work at all.
+const CHECK_EVERY: Duration = Duration::from_millis(200);
+
+/// A call gives up after two minutes, in which even a slow disk has worked off a full queue.
+const CHECKS_MAX: u32 = 600;
+
+impl DiskCache {
+    /// Makes `bodies` the content of the pin `name`. Their files, present or not, are then safe
+    /// from eviction and expiry.
+    ///
+    /// # Errors
+    /// If they do not fit beside the other pins. The pin then keeps those that it had before.
+    pub fn pin(&self, name: &str, bodies: &[CachedBody]) -> Result<(), String> {
+        let files = files_of(bodies);
+        // Pins are only in memory. Recent times protect their files if a restart loses them.
+        let recent_micros = {
+            let state = self.state.lock();
+            state.expiry_cutoff_micros().midpoint(state.clock.wall_micros())
+        };
+        self.touch_older(&files, recent_micros);
+        let mut state = self.state.lock();
+        state.index.set_pin(name, files).map_err(|bytes| shortage(bytes, state.index.limit_bytes))
+    }
+
+    /// Releases the pins whose names are not wanted.
+    pub fn retain_pins(&self, is_wanted: impl Fn(&str) -> bool) {
+        self.state.lock().index.retain_pins(is_wanted);
+    }
+
+    /// Ends the pause after the start in which nothing is evicted, because the pins are unknown.
+    pub fn resume_eviction(&self) {
+        self.state.lock().evictions_resume_at = 0;
+    }
+
+    /// Makes the files of `bodies` the last to be evicted, so that storing the rest spares them.
+    ///
+    /// # Errors
+    /// If they do not fit beside the pins.
+    pub fn prepare_for(&self, bodies: &[CachedBody]) -> Result<(), String> {
+        let files = files_of(bodies);
+        {
+            let index = &self.state.lock().index;
+            index.check_fit(&files).map_err(|bytes| shortage(bytes, index.limit_bytes))?;
+        }
+        self.touch_older(&files, u64::MAX);
+        Ok(())
+    }
+
+    /// Unread data is deleted after this time.
+    #[must_use]
+    pub fn expiry(&self) -> Duration {
+        self.state.lock().config.expiry
+    }
+
+    /// Waits until blocks can be stored. Returns a number that changes whenever the directory is
+    /// scanned again, after which [`Self::has_body`] may overestimate.
+    ///
+    /// # Errors
+    /// If the directory cannot be used.
+    pub async fn wait_until_open(&self) -> Result<u64, String> {
+        loop {
+            {
+                let state = self.state.lock();
+                state.check_queue()?;
+                if state.is_scanned && !state.awaits_pins() {
+                    return Ok(state.scans);
+                }
+            }
+            tokio::time::sleep(CHECK_EVERY).await;
+        }
+    }
+
+    /// Whether the index has all blocks of a body. A scan assumes that files are complete, so this
+    /// is exact only once each stripe was verified or stored.
+    #[must_use]
+    pub fn has_body(&self, body: CachedBody) -> bool {
+        body.files().all(|file| self.state.lock().has_written(file.id, file.full_blocks))
+    }
+
+    /// Reads blocks from the disk, and returns whether they are intact.
+    ///
+    /// # Errors
+    /// If the disk does not respond.
+    pub async fn verify(&self, blocks: &StripeBlocks) -> Result<bool, String> {
+        let id = blocks.file().id;
+        let (reply, replied) = oneshot::channel();
+        {
+            let mut state = self.state.lock();
+            if state.index.get(id).is_none_or(|file| file.blocks & blocks.mask() != blocks.mask()) {
+                return Ok(false);
+            }
+            state.check_queue()?;
+            state.enqueue(id, FileAction::Verify { blocks: blocks.clone() }, Some(reply));
+        }
+        Ok(self.wait_for(replied).await?.is_ok())
+    }
+
+    /// Writes verified payloads, and evicts unpinned files for them if necessary.
+    ///
+    /// # Errors
+    /// Why they are not on the disk.
+    pub async fn store(&self, blocks: &StripeBlocks, payloads: &[Bytes]) -> Result<(), String> {
+        assert_eq!(payloads.len(), blocks.blocks.len(), "each block has a payload");
+        let (reply, replied) = oneshot::channel::<Result<(), String>>();
+        self.queue_write(blocks, payloads, reply)?;
+        self.wait_for(replied).await?.map_err(|error| self.state.lock().describe(&error))
+    }
+
+    fn queue_write(
+        &self,
+        blocks: &StripeBlocks,
+        payloads: &[Bytes],
+        reply: ChangeReply,
+    ) -> Result<(), String> {
+        let mut state = self.state.lock();
+        state.check_queue()?;
+        if state.is_scanned && state.write(blocks, payloads, Some(reply)) {
+            return Ok(());
+        }
+        Err(state.describe("there is no space beside the pinned data"))
+    }
+
+    async fn wait_for<T>(&self, mut replied: oneshot::Receiver<T>) -> Result<T, String> {
+        for _ in 0..CHECKS_MAX {
+            match tokio::time::timeout(CHECK_EVERY, &mut replied).await {
+                Ok(Ok(reply)) => return Ok(reply),
+                Ok(Err(_)) => break,
+                Err(_) => self.state.lock().check_queue()?,
+            }
+        }
+        Err(self.state.lock().describe("the disk does not respond; check it"))
+    }
+
+    /// Locks for each file, so that clients do not wait for all of them.
+    fn touch_older(&self, files: &PinnedFiles, than_micros: u64) {
+        for id in files.keys() {
+            let mut state = self.state.lock();
+            if state.index.get(*id).is_some_and(|file| file.read_at_micros < than_micros) {
+                state.touch(*id);
+            }
+        }
+    }
+}
+
+fn files_of(bodies: &[CachedBody]) -> PinnedFiles {
+    bodies.iter().flat_map(|body| body.files()).map(|file| (file.id, file.full_bytes)).collect()
+}
+
+fn shortage(needed_bytes: u64, limit_bytes: u64) -> String {
+    if needed_bytes <= limit_bytes {
+        return "it does not fit, because it has too many small objects or parts".to_owned();
+    }
+    format!(
+        "it does not fit: it needs {} together with the other pins, and the cache has {}",
+        show_bytes(needed_bytes),
+        show_bytes(limit_bytes)
+    )
+}

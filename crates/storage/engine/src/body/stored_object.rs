@@ -1,0 +1,66 @@
+//! [`StoredObject`]: an object's stripes as the drives store them, for warming a disk cache.
+//!
+//! Nothing is decrypted, so no key is needed, not even for SSE-C. The read cache is left alone.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use holdfast_disk_cache::CachedBody;
+use holdfast_engine_api::StoreError;
+use holdfast_macros::dyn_async;
+use holdfast_register::Candidate;
+
+use crate::task;
+
+use super::{
+    Bodies, is_inline_geometry,
+    stored::RegisterLocator,
+    stripes::{Piece, StripeReader, pieces},
+};
+
+/// The version of an object that a read quorum has named.
+pub struct StoredObject {
+    pub(crate) bodies: Bodies,
+    pub(crate) register: RegisterLocator,
+    pub(crate) candidate: Candidate,
+}
+
+#[dyn_async]
+impl StoredObject {
+    /// Its own data or its parts. A small object has none, because its bytes arrive with the
+    /// quorum's replies, and are never cached.
+    #[must_use]
+    pub fn cacheable_bodies(&self) -> Vec<CachedBody> {
+        let entry = &self.candidate.entry;
+        if entry.parts.is_empty() && is_inline_geometry(&entry.geometry) {
+            return Vec::new();
+        }
+        let all = pieces(&self.candidate, &(0..entry.body_len())).into_iter();
+        let all = all.filter(|piece| !piece.range.is_empty());
+        all.map(|Piece { operation, geometry, .. }| CachedBody { operation, geometry }).collect()
+    }
+
+    /// The verified data blocks of each of these stripes of one of its bodies. While clients are
+    /// reading, it takes twice as long as it has to.
+    ///
+    /// # Errors
+    /// If too few shards can be read, as after an overwrite.
+    pub async fn fetch_stripes(
+        &self,
+        body: CachedBody,
+        stripes: Range<u64>,
+    ) -> Result<Vec<Vec<Bytes>>, StoreError> {
+        let CachedBody { operation, geometry } = body;
+        let offset = |stripe: u64| geometry.size.min(stripe * geometry.stripe_bytes());
+        let piece =
+            Piece { operation, geometry, range: offset(stripes.start)..offset(stripes.end) };
+        let Bodies { cache, hedges, admission, .. } = &self.bodies;
+        let began = task::after(std::time::Duration::ZERO);
+        let reader = StripeReader::new(&self.register, cache, hedges, &self.candidate, &piece);
+        let fetched = reader.fetch_all().await?;
+        if admission.has_readers() {
+            tokio::time::sleep(task::since(began)).await;
+        }
+        Ok(fetched)
+    }
+}
