@@ -7,12 +7,15 @@ import pty
 import shutil
 import signal
 import subprocess
+from functools import partial
+from pathlib import Path
 
 import pytest
 from console import add_user, allow, console_url, expect, root_keys
 from harness import BIN, TIMEOUT, shared, until
 from model_hub import SETTINGS, HubClient, hub_client, write_files
 from test_disk_cache import MIB, Gateway, put, put_parts
+from test_upgrade import restart
 
 
 @pytest.fixture(scope="module")
@@ -125,6 +128,8 @@ def test_a_pin_follows_its_keys_and_only_their_old_bytes_expire(nodes, start, fo
     wait_ready(nodes, gateway, target)
     assert gateway.metric("disk_cache_written_bytes_total") == 0
     assert gateway.metric('disk_cache_requests{state="ready"}') == 1
+    gateway.files()[0].unlink()
+    until("the lost file should be fetched again", lambda: len(gateway.files()) == 3)
     nodes.adminctl("cache", "unpin", target)
     until("everything should expire", lambda: not gateway.files())
 
@@ -198,23 +203,52 @@ def test_warm_names_each_gateway_that_lacks_the_data(nodes, start, folder):
     plain = Gateway(nodes, start, "", "")
     assert f"gateway {plain.name}: it has no disk cache" in refused(nodes, *warm)
     nodes.adminctl(*warm, "--only-with-cache")
-    killed = Gateway(nodes, start, folder / "killed", "64MiB")
-    killed.daemon.stop(signal.SIGKILL)
     broken = Gateway(nodes, start, folder / "disk/cache", "64MiB")
     done = nodes.adminctl("--json", *warm, "--only-with-cache", check=False)
     assert done.returncode == 1
-    assert "gateways ready" in done.stderr
+    assert "of 2 gateways ready" in done.stderr
     errors = {it["name"]: it["progress"]["error"] for it in json.loads(done.stdout)["gateways"]}
-    assert "unreachable" in errors.pop(killed.name)
     assert "check HOLDFAST_CACHE_DIR" in errors.pop(broken.name)
     assert list(errors.values()) == [""]
-    fault, pin = problems(nodes)
+    fault, pin = until("both should be reported", lambda: len(found := problems(nodes)) == 2 and found)
     assert fault["what"].startswith(f"gateway {broken.name}: disk cache in")
     assert fault["remedy"]["kind"] == "hardware"
-    assert "and 1 more" in pin["what"]
+    assert f"is incomplete on gateway {broken.name}" in pin["what"]
     (folder / "disk").mkdir()
-    nodes.adminctl("cache", "forget", "--gateway", killed.name)
     until("the problems should end", lambda: problems(nodes) == [])
+
+
+@pytest.mark.long("CI checks the ageing of reports in a unit test")
+def test_a_killed_gateway_fails_warm_until_it_is_forgotten(nodes, start, folder):
+    put(nodes, "awaited", MIB)
+    warm = ("cache", "warm", "s3://models/awaited", "--pin")
+    Gateway(nodes, start, folder / "good", "64MiB")
+    killed = Gateway(nodes, start, folder / "killed", "64MiB")
+    nodes.adminctl(*warm)
+    killed.daemon.stop(signal.SIGKILL)
+    assert f"gateway {killed.name}: it is unreachable" in refused(nodes, *warm)
+    [problem] = problems(nodes)
+    nodes.adminctl(*problem["remedy"]["command"][1:])
+    assert problems(nodes) == []
+    nodes.adminctl(*warm)
+
+
+@pytest.mark.long("it needs the last release")
+def test_warm_names_a_gateway_of_the_last_release(start, folder):
+    if "HOLDFAST_RELEASED_BIN" not in os.environ:
+        pytest.skip("set HOLDFAST_RELEASED_BIN to a directory with holdfastd of the previous release")
+    old = Path(os.environ["HOLDFAST_RELEASED_BIN"]).resolve() / "holdfastd"
+    with shared(2, 2, holdfastd=old) as nodes:
+        nodes.s3(1).create_bucket(Bucket="models")
+        body = put(nodes, "model", MIB)
+        nodes.fault("stop-node", 1)
+        restart(nodes, 1, BIN / "holdfastd", stop=False)
+        nodes.wait_healthy()
+        new = Gateway(nodes, start, folder / "cache", "64MiB")
+        nodes.adminctl("cache", "warm", "s3://models", "--pin")
+        assert is_cached(new, "model", body)
+        older = Gateway(nodes, partial(start, binary=old), "", "")
+        assert f"gateway at port {older.port} runs an older release" in refused(nodes, "cache", "warm", "s3://models")
 
 
 def test_warming_needs_permission_for_the_command_and_the_data(nodes):
