@@ -136,9 +136,25 @@ impl WarmTask {
             loop {
                 let outcome = workers.catch_panic(WORKER, self.pass()).await;
                 let pause = self.record(outcome.unwrap_or_else(|it| Err(it.to_string().into())));
-                tokio::time::sleep(pause).await;
+                self.wait(pause).await;
             }
         }
+    }
+
+    /// Pauses, but only until a ready request loses data on the disk, which is cheap to notice.
+    async fn wait(&self, mut pause: Duration) {
+        let is_ready = self.failures == 0 && self.progress.lock().state == WarmState::Ready;
+        while pause > PAUSE_MIN {
+            tokio::time::sleep(PAUSE_MIN).await;
+            pause -= PAUSE_MIN;
+            if is_ready {
+                let scan = self.context.cache.wait_until_open().await;
+                if scan != Ok(self.scan) || !self.count() {
+                    return;
+                }
+            }
+        }
+        tokio::time::sleep(pause).await;
     }
 
     /// Publishes the outcome of a pass, and returns the pause before the next one.
