@@ -429,6 +429,19 @@ async fn warming_repairs_corrupt_and_deleted_files() {
 }
 
 #[tokio::test]
+async fn warming_counts_what_it_adds_to_a_sparse_file_after_a_restart() {
+    let fixture = Fixture::new(64 * MIB);
+    let model = Body::new(1, 4 * MIB);
+    fixture.get_range(&model, 0..1).await;
+    let fixture = fixture.restart(64 * MIB);
+    for (blocks, payloads) in model.stripes(&(0..model.geometry.size)) {
+        fixture.cache.store(&blocks, &payloads).await.unwrap();
+    }
+    assert!(fixture.cache.has_body(model.id()));
+    assert!(fixture.cache.stats().used_bytes >= model.geometry.size);
+}
+
+#[tokio::test]
 async fn warming_is_not_dropped_when_the_queue_is_full_and_reports_a_hung_disk() {
     let directory = Arc::new(TempDir::new().unwrap());
     let clock = ManualClock::at(1);

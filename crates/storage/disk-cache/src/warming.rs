@@ -132,6 +132,8 @@ impl DiskCache {
     ) -> Result<(), String> {
         let mut state = self.state.lock();
         state.check_queue()?;
+        // A scan assumes that files are complete, so blocks in the index may still need space.
+        state.index.forget_blocks(blocks.file().id, blocks.mask());
         if state.is_scanned && state.write(blocks, payloads, Some(reply)) {
             return Ok(());
         }
