@@ -351,7 +351,10 @@ impl DiskCacheState {
                 self.index.forget_blocks(id, missing);
                 self.fills_resume_at = self.clock.monotonic_micros() + PAUSE_MICROS;
             }
-            FileAction::Remove { bytes } if self.index.get(id).is_none() => {
+            // Without a directory, the index must stay empty. The next scan finds the file.
+            FileAction::Remove { bytes }
+                if self.directory.is_some() && self.index.get(id).is_none() =>
+            {
                 // The file still takes its space, and expires again soon.
                 let read_at_micros = self.expiry_cutoff_micros() + FAULT_MICROS;
                 self.index.insert(id, IndexedFile { blocks: 0, bytes, read_at_micros });
