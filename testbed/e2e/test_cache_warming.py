@@ -97,6 +97,17 @@ def test_every_gateway_is_filled_also_if_it_joins_or_restarts_later(nodes, start
     assert first.name in nodes.adminctl("cache", "status").stdout
 
 
+def test_a_gateway_that_joins_after_a_rollback_keeps_the_model_that_was_warmed_last(nodes, start, folder):
+    bodies = {name: put(nodes, f"rollback/{name}", 5 * MIB) for name in ("v1", "v2")}
+    for name in ("v1", "v2", "v1"):
+        nodes.adminctl("cache", "warm", f"s3://models/rollback/{name}", "--no-wait")
+    targets = [request["target"] for request in nodes.ask("cache", "status")["requests"]]
+    assert targets == ["s3://models/rollback/v2", "s3://models/rollback/v1"]
+    late = Gateway(nodes, start, folder / "late", "8MiB")
+    wait_ready(nodes, late, "s3://models/rollback/v1")
+    assert is_cached(late, "rollback/v1", bodies["v1"])
+
+
 def test_sse_c_objects_are_warmed_without_their_key(nodes, start, folder):
     gateway = Gateway(nodes, start, folder / "cache", "64MiB", HOLDFAST_TRUSTED_PROXIES="127.0.0.1")
     gateway.s3.meta.events.register(

@@ -74,7 +74,8 @@ fn obstacle(gateway: &GatewayCacheView) -> Option<String> {
     }
 }
 
-/// Stores a request. One for the same target is replaced, but keeps its place and its pin.
+/// Stores a request. A pin of the same target stays, and keeps its place. Any other request for it
+/// is replaced by one at the end, because gateways that start later go by the plan's order.
 pub(crate) async fn warm(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<Value> {
     let target = parse_target(request)?;
     let name = target.to_string();
@@ -92,8 +93,9 @@ pub(crate) async fn warm(admin: &Admin, request: &AdminRequest<'_>) -> AdminResu
         created_seconds: admin.caches.now_seconds(),
     };
     let add = |plan: &mut CachePlan| {
+        plan.requests.retain(|it| it.pinned || it.target.to_string() != name);
         if let Some(old) = plan.requests.iter_mut().find(|it| it.target.to_string() == name) {
-            *old = WarmRequest { pinned: old.pinned || new.pinned, ..new.clone() };
+            *old = WarmRequest { pinned: true, ..new.clone() };
         } else if plan.requests.len() < REQUESTS_MAX {
             plan.requests.push(new.clone());
         } else {
