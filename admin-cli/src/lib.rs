@@ -14,6 +14,7 @@
 //! | `client` | one signed request |
 //! | `confirm` | the question before a command with lasting effects |
 //! | `events` | the targets of bucket notifications |
+//! | `help` | the commands of `--help`, grouped by task |
 //! | `hub` | the repositories and tokens of the model hub |
 //! | `import` | copies objects, settings and users from MinIO or another S3 server |
 //! | `jobs` | bucket jobs |
@@ -53,6 +54,7 @@ mod cache;
 mod client;
 mod confirm;
 mod events;
+mod help;
 mod hub;
 mod import;
 mod jobs;
@@ -419,7 +421,7 @@ impl Arguments {
     fn read<T: Into<OsString> + Clone>(
         line: impl IntoIterator<Item = T>,
     ) -> clap::error::Result<Self> {
-        let matches = Self::command().try_get_matches_from(line)?;
+        let matches = help::with_groups(Self::command()).try_get_matches_from(line)?;
         let mut read = Self::from_arg_matches(&matches)?;
         let node = settings::NodeSettings::load();
         let is_default = matches.value_source("endpoint") == Some(ValueSource::DefaultValue);
