@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from console import add_user, allow, console_url, expect, root_keys
-from event_targets import set_rule
+from event_targets import Webhook, set_rule
 from harness import client, shared, until
 
 PAGES = {
@@ -21,7 +21,7 @@ PAGES = {
     **{name: {} for name in ("events", "replication", "kms", "users", "groups", "policies", "keys")},
 }
 # A button on a page that opens a dialog.
-DIALOGS = {"object": "Share", "settings": "Add policy", "users": "Create user"}
+DIALOGS = {"object": "Share", "settings": "Add policy", "users": "Create user", "events": "Add target"}
 
 
 @pytest.fixture(scope="module")
@@ -57,6 +57,55 @@ def test_a_failing_target_is_shown_and_its_events_are_discarded(tab, cluster):
     cluster.s3().delete_object(Bucket="watched", Key="a")
     cluster.s3().delete_bucket(Bucket="watched")
     cluster.adminctl("events", "remove", "jobs:webhook")
+
+
+def add_target(tab, kind, fields):
+    tab.click("Add target")
+    tab.field("Type").select_option(kind)
+    for label, value in fields.items():
+        tab.field(label).fill(value)
+
+
+def test_a_webhook_is_added_gets_events_and_is_removed(tab, cluster):
+    tab.open("events")
+    with Webhook() as webhook:
+        add_target(tab, "webhook", {"Name": "added", "URL": webhook.url, "Bearer token": "sesame"})
+        tab.submit("Add")
+        cluster.s3().create_bucket(Bucket="announced")
+        set_rule(cluster.s3(), "announced", "added:webhook")
+        cluster.s3(2).put_object(Bucket="announced", Key="a")
+        webhook.expect({("s3:ObjectCreated:Put", "a")})
+        assert webhook.authorization == "Bearer sesame"
+
+        add_target(tab, "webhook", {"Name": "added", "URL": "http://127.0.0.1:1/elsewhere"})
+        tab.click("Add")
+        expect(tab.scope().get_by_role("alert")).to_contain_text("already exists")
+        tab.submit("Cancel")
+        cluster.s3().put_bucket_notification_configuration(Bucket="announced", NotificationConfiguration={})
+        until("the event is delivered", lambda: not any(it["waiting"] for it in cluster.ask("events", "status")))
+    tab.page.get_by_role("row").filter(has_text="added:webhook").get_by_role("button", name="Remove").click()
+    tab.submit("Remove")
+    assert "added:webhook" not in [target["name"] for target in cluster.ask("events", "status")]
+    cluster.s3().delete_object(Bucket="announced", Key="a")
+    cluster.s3().delete_bucket(Bucket="announced")
+
+
+@pytest.mark.parametrize(
+    ("kind", "fields"),
+    [
+        ("kafka", {"Brokers": "127.0.0.1:1", "Topic": "files", "SASL user": "ann", "SASL password": "sesame"}),
+        ("nats", {"Servers": "127.0.0.1:1", "Subject": "files"}),
+    ],
+)
+def test_a_broker_is_added_after_its_name_is_corrected(tab, cluster, kind, fields):
+    tab.open("events")
+    add_target(tab, kind, {"Name": "my broker", **fields})
+    tab.click("Add")
+    expect(tab.scope().get_by_role("alert")).to_contain_text("letters, digits")
+    tab.field("Name").fill("broker")
+    tab.submit("Add")
+    expect(tab.page.get_by_role("row").filter(has_text=f"broker:{kind}")).to_contain_text("127.0.0.1:1")
+    cluster.adminctl("events", "remove", f"broker:{kind}")
 
 
 def test_event_rules_are_added_edited_and_removed(tab, cluster):

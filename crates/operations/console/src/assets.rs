@@ -35,6 +35,7 @@ const FILES: &[(&str, &str)] = embed![
     "encodings.js",
     "encryption.js",
     "event-rules.js",
+    "event-target.js",
     "format.js",
     "hub-fetches.js",
     "health.js",

@@ -46,8 +46,7 @@ function targetField(box) {
       box.value = targets[0].arn;
       box.setSelectionRange(0, box.value.length);
     }
-    if (!targets.length)
-      fill(hint, "No target exists yet. Add one with ", mono("adminctl events set"), ".");
+    if (!targets.length) fill(hint, "No target exists yet. Add one on the Notifications page.");
   }
   getJson("/_admin/v1/events").then(suggest, () => {});
   return [field("Target", box, hint), options];

@@ -4,6 +4,7 @@ import { command, getJson, may } from "../api.js";
 import { attempt, notify, openDialog, sentence } from "../dialogs.js";
 import {
   badge,
+  button,
   emptyState,
   fill,
   h,
@@ -15,6 +16,7 @@ import {
   table,
   textButton,
 } from "../dom.js";
+import { addTarget } from "../event-target.js";
 import { duration, number } from "../format.js";
 import { lossList } from "../losses.js";
 import { poll, showPage } from "../router.js";
@@ -49,6 +51,17 @@ function discard(target) {
   openDialog("Discard events", content, { label: "Discard", submit, isDangerous: true });
 }
 
+/** @param {string} target */
+function remove(target) {
+  async function submit() {
+    notify(await command(`${EVENTS}/remove`, { query: { target } }));
+    showPage();
+  }
+  const effect = "Its events are kept, and keep growing in number while a bucket's rule names it.";
+  const warning = h("p", {}, "Nothing more will be sent to ", mono(target), ". ", effect);
+  openDialog("Remove target", warning, { label: "Remove", submit, isDangerous: true });
+}
+
 /** @param {Target} target @param {boolean} mayChange */
 function targetRow(target, mayChange) {
   const query = { target: target.name };
@@ -66,6 +79,7 @@ function targetRow(target, mayChange) {
     number(target.failed),
     mayChange && [
       textButton("Test", test),
+      target.address && textButton("Remove", () => remove(target.name)),
       target.waiting > 0 && textButton("Discard events", () => discard(target.name)),
     ],
   ];
@@ -75,12 +89,13 @@ function targetRow(target, mayChange) {
 export default async function render(page) {
   const allowed = await may({ change: ["admin:ConfigUpdate"] });
   const content = h("div");
-  fill(page.main, heading("Notifications"), content);
+  const add = allowed.change && button("Add target", addTarget, "plus", "primary");
+  fill(page.main, heading("Notifications", add), content);
   await poll(page, 5, async () => {
     /** @type {Target[]} */
     const targets = await getJson(EVENTS, { signal: page.signal });
     const rows = targets.map((target) => targetRow(target, allowed.change));
-    const hint = ["Add a webhook, Kafka or NATS target with ", mono("adminctl events set"), "."];
+    const hint = "A target is a webhook, a Kafka topic or a NATS subject that receives events.";
     refill(
       content,
       rows.length
