@@ -209,8 +209,12 @@ impl WarmTask {
             cache.prepare_for(&bodies).map_err(WarmFailure::Lasting)?;
         }
         if !is_complete {
-            self.fill().await?;
-            self.fills_left = self.fills_left.saturating_sub(1);
+            let filled = self.fill().await;
+            // An object that stays unreadable must not have the others fetched again and again.
+            if filled.is_ok() || self.failures >= ATTEMPTS_MAX {
+                self.fills_left = self.fills_left.saturating_sub(1);
+            }
+            filled?;
             if !self.count() {
                 return Err("data was evicted or changed while it was fetched".to_owned().into());
             }
