@@ -3,7 +3,10 @@
 
 use std::time::Duration;
 
-use holdfast_types::view::{ClusterView, DriveView, HealView};
+use holdfast_types::{
+    drive_path::volume_of,
+    view::{ClusterView, DriveView, HealView},
+};
 
 use crate::{
     DriveCommand, HealCommand, SetCommand,
@@ -33,7 +36,20 @@ pub(crate) async fn drive(
         }
     };
     let view: ClusterView = client.view("/_admin/v1/cluster").await?;
-    let found = find(&view.drives, wanted)?;
+    let mut replies = Vec::new();
+    for found in find(&view.drives, wanted)? {
+        replies.push(run_on_drive(client, command, action, (&view, found), json).await?);
+    }
+    Ok(replies.join("\n"))
+}
+
+async fn run_on_drive(
+    client: &Client,
+    command: &DriveCommand,
+    action: Option<&str>,
+    (view, found): (&ClusterView, &DriveView),
+    json: bool,
+) -> Result<String, ClientError> {
     let Some(action) = action else {
         return print(json, found, || tables::drives(std::slice::from_ref(found)));
     };
@@ -41,9 +57,9 @@ pub(crate) async fn drive(
     let path = format!("/_admin/v1/drive/{action}");
     let send = async { client.at(&found.node)?.post(&path, &query).await };
     match command {
-        DriveCommand::Offline { yes, .. } => confirm_removal(&view, found, *yes)?,
+        DriveCommand::Offline { yes, .. } => confirm_removal(view, found, *yes)?,
         DriveCommand::Replace { options, .. } => {
-            confirm_removal(&view, found, options.yes || options.dry_run)?;
+            confirm_removal(view, found, options.yes || options.dry_run)?;
             let mut losses = LossList::new(*options, json);
             if found.state.serves() {
                 losses.add_set(client, found.set, "needing", &found.drive).await?;
@@ -144,20 +160,24 @@ async fn status(client: &Client, node: &str) -> HealView {
     HealView { node: node.to_owned(), ..view.unwrap_or_else(silent) }
 }
 
-/// Finds a drive by its ID, by its URL, or by a path that no other drive has.
-fn find<'a>(drives: &'a [DriveView], wanted: &str) -> Result<&'a DriveView, ClientError> {
+/// Finds a drive by its ID, by its URL, or by a path that no other drive has. A volume stands for
+/// its drive, or for both of its drives while its pool is being widened.
+fn find<'a>(drives: &'a [DriveView], wanted: &str) -> Result<Vec<&'a DriveView>, ClientError> {
     if let Some(found) = drives.iter().find(|drive| drive.drive == wanted) {
-        return Ok(found);
+        return Ok(vec![found]);
     }
-    let mut at = drives
-        .iter()
-        .filter(|drive| drive.path == wanted || format!("{}{}", drive.node, drive.path) == wanted);
-    match (at.next(), at.next()) {
-        (Some(found), None) => Ok(found),
-        (Some(_), Some(_)) => Err(ClientError::Unknown(format!(
+    let is_wanted = |drive: &&DriveView| {
+        let path = wanted.strip_prefix(&drive.node).unwrap_or(wanted);
+        drive.path == path || volume_of(&drive.path) == path
+    };
+    let found: Vec<_> = drives.iter().filter(is_wanted).collect();
+    match found[..] {
+        [_] => Ok(found),
+        [one, other] if one.node == other.node && one.path != other.path => Ok(found),
+        [_, _, ..] => Err(ClientError::Unknown(format!(
             "several nodes have a drive at {wanted}; use the drive ID instead"
         ))),
-        (None, _) => Err(ClientError::Unknown(format!("there is no drive {wanted}"))),
+        [] => Err(ClientError::Unknown(format!("there is no drive {wanted}"))),
     }
 }
 
@@ -190,10 +210,13 @@ mod tests {
     fn a_drive_is_found_by_id_place_or_path() {
         let drives =
             [at("http://a", "/d1", "1"), at("http://b", "/d1", "2"), at("http://b", "/d2", "3")];
-        let id = |wanted: &str| find(&drives, wanted).map(|drive| drive.drive.as_str());
+        let id = |wanted: &str| find(&drives, wanted).map(|found| found[0].drive.as_str());
         assert_eq!(id("2").unwrap(), "2");
         assert_eq!(id("/d2").unwrap(), "3");
         assert_eq!(id("http://b/d1").unwrap(), "2");
         assert!(id("/d1").is_err() && id("/d9").is_err());
+        let shared = [at("http://a", "/d1", "1"), at("http://a", "/d1/pool@1", "2")];
+        assert_eq!(find(&shared, "http://a/d1").unwrap().len(), 2);
+        assert_eq!(find(&shared, "/d1/pool@1").unwrap(), [&shared[1]]);
     }
 }

@@ -23,6 +23,7 @@ use holdfast_preflight::{
     gather::mounts::{MountTables, marker_paths},
     text::{decimal, printable},
 };
+use holdfast_types::drive_path::volume_of;
 use rustix::{fs::FlockOperation, io::Errno};
 use serde::Serialize;
 
@@ -73,11 +74,14 @@ fn confirm_and_wipe(
         nodes.iter().flat_map(|node| &node.folders).map(String::as_str).collect();
     let mut drives = Vec::new();
     for path in &directories {
+        for nested in files::pool_directories(path) {
+            drives.extend(drive(&nested)?);
+        }
         drives.extend(drive(path)?);
     }
     let as_json =
         |drives: &[WipedDirectory]| serde_json::to_string_pretty(drives).expect("texts are JSON");
-    let is_blank = |path: &&str| !drives.iter().any(|drive| drive.path == *path);
+    let is_blank = |path: &&str| !drives.iter().any(|drive| volume_of(&drive.path) == *path);
     let mounted = check_mounted(directories.iter().copied().filter(is_blank));
     let Some(first) = drives.first() else {
         mounted?;
@@ -114,6 +118,10 @@ fn confirm_and_wipe(
         remove(Path::new(&drive.path), &drive.inventory).map_err(|error| {
             format!("{}: {error}. Run the command again; it continues where it stopped", drive.path)
         })?;
+        if volume_of(&drive.path) != drive.path {
+            // This fails if unrelated files were kept.
+            let _ = std::fs::remove_dir(&drive.path);
+        }
         eprintln!("{}: removed", printable(&drive.path));
     }
     // An unmounted disk is reported only now, because a dead disk must not keep the others from

@@ -56,6 +56,7 @@ use holdfast_node::{
         incarnations::{DriveLocator, Incarnations},
         layout_document::LayoutDocument,
         stale_drives::ProgressWatch,
+        volume_contents::initial_directories,
     },
     failure::FatalError,
     node_admin::NodeAdmin,
@@ -305,12 +306,12 @@ impl Process {
         let found = find_layout(me, &nodes, &levels, &fresh, clock).await?;
         let own = nodes[me].survey().await;
         let document = addresses::enter_own(&found, &urls, &own, &startup, &peers, clock).await?;
-        check_volumes(pools, &document.layout)?;
+        check_volumes(pools, &document.layout);
         log_pools(&document.layout, &startup.parity());
         let my_index = my_index(&document.layout, &url)?;
         here.send_modify(|here| belong(here, &document));
         others.set(others_in(&document.layout, &[], Some(my_index), &peers));
-        levels.learn_mark(&startup.level, startup.directories.paths(), &document.layout).await;
+        levels.learn_mark(&startup.level, &startup.directories.paths(), &document.layout).await;
         let asked = asked_before_opening(named, &others);
         let has_moved_alone = copies::moves_alone(&found.layout, &url, &document.layout);
         let opener = self.opening(my_index, &asked, &sizes);
@@ -354,7 +355,10 @@ impl Process {
     ) -> Result<Result<Layout, PlacementError>, FatalError> {
         let cluster = ClusterId::draw(self.random.as_ref());
         let fresh = Layout::plan(cluster, pools, url, self.random.as_ref());
-        let has_drive = |path: &String| self.platform.storage().has_drive(path);
+        let storage = self.platform.storage();
+        let has_drive = |volume: &String| {
+            initial_directories(&*storage, volume).iter().any(|it| storage.has_drive(it))
+        };
         let may_exist =
             self.config.node_urls().len() > 1 || my_paths(pools, url).iter().any(has_drive);
         if may_exist && pools.iter().any(|pool| pool.pattern.is_none()) {
@@ -373,6 +377,7 @@ impl Process {
         Reconciler {
             directories: startup.directories.clone(),
             drives: drives.clone(),
+            new_seat: opening::seat_factory(&self.platform, startup, me),
             engine: pools.engine.clone(),
             me,
             random: self.random.clone(),
@@ -416,11 +421,12 @@ impl Process {
         pools: &[PoolSpec],
         mut directories: DriveDirectories,
     ) -> Arc<LocalStartup> {
-        let incarnations = Incarnations::load(directories.storage(), directories.paths());
+        let paths = directories.paths();
+        let incarnations = Incarnations::load(directories.storage(), &paths);
         let progress =
             ProgressWatch::new(self.platform.storage(), self.clock.clone(), incarnations.clone());
-        progress.read(directories.paths());
-        let sizes = node_sizes(&*self.platform, &self.config, url, directories.paths()).await;
+        progress.read(&paths);
+        let sizes = node_sizes(&*self.platform, &self.config, url, &paths).await;
         let current = sizes.current();
         let options = current.drives.iter().map(|it| self.platform.drive_options(it.options()));
         directories.limit_segment_bytes(options.map(|it| it.segment_bytes));

@@ -64,7 +64,6 @@ def test_volumes_that_cannot_be_are_refused_in_one_line(start, folder):
     daemon = start(*options, f"{folder}/d{{1...4}}", env=ENV)
     wait_ready(daemon, port)
     daemon.stop()
-    refused(f"{folder}/d{{1...8}}", why="cannot be widened")
     refused(f"{folder}/d{{1...4}}", env=ENV | {"HOLDFAST_LOG": "###"}, why="HOLDFAST_LOG")
 
 

@@ -1,4 +1,4 @@
-//! `adminctl pool`: lists, adds, rebalances and decommissions pools.
+//! `adminctl pool`: lists, adds, widens, rebalances and decommissions pools.
 
 mod lost_versions;
 mod tables;
@@ -47,6 +47,22 @@ pub(crate) enum PoolSubcommand {
         #[command(flatten)]
         options: PlanOptions,
     },
+    /// Add disks or nodes to a pool, or change its parity, while clients work.
+    ///
+    /// The objects move to a new pool on the same disks, which replaces the old one. First mount
+    /// the new disks, or start the new nodes with the new volumes. The other nodes need no
+    /// restart. `pool status` shows the progress, and `pool cancel` undoes the command.
+    Widen {
+        /// The pool's new volume argument in quotes, with its old and its new drives, such as
+        /// '/mnt/disk{1...5}'. To change only the parity, give the pool's number.
+        #[arg(required = true)]
+        volumes: Vec<String>,
+        /// Parity drives per erasure set, from 1 to half of a set [default: as many as now]
+        #[arg(long, value_name = "N")]
+        parity: Option<u8>,
+        #[command(flatten)]
+        options: PlanOptions,
+    },
     /// Move all objects off a pool, verify that it is empty, and retire it.
     Decommission {
         /// The pool's number from `pool list`, or its volume argument.
@@ -64,7 +80,7 @@ pub(crate) enum PoolSubcommand {
     },
     /// Undo the command in progress. Objects that have moved are moved back.
     Cancel {
-        /// Undo only the decommission or addition of this pool: its number or volume argument.
+        /// Undo only the decommission, widening or addition of this pool: its number or argument.
         pool: Option<String>,
         #[command(flatten)]
         options: PlanOptions,
@@ -145,6 +161,13 @@ pub(crate) async fn run(
         PoolSubcommand::Add { volumes, parity: Some(parity), options } => {
             let query = [("volumes", &*volumes.join("\n")), ("parity", &*parity.to_string())];
             plan("add-with-parity", &query, options).await
+        }
+        PoolSubcommand::Widen { volumes, parity, options } => {
+            let volumes = volumes.join("\n");
+            let parity = parity.map(|parity| parity.to_string());
+            let mut query = vec![("volumes", volumes.as_str())];
+            query.extend(parity.as_deref().map(|parity| ("parity", parity)));
+            plan("widen", &query, options).await
         }
         PoolSubcommand::Decommission { pool, options } => {
             plan("decommission", &[("pool", pool)], options).await
@@ -298,7 +321,7 @@ async fn plan_and_start(
         Ok(()) => "started; `adminctl pool status` shows the progress",
         Err(_) => "the pool has not joined yet; `adminctl pool status` shows why",
     };
-    print(json, &plan, || outcome.to_owned())
+    print(json, &plan, || format!("{outcome}\n{}", plan.next_step).trim_end().to_owned())
 }
 
 /// Waits until no pool is joining, so that the cluster accepts the next pool command. Returns at

@@ -110,6 +110,9 @@ pub(super) fn status(view: &PoolsView) -> String {
             status.pool.index, status.compared_versions
         )
     }));
+    if let Some(new) = view.pools.last().filter(|_| view.command == "widen" && !view.in_progress) {
+        lines.push(format!("the volumes of every node should name the pool as {}", new.argument));
+    }
     for PoolStatus { pool, lost_sets, .. } in &view.pools {
         let describe = |set| format!("set {set} of pool {} was abandoned", pool.index);
         lines.extend(lost_sets.iter().map(describe));
@@ -132,7 +135,7 @@ fn progress(view: &PoolsView) -> String {
         );
     }
     if view.pools.iter().any(|status| status.state == PoolPhase::Joining) {
-        return "add in progress: formatting the new pool's drives".to_owned();
+        return format!("{command} in progress: formatting the new pool's drives");
     }
     let left = view.seconds_left.map(|seconds| {
         // Seconds are noise in an estimate of minutes or more.

@@ -9,7 +9,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use holdfast_types::ClusterId;
+use holdfast_types::{
+    ClusterId,
+    drive_path::{pool_directory, pool_of_directory},
+};
 use serde::Serialize;
 
 const IDENTITY: &str = "identity";
@@ -34,6 +37,14 @@ pub(super) struct DirectoryInventory {
     pub(super) others: Vec<PathBuf>,
 }
 
+/// The subdirectories of a volume in which the drives of widened pools are.
+pub(super) fn pool_directories(volume: &str) -> Vec<String> {
+    let entries = fs::read_dir(volume).into_iter().flatten().flatten();
+    let entries = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    let pools = entries.filter_map(|entry| pool_of_directory(entry.file_name().to_str()?));
+    pools.map(|pool| pool_directory(volume, pool)).collect()
+}
+
 /// Lists a drive's directory. It follows no symbolic links, and enters no other file systems.
 pub(super) fn survey(root: &Path) -> io::Result<DirectoryInventory> {
     let device = fs::metadata(root)?.dev();
@@ -53,7 +64,7 @@ pub(super) fn survey(root: &Path) -> io::Result<DirectoryInventory> {
             } else if about.is_file() && is_our_file(&parts) {
                 found.bytes += about.blocks() * BLOCK;
                 found.files.push(path);
-            } else if path != Path::new("lost+found") {
+            } else if path != Path::new("lost+found") && pool_of_directory(parts[0]).is_none() {
                 found.others.push(path);
             }
         }

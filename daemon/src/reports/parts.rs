@@ -15,7 +15,7 @@ use holdfast_admin::{
 };
 use holdfast_drive_api::node::Node as _;
 use holdfast_fabric::Host;
-use holdfast_placement::{PoolSpec, host_warnings};
+use holdfast_placement::{PoolSpec, volume_warnings};
 use holdfast_preflight::{Computer, MachineFacts, NamedNode, NodeFacts, gather::SystemUsers};
 use holdfast_types::{
     node_url::authority_of,
@@ -81,7 +81,7 @@ impl NodeParts {
         let failed = remembered.iter().filter(|request| has_failed(request.status)).count();
         let sources = self.sources.clone();
         let layout = sources.engine.membership.current_layout();
-        let mut volume_warnings = host_warnings(&self.pools, &layout);
+        let mut volume_warnings = volume_warnings(&self.pools, &layout);
         volume_warnings.extend(admin.unfinished_acceptance());
         let commit = self.commit.to_owned();
         one(async move {

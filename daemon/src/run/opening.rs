@@ -16,6 +16,7 @@ use holdfast_node::{
     },
     failure::FatalError,
     node_sizes::NodeSizes,
+    reconciler::SeatFactory,
 };
 use holdfast_placement::Layout;
 use holdfast_types::{DriveId, NodeIndex, SharedLevel};
@@ -37,27 +38,15 @@ fn open(
     sizes: &Arc<NodeSizes>,
     level: &SharedLevel,
 ) -> Result<NodeHandle, FatalError> {
-    let seat = |(at, surveyed): (usize, &SurveyedDirectory)| Seat {
-        path: surveyed.path.clone(),
-        disk: platform.disk_factory(&surveyed.path),
+    let new_seat = seat_factory(platform, startup, me);
+    let seat = |surveyed: &SurveyedDirectory| Seat {
         expected: expected(layout, me, &startup.incarnations, surveyed),
-        options: Some(Arc::new({
-            let sizes = sizes.clone();
-            let level = level.clone();
-            let platform = platform.clone();
-            let slot = layout.slot_at(me, &surveyed.path);
-            let is_only_drive = slot.is_some_and(|(set, _)| set.drives.len() == 1);
-            move || DriveOptions {
-                is_only_drive,
-                level: level.clone(),
-                ..platform.drive_options(sizes.opening(at))
-            }
-        })),
+        ..new_seat(layout, &surveyed.path)
     };
     let config = NodeConfig {
         name: layout.nodes[me.get()].url.clone(),
         cluster: layout.cluster,
-        seats: surveyed.iter().enumerate().map(seat).collect(),
+        seats: surveyed.iter().map(seat).collect(),
         options: DriveOptions { level: level.clone(), ..DriveOptions::default() },
         remembered: Arc::new({
             let progress = startup.progress.clone();
@@ -69,6 +58,35 @@ fn open(
     };
     start_supervisor(config).map_err(|error| {
         FatalError::new(error.to_string(), "raise this user's thread limit (`ulimit -u`)")
+    })
+}
+
+/// Creates seats that expect no particular drive.
+pub(super) fn seat_factory(
+    platform: &Arc<dyn Platform>,
+    startup: &LocalStartup,
+    me: NodeIndex,
+) -> SeatFactory {
+    let platform = platform.clone();
+    let sizes = startup.sizes.clone();
+    let level = startup.level.level.clone();
+    Box::new(move |layout, path| Seat {
+        path: path.to_owned(),
+        disk: platform.disk_factory(path),
+        expected: None,
+        options: Some(Arc::new({
+            let sizes = sizes.clone();
+            let level = level.clone();
+            let platform = platform.clone();
+            let slot = layout.slot_at(me, path);
+            let is_only_drive = slot.is_some_and(|(set, _)| set.drives.len() == 1);
+            let path = path.to_owned();
+            move || DriveOptions {
+                is_only_drive,
+                level: level.clone(),
+                ..platform.drive_options(sizes.opening(&path))
+            }
+        })),
     })
 }
 
@@ -135,15 +153,17 @@ impl DriveOpener<'_> {
         let progress = startup.progress.clone();
         let look = move || {
             directories.set_cluster(wanted.layout.cluster);
+            directories.follow(&wanted.layout, me);
             // Disks may have been mounted since the process began.
-            known.read(directories.storage(), directories.paths());
-            progress.read(directories.paths());
+            known.read(directories.storage(), &directories.paths());
+            progress.read(&directories.paths());
             if let Err(why) = directories.commit(&wanted, me) {
                 tracing::warn!("cannot format the drives: {why}");
             }
             directories.survey()
         };
         let surveyed = holdfast_blocking::spawn(look).await;
+        self.sizes.include(&startup.directories.paths());
         self.sizes.measure().await;
         let surveyed = surveyed.expect("looking at folders does not panic");
         let layout = &document.layout;

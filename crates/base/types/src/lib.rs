@@ -23,6 +23,7 @@
 //! | [`replica`] | the headers of a replica write |
 //! | [`bucket`] | bucket states and the stamp every request carries |
 //! | [`drive`] | drive states and facts that operators see |
+//! | [`drive_path`] | the directory of a drive within its volume |
 //! | [`error`] | [`ErrorClass`], what a caller can do about an error |
 //! | [`codec`] | the little byte writer and reader behind all our record formats |
 //! | [`footprint`] | the space that versions take beyond their size and parity |
@@ -39,6 +40,7 @@ pub mod ballot;
 pub mod bucket;
 pub mod codec;
 pub mod drive;
+pub mod drive_path;
 pub mod entry;
 pub mod error;
 pub mod fifo_cache;

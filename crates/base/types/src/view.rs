@@ -40,7 +40,7 @@ pub use self::{
         LossPage, LossView, SetAcceptance,
     },
     backup::{BackupView, ReplicationPause},
-    capacity::{Capacity, DriveSpace},
+    capacity::{Capacity, DriveSpace, disk_partners},
     condition::{AbandonedUploads, LogView, NodeConditionView},
     counters::{CountersView, OperationCounters, PeerCounters},
     destinations::{DestinationView, FailingKeyView},

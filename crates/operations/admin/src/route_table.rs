@@ -178,6 +178,7 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     // An older node refuses this path. With `pool/add`, it would ignore the parameter `parity`.
     POST "pool/add-with-parity", Action("admin:Decommission"), Checked =>
         pools::add(admin, request).await?;
+    POST "pool/widen", Action("admin:Decommission"), Checked => pools::widen(admin, request).await?;
     POST "pool/abandon", Action("admin:Decommission"), Checked =>
         pools::abandon(admin, request).await?;
     POST "pool/decommission", Action("admin:Decommission"), Checked =>

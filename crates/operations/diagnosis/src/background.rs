@@ -91,6 +91,9 @@ fn fix_for_move(cluster: &ClusterView, view: &PoolsView) -> Fix {
     } else if let Some(proof) = status.proofs.iter().find(|it| it.left > 0 && is_emptied(it.pool)) {
         let fix = Fix::external("check that you can read or restore them");
         fix.or_run(&format!("pool discard {}", proof.pool)).losing_data()
+    } else if view.command == "widen" && view.pools.iter().any(|it| it.state == PoolPhase::Joining)
+    {
+        Fix::hardware("start the pool's nodes, and mount their disks").or_run("pool cancel")
     } else if lacks_drives {
         Fix::hardware("bring the missing drives back")
     } else {

@@ -15,7 +15,7 @@ mod workers;
 use holdfast_types::{
     DriveCause, DriveState,
     amount::show_bytes,
-    view::{ACCEPT_COMMAND, ClusterView, DriveView, HealView, NodeConditionView},
+    view::{ACCEPT_COMMAND, ClusterView, DriveView, HealView, NodeConditionView, disk_partners},
 };
 use serde::Serialize;
 
@@ -222,7 +222,15 @@ fn abandoned_uploads(node: &NodeConditionView) -> Option<Problem> {
 /// rebuilt.
 fn drives(cluster: &ClusterView) -> Vec<Problem> {
     let mut found = Vec::new();
-    for drive in cluster.drives.iter().filter(|drive| !is_unreachable(cluster, &drive.node)) {
+    let partners = disk_partners(&cluster.drives);
+    for (at, drive) in cluster.drives.iter().enumerate() {
+        // A failed disk is one problem, even if two pools have a drive on it.
+        let has_failed = |it: &DriveView| !it.state.serves() && it.has_cause(DriveCause::Other);
+        let first = partners.get(&at).filter(|first| **first < at);
+        let is_repeated = first.is_some_and(|first| has_failed(&cluster.drives[*first]));
+        if is_unreachable(cluster, &drive.node) || (is_repeated && has_failed(drive)) {
+            continue;
+        }
         let place = format!("drive {}{}", drive.node, drive.path);
         let state = drive.state.name();
         match (drive.state, drive.detail.as_str()) {
@@ -292,7 +300,9 @@ fn find_sets_at_risk(cluster: &ClusterView) -> Vec<Problem> {
             found.push(problem(
                 Area::Drives,
                 format!("set {} is {full} % full", set.set),
-                Fix::hardware("add capacity with `adminctl pool add`, or delete objects"),
+                Fix::hardware(
+                    "add capacity with `adminctl pool add` or `pool widen`, or delete objects",
+                ),
             ));
         }
     }

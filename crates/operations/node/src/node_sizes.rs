@@ -1,17 +1,23 @@
 //! The limits of this node and its drives, from the machine's size and the settings.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use holdfast_drive::{DriveOptions, device::open_files::open_files_max};
 use holdfast_macros::dyn_async;
-use holdfast_types::{amount::show_bytes, view::SizesView};
+use holdfast_types::{amount::show_bytes, drive_path::volume_of, view::SizesView};
 use parking_lot::Mutex;
 
 use crate::{
     drives::storage::Storage,
     system::{
         open_files,
-        sizing::{MachineResources, Sizes},
+        sizing::{DriveSizes, MachineResources, Sizes},
     },
 };
 
@@ -27,8 +33,12 @@ pub struct NodeSizes {
     /// The node's URL.
     node: String,
     storage: Arc<dyn Storage>,
-    paths: Vec<String>,
+    /// The volumes, in the order of the machine's drives. The list only grows. Two drives in one
+    /// volume each get the sizes of the whole disk, because one of them takes it over.
+    volumes: Mutex<Vec<String>>,
     allow_root_disk: bool,
+    /// See [`DriveOptions::shares_disk`].
+    shares_disks: Arc<AtomicBool>,
 }
 
 impl NodeSizes {
@@ -42,12 +52,14 @@ impl NodeSizes {
         allow_root_disk: bool,
     ) -> Arc<Self> {
         let sizes = Self {
-            machine: Mutex::new(machine),
+            machine: Mutex::new(MachineResources { drives: Vec::new(), ..machine }),
             node: node.to_owned(),
             storage,
-            paths: paths.to_vec(),
+            volumes: Mutex::default(),
             allow_root_disk,
+            shares_disks: Arc::default(),
         };
+        sizes.include(paths);
         sizes.measure().await;
         let now = sizes.current();
         if now.machine.read_cache_bytes.is_some_and(|bytes| bytes > now.read_cache_bytes) {
@@ -69,11 +81,40 @@ impl NodeSizes {
         Arc::new(sizes)
     }
 
+    /// Adds the volumes of these directories, which count as empty until they are measured.
+    pub fn include(&self, paths: &[String]) {
+        let mut volumes = self.volumes.lock();
+        for volume in paths.iter().map(|path| volume_of(path)) {
+            if !volumes.iter().any(|known| known == volume) {
+                volumes.push(volume.to_owned());
+                self.machine.lock().drives.push(0);
+            }
+        }
+    }
+
+    /// Tells the drives whether a widening moves objects between drives on the same disks.
+    pub(crate) fn set_shares_disks(&self, is_shared: bool) {
+        self.shares_disks.store(is_shared, Ordering::Relaxed);
+    }
+
+    /// The sizes of the drive at `path`, if its volume is known.
+    pub(crate) fn of_drive(&self, path: &str) -> Option<DriveSizes> {
+        let at = self.volumes.lock().iter().position(|volume| volume == volume_of(path))?;
+        Some(self.current().drives[at])
+    }
+
+    /// The sizes that a drive with this capacity would get.
+    pub(crate) fn for_capacity(&self, capacity_bytes: u64) -> DriveSizes {
+        let machine = self.machine.lock().clone();
+        Sizes::of(MachineResources { drives: vec![capacity_bytes], ..machine }).drives[0]
+    }
+
     /// Measures the drives' capacities again.
     #[dyn_async]
     pub async fn measure(&self) {
-        let drives = capacities(&self.storage, &self.paths, self.allow_root_disk).await;
-        self.machine.lock().drives = drives;
+        let volumes = self.volumes.lock().clone();
+        let drives = capacities(&self.storage, &volumes, self.allow_root_disk).await;
+        self.machine.lock().drives[..drives.len()].copy_from_slice(&drives);
     }
 
     /// The sizes according to the last measurement.
@@ -82,13 +123,12 @@ impl NodeSizes {
         Sizes::of(self.machine.lock().clone())
     }
 
-    /// Logs and returns the options for the drive at index `at` of the paths, which is about to be
-    /// opened.
+    /// Logs and returns the options for the drive at `path`, which is about to be opened.
     #[must_use]
-    pub fn opening(&self, at: usize) -> DriveOptions {
-        let drive = self.current().drives[at];
+    pub fn opening(&self, path: &str) -> DriveOptions {
+        let drive = self.of_drive(path).unwrap_or_else(|| self.for_capacity(0));
         tracing::info!(
-            path = self.paths[at],
+            path,
             capacity = show_bytes(drive.capacity_bytes),
             segments = show_bytes(drive.segment_bytes),
             volumes = show_bytes(drive.volumes.max),
@@ -96,13 +136,14 @@ impl NodeSizes {
             cache = show_bytes(drive.cache_bytes),
             "drive limits"
         );
-        drive.options()
+        DriveOptions { shares_disk: self.shares_disks.clone(), ..drive.options() }
     }
 
     /// The sizes as operators see them.
     #[must_use]
     pub fn view(&self) -> SizesView {
-        let mut view = self.current().view(&self.node, &self.paths);
+        let volumes = self.volumes.lock().clone();
+        let mut view = self.current().view(&self.node, &volumes);
         view.open_files_max = open_files::allowed();
         view.drives.iter_mut().for_each(|drive| drive.open_files_max = open_files_max() as u64);
         view
@@ -175,15 +216,16 @@ mod tests {
             machine: Mutex::new(machine),
             node: "n1".to_owned(),
             storage: Arc::new(LocalStorage),
-            paths,
+            volumes: Mutex::new(paths),
+            shares_disks: Arc::default(),
             allow_root_disk: true,
         };
         sizes.measure().await;
-        let missing = sizes.opening(0);
+        let missing = sizes.opening(&path);
         assert_eq!(sizes.view().drives[0].capacity_bytes, 0);
         fs::create_dir(&path).expect("mounted");
         sizes.measure().await;
-        let there = sizes.opening(0);
+        let there = sizes.opening(&path);
         assert!(there.run_cache_bytes > missing.run_cache_bytes, "{there:?}");
         assert!(sizes.view().drives[0].capacity_bytes > 0);
         let view = sizes.view();

@@ -1,5 +1,7 @@
 //! [`DriveOptions`]: the sizes, limits and settings with which a drive is formatted and opened.
 
+use std::sync::{Arc, atomic::AtomicBool};
+
 use holdfast_types::{ClusterId, ClusterLevel, SharedLevel};
 
 use crate::{
@@ -66,6 +68,9 @@ pub struct DriveOptions {
     pub accepts_loss: bool,
     /// Whether its set has no other drive, so that nothing can heal a shard that it gives up.
     pub is_only_drive: bool,
+    /// Whether objects are moving between this drive and another one on its file system. The drive
+    /// then keeps few free blocks to itself. This may change while the drive is open.
+    pub shares_disk: Arc<AtomicBool>,
 }
 
 impl Default for DriveOptions {
@@ -99,6 +104,7 @@ impl Default for DriveOptions {
             volumes: VolumeSizes { first: 64 << 20, max: 1 << 30, reserve: 256 << 20 },
             accepts_loss: false,
             is_only_drive: false,
+            shares_disk: Arc::default(),
         }
     }
 }

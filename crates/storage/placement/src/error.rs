@@ -184,14 +184,6 @@ pub enum PlacementError {
         /// Drives of each.
         drives: usize,
     },
-    /// A range that names the drives of a pool and more.
-    #[error("invalid volume {argument}: it adds drives to pool {pool}, which cannot be widened")]
-    Widened {
-        /// The argument.
-        argument: String,
-        /// The pool.
-        pool: usize,
-    },
     /// A new pool with a directory that the cluster uses.
     #[error("cannot add the pool: {endpoint} is already a drive of pool {pool}")]
     AlreadyMember {
@@ -322,11 +314,9 @@ impl PlacementError {
                 "use host and drive counts that divide evenly into sets, for example 4, 8, 12 or \
                  16 hosts, or split the hosts into several pools"
             }
-            Self::Widened { .. } => {
-                "restore that pool's argument, and append the new drives as a separate argument"
-            }
             Self::AlreadyMember { .. } => {
-                "specify only the new pool's drives; `adminctl pool rebalance` fills an empty pool"
+                "specify only the new pool's drives; `adminctl pool widen` adds drives to one pool, \
+                 and `adminctl pool rebalance` fills an empty pool"
             }
             Self::ParitySyntax { .. } => {
                 "write the number of parity drives per erasure set, for example HOLDFAST_PARITY=2 \

@@ -114,6 +114,13 @@ pub struct Pool {
     /// For a retired pool, the versions that were compared while it was emptied.
     #[serde(default, skip_serializing_if = "is_default")]
     pub compared_versions: u64,
+    /// The pool that it was created to replace, on the same disks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub widens: Option<usize>,
+    /// Whether it is retired and empty, and has left its disks to another pool. Nodes delete the
+    /// files of such a pool (INV-WIDEN-1).
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_deletable: bool,
 }
 
 /// The stages of a pool's life.
@@ -144,6 +151,8 @@ impl Pool {
             state: PoolState::Active,
             argument: String::new(),
             compared_versions: 0,
+            widens: None,
+            is_deletable: false,
         }
     }
 
@@ -305,6 +314,7 @@ impl Layout {
     #[must_use]
     pub fn needs_growth_level(&self) -> bool {
         self.sets().any(|set| set.parity != Parity::DEFAULT)
+            || self.pools.iter().any(|pool| pool.widens.is_some())
     }
 
     fn version(&self) -> u64 {

@@ -45,7 +45,7 @@ pub use error::PlacementError;
 pub use layout::{
     DriveSlot, Layout, MapId, MapReason, NodeSpec, Pool, PoolMap, PoolState, SetLayout,
 };
-pub use named::{NamedVolumes, host_warnings};
+pub use named::{NamedVolumes, volume_warnings};
 pub use parity::ParitySettings;
 pub use plan::{MOVE_FREE_PERCENT, PlanError, PoolChange, PoolPlan, PoolSpace, needs_rebalance};
 pub use sets::{plan_sets, set_size};

@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use holdfast_types::{NodeIndex, drive_path::volume_of};
+
 use crate::{
     endpoint::Endpoint,
-    error::PlacementError,
-    layout::{Layout, PoolState},
+    layout::{DriveSlot, Layout, PoolState, SetLayout},
     volumes::PoolSpec,
 };
 
@@ -15,6 +16,8 @@ use crate::{
 pub struct NamedVolumes {
     /// The pools that the layout does not have.
     pub new_pools: Vec<PoolSpec>,
+    /// The arguments that name the volumes of a pool and more, each with that pool.
+    pub wider_pools: Vec<(usize, PoolSpec)>,
     /// The retired pools that are still named.
     pub retired_pools: BTreeSet<usize>,
     /// How many drives of the layout are not named.
@@ -26,77 +29,106 @@ impl NamedVolumes {
     ///
     /// Drives are known by their identity, so their directories may have been renamed. Unknown
     /// directories therefore count as a new pool only if they cannot stand for unnamed drives.
-    ///
-    /// # Errors
-    /// [`PlacementError::Widened`] for a range that names a pool's drives and more.
-    pub fn compare(volumes: &[PoolSpec], layout: &Layout) -> Result<Self, PlacementError> {
-        // A later pool that reuses the directories of a retired one replaces its entries.
-        let places: HashMap<_, _> = layout
-            .sets()
-            .flat_map(|set| set.drives.iter().map(move |slot| (slot, set.index)))
-            .map(|(slot, index)| ((slot.node, slot.path.as_str()), index))
-            .collect();
+    #[must_use]
+    pub fn compare(volumes: &[PoolSpec], layout: &Layout) -> Self {
+        let is_retired = |set: &SetLayout| layout.state_of(set.index) == Some(PoolState::Retired);
+        // A pool that reuses the volumes of a retired one replaces its entries.
+        let sets = layout.sets().filter(|set| is_retired(set)).chain(layout.unretired_sets());
+        let places: HashMap<_, _> =
+            sets.flat_map(|set| set.drives.iter().map(move |slot| (home_of(slot), set))).collect();
         let set_of = |endpoint: &Endpoint| {
-            places.get(&(layout.node_of(endpoint)?, endpoint.path.as_str())).copied()
+            places.get(&(layout.node_of(endpoint)?, volume_of(&endpoint.path))).copied()
         };
-        let pool_of = |endpoint: &Endpoint| layout.pool_of(set_of(endpoint)?);
-        let known = volumes.iter().flat_map(|spec| &spec.endpoints).filter_map(set_of);
-        let (retired, in_use): (Vec<_>, Vec<_>) =
-            known.partition(|set| layout.state_of(*set) == Some(PoolState::Retired));
-        let retired = retired.into_iter().filter_map(|set| layout.pool_of(set));
-        let is_retired = |pool: &usize| layout.pools[*pool].state == PoolState::Retired;
-        let drives: usize = layout.unretired_sets().map(|set| set.drives.len()).sum();
-        let mut named = Self {
-            new_pools: Vec::new(),
-            retired_pools: retired.filter(is_retired).collect(),
-            unnamed_drives: drives.saturating_sub(in_use.len()),
-        };
+        let pool_of = |endpoint: &Endpoint| layout.pool_of(set_of(endpoint)?.index);
+        let is_retired_pool = |pool: &usize| layout.pools[*pool].state == PoolState::Retired;
+        let endpoints = volumes.iter().flat_map(|spec| &spec.endpoints);
+        let in_use = endpoints.filter_map(set_of).filter(|set| !is_retired(set)).count();
+        let drives = places.values().filter(|set| !is_retired(set)).count();
+        let mut named = Self { unnamed_drives: drives.saturating_sub(in_use), ..Self::default() };
         for spec in volumes {
+            let pools: BTreeSet<usize> = spec.endpoints.iter().filter_map(pool_of).collect();
+            let mut retired = pools.iter().copied().filter(is_retired_pool);
+            // The argument of a cancelled widening has the old pool's volumes and more.
+            let old =
+                retired.find_map(|it| layout.pools[it].widens.filter(|it| pools.contains(it)));
+            if let Some(old) = old.filter(|old| !is_retired_pool(old)) {
+                named.wider_pools.push((old, spec.clone()));
+                continue;
+            }
+            named.retired_pools.extend(pools.into_iter().filter(is_retired_pool));
             let unknown = spec.endpoints.iter().filter(|endpoint| pool_of(endpoint).is_none());
             let endpoints: Vec<Endpoint> = unknown.cloned().collect();
             if endpoints.len() <= named.unnamed_drives {
                 named.unnamed_drives -= endpoints.len();
                 continue;
             }
-            if let (Some(argument), Some(pool)) =
-                (&spec.pattern, spec.endpoints.iter().find_map(pool_of))
-            {
-                if layout.pools[pool].state == PoolState::Retired {
-                    named.new_pools.push(spec.clone());
-                    continue;
-                }
-                return Err(PlacementError::Widened { argument: argument.clone(), pool });
+            match spec.endpoints.iter().find_map(pool_of).filter(|_| spec.pattern.is_some()) {
+                Some(pool) if is_retired_pool(&pool) => named.new_pools.push(spec.clone()),
+                Some(pool) => named.wider_pools.push((pool, spec.clone())),
+                None => named.new_pools.push(PoolSpec { endpoints, pattern: spec.pattern.clone() }),
             }
-            named.new_pools.push(PoolSpec { endpoints, pattern: spec.pattern.clone() });
         }
-        Ok(named)
+        named
     }
 }
 
-/// A warning for each pool of which the volumes name some hosts, but not all.
+fn home_of(slot: &DriveSlot) -> (NodeIndex, &str) {
+    (slot.node, volume_of(&slot.path))
+}
+
+/// The warnings about a node's volumes that an operator has to act on.
 #[must_use]
-pub fn host_warnings(volumes: &[PoolSpec], layout: &Layout) -> Vec<String> {
+pub fn volume_warnings(volumes: &[PoolSpec], layout: &Layout) -> Vec<String> {
+    let compared = NamedVolumes::compare(volumes, layout);
+    let wider = compared.wider_pools.iter().map(|(pool, spec)| {
+        format!(
+            "this node's volumes add drives to pool {pool}, which are not in use; add them with \
+             `adminctl pool widen '{}'`, or restore the pool's argument",
+            spec.arguments().join("' '")
+        )
+    });
+    let endpoints = volumes.iter().flat_map(|spec| &spec.endpoints);
+    let named: BTreeSet<_> =
+        endpoints.map(|it| (layout.node_of(it), volume_of(&it.path))).collect();
+    let is_named = |slot: &DriveSlot| named.contains(&(Some(slot.node), volume_of(&slot.path)));
+    let warning = |index: usize| {
+        let pool = &layout.pools[index];
+        let is_partial = pool.slots().any(is_named) && !pool.slots().all(is_named);
+        if pool.widens.is_none() || !is_partial || compared.unnamed_drives == 0 {
+            return host_warning(volumes, layout, index);
+        }
+        // A widening that is in progress may still be cancelled.
+        layout.disk_partner(index).is_none().then(|| {
+            format!(
+                "this node's volumes leave out drives that were added to pool {index}; replace \
+                 the pool's argument with {} on all nodes, and restart them one at a time",
+                pool.argument
+            )
+        })
+    };
+    let is_in_use = |pool: &usize| layout.pools[*pool].state != PoolState::Retired;
+    wider.chain((0..layout.pools.len()).filter(is_in_use).filter_map(warning)).collect()
+}
+
+/// A warning if the volumes name some hosts of a pool, but not all.
+fn host_warning(volumes: &[PoolSpec], layout: &Layout, pool: usize) -> Option<String> {
     let drives = volumes.iter().flat_map(|spec| &spec.endpoints);
     let urls: BTreeSet<&str> = drives.filter_map(|drive| drive.node.as_deref()).collect();
     let named: BTreeSet<_> = urls.iter().filter_map(|url| layout.node(url)).collect();
     // An unknown host may be the old address of a node that has moved.
     let has_unknown = named.len() < urls.len();
-    let warning = |pool: usize| {
-        let slots = layout.remaining_sets(pool).flat_map(|set| &set.drives);
-        let hosts: BTreeSet<_> = slots.map(|slot| slot.node).collect();
-        let missing = hosts.difference(&named).map(|node| &layout.nodes[node.get()]);
-        let missing = missing.filter(|node| node.epoch == 0 || !has_unknown);
-        let missing: Vec<&str> = missing.map(|node| node.url.as_str()).collect();
-        (!missing.is_empty() && !hosts.is_disjoint(&named)).then(|| {
-            format!(
-                "this node's volumes name {} of the {} hosts of pool {pool}, and leave out {}; \
-                 restart it with the same volumes as the other nodes",
-                hosts.len() - missing.len(),
-                hosts.len(),
-                missing.join(", ")
-            )
-        })
-    };
-    let is_in_use = |pool: &usize| layout.pools[*pool].state != PoolState::Retired;
-    (0..layout.pools.len()).filter(is_in_use).filter_map(warning).collect()
+    let slots = layout.remaining_sets(pool).flat_map(|set| &set.drives);
+    let hosts: BTreeSet<_> = slots.map(|slot| slot.node).collect();
+    let missing = hosts.difference(&named).map(|node| &layout.nodes[node.get()]);
+    let missing = missing.filter(|node| node.epoch == 0 || !has_unknown);
+    let missing: Vec<&str> = missing.map(|node| node.url.as_str()).collect();
+    (!missing.is_empty() && !hosts.is_disjoint(&named)).then(|| {
+        format!(
+            "this node's volumes name {} of the {} hosts of pool {pool}, and leave out {}; \
+             restart it with the same volumes as the other nodes",
+            hosts.len() - missing.len(),
+            hosts.len(),
+            missing.join(", ")
+        )
+    })
 }

@@ -45,6 +45,9 @@ pub struct PoolSpace {
 pub enum PoolChange {
     /// Gives a pool that has just joined its share.
     Add(usize),
+    /// Gives one pool of a widening the keys of the other, which is then retired. If it is the old
+    /// pool, that cancels the widening.
+    TakeOver(usize),
     /// Empties a pool, which is then retired.
     Decommission(usize),
     /// Weights the pools by their usable bytes.
@@ -79,6 +82,9 @@ pub enum PlanError {
     /// The pool is being emptied.
     #[error("pool {0} is being decommissioned; `adminctl pool cancel {0}` stops that")]
     Retiring(usize),
+    /// The pool shares its disks with another.
+    #[error("pool {0} is part of a widening; wait for it, or run `adminctl pool cancel {0}`")]
+    Widening(usize),
     /// A weight above the limit.
     #[error("the weight of pool {0} is too large; use at most {WEIGHT_MAX}")]
     WeightTooLarge(usize),
@@ -111,9 +117,11 @@ pub enum PlanError {
     #[error(
         "fewer {what} may fail in the new pool than in the cluster now ({new} instead of {now}), \
          and a cluster is only as safe as its weakest pool; use a wider pool or more parity, or \
-         `adminctl pool add --force` to accept this"
+         `adminctl pool {command} --force` to accept this"
     )]
     Weaker {
+        /// `add` or `widen`.
+        command: &'static str,
         /// `drives` or `nodes`.
         what: &'static str,
         /// The failures that the new pool survives.
@@ -133,6 +141,17 @@ impl PoolChange {
         let mut map = layout.goal_map();
         match self {
             Self::Add(pool) => add(&mut map, *pool, spaces)?,
+            Self::TakeOver(pool) => {
+                let other = layout.disk_partner(*pool).ok_or(PlanError::NothingToCancel)?;
+                add(&mut map, *pool, spaces)?;
+                map.weights[other] = 0;
+                map.retiring.retain(|it| it != pool && *it != other);
+                map.retiring.push(other);
+                map.reason = if *pool > other { MapReason::Widen } else { MapReason::Cancel };
+            }
+            Self::Decommission(pool) if layout.disk_partner(*pool).is_some() => {
+                return Err(PlanError::Widening(*pool));
+            }
             Self::Decommission(pool) => {
                 check_changeable(layout, *pool)?;
                 map.weights[*pool] = 0;
@@ -197,7 +216,7 @@ impl PoolPlan {
                 return Err(PlanError::TooFull { pool, percent });
             }
         }
-        if force || self.map.reason != MapReason::Add {
+        if force || !matches!(self.map.reason, MapReason::Add | MapReason::Widen) {
             return Ok(());
         }
         for (what, survived) in FAILURES_SURVIVED {
@@ -205,7 +224,7 @@ impl PoolPlan {
             let new = weakest(&self.map);
             let now = weakest(&before);
             if new < now {
-                return Err(PlanError::Weaker { what, new, now });
+                return Err(PlanError::Weaker { command: self.map.reason.name(), what, new, now });
             }
         }
         Ok(())

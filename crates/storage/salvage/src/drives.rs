@@ -16,7 +16,8 @@ use holdfast_drive::{
 };
 use holdfast_placement::{Layout, SetLayout};
 use holdfast_types::{
-    ClusterId, DriveId, Keyspace, Lsn, Parity, Quorum, SetIndex, quorum::DRIVES_MAX,
+    ClusterId, DriveId, Keyspace, Lsn, Parity, Quorum, SetIndex, drive_path::pool_of_directory,
+    quorum::DRIVES_MAX,
 };
 
 use crate::error::SalvageError;
@@ -135,7 +136,7 @@ impl SourceDrive {
 }
 
 impl SourceDrives {
-    /// Opens the drives at `paths`, and the replaced drives in their `aside` directories.
+    /// Opens the drives in the volumes at `paths`, and the replaced drives in `aside` directories.
     pub fn open(
         paths: &[PathBuf],
         read_progress: ProgressReader,
@@ -144,10 +145,15 @@ impl SourceDrives {
         searching: &SearchNote,
     ) -> Result<Self, SalvageError> {
         let mut all = Vec::new();
-        for path in paths {
+        let mut paths = paths.to_vec();
+        let nested: BTreeSet<_> = paths.iter().flat_map(|path| pool_directories(path)).collect();
+        paths.retain(|path| !nested.contains(path));
+        paths.extend(nested);
+        for path in &paths {
             note(&format!("reading the index of {}", path.display()));
             match SourceDrive::open(path, scratch, searching)? {
                 Some(drive) => all.push(drive),
+                None if !pool_directories(path).is_empty() => {}
                 None => note(&format!("{}: no files of a drive were found", path.display())),
             }
         }
@@ -263,6 +269,14 @@ impl SourceDrives {
         }
         self.has_all_sets |= reached.keys().eq(&given);
     }
+}
+
+/// The subdirectories in which the drives of widened pools are.
+fn pool_directories(volume: &Path) -> BTreeSet<PathBuf> {
+    let entries = volume.read_dir().into_iter().flatten().flatten();
+    let is_pool =
+        |entry: &fs::DirEntry| entry.file_name().to_str().and_then(pool_of_directory).is_some();
+    entries.filter(is_pool).map(|entry| entry.path()).collect()
 }
 
 fn aside_directories(drive: &Path) -> BTreeSet<PathBuf> {

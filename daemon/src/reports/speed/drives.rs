@@ -22,6 +22,7 @@ use holdfast_node::{
 };
 use holdfast_types::{
     amount::show_bytes,
+    drive_path::volume_of,
     view::{DriveSpeedView, SpeedTestLimits},
 };
 use rand::RngCore as _;
@@ -58,7 +59,7 @@ pub fn measure(parts: &NodeParts, node: &str, bounds: SpeedTestLimits) -> Report
     let sizes = parts.sources.sizes.view().drives;
     let (tests, node) = (parts.tests.clone(), node.to_owned());
     let test = move |seat: SeatReport| {
-        let size = sizes.iter().find(|size| size.path == seat.path);
+        let size = sizes.iter().find(|size| size.path == volume_of(&seat.path));
         let reserve = size.map_or(0, |size| size.reserve_bytes);
         let view =
             DriveSpeedView { node: node.clone(), path: seat.path.clone(), ..Default::default() };
@@ -79,7 +80,7 @@ pub fn measure(parts: &NodeParts, node: &str, bounds: SpeedTestLimits) -> Report
             })
         }
     };
-    stream::iter(seats).then(test).boxed()
+    stream::iter(seats.into_iter().filter(|seat| !seat.path.is_empty())).then(test).boxed()
 }
 
 struct Speed {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{ClusterView, DriveView, SetView};
+use crate::drive_path::volume_of;
 
 /// The space of one drive in a form that can be added up. A file system with several drives is
 /// divided between them, and an offline drive has an estimate instead of zeros.
@@ -46,6 +47,25 @@ impl DriveView {
             lacks_inodes: false,
         })
     }
+}
+
+/// The drives that share a volume, because their pool is being widened. It maps the index of each
+/// to that of the other.
+#[must_use]
+pub fn disk_partners(drives: &[DriveView]) -> BTreeMap<usize, usize> {
+    let mut partners = BTreeMap::new();
+    if drives.iter().all(|drive| volume_of(&drive.path) == drive.path) {
+        return partners;
+    }
+    let mut unpaired = BTreeMap::<(&str, &str), usize>::new();
+    for (at, drive) in drives.iter().enumerate() {
+        let volume = (drive.node.as_str(), volume_of(&drive.path));
+        match unpaired.remove(&volume).filter(|other| drives[*other].path != drive.path) {
+            Some(other) => partners.extend([(at, other), (other, at)]),
+            None => unpaired.extend([(volume, at)]),
+        }
+    }
+    partners
 }
 
 /// The space of some erasure sets. The raw sizes include parity, and the usable ones do not.
@@ -91,12 +111,34 @@ impl ClusterView {
     ///
     /// Every object has a shard on each drive of its set, so the drive with the least space limits
     /// the set. Keys are hashed to sets by weight, so the set that fills first limits the others.
+    /// A pool that shares its disks has the free space that it would have with the objects of both.
     #[must_use]
     pub fn capacity_of(&self, is_chosen: impl Fn(&SetView) -> bool) -> Capacity {
-        let mut by_set = BTreeMap::<u32, Vec<DriveSpace>>::new();
-        for drive in self.drives.iter().filter(|drive| drive.space().capacity_bytes > 0) {
-            by_set.entry(drive.set).or_default().push(drive.space());
+        let partners = disk_partners(&self.drives);
+        let mut by_set = BTreeMap::<u32, Vec<(DriveSpace, Option<&DriveView>)>>::new();
+        for (at, drive) in self.drives.iter().enumerate() {
+            if drive.space().capacity_bytes > 0 {
+                let partner = partners.get(&at).map(|other| &self.drives[*other]);
+                by_set.entry(drive.set).or_default().push((drive.space(), partner));
+            }
         }
+        // A drive that is being healed or rebuilt will get as much as the fullest one has.
+        let stored_in = |set: &SetView| {
+            let used = by_set.get(&set.set).into_iter().flatten().map(|(it, _)| it.used_bytes);
+            used.max().unwrap_or_default().saturating_mul(set.quorum().data().into())
+        };
+        let sets_of = |pool: u32| self.sets.iter().filter(move |set| set.pool == pool);
+        let partner_pool = |pool: u32| {
+            let drives = sets_of(pool).filter_map(|set| by_set.get(&set.set)).flatten();
+            let partner = drives.filter_map(|(_, partner)| *partner).min_by_key(|it| it.set)?;
+            Some(self.sets.iter().find(|set| set.set == partner.set)?.pool)
+        };
+        let incoming = |pool: u32| {
+            let stored = sets_of(partner_pool(pool)?).map(stored_in).fold(0, u64::saturating_add);
+            Some((pool, stored / sets_of(pool).count() as u64))
+        };
+        let incoming: BTreeMap<_, _> =
+            self.pools.iter().filter_map(|pool| incoming(pool.index)).collect();
         let sets: Vec<&SetView> = self.sets.iter().filter(|set| is_chosen(set)).collect();
         // Older releases report no weights, and weight pools by their number of drives.
         let is_weighted = sets.iter().any(|set| self.weight_of(set) > 0.0);
@@ -108,17 +150,19 @@ impl ClusterView {
         let mut fitting = Vec::new();
         for set in sets {
             let Some(drives) = by_set.get(&set.set) else { continue };
-            for drive in drives {
+            for (drive, _) in drives {
                 sum.capacity_bytes = sum.capacity_bytes.saturating_add(drive.capacity_bytes);
                 sum.used_bytes = sum.used_bytes.saturating_add(drive.used_bytes);
                 sum.free_bytes = sum.free_bytes.saturating_add(drive.free_bytes);
             }
-            // A drive that is being healed or rebuilt will get as much as the fullest one has.
-            let used = drives.iter().map(|drive| drive.used_bytes).max().unwrap_or_default();
-            let room = drives.iter().map(DriveSpace::shard_space_bytes).min().unwrap_or_default();
-            let data = u64::from(set.quorum().data());
-            sum.usable_used_bytes = sum.usable_used_bytes.saturating_add(used.saturating_mul(data));
-            let free = room.saturating_sub(used).saturating_mul(data);
+            let room = drives.iter().map(|(own, partner)| {
+                let partner = partner.map_or(0, |it| it.space().shard_space_bytes());
+                own.shard_space_bytes().saturating_add(partner)
+            });
+            let room = room.min().unwrap_or_default().saturating_mul(set.quorum().data().into());
+            sum.usable_used_bytes = sum.usable_used_bytes.saturating_add(stored_in(set));
+            let incoming = incoming.get(&set.pool).copied().unwrap_or_default();
+            let free = room.saturating_sub(stored_in(set)).saturating_sub(incoming);
             // A pool that is being emptied takes no new objects.
             if weight_of(set) > 0.0 {
                 fitting.push((free as f64 * (weights / weight_of(set))).round() as u64);
@@ -193,6 +237,17 @@ mod tests {
         let view = cluster(&[(0, [(90, 10); 4]), (1, [(0, 300); 4])]);
         assert_eq!(view.capacity().usable_free_bytes, 600);
         assert_eq!(view.capacity_of(|set| set.pool == 0).usable_free_bytes, 20);
+    }
+
+    /// Each disk has 100 bytes for shards, of which the two pools use 60 and 20.
+    #[test]
+    fn pools_on_the_same_disks_count_them_once() {
+        let mut view = cluster(&[(0, [(60, 15); 4]), (1, [(20, 5); 4])]);
+        for (at, drive) in view.drives.iter_mut().enumerate() {
+            drive.path = format!("/d{}{}", at % 4, if at < 4 { "" } else { "/pool@1" });
+        }
+        let sum = view.capacity();
+        assert_eq!((sum.usable_bytes, sum.usable_free_bytes, sum.percent()), (200, 40, 80));
     }
 
     #[test]

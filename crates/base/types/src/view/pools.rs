@@ -11,7 +11,7 @@ use crate::moves::MoveStatus;
 pub struct PoolsView {
     /// The pools in layout order, including retired ones.
     pub pools: Vec<PoolStatus>,
-    /// `add`, `decommission`, `rebalance`, `cancel` or `abandon`; empty if there never was one.
+    /// `add`, `widen`, `decommission`, `rebalance`, `cancel` or `abandon`; empty before the first.
     pub command: String,
     /// Whether that command has not finished.
     pub in_progress: bool,
@@ -96,6 +96,8 @@ pub struct PoolPlanView {
     pub planned_bytes: u64,
     /// The pools that are not retired.
     pub pools: Vec<PlannedPool>,
+    /// What the operator has to do after the command; empty if there is nothing.
+    pub next_step: String,
     /// The buckets that lose objects if the command abandons erasure sets.
     pub losses: Vec<BucketLoss>,
 }

@@ -28,12 +28,25 @@ pub(crate) async fn add(
     admin: &Admin,
     request: &AdminRequest<'_>,
 ) -> AdminResult<Response<AdminBody>> {
+    let (volumes, parity) = volumes_and_parity(request)?;
+    command(admin, request, PoolCommand::Add(volumes, parity)).await
+}
+
+pub(crate) async fn widen(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+) -> AdminResult<Response<AdminBody>> {
+    let (volumes, parity) = volumes_and_parity(request)?;
+    command(admin, request, PoolCommand::Widen(volumes, parity)).await
+}
+
+fn volumes_and_parity(request: &AdminRequest<'_>) -> AdminResult<(Vec<String>, Option<u8>)> {
     let volumes = request.required("volumes")?.lines().map(str::to_owned).collect();
     let parity = request.parameter("parity").map(str::parse).transpose();
     let parity = parity.map_err(|_| {
         invalid("InvalidArgument", "parity must be a number from 1 to half of an erasure set")
     })?;
-    command(admin, request, PoolCommand::Add(volumes, parity)).await
+    Ok((volumes, parity))
 }
 
 pub(crate) async fn rebalance(

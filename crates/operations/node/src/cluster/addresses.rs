@@ -16,7 +16,7 @@ use std::{
 use futures::future::join_all;
 use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, PoolSpec, endpoint::authority_of};
-use holdfast_types::{ClusterLevel, DriveId, NodeIndex, seam::Clock};
+use holdfast_types::{ClusterLevel, DriveId, NodeIndex, drive_path::volume_of, seam::Clock};
 
 use crate::{
     cluster::{
@@ -59,7 +59,7 @@ pub async fn enter_own(
     };
     // A single node has no peers that could run an older release or have a copy of its drives.
     if layout.nodes.len() > 1 {
-        startup.level.read_drives(startup.directories.paths().to_vec(), layout.cluster).await;
+        startup.level.read_drives(startup.directories.paths(), layout.cluster).await;
         if startup.level.level.get() < ClusterLevel::POOLS {
             return Err(refused(
                 "the cluster level is too low",
@@ -177,17 +177,17 @@ fn find_replacements<'a>(
     let distinct = hosts.iter().copied().filter(|url| seen.insert(*url));
     let (known, unknown): (Vec<_>, Vec<_>) = distinct.partition(|url| layout.node(url).is_some());
     let named: HashSet<_> = known.iter().filter_map(|url| layout.node(url)).collect();
-    let mut vacated = BTreeMap::<NodeIndex, usize>::new();
+    let mut vacated = BTreeMap::<NodeIndex, HashSet<&str>>::new();
     for set in layout.unretired_sets() {
         // Each set must keep a node that the volumes list. Otherwise the new hosts are a new pool
         // that is listed instead of an old one, and they do not replace the old pool's nodes.
         set.drives.iter().find(|slot| named.contains(&slot.node))?;
         for slot in set.drives.iter().filter(|slot| !named.contains(&slot.node)) {
-            *vacated.entry(slot.node).or_default() += 1;
+            vacated.entry(slot.node).or_default().insert(volume_of(&slot.path));
         }
     }
     let drive_counts = unknown.iter().map(|url| hosts.iter().filter(|it| *it == url).count());
-    let has_same_shape = !unknown.is_empty() && drive_counts.eq(vacated.values().copied());
+    let has_same_shape = !unknown.is_empty() && drive_counts.eq(vacated.values().map(HashSet::len));
     has_same_shape.then(|| vacated.into_keys().zip(unknown).collect())
 }
 

@@ -23,7 +23,7 @@ use holdfast_types::{
     ClusterId, ClusterLevel, DriveId, ErrorClass, NodeIndex, error::limit_message, seam::Clock,
     view::NodeQuery,
 };
-use serde::de::DeserializeOwned;
+use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     cluster::{
@@ -33,6 +33,7 @@ use crate::{
         },
         level::LevelNodes,
         node_level::NodeLevel,
+        widening_check::WideningQuery,
     },
     drives::{
         directories::DriveDirectories,
@@ -43,7 +44,6 @@ use crate::{
     },
     failure::FatalError,
     node_sizes::NodeSizes,
-    system::sizing::DriveSizes,
 };
 
 /// The pause between two surveys while the node waits.
@@ -170,10 +170,9 @@ impl Startup for LocalStartup {
         if needs_sizes {
             // Disks may have been mounted since the process started.
             self.sizes.measure().await;
-            let sizes = self.sizes.current().drives;
-            for (drive, bytes) in drives.iter_mut().zip(sizes.iter().map(DriveSizes::usable_bytes))
-            {
-                drive.usable_bytes = bytes;
+            for drive in &mut drives {
+                drive.usable_bytes =
+                    self.sizes.of_drive(&drive.path).map_or(0, |it| it.usable_bytes());
             }
         }
         let incarnations = self.incarnations.to_wire();
@@ -219,6 +218,10 @@ impl Startup for LocalStartup {
     }
 
     fn report(&self, query: &str) -> Result<ReportParts, DriveError> {
+        // A new node has to answer this one while it still waits for its drives.
+        if let Ok(query) = serde_json::from_str::<WideningQuery>(query) {
+            return Ok(query.reply(self.directories.clone(), self.sizes.clone()));
+        }
         let failed = |class, message| DriveError::failed(DriveId::NIL, class, message);
         let starting = || failed(ErrorClass::Unavailable, "the node is starting".to_owned());
         let reports = self.reports.get().ok_or_else(starting)?;
@@ -397,6 +400,15 @@ impl StartupNode {
     pub async fn report<T: DeserializeOwned>(
         &self,
         query: &NodeQuery,
+        timeout: Duration,
+    ) -> Result<T, String> {
+        self.query(query, timeout).await
+    }
+
+    /// As [`Self::report`], for any kind of query.
+    pub(crate) async fn query<T: DeserializeOwned>(
+        &self,
+        query: &(impl Serialize + Sync),
         timeout: Duration,
     ) -> Result<T, String> {
         let query = serde_json::to_string(query).expect("queries are plain values");

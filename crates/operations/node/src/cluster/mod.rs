@@ -7,6 +7,7 @@
 //! | [`level`], [`node_level`] | raising the cluster level; marking this node's drives with it |
 //! | [`addresses`] | a node that starts at another address |
 //! | [`copies`] | a node that starts on a copy of drives while the original cluster runs |
+//! | `widening_check` | a node's check of its volumes before a pool is widened onto them |
 //! | [`peers`] | the links to other nodes, by URL |
 //! | [`worker_peers`] | the queries with which nodes choose the one that runs a worker |
 //! | [`nodes`] | the layout's nodes, and whether enough of them are online |
@@ -19,4 +20,5 @@ pub mod level;
 pub mod node_level;
 pub mod nodes;
 pub mod peers;
+pub(crate) mod widening_check;
 pub mod worker_peers;

@@ -28,6 +28,9 @@ pub struct KnownLocations {
     pub(crate) last: BTreeMap<String, DiskLocation>,
     /// The directories whose drives this process has served.
     pub served: BTreeSet<String>,
+    /// The volumes in which the drives of active pools belong. Any other one is for a new pool.
+    /// `None` if the node's volumes leave one out, because another may then stand for it.
+    pub(crate) in_use: Option<BTreeSet<String>>,
     /// Whether any drive of the cluster is in memory.
     pub has_drive_in_memory: bool,
 }
@@ -136,6 +139,7 @@ mod tests {
                 last: [(PATH.to_owned(), last.clone())].into(),
                 served: has_served.then(|| PATH.to_owned()).into_iter().collect(),
                 has_drive_in_memory: true,
+                in_use: None,
             };
             let hidden = if is_hidden { std::slice::from_ref(last) } else { &[] };
             let found = check_replacement(PATH, &mounted(now), hidden, &known);

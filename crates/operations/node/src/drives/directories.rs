@@ -16,7 +16,10 @@ use holdfast_drive::{
 };
 use holdfast_drive_api::Standing;
 use holdfast_macros::dyn_async;
-use holdfast_types::{ClusterId, DriveId, NodeIndex, SetIndex, SharedLevel, seam::Clock};
+use holdfast_placement::Layout;
+use holdfast_types::{
+    ClusterId, DriveId, NodeIndex, SetIndex, SharedLevel, drive_path::volume_of, seam::Clock,
+};
 
 use crate::{
     drives::{
@@ -28,6 +31,7 @@ use crate::{
         layout_document::LayoutDocument,
         path_checks::{DirectoryRules, MissingDisk, PreviousDrive},
         storage::Storage,
+        volume_contents::{DirectoryPlan, initial_directories, is_deletable},
     },
     failure::FatalError,
 };
@@ -39,7 +43,10 @@ const FREE_WITHIN: Duration = Duration::from_secs(5);
 /// The drive directories of this node.
 pub struct DriveDirectories {
     storage: Arc<dyn Storage>,
-    paths: Vec<String>,
+    /// The volumes that the node was started with.
+    volumes: Vec<String>,
+    /// The directories in use, which change when a pool is widened.
+    paths: Mutex<Vec<String>>,
     /// The directories that this process created at startup. They cannot be mount points whose
     /// disks are missing.
     made: BTreeSet<String>,
@@ -59,11 +66,13 @@ pub struct DriveDirectories {
     cluster: OnceLock<ClusterId>,
 }
 
-/// Waits up to `FREE_WITHIN` while all of `paths` are locked by another process. Returns `paths`.
+/// Waits up to `FREE_WITHIN` while another process has locked all drives in the volumes `paths`.
+/// Returns `paths`.
 #[dyn_async]
 pub async fn wait_free(storage: &dyn Storage, paths: Vec<String>) -> Vec<String> {
     let begun = Instant::now();
-    let is_taken = || !paths.is_empty() && paths.iter().all(|path| storage.is_locked(path));
+    let drives: Vec<_> = paths.iter().flat_map(|path| initial_directories(storage, path)).collect();
+    let is_taken = || !drives.is_empty() && drives.iter().all(|path| storage.is_locked(path));
     while is_taken() && begun.elapsed() < FREE_WITHIN {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -71,7 +80,7 @@ pub async fn wait_free(storage: &dyn Storage, paths: Vec<String>) -> Vec<String>
 }
 
 impl DriveDirectories {
-    /// Locks the directories at `paths`. A node that has no drive yet also creates the missing
+    /// Locks the directories in `volumes`. A node that has no drive yet also creates the missing
     /// ones.
     ///
     /// # Errors
@@ -81,10 +90,15 @@ impl DriveDirectories {
     /// and the other drives can serve.
     pub fn prepare(
         storage: Arc<dyn Storage>,
-        paths: Vec<String>,
+        mut volumes: Vec<String>,
         rules: DirectoryRules,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, FatalError> {
+        for volume in &mut volumes {
+            volume.truncate(volume_of(volume).len());
+        }
+        let paths: Vec<_> =
+            volumes.iter().flat_map(|volume| initial_directories(&*storage, volume)).collect();
         let made = storage.prepare(&paths, rules)?;
         // A directory that cannot be locked is surveyed as unusable.
         let claims = paths.iter().filter_map(|path| storage.open(path).ok()).collect();
@@ -92,7 +106,20 @@ impl DriveDirectories {
         // A new drive gets the cluster's level when it is opened.
         let options = DriveOptions { level: SharedLevel::default(), ..DriveOptions::default() };
         let (changing, past, cluster) = (Mutex::default(), Mutex::default(), OnceLock::new());
-        Ok(Self { storage, claims, paths, made, clock, rules, options, changing, past, cluster })
+        let paths = Mutex::new(paths);
+        Ok(Self {
+            storage,
+            claims,
+            volumes,
+            paths,
+            made,
+            clock,
+            rules,
+            options,
+            changing,
+            past,
+            cluster,
+        })
     }
 
     /// Limits the log segments that a new drive is formatted with to the smallest of the
@@ -150,27 +177,84 @@ impl DriveDirectories {
 
     /// The paths of the directories.
     #[must_use]
-    pub fn paths(&self) -> &[String] {
-        &self.paths
+    pub fn paths(&self) -> Vec<String> {
+        self.paths.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The paths of the directories, followed by those of `more` that are not among them.
+    fn paths_with(&self, more: &[String]) -> Vec<String> {
+        let mut paths = self.paths();
+        let more: Vec<_> = more.iter().filter(|path| !paths.contains(path)).cloned().collect();
+        paths.extend(more);
+        paths
+    }
+
+    fn set_paths(&self, paths: Vec<String>) {
+        *self.paths.lock().unwrap_or_else(PoisonError::into_inner) = paths;
+    }
+
+    /// Makes the directories those that node `me` has under `layout`. Returns the others that
+    /// have the files of a deletable pool.
+    pub fn follow(&self, layout: &Layout, me: NodeIndex) -> Vec<String> {
+        let plan = DirectoryPlan::new(self.storage(), &self.volumes, layout, me);
+        self.set_paths(plan.in_use);
+        plan.deletable
+    }
+
+    /// Deletes the files of a closed drive, if they are those of a deletable pool (INV-WIDEN-1).
+    pub(crate) fn delete_drive(&self, path: &str, layout: &Layout) -> Result<(), String> {
+        let _alone = self.alone();
+        let directory = SurveyedDirectory { path: path.to_owned(), found: self.contents(path) };
+        if !is_deletable(layout, &directory) {
+            return Ok(());
+        }
+        tracing::info!(path, "deleting the files of a drive whose pool is empty and retired");
+        self.storage.delete_drive(path).map_err(|error| {
+            format!(
+                "cannot delete the files of the retired drive {path}: {error}; check its disk and \
+                 permissions"
+            )
+        })
+    }
+
+    /// Whether drives may share a disk, or be on the system's (`--allow-root-disk`).
+    pub(crate) const fn allows_any_disk(&self) -> bool {
+        self.rules.allows_system
     }
 
     /// The directories that may contain bucket requests ([`crate::drives::bucket_directories`]).
     #[must_use]
     pub fn asking(&self) -> Vec<String> {
-        if self.rules.takes_buckets { self.paths.clone() } else { Vec::new() }
+        if self.rules.takes_buckets { self.volumes.clone() } else { Vec::new() }
     }
 
     /// Surveys every directory, and reports those that fail the mount checks as missing.
     #[must_use]
     pub fn survey(&self) -> Vec<SurveyedDirectory> {
-        let one =
-            |path: &String| SurveyedDirectory { path: path.clone(), found: self.contents(path) };
-        let mut surveyed: Vec<SurveyedDirectory> = self.paths.iter().map(one).collect();
+        self.survey_with(&[])
+    }
+
+    /// As [`Self::survey`], if the node also had the directories `more`.
+    pub(crate) fn survey_with(&self, more: &[String]) -> Vec<SurveyedDirectory> {
+        let paths = self.paths_with(more);
+        let one = |path: &String| {
+            let mut found = self.contents(path);
+            // A volume that is used for something else gets no drive in a subdirectory either.
+            if found == DirectoryContents::Blank
+                && volume_of(path) != path
+                && let unusable @ DirectoryContents::Unusable(_) = self.contents(volume_of(path))
+            {
+                found = unusable;
+            }
+            SurveyedDirectory { path: path.clone(), found }
+        };
+        let mut surveyed: Vec<SurveyedDirectory> = paths.iter().map(one).collect();
         let is_drive = |one: &&SurveyedDirectory| {
             !matches!(one.found, DirectoryContents::Blank | DirectoryContents::Remains)
         };
         let drives: Vec<_> = surveyed.iter().filter(is_drive).map(|one| &one.path).collect();
-        let mut missing = self.missing(|path| drives.iter().any(|drive| *drive == path), false);
+        let mut missing =
+            self.missing(&paths, |path| drives.iter().any(|drive| *drive == path), false);
         for one in &mut surveyed {
             if let Some(MissingDisk { why, .. }) = missing.remove(&one.path) {
                 one.found = DirectoryContents::Missing(why.line());
@@ -212,7 +296,7 @@ impl DriveDirectories {
 
     /// Step 1 for a joining pool. The proposal is stored only in this node's directories of the
     /// pool that are not yet formatted as the pool's drives. The node's own volumes must name all
-    /// of them.
+    /// of them, unless the pool widens another.
     ///
     /// # Errors
     /// As [`Self::propose`].
@@ -227,7 +311,10 @@ impl DriveDirectories {
         if self.cluster().is_some_and(|ours| ours != layout.cluster) {
             return Err("it belongs to another cluster".to_owned());
         }
-        let surveyed = self.survey();
+        let slots = || layout.pools[pool].slots().filter(|slot| slot.node == me);
+        let added = slots().filter(|_| layout.pools[pool].widens.is_some());
+        let added: Vec<_> = added.map(|slot| slot.path.clone()).collect();
+        let surveyed = self.survey_with(&added);
         // A late message must not give a wiped drive its old identity after the pool has joined.
         let is_newer = |directory: &SurveyedDirectory| match &directory.found {
             DirectoryContents::Formatted { document: Some(known), .. } => {
@@ -240,7 +327,7 @@ impl DriveDirectories {
             return Err("the layout has changed meanwhile; retry".to_owned());
         }
         let mut unformatted = Vec::new();
-        for slot in layout.pools[pool].slots().filter(|slot| slot.node == me) {
+        for slot in slots() {
             let directory = surveyed.iter().find(|directory| directory.path == slot.path);
             let directory =
                 directory.ok_or_else(|| format!("{} is not in its volumes", slot.path))?;
@@ -249,7 +336,9 @@ impl DriveDirectories {
                 _ => unformatted.push(directory.clone()),
             }
         }
-        keep_proposal(self.storage(), &unformatted, document)
+        keep_proposal(self.storage(), &unformatted, document)?;
+        self.set_paths(self.paths_with(&added));
+        Ok(())
     }
 
     /// Step 2 of formatting: every directory that holds `document` as its proposal becomes the
@@ -318,7 +407,9 @@ impl DriveDirectories {
         let has_drive = |path: &str| {
             !matches!(self.contents(path), DirectoryContents::Blank | DirectoryContents::Remains)
         };
-        if let Some(MissingDisk { why, .. }) = self.missing(has_drive, is_ordered).get(path) {
+        if let Some(MissingDisk { why, .. }) =
+            self.missing(&self.paths(), has_drive, is_ordered).get(path)
+        {
             return Err(why.line());
         }
         if !is_ordered && let Some(why) = self.storage.mount_obstacle(path, self.past().as_ref()) {
@@ -333,20 +424,28 @@ impl DriveDirectories {
     /// drive (`is_ordered`), the location of the previous one is ignored.
     fn missing(
         &self,
+        paths: &[String],
         has_drive: impl Fn(&str) -> bool,
         is_ordered: bool,
     ) -> HashMap<String, MissingDisk> {
         let past = self.past();
-        let past = |path: &str| match past.as_ref().filter(|_| !is_ordered) {
-            None if is_ordered => PreviousDrive::Ordered,
-            None if self.made.contains(path) => PreviousDrive::NoDirectory,
-            None => PreviousDrive::NoCluster,
-            Some(known) => match known.last.get(path) {
-                Some(last) => PreviousDrive::LastPath(last.within.clone()),
-                None => PreviousDrive::Unknown,
-            },
+        let past = |volume: &str| {
+            let is_new = |it: &&KnownLocations| {
+                it.in_use.as_ref().is_some_and(|used| !used.contains(volume))
+            };
+            match past.as_ref().filter(|known| !is_new(known)) {
+                _ if is_ordered => PreviousDrive::Ordered,
+                None if self.made.contains(volume) => PreviousDrive::NoDirectory,
+                None => PreviousDrive::NoCluster,
+                Some(known) => {
+                    match known.last.iter().find(|(path, _)| volume_of(path) == volume) {
+                        Some((_, last)) => PreviousDrive::LastPath(last.within.clone()),
+                        None => PreviousDrive::Unknown,
+                    }
+                }
+            }
         };
-        self.storage.missing_disks(&self.paths, self.rules, &past, &has_drive)
+        self.storage.missing_disks(paths, self.rules, &past, &has_drive)
     }
 
     /// Moves a drive's files, unchanged, to a subdirectory of `aside`, so that its directory is

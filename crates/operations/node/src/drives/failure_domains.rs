@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_placement::Layout;
-use holdfast_types::{NodeIndex, node_url::host_of};
+use holdfast_types::{NodeIndex, drive_path::volume_of, node_url::host_of};
 
 use crate::drives::incarnations::Incarnations;
 
-/// The disks that hold more than one drive, by host and disk name, with each drive's node and path.
+/// The disks that hold more than one volume, by host and disk name, with each one's node and path.
 type SharedDisks = BTreeMap<(String, String), Vec<(NodeIndex, String)>>;
 
 /// The warnings that node `me` logs. They leave out the shared disks of other nodes.
@@ -41,7 +41,12 @@ fn disks(
         if let (Some((node, path)), Some(site)) = (place, incarnations.disk_location_of(slot.drive))
         {
             let host = host_of(&layout.nodes[node.get()].url).to_owned();
-            disks.entry((host, site.disk)).or_default().push((node, path));
+            let volumes = disks.entry((host, site.disk)).or_default();
+            // The two drives of a volume whose pool is being widened are in different sets.
+            let volume = (node, volume_of(&path).to_owned());
+            if !volumes.contains(&volume) {
+                volumes.push(volume);
+            }
         }
     }
     disks.retain(|_, drives| drives.len() > 1);
@@ -53,7 +58,8 @@ fn tell(
     (host, disk): &(String, String),
     drives: &[(NodeIndex, String)],
 ) -> String {
-    let all = layout.active_sets().map(|set| set.drives.len()).sum::<usize>();
+    let slots = layout.active_sets().flat_map(|set| &set.drives);
+    let all = slots.map(|slot| (slot.node, volume_of(&slot.path))).collect::<BTreeSet<_>>().len();
     let kind = if disk.contains(':') { "file system" } else { "disk" };
     let (count, first) = (drives.len(), &drives[0].1);
     let lost = if count == all { "everything is" } else { "all of them are" };

@@ -1,5 +1,7 @@
 //! Names of the files in a drive's directory (docs/internals/format/identity.md).
 
+use holdfast_types::drive_path::pool_of_directory;
+
 /// The open counts and last locations of all drives of the cluster.
 pub(crate) const INCARNATIONS: &str = "opens";
 
@@ -41,10 +43,10 @@ const OURS: [&str; 11] = [
 ];
 
 /// Whether a directory with a file of this name still counts as empty. Test runners such as pytest
-/// keep a lock file in their temporary directories.
+/// keep a lock file in their temporary directories. A pool's subdirectory is surveyed separately.
 pub(crate) fn is_harmless(name: &str) -> bool {
     let is_lock = matches!(name.rsplit_once('.'), Some((_, "lock" | "lck" | "lockfile")));
-    is_lock || name == "LOCK" || HARMLESS.contains(&name)
+    is_lock || name == "LOCK" || HARMLESS.contains(&name) || pool_of_directory(name).is_some()
 }
 
 /// Whether a name is that of a drive's own file or directory, or of its temporary file.

@@ -333,7 +333,7 @@ impl Incarnations {
         if !directories.has_cluster() {
             // A disk that was mounted since the start may have higher counts, which the write below
             // would overwrite.
-            self.read(directories.storage(), directories.paths());
+            self.read(directories.storage(), &directories.paths());
         }
         let text = {
             let mut known = self.known();

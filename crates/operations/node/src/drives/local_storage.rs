@@ -10,6 +10,7 @@ use std::{
 };
 
 use holdfast_drive::device::{Disk, DiskError, directory_lock::is_taken, real::RealDisk};
+use holdfast_types::drive_path::{pool_directory, pool_of_directory, volume_of};
 
 use crate::{
     drives::{
@@ -22,7 +23,7 @@ use crate::{
             self, DirectoryRules, MissingDisk, PreviousDrive, check_distinct, is_on_root,
         },
         permissions,
-        storage::Storage,
+        storage::{FileSystemSpace, Storage},
     },
     failure::FatalError,
 };
@@ -116,20 +117,29 @@ impl Storage for LocalStorage {
         copies.iter().map(|copy| copy.display().to_string()).collect()
     }
 
+    fn pool_directories(&self, volume: &str) -> Vec<String> {
+        let entries = fs::read_dir(volume).into_iter().flatten().flatten();
+        let pools = entries.filter_map(|entry| pool_of_directory(entry.file_name().to_str()?));
+        pools.collect::<BTreeSet<_>>().into_iter().map(|it| pool_directory(volume, it)).collect()
+    }
+
+    fn file_system(&self, path: &str) -> Option<FileSystemSpace> {
+        let nearest = Path::new(path).ancestors().find(|above| above.exists())?;
+        let stat = rustix::fs::statvfs(nearest).ok()?;
+        Some(FileSystemSpace {
+            device: fs::metadata(nearest).ok()?.dev(),
+            capacity_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
+            free_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
+        })
+    }
+
+    fn delete_drive(&self, path: &str) -> io::Result<()> {
+        let is_empty = delete_drive_files(path)?;
+        if is_empty && volume_of(path) != path { fs::remove_dir(path) } else { Ok(()) }
+    }
+
     fn delete_aside(&self, directory: &str) -> io::Result<()> {
-        let mut entries = fs::read_dir(directory)?.collect::<io::Result<Vec<_>>>()?;
-        let count = entries.len();
-        entries.retain(|entry| is_ours(&entry.file_name().to_string_lossy()));
-        // The identity and the layout are deleted last, so that the rest is still recognized after
-        // a crash.
-        entries.sort_by_key(|entry| !entry.path().is_dir());
-        for entry in &entries {
-            match entry.file_type()?.is_dir() {
-                true => fs::remove_dir_all(entry.path())?,
-                false => fs::remove_file(entry.path())?,
-            }
-        }
-        if entries.len() == count { fs::remove_dir(directory) } else { Ok(()) }
+        if delete_drive_files(directory)? { fs::remove_dir(directory) } else { Ok(()) }
     }
 
     fn prepare(
@@ -170,7 +180,7 @@ impl Storage for LocalStorage {
         }
         for path in paths.iter().filter(|path| rules.takes_buckets && !missing.contains_key(*path))
         {
-            take_buckets(path)?;
+            take_buckets(volume_of(path))?;
         }
         for (path, warning) in path_checks::warnings(paths, rules, past, has_files) {
             tracing::warn!("drive {path}: {warning}");
@@ -218,9 +228,29 @@ impl Storage for LocalStorage {
     }
 }
 
+/// Deletes a drive's own files in a directory. Returns whether the directory is then empty.
+fn delete_drive_files(directory: &str) -> io::Result<bool> {
+    let mut entries = fs::read_dir(directory)?.collect::<io::Result<Vec<_>>>()?;
+    let count = entries.len();
+    entries.retain(|entry| is_ours(&entry.file_name().to_string_lossy()));
+    // The layout and the identity are deleted last, so that the rest is still recognized after a
+    // crash.
+    entries.sort_by_key(|entry| (entry.file_name() == "identity", !entry.path().is_dir()));
+    for entry in &entries {
+        if entry.file_name() == "identity" {
+            File::open(directory)?.sync_all()?;
+        }
+        match entry.file_type()?.is_dir() {
+            true => fs::remove_dir_all(entry.path())?,
+            false => fs::remove_file(entry.path())?,
+        }
+    }
+    Ok(entries.len() == count)
+}
+
 /// Records the empty directories in a drive or an otherwise blank directory as bucket requests.
 fn take_buckets(path: &str) -> Result<(), FatalError> {
-    let is_drive = LocalStorage.has_drive(path);
+    let is_drive = LocalStorage.has_drive(path) || !LocalStorage.pool_directories(path).is_empty();
     if !is_drive && !bucket_directories::has_only_bucket_requests(path) {
         return Ok(());
     }

@@ -9,6 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use holdfast_types::drive_path::volume_of;
 use rustix::fs::{major, makedev, minor};
 
 /// The kernel's mount table of this process.
@@ -125,9 +126,10 @@ impl Mounts {
     }
 
     /// The location of a directory. A missing one is located where it would be created. `None` if
-    /// no part of the path can be read.
+    /// no part of the path can be read. A pool's subdirectory has the location of its volume.
     #[must_use]
     pub fn locate(&self, path: &Path) -> Option<DirectoryLocation> {
+        let path = path.to_str().map_or(path, |text| Path::new(volume_of(text)));
         let is_there = |above: &&Path| above.canonicalize().is_ok();
         let above = path.ancestors().find(is_there)?;
         let real = above.canonicalize().ok()?;

@@ -32,7 +32,14 @@
 //! expected, and one that is not where the previous drive was. A store with only one directory
 //! needs no flag and gets a warning, unless a disk is expected there.
 
-use std::{collections::HashMap, fs, os::unix::fs::MetadataExt, path::Path};
+use std::{
+    collections::{BTreeSet, HashMap},
+    fs,
+    os::unix::fs::MetadataExt,
+    path::Path,
+};
+
+use holdfast_types::drive_path::volume_of;
 
 use crate::{
     drives::{
@@ -77,7 +84,7 @@ pub struct DirectoryRules {
 /// What is known about the drive that belongs in an empty directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PreviousDrive {
-    /// The node has no cluster yet, and would form a new one.
+    /// The directory never had a drive: it is for a new cluster, or for a new pool.
     NoCluster,
     /// As `NoCluster`, and the directory did not exist, so this node creates it. It cannot be a
     /// mount point, which exists even without its disk.
@@ -101,7 +108,9 @@ impl PreviousDrive {
     pub fn of_new(path: &str, paths: &[String]) -> Self {
         let own = Path::new(path).ancestors().find(|above| above.exists());
         let has_others = |above: &Path| {
-            paths.iter().any(|other| other != path && Path::new(other).starts_with(above))
+            paths
+                .iter()
+                .any(|other| volume_of(other) != path && Path::new(other).starts_with(above))
         };
         if own.is_some_and(has_others) { Self::NoDirectory } else { Self::NoCluster }
     }
@@ -480,8 +489,8 @@ pub struct MissingDisk {
 }
 
 /// The directories among `paths` whose disks are missing, with the reasons. `past` returns what is
-/// known about a directory's previous drive, and `has_files` whether it is not empty. Reads file
-/// systems, and may block.
+/// known about a volume's previous drive, and `has_files` whether a directory is not empty. Reads
+/// file systems, and may block.
 #[must_use]
 #[expect(clippy::redundant_closure_for_method_calls, reason = "the method has a fixed lifetime")]
 pub fn missing(
@@ -504,7 +513,8 @@ pub(crate) fn warnings(
     check_each(paths, rules, past, has_files, |drive, machine| drive.warning(machine))
 }
 
-fn check_each<T>(
+/// Checks each volume once. Both drives of a volume that two pools share get its result.
+fn check_each<T: Clone>(
     paths: &[String],
     rules: DirectoryRules,
     past: impl Fn(&str) -> PreviousDrive,
@@ -513,12 +523,14 @@ fn check_each<T>(
 ) -> HashMap<String, T> {
     let (mounts, planned) = (Mounts::read(), expected_mounts::planned());
     let mut machine = MachineEnvironment::look(rules);
-    let grounds = paths.iter().filter_map(|path| Some((path, mounts.locate(Path::new(path))?)));
-    let grounds: Vec<(&String, DirectoryLocation)> = grounds.collect();
+    let volumes: BTreeSet<&str> = paths.iter().map(|path| volume_of(path)).collect();
+    let has_files = |volume: &str| paths.iter().any(|it| volume_of(it) == volume && has_files(it));
+    let grounds = volumes.iter().filter_map(|path| Some((*path, mounts.locate(Path::new(path))?)));
+    let grounds: Vec<(&str, DirectoryLocation)> = grounds.collect();
     // An engine's named volume shows that this is a container, even if nothing else does.
     let has_volume = grounds.iter().any(|(_, at)| at.is_bound && is_volume(&at.within));
     machine.is_container |= has_volume && !machine.has_systemd && !machine.is_pod;
-    let one = |(path, ground): &(&String, DirectoryLocation)| {
+    let one = |(path, ground): &(&str, DirectoryLocation)| {
         let past = past(path);
         let others = || grounds.iter().filter(|(other, _)| other != path);
         let is_beside = |at: &DirectoryLocation| at.device == ground.device && !at.is_own();
@@ -535,15 +547,17 @@ fn check_each<T>(
             has_neighbour,
             has_others_around: others()
                 .any(|(_, at)| is_beside(at) || at.place.starts_with(&ground.point)),
-            is_alone: paths.len() == 1,
+            is_alone: volumes.len() == 1,
             is_together: grounds.iter().all(|(_, at)| at.device == ground.device),
             was_lent: has_notes.then(|| expected_mounts::previous_host_directory(ground)).flatten(),
             obstacle: if has_files { None } else { permissions::write_obstacle(path) },
             past,
         };
-        Some(((*path).clone(), check(&place, &machine)?))
+        Some(((*path).to_owned(), check(&place, &machine)?))
     };
-    grounds.iter().filter_map(one).collect()
+    let results: HashMap<String, T> = grounds.iter().filter_map(one).collect();
+    let of_path = |path: &String| Some((path.clone(), results.get(volume_of(path))?.clone()));
+    paths.iter().filter_map(of_path).collect()
 }
 
 /// Whether only a mount marker can reveal a missing disk at `point`: fstab has no entry for it, and

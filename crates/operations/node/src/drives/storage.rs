@@ -17,6 +17,17 @@ use crate::{
     failure::FatalError,
 };
 
+/// The size of a file system.
+#[derive(Clone, Copy, Debug)]
+pub struct FileSystemSpace {
+    /// Its device number.
+    pub device: u64,
+    /// Its size.
+    pub capacity_bytes: u64,
+    /// The bytes that this user can still write.
+    pub free_bytes: u64,
+}
+
 /// The directories of a node's drives, by the paths in its volumes. Calls block.
 ///
 /// The provided methods describe storage that has no mounts, permissions or other processes, and
@@ -50,6 +61,24 @@ pub trait Storage: Send + Sync {
     /// than its file system has free.
     fn oversized_aside(&self, _path: &str) -> Vec<String> {
         Vec::new()
+    }
+
+    /// The paths of the pools' subdirectories in a volume ([`holdfast_types::drive_path`]).
+    fn pool_directories(&self, _volume: &str) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// The file system that a directory is on, or would be created on.
+    fn file_system(&self, _path: &str) -> Option<FileSystemSpace> {
+        None
+    }
+
+    /// Deletes the files of a closed drive, and a pool's subdirectory if it is then empty.
+    ///
+    /// # Errors
+    /// When the file system fails.
+    fn delete_drive(&self, _path: &str) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     /// Deletes a drive's files in a directory that [`Self::oversized_aside`] has returned.

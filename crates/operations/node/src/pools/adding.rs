@@ -98,7 +98,11 @@ impl PoolManager {
         if layout.pools[pool].state == PoolState::Active {
             // The plan was checked before step 1. It is made again here, because the new pool's
             // space can now be measured like that of the other pools.
-            let plan = PoolChange::Add(pool).plan(layout, &self.spaces(layout).await);
+            let change = match layout.disk_partner(pool) {
+                Some(_) => PoolChange::TakeOver(pool),
+                None => PoolChange::Add(pool),
+            };
+            let plan = change.plan(layout, &self.spaces(layout).await);
             let next = layout.with_goal(plan.map_err(refused)?.map).map_err(invalid)?;
             self.store(layout, &next).await?;
             tracing::info!(pool, map = %next.goal(), "the new pool is filling");
@@ -117,7 +121,7 @@ impl PoolManager {
         let layout = self.read_layout().await?;
         let lists_it = |inventory: &NodeInventory| {
             let volumes = parse_volumes(&inventory.arguments).ok()?;
-            let named = NamedVolumes::compare(&volumes, &layout).ok()?;
+            let named = NamedVolumes::compare(&volumes, &layout);
             named.new_pools.into_iter().find(|theirs| theirs.endpoints == spec.endpoints)
         };
         let members = by_node(layout.active_sets().flat_map(|set| &set.drives));
@@ -163,7 +167,7 @@ impl PoolManager {
     }
 
     /// Refuses an argument that does not fit the way in which the cluster's nodes are named.
-    fn check_form(&self, spec: &PoolSpec) -> Result<(), StoreError> {
+    pub(super) fn check_form(&self, spec: &PoolSpec) -> Result<(), StoreError> {
         let has_hosts = |spec: &PoolSpec| spec.endpoints.iter().all(|drive| drive.node.is_some());
         let is_alone = !self.volumes.iter().all(has_hosts);
         let url = spec.endpoints.first().and_then(|drive| drive.node.as_deref());
@@ -220,7 +224,12 @@ impl PoolManager {
 
     /// Runs step 1 on all nodes of a pool. If `is_stored` says that step 2 is done, it also runs
     /// step 3.
-    async fn format(&self, layout: &Layout, pool: usize, is_stored: bool) -> Result<(), String> {
+    pub(super) async fn format(
+        &self,
+        layout: &Layout,
+        pool: usize,
+        is_stored: bool,
+    ) -> Result<(), String> {
         let document = &LayoutDocument::of(layout.clone());
         let format = |index: NodeIndex| async move {
             let node = self.reach(layout, index);
@@ -235,7 +244,9 @@ impl PoolManager {
     }
 }
 
-fn by_node<'a>(slots: impl Iterator<Item = &'a DriveSlot>) -> BTreeMap<NodeIndex, Vec<DriveSlot>> {
+pub(super) fn by_node<'a>(
+    slots: impl Iterator<Item = &'a DriveSlot>,
+) -> BTreeMap<NodeIndex, Vec<DriveSlot>> {
     let mut nodes = BTreeMap::<NodeIndex, Vec<DriveSlot>>::new();
     for slot in slots {
         nodes.entry(slot.node).or_default().push(slot.clone());

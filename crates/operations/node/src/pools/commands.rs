@@ -19,8 +19,9 @@ use super::{
     PoolManager,
     abandoning::AbandonCommand,
     adding::ParitySource,
-    backup, find_pool, invalid, refused, retiring,
+    backup, check_changeable, find_pool, invalid, refused, retiring,
     view::{describe, is_in_progress, plan_view, pools_to_retire},
+    widening::WidenCommand,
 };
 
 /// A rebalance is skipped unless it changes some pool's share by this much, because it has to scan
@@ -50,6 +51,9 @@ impl PoolControl for PoolManager {
                 let parity =
                     parity.map_or(ParitySource::Settings(Vec::new()), ParitySource::Command);
                 self.add(&layout, spec, parity, options).await
+            }
+            PoolCommand::Widen(arguments, parity) => {
+                WidenCommand { manager: self }.run(&arguments, parity, options).await
             }
             PoolCommand::Decommission(name) => {
                 let layout = self.changeable_layout().await?;
@@ -136,10 +140,17 @@ impl PoolManager {
     ) -> Result<PoolPlanView, StoreError> {
         let layout = self.read_layout().await?;
         let named = name.map(|name| find_pool(&layout, name)).transpose()?;
-        if let Some(pool) = layout.adding().filter(|pool| named.is_none_or(|it| it == *pool)) {
+        let names = |pool: usize| {
+            named == Some(pool) || named.is_some_and(|it| layout.disk_partner(it) == Some(pool))
+        };
+        if let Some(pool) = layout.adding().filter(|pool| named.is_none() || names(*pool)) {
             return self.cancel_adding(&layout, pool, options).await;
         }
         check_changeable(&layout)?;
+        let is_last = named.is_none() && layout.goal_map().reason == MapReason::Widen;
+        if let Some((old, new)) = layout.widening().filter(|(old, _)| is_last || names(*old)) {
+            return WidenCommand { manager: self }.cancel(&layout, (old, new), options).await;
+        }
         let in_progress = is_in_progress(&layout, &self.engine.moves.status().await?);
         let addition = layout.maps.last().filter(|map| map.reason == MapReason::Add);
         let added = addition.map(|map| map.weights.len() - 1);
@@ -177,7 +188,7 @@ impl PoolManager {
             summary = format!("{summary}. Warning: {warning}");
         }
         if plan.map.reason == MapReason::Cancel {
-            for pool in &plan.map.retiring {
+            for pool in plan.map.retiring.iter().filter(|it| layout.disk_partner(**it).is_none()) {
                 summary = format!("{summary}. Pool {pool} is still being decommissioned");
             }
         }
@@ -197,11 +208,14 @@ impl PoolManager {
         pool: usize,
         options: CommandOptions,
     ) -> Result<PoolPlanView, StoreError> {
-        let next = layout.with_retired(pool).map_err(invalid)?;
+        let next = layout.with_emptied(pool).map_err(invalid)?;
         if !options.dry_run {
             self.store(layout, &next).await?;
         }
-        let summary = format!("pool {pool} is not added; wipe its drives before adding it again");
+        let summary = match layout.disk_partner(pool) {
+            Some(old) => format!("pool {old} is not widened, and stays as it is"),
+            None => format!("pool {pool} is not added; wipe its drives before adding it again"),
+        };
         Ok(PoolPlanView { summary, has_effect: true, ..PoolPlanView::default() })
     }
 
@@ -213,11 +227,16 @@ impl PoolManager {
         pool: usize,
         proof: &PoolProof,
     ) -> Result<(), StoreError> {
-        let mut next = layout.with_retired(pool).map_err(invalid)?;
+        let next =
+            if proof.left == 0 { layout.with_emptied(pool) } else { layout.with_retired(pool) };
+        let mut next = next.map_err(invalid)?;
         next.pools[pool].compared_versions = proof.versions_compared;
         self.store(layout, &next).await?;
         retiring::announce(self, &next).await;
-        tracing::info!(pool, "the pool is retired; its nodes may be switched off");
+        match layout.disk_partner(pool) {
+            Some(other) => tracing::info!(pool, "the pool is retired; pool {other} has its disks"),
+            None => tracing::info!(pool, "the pool is retired; its nodes may be switched off"),
+        }
         Ok(())
     }
 
@@ -232,19 +251,11 @@ impl PoolManager {
         retiring::check_remaining_nodes(self, layout).await.map_err(refused)?;
         self.retire(layout, pool, &proof).await?;
         tracing::warn!(pool, keys = proof.left, "discarded the keys that were left in the pool");
-        Ok(format!("pool {pool} is retired; {} keys were discarded", proof.left))
-    }
-}
-
-fn check_changeable(layout: &Layout) -> Result<(), StoreError> {
-    if layout.has_pending_loss() {
-        return Err(refused("`pool abandon` has not finished; `adminctl pool status` shows why"));
-    }
-    match layout.adding() {
-        Some(pool) => Err(refused(format!(
-            "pool {pool} is still being added; wait for it, or run `adminctl pool cancel`"
-        ))),
-        None => Ok(()),
+        let kept = match layout.disk_partner(pool) {
+            Some(_) if proof.left > 0 => ", and its files stay on the disks until you delete them",
+            _ => "",
+        };
+        Ok(format!("pool {pool} is retired; {} keys were discarded{kept}", proof.left))
     }
 }
 
@@ -263,6 +274,7 @@ fn summary(change: &PoolChange, plan: &PoolPlan, spaces: &[PoolSpace]) -> String
             "pool {pool} is emptied and then retired; about {} will move off it",
             show_bytes(spaces[*pool].used_bytes)
         ),
+        PoolChange::TakeOver(pool) => format!("about {bytes} will move to pool {pool}"),
         PoolChange::Keep(pool) => format!("pool {pool} stays; about {bytes} will move"),
         PoolChange::Cancel => format!("the previous weights apply; about {bytes} will move back"),
         _ => format!("the pools get new weights; about {bytes} will move"),

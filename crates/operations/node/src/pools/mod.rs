@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `commands` | operators' commands, most of which store a new map |
 //! | `adding` | checking, formatting and activating a new pool |
+//! | `widening` | planning a pool that replaces another on the same disks |
 //! | `retiring` | checking that the other nodes can do without an emptied pool |
 //! | `abandoning` | giving up a pool or a set that is gone for good |
 //! | `backup` | the steps of a backup and a restore that concern all nodes |
@@ -20,6 +21,7 @@ mod commands;
 mod retiring;
 pub mod upkeep;
 pub mod view;
+mod widening;
 
 use std::{
     collections::BTreeSet,
@@ -33,7 +35,7 @@ use holdfast_jobs::WorkerRunner;
 use holdfast_placement::{
     Layout, PlacementError, Pool, PoolSpace, PoolSpec, Scheme, parse_volumes,
 };
-use holdfast_types::{NodeIndex, seam::Random};
+use holdfast_types::{NodeIndex, drive_path::volume_of, seam::Random, view::PoolView};
 
 use crate::cluster::{
     layout_discovery::{LocalStartup, StartupNode},
@@ -75,7 +77,8 @@ impl PoolManager {
         self.engine.membership.current_layout()
     }
 
-    /// The space of each pool of `layout`; zeros for a pool that is joining or retired.
+    /// The space of each pool of `layout`; zeros for a pool that is joining or retired. A pool that
+    /// shares its disks has the size that it would have alone.
     async fn spaces(&self, layout: &Layout) -> Vec<PoolSpace> {
         let overview = &self.engine.overview;
         let (cluster, footprints) = tokio::join!(overview.cluster(), overview.footprints());
@@ -83,8 +86,12 @@ impl PoolManager {
             let pool = cluster.pools.iter().find(|pool| pool.index as usize == index)?;
             let sets = cluster.sets.iter().filter(|set| set.pool == pool.index);
             let fills = sets.map(|set| cluster.capacity_of(|one| one.set == set.set).percent());
+            let partner = cluster
+                .pools
+                .iter()
+                .find(|it| Some(it.index as usize) == layout.disk_partner(index));
             Some(PoolSpace {
-                usable_bytes: pool.usable_bytes,
+                usable_bytes: pool.usable_bytes + partner.map_or(0, PoolView::stored_bytes),
                 used_bytes: pool.stored_bytes(),
                 fullest_percent: fills.max()?,
                 footprint: footprints.get(&index).copied().unwrap_or_default(),
@@ -125,15 +132,31 @@ fn find_pool(layout: &Layout, name: &str) -> Result<usize, StoreError> {
         let arguments: Vec<_> = name.split_whitespace().map(str::to_owned).collect();
         let specs = parse_volumes(&arguments).ok()?;
         let drives = specs.iter().flat_map(|spec| &spec.endpoints);
-        let named: BTreeSet<_> = drives.map(|drive| (layout.node_of(drive), &drive.path)).collect();
+        let named: BTreeSet<_> =
+            drives.map(|drive| (layout.node_of(drive), volume_of(&drive.path))).collect();
         layout.pools.iter().rposition(|pool: &Pool| {
             pool.slots().count() == named.len()
-                && pool.slots().all(|slot| named.contains(&(Some(slot.node), &slot.path)))
+                && pool
+                    .slots()
+                    .all(|slot| named.contains(&(Some(slot.node), volume_of(&slot.path))))
         })
     };
     name.parse().ok().or_else(by_drives).ok_or_else(|| StoreError::InvalidArgument {
         message: format!("there is no pool {name}; `adminctl pool list` shows the pools' numbers"),
     })
+}
+
+/// Fails unless the layout can take a new map.
+fn check_changeable(layout: &Layout) -> Result<(), StoreError> {
+    if layout.has_pending_loss() {
+        return Err(refused("`pool abandon` has not finished; `adminctl pool status` shows why"));
+    }
+    match layout.adding() {
+        Some(pool) => Err(refused(format!(
+            "pool {pool} is still being added; wait for it, or run `adminctl pool cancel`"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Whether two layouts differ only in memberships and addresses.

@@ -196,7 +196,7 @@ impl PoolUpkeep {
 
     /// The first pool of this node's volumes that the layout does not have.
     fn appended_pool(&self, layout: &Layout) -> Option<PoolSpec> {
-        NamedVolumes::compare(&self.manager.volumes, layout).ok()?.new_pools.into_iter().next()
+        NamedVolumes::compare(&self.manager.volumes, layout).new_pools.into_iter().next()
     }
 
     /// Once all buckets have moved, moves the registry, and retires a pool that proves to be empty.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use holdfast_placement::{Endpoint, Layout, MapId, PoolPlan, PoolSpace, PoolSpec, PoolState};
 use holdfast_types::{
     ClusterLevel,
+    drive_path::volume_of,
     moves::{MoveBlocker, MoveStatus},
     view::{
         ClusterView, PlannedPool, PoolPhase, PoolPlanView, PoolStatus, PoolView, PoolsView, SetView,
@@ -43,6 +44,7 @@ pub(super) async fn describe(manager: &PoolManager) -> PoolsView {
     }
     let goal = layout.goal_map();
     let command = match layout.goal() {
+        _ if layout.adding().is_some_and(|pool| layout.pools[pool].widens.is_some()) => "widen",
         _ if layout.adding().is_some() => "add",
         MapId::FIRST => "",
         _ => goal.reason.name(),
@@ -145,7 +147,7 @@ pub(super) fn plan_view(
         has_effect: true,
         planned_bytes,
         pools: pools.collect(),
-        losses: Vec::new(),
+        ..PoolPlanView::default()
     }
 }
 
@@ -171,7 +173,9 @@ fn pool_status(
     let is_its = |spec: &&PoolSpec| {
         let is_slot = |drive: &Endpoint| {
             let node = layout.node_of(drive);
-            planned.slots().any(|slot| Some(slot.node) == node && slot.path == drive.path)
+            planned
+                .slots()
+                .any(|slot| Some(slot.node) == node && volume_of(&slot.path) == drive.path)
         };
         spec.endpoints.len() == drives && spec.endpoints.first().is_some_and(is_slot)
     };

@@ -52,6 +52,12 @@ pub struct History {
     pub(crate) saved_quarantine: Option<u64>,
     /// Why the open counts could not be saved the last time.
     pub(crate) unsaved_counts: Option<String>,
+    /// The number of deletable pools in the layout.
+    pub(crate) deletable_pools: usize,
+    /// When the drives of the newest of them are closed.
+    pub(crate) close_at: Option<Instant>,
+    /// Why the files of such a drive could not be deleted the last time.
+    pub(crate) undeleted: Option<String>,
     /// Whether the sets' membership registers have been read since the cluster became ready.
     pub(crate) has_learnt: bool,
     /// The serving drives and their directories at the last exchange of open counts with the peers.

@@ -9,7 +9,7 @@ use std::{
 };
 
 use holdfast_placement::Layout;
-use holdfast_types::ClusterId;
+use holdfast_types::{ClusterId, drive_path::volume_of};
 
 use crate::drives::{
     directory_contents::{DirectoryContents, SurveyedDirectory},
@@ -37,7 +37,9 @@ pub fn successor(
     covered: &BTreeSet<String>,
 ) -> Option<ClusterId> {
     let late = |directory: &SurveyedDirectory| match &directory.found {
-        DirectoryContents::Formatted { cluster, .. } if covered.contains(&directory.path) => {
+        DirectoryContents::Formatted { cluster, .. }
+            if covered.contains(volume_of(&directory.path)) =>
+        {
             Some(*cluster)
         }
         _ => None,

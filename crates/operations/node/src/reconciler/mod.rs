@@ -14,6 +14,7 @@ pub mod history;
 mod late_disks;
 pub mod old_files;
 mod outside;
+mod seats;
 
 use std::{
     collections::BTreeSet,
@@ -22,7 +23,7 @@ use std::{
 };
 
 use futures::future::join_all;
-use holdfast_drive::host::supervisor::{NodeHandle, SeatProblem, SeatReport};
+use holdfast_drive::host::supervisor::{NodeHandle, Seat, SeatProblem, SeatReport};
 use holdfast_drive_api::{DriveReply, DriveRequest, MemberReply, MemberRequest, Standing};
 use holdfast_engine::{Engine, ReplacedDriveData};
 use holdfast_fabric::PeerList;
@@ -30,7 +31,8 @@ use holdfast_jobs::{Worker, WorkerError};
 use holdfast_macros::dyn_async;
 use holdfast_placement::{Layout, PoolSpec};
 use holdfast_types::{
-    DriveCause, DriveId, DriveState, NodeIndex, error::limit_message, seam::Random,
+    DriveCause, DriveId, DriveState, NodeIndex, drive_path::volume_of, error::limit_message,
+    seam::Random,
 };
 use tokio::sync::watch;
 
@@ -84,12 +86,17 @@ const UNREAD_MAX: Duration = Duration::from_secs(600);
 const TRIED_AGAIN: &str =
     "its node retries opening it within two minutes, or run `adminctl drive online` to retry now";
 
+/// Creates the seat for a directory of this node.
+pub type SeatFactory = Box<dyn Fn(&Layout, &str) -> Seat + Send + Sync>;
+
 /// Reconciles the drives of a node.
 pub struct Reconciler {
     /// The node's drive directories.
     pub directories: Arc<DriveDirectories>,
     /// The supervisor of the node's drives.
     pub drives: NodeHandle,
+    /// Creates the seats of the directories that a widening adds.
+    pub new_seat: SeatFactory,
     /// The engine, which owns the sets' memberships.
     pub engine: Arc<Engine>,
     /// This node's index in the layout.
@@ -155,9 +162,10 @@ impl Worker for Reconciler {
         }
         // The locations include those that peers have reported since the last round.
         self.engine.membership.locate_drives(self.incarnations.locations(&layout)).await;
+        let deletable = self.follow_directories(&layout).await;
         self.remember_locations(&layout);
         self.advise(&layout);
-        self.look(&layout).await;
+        self.look(&layout, deletable).await;
         if !self.history.has_learnt && (self.is_ready)() {
             // Read the membership registers only once the node is ready, because sets whose nodes
             // are still starting would count as down.
@@ -165,7 +173,8 @@ impl Worker for Reconciler {
             self.history.has_learnt = true;
         }
         let unsaved = unsaved_quarantine.or_else(|| self.history.unsaved_counts.clone());
-        unsaved.map_or(Ok(()), |why| Err(WorkerError::Failed(why)))
+        let failure = unsaved.or_else(|| self.history.undeleted.clone());
+        failure.map_or(Ok(()), |why| Err(WorkerError::Failed(why)))
     }
 }
 
@@ -196,6 +205,7 @@ impl Reconciler {
         self.directories.remember(KnownLocations {
             last: self.incarnations.last_locations(layout, self.me),
             served: self.history.served.clone(),
+            in_use: self.volumes_in_use(layout),
             has_drive_in_memory: self.incarnations.drives_in_memory(layout).next().is_some(),
         });
     }
@@ -234,10 +244,14 @@ impl Reconciler {
         }
     }
 
-    /// The directories over which a disk was mounted since their drives were opened.
+    /// The volumes over which a disk was mounted since their drives were opened.
     async fn covered(&self) -> BTreeSet<String> {
-        let was =
-            |seat: SeatReport| Some((seat.path, self.incarnations.disk_location_of(seat.drive?)?));
+        let was = |seat: SeatReport| {
+            Some((
+                volume_of(&seat.path).to_owned(),
+                self.incarnations.disk_location_of(seat.drive?)?,
+            ))
+        };
         let were = self.drives.seats().into_iter().filter_map(was).collect();
         self.blocking(move |directories| late_disks::covered(directories.storage(), were)).await
     }
@@ -267,7 +281,7 @@ impl Reconciler {
     }
 
     /// Surveys the directories, and decides and carries out an action for each seat.
-    async fn look(&mut self, layout: &Layout) {
+    async fn look(&mut self, layout: &Layout, deletable: Vec<String>) {
         let (surveyed, closed) = self.blocking(DriveDirectories::survey_with_permissions).await;
         let covered = self.covered().await;
         if let Some(next) = late_disks::successor(layout, &surveyed, &covered) {
@@ -276,6 +290,7 @@ impl Reconciler {
             // The process is restarting, and must not touch the drives any more.
             return std::future::pending().await;
         }
+        self.update_seats(layout, deletable).await;
         let mut asked = None;
         for (at, mut seat) in self.drives.seats().into_iter().enumerate() {
             let Some(there) = surveyed.iter().find(|there| there.path == seat.path) else {
@@ -301,13 +316,12 @@ impl Reconciler {
             let desired = self.desired_now(layout, &seat).await;
             let incarnations = self.incarnations.clone();
             let decide = |inventory: Option<&DriveInventory>| {
-                let (me, is_covered) = (self.me, covered.contains(&seat.path));
                 let observed = ObservedState {
                     layout,
-                    me,
+                    me: self.me,
                     incarnations: &incarnations,
                     inventory,
-                    is_covered,
+                    is_covered: covered.contains(volume_of(&seat.path)),
                 };
                 observed.next_action(&seat, &there.found, standing, desired)
             };

@@ -1,7 +1,7 @@
 //! Recognizes directories of pools that are not in service. No drive is replaced or created there.
 
 use holdfast_placement::{Layout, NamedVolumes, PoolSpec, PoolState, SetLayout};
-use holdfast_types::NodeIndex;
+use holdfast_types::{NodeIndex, drive_path::volume_of};
 
 use crate::drives::directory_contents::{DirectoryContents, SurveyedDirectory};
 
@@ -27,15 +27,22 @@ pub(super) fn reason(
         let is_joining = layout.state_of(set.index) == Some(PoolState::Joining);
         return is_joining.then(|| "its pool is being formatted".to_owned());
     }
-    let is_here = |node: NodeIndex, path: &str| node == me && path == directory.path;
+    let is_here =
+        |node: NodeIndex, path: &str| node == me && volume_of(path) == volume_of(&directory.path);
+    let named = NamedVolumes::compare(volumes, layout);
+    let is_in = |pool: &PoolSpec| {
+        let mut drives = pool.endpoints.iter();
+        drives.any(|drive| layout.node_of(drive).is_some_and(|node| is_here(node, &drive.path)))
+    };
+    if named.wider_pools.iter().any(|(_, pool)| is_in(pool)) {
+        return Some("it is not used until you run `adminctl pool widen`".to_owned());
+    }
     let mut sets = layout.sets();
     if let Some(set) = sets.find(|it| it.drives.iter().any(|slot| is_here(slot.node, &slot.path))) {
         return retired(set);
     }
-    let named = NamedVolumes::compare(volumes, layout).ok()?;
-    let mut new = named.new_pools.iter().flat_map(|pool| &pool.endpoints);
-    new.any(|drive| layout.node_of(drive).is_some_and(|node| is_here(node, &drive.path)))
-        .then(|| "its pool has not been added yet; see `adminctl pool status`".to_owned())
+    let is_new = named.new_pools.iter().any(is_in);
+    is_new.then(|| "its pool has not been added yet; see `adminctl pool status`".to_owned())
 }
 
 #[cfg(test)]

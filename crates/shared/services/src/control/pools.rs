@@ -15,6 +15,9 @@ use holdfast_types::{
 pub enum PoolCommand {
     /// Adds the pool that these volume arguments name, with this parity or that of its nodes.
     Add(Vec<String>, Option<u8>),
+    /// Replaces a pool by one on these volumes, which include its own, or with this parity. The
+    /// pool's index stands for its own volumes.
+    Widen(Vec<String>, Option<u8>),
     /// Empties and retires a pool, which is named by its index or its volume argument.
     Decommission(String),
     /// Sets the weights of these pools, or those of all pools by size if there are none.

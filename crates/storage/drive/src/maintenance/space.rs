@@ -62,7 +62,7 @@ impl SpaceUpkeep {
         if let Some(job) = self.release_job(core) {
             return Some(job);
         }
-        if volumes.wants_more() && !core.is_tight() && !waits {
+        if volumes.wants_more() && !core.is_tight() && !core.shares_disk() && !waits {
             self.volume_coming = true;
             return Some(Job::new("write volume", move || {
                 SpaceOutcome::Volume(volumes.grow_ahead())

@@ -18,6 +18,8 @@
 //! all runs, which turns deletes into free space. The device's free bytes are measured every
 //! second, and segments that were created since are subtracted.
 
+use std::sync::atomic::Ordering;
+
 use holdfast_types::{ClusterLevel, Entry, EntryKind, ErrorClass, Keyspace, limits};
 
 use crate::{device::BLOCK_U64, volume::VolumeLimits};
@@ -121,14 +123,33 @@ impl Core {
     /// Whether the file system is short of space, and free blocks can return to it only by emptying
     /// volumes, because holes cannot be punched.
     pub(crate) fn must_empty_volumes(&self) -> bool {
-        self.is_tight() && !self.volumes.can_punch()
+        (self.is_tight() || self.shares_disk()) && !self.volumes.can_punch()
     }
 
-    /// The volume floor, if the file system is below it and holes would help.
+    /// See [`crate::DriveOptions::shares_disk`].
+    pub(crate) fn shares_disk(&self) -> bool {
+        self.options.shares_disk.load(Ordering::Relaxed)
+    }
+
+    /// The free bytes that the file system should have, if it has fewer and holes would help. That
+    /// is the volume floor, or more if the drive has free blocks that it must share.
     pub(crate) fn floor_to_restore(&self) -> Option<u64> {
-        let floor = self.volume_floor(self.upload_class());
-        let is_below = self.room.device.free_bytes.saturating_sub(self.unmeasured_bytes()) < floor;
-        (is_below && self.volumes.can_punch() && self.volumes.free_blocks() > 0).then_some(floor)
+        let free = self.room.device.free_bytes.saturating_sub(self.unmeasured_bytes());
+        let floor = self.volume_floor(self.upload_class()).max(free + self.bytes_to_share());
+        (free < floor && self.volumes.can_punch() && self.volumes.free_blocks() > 0)
+            .then_some(floor)
+    }
+
+    /// The free blocks that a drive on a shared disk returns to the file system, in bytes. It may
+    /// keep more than one step of growth, so that it does not punch out what it has just added.
+    fn bytes_to_share(&self) -> u64 {
+        if !self.shares_disk() {
+            return 0;
+        }
+        let least = self.volumes.least_bytes();
+        let kept = (self.growth_bytes() / 2).min(self.options.volumes.max) + least;
+        let free = self.volumes.free_blocks() * BLOCK_U64;
+        if free > kept { free - kept + least / 2 } else { 0 }
     }
 
     /// Whether the drive is full, or compacting the log would free more bytes than clients can use
@@ -207,6 +228,7 @@ impl Core {
             floor: self.volume_floor(class),
             document_floor: self.floor(SpaceClass::Record),
             is_full: self.is_full_for(class),
+            shares_disk: self.shares_disk(),
             // The previous release would write into holes without allocating them.
             allows_holes: self.level >= ClusterLevel::INTEGRITY,
         });

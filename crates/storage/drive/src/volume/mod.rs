@@ -120,6 +120,8 @@ pub(crate) struct VolumeLimits {
     pub document_floor: u64,
     /// Whether all uploads except those of documents are refused.
     pub is_full: bool,
+    /// Whether another drive needs the free space too, so that volumes grow in smaller steps.
+    pub shares_disk: bool,
     /// Whether the cluster level allows holes in volumes.
     pub allows_holes: bool,
 }
@@ -142,6 +144,8 @@ pub(crate) struct VolumeSet {
     growth_failure: OnceLock<DiskError>,
     /// See [`VolumeLimits::allows_holes`].
     allows_holes: AtomicBool,
+    /// See [`VolumeLimits::shares_disk`].
+    shares_disk: AtomicBool,
     /// The file system cannot punch holes.
     lacks_holes: AtomicBool,
     /// See [`VolumeLimits::floor`].
@@ -179,6 +183,7 @@ impl VolumeSet {
             resizing: Mutex::new(()),
             growth_failure: OnceLock::new(),
             allows_holes: AtomicBool::new(false),
+            shares_disk: AtomicBool::new(false),
             lacks_holes: AtomicBool::new(false),
             reserve: AtomicU64::new(sizes.reserve),
             document_reserve: AtomicU64::new(sizes.reserve),
@@ -397,7 +402,10 @@ impl VolumeSet {
         let id = self.inner.lock().highest + 1;
         let largest = self.inner.lock().maps.fullness().largest() * BLOCK_U64;
         let spare = self.disk.space()?.free_bytes.saturating_sub(floor);
-        let (wanted, least) = self.next_bytes(largest);
+        let (mut wanted, least) = self.next_bytes(largest);
+        if self.shares_disk.load(Ordering::Relaxed) {
+            wanted = wanted.min((spare / 4).max(least.next_multiple_of(BLOCK_U64)));
+        }
         let bytes = wanted.min(spare).min(bytes_max) / BLOCK_U64 * BLOCK_U64;
         if !self.fill_holes(bytes)? {
             let path = volume_path(id);

@@ -12,6 +12,7 @@ impl VolumeSet {
         self.reserve.store(limits.floor, Ordering::Relaxed);
         self.document_reserve.store(limits.document_floor, Ordering::Relaxed);
         self.full.store(limits.is_full, Ordering::Relaxed);
+        self.shares_disk.store(limits.shares_disk, Ordering::Relaxed);
         self.allows_holes.store(limits.allows_holes, Ordering::Relaxed);
     }
 

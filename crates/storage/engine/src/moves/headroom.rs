@@ -75,7 +75,7 @@ impl Headroom {
         let target = self.target(set);
         let mut measured = target.measured.lock().await;
         loop {
-            let current = target.refresh(set, &mut measured).await?;
+            let current = target.refresh(sets, set, &mut measured).await?;
             let needed = DriveBytes::of_body(set, size);
             if !needed.fits_in(current.spare) {
                 return Err(too_full(sets, set, current.fullest_slot));
@@ -130,11 +130,13 @@ impl<'a> WindowSpace<'a> {
         size: u64,
     ) -> Result<bool, StoreError> {
         let target = self.headroom.target(set);
-        let current = *target.refresh(set, &mut *target.measured.lock().await).await?;
+        let current = *target.refresh(self.sets, set, &mut *target.measured.lock().await).await?;
         let needed = self.needed.entry(set.index()).or_default();
         *needed = needed.plus(DriveBytes::of_body(set, size));
         if key > self.start {
-            return Ok(needed.fits_in(current.spare.divided_by(self.sources)));
+            // On shared disks, clients write to the source from the same free space.
+            let shares = if disk_partner(self.sets, set).is_some() { 2 } else { 1 };
+            return Ok(needed.fits_in(current.spare.divided_by(shares * self.sources)));
         }
         match needed.fits_in(current.spare) {
             true => Ok(true),
@@ -146,27 +148,44 @@ impl<'a> WindowSpace<'a> {
 impl TargetSpace {
     async fn refresh<'m>(
         &self,
+        sets: &Sets,
         set: &Set,
         measured: &'m mut Option<SpaceMeasurement>,
     ) -> Result<&'m mut SpaceMeasurement, StoreError> {
         let current = match measured.filter(|it| !task::until(it.expires).is_zero()) {
             Some(current) => current,
-            None => self.measure(set).await?,
+            None => self.measure(sets, set).await?,
         };
         Ok(measured.insert(current))
     }
 
-    async fn measure(&self, set: &Set) -> Result<SpaceMeasurement, StoreError> {
+    async fn measure(&self, sets: &Sets, set: &Set) -> Result<SpaceMeasurement, StoreError> {
         set.drives.writable().await?;
         let taken = *self.in_flight.lock();
         let space = SetSpace::measure(set, set.quorum().write()).await?;
+        let mut spare = space.spare(MOVE_FREE_PERCENT);
+        if let Some(partner) = disk_partner(sets, set) {
+            // The clients' part is a percentage of the whole disk, with the other drive's data.
+            let partner = sets.at(partner)?;
+            let drives =
+                SetSpace::of_slots(partner, (0..partner.drives.n().into()).collect()).await;
+            let used = drives.0.iter().map(|(_, facts)| facts.used_bytes).max().unwrap_or(0);
+            spare.total = spare.total.saturating_sub(used / 100 * MOVE_FREE_PERCENT);
+        }
         Ok(SpaceMeasurement {
             expires: task::after(MEASUREMENT_AGE_MAX),
-            spare: space.spare(MOVE_FREE_PERCENT),
+            spare,
             taken,
             fullest_slot: space.fullest_slot(),
         })
     }
+}
+
+/// A set of the pool that shares its disks with the pool of `set`. A pool's sets are equally full.
+fn disk_partner(sets: &Sets, set: &Set) -> Option<SetIndex> {
+    let layout = sets.layout();
+    let pool = layout.disk_partner(layout.pool_of(set.index())?)?;
+    Some(layout.remaining_sets(pool).next()?.index)
 }
 
 fn too_full(sets: &Sets, set: &Set, slot: usize) -> StoreError {

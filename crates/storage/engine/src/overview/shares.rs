@@ -1,12 +1,12 @@
 //! Computes each drive's share of its file system, so that sums over drives count a shared file
 //! system only once. The shares of offline drives are estimated.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_drive_api::DriveFacts;
 use holdfast_types::{
     node_url::host_of,
-    view::{DriveSpace, DriveView},
+    view::{DriveSpace, DriveView, disk_partners},
 };
 
 /// The last report of each drive to this process, by the drive's ID.
@@ -60,17 +60,28 @@ impl DriveShares {
         for drive in drives.iter().filter(|drive| !self.0.contains_key(&drive.drive)) {
             reports.extend(self.guess(drive, drives).map(|report| (drive.drive.clone(), report)));
         }
-        let shares = divide_file_systems(&reports);
+        let mut pairs = disk_partners(drives);
+        pairs.retain(|first, second| *first < *second);
+        let has_report = |at: usize| reports.contains_key(&drives[at].drive);
+        let seconds = pairs.iter().filter(|(first, _)| has_report(**first));
+        let seconds: BTreeSet<_> =
+            seconds.map(|(_, second)| drives[*second].drive.clone()).collect();
+        let shares = divide_file_systems(&reports, &seconds);
         let is_current =
             |drive: &DriveView| reports.get(&drive.drive).is_some_and(|it| it.is_current);
         let mut by_set = BTreeMap::<u32, Vec<DriveSpace>>::new();
         for drive in drives.iter().filter(|drive| is_current(drive)) {
             by_set.entry(drive.set).or_default().extend(shares.get(drive.drive.as_str()).copied());
         }
-        for drive in drives {
+        for drive in drives.iter_mut() {
             let share = shares.get(drive.drive.as_str()).copied();
             let others = by_set.get(&drive.set).map(Vec::as_slice).unwrap_or_default();
             drive.share = if is_current(drive) { share } else { Some(estimate(share, others)) };
+        }
+        for (first, second) in pairs {
+            let [one, other] = split_disk([drives[first].space(), drives[second].space()]);
+            drives[first].share = Some(one);
+            drives[second].share = Some(other);
         }
     }
 
@@ -87,8 +98,35 @@ impl DriveShares {
     }
 }
 
-/// The share of each drive by its ID. Drives on one file system divide it equally.
-fn divide_file_systems(reports: &BTreeMap<String, SpaceReport>) -> BTreeMap<&str, DriveSpace> {
+/// Divides a volume's share between its two drives so that both are about as full as the disk.
+/// Before, each has the whole share.
+fn split_disk([one, other]: [DriveSpace; 2]) -> [DriveSpace; 2] {
+    let part = |bytes: u64, own: u64, all: u64| {
+        (u128::from(bytes) * u128::from(own) / u128::from(all.max(1))) as u64
+    };
+    let capacity = one.capacity_bytes.max(other.capacity_bytes);
+    let free = one.free_bytes.max(other.free_bytes);
+    let used = one.used_bytes + other.used_bytes;
+    let own_free = part(free, one.used_bytes, used);
+    // A capacity of 0 would mean that the size is unknown.
+    let own_capacity = part(capacity, one.used_bytes + own_free, used + free);
+    let own_capacity = own_capacity.max(1).min(capacity.saturating_sub(1));
+    [
+        DriveSpace { capacity_bytes: own_capacity, free_bytes: own_free, ..one },
+        DriveSpace {
+            capacity_bytes: capacity - own_capacity,
+            free_bytes: free - own_free,
+            ..other
+        },
+    ]
+}
+
+/// The share of each drive by its ID. The volumes on one file system divide it equally. `seconds`
+/// are the drives whose volume has another drive too.
+fn divide_file_systems<'a>(
+    reports: &'a BTreeMap<String, SpaceReport>,
+    seconds: &BTreeSet<String>,
+) -> BTreeMap<&'a str, DriveSpace> {
     let mut file_systems = BTreeMap::<_, Vec<(&str, &SpaceReport)>>::new();
     for (id, report) in reports {
         let alone = (report.file_system.0 == 0).then_some(id);
@@ -96,7 +134,7 @@ fn divide_file_systems(reports: &BTreeMap<String, SpaceReport>) -> BTreeMap<&str
     }
     let mut shares = BTreeMap::new();
     for drives in file_systems.values() {
-        let count = drives.len() as u64;
+        let count = drives.iter().filter(|(id, _)| !seconds.contains(*id)).count().max(1) as u64;
         // Count the file system's free bytes only once, from a current report if there is one.
         let common = drives.iter().map(|(_, it)| (it.is_current, it.shared_free_bytes)).max();
         let common = common.map_or(0, |(_, bytes)| bytes);

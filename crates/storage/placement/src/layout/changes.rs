@@ -3,7 +3,11 @@
 
 use std::collections::HashSet;
 
-use holdfast_types::{DriveId, NodeIndex, Parity, Quorum, SetIndex, seam::Random};
+use holdfast_types::{
+    DriveId, NodeIndex, Parity, Quorum, SetIndex,
+    drive_path::{pool_directory, volume_of},
+    seam::Random,
+};
 
 use super::{
     DriveSlot, Layout, MapId, MapReason, NodeSpec, Pool, PoolMap, PoolState, SetLayout, SetLoss,
@@ -28,16 +32,80 @@ impl Layout {
     /// [`PlacementError`] when the pool cannot be divided into sets, or has a directory that
     /// another pool uses.
     pub fn with_pool(&self, spec: &PoolSpec, random: &dyn Random) -> Result<Self, PlacementError> {
+        self.with_unchecked_pool(spec, None, random)?.checked()
+    }
+
+    /// As [`Self::with_pool`], for a pool that may have the volumes of the pool that it `widens`.
+    fn with_unchecked_pool(
+        &self,
+        spec: &PoolSpec,
+        widens: Option<usize>,
+        random: &dyn Random,
+    ) -> Result<Self, PlacementError> {
         for endpoint in &spec.endpoints {
-            if let Some(pool) = self.pool_at(endpoint) {
+            if let Some(pool) = self.pool_at(endpoint).filter(|pool| Some(*pool) != widens) {
                 return Err(PlacementError::AlreadyMember { endpoint: endpoint.to_string(), pool });
             }
         }
         let mut next = self.next_generation();
         let sets = next.plan_next_sets(spec, &self.nodes[0].url, random)?;
         let argument = spec.arguments().join(" ");
-        next.pools.push(Pool { state: PoolState::Joining, argument, ..Pool::new(0, sets) });
-        next.checked()
+        next.pools.push(Pool { state: PoolState::Joining, argument, widens, ..Pool::new(0, sets) });
+        Ok(next)
+    }
+
+    /// The next generation, with a joining pool on the volumes `spec` that *widens* `old`: the two
+    /// share the disks until one of them is retired. Without a `parity`, the new pool has that of
+    /// the old one, as far as its sets allow.
+    ///
+    /// # Errors
+    /// [`PlacementError`] when the pool cannot be divided into sets, cannot have that parity, or
+    /// has a volume of a third pool.
+    pub fn with_widening(
+        &self,
+        old: usize,
+        spec: &PoolSpec,
+        parity: Option<u8>,
+        random: &dyn Random,
+    ) -> Result<Self, PlacementError> {
+        let new = self.pools.len();
+        let mut next = self.with_unchecked_pool(spec, Some(old), random)?;
+        for slot in next.pools[new].sets.iter_mut().flat_map(|set| &mut set.drives) {
+            slot.path = pool_directory(&slot.path, new);
+        }
+        let kept = self.pools[old].quorum().parity().min(next.pools[new].quorum().n() / 2);
+        let parity = parity.or((kept > 0).then_some(kept));
+        let setting = format!("parity {}", parity.unwrap_or_default());
+        next.with_parity(new, Parity(parity), &setting)?.checked()
+    }
+
+    /// The old and the new pool of a widening, while both have drives.
+    #[must_use]
+    pub fn widening(&self) -> Option<(usize, usize)> {
+        let has_drives = |pool: &Pool| pool.state != PoolState::Retired;
+        self.pools.iter().enumerate().rev().find_map(|(new, pool)| {
+            let old =
+                pool.widens.filter(|old| has_drives(pool) && has_drives(&self.pools[*old]))?;
+            Some((old, new))
+        })
+    }
+
+    /// The pool that shares its disks with `pool`.
+    #[must_use]
+    pub fn disk_partner(&self, pool: usize) -> Option<usize> {
+        let (old, new) = self.widening()?;
+        (pool == old).then_some(new).or((pool == new).then_some(old))
+    }
+
+    /// As [`Self::with_retired`], for a pool that is known to store nothing. If it shared its
+    /// disks, it becomes deletable.
+    ///
+    /// # Errors
+    /// As [`Self::with_retired`].
+    pub fn with_emptied(&self, pool: usize) -> Result<Self, PlacementError> {
+        let mut next = self.with_retired(pool)?;
+        next.pools[pool].is_deletable = self.disk_partner(pool).is_some();
+        Ok(next)
     }
 
     /// The same layout with another parity for a pool that is not formatted yet. `setting` names
@@ -288,11 +356,12 @@ impl Layout {
         }
     }
 
-    /// The joining or active pool that has a slot in this directory.
+    /// The first joining or active pool that has a slot in this volume.
     #[must_use]
     pub fn pool_at(&self, endpoint: &Endpoint) -> Option<usize> {
-        let (set, _) = self.slot_at(self.node_of(endpoint)?, &endpoint.path)?;
-        self.pool_of(set.index)
+        let volume = (self.node_of(endpoint)?, volume_of(&endpoint.path));
+        let is_here = |slot: &DriveSlot| (slot.node, volume_of(&slot.path)) == volume;
+        self.pool_of(self.unretired_sets().find(|set| set.drives.iter().any(is_here))?.index)
     }
 
     fn next_generation(&self) -> Self {

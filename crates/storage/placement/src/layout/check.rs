@@ -94,6 +94,12 @@ fn check_maps(layout: &Layout) -> Result<(), PlacementError> {
         if pool.state != PoolState::Active && goal.weight(index) > 0 {
             return invalid(format!("pool {index} has a weight, but is not active"));
         }
+        if pool.widens.is_some_and(|old| old >= index) {
+            return invalid(format!("pool {index} widens a pool that is not older"));
+        }
+        if pool.is_deletable && pool.state != PoolState::Retired {
+            return invalid(format!("pool {index} is deletable, but is not retired"));
+        }
     }
     if layout.state_of(layout.registry) != Some(PoolState::Active) {
         return invalid(format!("the registry's set {} is not active", layout.registry));

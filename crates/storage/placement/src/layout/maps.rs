@@ -55,6 +55,8 @@ pub struct PoolMap {
 pub enum MapReason {
     /// A pool was added.
     Add,
+    /// A pool is replaced by another on the same disks.
+    Widen,
     /// A pool is emptied.
     Decommission,
     /// Only the weights changed.
@@ -72,6 +74,7 @@ impl MapReason {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Add => "add",
+            Self::Widen => "widen",
             Self::Decommission => "decommission",
             Self::Rebalance => "rebalance",
             Self::Cancel => "cancel",

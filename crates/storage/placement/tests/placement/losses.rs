@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use holdfast_placement::{
     Layout, MapId, NamedVolumes, PlanError, PoolChange, PoolSpace, PoolSpec, PoolState,
-    host_warnings, parse_volumes,
+    parse_volumes, volume_warnings,
 };
 use holdfast_types::{BucketId, ClusterId, SetIndex, seam::SeededRandom};
 
@@ -68,7 +68,7 @@ fn a_loss_is_checked_and_cannot_be_cancelled() {
         assert!(layout.with_loss(wrong).is_err(), "{wrong:?}");
     }
     assert_eq!(changed(&layout, &PoolChange::Cancel), Err(PlanError::NothingToCancel));
-    assert_eq!(NamedVolumes::compare(&specs(&POOLS), &layout), Ok(NamedVolumes::default()));
+    assert_eq!(NamedVolumes::compare(&specs(&POOLS), &layout), NamedVolumes::default());
     assert!((layout.share_of_sets(MapId::FIRST, &[SetIndex(2)]) - 0.2).abs() < 0.02);
 }
 
@@ -92,7 +92,7 @@ fn keeping_one_draining_pool_leaves_the_other_draining() {
 
 #[test]
 fn volumes_that_leave_out_a_host_of_a_pool_get_a_warning() {
-    let warnings = |volumes: &[&str]| host_warnings(&specs(volumes), &formatted()).concat();
+    let warnings = |volumes: &[&str]| volume_warnings(&specs(volumes), &formatted()).concat();
     assert_eq!(warnings(&POOLS), "");
     assert_eq!(warnings(&POOLS[..1]), "", "a pool is added without a restart of the old nodes");
     for volumes in ["http://a{1...3}/d{1...4}", "http://a{0...3}/d{1...4}"] {

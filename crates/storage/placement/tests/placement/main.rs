@@ -5,3 +5,4 @@ mod losses;
 mod placing;
 mod pools;
 mod small_objects;
+mod widening;

@@ -152,9 +152,15 @@ fn full_cluster_takes_a_pool_but_a_weaker_one_needs_force() {
     };
     assert_eq!(add(NEW, false), Ok(()));
     let narrow = "http://new{1...4}/d";
-    assert_eq!(add(narrow, false), Err(PlanError::Weaker { what: "drives", new: 2, now: 4 }));
+    assert_eq!(
+        add(narrow, false),
+        Err(PlanError::Weaker { command: "add", what: "drives", new: 2, now: 4 })
+    );
     let one_host = "http://new/d{1...16}";
-    assert_eq!(add(one_host, false), Err(PlanError::Weaker { what: "nodes", new: 0, now: 1 }));
+    assert_eq!(
+        add(one_host, false),
+        Err(PlanError::Weaker { command: "add", what: "nodes", new: 0, now: 1 })
+    );
     assert_eq!(add(one_host, true), Ok(()));
 }
 
@@ -215,15 +221,15 @@ fn volumes_are_matched_by_directory() {
     let compare =
         |volumes: &[&str], layout: &Layout| NamedVolumes::compare(&specs(volumes), layout);
     let one = formatted(&[OLD]);
-    assert_eq!(compare(&[OLD], &one), Ok(NamedVolumes::default()));
-    assert_eq!(compare(&["http://old{1...4}/e{1...4}"], &one), Ok(NamedVolumes::default()));
-    assert_eq!(compare(&[NEW, OLD], &one).expect("valid").new_pools, specs(&[NEW]));
+    assert_eq!(compare(&[OLD], &one), NamedVolumes::default());
+    assert_eq!(compare(&["http://old{1...4}/e{1...4}"], &one), NamedVolumes::default());
+    assert_eq!(compare(&[NEW, OLD], &one).new_pools, specs(&[NEW]));
     let wider = compare(&["http://old{1...4}/d{1...8}"], &one);
-    assert!(matches!(wider, Err(PlacementError::Widened { pool: 0, .. })));
-    assert_eq!(compare(&[NEW], &draining()).expect("valid").unnamed_drives, 16);
-    assert_eq!(compare(&[NEW], &retired()), Ok(NamedVolumes::default()));
-    let lingering = compare(&[OLD, NEW], &retired()).expect("valid");
+    assert!(matches!(wider.wider_pools[..], [(0, _)]) && wider.new_pools.is_empty());
+    assert_eq!(compare(&[NEW], &draining()).unnamed_drives, 16);
+    assert_eq!(compare(&[NEW], &retired()), NamedVolumes::default());
+    let lingering = compare(&[OLD, NEW], &retired());
     assert!(lingering.retired_pools.contains(&0) && lingering.new_pools.is_empty());
-    let list = compare(&["/a", "/b", "/c", "/d"], &formatted(&["/a", "/b"])).expect("valid");
+    let list = compare(&["/a", "/b", "/c", "/d"], &formatted(&["/a", "/b"]));
     assert_eq!(list.new_pools, specs(&["/c", "/d"]));
 }

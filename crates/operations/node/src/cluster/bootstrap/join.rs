@@ -39,8 +39,9 @@ pub fn join(me: usize, nodes: &[NodeSurvey], document: LayoutDocument) -> Bootst
             Some(pool) => BootstrapStep::Wait(format!("pool {pool} is being formatted")),
             None => BootstrapStep::WaitForOperator(format!(
                 "this node is not a member of cluster {cluster}, whose drives are on {known}; for \
-                 a new pool this is expected until you run `adminctl pool add`; otherwise start \
-                 each node with the volumes and nodes of its own cluster; {START_OVER_HINT}"
+                 a new node this is expected until you run `adminctl pool add` or `pool widen`; \
+                 otherwise start each node with the volumes and nodes of its own cluster; \
+                 {START_OVER_HINT}"
             )),
         };
     }

@@ -21,7 +21,7 @@ pub mod parity;
 
 use std::collections::BTreeMap;
 
-use holdfast_placement::{Layout, NamedVolumes, ParitySettings, PoolSpec, host_warnings};
+use holdfast_placement::{Layout, NamedVolumes, ParitySettings, PoolSpec, volume_warnings};
 use holdfast_types::ClusterId;
 
 use self::join::join;
@@ -306,15 +306,13 @@ fn other_volumes(nodes: &[NodeSurvey], fresh: &Layout) -> Option<FatalError> {
 }
 
 /// Compares the volumes to the current layout, and logs the differences.
-///
-/// # Errors
-/// [`FatalError`] when an argument widens a pool, because the extra drives would never be used.
-pub fn check_volumes(volumes: &[PoolSpec], in_force: &Layout) -> Result<(), FatalError> {
-    let named = NamedVolumes::compare(volumes, in_force)?;
-    for warning in host_warnings(volumes, in_force) {
+pub fn check_volumes(volumes: &[PoolSpec], in_force: &Layout) {
+    let named = NamedVolumes::compare(volumes, in_force);
+    for warning in volume_warnings(volumes, in_force) {
         tracing::warn!("{warning}");
     }
-    if named.unnamed_drives > 0 {
+    // The drives that a widening has added are found without being listed.
+    if named.unnamed_drives > 0 && in_force.unretired_pools().all(|pool| pool.widens.is_none()) {
         tracing::warn!(
             missing = named.unnamed_drives,
             "the volumes list fewer drives than the cluster has; those of this node that are not \
@@ -330,7 +328,6 @@ pub fn check_volumes(volumes: &[PoolSpec], in_force: &Layout) -> Result<(), Fata
             pool.arguments().join(" ")
         );
     }
-    Ok(())
 }
 
 /// Whether two layouts have the same directories and the same parity.
@@ -481,28 +478,6 @@ mod tests {
         assert!(matches!(step(0, &[invalid, away(2)]), BootstrapStep::WaitForOperator(_)));
         let existing = with("3", node(1, [1, 2].map(|drive| formatted(&formed, drive))));
         assert_eq!(step(0, &[existing, away(2)]), BootstrapStep::Open(formed));
-    }
-
-    /// Goal: a widened pool is refused with a message that says so; other volumes are not refused.
-    #[test]
-    fn widened_pool_is_refused() {
-        let named = |volumes: &[&str]| {
-            let volumes: Vec<_> = volumes.iter().map(|&volume| volume.to_owned()).collect();
-            parse_volumes(&volumes).expect("valid")
-        };
-        let random = SeededRandom::new(1);
-        let in_force = Layout::plan(ClusterId(5), &named(&["/d{1...4}"]), "http://me:1", &random);
-        let in_force = in_force.expect("a layout");
-        for wider in ["/d{1...8}", "/d{1...5}"] {
-            let failure = check_volumes(&named(&[wider]), &in_force).expect_err("refused");
-            assert!(failure.cause.contains("pool 0, which cannot be widened"), "{failure}");
-            assert!(failure.cure.contains("append the new drives"), "{failure}");
-        }
-        for fits in
-            [&["/d{1...4}"][..], &["/e{1...4}"], &["/d{1...3}"], &["/d{1...4}", "/e{1...4}"]]
-        {
-            assert_eq!(check_volumes(&named(fits), &in_force), Ok(()));
-        }
     }
 
     /// Goal: once one drive is formatted, no node formats with a new layout, whichever node is

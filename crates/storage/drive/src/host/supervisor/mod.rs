@@ -19,6 +19,7 @@ mod opening;
 mod reseat;
 mod routes;
 mod seat_progress;
+mod seats;
 mod start;
 
 use std::{
@@ -179,6 +180,22 @@ struct SeatState {
     judged: Option<(Arc<Meter>, Suspicion)>,
 }
 
+impl SeatState {
+    fn new(seat: Seat, arbiter: Option<ArbiterHandle>) -> Self {
+        Self {
+            seat,
+            arbiter,
+            actor: None,
+            status: SeatStatus::Opening,
+            failures: 0,
+            accepts_loss: false,
+            incarnation: 0,
+            holders: Arc::default(),
+            judged: None,
+        }
+    }
+}
+
 /// Marks a seat's directory as busy while a drive in it is being opened or closed.
 pub struct DirectoryHold(Arc<AtomicUsize>);
 
@@ -215,17 +232,8 @@ impl NodeSupervisor {
     #[must_use]
     pub fn new(config: NodeConfig, shared: Arc<NodeShared>, arbiters: &[ArbiterHandle]) -> Self {
         let mut arbiters = arbiters.iter().cycle();
-        let seats = config.seats.iter().map(|seat| SeatState {
-            seat: seat.clone(),
-            arbiter: arbiters.next().cloned(),
-            actor: None,
-            status: SeatStatus::Opening,
-            failures: 0,
-            accepts_loss: false,
-            incarnation: 0,
-            holders: Arc::default(),
-            judged: None,
-        });
+        let seats =
+            config.seats.iter().map(|seat| SeatState::new(seat.clone(), arbiters.next().cloned()));
         let seats = seats.collect();
         Self { config, shared, seats, claims: Arc::default(), closing: None }
     }

@@ -161,6 +161,11 @@ pub struct DriveRoutes {
 }
 
 impl DriveRoutes {
+    /// The seats that have not been removed.
+    pub(crate) fn current_seats(&self) -> impl Iterator<Item = &SeatView> {
+        self.seats.iter().flatten().filter(|seat| !seat.path.is_empty())
+    }
+
     /// The seat of a drive.
     pub(crate) fn seat_of(&self, drive: DriveId) -> Option<&SeatView> {
         self.seats.get(*self.by_drive.get(&drive)?)?.as_ref()
@@ -243,6 +248,7 @@ impl NodeShared {
 
     pub(crate) fn set_seat(&self, at: usize, view: SeatView) {
         self.change(|routes| {
+            routes.seats.resize(routes.seats.len().max(at + 1), None);
             routes.seats[at] = Some(view);
             routes.index();
         });

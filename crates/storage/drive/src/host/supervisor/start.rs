@@ -13,7 +13,8 @@ use tokio::sync::oneshot;
 use crate::{device::suspect::DeviceCalls, drive::DriveMetrics, host::local::LocalNode};
 
 use super::{
-    Fail, NodeConfig, NodeShared, NodeSupervisor, Reseat, SeatProblem, SeatView, Shutdown,
+    Fail, NodeConfig, NodeShared, NodeSupervisor, Reseat, Seat, SeatProblem, SeatView, Shutdown,
+    seats::{AddSeat, RemoveSeat},
 };
 
 /// Why a node's drives cannot be started at all.
@@ -68,7 +69,7 @@ pub fn start_supervisor(config: NodeConfig) -> Result<NodeHandle, StartError> {
 /// The supervisor's view of a seat. Getting it sends no request to the drive.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SeatReport {
-    /// Its path.
+    /// Its path, which is empty once the seat has been removed.
     pub path: String,
     /// The drive that serves there, or else the one that is expected.
     pub drive: Option<DriveId>,
@@ -144,7 +145,19 @@ impl NodeHandle {
                 queue: bulk.map_or(0, |bulk| bulk.io.waiting() + bulk.reads.waiting()),
             }
         };
-        self.shared.routes().seats.iter().flatten().map(figures).collect()
+        self.shared.routes().current_seats().map(figures).collect()
+    }
+
+    /// Appends a seat, whose drive [`Self::reseat`] can then open.
+    pub async fn add_seat(&self, seat: Seat) {
+        // This fails only while the node stops.
+        let _ = self.supervisor.send(AddSeat(seat)).await;
+    }
+
+    /// Closes the drive of a seat and removes the seat, which is busy until then.
+    pub async fn remove_seat(&self, seat: usize) {
+        // This fails only while the node stops.
+        let _ = self.supervisor.send(RemoveSeat(seat)).await;
     }
 
     /// Opens the drive `expected` in a seat, after closing any drive that serves there.
@@ -193,7 +206,7 @@ impl NodeHandle {
     #[dyn_async]
     pub async fn drives(&self, timeout: Duration) -> Vec<DriveFacts> {
         let routes = self.shared.routes();
-        let seats: Vec<_> = routes.seats.iter().flatten().cloned().collect();
+        let seats: Vec<_> = routes.current_seats().cloned().collect();
         let serving: Vec<_> = seats
             .iter()
             .filter(|seat| seat.route.is_some())

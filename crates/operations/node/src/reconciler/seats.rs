@@ -1,0 +1,90 @@
+//! Gives each of the node's directories a seat, and deletes the drives that a widening has emptied.
+
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
+
+use holdfast_placement::Layout;
+use holdfast_types::drive_path::volume_of;
+
+use crate::reconciler::Reconciler;
+
+/// The drives of a retired pool stay open this long, so that gateways and other nodes learn of the
+/// retirement before they miss those drives.
+const CLOSE_DELAY: Duration = Duration::from_secs(4);
+
+impl Reconciler {
+    /// Updates the list of directories. Returns those whose files are to be deleted.
+    pub(super) async fn follow_directories(&mut self, layout: &Layout) -> Vec<String> {
+        let is_here =
+            |(_, new): (usize, usize)| layout.pools[new].slots().any(|it| it.node == self.me);
+        self.sizes.set_shares_disks(layout.widening().is_some_and(is_here));
+        let count = layout.pools.iter().filter(|pool| pool.is_deletable).count();
+        if count > self.history.deletable_pools {
+            self.history.deletable_pools = count;
+            self.history.close_at = Some(Instant::now() + CLOSE_DELAY);
+        }
+        if self.history.close_at.is_some_and(|at| Instant::now() < at) {
+            return Vec::new();
+        }
+        let layout = layout.clone();
+        let me = self.me;
+        self.blocking(move |directories| directories.follow(&layout, me)).await
+    }
+
+    /// Adds and removes seats to match the directories, and deletes the files in those of
+    /// `deletable` that have no seat any more.
+    pub(super) async fn update_seats(&mut self, layout: &Layout, mut deletable: Vec<String>) {
+        let paths = self.directories.paths();
+        let seats = self.drives.seats();
+        self.sizes.include(&paths);
+        let has_seat = |path: &str| seats.iter().any(|seat| seat.path == path);
+        for path in &paths {
+            if !has_seat(path) {
+                self.drives.add_seat((self.new_seat)(layout, path)).await;
+            }
+        }
+        for (at, seat) in seats.iter().enumerate() {
+            if !seat.path.is_empty() && !paths.contains(&seat.path) && !seat.is_busy {
+                self.drives.remove_seat(at).await;
+            }
+        }
+        self.history.undeleted = None;
+        deletable.retain(|path| !has_seat(path));
+        if deletable.is_empty() {
+            return;
+        }
+        // If only some disks were rolled back to snapshots, the layout on the others is of a time
+        // whose data is gone, and the old drives have the only copy.
+        if let Some(why) = self.engine.membership.set_below_quorum().await {
+            self.history.undeleted = Some(format!(
+                "the files of the retired drive {} are kept until all sets work: {why}",
+                deletable[0]
+            ));
+            return;
+        }
+        for path in deletable {
+            let layout = layout.clone();
+            let deleted = self.blocking(move |it| it.delete_drive(&path, &layout)).await;
+            self.history.undeleted = deleted.err().or(self.history.undeleted.take());
+        }
+    }
+
+    /// See [`crate::drives::covering_mounts::KnownLocations::in_use`].
+    pub(super) fn volumes_in_use(&self, layout: &Layout) -> Option<BTreeSet<String>> {
+        let paths = self.directories.paths();
+        let mut volumes = BTreeSet::new();
+        for slot in layout.active_sets().flat_map(|set| &set.drives) {
+            if slot.node == self.me {
+                volumes.insert(volume_of(&slot.path).to_owned());
+            }
+            let last = self.incarnations.place_of(layout, slot.drive);
+            if let Some((_, last)) = last.filter(|(node, _)| *node == self.me) {
+                paths.iter().find(|path| volume_of(path) == volume_of(&last))?;
+                volumes.insert(volume_of(&last).to_owned());
+            }
+        }
+        Some(volumes)
+    }
+}
