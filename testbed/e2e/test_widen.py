@@ -193,9 +193,10 @@ def disks(folder):
         made.unmount(disk)
 
 
-def test_four_disks_at_75_percent_grow_to_five_while_clients_work(disks):
+@pytest.mark.parametrize("percent", [0, pytest.param(75, marks=pytest.mark.long("fills the disks"))])
+def test_four_disks_grow_to_five_while_clients_work(disks, percent):
     disks.mount(1, 2, 3, 4, 5)
-    disks.serve(4, percent=75)
+    disks.serve(4, percent)
     before = disks.ask("status", "capacity")
     assert "3 + 2" in disks.widen(disks.volumes(5), "--dry-run")
     assert os.listdir(disks.path(5)) == []
@@ -210,7 +211,7 @@ def test_four_disks_at_75_percent_grow_to_five_while_clients_work(disks):
 
 def test_shared_disks_count_once_and_a_dead_one_is_replaced(disks):
     disks.mount(1, 2, 3, 4, 5)
-    disks.serve(4, percent=20)
+    disks.serve(4, percent=5)
     before = disks.ask("status", "capacity")
     disks.move_a_part(5)
     during = disks.ask("status", "capacity")

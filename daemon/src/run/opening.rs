@@ -163,6 +163,7 @@ impl DriveOpener<'_> {
             directories.survey()
         };
         let surveyed = holdfast_blocking::spawn(look).await;
+        self.sizes.follow(&document.layout, me);
         self.sizes.include(&startup.directories.paths());
         self.sizes.measure().await;
         let surveyed = surveyed.expect("looking at folders does not panic");

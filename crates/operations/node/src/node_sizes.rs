@@ -10,7 +10,8 @@ use std::{
 
 use holdfast_drive::{DriveOptions, device::open_files::open_files_max};
 use holdfast_macros::dyn_async;
-use holdfast_types::{amount::show_bytes, drive_path::volume_of, view::SizesView};
+use holdfast_placement::Layout;
+use holdfast_types::{NodeIndex, amount::show_bytes, drive_path::volume_of, view::SizesView};
 use parking_lot::Mutex;
 
 use crate::{
@@ -92,9 +93,10 @@ impl NodeSizes {
         }
     }
 
-    /// Tells the drives whether a widening moves objects between drives on the same disks.
-    pub(crate) fn set_shares_disks(&self, is_shared: bool) {
-        self.shares_disks.store(is_shared, Ordering::Relaxed);
+    /// Tells the drives of node `me` whether a widening moves objects between them.
+    pub fn follow(&self, layout: &Layout, me: NodeIndex) {
+        let is_here = |(_, new): (usize, usize)| layout.pools[new].slots().any(|it| it.node == me);
+        self.shares_disks.store(layout.widening().is_some_and(is_here), Ordering::Relaxed);
     }
 
     /// The sizes of the drive at `path`, if its volume is known.
@@ -126,7 +128,10 @@ impl NodeSizes {
     /// Logs and returns the options for the drive at `path`, which is about to be opened.
     #[must_use]
     pub fn opening(&self, path: &str) -> DriveOptions {
-        let drive = self.of_drive(path).unwrap_or_else(|| self.for_capacity(0));
+        let mut drive = self.of_drive(path).unwrap_or_else(|| self.for_capacity(0));
+        if self.shares_disks.load(Ordering::Relaxed) {
+            drive = drive.on_shared_disk();
+        }
         tracing::info!(
             path,
             capacity = show_bytes(drive.capacity_bytes),

@@ -17,8 +17,8 @@ use crate::{
     node_sizes::NodeSizes,
 };
 
-/// The log segments that a drive has once it serves.
-const FIRST_SEGMENTS: u64 = 4;
+/// The log segments that a drive has once it serves: its tail, the current one and the spare ones.
+const FIRST_SEGMENTS: u64 = 7;
 
 /// Asks a node whether it can create drives. The reply is a [`WideningReply`].
 #[derive(Serialize, Deserialize)]
@@ -73,8 +73,8 @@ impl WideningQuery {
         let space = |path: &String| {
             let found = storage.file_system(path);
             let found = found.ok_or_else(|| format!("{path}: cannot read the size of its disk"))?;
-            let drive = sizes.for_capacity(found.capacity_bytes);
-            let empty_drive_bytes = FIRST_SEGMENTS * drive.segment_bytes;
+            let drive = sizes.for_capacity(found.capacity_bytes).on_shared_disk();
+            let empty_drive_bytes = FIRST_SEGMENTS * drive.segment_bytes + drive.volumes.first / 2;
             let free_bytes =
                 found.free_bytes.saturating_sub(drive.volumes.reserve + empty_drive_bytes);
             Ok(VolumeSpace { device: found.device, free_bytes, empty_drive_bytes })

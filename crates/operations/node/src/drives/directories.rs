@@ -34,6 +34,7 @@ use crate::{
         volume_contents::{DirectoryPlan, initial_directories, is_deletable},
     },
     failure::FatalError,
+    system::sizing::shared_segment_bytes,
 };
 
 /// How long a starting node waits for the kernel to release the directory locks of a killed
@@ -392,8 +393,13 @@ impl DriveDirectories {
             parity,
             formatted_at: self.clock.wall_micros(),
         };
-        Drive::format_as(&disk, &identity, &self.options, Standing::Joining)
-            .map_err(|error| error.to_string())
+        Drive::format_as(
+            &disk,
+            &identity,
+            &self.options_at(path, &document.layout),
+            Standing::Joining,
+        )
+        .map_err(|error| error.to_string())
     }
 
     /// Checks that a new drive can be created at `path` before it gets a slot: the disk is mounted,
@@ -504,6 +510,16 @@ impl DriveDirectories {
         (kept, why)
     }
 
+    /// The options with which a drive is formatted.
+    fn options_at(&self, path: &str, layout: &Layout) -> DriveOptions {
+        let mut options = self.options.clone();
+        if let Some(disk) = layout.widening().and_then(|_| self.storage.file_system(path)) {
+            options.segment_bytes =
+                options.segment_bytes.min(shared_segment_bytes(disk.capacity_bytes));
+        }
+        options
+    }
+
     /// The lock guards no value that a panic could leave half changed.
     fn alone(&self) -> MutexGuard<'_, ()> {
         self.changing.lock().unwrap_or_else(PoisonError::into_inner)
@@ -528,7 +544,8 @@ impl DriveDirectories {
             formatted_at: self.clock.wall_micros(),
         };
         let disk = self.storage.open(path).map_err(|error| error.to_string())?;
-        Drive::format(&disk, &identity, &self.options).map_err(|error| error.to_string())?;
+        Drive::format(&disk, &identity, &self.options_at(path, layout))
+            .map_err(|error| error.to_string())?;
         settle_layout(self.storage(), path)
     }
 }

@@ -17,9 +17,7 @@ const CLOSE_DELAY: Duration = Duration::from_secs(4);
 impl Reconciler {
     /// Updates the list of directories. Returns those whose files are to be deleted.
     pub(super) async fn follow_directories(&mut self, layout: &Layout) -> Vec<String> {
-        let is_here =
-            |(_, new): (usize, usize)| layout.pools[new].slots().any(|it| it.node == self.me);
-        self.sizes.set_shares_disks(layout.widening().is_some_and(is_here));
+        self.sizes.follow(layout, self.me);
         let count = layout.pools.iter().filter(|pool| pool.is_deletable).count();
         if count > self.history.deletable_pools {
             self.history.deletable_pools = count;

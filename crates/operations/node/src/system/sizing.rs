@@ -372,6 +372,14 @@ impl DriveSizes {
         }
     }
 
+    /// The sizes while the drive shares its disk with another. On a disk of a few GiB, two drives'
+    /// files of the usual sizes would take the space that the move between them needs.
+    pub(crate) fn on_shared_disk(mut self) -> Self {
+        self.segment_bytes = self.segment_bytes.min(shared_segment_bytes(self.capacity_bytes));
+        self.volumes.first = self.volumes.first.min(4 * shared_segment_bytes(self.capacity_bytes));
+        self
+    }
+
     /// The bytes that objects can use: the capacity less the reserve. A drive that is hardly larger
     /// than its reserve still takes small objects, so it counts with an eighth of its capacity.
     #[must_use]
@@ -403,6 +411,11 @@ impl DriveSizes {
             ..usual
         }
     }
+}
+
+/// The largest log segment on a disk of this size that two drives share.
+pub(crate) fn shared_segment_bytes(capacity: u64) -> u64 {
+    (capacity >> 9).next_power_of_two().max(2 * MIB)
 }
 
 fn count(bytes: u64) -> usize {

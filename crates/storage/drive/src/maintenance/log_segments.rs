@@ -138,7 +138,8 @@ impl LogSegments {
     /// job does no harm (INV-LOG-5). Deleting and preparing never overlap.
     pub(crate) fn surplus_job(&mut self, core: &mut Core) -> Option<Job<SegmentOutcome>> {
         let spare = core.options.segments_spare.max(1);
-        let keep = if core.is_tight() { spare } else { spare.max(core.options.segments_soft_max) };
+        let is_needed = core.is_tight() || core.shares_disk();
+        let keep = if is_needed { spare } else { spare.max(core.options.segments_soft_max) };
         let segments = &mut core.table.usage.segments;
         let free = core.log.ready(0) + segments.free();
         // Segments below the configured size are reused only on a full disk, so few are kept.
