@@ -311,6 +311,29 @@ def test_drives_that_are_restored_beside_a_newer_disk_are_not_deleted(disks):
     disks.verify()
 
 
+def test_restored_drives_are_kept_after_the_loss_is_accepted(disks):
+    """INV-WIDEN-1: the snapshots are from the middle of the move, and the added disk has none."""
+    disks.mount(1, 2, 3, 4, 5)
+    disks.serve(4)
+    disks.move_a_part(5)
+    disks.kill()
+    for disk in (1, 2, 3, 4):
+        run("cp", "-a", "--sparse=always", disks.path(disk), disks.dir / f"copy{disk}")
+    disks.restart(5)
+    disks.wait_healthy(9)
+    disks.admin("pool", "resume")
+    disks.wait_for_files(*["pool@1"] * 5)
+    disks.kill()
+    for disk in (1, 2, 3, 4):
+        shutil.rmtree(disks.path(disk) / "pool@1")
+        run("cp", "-a", "--sparse=always", f"{disks.dir}/copy{disk}/.", disks.path(disk))
+    disks.start(disks.volumes(5))
+    accept = ("drive", "accept", "--restored", "--yes")
+    disks.until("the drives should be accepted", lambda: disks.admin(*accept, check=False).returncode == 0)
+    disks.until("the files should be kept", lambda: "are kept, because" in str(disks.ask("status", "problems")))
+    assert all((disks.path(disk) / "volumes").exists() for disk in (1, 2, 3, 4))
+
+
 def test_a_cancelled_widening_leaves_the_old_pool(disks):
     disks.mount(1, 2, 3, 4, 5)
     disks.serve(4)

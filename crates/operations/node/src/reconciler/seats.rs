@@ -8,7 +8,7 @@ use std::{
 use holdfast_placement::Layout;
 use holdfast_types::drive_path::volume_of;
 
-use crate::reconciler::Reconciler;
+use crate::{drives::directory_contents::DirectoryContents, reconciler::Reconciler};
 
 /// The drives of a retired pool stay open this long, so that gateways and other nodes learn of the
 /// retirement before they miss those drives.
@@ -63,10 +63,36 @@ impl Reconciler {
             return;
         }
         for path in deletable {
+            if self.may_have_lost_objects(&path).await {
+                self.history.undeleted = Some(format!(
+                    "the files of the retired drive {path} are kept, because they may have \
+                     objects that `adminctl drive accept` gave up; copy what you need with \
+                     `holdfastd salvage`, then empty that directory, except for any `pool@` \
+                     subdirectories"
+                ));
+                continue;
+            }
             let layout = layout.clone();
             let deleted = self.blocking(move |it| it.delete_drive(&path, &layout)).await;
             self.history.undeleted = deleted.err().or(self.history.undeleted.take());
         }
+    }
+
+    /// Whether a loss is being accepted, or was since the retired drive at `path` last served. The
+    /// drives that took its objects may then have been rolled back.
+    async fn may_have_lost_objects(&self, path: &str) -> bool {
+        // The markers are read first, because they are removed after the epoch has been raised.
+        let is_marked =
+            self.blocking(|it| it.paths().iter().any(|path| it.is_being_accepted(path))).await;
+        self.engine.membership.hear().await;
+        let path = path.to_owned();
+        let document = match self.blocking(move |it| it.contents(&path)).await {
+            DirectoryContents::Formatted { document, .. } => document,
+            DirectoryContents::Remains => None,
+            _ => return false,
+        };
+        let earlier = document.as_ref().map(|it| &it.layout);
+        is_marked || self.engine.membership.has_accepted_loss_since(earlier)
     }
 
     /// See [`crate::drives::covering_mounts::KnownLocations::in_use`].

@@ -583,6 +583,16 @@ impl Membership {
         self.sets.fetch_memberships().await;
     }
 
+    /// Whether any set has accepted a loss since the layout was `earlier`, or ever if that is
+    /// `None`.
+    #[must_use]
+    pub fn has_accepted_loss_since(&self, earlier: Option<&Layout>) -> bool {
+        let losses = |layout: &Layout| -> u64 {
+            layout.sets().map(|set| set.epoch.0 / EPOCHS_PER_LOSS).sum()
+        };
+        losses(&self.current_layout()) > earlier.map_or(0, losses)
+    }
+
     /// Reads the newest memberships from the sets' registers. This finds those that were decided
     /// but have not been issued to any drive.
     #[dyn_async]
