@@ -11,7 +11,7 @@ use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_engine::Engine;
 use holdfast_jobs::{Worker, WorkerError};
 use holdfast_macros::dyn_async;
-use holdfast_types::{DriveId, SetEpoch, SetIndex};
+use holdfast_types::{DriveId, SetEpoch, SetIndex, drive_path::volume_of};
 use tokio::time::Instant;
 
 use crate::{
@@ -86,6 +86,25 @@ impl OldFiles {
         found
     }
 
+    /// An old copy that takes too much space, and whose successor went with a widening. No set
+    /// can tell any more whether it is needed.
+    async fn find_orphan(&self) -> Option<String> {
+        let seats = self.drives.seats();
+        let directories = self.directories.clone();
+        let survey = holdfast_blocking::spawn(move || {
+            let storage = directories.storage();
+            let mut unused = Vec::new();
+            for seat in seats.iter().filter(|seat| seat.serves) {
+                let volume = volume_of(&seat.path);
+                unused.push(volume.to_owned());
+                unused.extend(storage.pool_directories(volume));
+            }
+            unused.retain(|path| seats.iter().all(|seat| seat.path != *path));
+            unused.iter().find_map(|path| storage.oversized_aside(path).pop())
+        });
+        survey.await.expect("a survey does not panic")
+    }
+
     async fn delete(&mut self, set: SetIndex, copies: Vec<OldCopy>) -> Result<(), WorkerError> {
         let rebuilds = &self.engine.rebuilds;
         let successors: Vec<_> = copies.iter().map(|copy| copy.successor).collect();
@@ -136,6 +155,12 @@ impl Worker for OldFiles {
         let mut outcome = Ok(());
         for (set, copies) in found {
             outcome = outcome.and(self.delete(set, copies).await);
+        }
+        if let Some(directory) = self.find_orphan().await {
+            outcome = outcome.and(Err(WorkerError::Blocked(format!(
+                "the space of {directory} is needed; it has the files of a replaced drive of a \
+                 retired pool, so delete it unless you want to salvage something from it"
+            ))));
         }
         self.took = if outcome.is_ok() { Duration::ZERO } else { begun.elapsed() };
         outcome
