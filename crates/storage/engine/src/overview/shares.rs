@@ -107,7 +107,8 @@ fn split_disk([one, other]: [DriveSpace; 2]) -> [DriveSpace; 2] {
     let capacity = one.capacity_bytes.max(other.capacity_bytes);
     let free = one.free_bytes.max(other.free_bytes);
     let used = one.used_bytes + other.used_bytes;
-    let own_free = part(free, one.used_bytes, used);
+    // An empty drive without any free space would count as full.
+    let own_free = part(free, one.used_bytes, used).max(1).min(free.saturating_sub(1));
     // A capacity of 0 would mean that the size is unknown.
     let own_capacity = part(capacity, one.used_bytes + own_free, used + free);
     let own_capacity = own_capacity.max(1).min(capacity.saturating_sub(1));
@@ -232,6 +233,21 @@ mod tests {
         assert_eq!(on(7, 7), [(500, 50, 410); 2]);
         assert_eq!(on(7, 8), [(1000, 50, 810); 2]);
         assert_eq!(on(0, 0), [(1000, 50, 810); 2], "older nodes report no file system");
+    }
+
+    #[test]
+    fn empty_drive_on_a_shared_disk_is_not_full() {
+        let drive = |used_bytes| DriveSpace {
+            capacity_bytes: 1000,
+            used_bytes,
+            free_bytes: 800,
+            lacks_inodes: false,
+        };
+        for used in [[0, 0], [100, 0], [0, 100]] {
+            let shares = split_disk(used.map(drive));
+            assert!(shares.iter().all(|share| share.percent() < 20), "{shares:?}");
+            assert_eq!(shares[0].free_bytes + shares[1].free_bytes, 800);
+        }
     }
 
     #[test]
