@@ -252,7 +252,10 @@ impl PoolManager {
         self.retire(layout, pool, &proof).await?;
         tracing::warn!(pool, keys = proof.left, "discarded the keys that were left in the pool");
         let kept = match layout.disk_partner(pool) {
-            Some(_) if proof.left > 0 => ", and its files stay on the disks until you delete them",
+            Some(_) if proof.left > 0 => {
+                ". Its files stay on the disks until you delete them, beside those of the pool \
+                 that remains: keep the drive directories that `adminctl drive list` shows"
+            }
             _ => "",
         };
         Ok(format!("pool {pool} is retired; {} keys were discarded{kept}", proof.left))

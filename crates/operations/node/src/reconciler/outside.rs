@@ -1,6 +1,6 @@
 //! Recognizes directories of pools that are not in service. No drive is replaced or created there.
 
-use holdfast_placement::{Layout, NamedVolumes, PoolSpec, PoolState, SetLayout};
+use holdfast_placement::{DriveSlot, Layout, NamedVolumes, PoolSpec, PoolState, SetLayout};
 use holdfast_types::{NodeIndex, drive_path::volume_of};
 
 use crate::drives::directory_contents::{DirectoryContents, SurveyedDirectory};
@@ -18,7 +18,15 @@ pub(super) fn reason(
             return Some(format!("set {} was abandoned; wipe its drives before reuse", set.index));
         }
         let is_retired = layout.pools[pool].state == PoolState::Retired;
-        is_retired.then(|| format!("pool {pool} is retired; remove it from the volumes"))
+        // After a widening, another pool has a drive in the same volume.
+        let is_beside = |slot: &DriveSlot| {
+            slot.node == me && volume_of(&slot.path) == volume_of(&directory.path)
+        };
+        let advice = match layout.unretired_sets().flat_map(|it| &it.drives).any(is_beside) {
+            true => "keep the volume, because another pool uses it",
+            false => "remove it from the volumes",
+        };
+        is_retired.then(|| format!("pool {pool} is retired; {advice}"))
     };
     if let DirectoryContents::Formatted { drive, .. } = directory.found {
         return retired(layout.slot_of(drive)?.0);
