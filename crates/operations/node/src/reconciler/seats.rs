@@ -91,7 +91,7 @@ impl Reconciler {
             DirectoryContents::Remains => None,
             _ => return false,
         };
-        let earlier = document.as_ref().map(|it| &it.layout);
+        let earlier = document.as_ref().map(|it| &*it.layout);
         is_marked || self.engine.membership.has_accepted_loss_since(earlier)
     }
 
