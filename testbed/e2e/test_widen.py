@@ -350,6 +350,25 @@ def test_a_cancelled_widening_leaves_the_old_pool(disks):
     disks.verify()
 
 
+def test_one_of_two_pools_on_one_file_system_is_widened_after_a_cancel(disks):
+    disks.mount(1, mib=1024)
+    first, second, wider = (f"{disks.path(1)}/{name}" for name in ("a{1...2}", "b{1...2}", "a{1...3}"))
+    disks.start(first, second)
+    disks.wait_healthy(4)
+    wait_ready(disks.daemons[1], disks.port)
+    disks.fill()
+    disks.admin("pool", "pause")
+    disks.widen(wider)
+    disks.admin("pool", "cancel", first, "--yes")
+    assert disks.admin.states()[2] == "draining"
+    disks.widen(wider)
+    disks.admin("pool", "resume")
+    disks.admin.wait_for("retired", "active", "active")
+    disks.until("the old drive should be deleted", lambda: os.listdir(disks.path(1) / "a1") == ["pool@2"])
+    assert (disks.path(1) / "b1/identity").exists()
+    disks.verify()
+
+
 def test_a_widening_that_cannot_work_changes_nothing(disks):
     disks.mount(1, 2, 3, 4)
     disks.serve(4, percent=40)
@@ -472,7 +491,8 @@ def test_a_full_pool_is_widened_under_load_and_faults(disks, is_cluster):
     disks.until("the node should be ready", lambda: is_ready(disks.port))
     disks.verify()
     # Every object must have all its shards, so that any two disks can be lost.
-    disks.until("all shards should be healed", lambda: "lack" not in disks.problems() and disks.ask("status", "stop"))
+    disks.admin("heal", "start")
+    disks.until("all shards should be healed", lambda: "lack" not in disks.problems())
     if is_cluster:
         disks.kill(3, 4)
     else:
