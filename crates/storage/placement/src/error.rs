@@ -315,7 +315,7 @@ impl PlacementError {
                  16 hosts, or split the hosts into several pools"
             }
             Self::AlreadyMember { .. } => {
-                "specify only the new pool's drives; `adminctl pool widen` adds drives to one pool, \
+                "specify only the new pool's drives; `adminctl pool widen` adds drives to a pool, \
                  and `adminctl pool rebalance` fills an empty pool"
             }
             Self::ParitySyntax { .. } => {
