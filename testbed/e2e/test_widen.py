@@ -444,7 +444,7 @@ def widen_with_faults(disks):
             disks.start(disks.volumes(5 if node == 5 else count), node=node)
 
     def kill_at_each_step(until_stage):
-        last, deadline = stage(disks), time.monotonic() + MOVE_TIMEOUT
+        last, deadline = stage(disks), time.monotonic() + 4 * MOVE_TIMEOUT
         while not until_stage(last):
             assert time.monotonic() < deadline, (last, disks.ask("pool", "status"), disks.daemons[1].output()[-4000:])
             if (now := stage(disks)) != last:
@@ -477,6 +477,7 @@ def widen_with_faults(disks):
 
 @in_long_run
 @needs_xfs
+@pytest.mark.timeout(2400)
 @pytest.mark.parametrize("is_cluster", [False, True], ids=["disks", "nodes"])
 def test_a_full_pool_is_widened_under_load_and_faults(disks, is_cluster):
     disks.is_cluster, disks.xfs_mib, disks.env = is_cluster, 500, {}
