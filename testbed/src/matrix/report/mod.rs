@@ -128,7 +128,8 @@ fn tiles(matrix: &Matrix) -> String {
     let mut out = String::from("<div class=\"tiles\">\n");
     for (what, found, show) in tiles {
         if let Some((cell, figures)) = found {
-            let (value, size) = (rough(figures, show(figures)), cell.label());
+            let value = rough(figures, show(figures));
+            let size = cell.label();
             let way = if cell.tls { ", with TLS" } else { "" };
             put!(
                 &mut out,
