@@ -28,7 +28,7 @@ use holdfast_erasure::{Salt, seal_owned};
 use holdfast_register::{HolderMask, KeyExtent};
 use holdfast_types::{
     Ballot, BucketEpoch, BucketId, BucketPhase, BucketStamp, ClusterId, DriveId, Entry, EntryKind,
-    Geometry, HybridTime, OperationId, PartList, Quorum, RegisterKey, SetEpoch, SetIndex,
+    Geometry, HybridTime, OperationId, Parity, PartList, Quorum, RegisterKey, SetEpoch, SetIndex,
     ShardIndex, VersionId, WriterId,
     seam::{Clock, ManualClock, Random, SeededRandom},
 };
@@ -91,7 +91,13 @@ pub fn fill(directory: &Path, keys: u64) -> Result<(), Box<dyn Error>> {
     std::fs::create_dir(directory)?;
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(directory)?);
     let set = Some(SetIndex(0));
-    let identity = Identity { drive: DRIVE, cluster: ClusterId(0xc), set, formatted_at: 1 };
+    let identity = Identity {
+        drive: DRIVE,
+        cluster: ClusterId(0xc),
+        set,
+        parity: Parity::DEFAULT,
+        formatted_at: 1,
+    };
     Drive::format(&disk, &identity, &DriveOptions::default())?;
     let clock = Arc::new(ManualClock::at(START_MICROS));
     let mut drive = Drive::open(disk, DriveOptions::default(), clock)?;
@@ -292,7 +298,7 @@ fn tombstone((key, micros): (RegisterKey, u64)) -> Accept {
 
 fn put(write: (RegisterKey, u64)) -> Accept {
     let accept = tombstone(write);
-    let width = Quorum::of(SET_SIZE).width(OBJECT_BYTES, 0);
+    let width = Quorum::with_default_parity(SET_SIZE).width(OBJECT_BYTES, 0);
     let geometry = Geometry::new(width, SET_SIZE, OBJECT_BYTES);
     let salt = Salt { operation: accept.entry.operation, drive: DRIVE, shard: accept.shard };
     let payload = vec![7; geometry.shard_len() as usize - size_of::<u128>()];
