@@ -51,12 +51,12 @@ def measure(program: Path, size: str, options: argparse.Namespace) -> dict[str, 
         (directory / "plan.toml").write_text(plan(size, options))
         cluster = ["--dir", directory / "cluster"]
         shape = ["--nodes", 4, "--drives", 4, "--no-faults", "--holdfastd", program.resolve()]
-        run(BIN / "testbed", "up", *cluster, *shape, *SETTINGS, "--detach")
         try:
+            run(BIN / "testbed", "up", *cluster, *shape, *SETTINGS, "--detach")
             output = ["--out", directory / "result", "--json"]
             done = run(BIN / "testbed", "matrix", directory / "plan.toml", *cluster, *output, timeout=3600)
         finally:
-            run(BIN / "testbed", "down", *cluster)
+            run(BIN / "testbed", "down", *cluster, check=False)
     print(program, done.stderr, sep="\n", file=sys.stderr, flush=True)
     return {title(row, size): row["figures"] for row in json.loads(done.stdout)["runs"]}
 
