@@ -421,6 +421,8 @@ def test_intact_objects_in_a_lost_range_can_be_salvaged_and_survive_its_acceptan
     damage_first(nodes.data(0).glob("0/runs/*.run"), b"marker-0")
     nodes.start()
     assert_command_is_named(nodes)
+    # The keys are searched in the drive's files, which record a range a moment after it is found.
+    until("the plan should list keys", lambda: "  lost: " in nodes.admin("drive", "accept", "--dry-run").stdout)
     plan = nodes.admin("drive", "accept", "--dry-run").stdout
     daemon = nodes.running[0]
     nodes.stop()
