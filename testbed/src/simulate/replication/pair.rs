@@ -101,7 +101,10 @@ impl Pair {
 
     /// The earliest [`Self::now`] at which a node's clock may have shown `wall_micros`.
     pub(super) fn earliest_time(&self, wall_micros: u64) -> u64 {
-        wall_micros.saturating_sub(self.start_micros + self.plan.skew_micros())
+        // Within a tick the hosts run one after another, each from the tick's start. A client can
+        // therefore read a response up to one tick before the node's time of sending it.
+        const TICK_MICROS_MAX: u64 = 5_000;
+        wall_micros.saturating_sub(self.start_micros + self.plan.skew_micros() + TICK_MICROS_MAX)
     }
 
     /// Adds a line to the timeline.
