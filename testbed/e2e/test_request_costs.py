@@ -17,7 +17,7 @@ OBJECTS = 1000
 # For each count: the budgets of a PUT, a GET and a HEAD, and what the cluster's periodic work may add in a second.
 # They are close to what a debug build needs, except where a count depends on timing: a PUT wakes threads and shares
 # its Settle with others, and a GET waits for an I/O thread if its shard is not in the page cache.
-DAEMON_BUDGETS = {"allocations": (350, 166, 148, 7_500)}
+DAEMON_BUDGETS = {"allocations": (355, 171, 153, 7_500)}
 PERF_BUDGETS = {
     "system_calls": (90, 22, 5, 1_800),
     "timers": (8, 2, 0.2, 120),

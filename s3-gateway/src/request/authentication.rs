@@ -433,7 +433,7 @@ fn is_true(
             && is_signed(UNSIGNED_PAYLOAD))
 }
 
-type HeaderValues<'r> = Vec<(&'r str, Vec<&'r [u8]>)>;
+type HeaderValues<'r> = Vec<(&'r str, &'r [u8])>;
 
 /// The values of all signed headers; `None` if one is missing. Three kinds need not be among the
 /// request's headers: the host in HTTP/2, an `Expect` that a proxy has handled, and headers that
@@ -445,18 +445,18 @@ fn covered<'r>(
     claim: &'r Claim<'_>,
 ) -> Option<HeaderValues<'r>> {
     let moved = |name: &str| query.iter().find(|(moved, _)| moved.eq_ignore_ascii_case(name));
-    let values = claim.headers.iter().map(|name| {
-        let values: Vec<&[u8]> = match name.as_str() {
-            "host" => vec![host.as_bytes()],
-            name => headers.get_all(name).iter().map(http::HeaderValue::as_bytes).collect(),
-        };
-        match values.is_empty() {
-            true if name == "expect" => Some((name.as_str(), vec![&b"100-continue"[..]])),
-            true => moved(name).map(|(_, value)| (name.as_str(), vec![value.as_bytes()])),
-            false => Some((name.as_str(), values)),
+    let mut values = Vec::with_capacity(claim.headers.len());
+    for name in claim.headers.iter().map(String::as_str) {
+        match name {
+            "host" => values.push((name, host.as_bytes())),
+            _ if headers.contains_key(name) => {
+                values.extend(headers.get_all(name).iter().map(|value| (name, value.as_bytes())));
+            }
+            "expect" => values.push((name, b"100-continue")),
+            _ => values.push((name, moved(name)?.1.as_bytes())),
         }
-    });
-    values.collect()
+    }
+    Some(values)
 }
 
 fn signed_query<'q>(query: &'q [Pair<'_>]) -> Vec<Pair<'q>> {

@@ -23,8 +23,8 @@ pub struct ReceivedRequest<'r> {
     pub path: &'r str,
     /// Decoded names and values, without `X-Amz-Signature`.
     pub query: &'r [(Cow<'r, str>, Cow<'r, str>)],
-    /// Values of each header that the claim covers, in the claim's order.
-    pub headers: Vec<(&'r str, Vec<&'r [u8]>)>,
+    /// The headers that the claim covers, in the claim's order, with one element for each value.
+    pub headers: Vec<(&'r str, &'r [u8])>,
     /// The value of `x-amz-content-sha256`, or the text that is signed in its place.
     pub payload: &'r str,
     /// The request's timestamp, such as `20130524T000000Z`.
@@ -86,14 +86,14 @@ impl ReceivedRequest<'_> {
     }
 
     fn canonical_by(&self, path: &str, query: &str, spaces: Spaces) -> Vec<u8> {
-        let headers: Vec<_> =
-            self.headers.iter().map(|(name, values)| (*name, folded(values, spaces))).collect();
+        let by_name = self.headers.chunk_by(|one, next| one.0 == next.0);
+        let mut headers = Vec::with_capacity(self.headers.len());
+        headers.extend(by_name.map(|values| (values[0].0, folded(values, spaces))));
         text::request(self.method, path, query, &headers, self.payload)
     }
 
     fn has_other_spaces(&self) -> bool {
-        let values = self.headers.iter().flat_map(|(_, values)| values);
-        values.into_iter().any(|value| {
+        self.headers.iter().any(|(_, value)| {
             let other = |c: char| c.is_whitespace() && c != ' ';
             !value.is_ascii() && utf8(value).contains(other)
         })
@@ -102,14 +102,14 @@ impl ReceivedRequest<'_> {
 
 /// The canonical form of one header's values: each is trimmed, runs of white space become one
 /// space, and commas join the values.
-fn folded<'v>(values: &[&'v [u8]], spaces: Spaces) -> Cow<'v, [u8]> {
-    if let [value] = values
+fn folded<'v>(values: &[(&str, &'v [u8])], spaces: Spaces) -> Cow<'v, [u8]> {
+    if let [(_, value)] = values
         && value.iter().all(u8::is_ascii_graphic)
     {
         return Cow::Borrowed(value);
     }
     let mut out = Vec::new();
-    for (n, value) in values.iter().enumerate() {
+    for (n, (_, value)) in values.iter().enumerate() {
         if n > 0 {
             out.push(b',');
         }
@@ -151,7 +151,7 @@ mod tests {
     }
 
     fn sent<'r>(path: &'r str, value: &'r [u8]) -> ReceivedRequest<'r> {
-        let headers = vec![("host", vec![&b"h"[..]]), ("x-amz-meta-a", vec![value])];
+        let headers = vec![("host", &b"h"[..]), ("x-amz-meta-a", value)];
         let payload = crate::UNSIGNED_PAYLOAD;
         ReceivedRequest { method: "PUT", path, query: &[], headers, payload, date: DATE }
     }
@@ -172,7 +172,7 @@ mod tests {
         let signature = "aeeed9bbccd4d02ee5c0109b86d86835f995330da4c265957d157751f604d404";
         let claim = Claim::new(CREDENTIAL, "host", signature).unwrap();
         let is_signed = |query: &[(Cow<'_, str>, Cow<'_, str>)]| {
-            let headers = vec![("host", vec![&b"examplebucket.s3.amazonaws.com"[..]])];
+            let headers = vec![("host", &b"examplebucket.s3.amazonaws.com"[..])];
             let payload = crate::UNSIGNED_PAYLOAD;
             let sent = ReceivedRequest {
                 method: "GET",
@@ -207,7 +207,7 @@ mod tests {
             let canonical = text::request("GET", "/b", signed, &headers, crate::UNSIGNED_PAYLOAD);
             let signature = key().sign(&key().string_to_sign(DATE, &canonical));
             let claim = Claim::new(CREDENTIAL, "host", &signature).unwrap();
-            let headers = vec![("host", vec![&b"h"[..]])];
+            let headers = vec![("host", &b"h"[..])];
             let payload = crate::UNSIGNED_PAYLOAD;
             let sent = ReceivedRequest {
                 method: "GET",

@@ -207,6 +207,7 @@ fn within(root: &str, point: &Path, place: &Path) -> String {
 fn unescape(text: &str) -> String {
     [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")]
         .into_iter()
+        .filter(|(octal, _)| text.contains(octal))
         .fold(text.to_owned(), |text, (octal, sign)| text.replace(octal, sign))
 }
 
