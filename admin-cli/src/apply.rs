@@ -1,10 +1,13 @@
 //! `adminctl apply`: reads a provisioning file and its secrets, and has a node apply them.
 
-use std::{path::PathBuf, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use clap::Args;
 use holdfast_preflight::text::decode;
-use holdfast_provision::{ApplyReport, SecretSources, parse_file};
+use holdfast_provision::{ApplyReport, Manifest, OmittedAction, SecretSources, parse_file};
 
 use crate::{
     client::{Client, ClientError},
@@ -18,10 +21,28 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 #[derive(Args)]
 pub(crate) struct ApplyArgs {
     /// The provisioning file, in YAML or JSON (- for standard input).
-    file: PathBuf,
+    #[arg(required_unless_present_any = ["prune", "keep_omitted"])]
+    file: Option<PathBuf>,
     /// Validate the file and print the differences, without changing anything.
     #[arg(long)]
     dry_run: bool,
+    /// Withdraw the grants that a file once made and no longer has. This removes its former users
+    /// and access keys, but no buckets.
+    #[arg(long)]
+    prune: bool,
+    /// Keep those grants, and stop reporting them.
+    #[arg(long, conflicts_with = "prune")]
+    keep_omitted: bool,
+}
+
+impl ApplyArgs {
+    const fn action(&self) -> OmittedAction {
+        match (self.prune, self.keep_omitted) {
+            (true, _) => OmittedAction::Prune,
+            (_, true) => OmittedAction::Keep,
+            _ => OmittedAction::Report,
+        }
+    }
 }
 
 pub(crate) async fn run(
@@ -29,38 +50,65 @@ pub(crate) async fn run(
     args: &ApplyArgs,
     json: bool,
 ) -> Result<String, ClientError> {
-    let invalid = |error| ClientError::InvalidFile(format!("{}, {error}", args.file.display()));
+    let path = args.file.as_deref();
+    let body = serde_json::to_vec(&path.map(read).transpose()?)?;
+    let name = path.filter(|path| *path != Path::new("-")).and_then(Path::file_name);
+    let name = name.map(|name| name.to_string_lossy());
+    let is_dry_run = if args.dry_run { "true" } else { "false" };
+    let mut query = vec![("dry-run", is_dry_run), ("omitted", args.action().word())];
+    query.extend(name.as_deref().map(|name| ("file", name)));
+    let client = client.with_timeout(TIMEOUT);
+    let report = client.post_with_body("/minio/admin/holdfast/v1/apply", &query, body.into()).await;
+    let report = match (report, path) {
+        (Err(ClientError::Refused { code, message, .. }), Some(path))
+            if code == "InvalidManifest" =>
+        {
+            return Err(invalid(path, &message));
+        }
+        (report, _) => report?,
+    };
+    let is_ignored = serde_json::from_slice::<ApplyReport>(&report)?.omitted_grants.is_none();
+    if let Some(path) = path.filter(|_| is_ignored && args.action() != OmittedAction::Report) {
+        let why = "the node took the file, but its release ignores omitted grants; upgrade it";
+        return Err(invalid(path, why));
+    }
+    shown::<ApplyReport>(&report, json, |report| describe(report, args))
+}
+
+fn read(path: &Path) -> Result<Manifest, ClientError> {
     let sources = SecretSources {
-        path: &args.file,
+        path,
         variable: &|name| std::env::var(name).ok(),
         file: &|path| decode(&std::fs::read(path)?),
     };
-    let manifest = parse_file(&input::text(&args.file)?, &sources);
-    let body = serde_json::to_vec(&manifest.map_err(|error| invalid(error.to_string()))?)?;
-    let query = [("dry-run", if args.dry_run { "true" } else { "false" })];
-    let client = client.with_timeout(TIMEOUT);
-    match client.post_with_body("/minio/admin/holdfast/v1/apply", &query, body.into()).await {
-        Err(ClientError::Refused { code, message, .. }) if code == "InvalidManifest" => {
-            Err(invalid(message))
-        }
-        report => shown::<ApplyReport>(&report?, json, |report| describe(report, args.dry_run)),
-    }
+    parse_file(&input::text(path)?, &sources).map_err(|error| invalid(path, &error.to_string()))
 }
 
-fn describe(report: &ApplyReport, is_dry_run: bool) -> String {
+fn invalid(path: &Path, why: &str) -> ClientError {
+    ClientError::InvalidFile(format!("{}, {why}", path.display()))
+}
+
+fn describe(report: &ApplyReport, args: &ApplyArgs) -> String {
     let mut lines = Vec::new();
     for change in &report.changes {
         lines.push(change.to_string());
         for (sign, value) in [('-', &change.old), ('+', &change.new)] {
-            let value = value.as_deref().filter(|_| is_dry_run).unwrap_or_default();
+            let value = value.as_deref().filter(|_| args.dry_run).unwrap_or_default();
             lines.extend(value.lines().map(|line| format!("  {sign} {line}")));
         }
     }
     lines.extend(report.warnings.iter().map(|warning| format!("warning: {warning}")));
-    let summary = match (report.changes.is_empty(), is_dry_run) {
-        (true, _) => "no changes: the cluster already matches the file",
-        (false, true) => "dry run: nothing was changed",
-        (false, false) => "the cluster now matches the file",
+    let grants = report.omitted_grants.as_deref().unwrap_or_default();
+    lines.extend(grants.iter().map(|grant| format!("omitted, but still granted: {grant}")));
+    if !grants.is_empty() && args.action() == OmittedAction::Report {
+        lines.push("--prune withdraws these grants, and --keep-omitted keeps them".to_owned());
+    }
+    let summary = match (report.changes.is_empty(), args.dry_run, args.file.is_some()) {
+        (true, _, true) => "no changes: the cluster already matches the file",
+        (true, _, false) => "no changes",
+        (false, true, _) => "dry run: nothing was changed",
+        (false, false, true) => "the cluster now matches the file",
+        (false, false, false) => "the grants were withdrawn",
     };
     lines.push(summary.to_owned());
     lines.join("\n")

@@ -231,6 +231,91 @@ def test_an_edit_applies_only_its_fields_and_can_be_reverted(node):
     assert node.apply(TEAM, "--dry-run") == drift
 
 
+BARE = """
+buckets: [{name: work}, {name: web}, {name: shared}]
+users: [{accessKey: ann, secretKey: from-the-file}]
+"""
+GRANTING = """
+buckets:
+- {name: work}
+- {name: web, policy: download}
+- name: shared
+  policy:
+    Statement: [{Effect: Allow, Principal: "*", Action: "s3:PutObject", Resource: "arn:aws:s3:::shared/*"}]
+policies:
+- name: mixed
+  statements:
+  - {actions: ["s3:GetObject"], resources: ["arn:aws:s3:::work/*"]}
+  - {effect: Deny, actions: ["s3:DeleteObject"], resources: ["arn:aws:s3:::work/*"]}
+users:
+- {accessKey: ann, secretKey: from-the-file, policy: [readwrite, mixed]}
+- {accessKey: bob, secretKey: from-the-file, policy: [readwrite]}
+groups: [{name: staff, members: [ann, bob], policy: readwrite}]
+svcaccts: [{accessKey: robot, secretKey: from-the-file, user: ann}]
+"""
+GRANTS = [
+    "bucket shared has a public policy",
+    "bucket web has a public policy",
+    "group staff has member ann",
+    "group staff has member bob",
+    "group staff has policy readwrite",
+    "access key robot",
+    "user ann has policy mixed, with a Deny that --prune keeps",
+    "user ann has policy readwrite",
+    "user bob",
+]
+
+
+def omitted_grants(node, *args):
+    return json.loads(node.adminctl("--json", "apply", *args).stdout)["omitted_grants"]
+
+
+def grant_problems(node):
+    problems = json.loads(node.adminctl("--json", "status", "problems", check=False).stdout)
+    return [problem for problem in problems if "grants remain" in problem["what"]]
+
+
+def test_omitted_grants_are_listed_until_they_are_withdrawn_and_a_rollback_restores_none(node):
+    node.restart_with(GRANTING)
+    assert not grant_problems(node)
+    node.file.write_text(BARE)
+    assert omitted_grants(node, node.file, "--dry-run") == GRANTS
+    assert not grant_problems(node)
+
+    node.restart_with(BARE)
+    [problem] = grant_problems(node)
+    assert all(grant in problem["what"] for grant in GRANTS)
+    assert "user bob: remove" in node.adminctl("apply", "--prune", "--dry-run").stdout
+    assert node.put("bob", "from-the-file", "work") is None
+    assert omitted_grants(node, *problem["remedy"]["command"][2:]) == [GRANTS[6]]
+    assert not grant_problems(node)
+    for _ in ("pruned", "rolled back"):
+        errors = [node.put(user, "from-the-file", "work") for user in ("ann", "bob", "robot")]
+        assert errors == ["AccessDenied", "InvalidAccessKeyId", "InvalidAccessKeyId"]
+        assert (node.anonymous("GET", "web"), node.anonymous("PUT", "shared/key")) == (403, 403)
+        node.restart_with(GRANTING)
+    node.wait_skipped("user bob: create")
+
+
+def test_a_file_omits_only_its_own_grants_which_can_be_kept(node, folder):
+    node.restart()
+    node.apply(GRANTING)
+    (folder / "other.yaml").write_text("buckets: [{name: other}]")
+    assert omitted_grants(node, folder / "other.yaml", "--prune") == []
+
+    # What an administrator has changed since is no longer the file's.
+    node.s3.delete_bucket_policy(Bucket="shared")
+    node.adminctl("user", "remove", "bob")
+    (folder / "password").write_text("another-person")
+    node.adminctl("user", "add", "bob", "--password-file", folder / "password")
+    node.apply(BARE)
+    assert grant_problems(node)
+    assert omitted_grants(node, "--keep-omitted") == [it for it in GRANTS if "bob" not in it and "shared" not in it]
+    assert not grant_problems(node)
+    assert node.apply(BARE, "--prune") == []
+    assert node.put("robot", "from-the-file", "work") is None
+
+
 def test_a_start_with_an_unchanged_file_reports_the_differences(node):
     node.restart_with(TEAM)
     revoke(node)

@@ -549,6 +549,20 @@ def test_restart_after_a_failover_does_not_provision_a_removed_user_again(tmp_pa
         assert not can_sign_in(b, ("ann", "ann-secret-key"))
 
 
+def test_a_promoted_site_applies_its_file(tmp_path):
+    file = tmp_path / "standby.yaml"
+    file.write_text("users: []\n")
+    with shared(1, 1) as a, shared(1, 1, env={"HOLDFAST_PROVISION_FILE": str(file)}) as b:
+        with_keys(a, root_keys(b), "site", "add", b.endpoints[0])
+        wait_caught_up(b)
+        file.write_text("users: [{accessKey: ann, secretKey: ann-secret-key, policy: readwrite}]\n")
+        restart(b)
+        until("a standby should not provision", lambda: "provisioning is skipped" in b.log(1))
+        assert not can_sign_in(b, ("ann", "ann-secret-key"))
+        b.adminctl("site", "promote", "--force")
+        until("the user should be created", lambda: can_sign_in(b, ("ann", "ann-secret-key")))
+
+
 def test_a_switch_works_while_the_first_url_of_each_site_is_down(sites):
     a, b = sites.a, sites.b
     first_a, first_b = sites.relays

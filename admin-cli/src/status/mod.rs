@@ -217,13 +217,14 @@ async fn background(client: &Client, cluster: &ClusterView) -> BackgroundReports
     if problems::has_outage(cluster) {
         return BackgroundReports::default();
     }
-    let (pools, scrub, jobs, caches) = tokio::join!(
+    let (pools, scrub, jobs, caches, omitted_grants) = tokio::join!(
         permitted_view(client, "/_admin/v1/pools"),
         permitted_view(client, "/_admin/v1/scrub"),
         permitted_view(client, "/_admin/v1/jobs"),
-        permitted_view(client, "/_admin/v1/cache")
+        permitted_view(client, "/_admin/v1/cache"),
+        permitted_view(client, "/_admin/v1/omitted-grants")
     );
-    BackgroundReports { pools, scrub, jobs, caches }
+    BackgroundReports { pools, scrub, jobs, caches, omitted_grants }
 }
 
 /// A view that is empty if the caller may not read it, or the node does not have it.

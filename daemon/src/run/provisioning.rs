@@ -1,9 +1,10 @@
 //! Applies the provisioning file and creates the default buckets, before the node reports ready.
 //!
 //! A mistake stops the node only while the cluster has no buckets or users. A cluster that is in
-//! use keeps serving, and shows the mistake as the error of the worker.
+//! use keeps serving, and shows the mistake as the error of the worker. A read-only site waits, and
+//! applies the file when it is promoted.
 
-use std::{sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use holdfast_admin::{
     Admin,
@@ -46,6 +47,7 @@ pub(super) async fn provision(process: &Process, running: &Running) -> Result<()
         mistakes: Vec::new(),
         unconfirmed: None,
         is_retry: false,
+        awaits_promotion: false,
     });
     drop(watched.wait_for(|it| it.is_in_use.is_some()).await);
     let is_in_use = watched.borrow().is_in_use == Some(true);
@@ -80,12 +82,22 @@ struct Provisioner {
     /// The applied file, until it is known that none of its edits was skipped.
     unconfirmed: Option<Manifest>,
     is_retry: bool,
+    awaits_promotion: bool,
 }
 
 /// Why a step did not succeed.
 enum StepError {
     Invalid(FatalError),
     Interrupted(String),
+}
+
+impl StepError {
+    fn for_worker(self) -> WorkerError {
+        match self {
+            Self::Invalid(failure) => WorkerError::Blocked(failure.line()),
+            Self::Interrupted(why) => WorkerError::Failed(format!("it will be retried: {why}")),
+        }
+    }
 }
 
 #[dyn_async]
@@ -99,13 +111,14 @@ impl Worker for Provisioner {
     }
 
     async fn round(&mut self) -> Result<(), WorkerError> {
+        if self.awaits_promotion && self.is_read_only().await.map_err(StepError::for_worker)? {
+            return Ok(());
+        }
         if !self.has_ended() {
             let outcome = match Box::pin(self.apply()).await {
                 Ok(()) => Ok(()),
                 Err(StepError::Invalid(failure)) => Err(failure),
-                Err(StepError::Interrupted(why)) => {
-                    return Err(WorkerError::Failed(format!("it will be retried: {why}")));
-                }
+                Err(error) => return Err(error.for_worker()),
             };
             self.progress.send_modify(|it| it.outcome = Some(outcome));
         }
@@ -124,7 +137,11 @@ impl Worker for Provisioner {
 
 impl Provisioner {
     fn has_ended(&self) -> bool {
-        self.progress.borrow().outcome.is_some()
+        self.progress.borrow().outcome.is_some() && !self.awaits_promotion
+    }
+
+    async fn is_read_only(&self) -> Result<bool, StepError> {
+        Ok(matches!(self.attempt(provision::is_read_only(&self.admin)).await?, Ok(true)))
     }
 
     async fn skipped_edits(&mut self) -> Result<Option<String>, String> {
@@ -153,8 +170,11 @@ impl Provisioner {
         }
         let reencrypted = provision::reencrypt_ledger(&self.admin).await;
         reencrypted.map_err(|error| StepError::Interrupted(error.message().to_owned()))?;
-        if matches!(self.attempt(provision::is_read_only(&self.admin)).await?, Ok(true)) {
-            tracing::info!("provisioning is skipped, because this site is read-only");
+        if self.is_read_only().await? {
+            tracing::info!("provisioning is skipped while this site is read-only");
+            self.awaits_promotion = self.remaining != ProvisionSettings::default();
+            // The node serves from now on, so a mistake can no longer stop it.
+            self.progress.send_modify(|it| it.is_in_use = Some(true));
             return Ok(());
         }
         if let Some((path, manifest)) = self.remaining.file.clone()
@@ -172,6 +192,7 @@ impl Provisioner {
                 "none of its buckets was created; correct the variable and restart the node",
             )?;
         }
+        self.awaits_promotion = false;
         Ok(())
     }
 
@@ -185,7 +206,8 @@ impl Provisioner {
             Ok(manifest) => manifest,
             Err(why) => return Ok(Err(why.clone())),
         };
-        let apply = provision::apply_at_startup(&self.admin, manifest, self.node.clone());
+        let name = Path::new(path).file_name().unwrap_or_default().to_string_lossy();
+        let apply = provision::apply_at_startup(&self.admin, &name, manifest, self.node.clone());
         match self.attempt(apply).await? {
             Ok(ProvisionOutcome::Applied) => tracing::info!("applied the provisioning file {path}"),
             Ok(ProvisionOutcome::Unchanged) => {

@@ -32,7 +32,7 @@ use crate::{
         pools::PoolCall,
         refusals::{self, refuse},
     },
-    quota,
+    provision, quota,
     replication::{self, blocking::unblock},
     response::{ResponseForm, json, typed},
     route::{
@@ -214,6 +214,10 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     POST "cache/warm", Action("admin:StartBatchJob"), Checked => cache::warm(admin, request).await?;
     POST "cache/forget", Action("admin:CancelBatchJob"), Once =>
         cache::forget(admin, request).await?;
+
+    // Provisioning.
+    GET "omitted-grants", Action("admin:ListUsers"), Repeatable =>
+        json(&provision::omitted_grants(admin).await?);
 
     // Encryption keys.
     GET "kms", Action("admin:KMSKeyStatus"), Repeatable => json(&admin.kms_status().await?);

@@ -1,4 +1,5 @@
-//! Reports the moves between pools, scrubs and jobs that are paused or blocked.
+//! Reports the moves between pools, scrubs and jobs that are paused or blocked, and the grants
+//! that provisioning has left behind.
 
 use std::collections::BTreeSet;
 
@@ -18,6 +19,8 @@ pub struct BackgroundReports {
     pub jobs: Result<JobsView, String>,
     /// The disk caches of the gateways.
     pub caches: Result<CacheView, String>,
+    /// The grants that a provisioning file once made and no longer has.
+    pub omitted_grants: Result<Vec<String>, String>,
 }
 
 impl Default for BackgroundReports {
@@ -27,6 +30,7 @@ impl Default for BackgroundReports {
             scrub: Ok(ScrubView::default()),
             jobs: Ok(JobsView::default()),
             caches: Ok(CacheView::default()),
+            omitted_grants: Ok(Vec::new()),
         }
     }
 }
@@ -44,6 +48,7 @@ pub(crate) fn find(cluster: &ClusterView, reports: &BackgroundReports) -> Vec<Pr
         ("scrub", reports.scrub.as_ref().map(paused_scrub)),
         ("jobs", reports.jobs.as_ref().map(paused_jobs)),
         ("gateways", reports.caches.as_ref().map(crate::cache::find)),
+        ("provisioning", reports.omitted_grants.as_deref().map(omitted_grants)),
     ];
     let or_unknown = |(name, found): (&str, Result<Vec<Problem>, &String>)| {
         found.unwrap_or_else(|error| {
@@ -52,6 +57,21 @@ pub(crate) fn find(cluster: &ClusterView, reports: &BackgroundReports) -> Vec<Pr
         })
     };
     found.into_iter().flat_map(or_unknown).collect()
+}
+
+fn omitted_grants(grants: &[String]) -> Vec<Problem> {
+    const SHOWN_MAX: usize = 10;
+    let (shown, others) = grants.split_at(grants.len().min(SHOWN_MAX));
+    let mut what = format!("grants remain that provisioning no longer has: {}", shown.join("; "));
+    if !others.is_empty() {
+        what = format!("{what}; and {} more", others.len());
+    }
+    let fix = Fix::command("apply --prune").explained(
+        "withdraw them with `adminctl apply --prune`, or keep them with `adminctl apply \
+         --keep-omitted`",
+    );
+    let found = Problem { severity: Severity::Risk, ..problem(Area::Other, what, fix) };
+    Vec::from_iter((!grants.is_empty()).then_some(found))
 }
 
 fn held_move(cluster: &ClusterView, view: &PoolsView) -> Vec<Problem> {

@@ -16,7 +16,7 @@ pub(crate) type EntryFields = BTreeMap<String, BTreeSet<String>>;
 pub(crate) type FileEntries = BTreeMap<String, EntryFields>;
 
 /// The list of a file that an entry is in.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub enum FileSection {
     /// `buckets`.
     Buckets,
@@ -40,6 +40,12 @@ impl FileSection {
             Self::AccessKeys => "svcaccts",
         };
         format!("{section}/{name}")
+    }
+
+    /// The reverse of [`Self::key`].
+    pub(crate) fn split(key: &str) -> Option<(Self, &str)> {
+        let all = [Self::Buckets, Self::Policies, Self::Users, Self::Groups, Self::AccessKeys];
+        all.into_iter().find_map(|section| Some((section, key.strip_prefix(&section.key(""))?)))
     }
 }
 

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     fields::{self, EntryFields, FileEntries, FileSection},
     manifest::Manifest,
+    omitted::OmittedFields,
 };
 
 /// The oldest digests are dropped beyond this number, which takes 350 kB.
@@ -16,6 +17,7 @@ const DIGESTS_MAX: usize = 10_000;
 
 /// The file that a node starts with.
 pub struct StartupFile {
+    name: String,
     node: Option<String>,
     version: FileVersion,
     entries: FileEntries,
@@ -24,10 +26,11 @@ pub struct StartupFile {
 impl StartupFile {
     /// `node` must stay the same across restarts, and be unique among both sites.
     #[must_use]
-    pub fn new(manifest: &Manifest, node: Option<String>) -> Self {
+    pub fn new(name: &str, manifest: &Manifest, node: Option<String>) -> Self {
         let entries = fields::entries(manifest);
         let content = fields::hash(&entries);
-        Self { node, version: FileVersion { digest: manifest.digest.clone(), content }, entries }
+        let version = FileVersion { digest: manifest.digest.clone(), content };
+        Self { name: name.to_owned(), node, version, entries }
     }
 }
 
@@ -59,6 +62,10 @@ pub struct ProvisionHistory {
     is_imported: bool,
     /// Whether edits may have been skipped, because the earlier fields were unknown.
     pub has_skipped_edits: bool,
+    /// The name of the startup file; `None` if an older release has written the record.
+    startup_name: Option<String>,
+    /// The fields that the files no longer have.
+    pub omitted: OmittedFields,
 }
 
 impl ProvisionHistory {
@@ -97,6 +104,9 @@ impl ProvisionHistory {
 
     /// Records a start with a file that is not a change.
     pub fn record_skipped(&mut self, file: &StartupFile) {
+        if self.is_current(file) {
+            self.record_startup_name(file);
+        }
         let current = self.current_position();
         match self.position(&file.version) {
             // Nodes of 5271ca85 then skip this text too.
@@ -117,14 +127,17 @@ impl ProvisionHistory {
         self.record_node(file);
     }
 
-    /// Records an `adminctl apply`.
-    pub fn record_manual(&mut self, manifest: &Manifest) {
+    /// Records an `adminctl apply` of the file `name`. Without a name, it omits nothing.
+    pub fn record_manual(&mut self, name: Option<&str>, manifest: &Manifest) {
+        let entries = fields::entries(manifest);
+        let name = name.unwrap_or(&manifest.digest.0);
+        self.omitted.record(name, &entries, [&self.startup, &self.manual]);
         self.has_skipped_edits = false;
         self.is_complete = Some(self.is_complete());
         if !self.applied.contains(&manifest.digest) {
             self.insert_digest(self.applied.len(), &manifest.digest);
         }
-        for (key, fields) in fields::entries(manifest) {
+        for (key, fields) in entries {
             self.manual.entry(key).or_default().extend(fields);
         }
     }
@@ -147,16 +160,22 @@ impl ProvisionHistory {
         let key = section.key(name);
         let startup = self.startup.get(&key);
         let manual = self.manual.get(&key);
+        let wanted = file.entries.get(&key);
+        let was_applied = self.position(&file.version).is_some();
         EntryEdits {
             is_known: startup.or(manual).is_some(),
             is_complete: self.is_complete(),
-            wanted: file.entries.get(&key),
+            is_returning: !self.is_imported
+                && (was_applied || self.omitted.had_secret(&key, wanted)),
+            wanted,
             startup: startup.filter(|_| !self.is_imported),
             manual: manual.filter(|_| !self.is_imported),
         }
     }
 
     fn make_current(&mut self, file: &StartupFile) {
+        self.record_startup_name(file);
+        self.omitted.record(&file.name, &file.entries, [&self.startup, &self.manual]);
         // Otherwise, the entries that the file lacks may belong to another node's file.
         if self.had_current(file) {
             let is_kept = |key: &String| file.entries.contains_key(key);
@@ -172,6 +191,13 @@ impl ProvisionHistory {
         self.current = Some(file.version.clone());
         self.is_complete = Some(true);
         self.is_imported = false;
+    }
+
+    fn record_startup_name(&mut self, file: &StartupFile) {
+        match self.startup_name.replace(file.name.clone()) {
+            Some(old) => self.omitted.rename(&old, &file.name),
+            None => self.omitted.record(&file.name, &self.startup, [&self.startup, &self.manual]),
+        }
     }
 
     fn record_node(&mut self, file: &StartupFile) {
@@ -209,6 +235,8 @@ pub struct EntryEdits<'a> {
     /// Whether an applied file had the entry.
     pub is_known: bool,
     is_complete: bool,
+    /// Whether the file is an earlier one, or has an omitted account with its former secret key.
+    is_returning: bool,
     wanted: Option<&'a EntryFields>,
     startup: Option<&'a EntryFields>,
     manual: Option<&'a EntryFields>,
@@ -218,7 +246,13 @@ impl EntryEdits<'_> {
     /// Whether no applied file had the entry, so that it cannot have been removed since.
     #[must_use]
     pub const fn is_new(&self) -> bool {
-        self.is_complete && !self.is_known
+        self.is_complete && !self.is_known && !self.is_returning
+    }
+
+    /// Whether a field may grant access. One that returns after it was omitted does not: its value
+    /// stayed in the cluster, so any difference is an administrator's change.
+    fn may_grant(&self, field: &str) -> bool {
+        self.is_complete && (!self.is_returning || value(self.startup, field).is_some())
     }
 
     /// Whether to apply a field to something that exists. The first application keeps a value
@@ -229,7 +263,7 @@ impl EntryEdits<'_> {
         let is_first = self.startup.is_none() && manual.is_none();
         let is_changed = self.may_be_edited(field) && manual != value(self.wanted, field);
         let is_kept = is_first && is_protected;
-        self.is_complete && is_changed && !is_kept
+        self.may_grant(field) && is_changed && !is_kept
     }
 
     /// Whether the field may have been edited. That is enough for a value that takes access away.
@@ -255,7 +289,7 @@ impl EntryEdits<'_> {
                 || last.map_or_else(|| is_protected(name), |it| !it.contains(name))
         });
         let is_added = |name: &&String| !last.iter().chain(&manual).any(|it| it.contains(*name));
-        if self.is_complete {
+        if self.may_grant(field) {
             stored.extend(wanted.iter().filter(is_added).cloned());
         }
         stored

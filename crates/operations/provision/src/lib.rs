@@ -15,6 +15,7 @@
 //! | `size` | sizes with fractions and Kubernetes units |
 //! | `fields` | a manifest as names and hashes |
 //! | `history` | [`ProvisionHistory`], which finds the changes in a node's file |
+//! | `omitted` | [`OmittedFields`], which a file once had |
 //! | `value` | values that know their line, and [`LineError`] |
 //! | `yaml` | YAML and JSON text as such values |
 
@@ -23,6 +24,7 @@ mod fields;
 mod file;
 mod history;
 mod manifest;
+mod omitted;
 mod placeholder;
 mod policies;
 mod settings;
@@ -36,7 +38,8 @@ pub use file::{SecretSources, parse_file};
 pub use history::{EntryEdits, ProvisionHistory, StartupFile};
 pub use manifest::{
     AccessKeySpec, AnonymousAccess, ApplyReport, BucketSpec, Difference, GroupSpec, Located,
-    Manifest, PolicySpec, PolicyText, SettingSpec, UserSpec,
+    Manifest, OmittedAction, PolicySpec, PolicyText, SettingSpec, UserSpec,
 };
+pub use omitted::{OmittedEntry, OmittedFields};
 pub use size::parse_quantity;
 pub use value::LineError;

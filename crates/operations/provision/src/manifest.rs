@@ -155,6 +155,32 @@ pub struct ApplyReport {
     pub changes: Vec<Difference>,
     /// Changes that open a bucket to anonymous clients, a sentence each.
     pub warnings: Vec<String>,
+    /// The grants that a file once made, no longer has, and that remain. An older release does not
+    /// send this.
+    pub omitted_grants: Option<Vec<String>>,
+}
+
+/// What to do with the grants that a file once made and no longer has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum OmittedAction {
+    /// They stay, and are reported.
+    Report,
+    /// They are withdrawn.
+    Prune,
+    /// They stay, and are no longer reported.
+    Keep,
+}
+
+impl OmittedAction {
+    /// The value of the admin API's parameter `omitted`.
+    #[must_use]
+    pub const fn word(self) -> &'static str {
+        match self {
+            Self::Report => "report",
+            Self::Prune => "prune",
+            Self::Keep => "keep",
+        }
+    }
 }
 
 /// One change. It never contains a secret.

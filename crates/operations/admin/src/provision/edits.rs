@@ -29,8 +29,8 @@ impl FileEdits<'_> {
     ) -> bool {
         let edits = self.compare(FileSection::Buckets, &spec.name.value);
         let Some(stored) = stored else {
-            // If the history is incomplete, a missing bucket may be one that an administrator
-            // deleted. Creating it again is harmless unless it is public.
+            // If the history is incomplete or the entry returns, a missing bucket may be one that
+            // an administrator deleted. Creating it again is harmless unless it is public.
             let is_private = !spec.settings.iter().any(|setting| is_public(&setting.value));
             return edits.is_new() || (!edits.is_known && is_private);
         };
@@ -46,7 +46,14 @@ impl FileEdits<'_> {
     pub(super) fn identities(&self, manifest: &Manifest, directory: &Directory) -> Manifest {
         let mut reduced = manifest.clone();
         let members = directory.members();
-        reduced.policies.retain(|spec| self.reduce_policy(spec, directory));
+        let mut removed_policies = BTreeSet::new();
+        reduced.policies.retain(|spec| {
+            let is_kept = self.reduce_policy(spec, directory);
+            if !is_kept && directory.policy(&spec.name.value).is_none() {
+                removed_policies.insert(spec.name.value.clone());
+            }
+            is_kept
+        });
         let mut removed_users = BTreeSet::new();
         reduced.users.retain_mut(|spec| {
             let is_kept = self.reduce_user(spec, directory);
@@ -61,6 +68,11 @@ impl FileEdits<'_> {
         });
         for wanted in reduced.groups.iter_mut().filter_map(|spec| spec.members.as_mut()) {
             wanted.value.retain(|user| !removed_users.contains(user));
+        }
+        let of_users = reduced.users.iter_mut().map(|spec| &mut spec.policies);
+        let of_groups = reduced.groups.iter_mut().map(|spec| &mut spec.policies);
+        for wanted in of_users.chain(of_groups).flatten() {
+            wanted.value.retain(|policy| !removed_policies.contains(policy));
         }
         reduced.access_keys.retain_mut(|spec| {
             !removed_users.contains(&spec.user) && self.reduce_key(spec, directory)
@@ -152,12 +164,12 @@ fn merge_policies(
 }
 
 /// The policies of an LDAP user or group; `None` if the name is not a DN.
-fn ldap_policies(directory: &Directory, holder: &UserOrGroup) -> Option<SortedNames> {
+pub(super) fn ldap_policies(directory: &Directory, holder: &UserOrGroup) -> Option<SortedNames> {
     holder.dn()?;
     Some(directory.external().attached(holder).map(|it| it.policies.clone()).unwrap_or_default())
 }
 
-fn denies(directory: &Directory, policy: &str) -> bool {
+pub(super) fn denies(directory: &Directory, policy: &str) -> bool {
     directory.policy(policy).is_some_and(|named| named.policy.has_deny())
 }
 

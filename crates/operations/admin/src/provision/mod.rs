@@ -10,12 +10,14 @@
 //! | `buckets` | the differences of one bucket, and their write |
 //! | `identities` | the differences of policies, users, groups and access keys |
 //! | `edits` | the part of a file that is applied at startup |
+//! | `grants` | the access that remains from fields that a file no longer has |
 //! | `ledger` | the files that were applied, and the node that applies one now |
 //! | `error` | [`ProvisionError`] |
 
 mod buckets;
 mod edits;
 mod error;
+mod grants;
 mod identities;
 mod ledger;
 
@@ -24,11 +26,14 @@ use std::sync::Arc;
 use holdfast_engine_api::StoreError;
 use holdfast_iam::directory::{Directory, DistinguishedName};
 use holdfast_macros::dyn_async;
-use holdfast_provision::{ApplyReport, BucketSpec, Difference, LineError, Manifest, StartupFile};
+use holdfast_provision::{
+    ApplyReport, BucketSpec, Difference, LineError, Manifest, OmittedAction, ProvisionHistory,
+    StartupFile,
+};
 use holdfast_s3_gateway::admin::error::AdminResult;
 use holdfast_types::ClusterLevel;
 
-use self::{buckets::BucketPlan, edits::FileEdits, ledger::ProvisionLedger};
+use self::{buckets::BucketPlan, edits::FileEdits, grants::OmittedGrant, ledger::ProvisionLedger};
 pub use self::{error::ProvisionError, ledger::shared_ledger};
 use crate::{operations::Admin, users::refusal};
 
@@ -42,17 +47,57 @@ pub enum ProvisionOutcome {
     Stale,
 }
 
-/// Applies a manifest, even if it was applied before.
+/// Applies the manifest of the file with a name, even if it was applied before. Without a file,
+/// this only takes the `action`.
 pub(crate) async fn apply(
     admin: &Admin,
-    manifest: &Manifest,
+    file: Option<(Option<&str>, &Manifest)>,
+    action: OmittedAction,
     is_dry_run: bool,
 ) -> Result<ApplyReport, ProvisionError> {
-    let report = apply_part(admin, manifest, None, is_dry_run).await?;
-    if !is_dry_run {
-        ProvisionLedger(admin).record(|history| history.record_manual(manifest)).await?;
+    let ledger = ProvisionLedger(admin);
+    let mut report = ApplyReport::default();
+    let mut history = ledger.history().await?;
+    if let Some((name, manifest)) = file {
+        report = apply_part(admin, manifest, None, is_dry_run).await?;
+        history.record_manual(name, manifest);
+        if !is_dry_run {
+            ledger.record(|history| history.record_manual(name, manifest)).await?;
+        }
     }
+    let omitted = history.omitted;
+    let mut remaining = grants::find(admin, &omitted).await?;
+    if action == OmittedAction::Prune {
+        let changes = Vec::from_iter(remaining.iter().filter_map(OmittedGrant::difference));
+        if !is_dry_run {
+            grants::withdraw(admin, &omitted, &remaining).await?;
+            log(&changes);
+        }
+        report.changes.extend(changes);
+        remaining.retain(|grant| grant.difference().is_none());
+    }
+    if action != OmittedAction::Report && !is_dry_run {
+        // Fields that another file has omitted meanwhile were not shown, and stay in `status`.
+        let dismiss = |history: &mut ProvisionHistory| {
+            if history.omitted == omitted {
+                history.omitted.dismiss();
+            }
+        };
+        ledger.record(dismiss).await?;
+    }
+    report.omitted_grants = Some(remaining.iter().map(OmittedGrant::describe).collect());
     Ok(report)
+}
+
+/// Describes the grants that a file once made and no longer has. A read-only site has none,
+/// because they are withdrawn at the primary.
+pub(crate) async fn omitted_grants(admin: &Admin) -> AdminResult<Vec<String>> {
+    let omitted = ProvisionLedger(admin).history().await?.omitted;
+    let grants = grants::find(admin, &omitted).await?;
+    if grants.is_empty() || !admin.site().read().await?.role.accepts_changes() {
+        return Ok(Vec::new());
+    }
+    Ok(grants.iter().map(OmittedGrant::describe).collect())
 }
 
 /// Applies the `edits` of a manifest, or all of it.
@@ -94,6 +139,7 @@ async fn apply_part(
     Ok(ApplyReport {
         changes: buckets.iter().flat_map(BucketPlan::differences).chain(of_users).collect(),
         warnings: buckets.iter().filter_map(BucketPlan::warning).collect(),
+        omitted_grants: None,
     })
 }
 
@@ -105,11 +151,12 @@ async fn apply_part(
 #[dyn_async]
 pub async fn apply_at_startup(
     admin: &Admin,
+    name: &str,
     manifest: &Manifest,
     node: Option<String>,
 ) -> Result<ProvisionOutcome, ProvisionError> {
     let ledger = ProvisionLedger(admin);
-    let file = StartupFile::new(manifest, node);
+    let file = StartupFile::new(name, manifest, node);
     let (lease, history) = ledger.acquire(&file).await?;
     let lease = match lease {
         Some(lease) => lease,
@@ -157,6 +204,13 @@ async fn log_kept(admin: &Admin, manifest: &Manifest) {
         tracing::warn!(
             "provisioning skipped `{difference}` to keep the cluster's own state; update the \
              file, or enforce it with `adminctl apply`"
+        );
+    }
+    // `adminctl status` reports these too, or the failure to read them.
+    for grant in omitted_grants(admin).await.unwrap_or_default() {
+        tracing::warn!(
+            "the provisioning file no longer has a grant that remains: {grant}; withdraw it with \
+             `adminctl apply --prune`"
         );
     }
 }

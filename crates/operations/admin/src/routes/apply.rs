@@ -1,8 +1,9 @@
-//! `POST /minio/admin/holdfast/v1/apply?dry-run=`, which takes a
-//! [`Manifest`](holdfast_provision::Manifest) and returns an
+//! `POST /minio/admin/holdfast/v1/apply?dry-run=&file=&omitted=`, which takes a
+//! [`Manifest`] or `null`, and returns an
 //! [`ApplyReport`](holdfast_provision::ApplyReport).
 
 use holdfast_iam::directory::Parent;
+use holdfast_provision::{Manifest, OmittedAction};
 use holdfast_s3_gateway::admin::{
     AdminBody, AdminRequest,
     error::{AdminResult, denied, invalid},
@@ -31,9 +32,15 @@ pub(crate) async fn answer(
         request.permissions.record("admin:ImportIAM", false, why);
         return Err(denied(why));
     }
-    let manifest = parsed(body, "InvalidArgument")?;
+    let manifest: Option<Manifest> = parsed(body, "InvalidArgument")?;
+    let file = manifest.as_ref().map(|manifest| (request.parameter("file"), manifest));
+    let word = request.parameter("omitted").unwrap_or(OmittedAction::Report.word());
+    let actions = [OmittedAction::Report, OmittedAction::Prune, OmittedAction::Keep];
+    let action = actions.into_iter().find(|action| action.word() == word);
+    let action = action
+        .ok_or_else(|| invalid("InvalidArgument", "omitted must be report, prune or keep"))?;
     admin.replay_guard.admit_request(request).await?;
-    match provision::apply(admin, &manifest, request.is_true("dry-run")).await {
+    match provision::apply(admin, file, action, request.is_true("dry-run")).await {
         Ok(report) => Ok(response::json(&report)),
         Err(ProvisionError::Invalid(error)) => Err(invalid("InvalidManifest", error.to_string())),
         Err(ProvisionError::Interrupted(error)) => Err(error),

@@ -30,9 +30,15 @@ impl Directory {
     /// its time depends on the secret.
     #[must_use]
     pub fn has_secret(&self, access_key: &str, secret: &str) -> bool {
+        self.secret_matches(access_key, |stored| stored == secret)
+    }
+
+    /// Whether a user or an access key has a secret key that passes a test.
+    #[must_use]
+    pub fn secret_matches(&self, access_key: &str, test: impl FnOnce(&str) -> bool) -> bool {
         let of_user = self.user(access_key).map(|user| &user.secret);
         let stored = of_user.or_else(|| self.key(access_key).map(|key| &key.secret));
-        stored.is_some_and(|stored| stored.reveal() == secret)
+        stored.is_some_and(|stored| test(stored.reveal()))
     }
 
     /// The group with this name.

@@ -163,6 +163,12 @@ impl Policy {
         self.statements.iter().any(public::is_public)
     }
 
+    /// Whether it has an Allow statement.
+    #[must_use]
+    pub fn has_allow(&self) -> bool {
+        self.statements.iter().any(|statement| !statement.denies)
+    }
+
     /// Whether it has a Deny statement.
     #[must_use]
     pub fn has_deny(&self) -> bool {

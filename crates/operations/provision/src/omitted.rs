@@ -1,0 +1,103 @@
+//! Tracks the *omitted* fields: those that a file once had and no longer has. Their values stay in
+//! the cluster, so an operator must be told about the ones that grant access.
+//!
+//! A cluster can be provisioned by several files, and their names tell them apart. A field belongs
+//! to the file that applied it last.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::fields::{self, EntryFields, FileEntries, FileSection, field};
+
+/// The name under which the entry itself is tracked, beside its fields.
+const ENTRY: &str = "";
+
+/// The omitted fields of all files.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OmittedFields {
+    /// By entry and field, the name of the file that has it.
+    files: BTreeMap<String, BTreeMap<String, String>>,
+    /// The last values of the omitted fields.
+    values: FileEntries,
+}
+
+impl OmittedFields {
+    /// Records that the file `name` now has these entries. `applied` has the earlier values.
+    pub(crate) fn record(&mut self, name: &str, entries: &FileEntries, applied: [&FileEntries; 2]) {
+        for (key, files) in &mut self.files {
+            for (field, _) in files.extract_if(.., |_, file| file == name) {
+                let values = applied.iter().filter_map(|all| all.get(key)?.get(&field));
+                let values = values.flatten().cloned().collect();
+                self.values.entry(key.clone()).or_default().insert(field, values);
+            }
+        }
+        for (key, fields) in entries {
+            let files = self.files.entry(key.clone()).or_default();
+            let values = self.values.entry(key.clone()).or_default();
+            for field in fields.keys().map(String::as_str).chain([ENTRY]) {
+                files.insert(field.to_owned(), name.to_owned());
+                values.remove(field);
+            }
+        }
+        self.files.retain(|_, files| !files.is_empty());
+        self.values.retain(|_, values| !values.is_empty());
+    }
+
+    /// Gives the fields of one file to another.
+    pub(crate) fn rename(&mut self, old: &str, new: &str) {
+        let files = self.files.values_mut().flat_map(BTreeMap::values_mut);
+        files.filter(|file| *file == old).for_each(|file| new.clone_into(file));
+    }
+
+    /// Whether an omitted entry had the same secret key as `wanted`.
+    pub(crate) fn had_secret(&self, key: &str, wanted: Option<&EntryFields>) -> bool {
+        let old = self.values.get(key).and_then(|fields| fields.get(field::SECRET));
+        let new = wanted.and_then(|fields| fields.get(field::SECRET));
+        old.zip(new).is_some_and(|(old, new)| !old.is_disjoint(new))
+    }
+
+    /// Stops listing the omitted fields. The hashes of secret keys stay, so that an account is
+    /// recognized if it returns to a file.
+    pub fn dismiss(&mut self) {
+        self.values.retain(|_, fields| {
+            fields.retain(|name, _| name == field::SECRET);
+            !fields.is_empty()
+        });
+    }
+
+    /// The entries with omitted fields: buckets, groups, policies, access keys, and then users.
+    pub fn entries(&self) -> impl Iterator<Item = OmittedEntry<'_>> {
+        self.values.iter().filter_map(|(key, fields)| {
+            let (section, name) = FileSection::split(key)?;
+            let is_whole = fields.contains_key(ENTRY) && !self.files.contains_key(key);
+            Some(OmittedEntry { section, name, is_whole, fields })
+        })
+    }
+}
+
+/// The omitted fields of one entry.
+pub struct OmittedEntry<'a> {
+    /// The list that it was in.
+    pub section: FileSection,
+    /// Its name.
+    pub name: &'a str,
+    /// Whether no file has the entry any more.
+    pub is_whole: bool,
+    fields: &'a EntryFields,
+}
+
+impl OmittedEntry<'_> {
+    /// The names in a list, or the hashes of a value; `None` unless the field is omitted.
+    #[must_use]
+    pub fn names(&self, field: &str) -> Option<&BTreeSet<String>> {
+        self.fields.get(field)
+    }
+
+    /// Whether the field is omitted, and had this value.
+    #[must_use]
+    pub fn had(&self, field: &str, value: impl Serialize) -> bool {
+        self.names(field).is_some_and(|hashes| hashes.contains(&fields::hash(&(self.name, value))))
+    }
+}
