@@ -1,7 +1,7 @@
 //! Finds the access that omitted fields of a provisioning file still grant, and withdraws it.
 //!
 //! A grant counts only while the cluster has the file's value: an account with another secret key,
-//! or a bucket with another policy, belongs to whoever changed it. Nothing with a Deny is ever
+//! or a bucket with another policy, has been taken over by hand. Nothing with a Deny is ever
 //! withdrawn, because that could widen access.
 
 use holdfast_engine_api::StoreError;

@@ -141,8 +141,8 @@ fn only_the_file_that_had_a_field_omits_it() {
     };
     let mut history = ProvisionHistory::default();
     start_with(&mut history, ANN);
-    history.record_manual(Some("other.yaml"), &parse("users: []"));
-    history.record_manual(None, &parse("users: []"));
+    history.record_manual(Some("other.yaml"), &parse("groups: []"));
+    history.record_manual(None, &parse("groups: []"));
     assert_eq!(omitted(&history), []);
     history.record_manual(Some("a.yaml"), &parse("users: [{accessKey: ann}]"));
     assert_eq!(omitted(&history), [(false, true)]);
