@@ -3,6 +3,8 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Subcommand;
+use holdfast_diagnosis::{SiteStatusView, find_unconfirmed_revocations};
+use holdfast_preflight::text::printable;
 use holdfast_types::{
     amount::parse_bytes,
     view::{ClusterRole, ClusterView, NewStandby, SiteView},
@@ -40,10 +42,11 @@ pub(crate) enum SiteCommand {
         #[arg(long)]
         cancel: bool,
     },
-    /// Make this standby the primary, because the primary is lost or unreachable.
+    /// Make this site the primary, because the primary is lost, or to take a promotion back.
     ///
-    /// If the standby refuses a primary that has lost data, run this at the site whose data and
-    /// users you want to keep. After `site remove` at a standby, it lets /_health/primary pass.
+    /// If both sites were the primary, or the primary has lost data, run this at the site whose
+    /// data and users you want to keep, and then `site rejoin` at the other one. After `site
+    /// remove` at a standby, it lets /_health/primary pass.
     /// It is refused while the other site passes that check and is no longer linked with this one.
     Promote {
         /// Accept that changes after the recovery point may be missing.
@@ -87,7 +90,7 @@ pub(crate) async fn run(
     command: &SiteCommand,
     json: bool,
 ) -> Result<String, ClientError> {
-    let before: SiteView = client.view(STATUS_PATH).await?;
+    let before: SiteStatusView = client.view(STATUS_PATH).await?;
     let client = &client.at(client.endpoint())?.with_timeout(COMMAND_TIMEOUT);
     let view = match command {
         SiteCommand::Status => before,
@@ -96,27 +99,33 @@ pub(crate) async fn run(
             post(client, "switch", &[("cancel", "true")]).await?
         }
         SiteCommand::Switch { cancel: false } => {
-            if before.role == ClusterRole::Standby {
+            if before.site.role == ClusterRole::Standby {
                 eprintln!("This cluster is the standby already. To switch back, use the primary.");
             }
             let view = post(client, "switch", &[]).await?;
-            for destination in &view.stopped_destinations {
+            for destination in &view.site.stopped_destinations {
                 eprintln!("warning: the {destination} stops while this cluster is the standby");
             }
-            wait_until_standby(client, view).await?
+            for difference in &view.differences {
+                eprintln!("warning: the sites are not equal: {difference}");
+            }
+            let differences = view.differences.clone();
+            SiteStatusView { differences, ..wait_until_standby(client, view).await? }
         }
         SiteCommand::Promote { force, dry_run } if *force || *dry_run => {
-            return promote(client, &before, *dry_run, json).await;
+            return promote(client, &before.site, *dry_run, json).await;
         }
         SiteCommand::Promote { .. } => {
             return Err(ClientError::InvalidArguments(format!(
                 "nothing was changed: this cluster is {}. If the primary works, run `adminctl site \
                  switch` there, which loses nothing; otherwise pass --force",
-                summary(&before)
+                summary(&before.site)
             )));
         }
         SiteCommand::Rejoin { options } => return rejoin(client, *options, json).await,
-        SiteCommand::Remove { options } => return remove(client, &before, *options, json).await,
+        SiteCommand::Remove { options } => {
+            return remove(client, &before.site, *options, json).await;
+        }
     };
     print(json, &view, || describe(&view))
 }
@@ -132,7 +141,9 @@ async fn promote(
     let effect = "This cluster becomes the primary, without the changes that it has not received.";
     let send = async {
         let view = post(client, "promote", &[]).await?;
-        if view.promoted_from_micros.is_none() {
+        if before.role == ClusterRole::Demoted {
+            eprintln!("Run `adminctl site rejoin` at the other site to make it the standby.");
+        } else if before.role != ClusterRole::Primary && view.site.promoted_from_micros.is_none() {
             eprintln!(
                 "No recovery point was known at the promotion, so any object may be missing."
             );
@@ -182,7 +193,7 @@ fn describe_unreceived(view: &SiteView) -> String {
     )
 }
 
-async fn add(client: &Client, args: &AddStandbyArgs) -> Result<SiteView, ClientError> {
+async fn add(client: &Client, args: &AddStandbyArgs) -> Result<SiteStatusView, ClientError> {
     let (access_key, secret_key) = destination_keys()?;
     let mut own_endpoints = args.primary_url.clone();
     if own_endpoints.is_empty() {
@@ -207,32 +218,35 @@ async fn post(
     client: &Client,
     name: &str,
     query: &[(&str, &str)],
-) -> Result<SiteView, ClientError> {
+) -> Result<SiteStatusView, ClientError> {
     Ok(serde_json::from_str(&client.post(&format!("{STATUS_PATH}/{name}"), query).await?)?)
 }
 
 /// Follows a switch or a rejoin, which continues even if this command ends.
-async fn wait_until_standby(client: &Client, mut view: SiteView) -> Result<SiteView, ClientError> {
+async fn wait_until_standby(
+    client: &Client,
+    mut view: SiteStatusView,
+) -> Result<SiteStatusView, ClientError> {
     use ClusterRole::{Draining, HandingOver, Rejoining, Standby};
     let mut shown = None;
     let mut problem_polls = 0;
-    while matches!(view.role, Draining | HandingOver | Rejoining) {
-        let role = role_of(&view);
+    while matches!(view.site.role, Draining | HandingOver | Rejoining) {
+        let role = role_of(&view.site);
         if shown.replace(role) != Some(role) {
             eprintln!("This cluster is {role}.");
         }
-        problem_polls = if view.problem.is_empty() { 0 } else { problem_polls + 1 };
+        problem_polls = if view.site.problem.is_empty() { 0 } else { problem_polls + 1 };
         if problem_polls > PROBLEM_POLLS_MAX {
-            let message = format!("{}; the cluster keeps trying", view.problem);
+            let message = format!("{}; the cluster keeps trying", view.site.problem);
             return Err(ClientError::PartlyDone(message));
         }
         tokio::time::sleep(POLL_EVERY).await;
         view = client.view(STATUS_PATH).await?;
     }
-    if view.role == Standby {
+    if view.site.role == Standby {
         return Ok(view);
     }
-    let role = view.role.description();
+    let role = view.site.role.description();
     Err(ClientError::PartlyDone(format!("another command intervened, and this cluster is {role}")))
 }
 
@@ -243,6 +257,14 @@ pub(crate) async fn if_paired(client: &Client, cluster: &ClusterView) -> Option<
         return None;
     }
     client.view::<SiteView>(STATUS_PATH).await.ok().filter(|view| view.role != ClusterRole::None)
+}
+
+/// Prints a warning while revocations have not arrived at the other site, if the caller may know.
+pub(crate) async fn warn_of_revocations(client: &Client) {
+    let view = client.view::<SiteStatusView>(STATUS_PATH).await.unwrap_or_default();
+    if let Some(problem) = find_unconfirmed_revocations(&view) {
+        eprintln!("warning: {}", problem.what);
+    }
 }
 
 /// The role and the recovery point in one line.
@@ -261,7 +283,14 @@ const fn role_of(view: &SiteView) -> &'static str {
     if view.is_comparing { "comparing both sites for a switch" } else { view.role.description() }
 }
 
-fn describe(view: &SiteView) -> String {
+fn describe(view: &SiteStatusView) -> String {
+    let revocations = view.unconfirmed_revocations.iter();
+    revocations.fold(describe_role(&view.site), |text, it| {
+        format!("{text}\n{:<16}{} ({})", "not arrived", printable(&it.what), time(it.time_micros))
+    })
+}
+
+fn describe_role(view: &SiteView) -> String {
     let role = role_of(view);
     if view.role == ClusterRole::None {
         let first = format!("this cluster is {role}; `adminctl site add URL` adds a standby");

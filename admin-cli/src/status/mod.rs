@@ -212,19 +212,20 @@ async fn conditions(client: &Client) -> Result<Vec<NodeConditionView>, ClientErr
     documents(&client.get("/_admin/v1/nodes", &[]).await?)
 }
 
-/// Requests the state of moves, scrubs, jobs and caches, unless an outage holds them all up.
+/// Requests the state of moves, scrubs, jobs, caches and the site, unless there is an outage.
 async fn background(client: &Client, cluster: &ClusterView) -> BackgroundReports {
     if problems::has_outage(cluster) {
         return BackgroundReports::default();
     }
-    let (pools, scrub, jobs, caches, omitted_grants) = tokio::join!(
+    let (pools, scrub, jobs, caches, omitted_grants, site) = tokio::join!(
         permitted_view(client, "/_admin/v1/pools"),
         permitted_view(client, "/_admin/v1/scrub"),
         permitted_view(client, "/_admin/v1/jobs"),
         permitted_view(client, "/_admin/v1/cache"),
-        permitted_view(client, "/_admin/v1/omitted-grants")
+        permitted_view(client, "/_admin/v1/omitted-grants"),
+        permitted_view(client, "/_admin/v1/site")
     );
-    BackgroundReports { pools, scrub, jobs, caches, omitted_grants }
+    BackgroundReports { pools, scrub, jobs, caches, omitted_grants, site }
 }
 
 /// A view that is empty if the caller may not read it, or the node does not have it.

@@ -32,6 +32,9 @@ const CALLS: &str = "/minio/admin/holdfast/v1/";
 /// The error code for attaching a policy that is already attached, or detaching one that is not.
 const ALREADY: &str = "XMinioAdminPolicyChangeAlreadyApplied";
 
+/// The parameter that asks for the result of a change as JSON.
+const JSON_FORMAT: (&str, &str) = ("format", "json");
+
 /// If a change takes longer than this, the command explains the wait.
 const QUIET_MAX: Duration = Duration::from_secs(1);
 
@@ -53,6 +56,7 @@ pub(crate) async fn user(
             let roots: Vec<_> = roots.iter().map(|root| ("root", root.as_str())).collect();
             let answer =
                 waiting(client.post_with_body(&call("users/import"), &roots, bytes.into())).await?;
+            crate::site::warn_of_revocations(client).await;
             let entries: Vec<ImportedView> = serde_json::from_slice(&answer)?;
             let report = print(json, &entries, || tables::imported(&entries))?;
             let has_failed = entries.iter().any(|entry| entry.outcome == "failed");
@@ -195,7 +199,7 @@ pub(crate) async fn policy(
             UserAdminCommand::SetMinioPolicy { policy: name, document: input::text(&file)? }
         }
         PolicyCommand::Set { name, file, aws, .. } => {
-            return set_policy(client, &name, input::text(&file)?, aws).await;
+            return set_policy(client, &name, input::text(&file)?, aws, json).await;
         }
         PolicyCommand::Remove { name } => UserAdminCommand::RemovePolicy { policy: name },
         PolicyCommand::Attach { policies, to, to_group } => {
@@ -274,6 +278,7 @@ async fn set_policy(
     name: &str,
     document: String,
     is_aws: bool,
+    json: bool,
 ) -> Result<String, ClientError> {
     // A caller may be allowed to set policies and not to list them.
     let follows_minio = || async {
@@ -283,7 +288,8 @@ async fn set_policy(
     let before = follows_minio().await;
     let body =
         serde_json::to_vec(&UserAdminCommand::SetPolicy { policy: name.to_owned(), document })?;
-    let query = is_aws.then_some(("rules", "aws"));
+    let query = is_aws.then_some(("rules", "aws")).into_iter().chain(json.then_some(JSON_FORMAT));
+    let query = Vec::from_iter(query);
     let response =
         waiting(client.post_with_body(&call("users"), query.as_slice(), body.into())).await?;
     if !is_aws && before == Some(true) && follows_minio().await != Some(true) {
@@ -293,7 +299,7 @@ async fn set_policy(
              rules, run the command again with --minio."
         );
     }
-    Ok(String::from_utf8_lossy(&response).into_owned())
+    describe_change(&response, json)
 }
 
 /// Sends a change, and returns the node's confirmation or the new secret key.
@@ -303,15 +309,27 @@ async fn send(
     json: bool,
 ) -> Result<String, ClientError> {
     let body: Bytes = serde_json::to_vec(order)?.into();
-    let answer = match waiting(client.post_with_body(&call("users"), &[], body)).await {
+    let query = json.then_some(JSON_FORMAT);
+    let answer = match waiting(client.post_with_body(&call("users"), query.as_slice(), body)).await
+    {
         // The requested state already exists, which scripts expect to count as success.
-        Err(ClientError::Refused { code, message, .. }) if code == ALREADY => return Ok(message),
+        Err(ClientError::Refused { code, message, .. }) if code == ALREADY => {
+            return print(json, &serde_json::json!({ "message": message }), || message.clone());
+        }
         answer => answer?,
     };
-    match serde_json::from_slice::<CreatedKeyView>(&answer) {
-        Ok(made) => print(json, &made, || tables::format_new_key(&made)),
-        Err(_) => Ok(String::from_utf8_lossy(&answer).into_owned()),
+    describe_change(&answer, json)
+}
+
+fn describe_change(response: &[u8], json: bool) -> Result<String, ClientError> {
+    let Ok(fields) = serde_json::from_slice::<serde_json::Value>(response) else {
+        return Ok(String::from_utf8_lossy(response).into_owned());
+    };
+    if let Some(warning) = fields["warning"].as_str() {
+        eprintln!("warning: {warning}");
     }
+    let made = serde_json::from_slice::<CreatedKeyView>(response)?;
+    print(json, &fields, || tables::format_new_key(&made))
 }
 
 /// Waits for a response, and explains the wait if it takes longer than [`QUIET_MAX`].
@@ -322,7 +340,7 @@ async fn waiting<T>(answer: impl Future<Output = T>) -> T {
         Err(_) => {
             eprintln!(
                 "this change may revoke permissions; waiting about 3 seconds until it takes \
-                 effect on every node"
+                 effect on every node of this cluster"
             );
             answer.await
         }

@@ -197,6 +197,7 @@ impl Process {
         let config = SiteConfig {
             cluster: gateway.deployment_id.clone(),
             region: gateway.region.clone(),
+            is_gateway: sources.drives.is_none(),
             lifecycle_day: gateway.lifecycle_day,
             provisioning: holdfast_admin::provision::shared_ledger(),
             ask_nodes: Box::new(move |query| {

@@ -25,6 +25,7 @@ use holdfast_iam::{
     directory::{Directory, DirectoryCaller},
 };
 use holdfast_macros::dyn_async;
+use holdfast_services::site::RESCUE_BUCKET_PREFIX;
 use parking_lot::Mutex;
 
 pub(crate) use self::authorizer::Authorizer;
@@ -380,7 +381,7 @@ impl RequestAuthorizer {
     }
 
     /// Makes the decisions that need no user directory: for root, the other site, anonymous
-    /// callers, and buckets with unreadable settings. Returns `None` in all other cases.
+    /// callers, rescue buckets, and buckets with unreadable settings. Returns `None` otherwise.
     fn decide_without_directory(
         &self,
         asked: &RequiredAction,
@@ -393,6 +394,11 @@ impl RequestAuthorizer {
             }
             Caller::Root => Sender::root(self.authorizer.users.root()),
             Caller::Site { .. } => return Some(access::authorize(asked)),
+            // It has the objects of all buckets, under names that no policy protects.
+            _ if rules.is_local && asked.bucket.starts_with(RESCUE_BUCKET_PREFIX) => {
+                let why = DecisionReason::Text("only root can access a rescue bucket".to_owned());
+                return Some(AccessVerdict::new(Effect::Denied, why));
+            }
             _ if rules.flaw.is_some() => {
                 let flaw = rules.flaw.as_deref().unwrap_or_default();
                 let why = DecisionReason::Text(format!("only root can access the bucket: {flaw}"));

@@ -6,7 +6,7 @@ use std::{
 };
 
 pub(crate) use holdfast_engine_api::attributes::Acl;
-use holdfast_engine_api::settings::BucketSettings;
+use holdfast_engine_api::{settings::BucketSettings, shared_settings::SITE_LOCAL};
 use holdfast_iam::Policy;
 use holdfast_services::settings_cache::SettingsCache;
 use serde::{Deserialize, Serialize};
@@ -70,6 +70,8 @@ pub(crate) struct BucketRules {
     pub(crate) owner_since: Option<u64>,
     /// Why a setting cannot be parsed. If this is set, only root and the other site have access.
     pub(crate) flaw: Option<String>,
+    /// Whether the bucket is left out of the replication between two sites.
+    pub(crate) is_local: bool,
 }
 
 impl BucketRules {
@@ -105,6 +107,7 @@ impl BucketRules {
         rules.cors = cors.and_then(|rules| serde_json::from_value(rules).ok()).unwrap_or_default();
         rules.owner = get(names::OWNER).unwrap_or_default().to_owned();
         rules.owner_since = get(names::OWNER_SINCE).and_then(|text| text.parse().ok());
+        rules.is_local = get(SITE_LOCAL).is_some();
         rules.flaw = (!flaws.is_empty()).then(|| flaws.join("; "));
         rules
     }

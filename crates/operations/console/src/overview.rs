@@ -24,12 +24,13 @@ pub(crate) async fn describe(client: &UserClient, history: &TrafficHistory) -> C
     let nodes = lines.map(parse).collect::<ConsoleResult<Vec<NodeConditionView>>>()?;
     let mut work = BackgroundReports::default();
     if !has_outage(&cluster) {
-        (work.pools, work.scrub, work.jobs, work.caches, work.omitted_grants) = tokio::join!(
+        (work.pools, work.scrub, work.jobs, work.caches, work.omitted_grants, work.site) = tokio::join!(
             permitted_view(client, "/_admin/v1/pools"),
             permitted_view(client, "/_admin/v1/scrub"),
             permitted_view(client, "/_admin/v1/jobs"),
             permitted_view(client, "/_admin/v1/cache"),
-            permitted_view(client, "/_admin/v1/omitted-grants")
+            permitted_view(client, "/_admin/v1/omitted-grants"),
+            permitted_view(client, "/_admin/v1/site")
         );
     }
     let releases = nodes.iter().map(|node| &node.release).filter(|release| !release.is_empty());

@@ -2,7 +2,7 @@
 
 import { command, getJson, hasCode } from "./api.js";
 import { conflict, requireUnchanged } from "./conflicts.js";
-import { copyable, notify, openDialog } from "./dialogs.js";
+import { copyable, notify, openDialog, sentence } from "./dialogs.js";
 import { badge, choice, fill, h, input, muted, table, visible } from "./dom.js";
 import { number, plural } from "./format.js";
 import { showPage } from "./router.js";
@@ -11,11 +11,16 @@ export const IAM = "/minio/admin/holdfast/v1/";
 const ROWS_MAX = 500;
 
 /**
- * Sends a `UserOrder`, and returns the response's text.
- * @param {string} kind @param {object} fields @param {Query} [query]
+ * Sends a `UserOrder`, and returns the response's message, or its JSON with a new secret key.
+ * @param {string} kind @param {object} fields @param {Query} [query] @returns {Promise<string>}
  */
-export const change = (kind, fields, query) =>
-  command(`${IAM}users`, { query, body: JSON.stringify({ [kind]: fields }) });
+export async function change(kind, fields, query) {
+  const body = JSON.stringify({ [kind]: fields });
+  const response = await command(`${IAM}users`, { query: { ...query, format: "json" }, body });
+  const { message, warning } = JSON.parse(response);
+  if (warning) openDialog("Revoked only at this site", h("p", {}, sentence(warning)));
+  return message ?? response;
+}
 
 /**
  * Reports a change, and shows the page with it.

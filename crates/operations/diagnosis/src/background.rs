@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use holdfast_types::view::{ClusterView, JobsView, PoolPhase, PoolsView, ScrubView};
 
-use crate::{Area, CacheView, Fix, Problem, Severity, problem};
+use crate::{Area, CacheView, Fix, Problem, Severity, SiteStatusView, problem};
 
 /// The reports on the background work that belongs to the whole cluster. Each is an error if it
 /// could not be read.
@@ -21,6 +21,8 @@ pub struct BackgroundReports {
     pub caches: Result<CacheView, String>,
     /// The grants that a provisioning file once made and no longer has.
     pub omitted_grants: Result<Vec<String>, String>,
+    /// The cluster's part in a pair of sites.
+    pub site: Result<SiteStatusView, String>,
 }
 
 impl Default for BackgroundReports {
@@ -31,6 +33,7 @@ impl Default for BackgroundReports {
             jobs: Ok(JobsView::default()),
             caches: Ok(CacheView::default()),
             omitted_grants: Ok(Vec::new()),
+            site: Ok(SiteStatusView::default()),
         }
     }
 }
@@ -49,6 +52,7 @@ pub(crate) fn find(cluster: &ClusterView, reports: &BackgroundReports) -> Vec<Pr
         ("jobs", reports.jobs.as_ref().map(paused_jobs)),
         ("gateways", reports.caches.as_ref().map(crate::cache::find)),
         ("provisioning", reports.omitted_grants.as_deref().map(omitted_grants)),
+        ("site", reports.site.as_ref().map(crate::site::find)),
     ];
     let or_unknown = |(name, found): (&str, Result<Vec<Problem>, &String>)| {
         found.unwrap_or_else(|error| {

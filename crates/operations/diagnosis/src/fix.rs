@@ -27,6 +27,9 @@ pub(crate) struct Remedy {
     /// the cause cannot be repaired.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) command: Vec<String>,
+    /// Another command that ends the problem, if the operator has to choose between two outcomes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    alternative: Vec<String>,
     /// Whether the command gives up data, so that a person should decide.
     loses_data: bool,
 }
@@ -39,7 +42,8 @@ pub(crate) struct Fix {
 
 impl Fix {
     fn new(kind: RemedyKind, explanation: impl Into<String>) -> Self {
-        let remedy = Remedy { kind, command: Vec::new(), loses_data: false };
+        let remedy =
+            Remedy { kind, command: Vec::new(), alternative: Vec::new(), loses_data: false };
         Self { remedy, explanation: explanation.into() }
     }
 
@@ -62,8 +66,13 @@ impl Fix {
 
     /// Adds the command for when the cause cannot be repaired.
     pub(crate) fn or_run(mut self, arguments: &str) -> Self {
-        let words = ["adminctl"].into_iter().chain(arguments.split_whitespace());
-        self.remedy.command = words.map(str::to_owned).collect();
+        self.remedy.command = command_line(arguments);
+        self
+    }
+
+    /// Adds the command for the other outcome, which the problem's text must explain.
+    pub(crate) fn or_choose(mut self, arguments: &str) -> Self {
+        self.remedy.alternative = command_line(arguments);
         self
     }
 
@@ -102,6 +111,10 @@ impl Fix {
         let separator = if explanation.is_empty() || ending.is_empty() { "" } else { "; " };
         (format!("{explanation}{separator}{ending}{loss}"), remedy)
     }
+}
+
+fn command_line(arguments: &str) -> Vec<String> {
+    ["adminctl"].into_iter().chain(arguments.split_whitespace()).map(str::to_owned).collect()
 }
 
 /// Quotes a word for Bash. Control characters are escaped for the terminal, and backticks because

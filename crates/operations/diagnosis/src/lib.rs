@@ -10,6 +10,7 @@ mod outage;
 mod redundancy;
 mod replication;
 mod reverted;
+mod site;
 mod workers;
 
 use holdfast_types::{
@@ -25,6 +26,7 @@ pub use crate::{
     backup::find_backup,
     cache::{CacheView, GatewayCacheView, WarmProgress, WarmRequestView, WarmState},
     outage::{has_outage, headline},
+    site::{SiteStatusView, UnconfirmedRevocationView, find_unconfirmed_revocations},
 };
 
 /// From this usage on, a set is reported as nearly full, because a full set accepts no writes.
@@ -187,7 +189,7 @@ fn node_warning(area: Area, node: &NodeConditionView, warning: &str) -> Problem 
     } else if warning.contains("run `adminctl kms rewrap` before") {
         Fix::command("kms rewrap")
     } else if warning.ends_with("so run `adminctl site rejoin` here") {
-        Fix::command("site rejoin").losing_data()
+        Fix::command("site rejoin").losing_data().or_choose("site promote --force")
     } else {
         Fix::external("")
     };

@@ -30,7 +30,7 @@ use tokio::sync::{Mutex, OnceCell};
 use crate::{
     caller::Caller,
     credentials::{ClusterSecrets, CredentialSource, RootCredentials},
-    site::{SiteDocument, SiteState, parse_link_key},
+    site::{SiteDocument, SiteRevocation, SiteState, parse_link_key},
     token_order::TokenOrder,
 };
 
@@ -156,8 +156,77 @@ impl Users {
         &self,
         change: impl Fn(&mut Directory, u64) -> Result<(T, bool), ChangeError> + Send,
     ) -> Result<T, UsersError> {
-        let site = self.site.begin_change().await?;
-        self.store_change(change, Some(&site)).await
+        let what = "provisioning or an import has removed permissions".to_owned();
+        let revocation = SiteRevocation { what, ..SiteRevocation::default() };
+        Ok(self.change_and_confirm(revocation, change).await?.0)
+    }
+
+    /// As [`Self::change`], for a change that `revocation` describes. If that has an action, a
+    /// read-only site accepts it too. Also returns the URLs of the other site, if the change
+    /// removes permissions and that site has not confirmed it (INV-SITE-10).
+    ///
+    /// # Errors
+    /// As [`Self::change`].
+    pub async fn change_and_confirm<T>(
+        &self,
+        mut revocation: SiteRevocation,
+        change: impl Fn(&mut Directory, u64) -> Result<(T, bool), ChangeError> + Send,
+    ) -> Result<(T, Vec<String>), UsersError> {
+        let site = match self.site.begin_change().await {
+            Ok(site) => {
+                revocation.action = None;
+                site
+            }
+            Err(StoreError::InvalidRequest { .. }) if revocation.action.is_some() => {
+                let feature = "revoking access at a read-only site";
+                self.store.require_level(ClusterLevel::GROWTH, feature).await?;
+                let mut trial = Directory::clone(&*self.newest().await?);
+                change(&mut trial, self.clock.wall_micros())?;
+                // The entry comes first, because the primary's users may arrive at any time.
+                let site = self.site.read().await?;
+                Box::pin(self.site.revocations.add(&site, &revocation)).await?;
+                site
+            }
+            Err(StoreError::InvalidRequest { mut message }) => {
+                message += ". Here you can only disable users and access keys, and end sessions";
+                return Err(StoreError::InvalidRequest { message }.into());
+            }
+            Err(error) => return Err(error.into()),
+        };
+        let (outcome, removes_permissions) = self.store_change(change).await?;
+        let mut unconfirmed_at = Vec::new();
+        if removes_permissions {
+            unconfirmed_at = Box::pin(self.finish_revocation(&site, &revocation)).await?;
+        } else {
+            self.site.end_change(&site).await?;
+        }
+        self.document.read(self).await?;
+        Ok((outcome, unconfirmed_at))
+    }
+
+    /// Waits until a stored revocation is in effect on every node of both sites. Returns the URLs
+    /// of the other site if that takes too long there.
+    async fn finish_revocation(
+        &self,
+        site: &SiteState,
+        revocation: &SiteRevocation,
+    ) -> Result<Vec<String>, StoreError> {
+        let in_effect_here = tokio::time::sleep(REVOCATION_DELAY);
+        let log = &self.site.revocations;
+        let entry = log.add(site, revocation).await;
+        // This precedes the delay, because a whole switch of sites could take place during it.
+        self.site.end_change(site).await?;
+        match entry? {
+            Some(entry) if site.is_paired() && log.wait_for_confirmation(&entry).await => {
+                tokio::time::sleep(REVOCATION_DELAY).await;
+                Ok(Vec::new())
+            }
+            entry => {
+                in_effect_here.await;
+                let urls = [site.link.endpoints.as_slice(), &site.former.endpoints];
+                Ok(entry.map(|_| urls.concat()).unwrap_or_default())
+            }
+        }
     }
 
     /// As [`Self::change`], but also at a standby, where the primary's next change undoes it. This
@@ -169,15 +238,18 @@ impl Users {
         &self,
         change: impl Fn(&mut Directory, u64) -> Result<(T, bool), ChangeError> + Send,
     ) -> Result<T, UsersError> {
-        self.store_change(change, None).await
+        let (outcome, removes_permissions) = self.store_change(change).await?;
+        if removes_permissions {
+            tokio::time::sleep(REVOCATION_DELAY).await;
+        }
+        self.document.read(self).await?;
+        Ok(outcome)
     }
 
-    /// For a change that a standby must get, `site` is the site's state when the change began.
     async fn store_change<T>(
         &self,
         change: impl Fn(&mut Directory, u64) -> Result<(T, bool), ChangeError> + Send,
-        site: Option<&SiteState>,
-    ) -> Result<T, UsersError> {
+    ) -> Result<(T, bool), UsersError> {
         let edit = move |directory: &mut Arc<Directory>| {
             let directory = Arc::make_mut(directory);
             if self.has_extended_records() {
@@ -185,16 +257,7 @@ impl Users {
             }
             change(directory, self.clock.wall_micros()).map_err(UsersError::from)
         };
-        let (outcome, removes_permissions) = self.document.change(self, edit).await?;
-        // This precedes the delay, because a whole switch of sites could take place during it.
-        if let Some(site) = site {
-            self.site.end_change(site).await?;
-        }
-        if removes_permissions {
-            tokio::time::sleep(REVOCATION_DELAY).await;
-        }
-        self.document.read(self).await?;
-        Ok(outcome)
+        self.document.change(self, edit).await
     }
 
     /// Returns the caller that an access key identifies, with its secret key, or `None` if the key

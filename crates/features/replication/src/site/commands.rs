@@ -16,19 +16,19 @@ use super::{
 /// A switch is refused beyond this lag, because clients cannot write until the backlog is sent.
 const SWITCH_LAG_SECONDS_MAX: u64 = 300;
 
-/// Starts a switch, after checking that it can finish.
+/// Starts a switch, after checking that it can finish. Returns what only one of the sites has.
 ///
 /// # Errors
 /// When the standby is unreachable, behind or incomplete.
 #[dyn_async]
-pub async fn switch(site: &LocalSite) -> Result<(), StoreError> {
+pub async fn switch(site: &LocalSite) -> Result<Vec<String>, StoreError> {
     let state = site.state().read().await?;
     match state.role {
         ClusterRole::Primary if state.switch_job.is_none() => {}
         ClusterRole::Primary
         | ClusterRole::Draining
         | ClusterRole::HandingOver
-        | ClusterRole::Standby => return Ok(()),
+        | ClusterRole::Standby => return Ok(Vec::new()),
         _ => return Err(wrong_role(&state, "run this command at the primary")),
     }
     let peer = SitePeer::new(site, state.clone()).await?;
@@ -37,7 +37,7 @@ pub async fn switch(site: &LocalSite) -> Result<(), StoreError> {
     let history = losses::current(site, &state).await?;
     losses::check_primary(history.loss.as_ref())?;
     losses::check_standby(history.peer.loss.as_ref())?;
-    Box::pin(switch_check::check_readable(site, &peer)).await?;
+    let differences = Box::pin(switch_check::check_standby(site, &peer)).await?;
     if site.status().await?.lag_seconds.is_none_or(|lag| lag > SWITCH_LAG_SECONDS_MAX) {
         return Err(refused(
             "the standby has not caught up; wait until `adminctl site status` shows a recent \
@@ -46,9 +46,11 @@ pub async fn switch(site: &LocalSite) -> Result<(), StoreError> {
     }
     if site.store.level() < ClusterLevel::INTEGRITY {
         // The worker of a node of the previous release would not wait for a comparison.
-        return worker::advance(site, &state, ClusterRole::Draining, state.term).await;
+        worker::advance(site, &state, ClusterRole::Draining, state.term).await?;
+    } else {
+        switch_check::start(site, &state, JobProgress::default()).await?;
     }
-    switch_check::start(site, &state, JobProgress::default()).await
+    Ok(differences)
 }
 
 /// Ends a switch that has not handed the role over yet.
@@ -73,42 +75,57 @@ pub async fn cancel_switch(site: &LocalSite) -> Result<(), StoreError> {
     worker::apply_role(site).await.map(drop)
 }
 
-/// Makes a standby the primary, even if the other site is unreachable. At a primary that has lost
-/// data, it accepts that loss, and the new term makes the standby rejoin. At a site that left its
-/// pair unpromoted, it lets the health check pass.
+/// Makes this site the primary of a new term, even if the other site is unreachable. That site then
+/// becomes read-only, and rejoins. So this also takes the other's promotion back, or accepts a loss
+/// of data here. At a site that left its pair unpromoted, it lets the health check pass.
 ///
 /// # Errors
 /// When the role does not allow it, or the other site would stay a primary too.
 #[dyn_async]
 pub async fn promote(site: &LocalSite) -> Result<(), StoreError> {
+    let other = Box::pin(rival::exchange_roles(site)).await?;
     let before = site.status().await?;
     let found = site.state().read().await?;
     Box::pin(rival::check_promotion(site, &found)).await?;
     let history = losses::current(site, &found).await?;
-    let mut accepts_loss = history.loss.is_some();
-    if accepts_loss && found.role == ClusterRole::Demoted {
-        let peer = SitePeer::new(site, found.clone()).await?;
-        accepts_loss = peer.hello(site).await? == ClusterRole::Standby;
-    }
+    let has_loss = history.loss.is_some();
     let promote = |state: &mut SiteState| {
-        let accepts_loss = accepts_loss && state.revision == found.revision;
+        let is_unchanged = state.revision == found.revision;
+        // The term rises by two if it is this site's own, and otherwise by one (INV-SITE-1).
         let step = match state.role {
-            ClusterRole::Primary | ClusterRole::Demoted if accepts_loss => 2,
+            ClusterRole::Primary if is_unchanged && has_loss => 2,
+            // The other site may have been promoted without this one's knowledge.
+            ClusterRole::Primary if is_unchanged && other.is_none() && !state.is_unconfirmed => 2,
             ClusterRole::Primary => return Ok(()),
+            ClusterRole::Demoted if !is_unchanged || (has_loss && other.is_none()) => {
+                return Err(refused(
+                    "nothing was changed: cannot find out the other site's role; run the command \
+                     again when the link works",
+                ));
+            }
+            // A restored primary demotes itself within its own term.
+            ClusterRole::Demoted if has_loss && other == Some(ClusterRole::Standby) => 2,
+            ClusterRole::Demoted | ClusterRole::Standby | ClusterRole::HandingOver => 1,
             ClusterRole::None | ClusterRole::Leaving if state.term > 0 => {
                 state.promote_after_leaving();
                 return Ok(());
             }
-            ClusterRole::Standby | ClusterRole::HandingOver => 1,
             ClusterRole::Draining => {
                 return Err(wrong_role(state, "run `adminctl site switch --cancel` instead"));
             }
-            _ => return Err(wrong_role(state, "only a standby can be promoted")),
+            _ => {
+                return Err(wrong_role(
+                    state,
+                    "only a standby or a former primary can be promoted",
+                ));
+            }
         };
-        let point = before.recovery_point_micros.filter(|_| before.term == state.term);
+        let has_received = matches!(state.role, ClusterRole::Standby | ClusterRole::HandingOver);
+        let point =
+            before.recovery_point_micros.filter(|_| has_received && before.term == state.term);
         state.enter(ClusterRole::Primary, state.term + step);
         state.needs_resync = true;
-        state.is_unconfirmed = step == 1;
+        state.is_unconfirmed = other.is_none_or(ClusterRole::sends);
         state.promoted_from_micros = point;
         Ok(())
     };
@@ -117,7 +134,7 @@ pub async fn promote(site: &LocalSite) -> Result<(), StoreError> {
         losses::update(site, &state, &|history| history.clear_loss(loss.position)).await?;
     }
     worker::apply_role(site).await?;
-    Box::pin(rival::exchange_roles(site)).await
+    Box::pin(rival::exchange_roles(site)).await.map(drop)
 }
 
 /// Starts to make a former primary the standby.
@@ -142,7 +159,11 @@ pub async fn rejoin(site: &LocalSite) -> Result<(), StoreError> {
         match state.role {
             ClusterRole::Demoted => state.enter(ClusterRole::Rejoining, state.term),
             ClusterRole::Rejoining | ClusterRole::Standby => {}
-            _ => return Err(wrong_role(state, "run this command at a former primary")),
+            _ => {
+                let fix = "run this command at a former primary. To keep the other site's state, \
+                           run `adminctl site promote --force` there first";
+                return Err(wrong_role(state, fix));
+            }
         }
         Ok(())
     };
@@ -150,7 +171,8 @@ pub async fn rejoin(site: &LocalSite) -> Result<(), StoreError> {
     site.progress.update(term, &|progress| progress.problem.clear()).await
 }
 
-/// Makes this cluster independent and writable, even if the other site is unreachable.
+/// Makes this cluster independent and writable, even if the other site is unreachable. At a cluster
+/// that has left its pair, it ends the warnings about revocations that the other site lacks.
 ///
 /// # Errors
 /// When the store does not respond.
@@ -159,6 +181,9 @@ pub async fn remove(site: &LocalSite) -> Result<(), StoreError> {
     // This is a primary's last chance to learn that it was replaced.
     Box::pin(rival::exchange_roles(site)).await?;
     let before = site.state().read().await?;
+    if before.role == ClusterRole::None && before.term > 0 {
+        site.state().revocations.dismiss(before.term).await?;
+    }
     // A site whose link key cannot be decrypted must be able to leave, too.
     let peer = SitePeer::new(site, before.clone()).await.ok();
     let last = peer.map(|peer| peer.last_message(site));

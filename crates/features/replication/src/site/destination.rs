@@ -71,10 +71,12 @@ pub(super) async fn store(site: &LocalSite, state: &SiteState) -> Result<(), Sto
     }
 }
 
-/// Prepares the term that a switch begins, which has just compared the sites. No repair follows,
-/// so the destination must exist before the first write.
+/// Prepares the term that a switch begins, which has just compared the sites. No repair follows
+/// unless this site may have more versions, so the destination must exist before the first write.
 pub(super) async fn take_over(site: &LocalSite, next: &SiteState) -> Result<(), StoreError> {
-    if site.services.destinations.find(&next.destination_id()).await?.is_none() {
+    if !next.needs_resync
+        && site.services.destinations.find(&next.destination_id()).await?.is_none()
+    {
         site.verifier.assume_equal(&next.destination_id()).await?;
     }
     store(site, next).await

@@ -30,14 +30,14 @@ pub(super) async fn read(
 }
 
 /// Encrypts a document again under other keys. A document that was never written becomes an empty
-/// one. `local` has the standby's own users, if the result is about to replace them.
+/// one. `edit_users` lets a standby add what it keeps of its own users.
 pub(super) fn reencrypt(
     site: &LocalSite,
     name: &str,
     stored: Option<&[u8]>,
     from: &SealingKeys,
     to: &SealingKeys,
-    local: Option<&Directory>,
+    edit_users: &mut (dyn FnMut(&mut Directory) + Send),
 ) -> Result<Vec<u8>, StoreError> {
     let random = &mut |buffer: &mut [u8]| fill(&*site.random, buffer);
     match name {
@@ -45,9 +45,7 @@ pub(super) fn reencrypt(
             let directory = stored.map(|bytes| Directory::read(bytes, from, &[])).transpose();
             let directory = directory.map_err(|error| refused(error.to_string()))?;
             let mut directory = directory.unwrap_or_else(|| Directory::new(&[]));
-            if let Some(local) = local {
-                directory.keep_local_sign_ins(local);
-            }
+            edit_users(&mut directory);
             if directory.external().is_extended() && site.store.level() < ClusterLevel::INTEGRITY {
                 let why = "the LDAP and OpenID users need cluster level 5; raise this site's level";
                 return Err(refused(why));

@@ -54,6 +54,9 @@ pub(super) struct SiteReport {
     /// The bucket, key and ID of the sender's unreadable versions; only before a switch.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) quarantined: Vec<(String, String, String)>,
+    /// What only the sender has, in words; only before a switch.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) differences: Vec<String>,
 }
 
 /// Outlasts terms and `site remove`, because a restore can cross both.
@@ -113,7 +116,7 @@ impl SiteHistory {
             resynced,
             loss,
             destinations,
-            quarantined: Vec::new(),
+            ..SiteReport::default()
         }
     }
 

@@ -8,7 +8,11 @@ use futures::future::select_ok;
 use holdfast_engine_api::StoreError;
 use holdfast_iam::directory::SealingKeys;
 use holdfast_remote::s3::{CallBody, CallError, PooledClient, S3Call, expect_root};
-use holdfast_services::{destinations::RemoteDestination, site::SiteState, users::fill};
+use holdfast_services::{
+    destinations::RemoteDestination,
+    site::{SiteRevocation, SiteState},
+    users::fill,
+};
 use holdfast_types::{OperationId, view::ClusterRole};
 use http::Method;
 use parking_lot::Mutex;
@@ -75,6 +79,9 @@ pub(super) struct StandbySummary {
     /// The [`revisions_digest`] of the buckets.
     pub(super) buckets: String,
     pub(super) kms_keys: Vec<String>,
+    /// The standby's revocations that the primary's users did not have yet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) revocations: Vec<SiteRevocation>,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -25,6 +25,8 @@ pub struct SiteConfig {
     pub cluster: String,
     /// The cluster's region.
     pub region: String,
+    /// Whether this process has no drives.
+    pub is_gateway: bool,
     /// The length of a day in lifecycle rules.
     pub lifecycle_day: Duration,
     /// The record of the applied provisioning files, which both sites have.

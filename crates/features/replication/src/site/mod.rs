@@ -17,6 +17,7 @@
 //! | `losses` | the consequences of a restore or of lost drives |
 //! | `lost_buckets` | recreating a primary's buckets from the standby |
 //! | `sending`, `receiving` | users, buckets and the recovery point on their way to the standby |
+//! | `revocations` | a read-only site's revocations on their way to the primary |
 //! | `removals` | when the standby may delete a bucket |
 //! | `rescue`, `rescue_bucket` | saving the unsent writes of a former primary |
 //! | `compare` | the differences between the users and settings of the two sites |
@@ -40,6 +41,7 @@ pub mod receiving;
 mod removals;
 mod rescue;
 mod rescue_bucket;
+mod revocations;
 mod rival;
 mod sending;
 mod standby_buckets;

@@ -55,7 +55,7 @@ pub struct PairReply {
     will_rejoin: bool,
 }
 
-/// Pairs this cluster with an empty one, or changes the settings of its pair.
+/// Pairs this cluster with an empty one or its former standby, or changes the settings of its pair.
 ///
 /// # Errors
 /// When the other cluster is unreachable or refuses.
@@ -168,7 +168,7 @@ async fn send(
 /// Becomes the standby of the cluster that asks.
 ///
 /// # Errors
-/// When this cluster is not empty, or belongs to another pair.
+/// When this cluster belongs to another pair, or is not empty and was never paired with that one.
 #[dyn_async]
 pub async fn accept(site: &LocalSite, asked: PairRequest) -> Result<PairReply, StoreError> {
     if asked.cluster == site.config.cluster {
@@ -181,11 +181,14 @@ pub async fn accept(site: &LocalSite, asked: PairRequest) -> Result<PairReply, S
             "it is not the primary's standby; run `adminctl site remove` at the primary first";
         return Err(refused(why));
     }
-    let is_new = before.role == ClusterRole::None;
-    if is_new {
-        check_empty(site).await?;
+    let is_unpaired = before.role == ClusterRole::None;
+    let content = if is_unpaired { find_content(site).await? } else { None };
+    let is_new = is_unpaired && content.is_none();
+    if let Some(name) = content.as_ref().filter(|_| !before.was_paired_with(&asked.cluster)) {
+        return Err(refused(format!("a new standby must be empty, but it has {name}")));
+    } else if is_new {
         losses::update(site, &before, &SiteHistory::forget_peer).await?;
-    } else if !is_known {
+    } else if !is_known && !is_unpaired {
         return Err(refused(
             "it is paired with another cluster; if that was lost or reinstalled, run `adminctl \
              site promote --force` at the standby to keep its data",
@@ -199,7 +202,8 @@ pub async fn accept(site: &LocalSite, asked: PairRequest) -> Result<PairReply, S
         if state.revision != before.revision {
             return Err(refused("its role changed during the command; run it again"));
         }
-        let mut role = ClusterRole::Standby;
+        // A cluster that left this pair has accepted writes, so an operator starts its rejoin.
+        let mut role = if content.is_some() { ClusterRole::Demoted } else { ClusterRole::Standby };
         let mut term = state.term.max(asked.term).saturating_add(1);
         if asked.standby.is_some() || state.role == ClusterRole::Standby {
             state.observe(ClusterRole::Primary, asked.term);
@@ -214,6 +218,7 @@ pub async fn accept(site: &LocalSite, asked: PairRequest) -> Result<PairReply, S
             return Err(refused("it is the primary; run `adminctl site status` at both sites"));
         }
         state.enter(role, term);
+        state.is_exact_copy |= is_new;
         state.needs_rejoin |= may_have_more && role == ClusterRole::Standby;
         state.refuses_primary |= state.needs_rejoin;
         state.peer_cluster.clone_from(&asked.cluster);
@@ -221,14 +226,12 @@ pub async fn accept(site: &LocalSite, asked: PairRequest) -> Result<PairReply, S
         state.set_secret(&asked.secret, keys, &mut |nonce| fill(&*site.random, nonce));
         Ok(())
     };
-    let SiteState { term, needs_rejoin: will_rejoin, .. } = *site.state().change(&store).await?;
+    let SiteState { term, needs_rejoin, .. } = *site.state().change(&store).await?;
+    let will_rejoin = needs_rejoin || content.is_some();
     Ok(PairReply { cluster: site.config.cluster.clone(), term, is_new, will_rejoin })
 }
 
-async fn check_empty(site: &LocalSite) -> Result<(), StoreError> {
-    let mut names = compare::describe(site).await?.into_keys();
-    match names.find(|name| !name.starts_with(compare::KMS_KEY)) {
-        None => Ok(()),
-        Some(name) => Err(refused(format!("a new standby must be empty, but it has {name}"))),
-    }
+/// The name of a bucket, user or setting, unless the cluster is empty.
+async fn find_content(site: &LocalSite) -> Result<Option<String>, StoreError> {
+    Ok(compare::describe(site).await?.into_keys().find(|name| !name.starts_with(compare::KMS_KEY)))
 }

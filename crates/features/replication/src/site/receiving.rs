@@ -7,9 +7,12 @@ use holdfast_engine_api::{
     settings::BucketSettings,
     shared_settings::{SITE_BUCKET, SITE_SOURCE, shared_settings},
 };
-use holdfast_iam::directory::SealingKeys;
+use holdfast_iam::directory::{Directory, SealingKeys};
 use holdfast_macros::dyn_async;
-use holdfast_services::{site::SiteState, users};
+use holdfast_services::{
+    site::{SiteRevocation, SiteState},
+    users,
+};
 use holdfast_types::{limits::CLOCK_SKEW_MICROS_MAX, view::ClusterRole};
 use serde_json::Value;
 
@@ -21,7 +24,7 @@ use super::{
         to_json,
     },
     local::LocalSite,
-    losses, message_of, refused, rescue, standby_buckets, switch_check,
+    losses, message_of, refused, rescue, revocations, standby_buckets, switch_check,
     term_status::SiteProgress,
     worker,
 };
@@ -42,11 +45,13 @@ pub async fn handle_link_request(site: &LocalSite, body: &[u8]) -> Result<Vec<u8
     }
     let is_from_primary = message.role.sends() && message.term == state.term;
     let mut quarantined = Vec::new();
+    let mut differences = Vec::new();
     let content = match link::parse(message.content)? {
         LinkRequest::Hello => Value::Null,
         LinkRequest::CallBack => {
             if message.report.is_some() {
                 quarantined = switch_check::list_quarantined(site).await;
+                differences = switch_check::list_differences(site, &state).await?;
             }
             let peer = SitePeer::new(site, state.clone()).await?;
             to_json(&peer.hello(site).await.err().map(message_of))
@@ -76,7 +81,9 @@ pub async fn handle_link_request(site: &LocalSite, body: &[u8]) -> Result<Vec<u8
         }
     };
     let report = match message.report {
-        Some(_) => Some(SiteReport { quarantined, ..losses::report(site, &state).await? }),
+        Some(_) => {
+            Some(SiteReport { quarantined, differences, ..losses::report(site, &state).await? })
+        }
         None => None,
     };
     Ok(link::encrypt(site, &keys, &link::reply_context(body), &state, content, report))
@@ -150,6 +157,7 @@ async fn summary(site: &LocalSite, state: &SiteState) -> Result<StandbySummary, 
         documents: site.progress.read(state.term).await?.documents,
         buckets: link::revisions_digest(&revisions),
         kms_keys: compare::kms_keys(site).await?,
+        revocations: revocations::sort_out(site, state).await?,
     })
 }
 
@@ -179,10 +187,24 @@ async fn put_document(
         true => site.services.users.newest().await.ok(),
         false => None,
     };
-    let content = documents::reencrypt(site, &name, Some(&sent), keys, own_keys, local.as_deref())?;
+    // A revocation that is logged after this read changes the document, so that the replacement
+    // fails or comes first.
+    let kept = match name == users::DOCUMENT {
+        true => revocations::sort_out(site, state).await?,
+        false => Vec::new(),
+    };
+    let mut outcomes = Vec::new();
+    let mut keep = |directory: &mut Directory| {
+        if let Some(local) = &local {
+            directory.keep_local_sign_ins(local);
+        }
+        outcomes = SiteRevocation::apply_all(&kept, directory, site.clock.wall_micros());
+    };
+    let content = documents::reencrypt(site, &name, Some(&sent), keys, own_keys, &mut keep)?;
     if !site.store.replace_document(&name, expected, content.into()).await? {
         return Err(refused(format!("the document {name} changed concurrently")));
     }
+    revocations::settle(site, state, kept, outcomes).await?;
     if name == users::DOCUMENT && state.awaits_users {
         // No node may still use the previous users when clients are admitted again.
         tokio::time::sleep(users::REVOCATION_DELAY).await;

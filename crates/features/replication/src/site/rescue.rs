@@ -17,6 +17,7 @@ use holdfast_engine_api::{
     shared_settings::{SITE_BUCKET, SITE_LOCAL, SITE_SOURCE, is_shared, shared_settings},
 };
 use holdfast_macros::dyn_async;
+use holdfast_services::site::SiteState;
 use holdfast_types::{
     DriveState,
     limits::PAGE_KEYS_MAX,
@@ -30,6 +31,7 @@ use super::{
     local::LocalSite,
     refused,
     rescue_bucket::RescueBucket,
+    revocations,
     standby_buckets::first_page,
 };
 
@@ -41,6 +43,8 @@ const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Lists the users and settings that the primary will replace, and rescues all remaining buckets.
 pub(super) async fn rescue_all(site: &LocalSite, peer: &SitePeer) -> Result<(), StoreError> {
+    site.state().revocations.add_sessions_of(&*site.services.users.newest().await?).await?;
+    revocations::sort_out(site, &peer.state).await?;
     let differences = compare::differences(site, peer).await?;
     let notes = differences.iter().map(|difference| format!("before the rejoin: {difference}"));
     site.progress.add_notes(peer.state.term, notes.collect()).await?;
@@ -136,6 +140,13 @@ async fn rescue(
     let target = RescueBucket::new(site, term);
     let mover = VersionMover { site, peer, store: &*store, target, bucket };
     let has_leftovers = mover.move_all(theirs.is_some()).await?;
+    if has_leftovers {
+        let record = |state: &mut SiteState| {
+            state.is_exact_copy = false;
+            Ok(())
+        };
+        site.state().change(&record).await?;
+    }
     // If the versions that remain need settings that the primary's bucket lacks, treat the whole
     // bucket as one that the primary does not have.
     let own = shared_settings(&settings.texts);

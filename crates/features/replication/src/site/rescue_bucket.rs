@@ -10,6 +10,7 @@ use holdfast_engine_api::{
     meta::Mode,
     shared_settings::{SITE_LOCAL, local_bucket_settings},
 };
+use holdfast_services::site::RESCUE_BUCKET_PREFIX;
 use holdfast_types::limits::KEY_BYTES_MAX;
 use tokio::sync::OnceCell;
 
@@ -81,7 +82,7 @@ impl<'a> RescueBucket<'a> {
     /// Returns the first name that no replicated bucket has.
     async fn create(&self) -> Result<String, StoreError> {
         let Self { site, term, .. } = self;
-        let mut name = format!("rescue-term-{term}");
+        let mut name = format!("{RESCUE_BUCKET_PREFIX}{term}");
         for next in 2..u32::MAX {
             match site.store.create_bucket_with(&name, "", local_bucket_settings()).await {
                 Ok(_) | Err(StoreError::BucketExists { .. }) => {}
@@ -90,7 +91,7 @@ impl<'a> RescueBucket<'a> {
             if site.store.newest_settings(&name).await?.get(SITE_LOCAL).is_some() {
                 break;
             }
-            name = format!("rescue-term-{term}-{next}");
+            name = format!("{RESCUE_BUCKET_PREFIX}{term}-{next}");
         }
         site.progress.update(*term, &|progress| progress.rescue_bucket.clone_from(&name)).await?;
         Ok(name)

@@ -25,6 +25,9 @@ pub(super) async fn check_promotion(
         ClusterRole::Standby | ClusterRole::HandingOver => {
             (&state.link.endpoints, "run `adminctl site add` and `adminctl site switch` there")
         }
+        ClusterRole::Demoted => {
+            (&state.link.endpoints, "run `adminctl site add` there, and then promote this site")
+        }
         _ if state.left_unpromoted => {
             (&state.former.endpoints, "check /_health/serving to use this cluster on its own")
         }
@@ -53,15 +56,19 @@ async fn find<'a>(
     urls.get(join_all(checks).await.iter().position(|it| matches!(it, Ok(true)))?)
 }
 
-/// Exchanges the roles with the other site if this one is the primary, and the other responds soon.
-pub(super) async fn exchange_roles(site: &LocalSite) -> Result<(), StoreError> {
+/// Exchanges the roles with the other site if this one is or was the primary. Returns the other's
+/// role if it responds soon.
+pub(super) async fn exchange_roles(site: &LocalSite) -> Result<Option<ClusterRole>, StoreError> {
     let state = site.state().read().await?;
-    if state.role.sends()
+    if (state.role.sends() || state.role == ClusterRole::Demoted)
         && let Ok(peer) = SitePeer::new(site, state).await
     {
-        drop(timeout(REPLY_TIMEOUT, Box::pin(peer.hello(site))).await);
+        return Ok(timeout(REPLY_TIMEOUT, Box::pin(peer.hello(site)))
+            .await
+            .ok()
+            .and_then(Result::ok));
     }
-    Ok(())
+    Ok(None)
 }
 
 async fn is_rival(site: &LocalSite, peer: Option<&SitePeer>, url: &str) -> bool {

@@ -10,6 +10,7 @@ use holdfast_engine_api::{
     api::Document,
     shared_settings::{SITE_BUCKET, SITE_LOCAL, shared_settings},
 };
+use holdfast_services::users;
 use holdfast_types::OperationId;
 
 use super::{
@@ -20,19 +21,36 @@ use super::{
         StandbyRequest, StandbySummary,
     },
     local::LocalSite,
-    message_of, refused, removals,
+    message_of, refused, removals, revocations,
 };
 
 /// Sends all that differs. One item that fails does not hold back the others.
 pub(super) async fn send_all(site: &LocalSite, peer: &SitePeer) -> Result<(), StoreError> {
     let summary: StandbySummary = peer.call(site, Standby(StandbyRequest::Summary)).await?;
-    let mut outcome = Ok(());
-    for name in documents::shared(site) {
+    let mut outcome = Box::pin(send_users(site, peer, &summary)).await;
+    for name in documents::shared(site).into_iter().filter(|name| *name != users::DOCUMENT) {
         let sent = summary.documents.get(name).copied();
         outcome = outcome.and(send_document(site, peer, name, sent).await);
     }
     outcome = outcome.and(send_kms_keys(site, peer, &summary.kms_keys).await);
     outcome.and(send_buckets(site, peer, &summary.buckets).await)
+}
+
+/// Exchanges the revocations of both sites (INV-SITE-10).
+async fn send_users(
+    site: &LocalSite,
+    peer: &SitePeer,
+    summary: &StandbySummary,
+) -> Result<(), StoreError> {
+    // An entry is logged after its change was stored, so the users that are read later have it.
+    let unconfirmed = site.state().revocations.entries().await?;
+    let mut sent = summary.documents.get(users::DOCUMENT).copied();
+    if !summary.revocations.is_empty() {
+        revocations::adopt(site, &peer.state, &summary.revocations).await?;
+        sent = None;
+    }
+    send_document(site, peer, users::DOCUMENT, sent).await?;
+    site.state().revocations.remove(&unconfirmed).await
 }
 
 async fn send_document(
@@ -50,7 +68,8 @@ async fn send_document(
     let expected = peer.call(site, Standby(request)).await?;
     let (revision, stored) = documents::read(site, name).await?;
     let own_keys = site.services.users.keys().await?;
-    let content = documents::reencrypt(site, name, stored.as_deref(), own_keys, &peer.keys, None)?;
+    let content =
+        documents::reencrypt(site, name, stored.as_deref(), own_keys, &peer.keys, &mut |_| {})?;
     let content_hex = hex::encode(content);
     let update = DocumentUpdate { name: name.to_owned(), expected, revision, content_hex };
     peer.call(site, Standby(StandbyRequest::PutDocument(update))).await

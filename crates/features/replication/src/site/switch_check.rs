@@ -2,7 +2,8 @@
 //! it was sent, so a repair job lists both sites while clients keep writing (INV-SITE-3).
 
 use bytes::Bytes;
-use holdfast_engine_api::StoreError;
+use holdfast_engine_api::{StoreError, shared_settings::SITE_LOCAL};
+use holdfast_s3_gateway::bucket_names;
 use holdfast_services::site::SiteState;
 use holdfast_types::view::{ClusterRole, JobProgress, JobState, NodeConditionView, NodeQuery};
 
@@ -19,11 +20,16 @@ const RETRY_MICROS: u64 = 5_000_000;
 /// Keeps the reply that lists quarantined versions near 1 MiB.
 const QUARANTINED_MAX: usize = 1000;
 
-/// Fails if the standby knows that it cannot read a version, which no listing shows.
-pub(super) async fn check_readable(site: &LocalSite, peer: &SitePeer) -> Result<(), StoreError> {
+/// Fails if the standby knows that it cannot read a version, which no listing shows. Returns
+/// what only one of the sites has.
+pub(super) async fn check_standby(
+    site: &LocalSite,
+    peer: &SitePeer,
+) -> Result<Vec<String>, StoreError> {
     let report = losses::report(site, &peer.state).await?;
     let reply = peer.exchange(site, LinkRequest::CallBack, Some(report)).await?;
-    for (bucket, key, version) in reply.report.unwrap_or_default().quarantined {
+    let theirs = reply.report.unwrap_or_default();
+    for (bucket, key, version) in theirs.quarantined {
         let name = Bytes::from(key.clone());
         let id = version.parse().ok();
         let own = unless_deleted(site.store.version_state(&bucket, &name, id).await)?;
@@ -35,7 +41,29 @@ pub(super) async fn check_readable(site: &LocalSite, peer: &SitePeer) -> Result<
             )));
         }
     }
-    Ok(())
+    Ok([theirs.differences, list_differences(site, &peer.state).await?].concat())
+}
+
+/// One sentence for each thing that this site has, and that a switch does not send beforehand.
+pub(super) async fn list_differences(
+    site: &LocalSite,
+    state: &SiteState,
+) -> Result<Vec<String>, StoreError> {
+    let mut found = Vec::new();
+    if state.role == ClusterRole::Standby && !state.is_exact_copy {
+        let text = "the standby may have versions that the primary lacks, such as locked ones that \
+                    a rejoin left in place; clients see them after the switch, and there is no \
+                    recovery point until they have been copied";
+        found.push(text.to_owned());
+    }
+    for name in bucket_names(&*site.store).await? {
+        let settings = unless_deleted(site.store.known_settings(&name).await)?;
+        if settings.is_some_and(|it| it.get(SITE_LOCAL).is_some()) {
+            let role = state.role.description();
+            found.push(format!("bucket {name} is not replicated, and only {role} has it"));
+        }
+    }
+    Ok(found)
 }
 
 /// The bucket, key and ID of the versions that this cluster's nodes have quarantined.

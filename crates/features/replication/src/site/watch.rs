@@ -3,7 +3,8 @@
 //! A starting node holds back client requests and the sending of changes. At a primary, this worker
 //! first checks the role with the other site, because the cluster may have been replaced or
 //! restored while it was down. Clients wait only for the first attempt, but changes are sent only
-//! after the other site has replied (INV-SITE-7).
+//! after the other site has replied (INV-SITE-7). A process that outlives an outage of its whole
+//! cluster, as a gateway does, starts over in the same way.
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,24 +25,32 @@ use super::{
 /// The time limit for each of the two exchanges with the other site, during which clients wait.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
+const WORKER: &str = "site-role";
+
 const STARTING_PAUSE: Duration = Duration::from_millis(250);
 const PAIRED_PAUSE: Duration = Duration::from_secs(1);
 const UNPAIRED_PAUSE: Duration = Duration::from_secs(5);
 
 /// Starts the worker, which releases the clients and the sender. Needs a tokio runtime.
 pub(super) fn start(site: &Arc<LocalSite>) {
-    site.services.workers.start(RoleWatch { site: site.clone(), pause: STARTING_PAUSE });
+    site.services.workers.start(RoleWatch {
+        site: site.clone(),
+        pause: STARTING_PAUSE,
+        is_paired: false,
+    });
 }
 
 struct RoleWatch {
     site: Arc<LocalSite>,
     pause: Duration,
+    /// Whether the last read since a start or an outage found the cluster paired.
+    is_paired: bool,
 }
 
 #[dyn_async]
 impl Worker for RoleWatch {
     fn name(&self) -> &'static str {
-        "site-role"
+        WORKER
     }
 
     fn pause(&self) -> Duration {
@@ -49,15 +58,32 @@ impl Worker for RoleWatch {
     }
 
     async fn round(&mut self) -> Result<(), WorkerError> {
-        self.pause = check_role(&self.site).await?;
+        let site = &*self.site;
+        let state = site.state().read().await;
+        if state.is_err() && self.is_paired && Box::pin(is_cluster_down(site)).await {
+            tracing::info!(
+                "no set can be read; this process checks the site's role again afterwards"
+            );
+            site.state().hold();
+            self.is_paired = false;
+            self.pause = STARTING_PAUSE;
+        }
+        let state = state?;
+        self.is_paired = state.is_paired();
+        self.pause = check_role(site, state).await?;
         Ok(())
     }
 }
 
-/// Reads the role, releases the clients and the sender when that is safe, and returns the pause
-/// before the next check.
-async fn check_role(site: &LocalSite) -> Result<Duration, StoreError> {
-    let state = site.state().read().await?;
+/// Whether no set can be read. While one can, holding clients back would widen the outage.
+async fn is_cluster_down(site: &LocalSite) -> bool {
+    let cluster = site.engine.overview.cluster().await;
+    cluster.stopped_sets(true, None).len() == cluster.sets.len()
+}
+
+/// Releases the clients and the sender when that is safe, and returns the pause before the next
+/// check.
+async fn check_role(site: &LocalSite, state: Arc<SiteState>) -> Result<Duration, StoreError> {
     if state.role == ClusterRole::Demoted {
         if site.state().holds_clients() {
             Box::pin(worker::apply_role(site)).await?;
@@ -66,6 +92,13 @@ async fn check_role(site: &LocalSite) -> Result<Duration, StoreError> {
         site.state().release_sender();
     } else if site.state().holds_sender() {
         Box::pin(confirm_role(site, &state)).await?;
+        // A gateway may have no route to the other site, so without a reply it waits for a node.
+        if site.config.is_gateway && site.state().holds_clients() && site.state().holds_sender() {
+            let is_checked = site.services.workers.works_elsewhere(WORKER).await;
+            if !is_checked || site.state().read().await?.revision != state.revision {
+                return Ok(STARTING_PAUSE);
+            }
+        }
     }
     site.state().release_clients();
     Ok(if state.is_paired() { PAIRED_PAUSE } else { UNPAIRED_PAUSE })

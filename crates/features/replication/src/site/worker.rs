@@ -161,10 +161,16 @@ impl SiteWorker {
             Ok(ClusterRole::Standby) => {
                 return losses::check_primary(losses::current(site, state).await?.loss.as_ref());
             }
-            Ok(_) => "the other site was promoted, so run `adminctl site rejoin` here".to_owned(),
+            // `adminctl status` recognizes the end of this text.
+            Ok(_) => "there were two primaries, and each may have writes that the other lacks. To \
+                      keep this site's state, run `adminctl site promote --force` here, and then \
+                      `adminctl site rejoin` there. Otherwise the other site stays the primary, so \
+                      run `adminctl site rejoin` here"
+                .to_owned(),
             Err(error) => format!(
-                "run `adminctl site rejoin` here when the link works, or `adminctl site remove` to \
-                 use this cluster on its own ({})",
+                "there were two primaries. To keep this site's state, run `adminctl site promote \
+                 --force` here. Otherwise run `adminctl site rejoin` here when the link works, \
+                 or `adminctl site remove` to use this cluster on its own ({})",
                 message_of(error)
             ),
         };
@@ -266,7 +272,11 @@ impl SiteWorker {
 pub(super) fn expect_standby(other: ClusterRole) -> Result<(), StoreError> {
     let fix = match other {
         ClusterRole::Standby => return Ok(()),
-        ClusterRole::Demoted => "run `adminctl site rejoin` there",
+        ClusterRole::Demoted => {
+            "there were two primaries. To keep this site's state, run `adminctl site rejoin` \
+             there. To keep the other's, run `adminctl site promote --force` there, and then \
+             `adminctl site rejoin` here"
+        }
         _ => "see `adminctl site status` there",
     };
     Err(refused(format!("the other site is {}; {fix}", other.description())))

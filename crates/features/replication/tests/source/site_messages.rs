@@ -55,6 +55,7 @@ impl StandbySite {
         let config = SiteConfig {
             cluster: "b".into(),
             region: "us-east-1".into(),
+            is_gateway: false,
             lifecycle_day: Duration::from_secs(86_400),
             provisioning: SealedDocument { name: "provisioning", empty: Vec::new() },
             ask_nodes: Box::new(|_| Box::pin(async { Vec::new() })),

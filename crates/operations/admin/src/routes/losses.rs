@@ -69,11 +69,22 @@ pub(crate) async fn of_replica(admin: &Admin, request: &AdminRequest<'_>) -> Adm
 }
 
 /// The changes that wait for the other site. With `rejoin=true`, a site that no longer sends any
-/// returns the versions that only it has.
+/// returns the versions and revocations that only it has.
 pub(crate) async fn of_site(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<LossPage> {
     if request.is_true("rejoin")
-        && let Some(page) = rejoin_losses(admin.local_site()?, request.value("marker")).await?
+        && let Some(mut page) = rejoin_losses(admin.local_site()?, request.value("marker")).await?
     {
+        if request.value("marker").is_empty() {
+            let entries = admin.site().revocations.entries().await?;
+            page.keys.extend(entries.into_iter().filter(|it| it.action.is_none()).map(|it| {
+                LossView {
+                    bucket: String::new(),
+                    key: format!("revocation: {}", it.what),
+                    version: String::new(),
+                    outcome: LossKind::Reverted,
+                }
+            }));
+        }
         return Ok(page);
     }
     admin.destinations.refresh().await?;

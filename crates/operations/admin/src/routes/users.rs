@@ -1,5 +1,5 @@
 //! Users, groups, policies and access keys. A change is a [`UserAdminCommand`] as JSON, and returns
-//! one line of text or a new secret.
+//! one line of text or a new secret. With `format=json`, the line is the field `message`.
 
 use bytes::Bytes;
 use holdfast_iam::{
@@ -107,11 +107,30 @@ pub(crate) async fn order(
     };
     let (order, made) = order_of(users, request, asked).await?;
     let mut message = order.to_string();
-    users.authorize_and_apply(request, order).await?;
+    let not_arrived_at = users.authorize_and_apply(request, order).await?.not_arrived_at;
     if let Some(user) = removed {
         message.push_str(&leftover_policy_note(users, request, &user).await);
     }
-    Ok(made.map_or_else(|| response::text(message), |made| json(&made)))
+    let warning = (!not_arrived_at.is_empty()).then(|| {
+        format!(
+            "this has not arrived at the other site ({}), which may still grant the old access; \
+             see `adminctl status problems`",
+            not_arrived_at.join(", ")
+        )
+    });
+    let mut body = match made {
+        Some(made) => serde_json::json!(made),
+        None if request.value("format") == "json" => serde_json::json!({ "message": message }),
+        None => {
+            message.extend(warning.map(|warning| format!("; but {warning}")));
+            return Ok(response::text(message));
+        }
+    };
+    if let Some(warning) = warning {
+        body["warning"] = warning.into();
+        body["not_arrived_at"] = not_arrived_at.into();
+    }
+    Ok(json(&body))
 }
 
 /// Translates a request into changes of the directory.

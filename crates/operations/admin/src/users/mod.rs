@@ -31,8 +31,7 @@ use holdfast_engine_api::{ObjectStore, StoreError, settings::BucketSettings};
 use holdfast_iam::{
     Dialect,
     directory::{
-        Change, ChangeError, Changed, Directory, NewKey, Parent, Secret,
-        limits::OPENID_KEY_MICROS_MAX,
+        Change, ChangeError, Directory, NewKey, Parent, Secret, limits::OPENID_KEY_MICROS_MAX,
     },
 };
 use holdfast_s3_gateway::{
@@ -43,7 +42,10 @@ use holdfast_s3_gateway::{
     bucket_names,
     identity::{Caller, LdapDirectory, Users},
 };
-use holdfast_services::users::UsersError;
+use holdfast_services::{
+    site::{RevocationAction, SiteRevocation},
+    users::UsersError,
+};
 use holdfast_types::{
     limits::PAGE_KEYS_MAX,
     seam::{Clock, Random},
@@ -88,6 +90,14 @@ pub(crate) struct KeyRequest {
     pub(crate) expires_micros: u64,
 }
 
+/// The result of a [`DirectoryTransaction`].
+pub(crate) struct AppliedChanges {
+    /// The policies that were attached or detached.
+    pub(crate) policies: Vec<String>,
+    /// The URLs of the other site, if it may still grant the permissions that were removed.
+    pub(crate) not_arrived_at: Vec<String>,
+}
+
 impl UserAdmin {
     /// The newest directory, so that administrators see on every node what they changed on another.
     pub(crate) async fn directory(&self) -> AdminResult<Arc<Directory>> {
@@ -95,26 +105,39 @@ impl UserAdmin {
     }
 
     /// Authorizes and applies a list of changes. A change that removes permissions returns only
-    /// when it has taken effect on every node.
+    /// when it has taken effect on every node of this site.
     pub(crate) async fn authorize_and_apply(
         &self,
         request: &AdminRequest<'_>,
         order: DirectoryTransaction,
-    ) -> AdminResult<Changed> {
+    ) -> AdminResult<AppliedChanges> {
         let directory = self.directory().await?;
         let permissions = &request.permissions.about(&order);
         let order = change_authorization::check_order(permissions, &directory, order).await?;
         self.replay_guard.admit_request(request).await?;
         let users = &self.users;
-        let changed = users.change(|directory, now| {
+        let author = permissions.caller().kind_and_user(&directory).map(|(_, user)| user);
+        let revocation = SiteRevocation {
+            what: order.to_string(),
+            author: author.filter(|user| *user != users.root()).unwrap_or_default().to_owned(),
+            action: match order.changes.as_slice() {
+                [only] => RevocationAction::of(only),
+                _ => None,
+            },
+            ..SiteRevocation::default()
+        };
+        let changed = users.change_and_confirm(revocation, |directory, now| {
             let changed = order.apply(directory, now)?;
             let removes_permissions = changed.removes_permissions;
             Ok((changed, removes_permissions))
         });
-        let changed = changed.await.map_err(refusal)?;
+        let (changed, not_arrived_at) = changed.await.map_err(refusal)?;
         let by = self.name_of(permissions, &directory);
         tracing::info!(by, "users changed: {order}");
-        Ok(changed)
+        if !not_arrived_at.is_empty() {
+            tracing::warn!("the other site has not confirmed this revocation: {order}");
+        }
+        Ok(AppliedChanges { policies: changed.policies, not_arrived_at })
     }
 
     /// The change that revokes all temporary credentials of `parent`.

@@ -102,6 +102,17 @@ impl Directory {
         in_use.collect()
     }
 
+    /// Each owner with revoked sessions, and the time before which those were issued.
+    pub fn session_revocations(&self) -> impl Iterator<Item = (&Parent, u64)> {
+        self.sessions_since.iter().map(|(parent, micros)| (parent, *micros))
+    }
+
+    /// Whether all sessions of `parent` that were issued before this time are revoked.
+    #[must_use]
+    pub fn has_revoked_sessions(&self, parent: &Parent, before_micros: u64) -> bool {
+        self.sessions_since(parent) >= before_micros
+    }
+
     /// All groups.
     pub fn groups(&self) -> impl Iterator<Item = (&str, &Group)> {
         self.groups.iter().map(|(name, group)| (&**name, &**group))

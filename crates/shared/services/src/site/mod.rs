@@ -5,6 +5,7 @@
 //! of the roles. The sites sign their requests to each other with a shared *link key*. The *sender*
 //! is the part of a node that sends changes to the other site.
 
+mod revocations;
 mod state;
 
 use std::{
@@ -34,7 +35,13 @@ use holdfast_types::{
 };
 
 pub(super) use self::state::parse_link_key;
-pub use self::state::{FormerSite, SiteLink, SiteState, link_access_key};
+pub use self::{
+    revocations::{RevocationAction, RevocationLog, RevocationOutcome, SiteRevocation},
+    state::{FormerSite, SiteLink, SiteState, link_access_key},
+};
+
+/// The start of the name of each bucket in which a rejoin saves versions.
+pub const RESCUE_BUCKET_PREFIX: &str = "rescue-term-";
 
 const DOCUMENT: &str = "site";
 
@@ -52,6 +59,8 @@ const HOLD_POLL_EVERY: Duration = Duration::from_millis(20);
 
 /// The stored [`SiteState`].
 pub struct SiteDocument {
+    /// The revocations that the other site has not confirmed.
+    pub revocations: RevocationLog,
     store: Arc<dyn ObjectStore>,
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
@@ -71,7 +80,8 @@ impl SiteDocument {
         let deletions = JsonDocument::new(DELETIONS_DOCUMENT, store.clone(), clock.clone());
         let holds_clients = AtomicBool::new(false);
         let holds_sender = AtomicBool::new(false);
-        Self { store, clock, random, document, deletions, holds_clients, holds_sender }
+        let revocations = RevocationLog::new(store.clone(), clock.clone(), random.clone());
+        Self { revocations, store, clock, random, document, deletions, holds_clients, holds_sender }
     }
 
     /// Makes client requests and the sender wait, until this node has checked its role with the
@@ -132,7 +142,8 @@ impl SiteDocument {
             return Ok(());
         }
         let message = "this site's users and policies may be outdated, so it serves only root \
-                       until `adminctl site rejoin` has finished; use the primary site";
+                       until `adminctl site rejoin` has finished or it is promoted; use the \
+                       primary site";
         Err(StoreError::AccessDenied { message: message.to_owned() })
     }
 

@@ -12,6 +12,8 @@
 //! it after a loss of data. The two clusters therefore own alternate terms, and no term has two
 //! primaries (INV-SITE-1).
 //!
+//! A promotion also makes a demoted site the primary again, which demotes the other one.
+//!
 //! A site that *rejoins* first saves the versions that only it has, and then becomes the standby. A
 //! standby that has missed a term rejoins too, because it may have versions that the primary lacks.
 
@@ -57,6 +59,9 @@ pub struct SiteState {
     pub needs_rejoin: bool,
     /// Whether this standby still has its users from before a rejoin.
     pub awaits_users: bool,
+    /// Whether this standby is known to have no version that the primary lacks. A rejoin leaves
+    /// locked ones in place, and a restore brings deleted ones back.
+    pub is_exact_copy: bool,
     /// Whether this cluster left its pair as a read-only site, so the other may still be primary.
     pub left_unpromoted: bool,
     /// Whether this cluster was promoted, and has not seen the other site step down since.
@@ -123,6 +128,9 @@ impl SiteState {
         self.awaits_users = role == ClusterRole::Standby && self.has_outdated_users();
         self.refuses_primary &= role == ClusterRole::Standby;
         self.needs_rejoin &= role == ClusterRole::Standby;
+        // A rejoin clears the flag when it has to leave a version in place.
+        self.is_exact_copy =
+            role == ClusterRole::Rejoining || (role == ClusterRole::Standby && self.is_exact_copy);
         self.switch_job = None;
         if term != self.term {
             self.needs_resync = false;
@@ -173,7 +181,19 @@ impl SiteState {
             (Standby, HandingOver) if term > self.term => Primary,
             _ => return,
         };
+        let has_handed_over = role == Standby && term == self.term;
+        // A switch has only sent this site what it lacked (INV-SITE-3).
+        let may_have_more = role == Primary && !self.is_exact_copy;
         self.enter(role, term);
+        self.is_exact_copy |= has_handed_over;
+        self.needs_resync |= may_have_more;
+    }
+
+    /// Whether this cluster has left a pair with that one.
+    #[must_use]
+    pub fn was_paired_with(&self, cluster: &str) -> bool {
+        self.last_messages.contains_key(cluster)
+            || self.former.promotion.as_ref().is_some_and(|(former, _)| former == cluster)
     }
 
     /// The ID of the destination that gets this term's changes.

@@ -1,0 +1,365 @@
+//! The revocations that were made at this site, and that the other site has not confirmed
+//! (INV-SITE-10).
+//!
+//! | Made at | It stays in the log until |
+//! |---|---|
+//! | The primary | The standby has the primary's users, or a rejoin has listed it as lost. |
+//! | A read-only site | The primary's users arrive with it. Until then, it is applied on top. |
+//!
+//! A read-only site accepts only a [`RevocationAction`], which can be repeated at the primary and
+//! destroys nothing there.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use holdfast_engine_api::{ObjectStore, StoreError};
+use holdfast_iam::{
+    Dialect,
+    directory::{Change, ChangeError, Directory, ExternalUser, KeyUpdate, Parent},
+};
+use holdfast_jobs::JsonDocument;
+use holdfast_macros::dyn_async;
+use holdfast_types::seam::{Clock, Random};
+use serde::{Deserialize, Serialize};
+
+use super::state::SiteState;
+
+const DOCUMENT: &str = "site-revocations";
+
+/// Further revocations at a primary share one entry.
+const ENTRIES_MAX: usize = 400;
+const FURTHER_ENTRIES: &str = "further changes, which the nodes' logs have as `users changed`";
+
+const DESCRIPTION_CHARS_MAX: usize = 500;
+
+/// A command waits this long for the other site, which normally takes one or two seconds.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(6);
+const CONFIRMATION_POLL_EVERY: Duration = Duration::from_millis(100);
+
+/// A revocation that can be made at either site.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RevocationAction {
+    /// Disables the user with this name.
+    DisableUser(String),
+    /// Disables this access key.
+    DisableKey(String),
+    /// Revokes a user's sessions from before a time. The name is empty for root, whose name differs
+    /// between the sites.
+    EndSessions(String, u64),
+}
+
+/// One entry of the log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SiteRevocation {
+    /// The change in words.
+    pub what: String,
+    /// The user who made it; empty for root.
+    pub author: String,
+    /// How to repeat it at the primary. `None` if it was made there.
+    pub action: Option<RevocationAction>,
+    /// When it was logged.
+    pub micros: u64,
+    /// Distinguishes a repetition, which the confirmation of the earlier entry does not cover.
+    pub nonce: u64,
+}
+
+/// What a [`SiteRevocation`] means for the primary's users.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RevocationOutcome {
+    /// They had it already.
+    InEffect,
+    /// They have it now.
+    Applied,
+    /// Its author has been removed or disabled, and used a site that did not know that.
+    Unauthorized,
+    /// They are too large for it.
+    Failed,
+}
+
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct StoredRevocations {
+    /// Oldest first.
+    entries: Vec<SiteRevocation>,
+    /// Nothing is logged for the site that this cluster left in this term.
+    dismissed_term: u64,
+}
+
+/// The stored log.
+pub struct RevocationLog {
+    document: JsonDocument<StoredRevocations>,
+    clock: Arc<dyn Clock>,
+    random: Arc<dyn Random>,
+}
+
+impl RevocationLog {
+    pub(super) fn new(
+        store: Arc<dyn ObjectStore>,
+        clock: Arc<dyn Clock>,
+        random: Arc<dyn Random>,
+    ) -> Self {
+        Self { document: JsonDocument::new(DOCUMENT, store, clock.clone()), clock, random }
+    }
+
+    /// All entries, oldest first.
+    ///
+    /// # Errors
+    /// When the store does not respond.
+    #[dyn_async]
+    pub async fn entries(&self) -> Result<Vec<SiteRevocation>, StoreError> {
+        Ok(self.document.read().await?.entries.clone())
+    }
+
+    /// Logs a revocation, and returns the entry. Returns `None` if there is no other site.
+    pub(crate) async fn add(
+        &self,
+        site: &SiteState,
+        revocation: &SiteRevocation,
+    ) -> Result<Option<SiteRevocation>, StoreError> {
+        if !site.is_paired() && site.former.endpoints.is_empty() {
+            return Ok(None);
+        }
+        let stored = self.document.read().await?;
+        if !site.is_paired() && stored.dismissed_term == site.term {
+            return Ok(None);
+        }
+        let mut entry = self.stamp(revocation.clone());
+        if entry.action.is_none() {
+            let is_full = stored.entries.len() >= ENTRIES_MAX;
+            let what = if is_full { FURTHER_ENTRIES } else { &revocation.what };
+            entry.what = what.chars().take(DESCRIPTION_CHARS_MAX).collect();
+        }
+        self.insert(std::slice::from_ref(&entry)).await?;
+        Ok(Some(entry))
+    }
+
+    /// Logs all revocations of sessions in `directory`, before the other site's users replace it.
+    ///
+    /// # Errors
+    /// When the store does not respond.
+    #[dyn_async]
+    pub async fn add_sessions_of(&self, directory: &Directory) -> Result<(), StoreError> {
+        let known = self.document.read().await?;
+        let mut new = Vec::new();
+        for (parent, micros) in directory.session_revocations() {
+            let action = RevocationAction::end_sessions(parent, micros);
+            if known.entries.iter().all(|it| it.action.as_ref() != Some(&action)) {
+                let what = action.to_string();
+                let action = Some(action);
+                new.push(self.stamp(SiteRevocation { what, action, ..SiteRevocation::default() }));
+            }
+        }
+        self.insert(&new).await
+    }
+
+    /// Removes entries, but not their later repetitions.
+    ///
+    /// # Errors
+    /// When the store does not respond.
+    #[dyn_async]
+    pub async fn remove(&self, entries: &[SiteRevocation]) -> Result<(), StoreError> {
+        if entries.is_empty() {
+            return Ok(());
+        }
+        let remove = |log: &mut StoredRevocations| {
+            log.entries.retain(|it| entries.iter().all(|gone| gone.nonce != it.nonce));
+        };
+        self.document.change(&remove).await.map(drop)
+    }
+
+    /// If there are entries for the site that this cluster left in `term`, drops them, and logs no
+    /// more for that site.
+    ///
+    /// # Errors
+    /// When the store does not respond.
+    #[dyn_async]
+    pub async fn dismiss(&self, term: u64) -> Result<(), StoreError> {
+        let dismiss = |log: &mut StoredRevocations| {
+            if !log.entries.is_empty() {
+                *log = StoredRevocations { entries: Vec::new(), dismissed_term: term };
+            }
+        };
+        self.document.change(&dismiss).await.map(drop)
+    }
+
+    /// Waits briefly for the other site, and returns whether it has confirmed an entry.
+    pub(crate) async fn wait_for_confirmation(&self, entry: &SiteRevocation) -> bool {
+        let is_gone =
+            |log: Arc<StoredRevocations>| log.entries.iter().all(|it| it.what != entry.what);
+        let poll = async {
+            while !self.document.read().await.is_ok_and(is_gone) {
+                tokio::time::sleep(CONFIRMATION_POLL_EVERY).await;
+            }
+        };
+        tokio::time::timeout(CONFIRMATION_TIMEOUT, poll).await.is_ok()
+    }
+
+    fn stamp(&self, entry: SiteRevocation) -> SiteRevocation {
+        SiteRevocation { micros: self.clock.wall_micros(), nonce: self.random.next_u64(), ..entry }
+    }
+
+    async fn insert(&self, new: &[SiteRevocation]) -> Result<(), StoreError> {
+        let insert = |log: &mut StoredRevocations| {
+            log.entries.retain(|old| new.iter().all(|it| it.what != old.what));
+            log.entries.extend_from_slice(new);
+        };
+        self.document.change(&insert).await.map(drop)
+    }
+}
+
+impl SiteRevocation {
+    /// Applies a read-only site's entries to the primary's users. Both sites do that, and get the
+    /// same outcome for each entry.
+    pub fn apply_all(
+        entries: &[Self],
+        directory: &mut Directory,
+        now_micros: u64,
+    ) -> Vec<RevocationOutcome> {
+        // An author may have disabled themselves last, so authors are looked up in the old users.
+        let before = directory.clone();
+        let apply = |entry: &Self| match &entry.action {
+            Some(action) if action.is_in_effect(&before) => RevocationOutcome::InEffect,
+            Some(_) if !entry.author.is_empty() && is_locked_out(&before, &entry.author) => {
+                RevocationOutcome::Unauthorized
+            }
+            Some(action) if action.apply(directory, now_micros).is_ok() => {
+                RevocationOutcome::Applied
+            }
+            _ => RevocationOutcome::Failed,
+        };
+        entries.iter().map(apply).collect()
+    }
+}
+
+impl RevocationAction {
+    /// The action that a change consists of, if any.
+    #[must_use]
+    pub fn of(change: &Change) -> Option<Self> {
+        match change {
+            Change::EnableUser { user, is_enabled: false } => Some(Self::DisableUser(user.clone())),
+            Change::UpdateKey {
+                access_key,
+                update:
+                    KeyUpdate {
+                        is_enabled: Some(false),
+                        secret: None,
+                        policy: None,
+                        name: None,
+                        description: None,
+                        expires_micros: None,
+                    },
+            } => Some(Self::DisableKey(access_key.clone())),
+            Change::EndSessions { parent, before_micros } => {
+                Some(Self::end_sessions(parent, *before_micros))
+            }
+            _ => None,
+        }
+    }
+
+    fn end_sessions(parent: &Parent, before_micros: u64) -> Self {
+        let name = match parent {
+            Parent::Root => String::new(),
+            Parent::User(name) | Parent::Federated(name) => name.to_string(),
+        };
+        Self::EndSessions(name, before_micros)
+    }
+
+    fn is_in_effect(&self, directory: &Directory) -> bool {
+        match self {
+            Self::DisableUser(name) => is_locked_out(directory, name),
+            Self::DisableKey(name) => directory.key(name).is_none_or(|key| !key.is_enabled),
+            Self::EndSessions(name, micros) => match owner_named(directory, name) {
+                Parent::User(name) if directory.user(&name).is_none() => true,
+                parent => directory.has_revoked_sessions(&parent, *micros),
+            },
+        }
+    }
+
+    fn apply(&self, directory: &mut Directory, now_micros: u64) -> Result<(), ChangeError> {
+        let change = match self {
+            Self::DisableUser(user) => {
+                // The user may have signed in only at the other site.
+                if directory.parent(user).is_openid() && directory.external().user(user).is_none() {
+                    let record = ExternalUser::of_openid(&[], &Default::default());
+                    directory.put_external(&[(user.clone(), record)], 0, now_micros)?;
+                }
+                Change::EnableUser { user: user.clone(), is_enabled: false }
+            }
+            Self::DisableKey(access_key) => {
+                let update = KeyUpdate { is_enabled: Some(false), ..KeyUpdate::default() };
+                Change::UpdateKey { access_key: access_key.clone(), update }
+            }
+            Self::EndSessions(name, micros) => {
+                Change::EndSessions { parent: owner_named(directory, name), before_micros: *micros }
+            }
+        };
+        directory.change_in_batch(Dialect::Aws, change, now_micros).map(drop)
+    }
+}
+
+impl fmt::Display for RevocationAction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::DisableUser(name) => write!(f, "user `{name}` is disabled"),
+            Self::DisableKey(name) => write!(f, "access key `{name}` is disabled"),
+            Self::EndSessions(name, _) if name.is_empty() => {
+                f.write_str("the temporary credentials of root are revoked")
+            }
+            Self::EndSessions(name, _) => {
+                write!(f, "the temporary credentials of user `{name}` are revoked")
+            }
+        }
+    }
+}
+
+fn owner_named(directory: &Directory, name: &str) -> Parent {
+    if name.is_empty() { Parent::Root } else { directory.parent(name) }
+}
+
+/// Whether a user is disabled or removed. An LDAP or OpenID user needs no record to sign in.
+fn is_locked_out(directory: &Directory, name: &str) -> bool {
+    match directory.parent(name) {
+        Parent::Federated(name) => directory.external().is_disabled(&name),
+        _ => directory.user(name).is_none_or(|user| !user.is_enabled),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_iam::directory::Secret;
+
+    use super::{RevocationAction::*, RevocationOutcome::*, *};
+
+    /// INV-SITE-10.
+    #[test]
+    fn revocations_apply_once_unless_their_author_has_lost_access() {
+        let mut directory = Directory::new(&["root"]);
+        for user in ["admin", "ann", "bob"] {
+            let secret = Some(Secret::new("a long secret".to_owned()));
+            directory
+                .change(Change::PutUser { user: user.into(), secret, is_enabled: None }, 1)
+                .unwrap();
+        }
+        let entries = [
+            ("admin", DisableUser("admin".into())),
+            ("admin", DisableUser("ann".into())),
+            ("", DisableUser("sso.example.com/new".into())),
+            ("", DisableUser("uid=new,dc=example".into())),
+            ("", EndSessions("sso.example.com/other".into(), 5)),
+            ("", EndSessions(String::new(), 5)),
+            ("", DisableKey("removed".into())),
+            ("removed", DisableUser("bob".into())),
+        ]
+        .map(|(author, action)| SiteRevocation {
+            author: author.into(),
+            action: Some(action),
+            ..SiteRevocation::default()
+        });
+        let first = SiteRevocation::apply_all(&entries, &mut directory, 2);
+        assert_eq!(first, [[Applied; 6].as_slice(), &[InEffect, Unauthorized]].concat());
+        let second = SiteRevocation::apply_all(&entries, &mut directory, 3);
+        assert_eq!(second, [[InEffect; 7].as_slice(), &[Unauthorized]].concat());
+        assert!(directory.caller("ann", 3).is_none() && directory.caller("bob", 3).is_some());
+    }
+}

@@ -1,0 +1,186 @@
+"""Taking a promotion back, and revocations while two sites cannot reach each other."""
+
+import json
+from concurrent.futures import ThreadPoolExecutor
+
+import boto3
+import pytest
+from botocore.exceptions import ClientError
+from harness import client, free_port, is_ready, until, wait_ready
+from replication import root_keys, versions, with_keys
+from test_standby import add_user, keys_in, read, refusal, status, two_sites, wait_caught_up, wait_for, wait_role
+
+
+@pytest.fixture
+def sites():
+    with two_sites() as sites:
+        sites.a.s3().create_bucket(Bucket="data")
+        put(sites.a, "key", b"first")
+        yield sites
+
+
+def put(cluster, key, body=b""):
+    cluster.s3().put_object(Bucket="data", Key=key, Body=body)
+
+
+def open_session(cluster, keys):
+    sts = boto3.Session(*keys, region_name="us-east-1").client("sts", endpoint_url=cluster.endpoints[0])
+    issued = sts.assume_role(RoleArn="arn:aws:iam::000000000000:role/any", RoleSessionName="test")["Credentials"]
+    return issued["AccessKeyId"], issued["SecretAccessKey"], issued["SessionToken"]
+
+
+def can_read(cluster, keys):
+    s3 = boto3.Session(*keys, region_name="us-east-1").client("s3", endpoint_url=cluster.endpoints[0])
+    try:
+        return bool(read(s3, "data", "key"))
+    except ClientError as error:
+        assert error.response["ResponseMetadata"]["HTTPStatusCode"] in (400, 403)
+        return False
+
+
+def problem_with(cluster, text):
+    return next((it for it in cluster.ask("status", "problems") if text in it["what"]), None)
+
+
+def at_once(*commands):
+    """Runs adminctl for each cluster and command line, because every revocation waits for seconds."""
+    with ThreadPoolExecutor(len(commands)) as pool:
+        return list(pool.map(lambda it: it[0].adminctl(*it[1].split()), commands))
+
+
+def test_a_promotion_is_taken_back_with_the_commands_that_status_names(sites):
+    """INV-SITE-3, INV-SITE-4 and INV-SITE-10."""
+    a, b = sites.a, sites.b
+    app, tester = add_user(a, "app"), add_user(a, "tester")
+    a.s3().create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    sites.add()
+    session = open_session(b, app)
+    with sites.partition():
+        b.adminctl("site", "promote", "--force")
+        assert "site promote --force" in problem_with(b, "two primaries")["cure"]
+        put(b, "test", b"only copy")
+        held = b.s3().put_object(Bucket="locked", Key="held", ObjectLockLegalHoldStatus="ON")["VersionId"]
+        at_once((b, "user remove tester"), (b, "user end-sessions app"))
+        put(a, "later")
+    wait_role(a, "demoted")
+    keep_here = until("status should offer the choice", lambda: problem_with(a, "stays the primary"))
+    a.adminctl(*keep_here["remedy"]["alternative"][1:])
+    assert can_read(a, app)
+    follow = until("status should offer the rejoin", lambda: problem_with(b, "stays the primary"))
+    assert "user `tester`" in b.adminctl("site", "rejoin", "--dry-run").stdout
+    report = b.ask(*follow["remedy"]["command"][1:])
+    assert any("lost revocation" in note and "`tester`" in note for note in report["notes"])
+    wait_caught_up(a)
+    for site in (a, b):
+        assert (keys_in(site, "data"), read(site.s3(), "data", "key")) == ({"key", "later"}, b"first")
+        assert not problem_with(site, "not arrived")
+    until("the standby should admit users", lambda: can_read(b, app) and can_read(b, tester))
+    assert not can_read(b, session)
+
+    rescue = report["rescue_bucket"]
+    assert read(b.s3(), rescue, "data/null/test") == b"only copy"
+    s3 = client(b.endpoints[0], *app)
+    for call in (s3.get_object, s3.delete_object, s3.put_object):
+        with pytest.raises(ClientError, match="AccessDenied"):
+            call(Bucket=rescue, Key="data/null/test")
+    with pytest.raises(ClientError, match="AccessDenied"):
+        s3.list_objects_v2(Bucket=rescue)
+
+    warnings = a.adminctl("site", "switch").stderr
+    assert "locked ones" in warnings and f"bucket {rescue} is not replicated" in warnings
+    wait_caught_up(b)
+    assert a.s3().head_object(Bucket="locked", Key="held")["VersionId"] == held
+    assert "locked ones" not in b.adminctl("site", "switch").stderr
+
+
+@pytest.mark.long("CI takes a promotion back after the link has returned")
+@pytest.mark.parametrize("has_left", [False, True])
+def test_the_primary_keeps_its_role_if_it_is_chosen_before_the_link_returns(sites, has_left):
+    a, b = sites.a, sites.b
+    sites.add()
+    with sites.partition():
+        b.adminctl("site", "promote", "--force")
+        put(b, "key", b"test")
+        put(a, "later")
+        if has_left:
+            for site in (a, b):
+                site.adminctl("site", "remove", "--yes")
+        else:
+            assert [a.ask("site", "promote", "--force")["term"] for _ in range(2)] == [3, 3]
+    if has_left:
+        with_keys(a, root_keys(b), "site", "add", b.endpoints[0])
+    wait_for(a, "the primary should ask for a rejoin", lambda it: "`adminctl site rejoin` there" in it["problem"])
+    assert keys_in(b, b.ask("site", "rejoin")["rescue_bucket"]) == {"data/null/key"}
+    wait_caught_up(a)
+    assert keys_in(a, "data") == {"key", "later"}
+    assert versions(a.s3(), "data") == versions(b.s3(), "data")
+
+
+def test_revocations_name_the_site_that_lacks_them_and_reach_it_later(sites):
+    """INV-SITE-10."""
+    a, b = sites.a, sites.b
+    users = {name: add_user(a, name) for name in ("removed", "disabled", "owner", "victim")}
+    admin = "admin", a.ask("user", "add", "admin", "--policy", "consoleAdmin")["secret_key"]
+    created = a.ask("accesskey", "create", "owner")
+    key = created["access_key"], created["secret_key"]
+    sites.add()
+    sessions = [open_session(site, users["owner"]) for site in (a, b)]
+    with sites.partition():
+        text, as_json, *at_standby = at_once(
+            (a, "user remove removed"),
+            (a, "--json user remove admin"),
+            (b, "user disable disabled"),
+            (b, f"accesskey disable {key[0]}"),
+            (b, "user end-sessions owner"),
+            (b, f"--user {admin[0]} --password {admin[1]} user disable victim"),
+        )
+        assert f"not arrived at the other site ({sites.relays[1].url})" in text.stdout
+        assert json.loads(as_json.stdout)["not_arrived_at"] == [sites.relays[1].url]
+        assert all(sites.relays[0].url in it.stdout for it in at_standby)
+        assert not any(can_read(b, it) for it in (users["disabled"], users["victim"], key, sessions[1]))
+        assert can_read(b, users["removed"]) and can_read(a, sessions[0])
+        assert [len(status(site)["unconfirmed_revocations"]) for site in (a, b)] == [2, 4]
+        assert all(problem_with(site, "have not arrived") for site in (a, b))
+        assert "disable users" in refusal(b.adminctl("user", "enable", "disabled", check=False))
+        assert "does not exist" in refusal(b.adminctl("user", "disable", "nobody", check=False))
+    for site, session in zip((a, b), sessions, strict=True):
+        until("the problem should end", lambda site=site: not problem_with(site, "have not arrived"))
+        revoked = (users["removed"], users["disabled"], key, session)
+        until("all should be revoked", lambda site=site, keys=revoked: not any(can_read(site, it) for it in keys))
+        until("a removed administrator should change nothing", lambda site=site: can_read(site, users["victim"]))
+        assert any("author admin" in note for note in status(site)["notes"])
+    a.adminctl("replicate", "verify")
+    a.adminctl("user", "enable", "disabled")
+    until("the primary should have the last word", lambda: can_read(b, users["disabled"]))
+
+    a.adminctl("site", "remove", "--yes")
+    assert "not arrived" in a.adminctl("user", "remove", "owner").stdout
+    a.adminctl(*problem_with(a, "have not arrived")["remedy"]["command"][1:], "--yes")
+    assert not problem_with(a, "have not arrived")
+
+
+def test_a_gateway_that_outlives_its_nodes_serves_no_client_of_a_replaced_primary(sites, start):
+    """INV-SITE-7 and INV-SITE-8."""
+    a, b = sites.a, sites.b
+    user = add_user(a, "ann")
+    sites.add()
+    port = free_port()
+    gateway = start("gateway", "--address", f"127.0.0.1:{port}", "--nodes", *a.endpoints, env=a.facts["env"])
+    wait_ready(gateway, port)
+    until("the gateway should pass", lambda: is_ready(port, "/_health/primary"))
+    s3 = client(f"http://127.0.0.1:{port}", *user)
+    a.fault("kill-node", 1)
+    b.adminctl("site", "promote", "--force")
+    sites.relays[0].blocked = b""
+
+    def is_denied():
+        assert not is_ready(port, "/_health/primary")
+        with pytest.raises(ClientError) as refused:
+            read(s3, "data", "key")
+        return "AccessDenied" in str(refused.value)
+
+    until("the gateway should notice the outage", lambda: "checks the site's role again" in gateway.output())
+    with ThreadPoolExecutor() as pool:
+        started = pool.submit(a.start, 1)
+        until("the gateway should learn of the promotion", is_denied)
+        started.result()
