@@ -142,6 +142,11 @@ def test_the_last_copy_survives_each_incident():
     assert all(summary["rare_paths"][count] for _, count in INCIDENTS.values()), summary
 
 
+def test_a_mistaken_promotion_is_taken_back():
+    summary = simulate("--seeds 1 --replication mistake --shapes 1x4 --faults none --wan-faults none", requests=50)
+    assert summary["rare_paths"]["promotion taken back"], summary
+
+
 @pytest.mark.long("CI runs one case of each incident")
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("incident", INCIDENTS)

@@ -138,6 +138,8 @@ pub(super) enum Replication {
     Abandon,
     /// Objects are copied and deleted until the source is cut off.
     Rename,
+    /// A standby site is promoted by mistake, and the operator takes that back.
+    Mistake,
     /// Lifecycle rules expire objects that the destination lacks.
     Expire,
 }

@@ -9,6 +9,7 @@ pub(super) enum Incident {
     Restore(Remedy),
     /// A side abandons its second pool.
     Abandon(Remedy),
+    Mistake,
     Rename,
     Expire,
 }
@@ -33,7 +34,7 @@ impl Incident {
     pub(super) fn mirrors_deletes(self) -> bool {
         match self {
             Self::Restore(remedy) | Self::Abandon(remedy) => remedy == Remedy::Fetch,
-            Self::Rename => true,
+            Self::Mistake | Self::Rename => true,
             Self::Expire => false,
         }
     }
@@ -70,6 +71,7 @@ pub(super) fn case_of(kind: Replication, turn: usize) -> (Replication, Option<In
         }
         Replication::Restore => (setup, Some(Incident::Restore(remedy))),
         Replication::Abandon => (setup, Some(Incident::Abandon(remedy))),
+        Replication::Mistake => (Site, Some(Incident::Mistake)),
         Replication::Rename => ([OneWay, Site, Mirror][turn % 3], Some(Incident::Rename)),
         Replication::Expire => ([Site, Mirror, OneWay][turn % 3], Some(Incident::Expire)),
         _ => (kind, None),

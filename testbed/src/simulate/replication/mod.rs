@@ -16,6 +16,7 @@
 //! | `history` | The clients' changes, and which snapshots they allow |
 //! | `incident` | The events that put the last copy of an object at risk |
 //! | `loss`, `rename`, `expiry` | The runs with such an incident |
+//! | `mistake` | The run in which a promotion is taken back |
 //! | `copies` | Their client, which checks that each object has a copy |
 
 mod copies;
@@ -25,6 +26,7 @@ mod history;
 mod incident;
 mod isolation;
 mod loss;
+mod mistake;
 mod operator;
 mod pair;
 mod plan;

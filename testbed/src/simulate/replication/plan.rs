@@ -105,7 +105,7 @@ impl PairPlan {
                 self.sides[remedy.losing_side()].workloads.push(Workload::Pools);
             }
             Incident::Expire => self.sides[0].workloads.push(Workload::Lifecycle),
-            Incident::Restore(_) | Incident::Rename => {}
+            Incident::Restore(_) | Incident::Mistake | Incident::Rename => {}
         }
     }
 

@@ -15,7 +15,7 @@ use super::{
     expiry, failover,
     history::ALL_DUE,
     incident::Incident,
-    isolation, loss, operator,
+    isolation, loss, mistake, operator,
     pair::{POLL_INTERVAL, Pair, wait_for},
     plan::PairPlan,
     rename,
@@ -73,6 +73,7 @@ async fn run_phases(pair: &Pair) -> Result<()> {
             Incident::Restore(remedy) | Incident::Abandon(remedy) => {
                 loss::run(pair, remedy).boxed_local().await
             }
+            Incident::Mistake => mistake::run(pair).boxed_local().await,
             Incident::Rename => rename::run(pair).boxed_local().await,
             Incident::Expire => expiry::run(pair).boxed_local().await,
         };
