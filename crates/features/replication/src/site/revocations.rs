@@ -7,7 +7,7 @@ use holdfast_services::site::{RevocationOutcome, SiteRevocation, SiteState};
 use super::{local::LocalSite, refused};
 
 /// At a site that takes the primary's users: returns the revocations that the primary must adopt.
-/// Those that this site made as a primary belong to the state that it has given up, and become notes.
+/// Those that this site made as a primary belong to the state that it gave up, and become notes.
 pub(super) async fn sort_out(
     site: &LocalSite,
     state: &SiteState,
