@@ -49,7 +49,12 @@ impl FileEdits<'_> {
         let mut removed_policies = BTreeSet::new();
         reduced.policies.retain(|spec| {
             let is_kept = self.reduce_policy(spec, directory);
-            if !is_kept && directory.policy(&spec.name.value).is_none() {
+            // A list that adds a removed Deny keeps its name, so that the file is refused instead
+            // of granting the list's other policies without that Deny.
+            if !is_kept
+                && directory.policy(&spec.name.value).is_none()
+                && Policy::stored(&spec.policy.json).is_ok_and(|policy| !policy.has_deny())
+            {
                 removed_policies.insert(spec.name.value.clone());
             }
             is_kept
