@@ -195,7 +195,11 @@ impl ProvisionHistory {
 
     fn record_startup_name(&mut self, file: &StartupFile) {
         match self.startup_name.replace(file.name.clone()) {
-            Some(old) => self.omitted.rename(&old, &file.name),
+            Some(old) if self.is_current(file) || self.had_current(file) => {
+                self.omitted.rename(&old, &file.name);
+            }
+            // The other name is that of another node's or site's file, which keeps its fields.
+            Some(_) => {}
             None => self.omitted.record(&file.name, &self.startup, [&self.startup, &self.manual]),
         }
     }
