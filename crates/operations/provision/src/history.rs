@@ -130,7 +130,10 @@ impl ProvisionHistory {
     /// Records an `adminctl apply` of the file `name`. Without a name, it omits nothing.
     pub fn record_manual(&mut self, name: Option<&str>, manifest: &Manifest) {
         let entries = fields::entries(manifest);
-        let name = name.unwrap_or(&manifest.digest.0);
+        // A copy of the startup file must not take over its fields, or a later start omits none.
+        let is_copy = self.current_content() == Some(&fields::hash(&entries));
+        let startup_name = self.startup_name.as_deref().filter(|_| is_copy);
+        let name = startup_name.or(name).unwrap_or(&manifest.digest.0);
         self.omitted.record(name, &entries, [&self.startup, &self.manual]);
         self.has_skipped_edits = false;
         self.is_complete = Some(self.is_complete());

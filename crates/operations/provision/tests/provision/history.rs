@@ -144,6 +144,10 @@ fn only_the_file_that_had_a_field_omits_it() {
     history.record_manual(Some("other.yaml"), &parse("groups: []"));
     history.record_manual(None, &parse("groups: []"));
     assert_eq!(omitted(&history), []);
+    let mut copied = history.clone();
+    copied.record_manual(None, &parse(ANN));
+    start_with(&mut copied, "users: []");
+    assert_eq!(omitted(&copied), [(true, true)]);
     let mut promoted = history.clone();
     promoted.record_applied(&StartupFile::new("b.yaml", &parse("users: []"), Some("b".to_owned())));
     assert_eq!(omitted(&promoted), []);
