@@ -52,8 +52,9 @@ pub(crate) async fn run(
 ) -> Result<String, ClientError> {
     let path = args.file.as_deref();
     let body = serde_json::to_vec(&path.map(read).transpose()?)?;
-    let name = path.filter(|path| *path != Path::new("-")).and_then(Path::file_name);
-    let name = name.map(|name| name.to_string_lossy());
+    let name = path.filter(|path| *path != Path::new("-"));
+    let name = name.and_then(|path| std::path::absolute(path).ok());
+    let name = name.map(|path| path.display().to_string());
     let is_dry_run = if args.dry_run { "true" } else { "false" };
     let mut query = vec![("dry-run", is_dry_run), ("omitted", args.action().word())];
     query.extend(name.as_deref().map(|name| ("file", name)));

@@ -300,8 +300,12 @@ def test_omitted_grants_are_listed_until_they_are_withdrawn_and_a_rollback_resto
 def test_a_file_omits_only_its_own_grants_which_can_be_kept(node, folder):
     node.restart()
     node.apply(GRANTING)
-    (folder / "other.yaml").write_text("buckets: [{name: other}]")
-    assert omitted_grants(node, folder / "other.yaml", "--prune") == []
+    namesake = folder / "other-team" / node.file.name
+    namesake.parent.mkdir()
+    namesake.write_text(BARE)
+    assert omitted_grants(node, namesake, "--dry-run") == GRANTS
+    namesake.write_text("buckets: [{name: other}]")
+    assert omitted_grants(node, namesake, "--prune") == []
 
     # What an administrator has changed since is no longer the file's.
     node.s3.delete_bucket_policy(Bucket="shared")

@@ -4,7 +4,7 @@
 //! use keeps serving, and shows the mistake as the error of the worker. A read-only site waits, and
 //! applies the file when it is promoted.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use holdfast_admin::{
     Admin,
@@ -206,7 +206,7 @@ impl Provisioner {
             Ok(manifest) => manifest,
             Err(why) => return Ok(Err(why.clone())),
         };
-        let name = Path::new(path).file_name().unwrap_or_default().to_string_lossy();
+        let name = std::path::absolute(path).unwrap_or_else(|_| path.into()).display().to_string();
         let apply = provision::apply_at_startup(&self.admin, &name, manifest, self.node.clone());
         match self.attempt(apply).await? {
             Ok(ProvisionOutcome::Applied) => tracing::info!("applied the provisioning file {path}"),

@@ -1,10 +1,14 @@
 //! Tracks the *omitted* fields: those that a file once had and no longer has. Their values stay in
 //! the cluster, so an operator must be told about the ones that grant access.
 //!
-//! A cluster can be provisioned by several files, and their names tell them apart. A field belongs
-//! to the file that applied it last.
+//! A cluster can be provisioned by several files, and their paths tell them apart. A field belongs
+//! to the file that applied it last. A file in another directory is a version of the same file if
+//! it has the same name and a common entry, as in another checkout of a repository.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +21,7 @@ const ENTRY: &str = "";
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OmittedFields {
-    /// By entry and field, the name of the file that has it.
+    /// By entry and field, the path of the file that has it.
     files: BTreeMap<String, BTreeMap<String, String>>,
     /// The last values of the omitted fields.
     values: FileEntries,
@@ -26,6 +30,11 @@ pub struct OmittedFields {
 impl OmittedFields {
     /// Records that the file `name` now has these entries. `applied` has the earlier values.
     pub(crate) fn record(&mut self, name: &str, entries: &FileEntries, applied: [&FileEntries; 2]) {
+        let owners = entries.keys().filter_map(|key| self.files.get(key)?.get(ENTRY));
+        let is_version = |old: &&String| Path::new(old).file_name() == Path::new(name).file_name();
+        for old in owners.filter(is_version).cloned().collect::<BTreeSet<_>>() {
+            self.rename(&old, name);
+        }
         for (key, files) in &mut self.files {
             for (field, _) in files.extract_if(.., |_, file| file == name) {
                 let values = applied.iter().filter_map(|all| all.get(key)?.get(&field));
