@@ -200,8 +200,13 @@ impl RevocationLog {
     }
 
     async fn insert(&self, new: &[SiteRevocation]) -> Result<(), StoreError> {
+        // The primary refuses the action of an author whom it has removed, so that action must not
+        // replace the same one of another author.
+        let replaces = |entry: &SiteRevocation, old: &SiteRevocation| {
+            entry.what == old.what && (old.action.is_none() || entry.author == old.author)
+        };
         let insert = |log: &mut StoredRevocations| {
-            log.entries.retain(|old| new.iter().all(|it| it.what != old.what));
+            log.entries.retain(|old| !new.iter().any(|it| replaces(it, old)));
             log.entries.extend_from_slice(new);
         };
         self.document.change(&insert).await.map(drop)
@@ -328,8 +333,32 @@ fn is_locked_out(directory: &Directory, name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use holdfast_iam::directory::Secret;
+    use holdfast_memory_cluster::memory_store;
+    use holdfast_types::{
+        ClusterLevel,
+        seam::{ManualClock, SeededRandom},
+    };
 
     use super::{RevocationAction::*, RevocationOutcome::*, *};
+
+    /// INV-SITE-10.
+    #[tokio::test]
+    async fn a_repeated_revocation_replaces_only_the_entry_of_the_same_author() {
+        let clock = Arc::new(ManualClock::at(1_700_000_000_000_000));
+        let store = memory_store(clock.clone(), ClusterLevel::NEWEST);
+        let log = RevocationLog::new(store, clock, Arc::new(SeededRandom::new(2)));
+        for author in ["", "removed", "removed"] {
+            let entry = log.stamp(SiteRevocation {
+                author: author.into(),
+                action: Some(DisableUser("ann".into())),
+                ..SiteRevocation::default()
+            });
+            log.insert(&[entry]).await.unwrap();
+        }
+        let entries = log.entries().await.unwrap();
+        let authors: Vec<_> = entries.iter().map(|it| it.author.as_str()).collect();
+        assert_eq!(authors, ["", "removed"]);
+    }
 
     /// INV-SITE-10.
     #[test]
