@@ -45,7 +45,7 @@ pub(super) fn read_all(
         if let Some(first) = all.iter().find(is_same) {
             return Err(FatalError::new(
                 format!(
-                    "read settings: {CLIENT_ID}{} and {CLIENT_ID}{} name the same client of \
+                    "invalid settings: {CLIENT_ID}{} and {CLIENT_ID}{} name the same client of \
                      the same provider",
                     first.suffix, next.suffix
                 ),
@@ -70,7 +70,7 @@ fn read_provider(
     let (url, client_id) = env(CONFIG_URL).zip(env(CLIENT_ID)).ok_or_else(|| {
         FatalError::new(
             format!(
-                "read settings: an identity provider needs both {CONFIG_URL}{suffix} and \
+                "invalid settings: an identity provider needs both {CONFIG_URL}{suffix} and \
                  {CLIENT_ID}{suffix}"
             ),
             "set both, or neither",
@@ -83,7 +83,7 @@ fn read_provider(
     if service_account_dir.is_some() && url.scheme_str() != Some("https") {
         return Err(FatalError::new(
             format!(
-                "read settings: the token in {SERVICE_ACCOUNT_DIR}{suffix} would be sent \
+                "invalid settings: the token in {SERVICE_ACCOUNT_DIR}{suffix} would be sent \
                  without TLS"
             ),
             format!("use the API server's https:// URL in {CONFIG_URL}{suffix}"),
@@ -172,7 +172,7 @@ fn parse_subjects(text: &str, suffix: &str) -> Result<Vec<(String, String)>, Fat
     let parse = |entry: &str| match entry.split_once('=').filter(is_valid) {
         Some((subject, policies)) => Ok((subject.to_owned(), policies.to_owned())),
         None => Err(FatalError::new(
-            format!("read settings: {SUBJECT_POLICIES}{suffix} has the invalid entry {entry}"),
+            format!("invalid settings: {SUBJECT_POLICIES}{suffix} has the invalid entry {entry}"),
             "write SUBJECT=POLICY,POLICY with spaces between entries; `*` can only end a subject",
         )),
     };
@@ -182,7 +182,9 @@ fn parse_subjects(text: &str, suffix: &str) -> Result<Vec<(String, String)>, Fat
 fn parse_url(text: &str, suffix: &str) -> Result<Uri, FatalError> {
     web_url(text).ok_or_else(|| {
         FatalError::new(
-            format!("read settings: {CONFIG_URL}{suffix} is not the URL of a discovery document"),
+            format!(
+                "invalid settings: {CONFIG_URL}{suffix} is not the URL of a discovery document"
+            ),
             "write https://HOST/.well-known/openid-configuration, as the provider's manual names it",
         )
     })
@@ -192,7 +194,7 @@ pub(super) fn parse_switch(name: &str, word: &str) -> Result<bool, FatalError> {
     match word.trim().to_ascii_lowercase().as_str() {
         "on" | "true" | "1" | "t" | "enabled" => Ok(true),
         "off" | "false" | "0" | "f" | "disabled" => Ok(false),
-        _ => Err(FatalError::new(format!("read settings: {name} is {word}"), "write on or off")),
+        _ => Err(FatalError::new(format!("invalid settings: {name} is {word}"), "write on or off")),
     }
 }
 

@@ -132,7 +132,8 @@ impl BucketDocuments<'_> {
 
     /// Builds a request for `operation`, which is authorized for the sender of the admin request.
     fn asking<I>(&self, operation: &str, bucket: &str, input: I) -> S3Result<S3Request<I>> {
-        let action = ops::action_of(operation).ok_or_else(|| denied("AccessDenied", None, &[]))?;
+        let (_, action) =
+            ops::served(operation).ok_or_else(|| denied("AccessDenied", None, &[]))?;
         let RequestAuthorizer { authorizer, caller, facts, witness, .. } = &self.permissions.0;
         let asked = vec![RequiredAction::new(action, bucket, "")];
         let authorizer = authorizer.clone();

@@ -281,14 +281,9 @@ pub(crate) fn all_served() -> impl Iterator<Item = (&'static str, &'static str)>
     ACTIONS.iter().map(|(input, action)| (&input[..input.len() - "Input".len()], *action))
 }
 
-/// An operation's name as a static string; `None` if the operation is not supported.
-pub(crate) fn served(operation: &str) -> Option<&'static str> {
-    all_served().map(|(name, _)| name).find(|name| *name == operation)
-}
-
-/// The policy action of an operation; `None` if the operation is not supported.
-pub(crate) fn action_of(operation: &str) -> Option<&'static str> {
-    all_served().find(|(name, _)| *name == operation).map(|(_, action)| action)
+/// An operation's name as a static string, and its policy action; `None` if it is not supported.
+pub(crate) fn served(operation: &str) -> Option<(&'static str, &'static str)> {
+    all_served().find(|(name, _)| *name == operation)
 }
 
 operations! {

@@ -25,7 +25,7 @@ use crate::{
     },
     ops,
     query::pairs,
-    request::allow_list,
+    request::{allow_list, unserved},
     xml::bucket_tags::NewBucketTags,
 };
 
@@ -39,16 +39,14 @@ pub(crate) struct AccessCheck {
 #[async_trait::async_trait]
 impl S3Access for AccessCheck {
     async fn check(&self, context: &mut S3AccessContext<'_>) -> S3Result<()> {
-        let name = context.s3_op().name();
-        let operation = ops::served(name).unwrap_or(activity::NOT_IMPLEMENTED);
+        let served = ops::served(context.s3_op().name());
+        let operation = served.map_or(activity::NOT_IMPLEMENTED, |(name, _)| name);
         let request = context.extensions_mut().get::<Arc<RequestInfo>>().cloned();
         let request = request.ok_or_else(|| denied("AccessDenied", None, &[]))?;
         let resource = request.resource.get().unwrap_or(&Resource::Service);
         request.activity.set_operation_and_bucket(operation, resource.bucket());
+        let (_, action) = served.ok_or_else(|| unserved::refused(context.s3_op().name()))?;
         allow_list::check(context)?;
-        let action = ops::action_of(context.s3_op().name());
-        // An operation without a policy action is refused for everybody.
-        let action = action.ok_or_else(|| denied("AccessDenied", None, &[]))?;
         let caller = context.extensions_mut().get::<Caller>().cloned().unwrap_or_default();
         let facts = context.extensions_mut().get::<Arc<RequestFacts>>().cloned();
         let facts = facts.ok_or_else(|| denied("AccessDenied", None, &[]))?;

@@ -24,9 +24,7 @@ use crate::{
     activity::shown::OF_LISTS,
     error::{header_not_implemented, invalid, not_implemented},
     headers::{minio_extensions, significance::is_significant},
-    ops,
     query::{Pair, pairs},
-    request::unserved,
 };
 
 /// The operations that no subresource selects. s3s falls back to them.
@@ -195,7 +193,7 @@ const OF_REPLICAS: &HeaderTable = &[
     (&[replica::SINGLE_PART], &["CompleteMultipartUpload"]),
 ];
 
-/// Checks a request that s3s has routed.
+/// Checks a request that s3s has routed to a supported operation.
 pub(crate) fn check(context: &S3AccessContext<'_>) -> S3Result<()> {
     let query = pairs(context.uri().query().unwrap_or_default());
     judge(context.s3_op().name(), context.method(), &query, context.headers())
@@ -207,7 +205,6 @@ fn judge(
     query: &[Pair<'_>],
     headers: &HeaderMap,
 ) -> S3Result<()> {
-    ops::served(operation).ok_or_else(|| unserved::refused(operation))?;
     let reads = *method == Method::GET || *method == Method::HEAD;
     minio_extensions::check(reads, query, headers)?;
     check_subresources(operation, reads, query)?;
@@ -363,12 +360,14 @@ fn misplaced(operation: &str, kind: &str, name: &str) -> S3Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{ops, request::unserved};
 
     fn judged(operation: &str, method: &Method, query: &str, headers: &[&'static str]) -> String {
         let value = || http::HeaderValue::from_static("x");
         let headers = headers.iter().map(|name| (name.parse().expect("a name"), value()));
         let headers: HeaderMap = headers.collect();
-        match judge(operation, method, &pairs(query), &headers) {
+        let served = ops::served(operation).ok_or_else(|| unserved::refused(operation));
+        match served.and_then(|_| judge(operation, method, &pairs(query), &headers)) {
             Ok(()) => String::new(),
             Err(error) => error.code().as_str().to_owned(),
         }
