@@ -1,7 +1,8 @@
-"""A policy from MinIO keeps its meaning when it is saved again."""
+"""A policy from MinIO keeps its meaning when it is saved again, but not MinIO's security holes."""
 
 import io
 import json
+import os
 import urllib.request
 import zipfile
 
@@ -10,7 +11,7 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from console import add_user, allow, console_url, root_keys
-from harness import client, shared
+from harness import BIN, client, run, shared
 
 
 @pytest.fixture(scope="module")
@@ -73,3 +74,53 @@ def test_adminctl_keeps_the_rules_of_an_unchanged_policy(cluster, tmp_path):
     assert cluster.ask("policy", "show", "imported")["is_minio"]
     cluster.adminctl("policy", "set", "imported", path, "--aws")
     assert not cluster.ask("policy", "show", "imported")["is_minio"]
+
+
+def add_minio_user(cluster, name, *statements):
+    document = cluster.dir / f"{name}.json"
+    document.write_text(json.dumps({"Statement": statements}))
+    cluster.adminctl("policy", "set", name, document, "--minio")
+    return client(cluster.endpoints[0], name, cluster.ask("user", "add", name, "--policy", name)["secret_key"])
+
+
+def test_permissions_on_objects_do_not_change_the_bucket(cluster):
+    bucket = {"Bucket": "objects"}
+    cluster.s3().create_bucket(**bucket)
+    user = add_minio_user(cluster, "objects", allow("s3:*", "objects/*"))
+    user.list_objects_v2(**bucket)
+    user.get_bucket_versioning(**bucket)
+    public = json.dumps({"Statement": [allow("s3:GetObject", "objects/*", Principal="*")]})
+    expiry = {"Rules": [{"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}]}
+    for change, arguments in [
+        (user.put_bucket_policy, {"Policy": public}),
+        (user.put_bucket_acl, {"ACL": "public-read"}),
+        (user.put_bucket_versioning, {"VersioningConfiguration": {"Status": "Suspended"}}),
+        (user.put_bucket_lifecycle_configuration, {"LifecycleConfiguration": expiry}),
+        (user.put_bucket_notification_configuration, {"NotificationConfiguration": {}}),
+        (user.delete_public_access_block, {}),
+        (user.delete_bucket_encryption, {}),
+        (user.delete_bucket_replication, {}),
+        (user.delete_bucket_tagging, {}),
+        (user.delete_bucket_cors, {}),
+        (user.delete_bucket, {}),
+    ]:
+        with pytest.raises(user.exceptions.ClientError, match="AccessDenied"):
+            change(**bucket, **arguments)
+    assert "policy objects: it allows less than in MinIO" in cluster.adminctl("policy", "list").stderr
+
+
+def test_enabling_and_disabling_are_separate_permissions(cluster):
+    def is_allowed(keys, kind, verb):
+        env = os.environ | dict(zip(("HOLDFAST_ROOT_USER", "HOLDFAST_ROOT_PASSWORD"), keys, strict=True))
+        command = (BIN / "adminctl", "--endpoint", cluster.endpoints[0], kind, verb, "target")
+        return run(*command, env=env, check=False).returncode == 0
+
+    cluster.adminctl("user", "add", "target")
+    cluster.adminctl("group", "add", "target", "target")
+    enabler = add_user(cluster, "enabler", allow("admin:EnableUser admin:EnableGroup"))
+    disabler = add_user(cluster, "disabler", allow("admin:DisableUser admin:DisableGroup"))
+    for kind in ("user", "group"):
+        assert not is_allowed(enabler, kind, "disable")
+        assert not is_allowed(disabler, kind, "enable")
+        assert is_allowed(enabler, kind, "enable")
+    assert is_allowed(disabler, "user", "disable")

@@ -13,6 +13,7 @@ mod tables;
 use std::{fs, time::Duration};
 
 use bytes::Bytes;
+use holdfast_iam::{Dialect, Policy};
 use holdfast_types::view::{
     AccessKeyView, CreatedKeyView, DecisionQuery, DecisionView, GroupView, ImportedView,
     NewAccessKey, PolicyHolder, PolicyView, UserAdminCommand, UserView,
@@ -169,6 +170,7 @@ pub(crate) async fn policy(
     let order = match command {
         PolicyCommand::List => {
             let policies: Vec<PolicyView> = list(client, "policies").await?;
+            policies.iter().filter(|_| !json).for_each(note_narrowed);
             return print(json, &policies, || tables::policies(&policies));
         }
         PolicyCommand::Show { name } => {
@@ -270,6 +272,17 @@ fn find<T>(
 ) -> Result<T, ClientError> {
     let missing = || ClientError::Missing(what, name.to_owned());
     all.into_iter().find(is_wanted).ok_or_else(missing)
+}
+
+/// Names a policy that allows less than in MinIO. The node is not asked, so that this also works
+/// before a cluster is upgraded.
+fn note_narrowed(view: &PolicyView) {
+    let dialect = if view.is_minio { Dialect::Minio } else { Dialect::Aws };
+    if let Some(advice) =
+        Policy::imported(dialect, &view.document).ok().and_then(|it| it.narrowed())
+    {
+        eprintln!("note: policy {}: {}", view.policy.escape_debug(), advice.escape_debug());
+    }
 }
 
 /// Stores a policy, and warns if that replaced MinIO's rules without `--aws`.

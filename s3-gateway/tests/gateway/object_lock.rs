@@ -190,6 +190,20 @@ async fn bypassing_governance_needs_the_header_and_the_permission() {
 }
 
 #[tokio::test]
+async fn a_minimum_retention_also_prevents_its_removal() {
+    let harness = with_lock().await;
+    let minimum = r#"{"Effect": "Deny", "Action": "s3:PutObjectRetention", "Resource": "*",
+        "Condition": {"NumericLessThan": {"s3:object-lock-remaining-retention-days": 30}}}"#;
+    let allowed = allow("PutObjectRetention BypassGovernanceRetention");
+    harness.user("chief", &format!("{allowed}, {minimum}")).await;
+    governed(Call::new("PUT", "/bkt/k")).send(&harness).await.ok();
+    let removal = Call::new("PUT", "/bkt/k?retention").body("<Retention></Retention>");
+    removal.header(BYPASS, "true").by("chief").send(&harness).await.refused(403, "AccessDenied");
+    let shorter = retain("GOVERNANCE", &in_days(40));
+    shorter.header(BYPASS, "true").by("chief").send(&harness).await.ok();
+}
+
+#[tokio::test]
 async fn lock_headers_are_shown_only_with_their_permissions() {
     let harness = with_lock().await;
     governed(Call::new("PUT", "/bkt/k")).header(HOLD, "ON").send(&harness).await.ok();

@@ -424,7 +424,7 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     PUT "add-user", Signed, Checked => users::add(admin, request, body).await?;
     GET "user-info", Signed, Repeatable => users::info(admin, request).await?;
     GET "list-users", Action("admin:ListUsers"), Repeatable => users::list(admin, request).await?;
-    PUT "set-user-status", Action("admin:EnableUser"), Checked =>
+    PUT "set-user-status", Signed, Checked =>
         users::set_status(admin, request).await?;
     DELETE "remove-user", Action("admin:DeleteUser"), Checked =>
         users::remove(admin, request).await?;
@@ -435,7 +435,7 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
         groups::update(admin, request, body).await?;
     GET "groups", Action("admin:ListGroups"), Repeatable => groups::list(admin).await?;
     GET "group", Action("admin:GetGroup"), Repeatable => groups::info(admin, request).await?;
-    PUT "set-group-status", Action("admin:EnableGroup"), Checked =>
+    PUT "set-group-status", Signed, Checked =>
         groups::set_status(admin, request).await?;
     GET "export-iam", Action("admin:ExportIAM"), Repeatable =>
         exchange::export(admin, request).await?;

@@ -40,6 +40,16 @@ pub struct Action {
     number: usize,
 }
 
+impl Action {
+    /// Whether the action changes the settings of an existing bucket, or deletes the bucket.
+    pub(crate) fn changes_bucket(&self) -> bool {
+        let harmless = ["s3:Get", "s3:Head", "s3:List"];
+        self.scope == ResourceKind::Bucket
+            && self.name != "s3:CreateBucket"
+            && !harmless.iter().any(|start| self.name.starts_with(start))
+    }
+}
+
 const TABLE: [(&str, ResourceKind, &str); 6] = [
     (
         "s3",

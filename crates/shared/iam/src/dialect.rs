@@ -62,16 +62,15 @@ pub(crate) fn minio_values(ask: &PermissionQuery<'_>, key: &str) -> Option<Vec<S
         }
         _ => match key.strip_prefix("s3:existingobjecttag/") {
             // For a write MinIO looks at the tags of the new object.
-            Some(tag) if writes_object(ask.facts.operation()) && !is_read(ask.action) => {
-                ask.values(&format!("s3:requestobjecttag/{tag}"))
-            }
+            Some(tag) if sets_tags(ask) => ask.values(&format!("s3:requestobjecttag/{tag}")),
             _ => ask.values(key),
         },
     }
 }
 
-fn is_read(action: &str) -> bool {
-    action.starts_with("s3:Get")
+/// Whether MinIO takes the tags that the client sends for those of the existing object.
+pub(crate) fn sets_tags(ask: &PermissionQuery<'_>) -> bool {
+    writes_object(ask.facts.operation()) && !ask.action.starts_with("s3:Get")
 }
 
 /// MinIO sets some keys for every request, to the empty string if the request has no value.

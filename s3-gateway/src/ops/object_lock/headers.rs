@@ -6,7 +6,10 @@ use s3s::S3Result;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use super::{hold_status, parse_hold, require_enabled, retain_until, retention};
-use crate::{error::invalid, ops::Gateway};
+use crate::{
+    error::{invalid, s3_error},
+    ops::Gateway,
+};
 
 const MODE: &str = "x-amz-object-lock-mode";
 const UNTIL: &str = "x-amz-object-lock-retain-until-date";
@@ -40,6 +43,16 @@ pub(crate) async fn of_new_object(
         Box::pin(require_enabled(gateway, bucket)).await?;
     }
     Ok(lock)
+}
+
+/// Authorizes the removal of a retention as one of 0 days, so that a policy's minimum applies.
+pub(super) async fn check_removal(gateway: &Gateway, bucket: &str) -> S3Result<()> {
+    let settings = gateway.store.newest_settings(bucket).await.map_err(s3_error)?;
+    let authority = gateway.with_implied_headers(&[(UNTIL, "1970-01-01T00:00:00Z")]).authority;
+    for asked in &authority.asked {
+        authority.judge(asked, &settings).await.map_err(s3_error)?;
+    }
+    Ok(())
 }
 
 /// The headers that describe a lock.

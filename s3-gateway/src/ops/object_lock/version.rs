@@ -58,6 +58,9 @@ pub(crate) async fn put_retention(
         }
         _ => return Err(malformed("Mode and RetainUntilDate must both be supplied")),
     };
+    if retention.is_none() {
+        Box::pin(headers::check_removal(gateway, &bucket)).await?;
+    }
     let gateway = headers::setting(gateway, ObjectLock { retention, legal_hold: None });
     let (gateway, bypass_governance) = bypass(&gateway, &request.headers).await?;
     let revision = Revision::Retention { retention, bypass_governance };

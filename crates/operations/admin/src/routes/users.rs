@@ -163,7 +163,8 @@ async fn order_of(
         }
         UserAdminCommand::AddAccessKey(key) => return new_key(users, request, key).await,
         UserAdminCommand::EnableUser { user, is_enabled } => {
-            let user = resolve_user(users, request, &user, "admin:EnableUser").await?;
+            let action = change_authorization::user_status_action(is_enabled);
+            let user = resolve_user(users, request, &user, action).await?;
             Change::EnableUser { user, is_enabled }
         }
         UserAdminCommand::RemoveUser { user } => {

@@ -39,12 +39,14 @@ pub(crate) enum KeyAccessKind {
 fn action_of(change: &Change) -> &'static str {
     match change {
         Change::PutUser { .. } => "admin:CreateUser",
-        Change::EnableUser { .. } | Change::EndSessions { .. } => "admin:EnableUser",
+        Change::EnableUser { is_enabled, .. } => user_status_action(*is_enabled),
+        Change::EndSessions { .. } => "admin:EnableUser",
         Change::RemoveUser { .. } => "admin:DeleteUser",
         Change::AddMembers { .. } | Change::RemoveMembers { .. } | Change::RemoveGroup { .. } => {
             "admin:AddUserToGroup"
         }
-        Change::EnableGroup { .. } => "admin:EnableGroup",
+        Change::EnableGroup { is_enabled: true, .. } => "admin:EnableGroup",
+        Change::EnableGroup { is_enabled: false, .. } => "admin:DisableGroup",
         Change::PutPolicy { .. } => "admin:CreatePolicy",
         Change::RemovePolicy { .. } => "admin:DeletePolicy",
         Change::Attach { .. } | Change::Detach { .. } => "admin:UpdatePolicyAssociation",
@@ -53,6 +55,11 @@ fn action_of(change: &Change) -> &'static str {
         Change::UpdateKey { .. } => "admin:UpdateServiceAccount",
         Change::RemoveKey { .. } => "admin:RemoveServiceAccount",
     }
+}
+
+/// The policy action for enabling or disabling a user.
+pub(crate) const fn user_status_action(is_enabled: bool) -> &'static str {
+    if is_enabled { "admin:EnableUser" } else { "admin:DisableUser" }
 }
 
 /// Whether the request is signed with the secret key of `user`.
@@ -66,9 +73,7 @@ fn permissions_for(permissions: &Permissions, change: &Change) -> Permissions {
         Change::PutUser { user, secret: Some(_), .. } if is_user(permissions, user) => {
             "ChangeMyPassword"
         }
-        Change::EnableUser { is_enabled: false, .. }
-        | Change::PutUser { is_enabled: Some(false), .. } => "DisableUser",
-        Change::EnableGroup { is_enabled: false, .. } => "DisableGroup",
+        Change::PutUser { is_enabled: Some(false), .. } => "DisableUser",
         Change::RemoveMembers { .. } => "RemoveUserFromGroup",
         _ => "",
     };
@@ -127,7 +132,7 @@ pub(super) async fn check_order(
                 check_keys_of(permissions, directory, &own, action, KeyAccessKind::Change).await?;
                 order.expected.push(TransactionPrecondition::User(user.clone()));
             }
-            _ => check(permissions, action).await?,
+            _ => permissions.check(action).await?,
         }
     }
     Ok(order)
@@ -176,14 +181,6 @@ pub(super) fn check_unrestricted(
     if is_limited { Err(refused(permissions, action, why)) } else { Ok(()) }
 }
 
-/// Fails unless the caller's policies allow `action` on the cluster.
-pub(crate) async fn check(permissions: &Permissions, action: &'static str) -> AdminResult<()> {
-    if allows(permissions, action).await? {
-        return Ok(());
-    }
-    Err(refused(permissions, action, &format!("the user's policies do not allow {action}")))
-}
-
 /// Whether the caller's policies allow `action`. This records no denial, because a caller without
 /// the permission gets a filtered result instead of an error.
 pub(crate) async fn sees_all(permissions: &Permissions, action: &'static str) -> bool {
@@ -227,7 +224,7 @@ pub(crate) async fn check_keys_of(
         if *parent == Parent::Root && touch == KeyAccessKind::Change {
             return Err(refused("only root can change root's access keys"));
         }
-        return check(permissions, action).await;
+        return permissions.check(action).await;
     }
     if touch == KeyAccessKind::Change && !may_change_keys {
         let why = "a restricted or expiring access key or temporary credentials cannot change the \
@@ -239,7 +236,7 @@ pub(crate) async fn check_keys_of(
     let is_workload = matches!(permissions.caller(), Caller::Session(session)
         if session.claims.contains_key(WebClaims::WORKLOAD_CLAIM));
     if touch == KeyAccessKind::Change && is_workload {
-        return check(permissions, action).await;
+        return permissions.check(action).await;
     }
     let AdminDecision { effect, why, .. } = evaluate(permissions, action).await?;
     let reason = match effect {

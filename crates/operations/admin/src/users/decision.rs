@@ -35,7 +35,7 @@ pub(crate) async fn decide(
         other => Caller::Key(other.into()),
     };
     if decision_query.is_anonymous || !decision_query.user.is_empty() {
-        change_authorization::check(asker, "admin:GetPolicy").await?;
+        asker.check("admin:GetPolicy").await?;
     }
     let directory = admin.directory().await?;
     let is_known = |name: &str| directory.user(name).is_some() || directory.key(name).is_some();

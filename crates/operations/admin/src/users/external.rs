@@ -15,7 +15,7 @@ use holdfast_s3_gateway::{
 };
 use http::StatusCode;
 
-use super::{UserAdmin, change_authorization, order::DirectoryTransaction, refusal};
+use super::{UserAdmin, order::DirectoryTransaction, refusal};
 
 /// The users that a name can refer to.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -77,7 +77,7 @@ impl UserLookup<'_> {
             Ok(_) => return found,
             Err(_) => {}
         }
-        change_authorization::check(&self.request.permissions, self.action).await?;
+        self.request.permissions.check(self.action).await?;
         let mut stored = external.users().filter(|(_, user)| {
             user.login_name().is_some_and(|login| login.eq_ignore_ascii_case(name))
         });
@@ -116,13 +116,13 @@ impl UserLookup<'_> {
 
     /// The user with this login name or DN.
     pub(crate) async fn ldap_user(&self, name: &str) -> AdminResult<LdapUser> {
-        change_authorization::check(&self.request.permissions, self.action).await?;
+        self.request.permissions.check(self.action).await?;
         let found = self.server()?.find_user(name).await.map_err(unavailable)?;
         found.ok_or_else(|| refusal(ChangeError::NoSuchUser { user: name.to_owned() }.into()))
     }
 
     async fn ldap_group(&self, name: &str) -> AdminResult<DistinguishedName> {
-        change_authorization::check(&self.request.permissions, self.action).await?;
+        self.request.permissions.check(self.action).await?;
         let server = self.server()?;
         let found = match DistinguishedName::parse(name) {
             Some(dn) => server.find_group(&dn).await.map_err(unavailable)?,

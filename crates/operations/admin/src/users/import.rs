@@ -58,7 +58,7 @@ impl UserAdmin {
     ) -> AdminResult<Vec<ImportedEntry>> {
         let permissions = &request.permissions;
         let directory = self.directory().await?;
-        change_authorization::check(permissions, "admin:ImportIAM").await?;
+        permissions.check("admin:ImportIAM").await?;
         change_authorization::check_unrestricted(permissions, &directory, "admin:ImportIAM")?;
         let mut import =
             Import { files: archive::in_background(move || read(&archive)).await??, roots };
@@ -100,7 +100,7 @@ impl UserAdmin {
         for ImportedEntry { kind, name, outcome } in &imported {
             if let (ImportedKind::Policy, EntryOutcome::Failed(why)) = (kind, outcome) {
                 tracing::warn!(policy = name, "a policy was not carried over: {why}");
-            } else if let EntryOutcome::Withheld(why) = outcome {
+            } else if let EntryOutcome::Withheld(why) | EntryOutcome::Narrowed(why) = outcome {
                 tracing::warn!(entry = name, "the import withheld access: {why}");
             }
         }

@@ -111,7 +111,7 @@ pub(crate) fn imported(entry: ImportedEntry) -> ImportedView {
         EntryOutcome::Removed => ("removed", String::new()),
         EntryOutcome::Skipped(why) => ("skipped", why),
         EntryOutcome::LeftOut(why) => ("skipped", why.to_owned()),
-        EntryOutcome::Withheld(why) => ("withheld", why),
+        EntryOutcome::Withheld(why) | EntryOutcome::Narrowed(why) => ("withheld", why),
         EntryOutcome::Failed(why) => ("failed", why),
     };
     let (kind, outcome) = (kind.to_owned(), outcome.to_owned());

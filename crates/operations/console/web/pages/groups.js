@@ -39,6 +39,7 @@ export default async function render({ main, signal }) {
       join: ["admin:AddUserToGroup"],
       attach: ["admin:UpdatePolicyAssociation"],
       enable: ["admin:EnableGroup"],
+      disable: ["admin:DisableGroup"],
     }),
   ]);
 
@@ -48,6 +49,7 @@ export default async function render({ main, signal }) {
     const members = checklist("Members", users, current?.members);
     const attached = checklist("Policies", policies, current?.policies);
     const wasEnabled = current?.is_enabled ?? true;
+    const maySwitch = wasEnabled ? allowed.disable : allowed.enable;
     const enabled = input({ type: "checkbox", checked: wasEnabled });
     async function submit() {
       const group = name.value;
@@ -67,7 +69,7 @@ export default async function render({ main, signal }) {
       !current && field("Name", name),
       allowed.join && members.content,
       allowed.attach && attached.content,
-      allowed.enable && current && choice("Enabled: members have these policies", enabled),
+      maySwitch && current && choice("Enabled: members have these policies", enabled),
     ];
     openDialog(current ? `Group ${visible(current.group)}` : "Create group", content, {
       label: "Save",

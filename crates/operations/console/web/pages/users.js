@@ -29,6 +29,7 @@ export default async function render({ main, signal }) {
     may({
       create: ["admin:CreateUser"],
       enable: ["admin:EnableUser"],
+      disable: ["admin:DisableUser"],
       remove: ["admin:DeleteUser"],
       attach: ["admin:UpdatePolicyAssociation"],
       join: ["admin:AddUserToGroup"],
@@ -88,7 +89,7 @@ export default async function render({ main, signal }) {
     const removal = `${user} and their access keys are deleted. Their buckets stay.`;
     const actions = [
       allowed.create && instead("New secret key", replaceSecret),
-      allowed.enable &&
+      (is_enabled ? allowed.disable : allowed.enable) &&
         instead(verb, () =>
           confirmChange(`${verb} user`, effect, "enable-user", { user, is_enabled: !is_enabled }),
         ),

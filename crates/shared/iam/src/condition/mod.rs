@@ -7,7 +7,7 @@
 mod operator;
 mod values;
 
-use crate::{Dialect, context::PolicyContext, error::PolicyError, json::Json, keys};
+use crate::{Dialect, context::PolicyContext, dialect, error::PolicyError, json::Json, keys};
 
 pub(crate) use operator::{Operator, SetQualifier};
 pub(crate) use values::ConditionValues;
@@ -57,9 +57,36 @@ impl Condition {
     /// Whether the request meets the condition. If a variable has no value, a negated condition
     /// holds in a Deny and fails in an Allow.
     pub fn is_met(&self, context: PolicyContext<'_>, denies: bool) -> bool {
+        let is_met = self.is_met_by(context.values(&self.key), context, denies);
+        let is_misread = context.dialect == Dialect::Minio
+            && (self.tests_for_version()
+                || self.tests_stored_tag() && dialect::sets_tags(context.ask));
+        if !is_misread {
+            return is_met;
+        }
+        // MinIO's value of the key is not the true one, so the stricter outcome applies.
+        let found = PolicyContext { dialect: Dialect::Aws, ..context }.values(&self.key);
+        let is_truly_met = self.is_met_by(found, context, denies);
+        if denies { is_met || is_truly_met } else { is_met && is_truly_met }
+    }
+
+    /// Whether this is `Null` on `s3:versionid`, a key that is never absent in MinIO.
+    pub(crate) fn tests_for_version(&self) -> bool {
+        matches!(self.values, ConditionValues::Absent(_)) && self.key == "s3:versionid"
+    }
+
+    pub(crate) fn tests_stored_tag(&self) -> bool {
+        self.key.starts_with("s3:existingobjecttag/")
+    }
+
+    fn is_met_by(
+        &self,
+        found: Option<Vec<String>>,
+        context: PolicyContext<'_>,
+        denies: bool,
+    ) -> bool {
         let Operator { quantity, is_negated, if_exists } = self.operator;
         let is_minio = context.dialect == Dialect::Minio;
-        let found = context.values(&self.key);
         if let ConditionValues::Absent(expected) = &self.values {
             return context.meter.exceeds(expected.len()) || expected.contains(&found.is_none());
         }

@@ -14,18 +14,28 @@ pub(crate) struct MinioRule {
     pub deciding: &'static Action,
     /// Whether an Allow that spells out the request's own action is enough, too.
     pub own_name_allows: bool,
+    /// Whether an Allow must cover the request's own action too, although MinIO does not ask that.
+    pub needs_own_action: bool,
 }
 
 /// Actions that only one operation needs. An Allow of the general action covers the operation, and
 /// a Deny that names the specific one blocks it, in both dialects.
-const SPECIFIC: [(&str, &str); 6] = [
+const SPECIFIC: [(&str, &str); 5] = [
     ("HeadBucket", "s3:HeadBucket"),
     ("DeleteBucketCors", "s3:DeleteBucketCors"),
     ("ChangeMyPassword", "admin:ChangeMyPassword"),
-    ("DisableGroup", "admin:DisableGroup"),
     ("DisableUser", "admin:DisableUser"),
     ("RemoveUserFromGroup", "admin:RemoveUserFromGroup"),
 ];
+
+/// Actions for disabling, each with the action that MinIO checks for it. A Deny of either applies.
+pub(super) const DISABLING: [(&str, &str); 2] =
+    [("admin:DisableGroup", "admin:EnableGroup"), ("admin:DisableUser", "admin:EnableUser")];
+
+/// The other action whose Deny applies to `action`, in both dialects.
+pub(crate) fn also_denied_by(action: &Action) -> Option<&'static Action> {
+    actions::find(DISABLING.iter().find(|(own, _)| *own == action.name)?.1)
+}
 
 /// The specific action of a request's operation, if it has one.
 pub(crate) fn specific_action(ask: &PermissionQuery<'_>) -> Option<&'static Action> {
@@ -39,7 +49,7 @@ pub(crate) fn minio_rule(action: &Action, operation: &str) -> Option<MinioRule> 
     let is_upload = matches!(operation, "PutObject" | "CompleteMultipartUpload");
     let (deciding, own_name_allows) = match action.name.as_str() {
         "s3:GetObjectVersion" => ("s3:GetObject", true),
-        "s3:DeleteObjectVersion" => ("s3:DeleteObject", false),
+        "s3:DeleteObjectVersion" => ("s3:DeleteObject", true),
         "s3:ListBucketVersions" => ("s3:ListBucket", true),
         "s3:GetObjectVersionTagging" => ("s3:GetObjectTagging", false),
         "s3:PutObjectVersionTagging" => ("s3:PutObjectTagging", false),
@@ -66,5 +76,7 @@ pub(crate) fn minio_rule(action: &Action, operation: &str) -> Option<MinioRule> 
         | "s3:GetBucketWebsite" => ("s3:GetBucketPolicy", true),
         _ => return None,
     };
-    Some(MinioRule { deciding: actions::find(deciding)?, own_name_allows })
+    // The permission to add a delete marker must not be enough to destroy a version.
+    let needs_own_action = action.name == "s3:DeleteObjectVersion";
+    Some(MinioRule { deciding: actions::find(deciding)?, own_name_allows, needs_own_action })
 }

@@ -131,7 +131,8 @@ fn check_resource(kind: PolicyKind<'_>, text: &str) -> Result<(), PolicyError> {
         PolicyKind::Identity => {
             let fields: Vec<&str> = text.splitn(6, ':').collect();
             let is_right = match fields[..] {
-                ["*"] | ["arn", "aws" | "minio" | "*", "kms", _, _, _] => true,
+                ["*"] => true,
+                ["arn", "aws" | "minio" | "*", "kms", _, _, name] => !matches!(name, "" | "key/"),
                 ["arn", "aws" | "*", "s3", "" | "*", "" | "*", name] => {
                     !name.is_empty() && !name.starts_with('/')
                 }

@@ -13,11 +13,13 @@
 //! | `stored` | How the dialect is stored with the document |
 //! | `principals` | The principals of a bucket policy |
 //! | `names` | The buckets, prefixes and keys that a policy mentions |
+//! | `narrowed` | What a policy allows in MinIO, but not here |
 //! | `public` | Whether a bucket policy is public by S3's definition |
 
 mod action_rules;
 mod check;
 mod names;
+mod narrowed;
 mod principals;
 mod public;
 mod reading;

@@ -118,6 +118,11 @@ impl Targets {
         self.resources.iter().filter(|all| !all.is_negated).flat_map(|all| &all.patterns)
     }
 
+    /// Whether the `Action` element covers `action` on at least some resources.
+    pub(crate) fn has_action(&self, action: &Action) -> bool {
+        self.actions.as_ref().is_none_or(|all| all.here.has(action) || all.anywhere.has(action))
+    }
+
     /// Whether the statement covers the request's action and resource.
     pub fn cover(
         &self,
@@ -130,7 +135,13 @@ impl Targets {
                 Dialect::Aws => query.resource,
                 Dialect::Minio => query.minio_resource(scope, is_bucket_policy),
             };
-            self.resources.as_ref().is_none_or(|all| all.cover(resource, context, self.denies))
+            // `BUCKET/*` names objects. To allow a change of the bucket, a statement must name it.
+            let needs_bucket =
+                context.dialect == Dialect::Minio && !self.denies && query.action.changes_bucket();
+            self.resources.as_ref().is_none_or(|all| {
+                all.cover(resource, context, self.denies)
+                    && (!needs_bucket || all.cover(query.bucket(), context, false))
+            })
         };
         let own = query.action;
         let Some(actions) = &self.actions else { return covers_resource(own.scope) };
@@ -139,13 +150,15 @@ impl Targets {
                 || (actions.here.has(action) && covers_resource(action.scope))
         };
         let spells = |action: &Action| actions.spelled.has(action) && covers(action);
-        if self.denies && query.specific.is_some_and(spells) {
+        let has_denied_twin = || action_rules::also_denied_by(own).is_some_and(covers);
+        if self.denies && (query.specific.is_some_and(spells) || has_denied_twin()) {
             return true;
         }
         let rule = query.minio_rule.as_ref().filter(|_| context.dialect == Dialect::Minio);
         let Some(rule) = rule else { return covers(own) };
         if covers(rule.deciding) {
-            return self.denies || !query.needs_own_action || covers(own);
+            let needs_own_action = query.needs_own_action || rule.needs_own_action;
+            return self.denies || !needs_own_action || covers(own);
         }
         match self.denies {
             true => !actions.is_negated && covers(own),

@@ -110,6 +110,7 @@ fn an_archive_of_minio() {
             EntryOutcome::Updated | EntryOutcome::Removed => "changed",
             EntryOutcome::Skipped(_) | EntryOutcome::LeftOut(_) => "skipped",
             EntryOutcome::Withheld(_) => "withheld",
+            EntryOutcome::Narrowed(_) => "narrowed",
             EntryOutcome::Failed(_) => "failed",
         });
         assert_eq!(reported.collect::<Vec<_>>(), expected, "{name}: {report:#?}");

@@ -28,6 +28,7 @@ fn import_twice(directory: &mut Directory, files: ExportFiles) -> Vec<String> {
     let withheld = report.into_iter().filter_map(|entry| match entry.outcome {
         EntryOutcome::Withheld(_) => Some(entry.name),
         EntryOutcome::Skipped(_) | EntryOutcome::LeftOut(_) | EntryOutcome::Failed(_) => None,
+        EntryOutcome::Narrowed(_) => None,
         _ => panic!("the second pass has changed {entry:?}"),
     });
     withheld.collect()
@@ -138,4 +139,15 @@ fn a_key_that_a_root_password_signed_arrives_disabled() {
     let mut directory = cluster();
     assert_eq!(import_twice(&mut directory, files), ["old"]);
     assert_eq!(["new", "old"].map(|name| caller(&directory, name, NOW).is_some()), [true, false]);
+}
+
+#[test]
+fn the_report_names_policies_that_allow_less_than_in_minio() {
+    let objects = json!({"Version": "2012-10-17", "Statement":
+        [{"Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::data/*"}]});
+    let key = json!({"parent": ROOT, "secretKey": "a secret", "sessionPolicy": objects});
+    let files = archive(&json!({"policies": {"objects": objects}, "svcaccts": {"key": key}}));
+    let report = cluster().import(&Import { files, roots: vec![] }, NOW).expect("imported");
+    let narrowed = report.iter().filter(|it| matches!(it.outcome, EntryOutcome::Narrowed(_)));
+    assert_eq!(narrowed.map(|it| it.name.as_str()).collect::<Vec<_>>(), ["objects", "key"]);
 }

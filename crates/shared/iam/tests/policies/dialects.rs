@@ -22,6 +22,17 @@ const REQUESTS: &str = "
     s3:ListBucket a-logs                    | Allow s3:* *-logs                    | yes | no
     s3:ListBucket a-logs                    | Deny s3:* *-logs                     | no  | no
     s3:PutBucketPolicy b                    | Deny s3:* b/*                        | yes | no
+    s3:PutBucketPolicy b                    | Allow s3:* b/*                       | no  | no
+    s3:PutBucketAcl b                       | Allow s3:* b/*                       | no  | no
+    s3:PutBucketVersioning b                | Allow s3:PutBucketVersioning b/*     | -   | no
+    s3:PutBucketCORS b DeleteBucketCors     | Allow s3:* b/*                       | no  | no
+    s3:DeleteBucket b                       | Allow s3:* */*                       | no  | no
+    s3:DeleteBucket b                       | Allow s3:* b                         | yes | yes
+    s3:DeleteBucket b                       | Allow s3:* b*                        | yes | yes
+    s3:DeleteBucket a-logs                  | Allow s3:* *-logs                    | yes | no
+    s3:CreateBucket b                       | Allow s3:* b/*                       | no  | yes
+    s3:GetBucketVersioning b                | Allow s3:* b/*                       | no  | yes
+    s3:PutObjectAcl b/k                     | Allow s3:* b/*                       | yes | yes
     s3:ListAllMyBuckets *                   | Allow s3:* */*                       | no  | yes
     s3:PutObject b/dir/                     | Allow s3:* b/dir                     | no  | yes
     s3:GetObjectVersion b/k                 | Allow s3:GetObject b/*               | no  | yes
@@ -30,9 +41,11 @@ const REQUESTS: &str = "
     s3:GetObjectVersion b/k                 | Deny !s3:GetObject b/*               | no  | yes
     s3:GetObject b/k                        | Allow s3:GetObjectVersion b/*        | no  | yes
     s3:GetObject b/k                        | Deny s3:GetObjectVersion b/*         | yes | no
-    s3:DeleteObjectVersion b/k              | Allow s3:DeleteObject b/*            | no  | yes
+    s3:DeleteObjectVersion b/k              | Allow s3:DeleteObject b/*            | no  | no
+    s3:DeleteObjectVersion b/k              | Allow s3:Delete* b/*                 | yes | yes
+    s3:DeleteObjectVersion b/k              | Allow !s3:DeleteObject b/*           | yes | no
     s3:DeleteObjectVersion b/k              | Deny s3:DeleteObject b/*             | yes | no
-    s3:DeleteObjectVersion b/k              | Allow s3:DeleteObjectVersion b/*     | yes | no
+    s3:DeleteObjectVersion b/k              | Allow s3:DeleteObjectVersion b/*     | yes | yes
     s3:DeleteObjectVersion b/k              | Deny s3:DeleteObjectVersion b/*      | no  | no
     s3:DeleteObject b/k                     | Deny s3:DeleteObjectVersion b/*      | yes | yes
     s3:ListBucketVersions b                 | Allow s3:ListBucket b                | no  | yes
@@ -55,7 +68,10 @@ const REQUESTS: &str = "
     s3:PutObjectAcl b/dir/k                 | Deny s3:* b/dir/*                    | no  | no
     s3:PutBucketAcl b                       | Deny s3:PutBucketPolicy b            | yes | no
     s3:GetObjectAcl b/k                     | Allow s3:GetBucketPolicy b           | no  | yes
-    admin:EnableUser * DisableUser          | Deny admin:DisableUser *             | no  | no
+    admin:CreateUser * DisableUser          | Deny admin:DisableUser *             | no  | no
+    admin:DisableUser *                     | Allow admin:EnableUser *             | no  | no
+    admin:DisableUser *                     | Deny admin:Enable* *                 | no  | no
+    admin:DisableGroup *                    | Deny admin:EnableGroup *             | no  | no
     admin:EnableUser *                      | Deny admin:DisableUser *             | yes | yes
     admin:ServerInfo *                      | Deny * *                             | yes | no
     admin:ServerInfo *                      | Allow * b/*                          | no  | no
@@ -66,6 +82,7 @@ const CONDITIONS: &str = r#"
     operator                     | key                   | value            | AWS | MinIO
     StringEquals                 | s3:versionid          | ""               | no  | yes
     StringNotEquals              | s3:versionid          | ""               | yes | no
+    Null                         | s3:versionid          | false            | no  | no
     StringLike                   | aws:Referer           | "*"              | no  | yes
     Null                         | aws:UserAgent         | true             | yes | no
     StringEquals                 | aws:principaltype     | "AssumedRole"    | no  | yes
@@ -270,5 +287,73 @@ fn a_denied_action_allows_no_other_through_minios_rules() {
         };
         let decision = decide(&ask, &Policies { identity: &identity, ..Policies::default() });
         assert_eq!(decision.effect == Effect::Allowed, expected == "yes", "{asked}, {allowed}");
+    }
+}
+
+#[test]
+fn tags_of_an_upload_do_not_pass_for_the_stored_ones() {
+    let condition = json!({"StringEquals": {"s3:ExistingObjectTag/team": "red"}});
+    let everything = json!({"Effect": "Allow", "Action": "s3:*", "Resource": "*"});
+    for (effect, stored, sent, expected) in [
+        ("Allow", "blue", "red", "no"),
+        ("Allow", "red", "blue", "no"),
+        ("Allow", "red", "red", "yes"),
+        ("Deny", "red", "blue", "no"),
+        ("Deny", "blue", "red", "no"),
+        ("Deny", "blue", "blue", "yes"),
+    ] {
+        let mut statements = vec![json!({"Effect": effect, "Action": "s3:PutObject",
+            "Resource": "*", "Condition": condition})];
+        statements.extend((effect == "Deny").then(|| everything.clone()));
+        let tags = [("s3:existingobjecttag/team", stored), ("s3:requestobjecttag/team", sent)];
+        let known = tags.into_iter().map(|(key, tag)| (key.to_owned(), vec![tag.to_owned()]));
+        let ask = PermissionQuery {
+            principal: Principal::User("alice"),
+            action: "s3:PutObject",
+            resource: "arn:aws:s3:::b/k",
+            facts: &Request { known: Known(known.collect()), operation: "PutObject" },
+        };
+        let [_, minio] = outcomes(&document(&statements), PolicyKind::Identity, &ask);
+        assert_eq!(minio, expected, "{effect}: {sent} over {stored}");
+    }
+}
+
+#[test]
+fn a_policy_that_allows_less_than_in_minio_says_what_to_add() {
+    let cases = "
+        actions                                | resources           | advice
+        s3:*                                   | b/*                 | add arn:aws:s3:::b)
+        s3:*                                   | ${aws:username}/*   | cannot change or delete
+        s3:*                                   | b b/*               | -
+        s3:*                                   | b* b/*              | -
+        s3:*                                   | b/dir/*             | -
+        s3:GetObject s3:ListBucket             | b/*                 | -
+        s3:DeleteObject                        | b/dir/*             | add s3:DeleteObjectVersion
+        s3:DeleteObject s3:DeleteObjectVersion | b/*                 | -
+        admin:EnableUser                       | *                   | add admin:DisableUser
+        admin:*                                | *                   | -
+    ";
+    for [actions, resources, expected] in rows(cases) {
+        let actions: Vec<_> = actions.split(' ').collect();
+        let statement = |name| {
+            let resource = format!("arn:aws:s3:::{name}");
+            json!({"Effect": "Allow", "Action": actions, "Resource": resource})
+        };
+        let text = document(&resources.split(' ').map(statement).collect::<Vec<_>>());
+        let advice = Policy::imported(Dialect::Minio, &text).expect("valid").narrowed();
+        let advice = advice.as_deref().unwrap_or("-");
+        assert!(
+            advice.contains(expected) && (advice == "-") == (expected == "-"),
+            "{text} {advice}"
+        );
+    }
+    assert!(holdfast_iam::canned().iter().all(|(_, policy)| policy.narrowed().is_none()));
+}
+
+#[test]
+fn an_arn_that_names_nothing_is_rejected() {
+    for (action, arn) in [("s3:*", "arn:aws:s3:::"), ("kms:*", "arn:minio:kms:::")] {
+        let text = document(&[json!({"Effect": "Deny", "Action": action, "Resource": arn})]);
+        assert!(Policy::parse_as(Dialect::Minio, &text, PolicyKind::Identity).is_err(), "{arn}");
     }
 }

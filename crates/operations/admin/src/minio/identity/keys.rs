@@ -242,7 +242,7 @@ pub(crate) async fn list_many(
 pub(super) async fn check_lists_all(request: &AdminRequest<'_>) -> AdminResult<()> {
     // `mc` falls back to listing the caller's own keys only after exactly this message.
     let refused = |_| coded("AccessDenied", StatusCode::FORBIDDEN, "Access Denied.");
-    change_authorization::check(&request.permissions, LIST).await.map_err(refused)
+    request.permissions.check(LIST).await.map_err(refused)
 }
 
 /// The keys of these users, by their names.

@@ -93,7 +93,8 @@ pub(crate) async fn set_status(
 ) -> AdminResult<ResponseForm> {
     let is_enabled = is_enabled(request.value("status"))?;
     let name = request.value("accessKey");
-    let user = resolve_user(&admin.users, request, name, "admin:EnableUser").await?;
+    let action = change_authorization::user_status_action(is_enabled);
+    let user = resolve_user(&admin.users, request, name, action).await?;
     let change = Change::EnableUser { user, is_enabled };
     admin.users.authorize_and_apply(request, change.into()).await?;
     Ok(ResponseForm::Done)

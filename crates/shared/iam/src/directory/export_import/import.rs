@@ -127,6 +127,10 @@ fn import_entries<'a, 'b>(
         let done = to.key(access_key, key);
         let stored = to.edit.directory.key(access_key).filter(|_| done.is_ok());
         let problem = stored.and_then(|key| not_carried_over(key.policy.as_deref()?));
+        let problem = problem.or_else(|| {
+            let here = to.edit.directory.key(access_key).filter(|_| files.is_of_minio())?;
+            here.policy.as_ref()?.narrowed().map(EntryOutcome::Narrowed)
+        });
         to.tell(ImportedKind::AccessKey, access_key, done);
         if let Some(problem) = problem {
             to.tell(ImportedKind::AccessKey, access_key, Err(problem));
@@ -184,7 +188,11 @@ impl<'a> Importing<'a, '_> {
         let name_here = free.unwrap_or(name).to_owned();
         self.tell(ImportedKind::Policy, &name_here, done);
         let stored = self.edit.directory.policy(&name_here).filter(|_| is_here);
-        if let Some(problem) = stored.and_then(|named| not_carried_over(&named.policy)) {
+        let problem = stored.and_then(|named| not_carried_over(&named.policy)).or_else(|| {
+            let here = stored.filter(|_| self.files.is_of_minio())?;
+            here.policy.narrowed().map(EntryOutcome::Narrowed)
+        });
+        if let Some(problem) = problem {
             self.tell(ImportedKind::Policy, &name_here, Err(problem));
         }
         self.policies.insert(name, is_here.then_some(name_here));

@@ -47,6 +47,8 @@ pub enum EntryOutcome {
     LeftOut(&'static str),
     /// It has less access than the files give it, for this reason. This is not a failure.
     Withheld(String),
+    /// Its policy was imported as it is, but allows less here, as this text explains.
+    Narrowed(String),
     /// The entry could not be imported as it is in the files, for this reason.
     Failed(String),
 }
