@@ -34,6 +34,7 @@ class Slapd:
             " EQUALITY integerMatch SYNTAX 1.3.6.1.4.1.1466.115.121.1.27 )",
             f"modulepath {PACKAGE}/usr/lib/ldap",
             "moduleload back_mdb.so",
+            "moduleload ppolicy.so",
             "allow bind_anon_dn",
             f"TLSCertificateFile {directory}/certs/public.crt",
             f"TLSCertificateKeyFile {directory}/certs/private.key",
@@ -87,6 +88,11 @@ class Slapd:
 
     def replace(self, dn: str, attribute: str, value: str) -> None:
         self.change(dn, f"modify\nreplace: {attribute}", **{attribute: value})
+
+    def move(self, dn: str, new: str) -> str:
+        rdn, parent = new.split(",", 1)
+        run("ldapmodrdn", *self.client_options(), "-r", "-s", parent, dn, rdn)
+        return new
 
     def add_user(self, uid: str, cn: str = "") -> str:
         dn = f"cn={cn or uid.title()},{PEOPLE}"

@@ -34,7 +34,8 @@ class Node:
         self.dir.mkdir()
         self.url = f"http://127.0.0.1:{self.port}"
         addresses = [f"--address=127.0.0.1:{self.port}", f"--console-address=127.0.0.1:{free_port()}"]
-        self.daemon = Daemon(self.dir, "server", "--allow-root-disk", *addresses, self.dir / "d", env=ROOT_ENV | env)
+        self.args = ("server", "--allow-root-disk", *addresses, self.dir / "d")
+        self.daemon = Daemon(self.dir, *self.args, env=ROOT_ENV | env)
 
     def __enter__(self):
         wait_ready(self.daemon, self.port)
@@ -43,6 +44,11 @@ class Node:
 
     def __exit__(self, *_):
         self.daemon.stop()
+
+    def restart(self, env):
+        self.daemon.stop()
+        self.daemon = Daemon(self.dir, *self.args, env=ROOT_ENV | env)
+        wait_ready(self.daemon, self.port)
 
     def adminctl(self, *args, check=True, **env):
         done = run(BIN / "adminctl", "--endpoint", self.url, *args, env=os.environ | ROOT_ENV | env, check=check)

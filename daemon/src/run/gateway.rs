@@ -101,6 +101,7 @@ impl Process {
         config: &GatewayConfig,
         engine: &Arc<Engine>,
         node: &str,
+        openid: &OpenIdProviders,
     ) -> Arc<Services> {
         // A gateway has no URL of its own, so its events name a node.
         let own = node.contains("://").then(|| node.to_owned());
@@ -126,6 +127,7 @@ impl Process {
             destination_connector: self.config.connector().with_network(to_destinations),
         };
         let services = Services::new(engine.store.clone(), &config);
+        services.users.set_providers(openid.for_directory(self.config.ldap.is_some()));
         services.users.site.hold();
         services.start_refresh_workers();
         if let Some(client) = self.ldap_client() {
@@ -279,7 +281,7 @@ impl Process {
         config.activity = Activity::new(self.clock.clone(), node.clone());
         self.audit.follow(&config.activity, &node, &self.workers);
         self.join_cluster(&node, pools);
-        let services = self.start_services(&config, engine, &node);
+        let services = self.start_services(&config, engine, &node, &openid);
         let gateway = service(services.clone(), config.clone());
         let (destinations, replicator) = self.start_replication(&config, engine, &services);
         let sources = Arc::new(MetricSources {

@@ -167,7 +167,7 @@ async fn forget_provisioning(process: &Process, running: &Running) -> Result<(),
 async fn check_ldap_users(process: &Process, running: &Running) {
     let users = running.router.gateway().expect("S3 is opened before the import").users();
     if let Some(client) = process.ldap_client() {
-        ldap::refresh_once(&client, users.clone(), &*process.clock).await;
+        ldap::refresh_once(&client, users).await;
     } else if let Ok(directory) = users.directory().await
         && directory.external().users().any(|(_, user)| user.to_ldap().is_some())
     {

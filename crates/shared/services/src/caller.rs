@@ -107,6 +107,11 @@ impl Caller {
                 "the LDAP server no longer has the user, or has locked the account"
             }
             _ if key.is_some_and(|key| !key.is_enabled) => "the access key is disabled",
+            _ if directory.external().user(user).is_some()
+                && directory.policies_of_parent(&directory.parent(user)).is_none() =>
+            {
+                "the settings no longer have the user's identity provider or subject"
+            }
             _ => "the access key is no longer valid",
         }
     }

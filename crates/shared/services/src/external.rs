@@ -4,9 +4,13 @@
 
 use std::sync::Arc;
 
-use holdfast_engine_api::StoreError;
-use holdfast_iam::directory::{Directory, DistinguishedName, ExternalUser, LdapUser};
+use holdfast_engine_api::{StoreError, cached_document::ATTEMPTS_MAX};
+use holdfast_iam::directory::{
+    Directory, DistinguishedName, ExternalUser, LdapUser,
+    sign_in_log::{self, LoggedSignIn},
+};
 use holdfast_macros::dyn_async;
+use holdfast_types::ClusterLevel;
 
 use crate::{
     token_order::TokenRank,
@@ -45,8 +49,15 @@ impl Users {
         is_workload: bool,
         keep_micros: u64,
     ) -> Result<Arc<Directory>, StoreError> {
-        let rank = match !is_workload && user.token_micros > 0 && self.has_extended_records() {
-            true => Box::pin(self.token_order.add(name, &user)).await,
+        let is_ordered = !is_workload && user.token_micros > 0 && self.has_extended_records();
+        let find = |known: &Directory| known.external().of_client(name, user.client()).cloned();
+        let Some(first) = self.find(find).await? else {
+            // `find` has just read the directory. A first token has no other to be ordered against.
+            let directory = self.directory().await?;
+            return self.record_sign_in_after(directory, name, user, keep_micros).await;
+        };
+        let rank = match is_ordered {
+            true => Box::pin(self.token_order.add(name, &first, &user)).await,
             false => Ok(TokenRank::Newest { changed_micros: 0 }),
         };
         let directory = self.newest().await?;
@@ -120,15 +131,18 @@ impl Users {
         }
         let turn = self.sign_in_lock.lock().await;
         if !is_recorded(&*self.directory().await?) {
-            let users = [(name.to_owned(), user.clone())];
-            let put = self.change_at_any_site(|directory, now| {
-                directory.put_external(&users, keep_micros + RECORD_RESERVE_MICROS, now)?;
-                Ok(((), false))
-            });
-            put.await.map_err(|error| match error {
-                UsersError::Store(error) => error,
-                UsersError::Refused(error) => StoreError::Internal { message: error.to_string() },
-            })?;
+            let sign_in = LoggedSignIn {
+                name: name.to_owned(),
+                user: user.clone(),
+                sessions_end_micros: keep_micros + RECORD_RESERVE_MICROS,
+                now_micros: self.clock.wall_micros(),
+            };
+            // An entry is lost if the directory was replaced by one with another log.
+            let is_logged = Box::pin(self.append_to_log(&sign_in)).await?
+                && is_recorded(&self.document.read(self).await?.content);
+            if !is_logged {
+                Box::pin(self.rewrite_with(sign_in)).await?;
+            }
         }
         drop(turn);
         if directory.external().user(name).is_some_and(|known| known.is_namesake_of(&user)) {
@@ -137,5 +151,112 @@ impl Users {
             tokio::time::sleep(REVOCATION_DELAY).await;
         }
         self.directory().await
+    }
+
+    /// Returns whether the log took the sign-in.
+    async fn append_to_log(&self, sign_in: &LoggedSignIn) -> Result<bool, StoreError> {
+        let mut directory = self.directory().await?;
+        for _ in 0..ATTEMPTS_MAX {
+            let Some(number) = sign_in_log::slot(&directory) else { break };
+            // The slot is read first, so that a write based on an outdated directory cannot replace
+            // a page that a newer one needs.
+            let slot = self.log.read(number).await?;
+            directory = self.document.read(self).await?.content;
+            if sign_in_log::slot(&directory) == Some(number) {
+                let Some(page) = sign_in_log::extend(&directory, &slot.content, sign_in) else {
+                    break;
+                };
+                if self.log.replace(&slot, page).await? {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Stores a sign-in by rewriting the directory, which also makes room in the log.
+    async fn rewrite_with(&self, sign_in: LoggedSignIn) -> Result<(), StoreError> {
+        let users = [(sign_in.name, sign_in.user)];
+        let put = self.change_at_any_site(|directory, now| {
+            directory.put_external(&users, sign_in.sessions_end_micros, now)?;
+            if self.store.level() >= ClusterLevel::GROWTH {
+                sign_in_log::start(directory, self.random.next_u128());
+            }
+            Ok(((), false))
+        });
+        put.await.map_err(store_error)
+    }
+
+    /// If `user` was moved or renamed at the LDAP server, gives the new DN whatever the directory
+    /// has for the former one.
+    ///
+    /// # Errors
+    /// When the store or the server does not respond.
+    #[dyn_async]
+    pub async fn follow_move(
+        &self,
+        server: &dyn LdapDirectory,
+        user: &LdapUser,
+    ) -> Result<(), StoreError> {
+        let former_names = self.directory().await?.external().former_names(user);
+        let is_entry = |found: Result<Option<LdapUser>, String>| match found {
+            Ok(found) => Ok(found.is_some_and(|found| found.id == user.id)),
+            Err(cause) => {
+                tracing::warn!("cannot check whether an LDAP user has moved: {cause}");
+                let message = "cannot query the LDAP server; see the node's log".to_owned();
+                Err(StoreError::Overloaded { message })
+            }
+        };
+        for former in former_names {
+            // A copy of an entry may have its ID, and must not take over its keys and policies. A
+            // lookup by DN finds no locked account, whose keys the move would enable again.
+            if is_entry(server.find_user(&former).await)?
+                || !is_entry(server.find_user(user.dn.as_str()).await)?
+            {
+                continue;
+            }
+            let moved = self.change_at_any_site(|directory, now| {
+                directory.follow_move(&former, user, now);
+                Ok(((), true))
+            });
+            moved.await.map_err(store_error)?;
+            tracing::info!(former, user = user.dn.key(), "an LDAP user has a new DN");
+        }
+        Ok(())
+    }
+
+    /// Records the ID of an LDAP user who has never signed in, so that they are recognized after a
+    /// move. The record admits nobody until a sign-in or a refresh has checked the account.
+    ///
+    /// # Errors
+    /// When the store does not respond.
+    #[dyn_async]
+    pub async fn record_entry_id(&self, user: &LdapUser) -> Result<(), StoreError> {
+        let name = user.dn.key();
+        if !self.has_extended_records() || self.directory().await?.external().user(&name).is_some()
+        {
+            return Ok(());
+        }
+        let mut record = ExternalUser::of_ldap(user);
+        record.is_active = false;
+        let users = [(name.clone(), record)];
+        let put = self.change_at_any_site(|directory, now| {
+            if directory.external().user(&name).is_none() {
+                directory.put_external(&users, now + RECORD_RESERVE_MICROS, now)?;
+            }
+            Ok(((), false))
+        });
+        // A full directory must not prevent a revocation.
+        put.await.or_else(|error| match error {
+            UsersError::Store(error) => Err(error),
+            UsersError::Refused(_) => Ok(()),
+        })
+    }
+}
+
+fn store_error(error: UsersError) -> StoreError {
+    match error {
+        UsersError::Store(error) => error,
+        UsersError::Refused(error) => StoreError::Internal { message: error.to_string() },
     }
 }

@@ -8,6 +8,7 @@
 //! | `caller`, `credentials` | the sender of a request; root's keys and the cluster secrets |
 //! | `external` | [`LdapDirectory`], and the records of users who sign in elsewhere |
 //! | [`openid`] | the interfaces to OpenID Connect providers |
+//! | `log_slots` | the sign-ins since the directory was last written |
 //! | `token_order` | the newest token of each OpenID user |
 //! | [`site`] | the role in a pair of sites, and the other site's key |
 //! | [`events`] | bucket notifications: rules, targets and listeners |
@@ -26,6 +27,7 @@ pub mod destinations;
 mod encrypted_entries;
 pub mod events;
 mod external;
+mod log_slots;
 pub mod openid;
 mod refresh;
 mod services;

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use holdfast_iam::directory::Directory;
 use holdfast_jobs::{Worker, WorkerError};
 use holdfast_macros::dyn_async;
 
@@ -14,8 +15,11 @@ use crate::{
 /// A node that missed a change of the targets or destinations learns of it within this time.
 const REFRESH_EVERY: Duration = Duration::from_secs(5);
 
+/// Thousands of access keys may have the same policy.
+const NARROWED_SHOWN_MAX: usize = 1_000;
+
 pub(crate) enum RefreshWorker {
-    Users(Arc<Users>),
+    Users { users: Arc<Users>, has_read: bool },
     EventTargets(Arc<Notifier>),
     Destinations(Arc<DestinationRegistry>),
 }
@@ -24,22 +28,39 @@ pub(crate) enum RefreshWorker {
 impl Worker for RefreshWorker {
     fn name(&self) -> &'static str {
         match self {
-            Self::Users(_) => "users",
+            Self::Users { .. } => "users",
             Self::EventTargets(_) => "event-targets",
             Self::Destinations(_) => "destinations",
         }
     }
 
     fn pause(&self) -> Duration {
-        if matches!(self, Self::Users(_)) { users::LOOK_EVERY } else { REFRESH_EVERY }
+        if matches!(self, Self::Users { .. }) { users::LOOK_EVERY } else { REFRESH_EVERY }
     }
 
     async fn round(&mut self) -> Result<(), WorkerError> {
         match self {
-            Self::Users(users) => users.refresh().await?,
+            Self::Users { users, has_read } => {
+                let directory = users.refresh().await?;
+                if !std::mem::replace(has_read, true) {
+                    log_narrowed_policies(&directory);
+                }
+            }
             Self::EventTargets(notifier) => notifier.targets.refresh().await?,
             Self::Destinations(destinations) => destinations.refresh().await?,
         }
         Ok(())
+    }
+}
+
+/// Names the policies that allow less than in MinIO, and so less than in release 0.3.0.
+fn log_narrowed_policies(directory: &Directory) {
+    let named = directory.policies().map(|(name, it)| ("policy", name, &it.policy));
+    let keys = directory.keys().into_iter();
+    let of_keys = keys.filter_map(|(name, it)| Some(("access key", name, it.policy.as_ref()?)));
+    let all = named.chain(of_keys);
+    let narrowed = all.filter_map(|(kind, name, policy)| Some((kind, name, policy.narrowed()?)));
+    for (kind, name, advice) in narrowed.take(NARROWED_SHOWN_MAX) {
+        tracing::info!("{kind} {name}: {}", advice.escape_debug());
     }
 }

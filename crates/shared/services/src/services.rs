@@ -61,7 +61,8 @@ impl Services {
 
     /// Starts to follow the changes that other nodes make. Needs a tokio runtime.
     pub fn start_refresh_workers(&self) {
-        self.workers.start_after_pause(RefreshWorker::Users(self.users.clone()));
+        let users = self.users.clone();
+        self.workers.start_after_pause(RefreshWorker::Users { users, has_read: false });
         self.workers.start(RefreshWorker::EventTargets(self.notifier.clone()));
         self.workers.start(RefreshWorker::Destinations(self.destinations.clone()));
     }

@@ -59,21 +59,28 @@ impl TokenOrder {
         Self { documents: NAMES.iter().map(open).collect(), clock }
     }
 
-    /// Records the token that `user` was built from, and returns its rank.
+    /// Records the token that `user` was built from, and returns its rank. `first` is the user's
+    /// record, which stands for their first token.
     pub(crate) async fn add(
         &self,
         name: &str,
+        first: &ExternalUser,
         user: &ExternalUser,
     ) -> Result<TokenRank, StoreError> {
         let hash = Sha256::digest(format!("{name}\n{}", user.client().unwrap_or_default()));
         let key = hex::encode(&hash[..16]);
-        let grant = hex::encode(&Sha256::digest(user.grant_text())[..8]);
+        let grant_of = |user: &ExternalUser| hex::encode(&Sha256::digest(user.grant_text())[..8]);
+        let grant = grant_of(user);
         // Entries expire after the longest possible session. The user's record is kept as long.
         let oldest =
             self.clock.wall_micros().saturating_sub(limits::SESSION_SECONDS.end() * 1_000_000);
         let add = |all: &mut NewestTokens| {
             all.retain(|_, newest| newest.issued_micros >= oldest);
-            all.entry(key.clone()).or_default().add(user.token_micros, &grant);
+            let newest = all.entry(key.clone()).or_default();
+            if newest.grants.is_empty() {
+                newest.add(first.token_micros, &grant_of(first));
+            }
+            newest.add(user.token_micros, &grant);
         };
         let all = self.documents[usize::from(hash[0])].change(&add).await?;
         Ok(all.get(&key).map_or(TokenRank::Older, |newest| newest.rank(&grant)))

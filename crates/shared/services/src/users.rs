@@ -8,7 +8,10 @@
 //! Before a key is rejected as unknown or a request is denied, the directory is read once more, so
 //! that new users and permissions take effect at once.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use holdfast_engine_api::{
@@ -17,8 +20,9 @@ use holdfast_engine_api::{
     cached_document::{CachedDocument, DocumentOwner},
 };
 use holdfast_iam::directory::{
-    ChangeError, Directory, DirectoryError, SealingKey, SealingKeys,
+    ChangeError, ConfiguredProviders, Directory, DirectoryError, SealingKey, SealingKeys,
     sessions::{self, Session, SessionError},
+    sign_in_log,
 };
 use holdfast_macros::dyn_async;
 use holdfast_types::{
@@ -30,6 +34,7 @@ use tokio::sync::{Mutex, OnceCell};
 use crate::{
     caller::Caller,
     credentials::{ClusterSecrets, CredentialSource, RootCredentials},
+    log_slots::SignInLog,
     site::{SiteDocument, SiteRevocation, SiteState, parse_link_key},
     token_order::TokenOrder,
 };
@@ -76,11 +81,13 @@ pub struct Users {
     root: RootCredentials,
     secrets: ClusterSecrets,
     keys: OnceCell<SealingKeys>,
-    store: Arc<dyn ObjectStore>,
+    pub(crate) store: Arc<dyn ObjectStore>,
     pub(crate) clock: Arc<dyn Clock>,
-    random: Arc<dyn Random>,
+    pub(crate) random: Arc<dyn Random>,
+    providers: OnceLock<Arc<dyn ConfiguredProviders>>,
+    pub(crate) log: SignInLog,
     pub(crate) token_order: TokenOrder,
-    document: CachedDocument<Arc<Directory>>,
+    pub(crate) document: CachedDocument<Arc<Directory>>,
     /// Sign-ins write one at a time, so that a burst does not use up their retries on conflicts.
     pub(crate) sign_in_lock: Mutex<()>,
 }
@@ -102,6 +109,8 @@ impl Users {
         Arc::new(Self {
             site,
             token_order: TokenOrder::new(&store, clock.clone()),
+            providers: OnceLock::new(),
+            log: SignInLog::new(DOCUMENT, store.clone()),
             root,
             secrets,
             keys,
@@ -113,9 +122,24 @@ impl Users {
         })
     }
 
+    /// Sets the identity providers of this node's settings. Call it before the first read.
+    pub fn set_providers(&self, providers: Arc<dyn ConfiguredProviders>) {
+        self.providers.get_or_init(|| providers);
+    }
+
     /// Reads the directory, so that requests find a recent copy.
-    pub(crate) async fn refresh(&self) -> Result<(), StoreError> {
-        self.confirmed_since(self.clock.boottime_micros()).await.map(drop)
+    pub(crate) async fn refresh(&self) -> Result<Arc<Directory>, StoreError> {
+        self.confirmed_since(self.clock.boottime_micros()).await
+    }
+
+    /// The newest directory, and a revision that changes with the document and with its log.
+    ///
+    /// # Errors
+    /// When the store does not respond, or the directory cannot be read.
+    #[dyn_async]
+    pub async fn with_revision(&self) -> Result<(OperationId, Arc<Directory>), StoreError> {
+        let copy = self.document.read(self).await?;
+        Ok((OperationId(copy.version.0 ^ sign_in_log::progress(&copy.content)), copy.content))
     }
 
     /// The directory, confirmed within the last three seconds.
@@ -254,6 +278,7 @@ impl Users {
             let directory = Arc::make_mut(directory);
             if self.has_extended_records() {
                 directory.extend_external();
+                sign_in_log::prune(directory, self.clock.wall_micros());
             }
             change(directory, self.clock.wall_micros()).map_err(UsersError::from)
         };
@@ -375,7 +400,10 @@ impl DocumentOwner<Arc<Directory>> for Users {
 
     async fn decode(&self, bytes: Option<Bytes>) -> Result<Arc<Directory>, StoreError> {
         let roots = [self.root()];
-        let Some(bytes) = bytes else { return Ok(Arc::new(Directory::new(&roots))) };
+        let providers = self.providers.get().cloned();
+        let Some(bytes) = bytes else {
+            return Ok(Arc::new(Directory::new(&roots).with_providers(providers)));
+        };
         let unreadable = |error: DirectoryError| match error {
             DirectoryError::OtherSecret => {
                 StoreError::KeyUnavailable { message: error.to_string() }
@@ -392,7 +420,14 @@ impl DocumentOwner<Arc<Directory>> for Users {
                  rename root or remove the user"
             );
         }
-        Ok(Arc::new(directory))
+        Ok(Arc::new(directory.with_providers(providers)))
+    }
+
+    async fn complete(&self, directory: Arc<Directory>) -> Result<Arc<Directory>, StoreError> {
+        match sign_in_log::slot(&directory) {
+            Some(_) => Box::pin(self.log.apply(directory)).await,
+            None => Ok(directory),
+        }
     }
 
     async fn encode(&self, directory: &Arc<Directory>) -> Result<Vec<u8>, StoreError> {

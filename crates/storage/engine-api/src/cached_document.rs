@@ -30,6 +30,15 @@ pub trait DocumentOwner<T>: Sync {
     /// Parses the stored form. `None` means that the document does not exist.
     fn decode(&self, bytes: Option<Bytes>) -> impl Future<Output = Result<T, StoreError>> + Send;
 
+    /// Adds what the owner stores outside the document. This is the last step of every read, also
+    /// if the document is unchanged.
+    fn complete(&self, content: T) -> impl Future<Output = Result<T, StoreError>> + Send
+    where
+        T: Send,
+    {
+        std::future::ready(Ok(content))
+    }
+
     /// Produces the stored form.
     fn encode(&self, content: &T) -> impl Future<Output = Result<Vec<u8>, StoreError>> + Send;
 }
@@ -156,6 +165,7 @@ impl<T: Clone + Send + Sync> CachedDocument<T> {
             (Document::Unchanged, Some(last)) => (known, last.content),
             _ => (OperationId::NIL, owner.decode(None).await?),
         };
+        let content = owner.complete(content).await?;
         let copy = DocumentCopy { content, version, read_micros, read_number };
         *self.copy.write() = Some(copy.clone());
         Ok(copy)

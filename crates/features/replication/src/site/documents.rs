@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use holdfast_engine_api::{StoreError, api::Document};
-use holdfast_iam::directory::{Directory, SealingKeys};
+use holdfast_iam::directory::{Directory, SealingKeys, sign_in_log};
 use holdfast_services::{
     events::targets,
     users::{self, fill},
@@ -16,6 +16,35 @@ use super::{local::LocalSite, refused};
 /// after a failover would otherwise restore removed users.
 pub(super) const fn shared(site: &LocalSite) -> [&'static str; 3] {
     [users::DOCUMENT, targets::DOCUMENT, site.config.provisioning.name]
+}
+
+/// Whether [`read_whole`] would return another revision than `sent`.
+pub(super) async fn has_changed(
+    site: &LocalSite,
+    name: &str,
+    sent: OperationId,
+) -> Result<bool, StoreError> {
+    if name == users::DOCUMENT {
+        let (revision, _) = site.services.users.with_revision().await?;
+        return Ok(revision != sent && revision != OperationId::NIL);
+    }
+    Ok(matches!(site.store.document(name, sent).await?, Document::Changed(..)))
+}
+
+/// As [`read`], for sending. The users include their sign-in log, because each site has its own.
+pub(super) async fn read_whole(
+    site: &LocalSite,
+    name: &str,
+) -> Result<(OperationId, Option<Bytes>), StoreError> {
+    if name != users::DOCUMENT {
+        return read(site, name).await;
+    }
+    let (revision, directory) = site.services.users.with_revision().await?;
+    let mut directory = Directory::clone(&directory);
+    sign_in_log::detach(&mut directory);
+    let keys = site.services.users.keys().await?;
+    let bytes = directory.to_bytes(keys, &mut |buffer| fill(&*site.random, buffer));
+    Ok((revision, Some(bytes.into())))
 }
 
 /// A document's revision and content; nil and `None` if it was never written.

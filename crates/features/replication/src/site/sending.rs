@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_engine_api::{
     StoreError,
-    api::Document,
     shared_settings::{SITE_BUCKET, SITE_LOCAL, shared_settings},
 };
 use holdfast_services::users;
@@ -60,13 +59,13 @@ async fn send_document(
     sent: Option<OperationId>,
 ) -> Result<(), StoreError> {
     if let Some(sent) = sent
-        && !matches!(site.store.document(name, sent).await?, Document::Changed(..))
+        && !documents::has_changed(site, name, sent).await?
     {
         return Ok(());
     }
     let request = StandbyRequest::DocumentRevision(name.to_owned());
     let expected = peer.call(site, Standby(request)).await?;
-    let (revision, stored) = documents::read(site, name).await?;
+    let (revision, stored) = documents::read_whole(site, name).await?;
     let own_keys = site.services.users.keys().await?;
     let content =
         documents::reencrypt(site, name, stored.as_deref(), own_keys, &peer.keys, &mut |_| {})?;

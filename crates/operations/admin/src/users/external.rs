@@ -17,6 +17,10 @@ use http::StatusCode;
 
 use super::{UserAdmin, order::DirectoryTransaction, refusal};
 
+/// The requests that can store a restriction, which must follow its user if they move.
+const RESTRICTING_ACTIONS: [&str; 3] =
+    ["admin:AttachUserOrGroupPolicy", "admin:DisableUser", "admin:UpdatePolicyAssociation"];
+
 /// The users that a name can refer to.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum NameScope {
@@ -117,8 +121,15 @@ impl UserLookup<'_> {
     /// The user with this login name or DN.
     pub(crate) async fn ldap_user(&self, name: &str) -> AdminResult<LdapUser> {
         self.request.permissions.check(self.action).await?;
-        let found = self.server()?.find_user(name).await.map_err(unavailable)?;
-        found.ok_or_else(|| refusal(ChangeError::NoSuchUser { user: name.to_owned() }.into()))
+        let server = self.server()?;
+        let found = server.find_user(name).await.map_err(unavailable)?;
+        let missing = || refusal(ChangeError::NoSuchUser { user: name.to_owned() }.into());
+        let user = found.ok_or_else(missing)?;
+        self.admin.users.follow_move(server, &user).await?;
+        if RESTRICTING_ACTIONS.contains(&self.action) {
+            self.admin.users.record_entry_id(&user).await?;
+        }
+        Ok(user)
     }
 
     async fn ldap_group(&self, name: &str) -> AdminResult<DistinguishedName> {

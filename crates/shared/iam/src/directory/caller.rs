@@ -6,7 +6,8 @@ use std::{
 };
 
 use super::{
-    Account, Directory, ExternalUser, Parent, User, external::claim_values, sessions::Session,
+    Account, Directory, ExternalUser, Parent, SubjectPolicies, User, export_import::IMPORTED_CLAIM,
+    external::claim_values, policies_of_subject, sessions::Session,
 };
 use crate::{ExplainedPolicy, Policy, Principal};
 
@@ -138,6 +139,8 @@ pub struct IdentityPolicies<'a> {
     named: &'a [String],
     /// The name and the record of an external user.
     external: Option<(&'a str, &'a ExternalUser)>,
+    /// The settings' policies and the user's subject. They replace those of a token or record.
+    assigned: Option<(&'a SubjectPolicies, &'a str)>,
 }
 
 impl<'a> IdentityPolicies<'a> {
@@ -145,10 +148,29 @@ impl<'a> IdentityPolicies<'a> {
         ProviderClaims { record: self.external.map(|(_, user)| user), session }
     }
 
+    /// Applies the node's settings to the OpenID user with these claims. `None` if they no longer
+    /// have the user's provider or subject.
+    fn under_settings(self, claims: &'a BTreeMap<String, String>) -> Option<Self> {
+        // Imported keys got their policies from MinIO, and not through the settings.
+        let providers = self.directory.providers.as_ref();
+        let Some(providers) = providers.filter(|_| !claims.contains_key(IMPORTED_CLAIM)) else {
+            return Some(self);
+        };
+        let all = providers.subject_policies(claims)?;
+        let Some(subject) = claims.get("jwt:sub").filter(|_| !all.is_empty()) else {
+            return Some(self);
+        };
+        let has_any = policies_of_subject(all, subject).next().is_some();
+        has_any.then_some(Self { assigned: Some((all, subject)), ..self })
+    }
+
     /// The policies in the form that [`crate::decide`] takes. A policy that is attached in two ways
     /// appears twice.
     pub fn iter(self) -> impl Iterator<Item = ExplainedPolicy<'a>> {
-        let Self { directory, user, named, external } = self;
+        let Self { directory, user, named, external, assigned } = self;
+        let named = if assigned.is_some() { &[] } else { named };
+        let external = external.filter(|_| assigned.is_none());
+        let assigned = assigned.map(|(all, subject)| policies_of_subject(all, subject));
         let groups = user.into_iter().flat_map(|user| &user.groups);
         let groups = groups.filter_map(|group| directory.groups.get(group));
         let of_groups = groups.filter(|group| group.is_enabled).flat_map(|group| &group.policies);
@@ -156,7 +178,7 @@ impl<'a> IdentityPolicies<'a> {
         let names = of_user.chain(of_groups).map(|name| &**name);
         let external = external.map(|(name, user)| directory.external.policy_names(name, user));
         let all = names.chain(named.iter().map(String::as_str));
-        let all = all.chain(external.into_iter().flatten());
+        let all = all.chain(external.into_iter().flatten()).chain(assigned.into_iter().flatten());
         all.filter_map(|name| {
             Some(ExplainedPolicy { name, policy: &directory.policies.get(name)?.policy })
         })
@@ -221,6 +243,7 @@ impl Directory {
     ) -> Option<DirectoryCaller<'a>> {
         let policies = match session.parent.is_openid() {
             true => self.rights_of_openid(session)?,
+            false if session.parent.is_ldap() && !self.has_ldap() => return None,
             false => self.policies_of_parent(&session.parent)?,
         };
         let is_current = session.expires_micros > now_micros
@@ -252,7 +275,7 @@ impl Directory {
             Some(user) => IdentityPolicies { external: Some((name, user)), ..self.no_rights() },
             None => IdentityPolicies { named: &session.policies, ..self.no_rights() },
         };
-        (!self.external.is_disabled(name)).then_some(rights)
+        rights.under_settings(&session.claims).filter(|_| !self.external.is_disabled(name))
     }
 
     /// The policies of a user and of the user's groups, even if the user is disabled.
@@ -262,7 +285,11 @@ impl Directory {
     }
 
     const fn no_rights(&self) -> IdentityPolicies<'_> {
-        IdentityPolicies { directory: self, user: None, named: &[], external: None }
+        IdentityPolicies { directory: self, user: None, named: &[], external: None, assigned: None }
+    }
+
+    fn has_ldap(&self) -> bool {
+        self.providers.as_ref().is_none_or(|providers| providers.has_ldap())
     }
 
     /// The policies for the keys and sessions of `parent`. `None` if it was removed or disabled.
@@ -277,7 +304,13 @@ impl Directory {
             Parent::Federated(name) if self.external.is_disabled(name) => None,
             Parent::Federated(name) => {
                 let user = self.external.user(name).filter(|user| user.is_active)?;
-                Some(IdentityPolicies { external: Some((name, user)), ..self.no_rights() })
+                let policies =
+                    IdentityPolicies { external: Some((name, user)), ..self.no_rights() };
+                match parent.is_ldap() {
+                    // Keys that were imported from MinIO have no ID until a server confirms them.
+                    true => (self.has_ldap() || user.id.is_empty()).then_some(policies),
+                    false => policies.under_settings(&user.claims),
+                }
             }
         }
     }

@@ -128,6 +128,12 @@ impl ExternalUser {
         self.claim(USERNAME)
     }
 
+    /// See [`LdapUser::id`].
+    #[must_use]
+    pub fn entry_id(&self) -> &str {
+        &self.id
+    }
+
     /// Whether the two are known to be different entries of an LDAP server.
     #[must_use]
     pub fn is_namesake_of(&self, other: &Self) -> bool {
@@ -255,6 +261,14 @@ impl ExternalUsers {
     #[must_use]
     pub fn has_namesake(&self, name: &str) -> bool {
         self.records.get(name).is_some_and(|record| !record.namesake_id.is_empty())
+    }
+
+    /// The other names under which an LDAP entry has a record.
+    #[must_use]
+    pub fn former_names(&self, user: &LdapUser) -> Vec<String> {
+        let name = user.dn.key();
+        let same = self.users().filter(|(_, it)| !user.id.is_empty() && it.id == user.id);
+        same.filter(|(other, _)| *other != name).map(|(other, _)| other.to_owned()).collect()
     }
 
     /// What the newest token of an OpenID client said about a user. LDAP users have no client.

@@ -7,8 +7,22 @@ use super::{
     limits::CLOCK_SKEW_MICROS,
 };
 
+/// As [`update`], and keeps the record at least until `sessions_end_micros`.
+pub(super) fn record(
+    directory: &mut Directory,
+    name: &str,
+    user: &ExternalUser,
+    sessions_end_micros: u64,
+    now: u64,
+) {
+    update(directory, name, user, now);
+    if let Some(record) = Arc::make_mut(&mut directory.external).records.get_mut(name) {
+        record.sessions_end_micros = record.sessions_end_micros.max(sessions_end_micros);
+    }
+}
+
 /// Stores what a provider said, unless the record is newer or belongs to a namesake.
-pub(super) fn update(directory: &mut Directory, name: &str, user: &ExternalUser, now: u64) {
+fn update(directory: &mut Directory, name: &str, user: &ExternalUser, now: u64) {
     if directory.external.is_current(name, user) {
         return;
     }
@@ -19,7 +33,7 @@ pub(super) fn update(directory: &mut Directory, name: &str, user: &ExternalUser,
     };
     let is_namesake = user.is_namesake_of(&known);
     // A rebuilt LDAP server has new IDs too, so an administrator decides what is deleted.
-    let needs_decision = is_namesake && has_keys_or_settings(directory, name);
+    let needs_decision = is_namesake && directory.has_keys_or_settings(name);
     if is_namesake {
         end_sessions(directory, name, now);
     }
@@ -39,10 +53,38 @@ pub(super) fn update(directory: &mut Directory, name: &str, user: &ExternalUser,
     }
 }
 
-fn has_keys_or_settings(directory: &Directory, name: &str) -> bool {
-    directory.external.is_disabled(name)
-        || directory.external.user_policies.contains_key(name)
-        || !directory.keys_of(&Parent::Federated(name.into())).is_empty()
+/// See [`Directory::follow_move`]. Whatever the new name has already is kept, because the entry may
+/// have signed in there at a node that does not follow moves.
+pub(super) fn follow_move(directory: &mut Directory, former: &str, user: &LdapUser, now: u64) {
+    let name = user.dn.key();
+    let is_entry = |it: &ExternalUser| !user.id.is_empty() && it.id == user.id;
+    if name == former || !directory.external.user(former).is_some_and(is_entry) {
+        return;
+    }
+    update(directory, &name, &ExternalUser::of_ldap(user), now);
+    end_sessions(directory, former, now);
+    let external = Arc::make_mut(&mut directory.external);
+    let is_disabled = external.is_disabled(former);
+    match external.records.get_mut(name.as_str()).filter(|record| is_entry(&record.user)) {
+        Some(record) => record.is_disabled |= is_disabled,
+        // The DN was another entry's. The move is repeated once an administrator has decided.
+        None => return,
+    }
+    external.records.remove(former);
+    if let Some(mut attached) = external.user_policies.remove(former) {
+        let present = external.user_policies.remove(&name);
+        attached.policies.extend(present.into_iter().flat_map(|it| it.policies));
+        attached.dn = user.dn.clone();
+        external.user_policies.insert(name.clone(), attached);
+    }
+    let former = Parent::Federated(former.into());
+    for account in Arc::make_mut(&mut directory.accounts).values_mut() {
+        if let Account::Key(key) = account
+            && key.parent == former
+        {
+            Arc::make_mut(key).parent = Parent::Federated(name.as_str().into());
+        }
+    }
 }
 
 /// Drops the records that nothing needs any more.
@@ -77,7 +119,7 @@ pub(super) fn enable(
 /// Removes a user's keys, sessions and attached policies. A disabled user stays disabled, because
 /// their provider may still accept them, unless a namesake has taken their DN.
 pub(super) fn remove(directory: &mut Directory, name: &str, now: u64) -> Result<(), ChangeError> {
-    if directory.external.user(name).is_none() && !has_keys_or_settings(directory, name) {
+    if directory.external.user(name).is_none() && !directory.has_keys_or_settings(name) {
         return Err(ChangeError::NoSuchUser { user: name.to_owned() });
     }
     end_sessions(directory, name, now);

@@ -25,6 +25,8 @@
 //! | [`records`] | The records of users, groups, policies and keys |
 //! | `external`, `dn` | External users, and the names of LDAP entries |
 //! | `external_changes`, `external_stored` | Changing and storing the records of external users |
+//! | [`sign_in_log`] | Storing a sign-in without rewriting the directory |
+//! | `configured` | The identity providers in the node's settings |
 //! | [`caller`] | The signer of a request, and their policies |
 //! | [`change`] | The possible changes and their errors |
 //! | `apply`, `size_checks` | Applying changes, and checking the size limits |
@@ -38,6 +40,7 @@
 mod apply;
 pub mod caller;
 pub mod change;
+mod configured;
 mod dn;
 pub mod export_import;
 mod external;
@@ -48,6 +51,7 @@ pub mod limits;
 pub mod records;
 pub mod sealing;
 pub mod sessions;
+pub mod sign_in_log;
 mod size_checks;
 mod stored;
 mod views;
@@ -60,6 +64,7 @@ use std::{
 
 pub use caller::{CallerKind, DirectoryCaller, IdentityPolicies, ProviderClaims};
 pub use change::{Change, ChangeError, Changed, KeyUpdate, NewKey};
+pub use configured::{ConfiguredProviders, SubjectPolicies, policies_of_subject};
 pub use dn::DistinguishedName;
 pub use export_import::{Import, ImportedEntry};
 pub use external::{ExternalUser, ExternalUsers, LdapPolicies, LdapUser};
@@ -82,6 +87,9 @@ pub struct Directory {
     /// For each parent, the time before which its sessions are revoked.
     sessions_since: BTreeMap<Parent, u64>,
     external: Arc<ExternalUsers>,
+    log: Option<sign_in_log::SignInLogPosition>,
+    /// Not stored. With `None`, every provider counts as configured.
+    providers: Option<Arc<dyn ConfiguredProviders>>,
 }
 
 /// What an access key belongs to.
@@ -108,7 +116,15 @@ impl Directory {
             policies: built_in.collect(),
             sessions_since: BTreeMap::new(),
             external: Arc::default(),
+            log: None,
+            providers: None,
         }
+    }
+
+    /// Limits the sessions and keys of external users to what these providers grant.
+    #[must_use]
+    pub fn with_providers(self, providers: Option<Arc<dyn ConfiguredProviders>>) -> Self {
+        Self { providers, ..self }
     }
 
     /// Reads what [`Self::to_bytes`] wrote; `roots` as in [`Self::new`].
@@ -226,14 +242,25 @@ impl Directory {
         let mut next = self.clone();
         external_changes::prune(&mut next, now_micros);
         for (name, user) in users {
-            external_changes::update(&mut next, name, user, now_micros);
-            if let Some(record) = Arc::make_mut(&mut next.external).records.get_mut(name.as_str()) {
-                record.sessions_end_micros = record.sessions_end_micros.max(sessions_end_micros);
-            }
+            external_changes::record(&mut next, name, user, sessions_end_micros, now_micros);
         }
         size_checks::check_change(self, &next, are_known)?;
         *self = next;
         Ok(())
+    }
+
+    /// Moves the keys, policies and disabled state of an LDAP entry from its `former` name to its
+    /// current DN, and ends the sessions of the former name. Does nothing unless the IDs match.
+    pub fn follow_move(&mut self, former: &str, user: &LdapUser, now_micros: u64) {
+        external_changes::follow_move(self, former, user, now_micros);
+    }
+
+    /// Whether an external user has access keys or attached policies, or is disabled.
+    #[must_use]
+    pub fn has_keys_or_settings(&self, name: &str) -> bool {
+        self.external.is_disabled(name)
+            || self.external.user_policies.contains_key(name)
+            || !self.keys_of(&Parent::Federated(name.into())).is_empty()
     }
 
     /// Makes an OpenID user's access keys take their permissions from the OpenID client of
@@ -246,9 +273,10 @@ impl Directory {
 
     /// Prepares the primary site's directory to replace `local` at a standby. An OpenID user who
     /// signed in at the standby with a later token that grants something else has no policies until
-    /// the next sign-in.
+    /// the next sign-in. The standby keeps its sign-in log, which may get entries meanwhile.
     pub fn keep_local_sign_ins(&mut self, local: &Self) {
         external_changes::keep_local_sign_ins(self, local);
+        self.log = local.log;
     }
 
     /// Stores external users in the format of cluster level 5 from now on.

@@ -14,11 +14,15 @@ use super::{
     },
     records::{AccessKey, Group, NamedPolicy, Parent, SortedNames, StoredSecret, User},
     sealing::{FillRandom, SealingKeys, Secret},
+    sign_in_log::SignInLogPosition,
 };
 use crate::Policy;
 
 const MAGIC: &[u8; 7] = b"HFUSERS";
-const VERSION: u8 = 3;
+/// The version with the position in a sign-in log.
+const VERSION: u8 = 4;
+/// The version with external users that cluster level 5 allows.
+const THIRD_VERSION: u8 = 3;
 /// The version with external users that cluster level 4 allows.
 const SECOND_VERSION: u8 = 2;
 /// The version without external users. It is written whenever it suffices.
@@ -51,6 +55,9 @@ pub enum DirectoryError {
          is lost"
     )]
     OtherSecret,
+    /// The directory was rewritten while its sign-in log was read.
+    #[error("read users: they changed during the read; retry")]
+    Overtaken,
     /// The checksum matches, but the content violates the format.
     #[error("read users: {0}")]
     Malformed(String),
@@ -70,11 +77,12 @@ pub(super) fn write(directory: &Directory, keys: &SealingKeys, random: FillRando
     // Most users and keys need less than 192 bytes each.
     let mut out = Writer::with_capacity(1024 + directory.accounts.len() * 192);
     out.raw(MAGIC);
-    let has_external = !directory.external.is_empty();
+    let has_external = !directory.external.is_empty() || directory.log.is_some();
     out.u8(match (has_external, directory.external.is_extended) {
+        _ if directory.log.is_some() => VERSION,
         (false, _) => FIRST_VERSION,
         (true, false) => SECOND_VERSION,
-        (true, true) => VERSION,
+        (true, true) => THIRD_VERSION,
     });
     out.raw(&key.number.to_be_bytes());
 
@@ -85,7 +93,7 @@ pub(super) fn write(directory: &Directory, keys: &SealingKeys, random: FillRando
         write_user(out, name, user, &user.secret.sealed(name, key, &mut *random));
     });
     if has_external {
-        write_external(&mut out, &directory.external);
+        write_external(&mut out, &directory.external, directory.log.is_some());
     }
     write_all(&mut out, directory.keys().into_iter(), |out, (name, access_key)| {
         write_key(out, name, access_key, &access_key.secret.sealed(name, key, &mut *random));
@@ -94,6 +102,9 @@ pub(super) fn write(directory: &Directory, keys: &SealingKeys, random: FillRando
         write_parent(out, parent);
         out.varint(*since);
     });
+    if let Some(position) = directory.log {
+        position.write(&mut out);
+    }
 
     let mut bytes = out.into_bytes();
     let checksum = xxh3_128(&bytes);
@@ -157,8 +168,8 @@ fn write_user(out: &mut Writer, name: &str, user: &User, secret: &[u8]) {
     out.varint(user.updated_micros);
 }
 
-fn write_external(out: &mut Writer, external: &ExternalUsers) {
-    if external.is_extended {
+fn write_external(out: &mut Writer, external: &ExternalUsers, has_log: bool) {
+    if external.is_extended || has_log {
         external_stored::write(out, external);
     } else {
         write_all(out, external.records.iter(), |out, (name, record)| {
@@ -242,6 +253,9 @@ pub(super) fn read(bytes: &[u8], secrets: SecretOrigin<'_>, roots: &[&str]) -> R
     }
     reading.each(Reading::key)?;
     reading.each(Reading::sessions_since)?;
+    if version == VERSION {
+        reading.directory.log = Some(SignInLogPosition::read(&mut reading.from)?);
+    }
     reading.from.finish()?;
     Ok(reading.directory)
 }

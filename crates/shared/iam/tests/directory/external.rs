@@ -201,3 +201,40 @@ fn the_primary_does_not_undo_a_demotion_that_only_the_standby_has_seen() {
     removed.keep_local_sign_ins(&primary);
     assert!(removed.external().user("idp/eve").is_none());
 }
+
+#[test]
+fn a_moved_entry_keeps_its_keys_policies_and_ban() {
+    const MOVED: &str = "cn=zoe,ou=new,dc=org";
+    let entry = |name: &str, id: &str| LdapUser {
+        dn: dn(name),
+        username: "zoe".into(),
+        groups: Vec::new(),
+        id: id.into(),
+    };
+    let put = |directory: &mut Directory, name: &str, id: &str| {
+        let users = [(name.to_owned(), ExternalUser::of_ldap(&entry(name, id)))];
+        directory.put_external(&users, NOW + SECOND, NOW).expect("stored");
+    };
+    let enable = |name: &str, is_enabled| Change::EnableUser { user: name.into(), is_enabled };
+    // At the new DN: nobody, the entry as an older node has recorded it, and another person.
+    for present in [None, Some("7"), Some("8")] {
+        let mut directory = with_external_users();
+        directory.extend_external();
+        put(&mut directory, ZOE, "7");
+        directory.change(enable(ZOE, false), NOW).expect("disabled");
+        directory.change(attach(user(MOVED), &["pictures"]), NOW).expect("attached");
+        present.into_iter().for_each(|id| put(&mut directory, MOVED, id));
+        directory.follow_move(ZOE, &entry(MOVED, "7"), NOW);
+        if present == Some("8") {
+            assert!(directory.external().has_namesake(MOVED));
+            directory.change(enable(MOVED, true), NOW).expect("accepted");
+            directory.follow_move(ZOE, &entry(MOVED, "7"), NOW);
+        }
+        let mut directory = Directory::read(&to_bytes(&directory), &keys(), &[ROOT]).expect("read");
+        assert!(directory.external().is_disabled(MOVED) && !directory.has_keys_or_settings(ZOE));
+        directory.change(enable(MOVED, true), NOW).expect("enabled");
+        assert_eq!(caller(&directory, "zoe-key", NOW), Some(format!("{MOVED}: pictures spare")));
+        directory.follow_move(MOVED, &entry(ZOE, "9"), NOW);
+        assert!(!directory.has_keys_or_settings(ZOE));
+    }
+}

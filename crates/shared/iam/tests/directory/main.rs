@@ -7,5 +7,6 @@ mod external;
 mod model;
 mod screening;
 mod sessions;
+mod sign_in_log;
 mod stored;
 mod support;

@@ -1,8 +1,10 @@
 //! Reads an account's ID, and whether it is locked or has expired, from its LDAP attributes.
 
+use std::fmt::Write as _;
+
 use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD};
 use ldap3::SearchEntry;
-use time::OffsetDateTime;
+use time::{Date, OffsetDateTime};
 
 /// The attributes that identify an entry for its whole life, in the order of preference.
 const ID_ATTRIBUTES: [&str; 3] = ["objectGUID", "nsUniqueId", "entryUUID"];
@@ -10,20 +12,69 @@ const ID_ATTRIBUTES: [&str; 3] = ["objectGUID", "nsUniqueId", "entryUUID"];
 /// Whether an attribute's value blocks the account at a Unix time.
 type BlockTest = fn(&str, i64) -> bool;
 
+/// When OpenLDAP locked the account. It keeps this until the next sign-in, even after the lockout.
+const LOCKED_TIME: &str = "pwdAccountLockedTime";
+
+/// The DN of the account's password policy, unless the server's default applies.
+pub(super) const PASSWORD_POLICY: &str = "pwdPolicySubentry";
+
+/// Active Directory's flags, of which it clears [`LOCKED_OUT`] when a lockout ends.
+const COMPUTED_FLAGS: &str = "msDS-User-Account-Control-Computed";
+const DISABLED: i64 = 0x2;
+const LOCKED_OUT: i64 = 0x10;
+
 const BLOCK_TESTS: [(&str, BlockTest); 8] = [
     ("userAccountControl", has_blocking_flag),
-    ("msDS-User-Account-Control-Computed", has_blocking_flag),
+    (COMPUTED_FLAGS, has_blocking_flag),
     ("accountExpires", is_past_file_time),
     ("shadowExpire", is_past_day),
     ("nsAccountLock", |value, _| value.eq_ignore_ascii_case("true")),
-    ("pwdAccountLockedTime", |_, _| true),
+    // The value `000001010000Z` is not a time, and locks the account for good.
+    (LOCKED_TIME, |value, _| parse_time(value).is_none()),
     ("pwdEndTime", is_past_time),
     ("krbPrincipalExpiration", is_past_time),
 ];
 
 /// The attributes to request. Servers ignore those that they do not know.
 pub(super) fn attributes() -> Vec<&'static str> {
-    ID_ATTRIBUTES.into_iter().chain(BLOCK_TESTS.map(|(name, _)| name)).collect()
+    let tested = BLOCK_TESTS.map(|(name, _)| name);
+    ID_ATTRIBUTES.into_iter().chain(tested).chain([PASSWORD_POLICY]).collect()
+}
+
+/// A filter that finds at least the entry with this ID.
+pub(super) fn id_filter(id: &str) -> String {
+    let mut filter = "(|".to_owned();
+    let mut add = |attribute: &str, value: &[u8]| {
+        let escaped = value.iter().fold(String::new(), |mut text, byte| {
+            write!(text, "\\{byte:02x}").expect("writing to a string does not fail");
+            text
+        });
+        filter.extend(["(", attribute, "=", &escaped, ")"]);
+    };
+    ID_ATTRIBUTES.into_iter().for_each(|attribute| add(attribute, id.as_bytes()));
+    if let Ok(binary) = STANDARD_NO_PAD.decode(id) {
+        add(ID_ATTRIBUTES[0], &binary);
+    }
+    filter + ")"
+}
+
+/// When OpenLDAP locked the account after wrong passwords, in Unix seconds.
+pub(super) fn locked_since(entry: &SearchEntry) -> Option<i64> {
+    parse_time(values_of(entry, LOCKED_TIME).first()?)
+}
+
+/// Whether Active Directory has locked the account after wrong passwords.
+pub(super) fn is_locked_out(entry: &SearchEntry) -> bool {
+    let mut flags = values_of(entry, COMPUTED_FLAGS).iter().filter_map(|it| it.parse::<i64>().ok());
+    flags.any(|flags| flags & LOCKED_OUT != 0)
+}
+
+/// Parses a generalized time in UTC that has seconds, such as `20300131235959Z`.
+fn parse_time(value: &str) -> Option<i64> {
+    let two = |at: usize| value.get(at..at + 2)?.parse::<u8>().ok();
+    let year = value.get(..4)?.parse().ok().filter(|year| *year >= 1970)?;
+    let date = Date::from_calendar_date(year, two(4)?.try_into().ok()?, two(6)?).ok()?;
+    Some(date.with_hms(two(8)?, two(10)?, two(12)?).ok()?.assume_utc().unix_timestamp())
 }
 
 /// The entry's ID; empty if the server shows none.
@@ -51,8 +102,6 @@ pub(super) fn values_of<'a>(entry: &'a SearchEntry, attribute: &str) -> &'a [Str
 }
 
 fn has_blocking_flag(value: &str, _: i64) -> bool {
-    const DISABLED: i64 = 0x2;
-    const LOCKED_OUT: i64 = 0x10;
     value.parse::<i64>().is_ok_and(|flags| flags & (DISABLED | LOCKED_OUT) != 0)
 }
 
@@ -75,4 +124,16 @@ fn is_past_time(value: &str, now: i64) -> bool {
     let (hour, minute, second) = now.to_hms();
     let now = format!("{year:04}{month:02}{day:02}{hour:02}{minute:02}{second:02}");
     value.trim_end_matches('Z') <= now.as_str()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_binary_id_is_searched_by_its_bytes() {
+        let filter = id_filter(&STANDARD_NO_PAD.encode([0xff, b'*', 0]));
+        assert!(filter.ends_with(r"(objectGUID=\ff\2a\00))"), "{filter}");
+        assert!(ldap3::parse_filter(filter).is_ok());
+    }
 }

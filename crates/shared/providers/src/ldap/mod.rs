@@ -7,12 +7,14 @@
 //! |---|---|
 //! | `account` | an entry's ID, and whether it is locked or expired |
 //! | `connection` | binds and searches, with timeouts |
+//! | `lockout` | when a lockout after wrong passwords ends |
 //! | `queries` | finding users and groups |
 //! | `refresh` | the task that keeps the records of LDAP users current |
 //! | `settings` | the servers, the lookup account and the searches |
 
 mod account;
 mod connection;
+mod lockout;
 mod queries;
 mod refresh;
 mod settings;
@@ -75,6 +77,7 @@ impl LdapClient {
                         settings: &self.settings,
                         now_seconds,
                         missing_group_bases: None,
+                        lockout: None,
                     });
                 }
                 Err(cause) => failures.push(format!("{host} ({address}): {cause}")),

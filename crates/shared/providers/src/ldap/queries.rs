@@ -8,11 +8,15 @@ use ldap3::SearchEntry;
 use super::{
     account,
     connection::{ANY_ENTRY, LdapConnection},
+    lockout::{self, LockoutEnd},
 };
 use crate::ldap::settings::{LdapSearch, LdapSettings};
 
 /// Asks for no attribute (RFC 4511, section 4.5.1.8).
 const NO_ATTRIBUTE: &str = "1.1";
+
+/// How often Active Directory is asked whether a lockout has ended.
+const LOCKOUT_CHECK_SECONDS: i64 = 15;
 
 /// A connection that is bound as the lookup account.
 pub(super) struct LdapQueries<'a> {
@@ -21,6 +25,8 @@ pub(super) struct LdapQueries<'a> {
     pub(super) now_seconds: i64,
     /// Collects the missing group base DNs during a refresh. Otherwise they are errors.
     pub(super) missing_group_bases: Option<Vec<String>>,
+    /// Set when an account is found to be locked after wrong passwords.
+    pub(super) lockout: Option<LockoutEnd>,
 }
 
 impl<'a> LdapQueries<'a> {
@@ -83,6 +89,17 @@ impl<'a> LdapQueries<'a> {
         if found.is_some() && missing.is_empty() {
             return Ok(found);
         }
+        if found.is_none() && known.is_none_or(|known| known.entry_id().is_empty()) {
+            // A locked account needs its ID too, because it may be moved before it is unlocked.
+            let id = self.id_at(dn).await?;
+            if !id.is_empty() {
+                let username = last_name.to_owned();
+                let user = LdapUser { dn: dn.clone(), username, groups: Vec::new(), id };
+                let mut record = ExternalUser::of_ldap(&user);
+                record.is_active = false;
+                return Ok(Some(record));
+            }
+        }
         let Some(mut record) = known.cloned() else { return Ok(None) };
         let is_unchanged = found.zip(record.to_ldap()).is_some_and(|(found, mut last)| {
             last.groups.retain(|group| !missing.iter().any(|base| group.is_within(base)));
@@ -90,6 +107,30 @@ impl<'a> LdapQueries<'a> {
         });
         record.is_active &= is_unchanged;
         Ok(Some(record))
+    }
+
+    /// The user with this ID, if their entry is no longer at `dn` and they may sign in.
+    pub(super) async fn moved_user(
+        &mut self,
+        dn: &DistinguishedName,
+        id: &str,
+    ) -> Result<Option<LdapUser>, String> {
+        if id.is_empty() || self.id_at(dn).await? == id {
+            return Ok(None);
+        }
+        let bases = &self.settings.users.bases;
+        let filter = account::id_filter(id);
+        let (mut entries, _) =
+            self.connection.search(bases, &filter, &account::attributes()).await?;
+        entries.retain(|entry| account::id_of(entry) == id);
+        let [entry] = entries.as_slice() else { return Ok(None) };
+        self.user_by_dn(&dn_of(entry)?, "").await
+    }
+
+    /// The ID of the entry at `dn`; empty if there is none.
+    async fn id_at(&mut self, dn: &DistinguishedName) -> Result<String, String> {
+        let entry = self.connection.read(dn.as_str(), ANY_ENTRY, &account::attributes()).await?;
+        Ok(entry.as_ref().map(account::id_of).unwrap_or_default())
     }
 
     pub(super) async fn group(
@@ -120,12 +161,22 @@ impl<'a> LdapQueries<'a> {
         }
         let filter = self.settings.users.filter_for(name, "");
         let attributes = self.user_attributes();
-        match self.connection.read(dn, &filter, &attributes).await? {
-            Some(entry) if !account::is_blocked(&entry, self.now_seconds) => {
-                self.with_groups(&entry, name).await.map(Some)
-            }
-            _ => Ok(None),
+        let entry = self.connection.read(dn, &filter, &attributes).await?;
+        let Some(entry) = entry else { return Ok(None) };
+        if account::is_locked_out(&entry) {
+            self.lockout = Some(LockoutEnd::At(self.now_seconds + LOCKOUT_CHECK_SECONDS));
         }
+        if account::is_blocked(&entry, self.now_seconds) {
+            return Ok(None);
+        }
+        if let Some(since) = account::locked_since(&entry) {
+            let end = lockout::find_end(&mut self.connection, &entry, since).await?;
+            if !matches!(end, LockoutEnd::At(end) if end <= self.now_seconds) {
+                self.lockout = Some(end);
+                return Ok(None);
+            }
+        }
+        self.with_groups(&entry, name).await.map(Some)
     }
 
     /// The entry that `typed` finds, unless another one has the same login name. A filter that also

@@ -21,6 +21,7 @@ mod userinfo;
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
+use holdfast_iam::directory::policies_of_subject;
 use holdfast_remote::HttpClient;
 use holdfast_services::openid::{WebClaims, WebIdentityError};
 use holdfast_types::seam::Clock;
@@ -38,9 +39,14 @@ pub use self::{selection::OpenIdProviders, settings::OpenIdSettings};
 /// start another.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Marks a user whose policies came from the settings, and not from their token.
+const ASSIGNED_CLAIM: &str = "holdfast:assigned";
+
 /// Verifies the tokens of one provider.
 struct OpenId {
     settings: OpenIdSettings,
+    /// See [`OpenIdSettings::assigned_policies`].
+    assigned: Vec<(String, String)>,
     provider: Arc<Provider>,
     clock: Arc<dyn Clock>,
 }
@@ -70,7 +76,12 @@ impl OpenId {
     ) -> Self {
         let provider = Provider::new(settings.url.clone(), clock.clone(), timeout, http)
             .with_service_account(settings.service_account_dir.clone());
-        Self { settings, provider: Arc::new(provider), clock }
+        Self {
+            assigned: settings.assigned_policies(),
+            settings,
+            provider: Arc::new(provider),
+            clock,
+        }
     }
 
     async fn verify(
@@ -93,7 +104,8 @@ impl OpenId {
             }
         };
         let subject = claims.get("sub").and_then(|it| it.as_str()).unwrap_or_default();
-        let policies = self.settings.policies_of(subject);
+        let policies: Vec<&str> = policies_of_subject(&self.assigned, subject).collect();
+        let policies = (!self.assigned.is_empty()).then(|| policies.join(","));
         let expected = ExpectedClaims {
             issuer: &published.issuer,
             client_id: &self.settings.client_id,
@@ -108,6 +120,9 @@ impl OpenId {
             userinfo::add_claims(&self.provider, &published, bearer, &mut claims).await?;
         }
         let mut verified = claims::judge(&claims, &expected)?;
+        if policies.is_some() {
+            verified.claims.insert(ASSIGNED_CLAIM.to_owned(), "true".to_owned());
+        }
         let is_pod = self.settings.service_account_dir.is_some();
         if is_pod || (expected.role_policy.is_some() && published.login_endpoints.is_none()) {
             verified.claims.insert(WebClaims::WORKLOAD_CLAIM.to_owned(), "true".to_owned());

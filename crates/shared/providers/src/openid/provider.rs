@@ -144,6 +144,23 @@ impl Provider {
         self.memory.lock().published.clone()
     }
 
+    /// Whether `issuer` is the provider's. `None` while its document has never been fetched, and
+    /// then this starts a fetch without waiting for it.
+    pub(super) fn has_issuer(self: &Arc<Self>, issuer: &str) -> Option<bool> {
+        let memory = self.memory.lock();
+        if let Some(published) = &memory.published {
+            return Some(published.issuer == issuer);
+        }
+        let now = self.clock.monotonic_micros();
+        if memory.asked_micros.is_some_and(|asked| now >= asked + PAUSE_MICROS)
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let provider = self.clone();
+            runtime.spawn(async move { provider.ask().await });
+        }
+        None
+    }
+
     /// Requests a JSON document of limited size, within the timeout.
     pub async fn send(&self, mut request: Request<Bytes>) -> Result<(StatusCode, Bytes), String> {
         request.headers_mut().entry(header::ACCEPT).or_insert(HeaderValue::from_static(JSON));

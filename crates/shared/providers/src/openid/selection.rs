@@ -1,8 +1,9 @@
 //! Finds the provider of a token: by its issuer and, among clients of one issuer, by its audience.
 
-use std::{cmp::Reverse, sync::Arc};
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use futures::future::join_all;
+use holdfast_iam::directory::{ConfiguredProviders, ExternalUser, SubjectPolicies};
 use holdfast_macros::dyn_async;
 use holdfast_remote::{Connector, HttpClient};
 use holdfast_services::openid::{LoginProvider, WebClaims, WebIdentity, WebIdentityError};
@@ -10,8 +11,8 @@ use holdfast_types::seam::Clock;
 use serde_json::Value;
 
 use super::{
-    OpenId, claims::ClientMatch, invalid, kubernetes, provider::ProviderUnreachable,
-    token::IdToken, unreachable_now,
+    ASSIGNED_CLAIM, OpenId, claims::ClientMatch, invalid, kubernetes,
+    provider::ProviderUnreachable, token::IdToken, unreachable_now,
 };
 use crate::openid::settings::OpenIdSettings;
 
@@ -45,6 +46,31 @@ impl OpenIdProviders {
         for_people.map(|it| it.clone() as Arc<dyn LoginProvider>).collect()
     }
 
+    /// The providers as sessions and access keys are checked against them.
+    pub fn for_directory(&self, has_ldap: bool) -> Arc<dyn ConfiguredProviders> {
+        Arc::new(NodeProviders { openid: self.clone(), has_ldap })
+    }
+
+    /// The provider that made the claims of a session or record. One whose issuer is not known yet
+    /// may be that provider, so that an outage does not end the sessions of its users.
+    fn of_claims(&self, claims: &BTreeMap<String, String>) -> Option<&OpenId> {
+        let client = claims.get(ExternalUser::CLIENT_CLAIM);
+        let issuer = claims.get("jwt:iss");
+        let all = self.0.iter().filter(|it| client.is_none_or(|id| *id == it.settings.client_id));
+        let mut unknown = None;
+        for openid in all {
+            match issuer.map_or(Some(true), |issuer| openid.provider.has_issuer(issuer)) {
+                Some(true) => return Some(openid),
+                Some(false) => {}
+                None if unknown.is_none() || openid.has_host_of(issuer) => {
+                    unknown = Some(&**openid);
+                }
+                None => {}
+            }
+        }
+        unknown
+    }
+
     async fn select(&self, token: &str) -> Result<&OpenId, WebIdentityError> {
         if let [only] = self.0.as_slice() {
             return Ok(only);
@@ -68,6 +94,33 @@ impl OpenIdProviders {
             true => invalid("its issuer (iss) is none of the configured providers"),
             false => unreachable_now(ProviderUnreachable),
         })
+    }
+}
+
+impl OpenId {
+    fn has_host_of(&self, issuer: Option<&String>) -> bool {
+        let host = issuer.and_then(|issuer| issuer.split('/').nth(2));
+        host == self.settings.url.authority().map(http::uri::Authority::as_str)
+    }
+}
+
+struct NodeProviders {
+    openid: OpenIdProviders,
+    has_ldap: bool,
+}
+
+impl ConfiguredProviders for NodeProviders {
+    fn has_ldap(&self) -> bool {
+        self.has_ldap
+    }
+
+    fn subject_policies(&self, claims: &BTreeMap<String, String>) -> Option<&SubjectPolicies> {
+        let openid = self.openid.of_claims(claims)?;
+        // Earlier releases marked only workloads, among which pods may name their own policies.
+        let was_assigned = claims.contains_key(ASSIGNED_CLAIM)
+            || (claims.contains_key(WebClaims::WORKLOAD_CLAIM)
+                && openid.settings.service_account_dir.is_none());
+        (!was_assigned || !openid.assigned.is_empty()).then_some(&openid.assigned)
     }
 }
 

@@ -35,15 +35,10 @@ pub struct OpenIdSettings {
 }
 
 impl OpenIdSettings {
-    /// The comma-separated policies that the settings give a subject, which may be empty. `None` if
-    /// policies come from a claim instead.
-    pub(crate) fn policies_of(&self, subject: &str) -> Option<String> {
-        let is_match = |pattern: &str| {
-            pattern.strip_suffix('*').map_or(pattern == subject, |it| subject.starts_with(it))
-        };
-        let own = self.subject_policies.iter().filter(|(pattern, _)| is_match(pattern));
-        let all: Vec<_> =
-            own.map(|(_, it)| it.as_str()).chain(self.role_policy.as_deref()).collect();
-        (self.role_policy.is_some() || !self.subject_policies.is_empty()).then(|| all.join(","))
+    /// The subject policies, with the role policy as that of all subjects. Empty if policies come
+    /// from a claim instead.
+    pub(crate) fn assigned_policies(&self) -> Vec<(String, String)> {
+        let role = self.role_policy.clone().map(|policies| ("*".to_owned(), policies));
+        self.subject_policies.iter().cloned().chain(role).collect()
     }
 }

@@ -30,8 +30,8 @@ use super::{
 
 const DOCUMENT: &str = "set/backup";
 
-/// The cluster documents that operators change. The others are the bookkeeping of workers, which
-/// goes on during a backup.
+/// The cluster documents that operators change, with their parts `NAME/...`. The others are the
+/// bookkeeping of workers, which goes on during a backup.
 const OPERATOR_DOCUMENTS: [&str; 4] =
     ["directory", "key-ring", "event-targets", "replication-destinations"];
 
@@ -160,7 +160,10 @@ impl BackupGate<'_> {
         epoch.0 > self.0.coordination.backup.open_through.load(Ordering::Relaxed)
             && match key.space {
                 Keyspace::Object | Keyspace::Upload | Keyspace::Part | Keyspace::Bucket => true,
-                Keyspace::Document => OPERATOR_DOCUMENTS.iter().any(|it| key.name == it.as_bytes()),
+                Keyspace::Document => {
+                    let whole = key.name.split(|byte| *byte == b'/').next();
+                    OPERATOR_DOCUMENTS.iter().any(|it| whole == Some(it.as_bytes()))
+                }
                 Keyspace::Feed => false,
             }
     }
@@ -305,7 +308,7 @@ fn describe(write: &GatedWrite<'_>, had_hold: bool) -> String {
     let subject = match write.key.space {
         Keyspace::Object => format!("the object {name:?}"),
         Keyspace::Bucket => format!("the bucket {name}"),
-        Keyspace::Document if name == "directory" => "a user, group or policy".to_owned(),
+        Keyspace::Document if name.starts_with("directory") => "a user, group or policy".to_owned(),
         Keyspace::Document => format!("the cluster record {name}"),
         Keyspace::Upload | Keyspace::Part | Keyspace::Feed => "a multipart upload".to_owned(),
     };

@@ -19,4 +19,5 @@ pub use files::{
 pub(super) use import::import;
 pub use import::{Import, ImportUpdate};
 pub use outcome::{EntryOutcome, ImportedEntry, ImportedKind};
+pub(super) use screen::IMPORTED_CLAIM;
 pub use times::Time;

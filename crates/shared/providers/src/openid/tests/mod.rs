@@ -103,6 +103,7 @@ async fn role_policy_replaces_the_claim() {
     let signer = es256();
     let mut setting = Setting::new([&signer]).await;
     setting.openid.settings.role_policy = Some("backup, audit".to_owned());
+    setting.openid.assigned = setting.openid.settings.assigned_policies();
     for claim in [Value::Null, json!("consoleAdmin")] {
         let mut claims = setting.claims();
         claims["policy"] = claim;

@@ -10,7 +10,7 @@ mod openid;
 
 use serde_json::Value;
 
-pub(super) use self::openid::IMPORTED_CLAIM;
+pub(in crate::directory) use self::openid::IMPORTED_CLAIM;
 use super::{
     files::ExportFiles,
     outcome::{EntryOutcome, ImportedEntry, ImportedKind},

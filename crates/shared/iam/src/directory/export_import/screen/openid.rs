@@ -20,7 +20,7 @@ use crate::directory::{
 
 /// Marks a record that an import created. Repeated imports update such a record until a sign-in
 /// replaces its claims.
-pub(in crate::directory::export_import) const IMPORTED_CLAIM: &str = "holdfast:imported";
+pub(in crate::directory) const IMPORTED_CLAIM: &str = "holdfast:imported";
 
 pub(super) fn convert_keys(screened: &mut ScreenedFiles, directory: &Directory, now: u64) {
     let files = &screened.files;

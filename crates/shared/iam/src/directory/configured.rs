@@ -1,0 +1,30 @@
+//! The identity providers in a node's settings. Sessions and access keys are checked against them
+//! on each request, so they lose whatever the settings no longer grant.
+
+use std::collections::BTreeMap;
+
+/// Patterns of subjects, each with comma-separated policies. A final `*` matches any ending.
+pub type SubjectPolicies = [(String, String)];
+
+/// The identity providers that a node is configured for.
+pub trait ConfiguredProviders: Send + Sync + 'static {
+    /// Whether there is an LDAP server.
+    fn has_ldap(&self) -> bool;
+
+    /// The policies that the settings assign to subjects of the provider that made these claims.
+    /// They are empty if tokens name their own policies, and `None` if the settings no longer have
+    /// the source of this user's policies.
+    fn subject_policies(&self, claims: &BTreeMap<String, String>) -> Option<&SubjectPolicies>;
+}
+
+/// The names of the policies of all patterns that match `subject`.
+pub fn policies_of_subject<'a>(
+    all: &'a SubjectPolicies,
+    subject: &'a str,
+) -> impl Iterator<Item = &'a str> {
+    let is_match = move |pattern: &str| {
+        pattern.strip_suffix('*').map_or(pattern == subject, |it| subject.starts_with(it))
+    };
+    let own = all.iter().filter(move |(pattern, _)| is_match(pattern));
+    own.flat_map(|(_, names)| names.split(',')).map(str::trim).filter(|name| !name.is_empty())
+}
