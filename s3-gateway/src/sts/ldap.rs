@@ -101,7 +101,7 @@ impl TokenService {
         let client = facts.client.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
         let user = ldap.verify(name, password, client, &*self.clock).await?;
         activity.introduce(Requester { identity: ANONYMOUS, user: user.dn.key() });
-        self.users.follow_move(&*ldap.server, &user).await.map_err(s3_error)?;
+        self.users.follow_move(&*ldap.server, &user, true).await.map_err(s3_error)?;
         let now = self.clock.wall_micros();
         let mut request = SessionRequest {
             parent: Parent::Federated(user.dn.key().into()),

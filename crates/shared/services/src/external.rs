@@ -188,7 +188,7 @@ impl Users {
     }
 
     /// If `user` was moved or renamed at the LDAP server, gives the new DN whatever the directory
-    /// has for the former one.
+    /// has for the former one. `has_signed_in` means that the account is known not to be locked.
     ///
     /// # Errors
     /// When the store or the server does not respond.
@@ -197,6 +197,7 @@ impl Users {
         &self,
         server: &dyn LdapDirectory,
         user: &LdapUser,
+        has_signed_in: bool,
     ) -> Result<(), StoreError> {
         let former_names = self.directory().await?.external().former_names(user);
         let is_entry = |found: Result<Option<LdapUser>, String>| match found {
@@ -211,7 +212,7 @@ impl Users {
             // A copy of an entry may have its ID, and must not take over its keys and policies. A
             // lookup by DN finds no locked account, whose keys the move would enable again.
             if is_entry(server.find_user(&former).await)?
-                || !is_entry(server.find_user(user.dn.as_str()).await)?
+                || !(has_signed_in || is_entry(server.find_user(user.dn.as_str()).await)?)
             {
                 continue;
             }

@@ -125,7 +125,7 @@ impl UserLookup<'_> {
         let found = server.find_user(name).await.map_err(unavailable)?;
         let missing = || refusal(ChangeError::NoSuchUser { user: name.to_owned() }.into());
         let user = found.ok_or_else(missing)?;
-        self.admin.users.follow_move(server, &user).await?;
+        self.admin.users.follow_move(server, &user, false).await?;
         if RESTRICTING_ACTIONS.contains(&self.action) {
             self.admin.users.record_entry_id(&user).await?;
         }
