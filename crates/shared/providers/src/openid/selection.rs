@@ -3,7 +3,9 @@
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use futures::future::join_all;
-use holdfast_iam::directory::{ConfiguredProviders, ExternalUser, SubjectPolicies};
+use holdfast_iam::directory::{
+    ConfiguredProviders, ExternalUser, SubjectPolicies, policies_of_subject,
+};
 use holdfast_macros::dyn_async;
 use holdfast_remote::{Connector, HttpClient};
 use holdfast_services::openid::{LoginProvider, WebClaims, WebIdentity, WebIdentityError};
@@ -102,6 +104,15 @@ impl OpenId {
         let host = issuer.and_then(|issuer| issuer.split('/').nth(2));
         host == self.settings.url.authority().map(http::uri::Authority::as_str)
     }
+
+    /// Whether `issuer` is this provider's, by its document or, until that is known, by its URL.
+    fn is_known_as(&self, issuer: &str) -> bool {
+        let Some(published) = self.provider.last_published() else {
+            let prefix = format!("{}/", issuer.trim_end_matches('/'));
+            return self.settings.url.to_string().starts_with(&prefix);
+        };
+        published.issuer == issuer
+    }
 }
 
 struct NodeProviders {
@@ -116,6 +127,13 @@ impl ConfiguredProviders for NodeProviders {
 
     fn subject_policies(&self, claims: &BTreeMap<String, String>) -> Option<&SubjectPolicies> {
         let openid = self.openid.of_claims(claims)?;
+        // A provider that is down may not be the user's, so its settings can refuse but not grant.
+        let subject = claims.get("jwt:sub").map_or("", String::as_str);
+        if policies_of_subject(&openid.assigned, subject).next().is_some()
+            && !claims.get("jwt:iss").is_some_and(|issuer| openid.is_known_as(issuer))
+        {
+            return Some(&[]);
+        }
         // Earlier releases marked only workloads, among which pods may name their own policies.
         let was_assigned = claims.contains_key(ASSIGNED_CLAIM)
             || (claims.contains_key(WebClaims::WORKLOAD_CLAIM)
