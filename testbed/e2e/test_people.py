@@ -119,9 +119,13 @@ def test_first_sign_ins_write_little_and_survive_a_restart(provider, tmp_path):
     with Node(tmp_path, env) as node:
         for number in range(12):
             sign_in(f"large{number}", name="x" * 35_000)
-        before = stored_bytes()
-        sessions = [sign_in(f"small{number}") for number in range(5)]
-        assert stored_bytes() - before < 12 * 35_000
+        sessions, written = [], []
+        for number in range(5):
+            before = stored_bytes()
+            sessions.append(sign_in(f"small{number}"))
+            written.append(stored_bytes() - before)
+        # A checkpoint can add to any one of them.
+        assert sorted(written)[2] < 2 * 35_000, written
         sign_in("small0", "readonly")
         node.restart(env)
         assert outcomes(node, sessions[:2]) == ["AccessDenied", "ok"]
