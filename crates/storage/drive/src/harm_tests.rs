@@ -1,7 +1,9 @@
-//! Goal: what a drive keeps, and somebody harmed behind a right checksum, never makes a reader panic, nor take much more memory than
-//! it is long; what is read of it can be written again. Method: right bytes are changed at random, by a seed, and read.
-//! `HOLDFAST_FUZZ_ROUNDS=10000000` goes on for long, and `HOLDFAST_FUZZ_ONLY=locations` with these
-//! alone.
+//! Fuzz tests for the drive's stored formats. Malformed data with a valid checksum must not make a
+//! reader panic or allocate much more than its length, and any value that is decoded can be encoded
+//! again.
+//!
+//! The tests mutate valid samples with a seeded generator. `HOLDFAST_FUZZ_ROUNDS=10000000` makes a
+//! long run, and `HOLDFAST_FUZZ_ONLY=registers` selects one target by its name.
 
 use bytes::Bytes;
 use holdfast_drive_api::{
@@ -35,16 +37,16 @@ const ROUNDS: usize = 20_000;
 const OPERATION: OperationId = OperationId(3);
 const BALLOT: Ballot = Ballot { time: HybridTime(1 << 40), ..Ballot::ZERO };
 
-/// Of all tests here, and of those of runs and manifests.
+/// Counts allocations for these tests, and for the fuzz tests of runs and manifests.
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-/// `body`, and its checksum behind it.
+/// `body`, followed by its checksum.
 fn sealed(body: &[u8]) -> Vec<u8> {
     [body, &xxh3_128(body).to_be_bytes()].concat()
 }
 
-/// What a checksum of ours stands behind.
+/// `bytes` without the checksum at their end.
 fn unsealed(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes.truncate(bytes.len() - 16);
     bytes
@@ -88,7 +90,7 @@ fn book() -> ScrubState {
     book
 }
 
-/// One of each kind.
+/// At least one record of each kind.
 fn records() -> Vec<Record> {
     let register = Bytes::from(key().encode_register(VersionId(1)));
     let [none, inline, extents] = locations();
@@ -156,7 +158,7 @@ fn written(records: &[Record]) -> Vec<u8> {
     out.into_bytes()
 }
 
-/// The records of a batch that begins its file.
+/// Decodes the records of a batch that starts at offset 0 of its file.
 fn read(batch: &[u8]) -> Option<Vec<Record>> {
     let (mut input, mut records) = (Reader::new(batch), Vec::new());
     while input.remaining() > 0 {
@@ -194,7 +196,7 @@ fn values() {
         fuzz_parser(name, ROUNDS, &samples, |bytes| {
             let Ok(value) = Value::decode(&[space], bytes) else { return false };
             assert_eq!(Value::decode(&[space], &value.encode()).as_ref(), Ok(&value));
-            // Whatever was read can be asked for everything.
+            // The accessors must not panic on any decoded value.
             let _ = (value.highest(), value.weight());
             if let Value::Register(record) = &value {
                 let _ = (record.missing(), record.pending(b"register"));

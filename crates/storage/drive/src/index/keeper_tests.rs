@@ -1,4 +1,5 @@
-//! The keeper against a model: index and runs answer alike, whatever happens to the index.
+//! Model tests of `IndexKeeper`: lookups give the same results from the index as from the runs,
+//! whatever happens to the index.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -23,7 +24,7 @@ use super::{keeper::*, sled::IndexDir, *};
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 type Changes = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
-/// Every third is no object.
+/// Every third name is a bucket, and the others are objects.
 fn register(name: u64) -> RegisterKey {
     match name % 3 {
         0 => RegisterKey::bucket(&format!("bucket-{name}")),
@@ -59,14 +60,14 @@ impl Rig {
         Self { random, model: Model::new(), store: Arc::new(store), lsn: 0 }
     }
 
-    /// One checkpoint: some changes become a run, the index is fed, the run answers.
+    /// Simulates a checkpoint: writes a run, applies it to the index, and installs it.
     fn checkpoint(&mut self, keeper: &IndexKeeper) {
         let (run, changes) = self.write();
         keeper.apply(&run, Lsn(self.lsn));
         self.install(run, changes);
     }
 
-    /// Some changes become a run that does not answer yet.
+    /// Writes random changes to a run, which is not installed yet.
     fn write(&mut self) -> (Arc<Run>, Changes) {
         self.lsn += 1;
         let mut changes = Changes::new();
@@ -87,7 +88,7 @@ impl Rig {
         (self.store.write(items, 60).unwrap().unwrap(), changes)
     }
 
-    /// It answers, and merges follow.
+    /// Installs a run, updates the model, and does the merges that are due.
     fn install(&mut self, run: Arc<Run>, changes: Changes) {
         self.store.install_newest(run);
         for (key, value) in changes {
@@ -102,7 +103,8 @@ impl Rig {
         }
     }
 
-    /// What is listed from `start` to `end`, by index or runs, is what the model holds there.
+    /// Checks that a scan from `start` to `end`, served by the index or the runs, matches the
+    /// model.
     fn check_range(&self, keeper: &IndexKeeper, start: &[u8], end: Option<&[u8]>) {
         let set = self.store.set();
         let (page, more) = keeper.scan(&set, start, end, 1_000).unwrap().unwrap_or_else(|| {
@@ -129,10 +131,10 @@ impl Rig {
     }
 }
 
-/// Goal: index and runs answer alike, through merges, faults, rebuilds and reopening; a sample never
-/// accuses an index that is right, and always one that lies. Method: checkpoints with the twin, each with
-/// its sample; now and then the medium is corrupted, lies, crashes or is wiped, and the keeper is
-/// opened anew; after each step all keys and a scan are compared with the model.
+/// Scans match the model across merges, index faults, rebuilds and reopening. Sampling never
+/// reports a correct index, and always reports a falsified one.
+///
+/// After each checkpoint, the in-memory index may be corrupted, falsified, crashed or rebuilt.
 #[test]
 fn index_and_runs_answer_alike_whatever_happens_to_the_index() {
     let mut lies = 0;
@@ -185,9 +187,9 @@ fn index_and_runs_answer_alike_whatever_happens_to_the_index() {
     assert!(lies > 20, "{lies} lies");
 }
 
-/// Goal: no checkpoint waits for an index that is opened or built, and it lacks nothing of them when it is trusted, not even a run that
-/// does not answer yet. Method: checkpoints beside an open, and beside rebuilds, on threads of their own; each time a run is fed
-/// to the keeper before a rebuild begins, and answers after it.
+/// Checkpoints continue while another thread opens or rebuilds the index, and the index misses none
+/// of their changes. That includes a run that is applied before a rebuild begins and installed
+/// after it ends.
 #[test]
 fn checkpoints_go_on_beside_an_index_that_is_built() {
     for seed in 0..40 {
@@ -213,7 +215,7 @@ fn checkpoints_go_on_beside_an_index_that_is_built() {
     }
 }
 
-/// Goal: an index behind the runs is refused. Method: a run that was not applied.
+/// An index that has missed a run does not open, and is rebuilt.
 #[test]
 fn an_index_behind_the_runs_is_built_anew() {
     let medium = MemoryMedium::new();
@@ -229,9 +231,8 @@ fn an_index_behind_the_runs_is_built_anew() {
     rig.check(&keeper);
 }
 
-/// The story it prevents: power goes after a run was fed to the index and before the manifest names it; the
-/// next merge finds records in the index that no run has, and must not accuse it. Method: a run that is fed
-/// and not installed; then it is, and the sample counts again.
+/// Sampling does not report an index that is ahead of the runs, as it is after a power cut between
+/// applying a run and storing the manifest. Once the run is installed, sampling finds faults again.
 #[test]
 fn an_index_ahead_of_the_runs_is_not_accused() {
     let medium = MemoryMedium::new();
@@ -253,9 +254,8 @@ fn an_index_ahead_of_the_runs_is_not_accused() {
     assert_eq!(keeper.faults(), 1);
 }
 
-/// Goal: INV-FILL-1: of what is void nothing comes from the index, which holds it, nor from the runs, and what
-/// came since does; an index that is begun anew is not asked any more. Method: checkpoints; all registers are
-/// hidden and opened; checkpoints of the same keys; every look-up there is.
+/// INV-FILL-1: void records are returned neither from the runs nor from the index, which still has
+/// them, but newer records of the same keys are. A discarded index is not used until it is rebuilt.
 #[test]
 fn what_is_void_is_not_answered() {
     let medium = MemoryMedium::new();
@@ -290,7 +290,8 @@ fn what_is_void_is_not_answered() {
     rig.check(&keeper);
 }
 
-/// Goal: the same with sled on a real directory: fed, deleted under it, rebuilt, opened again.
+/// A sled index in a real directory matches the model after checkpoints, after reopening, and after
+/// it is removed and rebuilt.
 #[test]
 fn sled_is_fed_and_rebuilt() {
     let directory = tempfile::tempdir().unwrap();
@@ -318,8 +319,7 @@ fn sled_is_fed_and_rebuilt() {
     rig.check(&keeper);
 }
 
-/// Goal: what it is not to hold never gets into the index, and what it is to hold does. Method: a
-/// checkpoint of both, and the index asked for every key itself.
+/// After a checkpoint, the index has every key that is not an object, and no object.
 #[test]
 fn the_index_holds_no_objects() {
     let medium = MemoryMedium::new();
@@ -334,8 +334,8 @@ fn the_index_holds_no_objects() {
     assert!(held.eq(others) && !objects.is_empty());
 }
 
-/// Goal: an index that has object entries opens no more, and is built anew without them: nobody asks it for these, and they
-/// take room. Method: one that was certified, with one object.
+/// A certified index that contains an object does not open, and is rebuilt without objects, because
+/// they are never looked up there and only take space.
 #[test]
 fn an_index_with_objects_is_built_anew() {
     let medium = MemoryMedium::new();

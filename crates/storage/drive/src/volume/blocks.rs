@@ -264,8 +264,8 @@ mod tests {
         Extent { volume, block, blocks }
     }
 
-    /// Goal: an extent that spans several leaves is taken and freed completely, and a volume
-    /// without taken blocks has no entry. Method: a few hand-picked extents.
+    /// An extent that spans several leaves is taken and freed completely, and a volume without
+    /// taken blocks has no entry.
     #[test]
     fn extents_cross_leaves() {
         let mut blocks = RecordedBlocks::default();
@@ -285,8 +285,7 @@ mod tests {
         assert!(blocks.volumes().map(|(id, _)| id).eq([700]));
     }
 
-    /// Goal: a clone is unaffected by later changes, and shares all parts that have not changed.
-    /// Method: take one more extent after cloning.
+    /// A clone is unaffected by later changes, and shares all parts that have not changed.
     #[test]
     fn copies_share_what_stays() {
         let mut blocks = RecordedBlocks::default();

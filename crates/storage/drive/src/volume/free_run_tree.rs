@@ -100,9 +100,8 @@ impl FreeRunTree {
 mod tests {
     use super::*;
 
-    /// Goal: the first leaf with a long enough run is found after any changes. Method: random
-    /// changes, compared with a linear search; volumes are added until the slots run out and the
-    /// tree is rebuilt.
+    /// After random changes, the tree finds the same leaf as a linear search. Volumes are added
+    /// until the slots run out and the tree is rebuilt.
     #[test]
     fn the_first_with_enough_is_found() {
         let mut volumes: Vec<(u32, Vec<u32>)> = Vec::new();

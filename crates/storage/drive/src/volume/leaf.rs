@@ -388,9 +388,9 @@ fn starts(words: &BitmapWords, range: Range<u32>) -> u32 {
 mod tests {
     use super::*;
 
-    /// Goal: in both forms, and across switches between them, a leaf agrees with a plain array of
-    /// blocks. Method: thousands of random changes, first of short ranges, so that there are too
-    /// many runs for the list form, and then of ever longer ranges.
+    /// In both forms, and across switches between them, a leaf agrees with a plain array of blocks.
+    /// The test first changes short ranges, which makes too many runs for the list form, and then
+    /// ever longer ranges.
     #[test]
     fn both_forms_agree_with_a_plain_row() {
         let mut leaf = Leaf::default();
@@ -416,9 +416,8 @@ mod tests {
         assert!(forms[0] > 4000 && forms[1] > 4000, "{forms:?}");
     }
 
-    /// Goal: a leaf is read back unchanged from a manifest, at the boundaries of words and of the
-    /// leaf and at the threshold between the forms. The shorter bitmaps of older manifests are read
-    /// too. Method: take 0, 1, `RUNS_FEW - 1` and `RUNS_FEW` separate blocks.
+    /// A leaf is read back unchanged from a manifest, at the boundaries of words and of the leaf,
+    /// and at the threshold between the forms. The shorter bitmaps of older manifests are read too.
     #[test]
     fn a_leaf_is_read_at_every_border() {
         for count in [0, 1, RUNS_FEW - 1, RUNS_FEW] {

@@ -305,9 +305,8 @@ mod tests {
         Extent { volume, block, blocks }
     }
 
-    /// Goal: blocks come from the first run that is long enough, or else from the longest run. No
-    /// block comes from a closed volume or is allocated twice. Method: hand-picked allocations in
-    /// volumes whose last leaves are partial.
+    /// Blocks come from the first run that is long enough, or else from the longest run. No block
+    /// comes from a closed volume or is allocated twice. The volumes' last leaves are partial.
     #[test]
     fn the_first_run_that_fits_is_taken() {
         let mut recorded = RecordedBlocks::default();
@@ -337,8 +336,7 @@ mod tests {
         assert_eq!(maps.fullness().free(), 0);
     }
 
-    /// Goal: nothing is allocated in a truncated volume. Method: one volume that is just long
-    /// enough for its recorded blocks, and one that is a block shorter.
+    /// Nothing is allocated in a volume that is even one block shorter than its recorded blocks.
     #[test]
     fn a_volume_that_was_cut_takes_nothing() {
         let mut recorded = RecordedBlocks::default();
@@ -349,8 +347,8 @@ mod tests {
         assert_eq!(cut.fullness().blocks(), 20);
     }
 
-    /// Goal: a leaf that is equal in the allocator and in a checkpoint's map is in memory only
-    /// once. Method: share leaves with a map in which all allocations but one are recorded.
+    /// A leaf that is equal in the allocator and in a checkpoint's map is in memory only once. In
+    /// the test, all allocations but one are recorded.
     #[test]
     fn maps_share_what_they_say_the_same_of() {
         let mut recorded = RecordedBlocks::default();

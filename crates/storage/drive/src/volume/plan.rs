@@ -247,9 +247,9 @@ mod tests {
         fullness
     }
 
-    /// Goal: a volume is removed only if it is empty, is not the last, and a whole volume's worth
-    /// of blocks stays free. A volume is emptied only if it is sparse and its shards fit into the
-    /// others. Method: a hand-picked case for each condition.
+    /// A volume is removed only if it is empty, is not the last, and a whole volume's worth of
+    /// blocks stays free. A volume is emptied only if it is sparse and its shards fit into the
+    /// others.
     #[test]
     fn volumes_go_when_they_are_not_missed() {
         assert_eq!(fullness(&[0, 0, 0]).surplus(false), Some(1));
@@ -275,8 +275,8 @@ mod tests {
         assert!(!fullness(&[]).wants_more(), "the first volume comes with the first upload");
     }
 
-    /// Goal: emptying a volume of any size moves at most 4 GiB while the file system has space, and
-    /// has no such limit when it has none. Method: volumes of 64 GiB.
+    /// Emptying a volume of 64 GiB moves at most 4 GiB while the file system has space, and has no
+    /// such limit when it has none.
     #[test]
     fn what_is_moved_is_bounded() {
         let blocks = 16 << 20;
@@ -291,7 +291,7 @@ mod tests {
         assert_eq!(fullness.victim(false, 2, |_| false), None);
     }
 
-    /// Goal: deleting 5 % of a full drive's large objects gives a volume back.
+    /// Deleting 5 % of a full drive's large objects gives a volume back.
     #[test]
     fn full_drive_empties_a_dense_volume() {
         assert_eq!(fullness(&[95; 30]).victim(true, 1, |_| false), None);
@@ -300,7 +300,7 @@ mod tests {
         assert_eq!(fullness(&[99; 200]).victim_when_full(|_| false), None, "too little to gain");
     }
 
-    /// Goal: the totals match the current volumes. Method: add, change and remove volumes.
+    /// The totals stay correct as volumes are added, changed and removed.
     #[test]
     fn totals_follow_each_change() {
         let mut fullness = fullness(&[10, 20, 30]);

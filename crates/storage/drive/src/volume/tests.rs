@@ -1,16 +1,16 @@
-//! Volumes of a drive that is filled, emptied and filled again.
+//! Tests of volumes that are filled, emptied or lost.
 
 use holdfast_types::seam::{Random, SeededRandom};
 
 use super::{leaf::LEAF_BLOCKS, maps::VolumeMaps, *};
 use crate::device::real::RealDisk;
 
-/// Blocks of a drive of 15 TB, at a scale of 1/1024, in volumes of 1 GiB.
+/// A drive of 15 TB at a scale of 1/1024, in volumes of 1 GiB.
 const VOLUMES: u32 = 14;
 const VOLUME_BLOCKS: u32 = 1 << 18;
 
-/// Adds shards of mixed sizes, as uploads ask for room, until 95 of 100 blocks are taken. Returns in how many extents each
-/// hundred of them came to lie.
+/// Allocates shards of mixed sizes, as uploads do, until 95 % of the blocks are taken. Returns the
+/// number of extents per 100 new shards.
 fn fill(maps: &mut VolumeMaps, shards: &mut Vec<Vec<Extent>>, random: &SeededRandom) -> usize {
     let (before, mut extents) = (shards.len(), 0);
     let total = maps.fullness().blocks();
@@ -29,9 +29,8 @@ fn fill(maps: &mut VolumeMaps, shards: &mut Vec<Vec<Extent>>, random: &SeededRan
     extents * 100 / (shards.len() - before)
 }
 
-/// Goal: a drive that was full and half emptied, again and again, takes shards as an empty one does: in hardly more pieces,
-/// each found in a few steps; and what is deleted comes back whole. Method: the maps of a drive at 1/1024 of its size, three
-/// times round.
+/// A drive that is repeatedly half emptied and refilled needs at most 25 % more extents per shard
+/// than an empty one. Once all shards are deleted, every leaf is completely free again.
 #[test]
 fn a_drive_filled_again_takes_shards_as_an_empty_one() {
     let random = SeededRandom::new(1);
@@ -55,9 +54,8 @@ fn a_drive_filled_again_takes_shards_as_an_empty_one() {
     }
 }
 
-/// Goal: a drive whose directory of volumes is gone, as a repair of its file system may leave it,
-/// makes volumes anew, under other numbers. Method: a real directory without it; shards are on
-/// record in volume 3.
+/// A drive whose volume directory is gone, as may happen in a file system repair, creates new
+/// volumes. It does not reuse the number of a volume in which shards are still recorded.
 #[test]
 fn volumes_come_back_where_all_are_gone() {
     let directory = tempfile::tempdir().unwrap();

@@ -1,11 +1,11 @@
-//! The directory of a drive on whatever file system the temporary directory is on.
+//! Tests of `RealDisk`, on the file system of the temporary directory.
 
 use crate::device::{read_file, replace_file};
 
 use super::*;
 
-/// Goal: a process without descriptors is told so, by a kind that fences no drive, and names that were
-/// made before become durable. Method: this test again, as a process with a limit of its own.
+/// A process without free file descriptors gets `Exhausted`, which does not fence the drive, and it
+/// can still sync the directory. The test reruns itself in a child process with a low limit.
 #[test]
 fn a_process_without_descriptors_blames_no_device() {
     const CHILD: &str = "HOLDFAST_TEST_WITHOUT_DESCRIPTORS";
@@ -30,14 +30,15 @@ fn a_process_without_descriptors_blames_no_device() {
     assert_eq!(kind(disk.open("a", Access::Direct)), DiskErrorKind::Exhausted);
     disk.sync_dir("").unwrap();
     taken.pop();
-    // Enough for one of the two: not taken for a file system without direct writes.
+    // A direct file needs two descriptors. Failing to get the second must not be mistaken for a
+    // file system without direct I/O.
     assert_eq!(kind(disk.open("a", Access::Direct)), DiskErrorKind::Exhausted);
     taken.pop();
     disk.open("a", Access::Direct).unwrap();
 }
 
-/// The story: a disk was unmounted under its drive, which went on writing into the mount point
-/// below. Method: another directory takes the name of one that is in use.
+/// A disk keeps using the directory that it opened, even if another directory takes its name.
+/// Otherwise, a drive whose disk is unmounted would write into the mount point below it.
 #[test]
 fn a_directory_stays_the_one_that_was_opened() {
     let directory = tempfile::tempdir().unwrap();
@@ -54,8 +55,7 @@ fn a_directory_stays_the_one_that_was_opened() {
     assert_eq!(fs::read(away.join("id")).unwrap(), b"one");
 }
 
-/// The real disk keeps its contract on whatever file system the temporary directory is on: names,
-/// direct and cached writes read back, replacement of files.
+/// Files can be created, listed, replaced and removed, and direct and cached writes read back.
 #[test]
 fn a_directory_keeps_what_is_written() {
     let directory = tempfile::tempdir().unwrap();
@@ -88,16 +88,18 @@ fn a_directory_keeps_what_is_written() {
     assert!(disk.space().unwrap().capacity_bytes > 0);
 }
 
-/// Bytes that this thread has had read from devices; 0 where the system does not count them.
+/// The bytes that this thread has read from devices, or 0 if the system does not count them.
 fn bytes_from_devices() -> usize {
     let counters = fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
     let read = counters.lines().find_map(|line| line.strip_prefix("read_bytes: "));
     read.map_or(0, |bytes| bytes.parse().unwrap())
 }
 
-/// Goal: what is read from the medium does not come from the cache, of files written through it, too, wherever the range
-/// begins and ends. Method: a cached file is read so, and the system counts the bytes as read from a device. A read that may not
-/// wait cannot tell what is cached: it starts a read-ahead, and may see its end.
+/// `read_medium` bypasses the page cache for any range, even in a file that was written through the
+/// cache.
+///
+/// The test checks the kernel's count of bytes read from devices. A non-blocking read would not
+/// show what is cached, because it starts a read-ahead that may finish in time.
 #[test]
 fn the_medium_is_read_past_the_cache() {
     let directory = tempfile::tempdir().unwrap();
@@ -110,7 +112,7 @@ fn the_medium_is_read_past_the_cache() {
     rustix::fs::fadvise(&forgotten, 0, None, Advice::DontNeed).unwrap();
     let before = bytes_from_devices();
     file.read_at(0, &mut vec![0; bytes.len()]).unwrap();
-    // A file system in memory has nothing below its cache.
+    // An in-memory file system never reads from a device.
     let can_tell = bytes_from_devices() - before >= bytes.len();
     let check = |at: usize, read: &mut [u8]| {
         let before = bytes_from_devices();
@@ -128,9 +130,10 @@ fn the_medium_is_read_past_the_cache() {
     assert_eq!(behind.unwrap_err().kind, DiskErrorKind::Short);
 }
 
-/// Goal: bytes that a medium refuses are told from a device that fails, and a device that reads elsewhere from one that does not.
-/// Method: errors of reads and of a write; a directory without a log, one with a segment, one whose
-/// only segment gives nothing.
+/// Only a medium error during a read counts as a bad sector. Other errors mean a failed device.
+///
+/// The probe of the device succeeds without a log and with a readable segment, and fails if the
+/// only segment returns no data.
 #[test]
 fn a_bad_place_is_told_from_a_failed_device() {
     let kind = |errno: Errno| not_read("read", "f", &errno.into()).kind;
@@ -148,8 +151,8 @@ fn a_bad_place_is_told_from_a_failed_device() {
     assert!(!disk.device.reads());
 }
 
-/// Goal: an operator is told of a bad sector only for as long as the file has it. The story: a segment with one was used again
-/// under another number, and its drive was called bad until the node was restarted. Method: a note of either name of a rename.
+/// A rename clears the bad sectors that are recorded under either name. Otherwise, a drive that
+/// reuses a segment under a new number would report the sector until the node restarts.
 #[test]
 fn bad_sectors_are_forgotten_with_the_names_of_their_files() {
     let directory = tempfile::tempdir().unwrap();
@@ -163,7 +166,7 @@ fn bad_sectors_are_forgotten_with_the_names_of_their_files() {
     }
 }
 
-/// Goal: a data file that another program deletes is noticed, even among more files than one check
+/// A data file that another program deletes is noticed, even among more files than one check
 /// covers, but not one that the drive itself has removed or renamed.
 #[test]
 fn a_deleted_data_file_is_a_failure_of_the_device() {

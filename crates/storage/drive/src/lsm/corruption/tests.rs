@@ -27,14 +27,14 @@ fn ballot(time: u64) -> Ballot {
     Ballot { generation: 1, time: HybridTime(time), writer: WriterId(1) }
 }
 
-/// The borders and standings of all ranges, in order.
+/// The start, end and repair stage of each range, in order.
 fn reported(ranges: &CorruptRanges) -> Vec<(String, String, RepairStage)> {
     let text = |bytes: &Bytes| bytes.escape_ascii().to_string();
     ranges.all().iter().map(|r| (text(&r.start), text(&r.end), r.standing)).collect()
 }
 
-/// Goal: a range hides its keys and no others, walks meet it, none meets another, and there is an end to
-/// their number. Method: tables over ranges that overlap.
+/// A range hides exactly its keys, and `first_in` finds it. Overlapping ranges are stored without
+/// overlap, and the number of ranges is limited.
 #[test]
 fn ranges_hold_their_keys_and_no_others() {
     let mut ranges = CorruptRanges::default();
@@ -70,8 +70,8 @@ fn ranges_hold_their_keys_and_no_others() {
     assert!(many.all().len() > RANGES_MAX / 2 && many.all().len() <= RANGES_MAX);
 }
 
-/// Goal: what lies in a known range and was higher, later, or of a newer epoch, raises it, so that no floor is
-/// too low and no epoch too old (INV-FILL-1). Method: each of the three.
+/// New corruption inside a known range raises the range's ballot, log position and epoch, so that
+/// no floor is too low and no epoch too old (INV-FILL-1).
 #[test]
 fn a_second_block_raises_what_is_known() {
     let mut ranges = CorruptRanges::default();
@@ -90,8 +90,7 @@ fn a_second_block_raises_what_is_known() {
     assert_eq!(ranges.all(), [expected]);
 }
 
-/// Goal: registers, locations and pending items are ranges of their own. Method: one range over all
-/// of them.
+/// A range that spans registers, locations and pending items is split into one range for each.
 #[test]
 fn ranges_are_cut_where_kinds_meet() {
     let mut ranges = CorruptRanges::default();
@@ -104,10 +103,11 @@ fn ranges_are_cut_where_kinds_meet() {
     assert_eq!((registers, ranges.to_open(SetEpoch(4)).count()), (1, 1));
 }
 
-/// Goal: INV-FILL-1: the states of a range. Only a range that was recorded under an older epoch
-/// opens. From then on older records are void, and corruption in them is ignored. Corruption in
-/// newer records hides their keys again, and no others. Only a range that is unchanged since it was
-/// named is filled. Method: one range through all of the states.
+/// INV-FILL-1: one range goes through all repair stages.
+///
+/// A range opens only if it was recorded under an older epoch. From then on, older records are
+/// void, and corruption in them is ignored. Corruption in newer records hides their keys again, and
+/// no others. `fill` affects only the parts that have not changed since they were opened.
 #[test]
 fn a_range_opens_is_filled_and_goes() {
     let mut ranges = CorruptRanges::default();
@@ -120,14 +120,14 @@ fn a_range_opens_is_filled_and_goes() {
     assert!(ranges.voids(b"c", Lsn(19)) && !ranges.voids(b"c", Lsn(20)));
     assert!(!ranges.voids(b"k", Lsn(1)) && !ranges.voids_all(b"b", Some(b"kk"), Lsn(1)));
     assert!(ranges.voids_all(b"b", Some(b"k"), Lsn(19)));
-    // Corruption in what is void.
+    // Corruption in void records.
     ranges.add(CorruptRange { upto: Lsn(19), ..range("a", "c") });
     let standing = RepairStage::Open(Lsn(20));
     let table = |rows: &[(&str, &str, RepairStage)]| -> Vec<(String, String, RepairStage)> {
         rows.iter().map(|(a, b, s)| ((*a).to_owned(), (*b).to_owned(), *s)).collect()
     };
     assert_eq!(reported(&ranges), table(&[("a", "b", RepairStage::Hidden), ("b", "k", standing)]));
-    // Corruption in what was written since.
+    // Corruption in records that were written after the range opened.
     ranges.add(CorruptRange { upto: Lsn(20), ..range("d", "e") });
     let cut = [
         ("a", "b", RepairStage::Hidden),

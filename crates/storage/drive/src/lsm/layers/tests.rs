@@ -1,4 +1,4 @@
-//! What layers show together.
+//! Tests of the memtables, and of the combined view of all layers.
 
 use std::collections::BTreeMap;
 
@@ -43,7 +43,7 @@ impl Base for Below {
     }
 }
 
-/// From here on keys are pending items, in two spaces behind that of locations.
+/// Keys from this number on are pending items, in two keyspaces after that of locations.
 const PENDING: u8 = 25;
 
 fn key(number: u8) -> Bytes {
@@ -79,9 +79,9 @@ fn put_all(layers: &mut Layers, layer: &BTreeMap<u8, Option<u8>>, generation: u6
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(1_000))]
 
-    /// Goal: pages of a scan, single keys and keys with all their registers show of every key what the newest
-    /// layer says. Method: random values and removals in base, flushing memtable and memtable; read in pages of
-    /// every small size from every start, and one by one, against one map that was written to in turn.
+    /// Scans, `get` and `versions` all return the newest layer's value of each key. The test puts
+    /// random values and removals into the base and both memtables, and compares them with one map,
+    /// for random ranges and page sizes.
     #[test]
     fn layers_show_what_was_put_last(
         (base, flushing, newest) in (layer(), layer(), layer()),
@@ -129,8 +129,8 @@ proptest! {
     }
 }
 
-/// Goal: what comes and goes above nothing leaves nothing, and weighs nothing. Method: keys put, changed and
-/// removed again; then as many others, which take their places.
+/// A key that no lower layer has leaves no entry and no weight when it is removed again. The
+/// removal of any other key is kept.
 #[test]
 fn what_came_and_went_leaves_nothing() {
     let mut memtable = Memtable::default();
@@ -162,8 +162,8 @@ fn what_came_and_went_leaves_nothing() {
     assert_eq!(memtable.len(), 1, "there was nothing to remove");
 }
 
-/// Goal: both indexes and the weight follow every change, while leaves split and disappear.
-/// Method: keys with long common prefixes and trailing zeros, compared with a `BTreeMap`.
+/// The memtable's two indexes and its weight follow every change, while leaves split and disappear.
+/// The test compares it with a `BTreeMap`, using keys with long common prefixes and trailing zeros.
 #[test]
 fn memtable_agrees_with_a_sorted_map() {
     use holdfast_types::seam::{Random, SeededRandom};
@@ -198,7 +198,7 @@ fn memtable_agrees_with_a_sorted_map() {
     assert_eq!((memtable.len(), memtable.weight()), (0, 0));
 }
 
-/// Goal: a change in place is weighed, and a reader keeps the value that it was given.
+/// An update in place changes the memtable's weight, but not a value that a reader already has.
 #[test]
 fn update_in_place_is_weighed_and_spares_readers() {
     let mut memtable = Memtable::default();
@@ -210,9 +210,9 @@ fn update_in_place_is_weighed_and_spares_readers() {
     assert_eq!(*shared, value(1, 1));
 }
 
-/// Goal: the queue of unsettled items changes nothing that a memtable shows. Method: the same
-/// changes go to a second memtable through `put` alone. Times mostly rise, but also repeat and
-/// fall, items are removed out of order or never, and the queue overflows.
+/// A memtable has the same contents with and without its queue of unsettled items. The same changes
+/// go to a second memtable through `put` alone. Times mostly rise, but also repeat and fall, items
+/// are removed out of order or never, and the queue overflows.
 #[test]
 fn queued_unsettled_items_equal_indexed_ones() {
     use holdfast_types::seam::{Random, SeededRandom};

@@ -1,5 +1,6 @@
-//! Goal: manifests, and what they name, that mean harm behind right checksums never make a reader panic, nor take much more memory than
-//! they are long; the next manifest is written beside them, and says the same. Method: right ones are changed at random, and read.
+//! Fuzz tests for manifests and the pages that they reference. Malformed data with a valid checksum
+//! must not make a reader panic or allocate much more than its length. The next manifest can still
+//! be written, and has the same contents.
 
 use holdfast_types::{
     mutant::{Mutants, fuzz_parser, rounds},
@@ -15,7 +16,7 @@ use super::{
     *,
 };
 
-/// A disk with the manifests 3 and 4: a short table of segments, and one in pages.
+/// A disk with manifest 3, whose segment table is short, and manifest 4, whose table is in pages.
 fn disk() -> SimDisk {
     let (disk, random) = (SimDisk::new(1 << 40), SeededRandom::new(1));
     let mut store = ManifestStore::create(shared(&disk)).unwrap();
@@ -53,7 +54,7 @@ fn manifests() {
         assert!(maps.spans().all(|span| !span.slots.is_empty()), "what is named lies somewhere");
         let unread = BTreeSet::new();
         let _next = PageWriter::new(&*pages, (DRIVE, 5), [maps].into_iter(), &unread);
-        // The pages of older forms may be shorter, and are written anew.
+        // Older formats may have shorter pages, which do not round-trip because they are rewritten.
         if maps.volumes.values().flatten().all(|page| page.bytes as usize == PAGE_BYTES) {
             let again = format::decode(&format::encode(checkpoint, maps, segments));
             assert_eq!(again.as_ref(), Ok(&read));
@@ -62,8 +63,8 @@ fn manifests() {
     });
 }
 
-/// Goal: as above, of a drive that opens with such a manifest as its newest. Method: its scrub reads what is named; the next one is
-/// stored, and found.
+/// With a mutated manifest as the newest, the store still opens, scrubs its pages, stores the next
+/// manifest and reads it back.
 #[test]
 fn drives_go_on_from_them() {
     let (disk, mutants) = (disk(), Mutants::new(2));
@@ -71,7 +72,7 @@ fn drives_go_on_from_them() {
     let mut newest = 0;
     for round in 0..rounds("newest manifests", 1_000) {
         let mut body = mutants.next(&bodies);
-        // Magic, drive and number: others are no manifest of this name.
+        // Keep the magic, drive ID and sequence number valid, or the file would be rejected early.
         let head = [&bodies[0][..24], &5_u64.to_be_bytes()].concat();
         body.splice(..head.len().min(body.len()), head);
         let disk = disk.fork();
@@ -92,7 +93,8 @@ fn drives_go_on_from_them() {
 fn patches() {
     let disk = disk();
     let file = disk.open(PAGES, Access::Cached).unwrap();
-    // Volume, page, count, and for each run of blocks: those between it and the one before, its length.
+    // A patch has the volume, the page and a count. Then each run of blocks has its distance from
+    // the previous run, and its length.
     let samples = [vec![1, 0, 2, 5, 3, 9, 1], vec![1, 3, 1, 0x80, 0x80, 0x0f, 1, 1, 0, 1, 0, 7]];
     fuzz_parser("patches", 5_000, &samples, |bytes| {
         file.write_at(0, bytes).unwrap();

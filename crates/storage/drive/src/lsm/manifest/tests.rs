@@ -1,4 +1,4 @@
-//! Manifests on the simulated disk.
+//! Tests of manifests on the simulated disk.
 
 use bytes::Bytes;
 use holdfast_drive_api::{CorruptRange, member::Standing};
@@ -22,15 +22,15 @@ use super::{pages::PAGE_BYTES, *};
 
 pub(super) const DRIVE: DriveId = DriveId(5);
 
-/// Blocks of a page.
+/// The number of blocks that one page of a map covers.
 const PAGE: u32 = PAGE_BYTES as u32 * 8;
 
 const fn extent(volume: u32, block: u32, blocks: u32) -> Extent {
     Extent { volume, block, blocks }
 }
 
-/// A checkpoint with something in every field, drawn from `random`; large maps of which little
-/// changes from one to the next.
+/// A checkpoint with most fields set. Its maps are large, and change little from one sequence
+/// number to the next.
 pub(super) fn checkpoint(sequence: u64, random: &SeededRandom) -> Checkpoint {
     let mut volumes = RecordedBlocks::default();
     let taken =
@@ -102,8 +102,8 @@ pub(super) fn shared(disk: &SimDisk) -> Arc<dyn Disk> {
     Arc::new(disk.clone())
 }
 
-/// Goal: what is stored comes back whole, two are kept, few pages are written. Method: five stores,
-/// reopened after each.
+/// The newest checkpoint reads back unchanged, two manifests are kept, and few pages are written.
+/// The test reopens the store after each of five checkpoints.
 #[test]
 fn the_newest_comes_back_and_two_are_kept() {
     let disk = SimDisk::new(1 << 40);
@@ -128,9 +128,8 @@ fn the_newest_comes_back_and_two_are_kept() {
     assert!(ManifestStore::open(shared(&disk), DriveId(6)).is_err(), "a foreign drive's");
 }
 
-/// Goal: INV-MANIFEST-1: after a crash at any call the old or the new checkpoint stands, and the one
-/// before it as well. Method: power off at every call of the third store; corrupt the newest after
-/// it.
+/// INV-MANIFEST-1: after a power cut at any call of a store, the old or the new checkpoint opens.
+/// That checkpoint is still the fallback if the next manifest is corrupt.
 #[test]
 fn a_crash_at_any_call_leaves_one_that_counts() {
     let random = SeededRandom::new(2);
@@ -163,8 +162,8 @@ fn a_crash_at_any_call_leaves_one_that_counts() {
     }
 }
 
-/// Goal: corruption in the newest manifest's own bytes costs a longer replay; with both corrupt
-/// there is none. Method: corrupt every byte of it in turn; then both.
+/// If any byte of the newest manifest is corrupt, the older one is used, which only makes replay
+/// longer. If both are corrupt, opening fails.
 #[test]
 fn corruption_falls_back_to_the_older_one() {
     let disk = SimDisk::new(1 << 40);
@@ -185,7 +184,7 @@ fn corruption_falls_back_to_the_older_one() {
     assert!(matches!(error, ManifestError::Unreadable { found: 2, .. }));
 }
 
-/// A checkpoint with a long table of segments, which lies in pages.
+/// A checkpoint whose segment table is so long that it is stored in pages.
 pub(super) fn long(sequence: u64, random: &SeededRandom) -> Checkpoint {
     let used = SegmentUse { bytes: sequence, live_shards: 1, live_bytes: 2 };
     Checkpoint {
@@ -194,10 +193,11 @@ pub(super) fn long(sequence: u64, random: &SeededRandom) -> Checkpoint {
     }
 }
 
-/// Goal: INV-MANIFEST-2: corruption in pages, which both manifests name, hides what they said and
-/// nothing else, is seen by a look at the medium, and is named by none of the manifests after it,
-/// though it stays. Method: each block of both files in turn; what is lacking is told anew, as the
-/// drive counts it.
+/// INV-MANIFEST-2: a bad sector in a page that both manifests reference loses only that page's
+/// contents. The scrub finds it, and later manifests avoid it although the sector stays bad.
+///
+/// The test tries each block of both page files. It then stores the complete checkpoint again, as
+/// the drive does after a recount.
 #[test]
 fn corruption_in_pages_is_left_behind() {
     let disk = SimDisk::new(1 << 40);
@@ -231,13 +231,15 @@ fn corruption_in_pages_is_left_behind() {
             assert_eq!(found, Checkpoint { sequence: 6, ..newest.clone() });
         }
     }
-    // What the older one alone names is seen, and lacks nobody.
+    // The scrub also finds bad pages that only the older manifest references, which lose nothing.
     assert!(lacking > 4 && seen > lacking, "{lacking}, {seen}");
 }
 
-/// Goal: what a checkpoint writes grows with what changed, whatever the drive holds, and what is stored comes back whole;
-/// patches do not pile up. Method: 16 volumes of 4 pages, each of them in use; at each of 150 checkpoints some extents come and go
-/// all over it. Bytes that are written beside the manifest are those of new slots.
+/// The pages that a checkpoint writes depend on the number of changes, not on the drive's size, and
+/// patches do not accumulate.
+///
+/// The test changes extents all over 16 volumes of 4 pages, before each of 150 checkpoints. It
+/// measures the writes by counting newly referenced slots.
 #[test]
 fn what_is_written_grows_with_what_changed() {
     const PAGES_THERE: u32 = 64;
@@ -279,7 +281,7 @@ fn what_is_written_grows_with_what_changed() {
     assert!((32..=64).contains(&patches), "{patches}");
 }
 
-/// The slots that the newest manifest names.
+/// The slots that the newest manifest references.
 fn named(store: &ManifestStore) -> BTreeSet<u32> {
     store.kept.last().map(|kept| kept.maps.slots().collect()).unwrap_or_default()
 }
@@ -295,11 +297,13 @@ pub(super) fn plain(random: &SeededRandom) -> Checkpoint {
     }
 }
 
-/// The manifest of a plain checkpoint in the form before patches, with these volumes.
+/// Converts the manifest of a [`plain`] checkpoint to the format before patches, with `volumes` as
+/// its encoded volumes.
 pub(super) fn without_patches(now: &[u8], volumes: &[u8]) -> Vec<u8> {
-    // No volumes, no patches and no pages of segments are three zeros; behind them is the one segment.
+    // Three zeros encode no volumes, no patches and no segment pages. The one segment follows.
     let at = now.windows(8).rposition(|found| found == [0, 0, 0, 1, 8, 9, 1, 2]).unwrap();
-    // The position had no word on order; a segment had its last batch, and no length.
+    // In the old format, the log position has no `is_ordered`, and a segment has its last batch
+    // instead of its length.
     let (log, facts) = (&now[8..52], &now[53..at]);
     let behind = &now[at + 8..now.len() - 16];
     let mut then = [&b"HFMANIF5"[..], log, facts, volumes, &[1, 8, 1, 2, 3], behind].concat();
@@ -307,8 +311,8 @@ pub(super) fn without_patches(now: &[u8], volumes: &[u8]) -> Vec<u8> {
     then
 }
 
-/// Goal: maps of the form before patches, whose last pages are short, are read, and written whole from then on; so are segments that
-/// were used again under their numbers. Method: the bytes of such a manifest, made of those of today.
+/// A manifest in the format before patches is read, with its short last pages and its segments that
+/// were reused under the same numbers. The next manifest stores it in the current format.
 #[test]
 fn maps_without_patches_are_read() {
     let disk = SimDisk::new(1 << 40);
@@ -337,15 +341,17 @@ fn maps_without_patches_are_read() {
     assert!(next.volumes.runs().all(|run| run.block + run.blocks < LEAF_BLOCKS));
 }
 
-/// Goal: a bad sector where nothing lies any more keeps no manifest from being stored. The story: patches, and pages of segments,
-/// were written with the length they had. The rest of their last block would have had to be read first; the drive was fenced,
-/// and the next open chose the same slot. Method: whatever neither kept manifest names is bad before each store.
+/// A bad sector in a free slot does not make a store fail. The test makes every slot that no kept
+/// manifest references unreadable before each store.
+///
+/// Patches and segment pages must be written as whole blocks. A partial write has to read the rest
+/// of the block first, which would fence the drive, and the next open would choose the same slot.
 #[test]
 fn bad_sectors_in_free_slots_keep_nothing_from_being_stored() {
     let disk = SimDisk::new(1 << 40);
     let random = SeededRandom::new(6);
     let mut store = ManifestStore::create(shared(&disk)).unwrap();
-    // Patches go after some dozens, and leave their slots.
+    // After a few dozen checkpoints, old patches are dropped and their slots become free.
     for sequence in 1..=80 {
         let next = long(sequence, &random);
         spoil_what_is_free(&disk, &store);
@@ -367,8 +373,8 @@ fn spoil_what_is_free(disk: &SimDisk, store: &ManifestStore) {
     }
 }
 
-/// Goal: what a checkpoint writes grows with what changed; of each GiB of volumes that holds something it lists some bytes. Method: the
-/// 14,305 of a drive of 15.36 TB, each half taken; one extent comes.
+/// The manifest of a 15.36 TB drive needs at most 26 bytes for each of its 14,305 half-full GiB,
+/// and one more extent writes only one block of patches.
 #[test]
 fn a_full_drive_is_listed_in_few_bytes() {
     let (disk, random) = (SimDisk::new(1 << 40), SeededRandom::new(4));
@@ -387,8 +393,8 @@ fn a_full_drive_is_listed_in_few_bytes() {
     assert!(listed <= 26, "{listed} bytes for each GiB");
 }
 
-/// Goal: an opening reads pages many at a time, and a stretch of bad sectors, at which such a read gives up, costs the pages that lie
-/// there and no others. Method: a hundred pages in a row, of which five go bad.
+/// Opening reads many pages at once. If bad sectors make such a read give up, only the pages with
+/// those sectors are lost. The test makes five of a hundred consecutive pages unreadable.
 #[test]
 fn pages_are_read_together_and_lost_alone() {
     let (disk, random) = (SimDisk::new(1 << 40), SeededRandom::new(5));

@@ -1,6 +1,6 @@
-//! Goal: parts of runs that mean harm behind right checksums never make a reader panic, turn in a circle, or take much more memory than
-//! they are long; what they are taken for can be written again. Method: right ones are changed at random, by a seed, and read: by
-//! themselves, then in a run.
+//! Fuzz tests for the parts of a run, alone and within a run. Malformed data with a valid checksum
+//! must not make a reader panic, loop forever or allocate much more than its length, and any value
+//! that is decoded can be encoded again.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ const DRIVE: DriveId = DriveId(7);
 const RUN: RunId = RunId(3);
 const SEAL: RunSalt = RunSalt { drive: DRIVE, run: RUN };
 
-/// Items of `count` keys that share much and little.
+/// Items for `count` keys, whose common prefixes vary in length.
 fn items(count: u64) -> Vec<RunItem> {
     let item = |n: u64| {
         let name = format!("{}/{n}", n / 10);
@@ -66,14 +66,14 @@ fn blocks() {
         }
         let Ok(items) = read(bytes) else { return false };
         assert!(items.is_sorted_by(|a, b| a.key < b.key));
-        // The first item has nothing to share with.
+        // The first item has no predecessor to share a prefix with.
         assert!(bytes.first().is_none_or(|shared| *shared == 0), "an item is passed by");
         assert_eq!(read(&block(&items)), Ok(items));
         true
     });
 }
 
-/// The separators of blocks that begin with these items, and lie side by side.
+/// The encoded separators of adjacent blocks that begin with these items.
 fn separators(items: &[RunItem], last: &[u8]) -> Vec<u8> {
     let mut separators = SeparatorsWriter::default();
     let mut out = Vec::new();
@@ -107,7 +107,7 @@ fn separators_of_blocks() {
     });
 }
 
-/// A run, taken apart.
+/// The parts of a run, without their checksums.
 #[derive(Clone)]
 struct Parts {
     blocks: Vec<Vec<u8>>,
@@ -117,7 +117,7 @@ struct Parts {
 }
 
 impl Parts {
-    /// Puts it together, each part behind its checksum.
+    /// Assembles the run, with a checksum after each part.
     fn sealed(&self) -> Vec<u8> {
         let mut all = Vec::new();
         let mut add = |place, part: &[u8]| {
@@ -133,7 +133,7 @@ impl Parts {
     }
 }
 
-/// A run of two blocks and one of `block`, which is the last.
+/// A run of three blocks: two made from `items`, and then `last`.
 fn parts(items: &[RunItem], last: Vec<u8>) -> Parts {
     let firsts = [0, 10, 20].map(|at| &items[at]);
     let blocks = vec![block(&items[..10]), block(&items[10..20]), last];
@@ -168,8 +168,8 @@ fn parts(items: &[RunItem], last: Vec<u8>) -> Parts {
     Parts { blocks, separators: written, filter, footer }
 }
 
-/// Goal: as above, and other runs are not harmed. Method: one part of a run is changed; whatever is asked of a run is asked, and it is
-/// merged with an older one.
+/// A run with one mutated part can be opened, read, verified and merged with an older run without a
+/// panic or an endless loop.
 #[test]
 fn runs() {
     let (all, mutants) = (items(30), Mutants::new(1));
@@ -192,7 +192,7 @@ fn runs() {
     println!("{readable} could be read");
 }
 
-/// Asks a run of these bytes for everything. Whether it could be read.
+/// Opens `bytes` as a run, reads all of it and merges it. Returns whether it was readable.
 fn ask(items: &[RunItem], bytes: &[u8]) -> bool {
     let disk = Arc::new(SimDisk::new(1 << 30));
     disk.create_dir(RUNS_DIRECTORY).unwrap();

@@ -1,4 +1,4 @@
-//! Runs against a model: an ordered map per run, merged newest first.
+//! Model tests of sorted runs. The model is an ordered map, in which the newest change wins.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -40,7 +40,7 @@ fn item(key: &[u8], lsn: u64, value: Option<&[u8]>) -> RunItem {
     RunItem { key: Bytes::copy_from_slice(key), lsn: Lsn(lsn), content }
 }
 
-/// Some changes with keys from a small space, so that runs overlap; a long value now and then.
+/// Random changes to keys from a small space, so that runs overlap. Some values are long.
 fn changes(random: &SeededRandom, count: u64) -> Model {
     let mut model = Model::new();
     for _ in 0..count {
@@ -61,8 +61,8 @@ fn store(disk: &SimDisk) -> RunStore {
     RunStore::open(Arc::new(disk.clone()), DRIVE, &[], |_| false, 1 << 20).unwrap()
 }
 
-/// With these a run of some hundred items has the borders of one of a billion: many groups of
-/// separators, sections in many pieces, merges in many steps.
+/// Sizes with which a run of a few hundred items has the structure of a huge one: many groups of
+/// separators, sections in many pieces, and merges in many steps.
 const TINY: RunSizes =
     RunSizes { block_bytes: 100, io_bytes: 300, step_bytes: 5_000, fan_in: 2, has_spares: false };
 
@@ -98,8 +98,8 @@ fn live(model: &Model) -> Vec<(Vec<u8>, Vec<u8>)> {
     model.iter().filter_map(|(k, v)| Some((k.clone(), v.clone()?))).collect()
 }
 
-/// Goal: a search in a block ends where a walk does, and goes on from there. Method: blocks of random keys that share much and
-/// little, keys that begin each other among them; for each of them, what is just below and just above, and for the ends.
+/// A search in a block returns the same items as a linear scan from the same key. The test starts
+/// at each key, just below and above it, and at both ends. Some keys are prefixes of others.
 #[test]
 fn a_search_in_a_block_ends_where_a_walk_does() {
     let random = SeededRandom::new(23);
@@ -132,9 +132,8 @@ fn a_search_in_a_block_ends_where_a_walk_does() {
     }
 }
 
-/// Goal: gets, ranges and merges of runs answer like one map, whatever sizes they are written by, and read alike by
-/// others. Method: random changes in several runs, then every key, random ranges, then merges as planned and again, then
-/// reopened.
+/// Lookups and scans of several runs match one map, before and after each merge. The runs read the
+/// same when they are reopened with other sizes than they were written with.
 #[test]
 fn runs_answer_like_one_map() {
     for sizes in [RunSizes::default(), TINY] {
@@ -171,8 +170,9 @@ fn answer_like_one_map(sizes: RunSizes) {
     }
 }
 
-/// Goal: a merge is done in steps of bounded size, and changes nothing before it is whole. Method: two runs of 100 KB, in steps of
-/// 5 KB; what each step writes is measured.
+/// A merge works in steps of limited size, and the set of runs does not change until it is
+/// installed. The test merges two runs in steps of 5 KB, and measures the bytes that each step
+/// writes.
 #[test]
 fn a_merge_is_done_in_steps() {
     let (disk, random) = (SimDisk::new(1 << 40), SeededRandom::new(12));
@@ -194,15 +194,15 @@ fn a_merge_is_done_in_steps() {
         written = len;
         assert_eq!(store.set().runs().len(), 2, "nothing has changed");
     }
-    // One value has 9,000 bytes, and the last step writes what ends the run.
+    // One value has 9,000 bytes, and the last step also writes the separators, filter and footer.
     assert!(steps > bytes / 20_000 && most < 20_000, "{steps} steps, {most} of {bytes} bytes");
     assert!(store.install_merged(merging.inputs(), merging.merged().cloned()));
     check(&store.set(), &model, &random);
 }
 
-/// Goal: a run that does not read back from its medium is never used, whatever part of it that is, nothing of it is left, and what it
-/// was to replace answers on. Method: every write of a merge, then of a new run, is stored wrongly; then one byte of a
-/// merged run is corrupted before it is read back.
+/// A new run that fails its read-back check is deleted and never used, and the merge's inputs keep
+/// serving. The test garbles all writes of a merge and of a flush, and then corrupts single bytes
+/// all over a merged run before it is read back.
 #[test]
 fn what_does_not_read_back_is_not_used() {
     let (disk, random) = (SimDisk::new(1 << 40), SeededRandom::new(13));
@@ -238,8 +238,8 @@ fn what_does_not_read_back_is_not_used() {
     let whole = store.merge(&inputs, oldest, &CorruptRanges::default()).unwrap().unwrap();
     let len = whole.meta().bytes;
     crate::device::Disk::remove(&disk, &whole.meta().id.path()).unwrap();
-    // Blocks behind those that the step reads back which ends the run; separators, filter and
-    // footer.
+    // The step that finishes the run already reads back its first blocks, so start after those. The
+    // offsets cover blocks, separators, filter and footer.
     for at in (20_000..len).step_by(len as usize / 50).chain([len - 161, len - 1]) {
         let mut merging = begin();
         while disk.len_of(&merging.id().path()) != Some(len) {
@@ -269,8 +269,8 @@ fn check(set: &RunSet, model: &Model, random: &SeededRandom) {
     }
 }
 
-/// Goal: all versions of a key come back from several runs, those of no other key with them.
-/// Method: versions of three neighbouring keys spread over runs, one removed.
+/// `read_key` returns a key's versions from several runs, without a removed version or the versions
+/// of neighbouring keys.
 #[test]
 fn a_key_is_found_with_all_its_versions() {
     use holdfast_types::{BucketId, RegisterKey, VersionId};
@@ -302,9 +302,8 @@ fn a_key_is_found_with_all_its_versions() {
     assert_eq!(found, [(a.clone(), 0, 4), (a.clone(), 1, 5), (a, 2, 6)]);
 }
 
-/// Goal: INV-INDEX-1 for runs: if any byte of a file is corrupt, every result is right or an error
-/// that names a range in which the key lies and the ballots it held. Method: corrupt bytes all over
-/// the file.
+/// INV-INDEX-1 for runs: if any byte of the file is corrupt, a lookup is either correct or fails
+/// with a range that contains the key and reports its highest ballot.
 #[test]
 fn a_corrupt_byte_is_never_an_answer() {
     let disk = SimDisk::new(1 << 40);
@@ -336,8 +335,8 @@ fn a_corrupt_byte_is_never_an_answer() {
     assert!(ranges.len() > 5, "rot in blocks is reported by block: {}", ranges.len());
 }
 
-/// Goal: a cursor goes on behind a corrupt block, and a lost file refuses for its whole range.
-/// Method: corrupt one block of several, then remove the file.
+/// A cursor reports a corrupt block and continues after it. If the file is lost, lookups fail in
+/// the run's whole key range, and only there.
 #[test]
 fn corruption_is_bounded_by_its_separators() {
     let disk = SimDisk::new(1 << 40);
@@ -372,9 +371,10 @@ fn corruption_is_bounded_by_its_separators() {
     assert_eq!(all(&lost.set(), b"\xfe", None), []);
 }
 
-/// Goal: corruption in a run's last block says nothing of what is behind the run: a walk from there
-/// was sent back into it, and a drive never opened. Method: bytes are changed from the end on until
-/// one of the last block is met, which may be short.
+/// A corrupt last block does not affect a scan that starts after the run's last key. Such a scan
+/// was once sent back into the block, so that the drive never opened.
+///
+/// The last block may be short, so the test corrupts bytes from the end until it hits that block.
 #[test]
 fn corruption_does_not_reach_behind_its_run() {
     let disk = SimDisk::new(1 << 40);
@@ -397,8 +397,8 @@ fn corruption_does_not_reach_behind_its_run() {
     assert!(offsets.any(|at| in_last_block(&at)));
 }
 
-/// Goal: corruption in one run neither loses bytes in a merge nor stops the others from merging,
-/// nor is the merge tried for ever. Method: nine equal runs, the fifth corrupt; merge as planned.
+/// A merge with a corrupt run fails once, loses nothing and is not retried. The runs on both sides
+/// of it are still merged. The test corrupts the fifth of nine equal runs.
 #[test]
 fn merges_go_around_corruption() {
     let disk = SimDisk::new(1 << 40);
@@ -429,8 +429,8 @@ fn merges_go_around_corruption() {
     assert!(left.len() == 3 && left[1] == corrupt, "{left:?}");
 }
 
-/// Goal: a crash at any call leaves either no run or a whole one, and files that nobody names are
-/// swept and their numbers not used again. Method: power off at each call of writing a run.
+/// A power cut at any call while a run is written leaves a complete run or none. Opening deletes
+/// unreferenced files, and does not reuse their numbers.
 #[test]
 fn a_crash_while_writing_leaves_nothing_that_counts() {
     let random = SeededRandom::new(9);
@@ -465,7 +465,7 @@ fn a_crash_while_writing_leaves_nothing_that_counts() {
     assert!(calls >= 4, "create, write, sync, folder sync: {calls}");
 }
 
-/// Goal: what cannot be read back is not written. Method: falling keys, no items.
+/// The writer rejects descending keys, and writes no run without items.
 #[test]
 fn the_writer_checks_its_items() {
     let disk = SimDisk::new(1 << 40);
@@ -475,7 +475,7 @@ fn the_writer_checks_its_items() {
     assert!(store.write([], 0).unwrap().is_none());
 }
 
-/// A bad byte anywhere behind the blocks costs no key, and the run is then written again.
+/// A corrupt byte anywhere after the blocks loses no key, and the run is then rewritten.
 #[test]
 fn a_corrupt_frame_is_rebuilt_from_the_blocks() {
     let random = SeededRandom::new(6);
@@ -530,9 +530,9 @@ fn keys_that_a_rebuilt_frame_cannot_locate_are_never_called_absent() {
     }
 }
 
-/// Goal: a merge above an older run drops exactly the removals that hide nothing, and none that a
-/// corrupt run may need (INV-RUN-3). Method: the old run has every hundredth removed key; then one
-/// byte of its blocks, filter or footer is changed.
+/// A merge above an older run drops exactly the removals that hide nothing, and none that a corrupt
+/// run may need (INV-RUN-3). The old run has every hundredth removed key, and in three of the cases
+/// one byte of its blocks, filter or footer is changed.
 #[test]
 fn a_merge_drops_only_removals_that_no_older_run_needs() {
     let key = |n: u32| format!("\u{80}{n:06}").into_bytes();

@@ -1,4 +1,4 @@
-//! How often a decision looks below the memtable.
+//! Tests of the table's lookups below the memtable, and of its counters.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -30,7 +30,7 @@ fn entry(n: u64, geometry: Geometry) -> Entry {
     }
 }
 
-/// Holds one settled object and its location, and counts how often it is asked.
+/// A base with one settled object and its location, which counts its lookups.
 struct Counting {
     register: (Bytes, Bytes),
     location: (Bytes, Bytes),
@@ -67,9 +67,8 @@ impl Base for Counting {
     }
 }
 
-/// The story: a delete looked up the register twice and the location of its bytes twice below the
-/// memtable, each time through runs; two thirds of a drive's thread went there. Method: what a
-/// drive does for a delete, over a base that counts: one look-up for the key, one for the location.
+/// A delete looks up the register and the shard's location once each below the memtable. Looking up
+/// each of them twice once took two thirds of the drive thread's time.
 #[test]
 fn a_delete_looks_up_each_key_once() {
     let register = Bytes::from(key("k").encode_register(VersionId::NULL));
@@ -89,7 +88,7 @@ fn a_delete_looks_up_each_key_once() {
     let mut table = Table::new(base.clone());
     table.layers.set_base(base.clone());
     table.facts.registers = 1;
-    // As its checkpoint would say.
+    // A checkpoint would have restored these counts.
     table.usage.segments.count(1, 25, true, 0);
     (table.facts.shards, table.facts.used_bytes) = (1, 25);
 
@@ -105,12 +104,12 @@ fn a_delete_looks_up_each_key_once() {
     table.ready_for(&settle).unwrap();
     let dropped = table.apply(2, &settle, &ShardLocation::None).unwrap();
     assert_eq!(dropped.len(), 1, "the old shard goes");
-    // The key's registers, and the location of the shard that goes; a tombstone has none.
+    // One lookup for the key, and one for the old shard's location. A tombstone has no location.
     assert_eq!(base.asked.load(Ordering::Relaxed), 2);
 }
 
-/// Goal: the counters do not underflow after a tally that missed hidden registers, which the log of
-/// an earlier release may contain. Method: a register with a repair record is erased after one.
+/// The counters do not underflow after a tally that missed hidden registers, which the log of an
+/// earlier release may contain. The test erases a register with a repair record after such a tally.
 #[test]
 fn counters_that_a_tally_left_too_low_stop_at_zero() {
     let asked = AtomicUsize::new(0);

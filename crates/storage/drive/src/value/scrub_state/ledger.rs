@@ -108,10 +108,11 @@ mod tests {
         Bytes::copy_from_slice(&[LOCATION_SPACE, n])
     }
 
-    /// Goal: however locations are added and removed during a pass, at its end it owes exactly the
-    /// live locations that it skipped (INV-SCRUB-1). Method: change a set of locations at random
-    /// during the steps of a pass, which skips some locations in every second round. The state for
-    /// a restart is checked too.
+    /// However locations are added and removed during a pass, at its end it owes exactly the live
+    /// locations that it skipped (INV-SCRUB-1).
+    ///
+    /// The test changes locations at random between the steps of a pass, which skips some of them
+    /// in every second round. The state for a restart is checked too.
     #[test]
     fn what_is_passed_by_is_owed() {
         let mut state = 7_u64;

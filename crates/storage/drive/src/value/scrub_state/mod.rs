@@ -227,8 +227,7 @@ mod tests {
 
     use super::*;
 
-    /// Goal: decoding returns the encoded state, or an error. Method: a round trip, and a
-    /// truncation at every length.
+    /// The encoded state round-trips, and every truncation is rejected.
     #[test]
     fn books_round_trip() {
         let mut book = ScrubState { rate: 5, paused: true, ..ScrubState::default() };
@@ -247,9 +246,8 @@ mod tests {
         }
     }
 
-    /// Goal: a pass ends before the next is due, however large the drive. At a fixed 16 MiB/s, a
-    /// drive of 15.36 TB would take 10.6 days, but a pass is due every 7 days. Method: compute the
-    /// rate and the duration of a pass for four drive sizes.
+    /// A pass ends before the next is due, however large the drive. At a fixed 16 MiB/s, a drive of
+    /// 15.36 TB would take 10.6 days, but a pass is due every 7 days.
     #[test]
     fn passes_fit_the_time_between_them() {
         const DAY: u64 = 86_400 * 1_000_000;
@@ -261,8 +259,8 @@ mod tests {
         assert_ne!(rate_set(RATE_DEFAULT), RATE_DEFAULT);
     }
 
-    /// Goal: applying a logged state does not disturb a step in progress, and restores the state
-    /// after a restart.
+    /// Applying a logged state does not disturb a step in progress, and restores the state after a
+    /// restart.
     #[test]
     fn a_book_is_adopted() {
         let mut book = ScrubState::default();

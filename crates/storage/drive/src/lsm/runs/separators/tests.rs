@@ -1,4 +1,4 @@
-//! Separators in memory and in the file.
+//! Tests of separators, in memory and in the file.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,8 @@ use holdfast_types::{
 use super::*;
 
 fn name(random: &SeededRandom) -> Vec<u8> {
-    // Zeros and 0xff, which the escape of names is about, and names that begin each other.
+    // Names contain zeros and 0xff, which matter for escaping, and are often prefixes of each
+    // other.
     let byte = || [0, 1, 0x61, 0x62, 0xff][(random.next_u64() % 5) as usize];
     (0..random.next_u64() % 7).map(|_| byte()).collect()
 }
@@ -24,8 +25,8 @@ fn keys(random: &SeededRandom, count: usize) -> Vec<Vec<u8>> {
     keys.into_iter().collect()
 }
 
-/// Goal: a separator parts its block from the one before, is no longer than the first key, and of
-/// registers reads as a key. Method: neighbours among random keys with the bytes that names escape.
+/// A separator is above the previous block's last key, and at most its own block's first key. It is
+/// usually shorter than that key, and the separator of a register decodes as a register key.
 #[test]
 fn a_separator_is_between_two_blocks() {
     let keys = keys(&SeededRandom::new(3), 4_000);
@@ -40,9 +41,9 @@ fn a_separator_is_between_two_blocks() {
     assert!(shorter > keys.len() / 2, "{shorter} of {}", keys.len());
 }
 
-/// Goal: separators find what a sorted list finds, and are in the file what they are in memory,
-/// whatever pieces it is read in. Method: numbers of separators around a group's, every key and its
-/// neighbours, pieces of several lengths.
+/// Separators find the same block as a sorted list, and read back unchanged from pieces of any
+/// length. The test uses counts around the size of a group, and looks up each key and its
+/// neighbours.
 #[test]
 fn separators_find_their_blocks() {
     let random = SeededRandom::new(5);
@@ -83,8 +84,7 @@ fn separators_find_their_blocks() {
     }
 }
 
-/// Goal: separators that are cut off, or of other numbers, are no separators. Method: each cut of a
-/// few.
+/// Separators are rejected if they are truncated, or if the block count or the end offset is wrong.
 #[test]
 fn truncated_separators_are_rejected() {
     let mut writer = SeparatorsWriter::default();
@@ -105,8 +105,8 @@ fn truncated_separators_are_rejected() {
     assert!(read(&file, 20, 1_001).is_err());
 }
 
-/// Goal: separators whose keys do not rise are no separators, also where a piece ends between them.
-/// Method: pairs of keys.
+/// Separators whose keys do not ascend are rejected, even if the two keys arrive in separate
+/// pieces.
 #[test]
 fn separators_must_ascend() {
     let keys: [&[u8]; 5] = [b"a", b"alike begin", b"alike beginning", b"alike begun", b"b"];
