@@ -1,5 +1,5 @@
-//! What the maps of a full drive cost, at the true number of blocks and without the data: time to find room and to give it
-//! back once shards of mixed sizes came and went, to set a map aside, to store and to open it; and memory.
+//! Measures the time and memory that the block maps of a full drive cost, without any data. It
+//! allocates and frees shards of mixed sizes, and then clones, stores and opens the map.
 //!
 //! ```text
 //! cargo run --release -p holdfast-drive --example full_maps -- [TB = 15] [GiB a volume = 64] \
@@ -22,10 +22,10 @@ use holdfast_types::{
     seam::{Random, SeededRandom},
 };
 
-/// Blocks of the longest extent that uploads ask for.
+/// The length in blocks of the longest extent that an upload requests.
 const EXTENT_BLOCKS_MAX: u32 = 16_384;
 
-/// What a burst of deletes leaves to one checkpoint.
+/// The number of shards that are deleted or added between two checkpoints in a burst.
 const CHANGES: usize = 100_000;
 
 struct Drive {
@@ -41,14 +41,15 @@ impl Drive {
         self.random.next_u64() % bound
     }
 
-    /// Blocks of the next shard: from 72 KiB on, each power of two as often as the next.
+    /// A random shard length in blocks, from 72 KiB up. Every power of two is equally likely.
     fn draw(&self) -> u32 {
         let doublings = if self.is_small { 2 } else { 10 };
         let least = 18_u32 << self.below(doublings);
         least + self.below(least.into()) as u32
     }
 
-    /// Adds shards until so much is taken, as uploads do. Returns how many, in how many extents.
+    /// Adds shards, as uploads do, until `percent` of the blocks are taken. Returns the number of
+    /// new shards and the number of their extents.
     fn fill(&mut self, percent: u64) -> (usize, usize) {
         let (before, mut extents) = (self.shards.len(), 0);
         let total = self.maps.fullness().blocks();
@@ -108,7 +109,7 @@ fn main() {
     store(&mut drive, &lengths, args.get(3).map_or("/tmp", String::as_str));
 }
 
-/// What checkpoints and an opening do.
+/// Times the work that checkpoints and the opening of a drive do with the maps.
 fn store(drive: &mut Drive, lengths: &[(u32, u32)], directory: &str) {
     let directory = tempfile::tempdir_in(directory).unwrap();
     let disk = Arc::new(RealDisk::new(directory.path()).unwrap());

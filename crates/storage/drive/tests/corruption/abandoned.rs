@@ -53,8 +53,8 @@ fn with_corrupt_shard() -> (Rig, Object) {
     (rig, object)
 }
 
-/// The story: the lookup for recording a corrupt shard failed, and the shard stayed a suspect until
-/// the drive was reopened. No Verify of it got a reply (INV-ACTOR-3), and it was never healed.
+/// If the lookup for recording a corrupt shard fails, the Verify still gets a reply (INV-ACTOR-3),
+/// and the loss is recorded later, so that the shard can be healed.
 #[test]
 fn a_loss_that_could_not_be_recorded_is_recorded_later() {
     let (mut rig, object) = with_corrupt_shard();
@@ -130,8 +130,8 @@ fn a_pass_is_complete_only_if_it_has_read_the_manifests() {
     }
 }
 
-/// The story: the scrub found a corrupt shard, the lookup of its register failed, and the shard was
-/// forgotten until the next pass.
+/// If the scrub finds a corrupt shard and the lookup of its register fails, the shard is still
+/// recorded without another pass.
 #[test]
 fn a_corrupt_shard_that_the_scrub_found_is_recorded_despite_a_failed_lookup() {
     let (mut rig, _) = with_corrupt_shard();
@@ -151,8 +151,8 @@ fn a_corrupt_shard_that_the_scrub_found_is_recorded_despite_a_failed_lookup() {
     assert_eq!(rig.repairs().len(), 1);
 }
 
-/// The story: the lookup for logging a shard's move failed, and the copy kept its blocks for as
-/// long as an unclaimed upload does, while the shard was copied again.
+/// If the lookup for logging a shard's move fails, the copy's blocks are freed at once. They are
+/// not kept as long as those of an unclaimed upload.
 #[test]
 fn a_copy_whose_move_could_not_be_logged_is_freed() {
     let volumes = VolumeSizes { first: 1 << 20, max: 1 << 20, reserve: 0 };

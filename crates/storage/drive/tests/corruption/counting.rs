@@ -1,4 +1,4 @@
-//! How soon a drive knows again what corruption hid.
+//! Tests of how soon a drive recounts what corruption has hidden.
 
 use holdfast_drive::value::LOCATION_SPACE;
 use holdfast_drive_api::{CorruptRange, MemberReply};
@@ -6,8 +6,8 @@ use holdfast_register::KeyExtent;
 
 use super::{locations::corrupt_block, *};
 
-/// Goal: a count goes on as soon as a part of it is done, not with the next tick: that made hours on a large drive. Method: sixty
-/// thousand registers and a corrupt block of locations; ticks until these are known again.
+/// Each step of a recount starts when the previous one ends. Waiting for the next tick took hours
+/// on a large drive. With 60,000 registers and a corrupt block of locations, two ticks are enough.
 #[test]
 fn a_count_does_not_wait_for_ticks() {
     let mut rig = Rig::with(at_level_4(patient()));

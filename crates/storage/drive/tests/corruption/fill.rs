@@ -1,5 +1,5 @@
-//! Corrupt ranges that are filled again (INV-FILL-1): what the drive does when the others bring
-//! back what it lost. The engine's part is tested there.
+//! The drive's part in refilling corrupt ranges from the other drives (INV-FILL-1). The engine's
+//! part is tested in the engine.
 
 use bytes::Bytes;
 use holdfast_drive::drive::run_jobs;
@@ -12,7 +12,7 @@ use holdfast_types::{Ballot, EntryKind, ErrorClass, Geometry, SetEpoch, SetIndex
 
 use super::{EPOCH, Object, Rig, accept, at_level_4, locations::indexed, object, patient, scope};
 
-/// Objects of a test: some ten blocks of registers.
+/// Enough objects for many blocks of registers.
 const OBJECTS: u64 = 1500;
 
 fn issue(epoch: u64) -> Issue {
@@ -20,12 +20,12 @@ fn issue(epoch: u64) -> Issue {
     Issue { set: SetIndex(0), epoch: SetEpoch(epoch), membership }
 }
 
-/// Another object under the key of `n`, by a later operation.
+/// An object with the key of object `n`, written by an operation that is `by` later.
 fn newer(n: u64, by: u64) -> Object {
     Object { key: object(n, 100).key, ..object(n + by, 100) }
 }
 
-/// The tombstone of the key of `n`.
+/// A tombstone for the key of object `n`.
 fn tombstone(n: u64, by: u64) -> Object {
     let bare = newer(n, by);
     let geometry = Geometry::EMPTY;
@@ -41,7 +41,7 @@ impl Rig {
         }
     }
 
-    /// As `call`, without anything that a tick would do.
+    /// Like `call`, but runs no tick. Returns `None` if the request has no reply yet.
     pub(super) fn only(&mut self, request: DriveRequest) -> Option<DriveResult> {
         let slot = std::sync::Arc::new(std::sync::Mutex::new(None));
         let filled = slot.clone();
@@ -61,7 +61,7 @@ impl Rig {
         }
     }
 
-    /// The set has a new epoch, and the drive is told to open what it hides.
+    /// Moves to a new set epoch, and tells the drive to open its hidden ranges.
     pub(super) fn fill(&mut self, epoch: u64) -> DriveResult {
         EPOCH.set(epoch);
         self.call(DriveRequest::Member(MemberRequest::Fill(issue(epoch))))
@@ -72,7 +72,7 @@ impl Rig {
         self.call(DriveRequest::Member(MemberRequest::Filled(filled)))
     }
 
-    /// What is shown of a key; `None` when the drive is silent.
+    /// The drive's view of a key, or `None` if corruption hides it.
     pub(super) fn view(&mut self, object: &Object) -> Option<KeyView> {
         let read = Read {
             scope: scope(),
@@ -103,9 +103,9 @@ impl Rig {
         assert_eq!(self.call(DriveRequest::Purge(purge)), Ok(DriveReply::Done));
     }
 
-    /// Three layers of registers, in two runs and the log: objects; every third of them deleted and purged,
-    /// the others overwritten; a few overwritten once more. The second run is corrupted in its
-    /// second block.
+    /// A drive with three layers of registers. The first run has all objects. The second run purges
+    /// every third and overwrites the others, and has one corrupt block. The log overwrites a few
+    /// of them again.
     fn layered(options: holdfast_drive::DriveOptions) -> Self {
         let mut rig = Self::with(options);
         EPOCH.set(1);
@@ -135,7 +135,7 @@ impl Rig {
     }
 }
 
-/// The object of number `n` in a rig of layers; `None`: deleted.
+/// The latest version of object `n` in [`Rig::layered`], or `None` if it was deleted.
 fn last(n: u64) -> Option<Object> {
     match n {
         n if n % 50 == 1 => Some(newer(n, 200_000)),
@@ -149,13 +149,14 @@ fn holds(view: &KeyView, object: &Object) -> bool {
     register.is_some_and(|r| r.of_operation(object.entry.operation).is_some())
 }
 
-/// Goal: INV-FILL-1, the drive's part: a hidden range opens only under a newer epoch than it was recorded under;
-/// from then on nothing of before is shown, whatever layers, index and replay hold of it, nothing is promised
-/// or accepted at or below what was, the keys count as unknown, and walks say so; what is installed is shown;
-/// once filled they count; and then the range leaves the record with every trace of what it hid, so that no
-/// deleted key comes back. Over restarts at each step, with and without an index.
-/// Method: three layers of 1,500 objects; the middle one is corrupted; every second key is brought
-/// back.
+/// INV-FILL-1: a hidden range is opened, filled and finally forgotten, and no deleted key returns.
+///
+/// The range opens only under a newer epoch than it was recorded under. From then on, no void
+/// record is returned, nothing is promised or accepted at or below the old ballots, and scans
+/// report a gap. Installed entries are returned, but the keys count only once the range is filled.
+///
+/// The test restores every second key and restarts at each step. It runs with and without an index,
+/// at level 4 and at the newest level.
 #[test]
 fn a_range_is_opened_filled_and_leaves_the_record() {
     for (options, keeps) in
@@ -177,7 +178,7 @@ fn a_range_is_opened_filled_and_leaves_the_record() {
             rig.reopen();
         }
         run_jobs(&mut rig.drive);
-        // Every second is brought back: as settled, or as a new write.
+        // Every second key is restored, by an install or by a new write.
         let brought: Vec<u64> = silent.iter().copied().filter(|n| n % 2 == 0).collect();
         let back = |n: u64| last(n).unwrap_or_else(|| newer(n, 100_000));
         for n in &brought {
@@ -216,8 +217,8 @@ fn a_range_is_opened_filled_and_leaves_the_record() {
     }
 }
 
-/// The keys about which the drive is silent, by number: those of its range, and the one that ends it, whose
-/// older versions may have lain in it.
+/// The numbers of the keys that the drive hides, in two lists: the keys in the corrupt range, and
+/// those outside it, such as the key at its end, of which other versions may have been in it.
 fn silent(rig: &mut Rig) -> (Vec<u64>, Vec<u64>) {
     let silent = (1..=OBJECTS).filter(|n| rig.view(&object(*n, 100)).is_none());
     let silent: Vec<u64> = silent.collect();
@@ -230,12 +231,12 @@ fn silent(rig: &mut Rig) -> (Vec<u64>, Vec<u64>) {
     silent.into_iter().partition(inside)
 }
 
-/// Brings an object back as the healer does: installed, or written anew.
+/// Restores an object as the healer does, by an install or else by a new write.
 fn bring(rig: &mut Rig, object: &Object) {
     let source = rig.source(object);
     match rig.install(object, source) {
         Ok(DriveReply::Accepted(_)) => {}
-        // Below what was purged here: it comes as a new write of the same content.
+        // The entry is below the purge floor, so its content is written under a new ballot.
         Err(DriveError::Refused { refusal: Refusal::Purged { .. }, .. }) => {
             let floor = rig.view(object).unwrap().promise;
             let mut anew = object.clone();
@@ -248,7 +249,8 @@ fn bring(rig: &mut Rig, object: &Object) {
     }
 }
 
-/// Of the silent keys nothing is shown or counts, and all of before is refused.
+/// Checks that the `silent` keys have no registers and do not count, that their old ballots are
+/// refused, and that scans report them as gaps.
 fn shows_nothing(rig: &mut Rig, silent: &[u64]) {
     for n in silent {
         let view = rig.view(&object(*n, 100)).expect("an open range answers");
@@ -276,7 +278,8 @@ fn shows_nothing(rig: &mut Rig, silent: &[u64]) {
     }
 }
 
-/// Of the keys that were silent those that were brought are shown, and no other; all the others as ever.
+/// Checks that exactly the `brought` keys of the `silent` ones have registers, and that all other
+/// keys have their latest values.
 fn check(
     rig: &mut Rig,
     (silent, border): (&[u64], &[u64]),
@@ -299,15 +302,14 @@ fn check(
     }
 }
 
-/// Goal: INV-REG-4 and the floor of INV-FILL-1: what the drive promised or accepted while its range was open
-/// is kept, its memory of before is unknown, and a second corrupt block in a run written since
-/// hides its keys again without the others. Method: a promise and an acceptance; restarts; a
-/// checkpoint, and corruption in it.
+/// INV-REG-4 and the floor of INV-FILL-1: the drive keeps what it accepts while a range is open,
+/// and does not claim to remember earlier accepts. If a run that was written since is corrupted,
+/// its keys are hidden again and not forgotten.
 #[test]
 fn newer_records_are_kept_and_may_be_corrupted_again() {
     let mut rig = Rig::layered(patient());
     let (silent, _) = silent(&mut rig);
-    // Long enough ago that a memory from before the range was opened would reach that far back.
+    // `since` is so long ago that only a memory from before the range opened could cover it.
     let skew = holdfast_types::limits::CLOCK_SKEW_MICROS_MAX;
     let since = holdfast_types::HybridTime::from_micros(super::START_MICROS + 2 * skew);
     rig.clock.advance_micros(4 * skew);
@@ -341,7 +343,7 @@ fn newer_records_are_kept_and_may_be_corrupted_again() {
         assert!(holds(&rig.view(&object(*n, 100)).unwrap(), &above(*n)));
     }
     let opened = rig.ranges();
-    // The runs written since are corrupt from their first block on.
+    // Corrupt the first block of each new run.
     let files = rig.sim.files();
     let fresh = files.iter().filter(|path| path.ends_with(".run") && !before.contains(path));
     fresh.for_each(|path| rig.sim.flip_bits(path, 1000, 0x10));
@@ -360,10 +362,11 @@ fn newer_records_are_kept_and_may_be_corrupted_again() {
     }
 }
 
-/// Goal: INV-FILL-1 in memory: a range is not opened while a memtable with slots of before is being written, and
-/// what the memtable holds of it goes when it is. Method: corruption is met and recorded, and the
-/// checkpoint that this asks for never ends; a restart, whose replay brings the third layer back,
-/// and the order before any tick.
+/// INV-FILL-1 in memory: a range does not open while a memtable with older entries is being
+/// flushed. At level 4, opening it drops the memtable's entries in the range.
+///
+/// The checkpoint that follows the corruption never ends. After a restart, replay puts the third
+/// layer back into the memtable, and the Fill arrives before any tick.
 #[test]
 fn the_memtable_forgets_what_is_void() {
     let mut rig = Rig::layered(at_level_4(patient()));
@@ -401,9 +404,9 @@ fn the_memtable_forgets_what_is_void() {
     }
 }
 
-/// Goal: the bytes of an object whose register came back are counted once, so that they are given back when
-/// it goes (INV-REF-1 is never undercut: see the table). Method: the range is filled from what the drive
-/// itself still has of shards; then all goes.
+/// The shard of a restored register is counted once, so its space is freed when the object is
+/// deleted, but not before (INV-REF-1). The test fills the range with shards that the drive still
+/// has, and then deletes all objects.
 #[test]
 fn shards_that_were_there_are_named_once() {
     EPOCH.set(0);
@@ -443,9 +446,9 @@ fn above_floor(rig: &mut Rig, mut object: Object) -> Object {
     object
 }
 
-/// Goal: a run that cannot be written anew without what is void has its pause, like any merge that failed. The story: it was written
-/// anew with every tick for as long as its copy did not read back. Method: a filled range; whatever writes runs anew is stored
-/// wrongly, for forty seconds of ticks; then it is right, and the range leaves the record.
+/// If rewriting a run without its void records fails, the drive backs off as after any failed
+/// merge, instead of retrying at every tick. The test garbles all merges for 40 seconds. Once they
+/// succeed, the range is forgotten.
 #[test]
 fn what_cannot_be_cleansed_is_left_alone_for_a_while() {
     let mut rig = Rig::layered(patient());

@@ -16,10 +16,9 @@ fn upload(n: u64) -> Object {
     Object { key: RegisterKey { space: Keyspace::Upload, ..bare.key }, ..bare }
 }
 
-/// Goal: INV-FILL-1: the index, which held all that is void, is built anew before a range leaves the record.
-/// Method: a list asks it when the range is gone; nothing was brought back, so none of its names may be there.
-/// Once with an index that is trusted all the while, once with one that has to be built while
-/// corruption is in the runs.
+/// INV-FILL-1: the index, which may have void records, is rebuilt before a range is forgotten, so a
+/// later listing has none of the range's keys. The test runs with an index that stays trusted, and
+/// with one that must be built from corrupt runs.
 #[test]
 fn the_index_forgets_what_is_void_before_a_range_goes() {
     for wiped in [false, true] {
@@ -45,7 +44,7 @@ fn the_index_forgets_what_is_void_before_a_range_goes() {
             opened.iter().any(|range| range.holds(&register))
         };
         assert_eq!(rig.filled(1, opened.clone()), Ok(DriveReply::Done));
-        // A step of the count may name no job.
+        // A step of the recount may return no job, so several calls can be needed.
         let is_gone = (0..20).any(|_| rig.ranges().is_empty());
         assert!(is_gone, "{wiped} {:?}", rig.drive.facts().state);
         let (names, gaps) = rig.names_in(Keyspace::Upload, 100);

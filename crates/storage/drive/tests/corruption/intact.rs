@@ -131,9 +131,9 @@ fn assert_recovered(rig: &mut Rig) {
     rig.drive.audit_blocks().unwrap();
 }
 
-/// Goal: only the keys of the corrupt blocks are lost, and their older values stay gone, wherever
-/// the power fails. Method: every block of the second run is corrupt, and the loss is accepted as
-/// soon as the drive allows it.
+/// Only the keys of the corrupt blocks are lost, and their older values stay gone, wherever the
+/// power fails. Every block of the second run is corrupt, and the loss is accepted as soon as the
+/// drive allows it.
 #[test]
 fn acceptance_keeps_current_keys_despite_a_crash_at_any_step() {
     let (layers, second) = three_layers();
@@ -158,8 +158,8 @@ fn acceptance_keeps_current_keys_despite_a_crash_at_any_step() {
     }
 }
 
-/// Goal: merges before the acceptance and a second damaged run revive nothing. Method: enough
-/// checkpoints for a merge of all runs; then a newer run that spans all objects is damaged too.
+/// No old value returns if merges run before the loss is accepted, or if a newer run that spans all
+/// objects is damaged too.
 #[test]
 fn a_second_damaged_run_revives_no_old_value() {
     let (mut rig, second) = three_layers();
@@ -177,8 +177,8 @@ fn a_second_damaged_run_revives_no_old_value() {
     assert_recovered(&mut rig);
 }
 
-/// Goal: corrupt locations cost no other shard and need no acceptance, and the unlocated shards
-/// stay until their objects are deleted. Method: the blocks of locations of the second run.
+/// Corrupt locations in the second run cost no other shard, and no loss has to be accepted. The
+/// shards without a location keep their space until their objects are deleted.
 #[test]
 fn corrupt_locations_cost_only_their_own_shards() {
     let (mut rig, second) = three_layers();
@@ -193,8 +193,8 @@ fn corrupt_locations_cost_only_their_own_shards() {
     assert_recovered(&mut rig);
 }
 
-/// Goal: one bad sector does not take a block and its filter. Method: a run so short that its
-/// blocks and separators end in the first sector, and whose first block spans all objects.
+/// One bad sector does not destroy both a block and its filter. The test's run is so short that its
+/// blocks and separators end in the first sector, and its first block spans all objects.
 #[test]
 fn a_bad_sector_spares_the_filter_of_its_blocks() {
     let (mut rig, _) = three_layers();
@@ -208,8 +208,8 @@ fn a_bad_sector_spares_the_filter_of_its_blocks() {
     assert_recovered(&mut rig);
 }
 
-/// Goal: a location that the log has released does not return and free another shard's blocks.
-/// Method: the locations of the second run are corrupt only during replay.
+/// A location that the log has released does not return and free another shard's blocks. The
+/// locations of the second run are corrupt only during replay.
 #[test]
 fn a_block_that_reads_again_revives_no_released_location() {
     let (mut rig, second) = three_layers();
@@ -227,9 +227,9 @@ fn a_block_that_reads_again_revives_no_released_location() {
     assert_recovered(&mut rig);
 }
 
-/// Goal: a location whose release replay has missed frees no blocks of another shard. Method: the
-/// register and the location of an overwritten object are corrupt during replay, and the location
-/// can be read afterwards.
+/// A location whose release was missed by replay frees no blocks of another shard. The register and
+/// the location of an overwritten object are corrupt during replay, and the location is readable
+/// again afterwards.
 #[test]
 fn a_location_that_reads_again_without_its_register_frees_no_blocks() {
     let (mut rig, second) = three_layers();
@@ -261,9 +261,9 @@ fn run_previous_release(rig: &Rig, path: Option<&str>) {
     manifests.store(&last).unwrap();
 }
 
-/// Goal: after the previous release has merged a corrupt block away, a second corrupt block
-/// revives no value that the first one had replaced. If the block is still there, all current keys
-/// are kept. Method: the second block is in a newer run and spans all objects.
+/// After the previous release has merged a corrupt block away, a second corrupt block revives no
+/// value that the first one had replaced. If the block is still there, all current keys are kept.
+/// The second block is in a newer run and spans all objects.
 #[test]
 fn a_block_that_the_previous_release_merged_away_revives_no_old_value() {
     for is_merged in [true, false] {
@@ -293,8 +293,8 @@ fn a_block_that_the_previous_release_merged_away_revives_no_old_value() {
     }
 }
 
-/// Goal: while a rollback is possible, no write in a range is acknowledged until a manifest has the
-/// range open, because the previous release ignores the log record that opens it. Method: a write
+/// While a rollback is possible, no write in a range is acknowledged until a manifest has the range
+/// open, because the previous release ignores the log record that opens it. The test tries a write
 /// after each step of the drive.
 #[test]
 fn below_level_5_writes_wait_until_a_manifest_has_the_open_range() {
@@ -321,9 +321,9 @@ fn below_level_5_writes_wait_until_a_manifest_has_the_open_range() {
     assert!(!stored.corruption.hides(&new.key.encode_register(VersionId::NULL)));
 }
 
-/// Goal: a drive of a larger set keeps its current keys and shards too, because the other drives
-/// may have lost the same range. Method: every block of the second run is corrupt, and the refill
-/// brings nothing. The filter is smaller than on a single drive, so it may cost a few keys.
+/// A drive of a larger set keeps its current keys and shards too, because the other drives may have
+/// lost the same range. Every block of the second run is corrupt, and the refill brings nothing.
+/// The filter is smaller than on a single drive, so it may cost a few keys.
 #[test]
 fn a_drive_of_a_larger_set_keeps_its_current_keys() {
     let (mut rig, second) = three_layers_with(options());

@@ -21,17 +21,18 @@ use holdfast_types::{Entry, EntryKind, Geometry, OperationId, codec::Reader};
 use super::{Object, Rig, SHARD, at_level_4, made_of, object, patient};
 
 thread_local! {
-    /// Plain objects of this test.
+    /// The number of objects without parts in this test.
     static OBJECTS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
 }
 
-/// Some ten blocks of locations.
+/// Enough objects for many blocks of locations.
 const MANY: u64 = 1500;
 
-/// Objects of two parts each.
+/// The number of objects that have two parts.
 pub(super) const MADE: u64 = 60;
 
-/// First numbers of what a rig of layers holds beside plain objects.
+/// The first numbers of the unsettled objects, the parts, the multipart objects and the overwrites
+/// in [`Rig::two_layers`].
 const OPEN: u64 = 20_000;
 const PARTS: u64 = 30_000;
 pub(super) const COMPOSED: u64 = 40_000;
@@ -74,8 +75,8 @@ pub(super) fn blocks_of(sim: &SimDisk, path: &str) -> Vec<(u64, Bytes)> {
     (0..blocks).map(separator).collect()
 }
 
-/// Flips a bit of a block that holds keys of one kind alone: the `nth` such block of the newest run that
-/// has so many.
+/// Flips a bit in the `nth` block that has only keys of the keyspaces `kinds`, in the newest run
+/// that has that many.
 pub(super) fn corrupt_block(sim: &SimDisk, kinds: std::ops::RangeInclusive<u8>, nth: usize) {
     let files = sim.files();
     for path in files.iter().rev().filter(|path| path.ends_with(".run")) {
@@ -120,8 +121,9 @@ impl Rig {
         run_jobs(&mut self.drive);
     }
 
-    /// Objects in two layers: all, some of two parts, some not settled; then every third overwritten and every
-    /// seventh deleted. Half of the shards lie in the log, half in volumes.
+    /// A drive with two layers of objects. The first has plain, multipart and unsettled objects.
+    /// The second overwrites every third plain object and deletes every seventh. Some shards are in
+    /// the log, and the others in volumes.
     pub(super) fn two_layers(options: DriveOptions, objects: u64) -> Self {
         let mut rig = Self::with(options);
         super::EPOCH.set(0);
@@ -153,7 +155,7 @@ impl Rig {
     }
 }
 
-/// What a key of a rig of layers holds: `None`: deleted.
+/// The latest version of object `n` in [`Rig::two_layers`], or `None` if it was deleted.
 pub(super) fn last(n: u64) -> Option<Object> {
     match n {
         n if n % 7 == 0 => None,
@@ -162,7 +164,7 @@ pub(super) fn last(n: u64) -> Option<Object> {
     }
 }
 
-/// All objects with bytes of a rig of layers, parts among them.
+/// All live objects and parts of [`Rig::two_layers`] that have a shard.
 fn all() -> Vec<Object> {
     let plain = (1..=OBJECTS.get()).filter_map(last);
     let parts = (1..=MADE).flat_map(parts_of);
@@ -170,13 +172,13 @@ fn all() -> Vec<Object> {
     plain.chain(parts).chain(open).collect()
 }
 
-/// The operations whose shards are not here; that every other one is whole.
+/// The operations whose shards cannot be read back intact.
 fn lost(rig: &mut Rig) -> BTreeSet<OperationId> {
     let lost = all().into_iter().filter(|object| !rig.whole(object));
     lost.map(|object| object.entry.operation).collect()
 }
 
-/// Brings what is missing, as the healer does, and looks at all of it.
+/// Checks that the `lost` shards are reported as missing, and restores them as the healer does.
 fn heal(rig: &mut Rig, lost: &BTreeSet<OperationId>) {
     let is_lost = |object: &Object| lost.contains(&object.entry.operation);
     for n in 1..=MADE {
@@ -202,7 +204,7 @@ fn heal(rig: &mut Rig, lost: &BTreeSet<OperationId>) {
     }
 }
 
-/// Everything is there, and what is counted is what there is.
+/// Checks that all shards are intact, that no repair is pending, and that the audits pass.
 fn check_whole(rig: &mut Rig) {
     assert_eq!(rig.ranges(), []);
     assert_eq!(rig.drive.facts().reason, "");
@@ -219,12 +221,14 @@ fn check_whole(rig: &mut Rig) {
     rig.drive.audit_blocks().unwrap();
 }
 
-/// Goal: INV-FILL-2: a hidden range of locations is known again from the registers, by the drive
-/// alone: what was named in it is missing and listed for repair, for parts of objects and open
-/// entries, too; nothing else is; what had been overwritten or deleted stays so; and once the
-/// shards are brought all counters, references, pending items and blocks are what there is, so that
-/// nothing leaks. Over restarts, with an index and without. Method: two layers of objects in log
-/// and volumes; a block of locations is corrupted, in the newer run or the older.
+/// INV-FILL-2: the drive rebuilds a hidden range of locations from its own registers.
+///
+/// Exactly the shards of that range become missing and are listed for repair, including those of
+/// parts and unsettled entries. Overwritten and deleted objects stay gone. Once the shards are
+/// restored, all counters, references, pending items and blocks are correct, so nothing leaks.
+///
+/// The corrupt block is in the newer or the older run. The test includes restarts, and runs with
+/// and without an index.
 #[test]
 fn a_range_of_locations_is_known_again() {
     for (options, nth) in
@@ -272,8 +276,8 @@ fn a_range_of_locations_is_known_again() {
     }
 }
 
-/// Goal: a healed part is readable while an object needs it, although its index and references were
-/// lost. Method: the parts are healed, and their own registers are deleted before the census.
+/// A healed part stays readable while an object needs it, although its shard index and reference
+/// count were lost. The test heals the parts, and deletes their own registers before the census.
 #[test]
 fn a_healed_part_outlives_its_own_register() {
     let mut rig = Rig::two_layers(patient(), 500);
@@ -299,8 +303,8 @@ fn a_healed_part_outlives_its_own_register() {
     assert!(healed > 0);
 }
 
-/// Goal: as above for pending items: every pending item follows from its register. Method: a block
-/// of pending items is corrupted; all tombstones are listed again, and no repair is.
+/// INV-FILL-2: the pending items of a corrupt block are rebuilt from the registers, so all
+/// tombstones are listed again.
 #[test]
 fn a_range_of_pending_items_is_known_again() {
     let mut rig = Rig::with(patient());
@@ -329,9 +333,8 @@ fn a_range_of_pending_items_is_known_again() {
     }
 }
 
-/// The story: a tally followed the recount of pending items although a range of registers was
-/// hidden. It left those registers out of the counters, which could then fall below zero.
-/// Method: one block of each kind is corrupt, and the registers are refilled later.
+/// No tally runs while a range of registers is hidden, even after the pending items are recounted.
+/// It would leave those registers out of the counters, which could then fall below zero.
 #[test]
 fn the_tally_waits_until_all_registers_are_refilled() {
     let mut rig = Rig::with(patient());
@@ -357,10 +360,9 @@ fn the_tally_waits_until_all_registers_are_refilled() {
     rig.drive.audit().unwrap();
 }
 
-/// Goal: after a range of registers is filled, what nobody names any more goes, parts of objects among them, and
-/// pending items of registers that did not come back; whatever is written meanwhile. Method: objects of parts whose own
-/// registers are purged, some open; a block of registers is corrupted; every second object comes
-/// back; the audit.
+/// After a range of registers is filled, the drive frees the shards and parts that nothing
+/// references any more, and drops the pending items of registers that were not restored. The test
+/// restores every second hidden multipart object, and keeps writing.
 #[test]
 fn what_nobody_names_after_a_fill_goes() {
     let mut rig = Rig::with(patient());
@@ -393,7 +395,7 @@ fn what_nobody_names_after_a_fill_goes() {
         let brought = rig.install(&made(*n), super::ShardSource::NoData);
         assert_eq!(brought, Ok(DriveReply::Accepted(ShardStatus::NoData)));
     }
-    // Pending items of registers that are void end no list.
+    // The pending items of void registers must not end a listing early.
     let open = (1..=MANY / 3).filter(|n| n % 5 == 0 && n % 3 > 0 && !silent.contains(n)).count();
     assert!(rig.all_pending(PendingKind::Unsettled).len() >= open);
     let opened = rig.ranges();
@@ -413,9 +415,9 @@ fn what_nobody_names_after_a_fill_goes() {
     }
 }
 
-/// Goal: INV-BUCKET-4: what of a deleted bucket names a hidden location goes once the location is
-/// known again. Method: a block of locations is corrupted, is met, and the bucket is deleted before
-/// anything is counted.
+/// INV-BUCKET-4: the registers of a deleted bucket that reference hidden locations are erased once
+/// those are recounted. The bucket is deleted after the corruption is found, and before the
+/// recount.
 #[test]
 fn a_deleted_bucket_is_erased_once_its_locations_are_known() {
     let mut rig = Rig::with(patient());
@@ -456,11 +458,11 @@ fn a_deleted_bucket_is_erased_once_its_locations_are_known() {
     rig.drive.audit_blocks().unwrap();
 }
 
-/// Goal: INV-FILL-2 over crashes: whatever step the power goes after, the drive goes on from there, to the same end.
-/// Method: a disk with a corrupt block of locations, copied; power goes after so many steps, log
-/// batches, look-ups and jobs being one each, for every number of them until all is done; new
-/// objects are written behind each. Where the corruption is on record, the pages that both
-/// manifests name are gone, too (INV-MANIFEST-2).
+/// INV-FILL-2: a recount reaches the same result after a power cut at any step.
+///
+/// A step is one log batch, lookup or job. After each crash, the test writes new objects. If the
+/// corruption is already recorded, it also corrupts the pages that both manifests reference
+/// (INV-MANIFEST-2).
 fn crash_at_any_step_of_a_count(jobs_first: bool) {
     let rig = Rig::two_layers(patient(), 500);
     corrupt_block(&rig.sim, LOCATION_SPACE..=LOCATION_SPACE, 1);
@@ -484,7 +486,7 @@ fn crash_at_any_step_of_a_count(jobs_first: bool) {
         rig.sim.crash(&random);
         reported_anew += u32::from(rig.lose_pages());
         rig.reopen();
-        // They take the blocks that are free.
+        // New shards take free blocks, and must not overwrite live ones.
         for n in 0..20 {
             rig.uploads_all = n % 2 == 0;
             rig.put(&object(60_000 + n, 100));
@@ -521,7 +523,8 @@ fn a_crash_at_any_step_of_a_count_with_jobs_first_is_gone_on_from() {
 }
 
 impl Rig {
-    /// Corrupts the pages of the manifests, if the drive opens without them.
+    /// Corrupts the pages of the manifests if the drive can open without them, and returns whether
+    /// it did.
     fn lose_pages(&mut self) -> bool {
         let (spoilt, pages) = (self.sim.fork(), "manifest/pages");
         let blocks = (0..spoilt.len_of(pages).unwrap()).step_by(BLOCK);
@@ -540,7 +543,7 @@ impl Rig {
     }
 }
 
-/// What a drive's threads have before them.
+/// The work that is queued for a drive's threads.
 #[derive(Default)]
 pub(super) struct Threads {
     jobs: VecDeque<BackgroundJob>,
@@ -548,10 +551,10 @@ pub(super) struct Threads {
 }
 
 impl Threads {
-    /// Does so many things that a drive's threads would do; false when there was nothing left to be done.
+    /// Runs up to `steps` batches, jobs or lookups. Returns false if it ran out of work.
     pub(super) fn steps(&mut self, rig: &mut Rig, steps: u32, jobs_first: bool) -> bool {
         for _ in 0..steps {
-            // Long enough that a batch is written for which nobody waits.
+            // Long enough for a batch to be written even if no request waits for it.
             rig.clock.advance_micros(600_000);
             if let Some(batch) = rig.drive.take_batch() {
                 let outcome = batch.run();

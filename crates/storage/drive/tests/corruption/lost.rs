@@ -1,5 +1,5 @@
-//! Files that are lost whole, for their inodes cannot be read or a repair of the file system took them away: they cost what they
-//! held, and no drive (INV-DISK-2).
+//! Files that are lost completely, because their inodes are unreadable or a file system repair
+//! removed them. The drive loses only their contents, and keeps serving (INV-DISK-2).
 
 use std::collections::BTreeSet;
 
@@ -10,31 +10,34 @@ use holdfast_types::{DriveState, ScrubOrder};
 use super::*;
 
 impl Rig {
-    /// Loses a file, or has it gone, while the drive is closed. The drive serves all the same.
+    /// Removes a file or makes its inode unreadable, reopens the drive, and checks that it is
+    /// healthy.
     fn lose(&mut self, path: &str, is_gone: bool) {
         match is_gone {
             true => self.sim.remove(path).unwrap(),
             false => self.sim.lose(path),
         }
-        // So that a pass begins when the drive says so, and not before.
+        // No periodic scrub pass is due, so any pass is one that the drive starts for the loss.
         self.options.scrub_every_micros = Some(1 << 50);
         self.reopen();
         assert_eq!(self.drive.facts().state, DriveState::Healthy, "{}", self.drive.facts().reason);
     }
 
-    /// The files in which the first and the last block of a shard end: by their checksums, for bodies repeat themselves.
+    /// The files that contain the ends of a shard's first and last block. The search uses the
+    /// blocks' checksums, because the test bodies repeat.
     fn files_of(&self, object: &Object) -> [String; 2] {
         let (len, block) = (object.shard.len(), object.entry.geometry.block_bytes as usize);
         [len.min(block), len].map(|end| self.location_of(object, end - 5).unwrap().0)
     }
 
-    /// The numbers of the objects that lie in a file, be it in part.
+    /// The indexes of the objects whose shards are at least partly in the file `path`.
     fn in_file(&self, objects: &[Object], path: &str) -> BTreeSet<usize> {
         let is_here = |at: &usize| self.files_of(&objects[*at]).iter().any(|file| file == path);
         (0..objects.len()).filter(is_here).collect()
     }
 
-    /// The drive finds these by itself, and no others; then each gets its shard from elsewhere, and stays whole.
+    /// Checks that the drive finds exactly the `lost` shards by itself. Then restores them, and
+    /// checks that all shards stay intact across more writes and restarts.
     fn heal(&mut self, objects: &[Object], lost: &BTreeSet<usize>) {
         assert!(!lost.is_empty());
         (0..20).for_each(|_| self.pass_a_tick());
@@ -68,9 +71,9 @@ impl Rig {
     }
 }
 
-/// Goal: a segment of the log that is lost costs the shards in it. The story: compaction came to it, and the drive was fenced, after
-/// each restart again; where the file was gone, nobody ever missed its shards. Method: old segments most of which is dead, so that the
-/// drive reads them at once; the first of them.
+/// A lost log segment costs only its shards, which are reported as missing. Compaction of that
+/// segment must not fence the drive. The test loses the first of several mostly dead segments,
+/// which are compacted at once.
 #[test]
 fn a_lost_segment_costs_its_shards() {
     for is_gone in [false, true] {
@@ -90,9 +93,9 @@ fn a_lost_segment_costs_its_shards() {
     }
 }
 
-/// Goal: a volume that is lost costs the shards in it, and none of its blocks is ever another's. The story: one inode kept the whole
-/// drive closed, and one file less was taken for lost memory. Method: the first of some volumes, and the only one, whose number the
-/// next one's follows.
+/// A lost volume costs only its shards. The drive opens, is not treated as amnesic, and gives none
+/// of the volume's blocks to another shard. The test loses the first of several volumes, and the
+/// only volume, whose number must not be reused.
 #[test]
 fn a_lost_volume_costs_its_shards() {
     for (count, is_gone) in [(30, false), (30, true), (5, false), (5, true)] {
@@ -107,7 +110,7 @@ fn a_lost_volume_costs_its_shards() {
     }
 }
 
-/// Where the shard of an object is uploaded to.
+/// The upload target for an object's shard.
 pub fn target(object: &Object) -> UploadTarget {
     UploadTarget {
         drive: DRIVE,
@@ -119,8 +122,8 @@ pub fn target(object: &Object) -> UploadTarget {
     }
 }
 
-/// Goal: a volume that is lost while the drive serves takes no more shards, and keeps nobody else's from coming. Method: the one that
-/// shards go to next; none of its files is open.
+/// If a volume is lost while the drive is serving, one upload fails, and later ones go to another
+/// volume. The volume's file is not open at that time.
 #[test]
 fn a_volume_lost_in_service_takes_no_more() {
     let mut rig = Rig::new();
@@ -137,8 +140,9 @@ fn a_volume_lost_in_service_takes_no_more() {
     assert!(rig.whole(&next) && rig.drive.facts().state.serves(), "{}", rig.drive.facts().reason);
 }
 
-/// Goal: the newest manifest costs nothing when its inode is lost, and what counts is stored above it, for it may read again. The
-/// story: it could not be removed either, and kept the drive closed. Method: objects that the older one does not know.
+/// Losing the inode of the newest manifest loses no data, and the drive opens although it cannot
+/// remove the file. The next manifest gets a higher number, because the lost one may become
+/// readable again.
 #[test]
 fn a_lost_manifest_costs_nothing() {
     let mut rig = Rig::new();

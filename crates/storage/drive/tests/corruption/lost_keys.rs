@@ -26,8 +26,8 @@ fn missing(rig: &mut Rig, objects: impl Iterator<Item = Object>) -> BTreeSet<Byt
     objects.filter(|object| rig.held(object) != Some(true)).map(|object| object.key.name).collect()
 }
 
-/// Goal: the list has the overwritten keys of the corrupt blocks, and no key that is kept or that
-/// the log shows as deleted. Method: the list before and after the ranges are opened.
+/// The list has the overwritten keys of the corrupt blocks, and no key that is kept or that the log
+/// shows as deleted. It is the same before and after the ranges are opened.
 #[test]
 fn the_keys_that_are_given_up_are_named_until_the_range_is_closed() {
     let (mut rig, second) = three_layers();
@@ -67,8 +67,8 @@ fn with_corrupt_new_keys() -> Rig {
     rig
 }
 
-/// Goal: a key without an older value is named by its log record, or else by its extent header,
-/// and one with an older value needs neither. Method: the list is made with and without the log.
+/// A key without an older value is named by its log record, or else by its extent header, and one
+/// with an older value needs neither. The list is made with and without the log.
 #[test]
 fn new_keys_are_named_by_the_log_or_by_their_extent_headers() {
     let mut rig = with_corrupt_new_keys();

@@ -1,6 +1,5 @@
-//! Corruption on a drive: found out when a reader complains, recorded, survived, healed. The drive
-//! takes nobody's word for it, and what is left of a corrupt shard stays until another copy is
-//! there.
+//! Tests of how a drive detects, records, survives and heals corruption. The drive verifies a
+//! reader's report itself, and keeps the intact blocks of a corrupt shard until it has a new copy.
 
 mod abandoned;
 mod counting;
@@ -49,11 +48,11 @@ const SET_SIZE: u8 = 4;
 const BUCKET: BucketStamp =
     BucketStamp { id: BucketId(0xb), epoch: BucketEpoch(1), phase: BucketPhase::Live };
 
-/// In a run of some hundred thousand bytes: a block of registers.
+/// An offset that is within a block of registers, in a run of over 100,000 bytes.
 const RUN_OFFSET: u64 = 50_000;
 
 struct Rig {
-    /// Small shards go to volumes, too.
+    /// Whether small shards are uploaded to volumes too.
     uploads_all: bool,
     options: DriveOptions,
     sim: SimDisk,
@@ -114,7 +113,7 @@ fn options() -> DriveOptions {
     }
 }
 
-/// So long segments that nothing goes into a run before it is told to.
+/// Options with segments so long that no checkpoint happens until the test starts one.
 fn patient() -> DriveOptions {
     DriveOptions { segment_bytes: 48 << 20, ..options() }
 }
@@ -151,7 +150,7 @@ impl Rig {
         self.drive = Drive::open(disk, options, Arc::new(self.clock.clone())).unwrap();
     }
 
-    /// Two manifests on: replay needs nothing any more of what was written so far.
+    /// Stores two manifests, so that no replay needs the log written so far.
     fn checkpoint_twice(&mut self) {
         for filler in [object(9001, 100), object(9002, 100)] {
             self.drive.begin_checkpoint();
@@ -161,7 +160,7 @@ impl Rig {
         }
     }
 
-    /// Looks up what the drive waits for; whether there was something.
+    /// Runs the lookups that the drive is waiting for, and returns whether there were any.
     fn load(&mut self) -> bool {
         let jobs = self.drive.take_load_jobs();
         let is_some = !jobs.is_empty();
@@ -223,7 +222,7 @@ impl Rig {
         self.verify_of(object, object.entry.operation)
     }
 
-    /// Looks at the shard of an operation that the object names.
+    /// Asks the drive to verify the shard of an operation that the object references.
     fn verify_of(&mut self, object: &Object, operation: OperationId) -> DriveResult {
         self.call(DriveRequest::Verify(Verify {
             scope: scope(),
@@ -234,7 +233,7 @@ impl Rig {
         }))
     }
 
-    /// Brings the shard of a part that the object names.
+    /// Restores the shard of one of the object's parts.
     fn repair_part(&mut self, object: &Object, part: &Object, source: ShardSource) -> DriveResult {
         self.call(DriveRequest::Member(MemberRequest::RepairPart(Box::new(RepairPart {
             scope: scope(),
@@ -280,7 +279,7 @@ impl Rig {
         self.blocks(object, 0, count).is_some_and(|bytes| bytes == object.shard)
     }
 
-    /// The status of the shard, as a coordinator is shown it, and what rides along inline.
+    /// The shard's status in the reply to a Read, and the number of inline shards in that reply.
     fn shown(&mut self, object: &Object) -> (ShardStatus, usize) {
         let (scope, key) = (scope(), object.key.clone());
         let read = DriveRequest::Read(Read {
@@ -304,7 +303,7 @@ impl Rig {
         pending.into_iter().map(|item| (item.operation, item.missing)).collect()
     }
 
-    /// Flips a bit in the largest run, in its second block: registers. Returns the run's path.
+    /// Flips a bit in a block of registers of the largest run. Returns the run's path.
     fn corrupt_run(&self) -> String {
         let largest = self.largest_run();
         self.sim.flip_bits(&largest, RUN_OFFSET, 0x10);
@@ -319,7 +318,7 @@ impl Rig {
         largest.clone()
     }
 
-    /// Whether the entry of an object is shown; `None` when the drive fails to say.
+    /// Whether a Read returns the object's entry, or `None` if it fails because of corruption.
     fn held(&mut self, object: &Object) -> Option<bool> {
         let read = Read {
             scope: scope(),
@@ -338,13 +337,13 @@ impl Rig {
         }
     }
 
-    /// Flips a bit of the shard's byte `at`, wherever on the disk it lies. False when it is nowhere.
+    /// Flips a bit in the shard's byte `at` on the disk. Returns false if the byte is not found.
     fn corrupt_shard(&self, object: &Object, at: usize) -> bool {
         let location = self.location_of(object, at);
         location.map(|(path, at)| self.sim.flip_bits(&path, at, 0x10)).is_some()
     }
 
-    /// Where on the disk the shard's byte `at` lies.
+    /// The file and offset of the shard's byte `at`.
     fn location_of(&self, object: &Object, at: usize) -> Option<(String, u64)> {
         let from = at / 1024 * 1024;
         let sample = &object.shard[from..object.shard.len().min(from + 1024)];
@@ -352,7 +351,7 @@ impl Rig {
             let file = self.sim.open(path, Access::Cached).unwrap();
             let mut bytes = vec![0; file.len().unwrap() as usize];
             file.read_at(0, &mut bytes).unwrap();
-            // Most places differ in their first byte, which is cheap to see.
+            // Comparing the first byte is cheap, and rules out most offsets.
             let is_here = |bytes: &[u8]| bytes[0] == sample[0] && bytes == sample;
             if let Some(found) = bytes.windows(sample.len()).position(is_here) {
                 return Some((path.clone(), (found + at - from) as u64));
@@ -362,9 +361,8 @@ impl Rig {
     }
 }
 
-/// Goal: a corrupt shard, inline or in a volume, is recorded as missing: it holds no more, is
-/// listed for repair, and stays so over a restart; its good blocks are still served; and a new copy
-/// makes it whole and gives the old blocks back. Method: both kinds, one bit flipped on the medium.
+/// A corrupt shard, inline or in a volume, is recorded as missing and listed for repair, also after
+/// a restart. Its intact blocks are still served. A new copy heals it and frees the old blocks.
 #[test]
 fn corruption_is_recorded_and_healed() {
     for (n, len) in [(1, 9_000), (2, 700_000)] {
@@ -416,10 +414,11 @@ fn made_of(n: u64, parts: &[Object]) -> Object {
     Object { entry: Entry { parts, ..bare.entry }, ..bare }
 }
 
-/// Goal: corruption in a part makes the object that names it short, settled or (with the next
-/// report) settled since: it is listed for repair, over restarts, too, and neither an Install nor
-/// one of two lost parts makes it whole, only both. Method: an object of an inline part and one in
-/// a volume; both are corrupted, one before the object is settled.
+/// An object with a corrupt part is listed for repair, also after a restart. It is healed only when
+/// all its lost parts are restored, and not by an Install alone.
+///
+/// One part is inline and one is in a volume. The first is reported before the object is settled,
+/// which takes effect only when it is reported again afterwards.
 #[test]
 fn corruption_in_a_part_makes_its_object_short_until_all_parts_are_here() {
     let mut rig = Rig::new();
@@ -463,8 +462,7 @@ fn corruption_in_a_part_makes_its_object_short_until_all_parts_are_here() {
     }
 }
 
-/// Goal: a drive takes nobody's word: a shard that verifies stays, and costs no record. Method: many
-/// false alarms about two shards at once, counted in batches of the log.
+/// A shard that is reported as corrupt but passes verification stays, and nothing is logged.
 #[test]
 fn a_false_alarm_changes_nothing() {
     let mut rig = Rig::new();
@@ -483,9 +481,7 @@ fn a_false_alarm_changes_nothing() {
     assert_eq!(rig.verify(&unknown), Ok(DriveReply::Done), "an operation that nobody names");
 }
 
-/// Goal: corruption in an old segment of the log, behind manifest and checkpoint, is a missing
-/// inline shard and nothing worse. Method: a checkpoint, a restart, one shard of three is
-/// corrupted; the others stay.
+/// Corruption in a log segment that replay no longer reads only makes one inline shard missing.
 #[test]
 fn corruption_in_an_old_segment_is_a_missing_inline_shard() {
     let mut rig = Rig::new();

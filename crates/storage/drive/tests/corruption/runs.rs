@@ -11,7 +11,7 @@ use holdfast_types::{ErrorClass, Keyspace, RegisterKey, VersionId};
 use super::{Object, Rig, object, patient, scope};
 
 impl Rig {
-    /// Walks the index; the keys it shows, and the gaps.
+    /// Lists the whole index, and returns its keys and gaps.
     pub(super) fn index(&mut self) -> (Vec<RegisterKey>, Vec<Gap>) {
         let (mut start, mut keys, mut gaps) = (Bytes::new(), Vec::new(), Vec::new());
         loop {
@@ -25,14 +25,14 @@ impl Rig {
                         None => return (keys, gaps),
                     }
                 }
-                // Corruption that is met for the first time: on record from then on.
+                // The first request that hits the corruption fails and records it, so retry.
                 Err(DriveError::Failed { class: ErrorClass::Damaged, .. }) => {}
                 other => panic!("{other:?}"),
             }
         }
     }
 
-    /// Scans the bucket; the names it shows, and the gaps.
+    /// Scans the bucket's objects, and returns their names and the gaps.
     pub(super) fn names(&mut self, limit: u32) -> (Vec<Bytes>, Vec<Gap>) {
         self.names_in(Keyspace::Object, limit)
     }
@@ -64,10 +64,9 @@ impl Rig {
     }
 }
 
-/// Goal: INV-RUN-1: a corrupt run block is never an answer, and an operator is told. Keys between
-/// its separators fail, all others are answered and written, the index names no whole walk, and the
-/// drive says so. Method: 1,500 objects in runs, a bit of one register block flipped; reads of all,
-/// before and after a restart.
+/// INV-RUN-1: reads of the keys in a corrupt run block fail, and never report them as absent. Other
+/// keys are still read and written. The index listing has a gap, and the drive's facts report the
+/// corruption, also after a restart.
 #[test]
 fn a_corrupt_run_block_is_silence_for_its_keys_and_is_told() {
     let mut rig = Rig::new();
@@ -97,18 +96,18 @@ fn a_corrupt_run_block_is_silence_for_its_keys_and_is_told() {
     }
 }
 
-/// Another object under the key of `n`, by a later operation.
+/// An object with the key of object `n`, written by an operation that is `by` later.
 fn newer(n: u64, by: u64) -> Object {
     Object { key: object(n, 100).key, ..object(n + by, 100) }
 }
 
-/// Goal: INV-RUN-1 while a drive opens, and INV-VOL-1: replay goes on over corruption; what it
-/// hides is refused, over restarts, too, all else is right, in particular every shard whose blocks
-/// replay met as taken, for their former owner was let go by a record that corruption hides; such
-/// an owner has no claim any more. Then newer runs are merged while the damaged one is kept
-/// (INV-FILL-3), and pending items are listed. Method: 1,500 objects in volumes, in runs; all
-/// overwritten in the tail of the log, so that each takes the blocks of one before; a register
-/// block is corrupted; restart, more objects, merges.
+/// INV-RUN-1 and INV-VOL-1: replay continues past a corrupt run block. Its keys are refused, also
+/// after restarts, and all other keys are correct.
+///
+/// All 1,500 objects are overwritten in the tail of the log, so each new shard reuses the blocks of
+/// an old one. If the corruption hides the old register, replay cannot free those blocks, but the
+/// new shard must still own them. Afterwards pending items can be listed, and newer runs are merged
+/// while the damaged one is kept (INV-FILL-3).
 #[test]
 fn replay_and_merges_go_on_over_corruption() {
     let mut rig = Rig::with(patient());
@@ -132,7 +131,7 @@ fn replay_and_merges_go_on_over_corruption() {
         assert!(objects.iter().all(|object| rig.whole(object)), "INV-VOL-1");
         assert!(rig.repairs().is_empty(), "a list of pending items passes by");
     }
-    // Enough of the same size that the old run merges.
+    // Write enough runs of the same size for the old run to be due for a merge.
     for round in 2..6 {
         (1..=1500).filter(|n| !lost.contains(&(*n as usize - 1))).for_each(|n| {
             rig.put(&newer(n, round * 100_000));
@@ -161,8 +160,7 @@ fn replay_and_merges_go_on_over_corruption() {
     assert!(!rig.sim.files().contains(&run), "merged without the block: {:?}", rig.sim.files());
 }
 
-/// Goal: a run that is lost whole blocks no opening either: everything it may have held is refused, and
-/// nothing else. Method: a run's file is cut to nothing; a newer one and the tail hold other keys.
+/// A drive opens and serves although the file of a run is gone. Reads of that run's keys fail.
 #[test]
 fn a_lost_run_is_a_range() {
     let mut rig = Rig::with(patient());
@@ -178,9 +176,9 @@ fn a_lost_run_is_a_range() {
     }
 }
 
-/// Goal: walks go past a range and say so: every key is either shown or in a gap, and none is both
-/// (INV-MEMBER-1, INV-LIST-1). Method: 1,500 objects, a corrupt block of registers; the index in
-/// pages of 16, scans in pages of every size from one on.
+/// Listings continue past a corrupt range, and report it as a gap. Every key is either returned or
+/// in a gap, but never both (INV-MEMBER-1, INV-LIST-1). The test lists the index, and scans with
+/// several page sizes.
 #[test]
 fn walks_go_past_a_range_and_say_so() {
     let mut rig = Rig::with(patient());
@@ -195,7 +193,7 @@ fn walks_go_past_a_range_and_say_so() {
         let register = object.key.encode_register(VersionId::NULL);
         let hidden = gaps.iter().any(|gap| gap.holds(&register));
         assert_eq!(shown.contains(&object.key), !hidden);
-        // A key that ends the range may have older versions in it.
+        // The key at the end of the range may have other versions inside it.
         let cut = gaps.iter().any(|gap| gap.end.as_deref() == Some(&register[..]));
         assert_eq!(rig.held(object), (!hidden && !cut).then_some(true));
     }
@@ -207,15 +205,14 @@ fn walks_go_past_a_range_and_say_so() {
             let hidden = gaps.iter().any(|gap| gap.holds(&object.key.name));
             assert_eq!(names.contains(&object.key.name), !hidden, "{limit}");
         }
-        // The separators are keys themselves: the first behind the gap is cut by it.
+        // A separator may be a whole key, so the gap can also cover the first name after the range.
         let unshown = objects.iter().filter(|o| !names.contains(&o.key.name)).count();
         assert!((lost.len()..=lost.len() + 1).contains(&unshown), "{limit}: {unshown}");
     }
 }
 
-/// Goal: a range is on record at once: power that goes before the next manifest costs nothing, and keeps no
-/// drive from opening. Method: corruption is met and logged, and the drive falls before a
-/// checkpoint.
+/// A corrupt range is logged at once, so it is still known after a restart before the next
+/// checkpoint, and the drive opens.
 #[test]
 fn a_range_is_replayed() {
     let mut rig = Rig::with(patient());

@@ -1,4 +1,4 @@
-//! The scrub: what it reads, what it finds, how fast, and what it says of itself (INV-SCRUB-1).
+//! Tests of the scrub: its coverage, findings, rate and status (INV-SCRUB-1).
 
 use holdfast_drive::{
     device::BLOCK,
@@ -18,7 +18,7 @@ impl Rig {
         }
     }
 
-    /// Lets the drive do what it does in a fifth of a second.
+    /// Advances the clock by 200 ms, and runs one tick with its jobs and lookups.
     pub(super) fn pass_a_tick(&mut self) {
         self.clock.advance_micros(200_000);
         self.drive.tick().into_iter().for_each(|job| {
@@ -50,7 +50,8 @@ impl Rig {
     }
 }
 
-/// Objects of every kind: inline, in volumes, of parts, and parts of an upload that goes on.
+/// Writes inline shards, shards in volumes, a multipart object, and a part of an unfinished upload.
+/// Returns everything that has a shard, and the multipart object.
 pub(super) fn of_every_kind(rig: &mut Rig) -> (Vec<Object>, Object) {
     let small = (1..=12).map(|n| object(n, 500 * n as usize));
     let mut all: Vec<Object> =
@@ -68,10 +69,9 @@ pub(super) fn of_every_kind(rig: &mut Rig) -> (Vec<Object>, Object) {
     (all, whole)
 }
 
-/// Goal: whatever shard is corrupted, wherever it lies, is found, recorded as missing and counted,
-/// and the pass counts all that the drive's table counts as live; without corruption it finds none.
-/// Method: shards of every kind, in memory, in runs, after a restart; each of them is corrupted;
-/// passes before and after.
+/// A pass reads every live shard, and records and counts each corrupt one as missing. Without
+/// corruption it finds nothing. The test uses shards of every kind, with their locations in the
+/// memtable or in runs, and after a restart.
 #[test]
 fn every_corrupt_shard_is_found() {
     for (checkpoint, restart) in [(false, false), (true, false), (true, true)] {
@@ -89,7 +89,7 @@ fn every_corrupt_shard_is_found() {
         assert_eq!((clean.read, clean.found, clean.missed), (live, 0, ShardCount::default()));
         assert!(clean.is_complete() && rig.repairs().is_empty());
         for (n, object) in objects.iter().enumerate() {
-            // In the checksum of some block: bodies repeat themselves, checksums do not.
+            // Corrupt a block's checksum, which unlike the test bodies is unique on the disk.
             let block = object.entry.geometry.block_bytes as usize;
             let full = object.shard.len() / block;
             let at = if full == 0 { object.shard.len() } else { (1 + n % full) * block };
@@ -109,16 +109,14 @@ fn every_corrupt_shard_is_found() {
         }
         assert_eq!(rig.shown(&whole).0, ShardStatus::Missing, "for the sake of its parts");
         rig.drive.audit().unwrap();
-        // What is on record is not found again.
+        // A shard that is already recorded as corrupt is not counted again.
         assert_eq!(rig.scrub_through().last.unwrap().found, 0);
     }
 }
 
-/// Goal: what is written, deleted and moved while a pass is under way, and restarts, do not make it miss
-/// anything, nor count wrong; the ledger is what a walk over all locations counts, at every step.
-/// Method: slow passes over many shards with changes and restarts between their steps; in the end
-/// every shard that was there from the beginning, and was corrupted before the pass came by, is
-/// found.
+/// Writes, overwrites and restarts during a pass do not make it miss or miscount a shard. The audit
+/// checks the ledger after every step, and the pass finds every shard that was corrupt at its
+/// start.
 #[test]
 fn a_pass_is_exact_whatever_goes_on_meanwhile() {
     let mut rig = Rig::new();
@@ -144,7 +142,7 @@ fn a_pass_is_exact_whatever_goes_on_meanwhile() {
             rig.put(&object(next, 700));
         }
         if round % 3 == 0 {
-            // Takes the place of one that was there.
+            // Overwrite one of the original objects.
             let old = &first[(round * 7) % first.len()];
             if !corrupt.iter().any(|corrupt| corrupt.key == old.key) {
                 let newer = Object { key: old.key.clone(), ..object(5_000 + round as u64, 900) };
@@ -164,9 +162,9 @@ fn a_pass_is_exact_whatever_goes_on_meanwhile() {
     assert!(corrupt.iter().all(|object| rig.shown(object).0 == ShardStatus::Missing));
 }
 
-/// The story: steps waited for the next tick, nobody made up for that, and a pass of five days took eight. Goal: a pass reads at its
-/// rate, no slower and no faster. Method: shards smaller and larger than a step, whose locations
-/// lie in a run that is not in memory.
+/// A pass reads within 10 % of its rate, although its steps wait for ticks. Without making up for
+/// those waits, a pass of five days took eight. The test uses shards smaller and larger than a
+/// step, whose locations are not in memory.
 #[test]
 fn a_pass_reads_at_its_rate() {
     const RATE: u64 = 2 << 20;
@@ -188,7 +186,7 @@ fn a_pass_reads_at_its_rate() {
     }
 }
 
-/// Goal: a pass is held when told, and goes on where it was. Method: 40 shards in volumes, a rate of 1 MiB a second, the clock.
+/// A paused pass reads nothing, stays paused after a restart, and completes once it is resumed.
 #[test]
 fn a_pass_is_held() {
     let mut rig = Rig::new();
@@ -219,8 +217,7 @@ fn a_pass_is_held() {
     assert!(matches!(wrong, Err(DriveError::Failed { class: ErrorClass::Invalid, .. })));
 }
 
-/// Goal: an order that was acknowledged holds. The story: the drive wrote it with the next tick, and a process that was killed before
-/// forgot that the scrub was held. Method: a restart right behind each order.
+/// A scrub command is durable when it is acknowledged, so it survives a restart right afterwards.
 #[test]
 fn an_order_outlives_a_crash() {
     let mut rig = Rig::new();
@@ -232,8 +229,8 @@ fn an_order_outlives_a_crash() {
     assert_eq!(rig.drive.scrub_status().rate, 5 << 20);
 }
 
-/// Goal: a corrupt block of a run is found though nobody asks for its keys, goes on record, and
-/// makes the pass one that is not complete. Method: a run of registers, a bit of its second block.
+/// The scrub finds and records a corrupt run block that no request reads, and the pass is then not
+/// complete.
 #[test]
 fn corruption_in_a_run_is_found_and_no_pass_over_it_is_complete() {
     let mut rig = Rig::with(patient());
@@ -249,8 +246,8 @@ fn corruption_in_a_run_is_found_and_no_pass_over_it_is_complete() {
     assert_eq!(rig.drive.scrub_status().complete.unwrap().pass, 1);
 }
 
-/// Goal: a drive reads as fast as it has to, to be through before the next pass is due, unless somebody set a rate. Method: the
-/// same objects, a pass due four times a second and each hour; any rate that is set holds, that of a small drive, too.
+/// The scrub's rate rises as needed to finish before the next pass is due. A rate that an operator
+/// sets takes precedence, even if it equals the default.
 #[test]
 fn the_rate_follows_from_what_there_is_and_the_time_for_it() {
     let rate = |every| {
@@ -271,7 +268,7 @@ fn the_rate_follows_from_what_there_is_and_the_time_for_it() {
     assert_eq!(rig.scrub(ScrubOrder::Rate(RATE_DEFAULT)).rate >> 20, RATE_DEFAULT >> 20);
 }
 
-/// Goal: passes begin by themselves, so long after the begin of the last. Method: the clock.
+/// A pass starts by itself once the interval has elapsed since the start of the previous one.
 #[test]
 fn passes_are_due() {
     let hour = 3_600_000_000;
@@ -288,10 +285,8 @@ fn passes_are_due() {
     assert_eq!(rig.drive.scrub_status().last.unwrap().pass, 2);
 }
 
-/// Goal: the header of an extent that is corrupted, or is another's, is found and written anew, and
-/// the shard behind it is none the worse; without corruption none is written. Method: shards of one
-/// and of several extents, in memory and in runs, of an object and of a part of one; one bit of a
-/// header, and a header of elsewhere.
+/// The scrub rewrites an extent header that is corrupt or belongs to another extent, and the shard
+/// stays intact. It rewrites no intact header.
 #[test]
 fn headers_of_extents_are_written_anew() {
     for runs in [false, true] {
@@ -324,7 +319,7 @@ fn headers_of_extents_are_written_anew() {
         for ((location, bytes), object) in
             locations.iter().zip(&written).zip(objects.iter().filter(large))
         {
-            // The key may be that of the object which a part belongs to.
+            // The new header of a part may have its object's key, so the keys are not compared.
             let now = rig.block_at(location);
             let then = bytes;
             let named =
@@ -337,7 +332,7 @@ fn headers_of_extents_are_written_anew() {
 }
 
 impl Rig {
-    /// Where the header of a shard's last extent lies.
+    /// The file and offset of the header of a shard's last extent.
     fn header_of(&self, object: &Object) -> (String, u64) {
         let mut found = None;
         for path in self.sim.files().into_iter().filter(|path| path.ends_with(".vol")) {

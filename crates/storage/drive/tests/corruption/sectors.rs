@@ -14,7 +14,8 @@ use holdfast_types::{DriveState, ScrubOrder, seam::SeededRandom};
 use super::{scrub::of_every_kind, *};
 
 impl Rig {
-    /// Spoils the sector in which the first block of a shard ends: bodies repeat themselves, checksums do not.
+    /// Makes the sector unreadable that has the checksum of the shard's first block. Unlike the
+    /// test bodies, a checksum is unique on the disk.
     fn spoil(&self, object: &Object) {
         let end = object.shard.len().min(object.entry.geometry.block_bytes as usize);
         let (path, at) = self.location_of(object, end - 5).expect("it lies somewhere");
@@ -39,8 +40,8 @@ impl Rig {
     }
 }
 
-/// Goal: a bad sector costs a range that is read over it one block, and its shard is missing until another copy comes. Method: a
-/// shard in a volume and an inline one; the long one read whole.
+/// A read across a bad sector loses at most 4 KiB. The shard, inline or in a volume, is then
+/// missing until a new copy is installed.
 #[test]
 fn a_bad_sector_in_a_shard_costs_that_shard_a_block() {
     let mut rig = Rig::new();
@@ -68,8 +69,8 @@ fn a_bad_sector_in_a_shard_costs_that_shard_a_block() {
     rig.drive.audit().unwrap();
 }
 
-/// Goal: a bad sector in a run hides the keys of its block, and one in the footer hides none. The
-/// drive still merges, serves and opens. Method: a block, the footer too, then only the footer.
+/// A bad sector in a run hides the keys of its block, and one in the footer hides none. The drive
+/// still merges, serves and opens.
 #[test]
 fn a_bad_sector_in_a_run_is_a_range_of_corruption() {
     let mut rig = Rig::with(patient());
@@ -100,7 +101,7 @@ fn a_bad_sector_in_a_run_is_a_range_of_corruption() {
     assert!(objects.iter().all(|object| rig.held(object) == Some(true)));
 }
 
-/// Goal: the older manifest and a longer replay give the same state (INV-MANIFEST-1). Method: the newest one's first sector.
+/// INV-MANIFEST-1: the older manifest and a longer replay give the same state.
 #[test]
 fn a_bad_sector_in_the_newest_manifest_costs_a_longer_replay() {
     let mut rig = Rig::new();
@@ -113,10 +114,9 @@ fn a_bad_sector_in_the_newest_manifest_costs_a_longer_replay() {
     rig.drive.audit().unwrap();
 }
 
-/// Goal: where the log ends is not where it cannot be read (INV-LOG-3, INV-LOG-4). A bad sector behind the last batch is room that
-/// was never written; one in the middle hides what was acknowledged, and may give it back the next time: nothing is begun without it,
-/// and nothing of it set aside. Method: a tail of twenty batches; the block behind
-/// them, then one of them.
+/// INV-LOG-3, INV-LOG-4: a bad sector in the unused space after the last batch is harmless. One in
+/// the middle of the log hides acknowledged records and may become readable again, so the drive
+/// does not open and leaves its files alone.
 #[test]
 fn the_end_of_the_log_is_told_from_a_bad_sector_in_its_middle() {
     let mut rig = Rig::new();
@@ -130,7 +130,7 @@ fn the_end_of_the_log_is_told_from_a_bad_sector_in_its_middle() {
     let blocks = log.chunks_exact(BLOCK).skip((at / BLOCK_U64) as usize);
     let free = blocks.take_while(|block| !behind(block)).count() as u64;
     let first_free = at / BLOCK_U64 + free;
-    // The next block is where a batch may lie that was acknowledged.
+    // Skip the first free block, because an acknowledged batch could start there.
     rig.sim.make_sector_unreadable(&path, (first_free + 1) * BLOCK_U64);
     rig.reopen();
     assert!(objects.iter().all(|object| rig.whole(object)));
@@ -140,9 +140,9 @@ fn the_end_of_the_log_is_told_from_a_bad_sector_in_its_middle() {
     assert_eq!(files, rig.sim.files(), "a person decides what becomes of them");
 }
 
-/// Goal: an acknowledged batch is not forgotten because it is the last one (INV-LOG-4). The story: the chain seemed to end before it, and
-/// nothing lay behind; the drive counted without it, and where another one had missed that write, too, it was gone. Method: the sectors of
-/// the last batch, one after the other, until none is left.
+/// INV-LOG-4: a bad sector anywhere in the last batch keeps the drive from opening. Otherwise, the
+/// log would seem to end before that batch, and the drive would count without an acknowledged
+/// write.
 #[test]
 fn the_last_batch_is_not_forgotten() {
     let mut rig = Rig::new();
@@ -158,7 +158,8 @@ fn the_last_batch_is_not_forgotten() {
     }
 }
 
-/// Goal: a bad sector that replay does not need keeps no drive closed. Method: the first one of the segment in whose midst replay begins.
+/// A bad sector before the replay position does not keep the drive from opening, even in the same
+/// segment.
 #[test]
 fn a_bad_sector_before_the_tail_costs_nothing() {
     let mut rig = Rig::new();
@@ -171,8 +172,8 @@ fn a_bad_sector_before_the_tail_costs_nothing() {
     assert!(objects[1..].iter().all(|object| rig.whole(object)));
 }
 
-/// Goal: a segment with a bad sector is emptied as far as it can be read, and the drive goes on. Method: small objects, most of them
-/// overwritten, so that old segments are read for what is left of them; a sector of each.
+/// Compaction moves all readable shards out of old segments with bad sectors, and the drive keeps
+/// serving.
 #[test]
 fn a_bad_sector_in_an_old_segment_keeps_nothing_from_being_moved() {
     let mut rig = Rig::with(DriveOptions { segments_soft_max: 1, ..options() });
@@ -181,7 +182,7 @@ fn a_bad_sector_in_an_old_segment_keeps_nothing_from_being_moved() {
     let newer = |n: u64| Object { key: objects[n as usize].key.clone(), ..object(1_000 + n, 100) };
     (0..200).filter(|n| n % 10 > 0).for_each(|n| rig.put(&newer(n)));
     let kept: Vec<&Object> = objects.iter().step_by(10).collect();
-    // Each third of what is left: in every old segment there are others.
+    // Damage every third survivor, so that each old segment also has intact ones.
     kept.iter().step_by(3).for_each(|object| rig.spoil(object));
     (0..4).for_each(|_| rig.checkpoint_twice());
     assert!(rig.drive.facts().state.serves(), "{}", rig.drive.facts().reason);
@@ -191,7 +192,8 @@ fn a_bad_sector_in_an_old_segment_keeps_nothing_from_being_moved() {
     rig.drive.audit().unwrap();
 }
 
-/// Goal: the scrub goes on behind a bad sector, finds every shard that has one, and what frames a run. Method: shards of every kind.
+/// The scrub continues after a bad sector, and finds every shard that has one. It also finds a bad
+/// sector in a run's footer.
 #[test]
 fn the_scrub_goes_on_behind_bad_sectors() {
     let mut rig = Rig::new();
@@ -211,9 +213,8 @@ fn the_scrub_goes_on_behind_bad_sectors() {
     assert!(rig.drive.facts().state.serves());
 }
 
-/// Goal: a device that reads nothing at all is not treated as corrupt: its drive is faulty at once
-/// and says why, no shard of it is called missing, and when the device is back everything is there.
-/// Method: every read fails, a reader complains.
+/// A device that can read nothing is not treated as corrupt. Its drive becomes faulty at once, with
+/// a reason, and marks no shard as missing. When the device works again, all shards are there.
 #[test]
 fn a_device_that_reads_nothing_is_faulty() {
     let mut rig = Rig::new();
@@ -241,9 +242,11 @@ fn a_device_that_reads_nothing_is_faulty() {
     }
 }
 
-/// Goal: whichever manifest a drive opens from, the runs that it names are there (INV-MANIFEST-1). The story: the newest one did not
-/// read for a moment; the drive opened from the one before, removed the runs that the newest alone names, and fell. Then the newest
-/// read again, and all keys of its run were hidden. Method: the same, with crashes that keep some of what was removed.
+/// INV-MANIFEST-1: the runs of any manifest that a drive can open from still exist.
+///
+/// The newest manifest is unreadable for a moment, so the drive opens from the older one and
+/// deletes the runs that only the newest references. After a crash, the newest must not come back
+/// without them.
 #[test]
 fn a_manifest_that_reads_again_names_nothing_that_went() {
     let mut rig = Rig::new();
@@ -265,9 +268,9 @@ fn a_manifest_that_reads_again_names_nothing_that_went() {
     }
 }
 
-/// Goal: acknowledged batches behind a bad region are never taken for nothing (INV-LOG-4). The story: a read gives up after some bad
-/// sectors, and what it did not read counted as room that was never written; the log ended before the region, and what lay behind it
-/// was forgotten. Method: a tail of a few batches, then bad sectors as long as a read tries, then more batches, all in one window.
+/// INV-LOG-4: acknowledged batches after a long stretch of bad sectors are not forgotten. A read
+/// gives up after some bad sectors, and replay must not mistake the unread rest for unused space.
+/// All batches of the test are within one read window.
 #[test]
 fn batches_behind_a_bad_region_are_not_forgotten() {
     let mut rig = Rig::new();
@@ -281,8 +284,8 @@ fn batches_behind_a_bad_region_are_not_forgotten() {
     assert!(matches!(fault, DriveFault::Unread { .. }), "{fault}");
 }
 
-/// Goal: a bad region of a run hides what lay in it, not what a read over it did not come to. Method: forty bad sectors in a row; the
-/// scrub, which reads more at once.
+/// Forty consecutive bad sectors in a run hide only the keys stored there, and not the rest of the
+/// scrub's long read, which gives up at them.
 #[test]
 fn a_bad_region_of_a_run_hides_what_lay_in_it_alone() {
     let mut rig = Rig::with(patient());
@@ -299,9 +302,8 @@ fn a_bad_region_of_a_run_hides_what_lay_in_it_alone() {
     assert!(lost > 100 && lost * blocks < 2500 * 60, "{lost} of 2500 in {blocks} blocks");
 }
 
-/// Goal: pages that both manifests name are read while the drive runs, and are named by none any
-/// more once they are corrupted. Method: every sector of them; the scrub; then the manifests there
-/// are.
+/// The scrub finds bad sectors in the pages that both manifests reference, and the next manifests
+/// no longer use those pages.
 #[test]
 fn the_scrub_leaves_corrupt_pages_of_manifests_behind() {
     let mut rig = Rig::new();

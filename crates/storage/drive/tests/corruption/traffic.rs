@@ -16,14 +16,14 @@ use super::{
 
 const OBJECTS: u64 = 700;
 
-/// First numbers of what is written meanwhile.
+/// The first number of the objects that are written during the recount.
 const MEANWHILE: u64 = 1_000_000;
 
 fn source_of(rig: &Rig, object: &Object) -> ShardSource {
     if object.entry.geometry.has_data() { rig.source(object) } else { ShardSource::NoData }
 }
 
-/// Something that a client or the healer may ask for next.
+/// A random request that a client or the healer might send.
 fn any_request(rig: &Rig, random: &SeededRandom, newest: &mut Vec<Object>) -> DriveRequest {
     let below = |end: u64| random.next_u64() % end;
     let n = 1 + below(OBJECTS);
@@ -63,9 +63,9 @@ fn any_request(rig: &Rig, random: &SeededRandom, newest: &mut Vec<Object>) -> Dr
     }
 }
 
-/// Goal: a drive serves all requests while it recounts the locations in a corrupt range, and
-/// arrives at the right counts. Method: two blocks of locations are corrupted; requests of all
-/// kinds at random, between any two steps of its threads; the audits.
+/// A drive keeps serving while it recounts the locations in a corrupt range, and ends with correct
+/// counts. Two blocks of locations are corrupted, and random requests arrive between the steps of
+/// the drive's threads.
 #[test]
 fn a_count_goes_on_beside_requests() {
     let mut layers = Rig::two_layers(patient(), OBJECTS);
@@ -75,7 +75,7 @@ fn a_count_goes_on_beside_requests() {
     for seed in 0..seeds.unwrap_or(9) {
         let random = SeededRandom::new(seed);
         let mut rig = Rig { sim: layers.sim.fork(), clock: layers.clock.clone(), ..Rig::new() };
-        // Short segments are full soon, so that runs are written and merged meanwhile.
+        // Short segments fill quickly, so runs are written and merged during the recount.
         rig.options = match seed % 3 {
             0 => patient(),
             1 => options(),
@@ -107,7 +107,7 @@ fn a_count_goes_on_beside_requests() {
                 rig.delete_objects_without_shards();
             }
             run_jobs(&mut rig.drive);
-            // Long enough for uploads that no request took to be given up.
+            // Long enough for unclaimed uploads to expire.
             rig.clock.advance_micros(3_600_000_000);
         }
         assert_eq!(rig.ranges(), [], "seed {seed}");

@@ -5,9 +5,9 @@ use holdfast_types::ScrubOrder;
 
 use super::{scrub::of_every_kind, *};
 
-/// Goal: want of descriptors takes no shard's good name, whoever looks at it: a reader that complained, and the scrub, which goes on
-/// where it was once there are some. The story: every shard that was looked at meanwhile was recorded as missing, on all drives of a
-/// node at a time. Method: shards of every kind, none of whose files is open, and no descriptor for a few seconds.
+/// A lack of file descriptors does not get a shard recorded as missing, by a Verify or by the
+/// scrub. That would hit all drives of a node at once. The scrub resumes when descriptors are
+/// available again.
 #[test]
 fn want_of_descriptors_is_no_corruption() {
     let mut rig = Rig::new();

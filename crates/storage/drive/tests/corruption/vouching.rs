@@ -1,4 +1,4 @@
-//! INV-REG-4 on the drive: what it lost before it was settled it does not remember.
+//! INV-REG-4: a drive forgets an accept whose shard it loses before the entry is settled.
 
 use holdfast_drive::value::LOCATION_SPACE;
 use holdfast_drive_api::Prepare;
@@ -24,10 +24,8 @@ fn prepared(rig: &mut Rig, object: &Object, tick: u64) -> KeyView {
     }
 }
 
-/// Goal: a shard that is corrupted before its entry is settled takes the drive's memory of it
-/// along: whoever finishes that write is not told that it was accepted here. What was settled is
-/// remembered on. Method: one object accepted, one settled; the shard of each is corrupted and is
-/// found out.
+/// If a shard is found corrupt before its entry is settled, a Prepare no longer reports that the
+/// drive accepted it. The accept of a settled entry is still remembered.
 #[test]
 fn a_shard_corrupted_before_it_was_settled_is_not_remembered() {
     for (n, settled) in [(1, false), (2, true)] {
@@ -51,9 +49,7 @@ fn a_shard_corrupted_before_it_was_settled_is_not_remembered() {
     }
 }
 
-/// Goal: the same for shards whose locations are in a corrupt range (INV-FILL-2). Method: objects
-/// accepted and not settled; a block of locations is corrupted while the drive serves, and is
-/// found.
+/// The same applies to unsettled shards whose locations are in a corrupt range (INV-FILL-2).
 #[test]
 fn what_lost_its_location_before_it_was_settled_is_not_remembered() {
     let mut rig = Rig::with(DriveOptions { run_cache_bytes: 8 << 10, ..patient() });

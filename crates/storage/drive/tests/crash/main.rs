@@ -1,16 +1,17 @@
-//! The crash test. Goal: after any crash every
-//! acknowledged record is there, nothing unacknowledged is half visible, bytes are right or an error.
+//! The crash test: after any crash, every acknowledged record is there, no unacknowledged one is
+//! partly visible, and reads return the right bytes or an error.
 //!
-//! Method: random sequences of requests and background work run against the drive on a simulated disk
-//! and against a reference model of plain maps. Power goes, or a call fails, at a random call. The
-//! log orders all records, so what is recovered must equal the model after some prefix of the
-//! requests, and the prefix must contain every acknowledged one. Then counters, pending items, references and
-//! blocks are audited, and the sequence goes on.
+//! Random sequences of requests and background work run against a drive on a simulated disk, and
+//! against a reference model of plain maps. At a random disk call, the power is cut or the call
+//! fails. The log orders all records, so the recovered state must equal the model after some prefix
+//! of the requests, and that prefix must contain every acknowledged request. Then counters, pending
+//! items, references and blocks are audited, and the sequence continues.
 //!
-//! A failure prints its seed: `HOLDFAST_SEED=<seed> cargo test -p holdfast-drive --test crash` runs
-//! that sequence alone. `HOLDFAST_SEQUENCES=<number>` sets how many are run; `HOLDFAST_BASE=<number>`
-//! from which seed on; `HOLDFAST_TRACE=1` prints every request and what the model expects.
-//! `HOLDFAST_EVERY=<number>` sets of how many sequences every crash point is tried.
+//! A failure prints its seed, and this command runs only that sequence:
+//! `HOLDFAST_SEED=<seed> cargo test -p holdfast-drive --test crash`.
+//! `HOLDFAST_SEQUENCES` sets the number of sequences, `HOLDFAST_BASE` the first seed, and
+//! `HOLDFAST_EVERY` the number of sequences in which every crash point is tried. `HOLDFAST_TRACE=1`
+//! prints every request and the reply that the model expects.
 
 mod model;
 mod recovery;
@@ -27,10 +28,10 @@ use holdfast_drive::device::sim::InjectedFault;
 use recovery::{MOVED, RECOUNTED, SCRUBS, SEGMENTS_GONE, VOLUMES_GONE, WITH_HOLES};
 use world::{Plan, World, long_log};
 
-/// Sequences of the run in CI, over the first and the last test.
+/// The default number of sequences, which the tests that call [`run_all`] share.
 const SEQUENCES: u64 = 20_000;
 
-/// Sequences of which CI tries every crash point: some fifty runs each.
+/// The number of sequences in which every crash point is tried. Each takes about fifty runs.
 const EVERY_SEQUENCES: u64 = 40;
 
 /// Sequences over a long log.
@@ -40,19 +41,19 @@ const LONG_SEQUENCES: u64 = 500;
 const HOLE_SEQUENCES: u64 = 400;
 const EVERY_HOLE_SEQUENCES: u64 = 6;
 
-/// More changing calls than any stretch has.
+/// More modifying disk calls than any sequence makes before its first crash.
 const CALLS_MAX: u64 = 100_000;
 
 fn from_env(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("a number"))
 }
 
-/// Runs seeds on as many threads as CI has cores.
+/// Runs `share` percent of the sequences.
 fn run_all(share: u64, run: impl Fn(u64) + Sync) {
     run_each(from_env("HOLDFAST_SEQUENCES").unwrap_or(SEQUENCES) * share / 100, run);
 }
 
-/// `HOLDFAST_SEED` alone when it is given.
+/// Runs `count` seeds on two threads, or only `HOLDFAST_SEED` if it is set.
 fn run_each(count: u64, run: impl Fn(u64) + Sync) {
     if let Some(seed) = from_env("HOLDFAST_SEED") {
         return run(seed);
@@ -92,8 +93,8 @@ fn acknowledged_records_survive_any_crash() {
     assert!(!many || counts.iter().all(|count| *count > 100), "sequences have to meet these");
 }
 
-/// Goal: there is no call at which power must not go, or that must not fail. Method: each changing call of a
-/// sequence's first stretch in turn, the requests always the same up to there.
+/// The drive survives a power cut or a failure at every modifying disk call of a sequence's first
+/// stretch. The requests up to that call are the same in each run.
 #[test]
 fn every_crash_point_of_a_sequence() {
     let points = AtomicU64::new(0);
@@ -111,8 +112,8 @@ fn every_crash_point_of_a_sequence() {
     assert!(points > fewest, "a sequence has calls that can crash");
 }
 
-/// Goal: the same where the manifests' table of segments lies in pages, of which each writes what changed. Method: a disk whose log has
-/// more than a thousand segments, which come and go; every fifth sequence ends in corruption.
+/// The crash test on a log of over a thousand segments, whose table the manifests store in pages.
+/// Every fifth sequence ends with corruption.
 #[test]
 fn a_long_table_of_segments_survives_any_crash() {
     let disk = long_log();
@@ -121,8 +122,8 @@ fn a_long_table_of_segments_survives_any_crash() {
     run_each(LONG_SEQUENCES, |seed| World::on(disk.fork(), seed, plan(seed)).run());
 }
 
-/// Goal: punching and filling holes loses no shard at any crash, and no write goes into a hole
-/// (INV-VOL-1, INV-VOL-5). Method: the file system's capacity changes during the sequences.
+/// Punching and filling holes loses no shard at any crash, and no write goes into a hole
+/// (INV-VOL-1, INV-VOL-5). The file system's capacity changes during the sequences.
 #[test]
 fn holes_survive_any_crash() {
     run_each(HOLE_SEQUENCES, |seed| World::new(seed, Plan::Holes).run());
@@ -136,8 +137,8 @@ fn holes_survive_any_crash() {
     });
 }
 
-/// Corruption: an open drive answers right bytes or an error; a drive whose memory is incomplete
-/// does not open. It never shows an older state.
+/// After corruption, an open drive returns the right bytes or an error, and never an older state. A
+/// drive that may have lost accepted records does not open.
 #[test]
 fn corruption_is_an_error_never_another_answer() {
     run_all(10, |seed| World::new(seed, Plan::Corruption).run());
@@ -147,9 +148,9 @@ fn corruption_is_an_error_never_another_answer() {
     assert!(!many || recounted > 100, "sequences have to meet rot in runs");
 }
 
-/// Goal: a pass of the scrub under which a run is corrupted is not called complete. Method: two
-/// sequences beyond those of CI. In the first the pass owes shards that corruption took. In the
-/// second it owed too little, and was called complete.
+/// A scrub pass during which a run is corrupted is not reported as complete. In the first seed, the
+/// ledger still owes shards that the corruption took. In the second it owed too few, and the pass
+/// was once reported as complete.
 #[test]
 fn no_pass_during_which_a_run_is_corrupted_is_complete() {
     for seed in [1_006_847, 1_091_983] {

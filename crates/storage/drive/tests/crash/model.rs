@@ -10,7 +10,7 @@ use holdfast_register::{
 };
 use holdfast_types::{Ballot, Entry, HybridTime, OperationId, Quorum, RegisterKey, VersionId};
 
-/// What a drive holds, after some prefix of the requests.
+/// The state of a drive after some prefix of the requests.
 #[derive(Clone, Debug, Default)]
 pub struct Model {
     pub keys: BTreeMap<RegisterKey, KeyState>,
@@ -25,7 +25,7 @@ pub struct Model {
     pub bounds: BTreeMap<RegisterKey, Ballot>,
 }
 
-/// What the model answers, and whether its state has changed.
+/// The reply that the model predicts: the status of the shard, if any, or a refusal.
 pub type Predicted = Result<Option<ShardStatus>, Refusal>;
 
 impl Model {
@@ -88,7 +88,7 @@ impl Model {
         }
     }
 
-    /// `shard` is what an upload or the request brings.
+    /// Applies an Accept. `shard` is the data from its upload or from the request itself.
     pub fn accept(&mut self, accept: &Accept, shard: Option<Bytes>, now: HybridTime) -> Predicted {
         let entry = &accept.entry;
         let status = if self.lacks_part(&accept.key, accept.version, entry) {
@@ -183,7 +183,7 @@ impl Model {
         Ok(())
     }
 
-    /// Whether anything changed.
+    /// Applies a Settle, and returns whether anything changed.
     pub fn settle(&mut self, settle: &Settle) -> bool {
         let Some(state) = self.keys.get_mut(&settle.key) else { return false };
         let quorum = Quorum::with_default_parity(settle.set_size);
@@ -198,7 +198,7 @@ impl Model {
         }
     }
 
-    /// Whether anything changed.
+    /// Applies a Purge, and returns whether anything changed.
     pub fn purge(&mut self, purge: &Purge) -> Result<bool, Refusal> {
         let mut state = self.key(&purge.key);
         if !decide_purge(state.registers.get(&purge.version), purge.ballot)? {
@@ -211,7 +211,7 @@ impl Model {
         Ok(true)
     }
 
-    /// Bytes go with the last entry that names them (INV-REF-1).
+    /// Drops the shards that no entry references any more (INV-REF-1).
     fn drop_unnamed(&mut self) {
         let registers = self.keys.values().flat_map(|state| state.registers.values());
         let entries = registers.flat_map(|register| &register.entries);
@@ -220,7 +220,7 @@ impl Model {
         self.shards.retain(|operation, _| named.contains(operation));
     }
 
-    /// What a restart forgets.
+    /// Forgets the state that a drive does not keep across a restart.
     pub fn restart(&mut self, floor: Ballot, now: HybridTime) {
         for state in self.keys.values_mut() {
             state.promise = Ballot::ZERO;
@@ -231,7 +231,7 @@ impl Model {
         self.since = now;
     }
 
-    /// Registers held.
+    /// The number of registers.
     pub fn registers(&self) -> u64 {
         self.keys.values().map(|state| state.registers.len() as u64).sum()
     }

@@ -1,4 +1,4 @@
-//! How a sequence falls and rises, and the comparison with the model.
+//! Crashes, corruption and recovery in a sequence, and the comparison with the model.
 
 use std::sync::{
     Arc, Mutex,
@@ -27,21 +27,22 @@ use crate::{
     world::{BUCKET, DRIVE, Plan, RESERVE, SHARD, World, options},
 };
 
-/// Shards moved between volumes by all sequences,
+/// The shards that were moved between volumes. This total over all sequences, like the following
+/// ones, lets the tests check that they reach these cases.
 pub static MOVED: AtomicU64 = AtomicU64::new(0);
-/// volumes removed,
+/// The volumes that were removed.
 pub static VOLUMES_GONE: AtomicU64 = AtomicU64::new(0);
-/// crashes that found holes,
+/// The crashes at which the disk had holes.
 pub static WITH_HOLES: AtomicU64 = AtomicU64::new(0);
-/// log segments,
+/// The log segments that were removed.
 pub static SEGMENTS_GONE: AtomicU64 = AtomicU64::new(0);
-/// passes of the scrub that crashes found on their way,
+/// The recoveries that found a scrub pass in progress.
 pub static SCRUBS: AtomicU64 = AtomicU64::new(0);
-/// and audits after corruption in a run: so that the test can tell that it meets these.
+/// The audits after corruption in a run.
 pub static RECOUNTED: AtomicU64 = AtomicU64::new(0);
 
 impl World {
-    /// The process ends, with or without the power.
+    /// Ends the process, with or without a power cut.
     pub fn fall(&mut self) {
         if let Some(drive) = self.drive.take() {
             let given_back = drive.given_back();
@@ -49,7 +50,7 @@ impl World {
             VOLUMES_GONE.fetch_add(given_back.volumes, Ordering::Relaxed);
             SEGMENTS_GONE.fetch_add(given_back.segments, Ordering::Relaxed);
             let facts = drive.facts();
-            // Nobody touches the index while it is open: what merges say of it is true (INV-INDEX-1).
+            // Nothing tampers with an open index, so sampling must find no fault (INV-INDEX-1).
             let hurt = self.plan == Plan::Corruption || self.disk.is_off();
             let hurt = hurt || facts.state == DriveState::Faulty;
             assert!(hurt || facts.index_faults == 0, "seed {}: the index is accused", self.seed);
@@ -75,7 +76,8 @@ impl World {
         }
     }
 
-    /// What both manifests name can be corrupt at any start, and is told anew (INV-MANIFEST-2).
+    /// Makes the pages that both manifests reference unreadable. The drive must rebuild their
+    /// contents at any start (INV-MANIFEST-2).
     fn spoil_pages(&self) {
         for pages in ["manifest/pages", "manifest/segments"] {
             let len = self.disk.len_of(pages).unwrap_or(0);
@@ -92,9 +94,10 @@ impl World {
         Drive::open(disk, options, Arc::new(self.clock.clone()))
     }
 
-    /// Opens the drive, through crashes on the way, and compares it with the model.
+    /// Opens the drive, possibly with a power cut during the opening, and compares it with the
+    /// model.
     pub fn recover(&mut self) {
-        // Beyond the promise ceiling of the last life.
+        // Move past the promise ceiling of the previous incarnation.
         self.clock.advance_micros(11_000_000);
         if self.plan != Plan::Corruption && self.one_in(4) {
             self.disk.plan(self.below(12), InjectedFault::PowerOff);
@@ -110,7 +113,7 @@ impl World {
         self.drive = Some(drive);
         let states = std::mem::take(&mut self.states);
         let mut differences = Vec::new();
-        // Rising, for a request of a newer bucket epoch would install it.
+        // Try the oldest state first, because a read with a newer bucket epoch would install it.
         for (at, state) in states.into_iter().enumerate().skip(self.acknowledged) {
             self.states = vec![state];
             match self.compare() {
@@ -210,22 +213,22 @@ impl World {
         let done = Box::new(move |reader| *filled.lock().unwrap() = Some(reader));
         self.drive().open_shard(&read, done);
         self.look_up();
-        // What a count said of the location may not be durable yet.
+        // A recount's change to the location may not be durable yet.
         self.drive().flush();
         let reader = slot.lock().unwrap().take().expect("nothing waits after recovery");
         let reader = reader.map_err(|e| e.to_string())?;
         reader.read(0, read.block_count).map_err(|e| e.to_string())
     }
 
-    /// Flips bits in files of a drive that was closed in order, spoils a sector, or loses a file, and looks at what it says: right answers
-    /// or none, over restarts, checkpoints and merges; and corruption of runs keeps no drive from
-    /// opening.
+    /// Closes the drive cleanly, and then flips a bit, makes a sector unreadable or loses a file.
+    /// Checks that replies are correct or errors across restarts, checkpoints and merges, and that
+    /// a corrupt run never keeps the drive from opening.
     pub fn corrupt_at_random(&mut self) {
         self.drive().flush();
         self.drive = None;
         let truth = self.model().clone();
-        // One at a time: corruption of the last batch alone cannot be told from a torn one, and the
-        // last batch of a drive that was just opened changes nothing.
+        // Inject only one fault. A corrupt last batch looks like a torn one, which is harmless only
+        // because the last batch of a drive that was just opened changes nothing.
         let all = self.disk.files();
         let runs: Vec<String> = all.iter().filter(|path| path.ends_with(".run")).cloned().collect();
         let in_runs = !runs.is_empty() && self.one_in(2);
@@ -233,7 +236,7 @@ impl World {
         let path = &files[self.below(files.len() as u64) as usize];
         let len = self.disk.len_of(path).unwrap_or(0);
         if len > 0 {
-            // Most files are mostly zeros; their beginnings are where something is.
+            // Most files are mostly zeros, with their data at the start.
             let reach = if self.one_in(2) { len } else { len.min(8192) };
             match self.below(12) {
                 bit @ 0..8 => self.disk.flip_bits(path, self.below(reach), 1 << bit),
@@ -261,14 +264,14 @@ impl World {
         }
     }
 
-    /// What the drive can find out by itself is found out (INV-FILL-2). Then the ranges of registers are filled by
-    /// others that hold nothing: what is counted is what there is, for corruption leaves nothing
-    /// behind.
+    /// Checks that the drive rebuilds locations and pending items by itself (INV-FILL-2). Then
+    /// fills the ranges of registers with nothing, and checks that the audits pass and no range is
+    /// left.
     fn is_known_again(&mut self) {
         let seed = self.seed;
         for epoch in 1.. {
-            // Corruption in a small block may not have been met by anybody: whoever walks over all
-            // there is meets the first, and behind what is filled the next.
+            // A small corrupt block may not have been read yet. The audit reads everything up to
+            // the first one, so each round finds the next.
             let _ = self.drive().audit();
             self.background();
             let ranges = self.ranges();
@@ -344,8 +347,8 @@ impl World {
         Scope { set_epoch, ..self.current_scope() }
     }
 
-    /// The ledger of a pass that was under way when a run was corrupted may differ from what there
-    /// is. Such a pass proves nothing, and says so at its end (INV-SCRUB-1).
+    /// Checks that the current pass ends as incomplete (INV-SCRUB-1). Its ledger may be wrong,
+    /// because a run was corrupted during the pass.
     fn pass_ends_incomplete(&mut self) {
         let (seed, pass) = (self.seed, self.drive().scrub_status().pass.pass);
         self.drive().handle(DriveRequest::Scrub(ScrubOrder::Resume), Box::new(|_| ()));
@@ -382,7 +385,8 @@ impl World {
         answer.expect("what it rests on is durable")
     }
 
-    /// Some ticks, and what they name. Not until nothing is left: a look-up is beside the jobs.
+    /// Runs a fixed number of ticks with their jobs and lookups. A tick without jobs does not mean
+    /// that the work is done, because a lookup may be pending.
     fn background(&mut self) {
         for _ in 0..40 {
             let jobs = self.drive().tick();
@@ -395,9 +399,11 @@ impl World {
         }
     }
 
-    /// A shard may be `Missing` that was there when `corrupt_shards`, for moving it has found it
-    /// out, and when its location was lost, so that it cannot be read. An object may be short of a
-    /// part that never came: whoever counts locations anew finds that out, too.
+    /// Checks that every successful read agrees with `truth`, except that a shard may be `Missing`.
+    ///
+    /// That is allowed if `corrupt_shards` is set, because a move may have found the shard corrupt.
+    /// It is also allowed if a shard of the entry is unreadable: its location was lost, or a
+    /// recount found that a part never arrived.
     fn compare_what_is_answered(&mut self, truth: &Model, corrupt_shards: bool) {
         let read = |(operation, shard): (&OperationId, &Bytes)| {
             self.read_shard(*operation, shard.len()).is_ok().then_some(*operation)

@@ -19,7 +19,8 @@ use crate::{
 };
 
 impl World {
-    /// Hands a request in. `changed` is the model after it, if it is another one.
+    /// Sends a request, and records its expected reply. `changed` is the model after the request,
+    /// if the request changes it.
     pub fn ask(
         &mut self,
         request: DriveRequest,
@@ -59,7 +60,7 @@ impl World {
             *n == number && matches!(result, Err(DriveError::Failed { .. }))
         };
         if self.answers.lock().unwrap().iter().any(failed) {
-            // Refused on the spot: nothing was recorded.
+            // The request failed at once, so nothing was logged.
             self.states.truncate(before);
         } else if is_change && accepts {
             let key = rests_on.expect("an Accept is of a key");
@@ -73,7 +74,7 @@ impl World {
             match (&result, &expected.answer) {
                 (Err(DriveError::Failed { class, .. }), _) => {
                     use ErrorClass::{Damaged, Full, Overloaded, Unavailable};
-                    // Damaged: a run that cannot be read, for the power is off.
+                    // `Damaged` is expected if a run cannot be read because the power is off.
                     let fits = matches!(class, Unavailable | Full | Overloaded)
                         || (*class == Damaged && self.disk.is_off());
                     assert!(fits, "seed {}: {result:?}", self.seed);
@@ -210,7 +211,7 @@ impl World {
         }
     }
 
-    /// The same again, or under a higher ballot with the shard that is held.
+    /// Repeats an earlier Accept, or adopts it under a new ballot with the stored shard.
     pub fn repeat_or_adopt(&mut self) {
         if self.past.is_empty() {
             return;
@@ -271,7 +272,7 @@ impl World {
         }
     }
 
-    /// An operation that is held, of any register.
+    /// A random entry of any register in the model.
     pub fn any_held(&self) -> Option<(RegisterKey, VersionId, Entry)> {
         let model = self.model();
         let all: Vec<(RegisterKey, VersionId, Entry)> = model
@@ -305,7 +306,7 @@ impl World {
         let answer = next.purge(&purge);
         let changed = answer == Ok(true);
         if changed {
-            // A Purge is answered, and looked at, without a wait; so is what it removed.
+            // Neither a Purge nor a later read of the purged key waits for the log.
             self.accepted_at.remove(&purge.key);
         }
         let answer = answer.map(|_| None);
@@ -376,7 +377,7 @@ impl World {
         self.ask(DriveRequest::InstallBucket(scope), Ok(None), Some(next), None);
     }
 
-    /// Passes of few shards a step and of all at once; crashes find them somewhere on their way.
+    /// Starts or pauses the scrub or changes its rate, so that crashes hit passes at any stage.
     pub fn order_scrub(&mut self) {
         let rates = [1 << 20, 1 << 30];
         let order = match self.below(6) {

@@ -33,25 +33,25 @@ pub const DRIVE: DriveId = DriveId(0xd1);
 pub const BUCKET: BucketId = BucketId(0xb);
 pub const SHARD: ShardIndex = ShardIndex(0);
 
-/// One sequence in so many has a device that stores runs wrongly.
+/// In one of this many sequences, the device garbles writes to runs.
 const GARBLED_EVERY: u64 = 16;
 
 /// The reserve of [`Plan::Holes`], and a capacity that is below its volume floor but not full.
 pub const RESERVE: u64 = 32 << 20;
 const SHORT_CAPACITY: u64 = 30 << 20;
 
-/// What goes wrong in a sequence.
+/// The faults that a sequence injects.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Plan {
     /// Power loss, failed calls, kills.
     Crashes,
-    /// Flipped bits at the end.
+    /// Corruption of one file at the end.
     Corruption,
     /// As `Crashes`, on a file system that is often short of space, so that holes are punched.
     Holes,
 }
 
-/// What a request's answer has to be, and which prefix of the changes it acknowledges.
+/// The expected reply to a request, and the prefix of the changes that it acknowledges.
 pub struct Expected {
     pub answer: Result<Option<ShardStatus>, Refusal>,
     pub acknowledges: usize,
@@ -69,9 +69,9 @@ pub struct World {
     pub drive: Option<Drive>,
     /// The model after each change; the first is the state at the last open.
     pub states: Vec<Model>,
-    /// Changes that are acknowledged: `states[acknowledged]` must be reached.
+    /// The number of acknowledged changes. Recovery must reach at least `states[acknowledged]`.
     pub acknowledged: usize,
-    /// The last change of each key that answers rest on.
+    /// For each key, the last change that replies about it must wait for.
     pub accepted_at: BTreeMap<RegisterKey, usize>,
     pub expected: Vec<Expected>,
     pub answers: Answers,
@@ -96,7 +96,7 @@ pub fn options(medium: &MemoryMedium) -> DriveOptions {
         segments_spare: 1,
         segments_soft_max: 1,
         run_cache_bytes: 64 << 10,
-        // Some items make many blocks, and a merge of them many steps.
+        // With these sizes, a few items fill many blocks, and their merge takes many steps.
         runs: RunSizes {
             block_bytes: 300,
             io_bytes: 700,
@@ -105,7 +105,7 @@ pub fn options(medium: &MemoryMedium) -> DriveOptions {
             has_spares: false,
         },
         index: IndexBackend::Memory(medium.clone()),
-        // Small, so that there are several, and as fast as can be, so that they come and go.
+        // Small volumes and unlimited moves, so that volumes are often added and removed.
         volumes: VolumeSizes { first: 256 << 10, max: 256 << 10, reserve: 0 },
         move_bytes_per_second: u64::MAX,
         ..DriveOptions::default()
@@ -131,7 +131,7 @@ fn formatted() -> SimDisk {
     disk.fork()
 }
 
-/// A formatted disk whose log went through more segments than a manifest lists itself, and kept them all.
+/// A formatted disk with so many log segments that a manifest stores their table in pages.
 pub fn long_log() -> SimDisk {
     let (disk, medium) = (SimDisk::new(64 << 20), MemoryMedium::default());
     let identity = Identity {
@@ -152,7 +152,7 @@ pub fn long_log() -> SimDisk {
     Drive::format(&shared, &identity, &options).unwrap();
     let clock = Arc::new(ManualClock::at(START_MICROS));
     let mut drive = Drive::open(shared, options, clock).unwrap();
-    // Each order is a batch, and a segment has room for two.
+    // Each scrub command takes one batch, and two batches fit into a segment.
     for n in 0..2 * u64::from(segments_first) - 50 {
         let order = if n % 2 == 0 { ScrubOrder::Pause } else { ScrubOrder::Resume };
         drive.handle(DriveRequest::Scrub(order), Box::new(|answer| drop(answer.unwrap())));
@@ -168,7 +168,7 @@ impl World {
         Self::on(formatted(), seed, plan)
     }
 
-    /// As [`Self::new`], on a disk that holds nothing of any key.
+    /// Like [`Self::new`], on a given disk, which must have no keys.
     pub fn on(disk: SimDisk, seed: u64, plan: Plan) -> Self {
         let mut world = Self {
             seed,
@@ -210,23 +210,22 @@ impl World {
         }
     }
 
-    /// The first stretch of the sequence with `mishap` at its `call`-th changing call; false when it has
-    /// fewer calls.
+    /// Runs the first stretch, with `mishap` at its modifying disk call number `call`. Returns
+    /// false if the stretch has fewer calls.
     pub fn run_to(mut self, call: u64, mishap: InjectedFault) -> bool {
         let end = self.disk.calls() + call;
         self.disk.plan(call, mishap);
         self.stretch() > end
     }
 
-    /// Requests and background work, then the end of the process, and what comes after it. How many changing
-    /// calls there were up to that end.
+    /// Runs a stretch: random requests and background work, then a crash and the recovery. Returns
+    /// the disk's count of modifying calls at the crash.
     fn stretch(&mut self) -> u64 {
         if self.plan == Plan::Corruption {
-            // Long enough for a small memtable to be written out: there are more runs that can be
-            // corrupted.
+            // Long enough for a small memtable to be flushed, so there are more runs to corrupt.
             self.clock.advance_micros(61_000_000);
         }
-        // Runs that do not read back as they were written count for nothing, wherever the power goes (INV-RUN-2).
+        // A run that fails its read-back is never used, wherever the power is cut (INV-RUN-2).
         self.disk.garble(self.seed.is_multiple_of(GARBLED_EVERY).then_some("runs/"));
         let steps = 10 + self.below(50);
         for _ in 0..steps {
@@ -327,8 +326,8 @@ impl World {
         }
     }
 
-    /// What I/O threads do for a request that waits: the model has decided it, so it has to be decided
-    /// before the next one. Whatever else the threads do may come later.
+    /// Runs lookups and jobs until no request waits. The model has already decided the waiting
+    /// request, so the drive must decide it before the next one. Other work may stay queued.
     pub fn look_up(&mut self) {
         while self.drive().waiting() > 0 {
             let loads = self.drive().take_load_jobs();
@@ -342,14 +341,14 @@ impl World {
             let job = self.drive().urgent_job_for_log().or_else(|| self.jobs.pop_front());
             let outcome = match job {
                 Some(job) => job.run(),
-                // It ran, and nobody was told yet.
+                // The job has run, but its outcome has not been delivered yet.
                 None => self.job_outcomes.pop_front().expect("whoever waits, waits for something"),
             };
             self.drive().job_done(outcome);
         }
     }
 
-    /// All that wants to be done in the background, for a while: volumes are emptied and given back.
+    /// Runs background work and the log for a while, so that volumes are emptied and removed.
     pub fn tend(&mut self) {
         for _ in 0..self.below(30) {
             self.background_work();

@@ -1,5 +1,5 @@
-//! A process that has no descriptor left: nothing is wrong with any device, nothing is corrupted,
-//! and nothing is remembered of it.
+//! A lack of file descriptors is not treated as a device fault or as corruption, and has no lasting
+//! effect.
 
 use std::sync::Arc;
 
@@ -13,11 +13,11 @@ use crate::{
 
 const LEN: usize = 90_000;
 
-/// Goal: a sync that found no descriptor synced nothing, and says nothing of the device. The story: the sync of one upload covered
-/// what another had written, the volume's file was closed, and the other one's own sync had to open it again; the drive was fenced,
-/// and the volume never synced again.
-/// Method: uploads whose last bytes fill a block and so are written as they come; no descriptor,
-/// and another volume wanted, so that idle files are closed; then there are some again.
+/// A sync that cannot reopen its volume for lack of descriptors fails only its upload. The drive is
+/// not fenced, and the volume can be synced later.
+///
+/// One upload's sync covers the other uploads' writes, so the volume's file is idle. A read of
+/// another volume then has it closed while no descriptor is available.
 #[test]
 fn a_sync_that_finds_no_descriptor_fences_nothing() {
     let disk = SimDisk::new(1 << 30);
@@ -27,7 +27,7 @@ fn a_sync_that_finds_no_descriptor_fences_nothing() {
     rig.reopen();
     run_jobs(&mut rig.drive);
     let port = rig.drive.upload_port();
-    // One whole block, too long for the gaps in the full volumes.
+    // Exactly one block, so it is written at once. It is too long for the gaps in the full volumes.
     let geometry = Geometry { block_bytes: 16_384, ..Geometry::new(1, 1, 16_384 - 16) };
     let begin = |n: u64| (n, port.begin(&target(n, geometry)).unwrap());
     let mut uploads: Vec<_> = (100..103).map(begin).collect();

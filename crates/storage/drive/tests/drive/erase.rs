@@ -1,6 +1,6 @@
-//! Of a deleted bucket nothing stays (INV-BUCKET-4). Method: a drive on the simulated disk takes
-//! objects, an upload and a part, inline and in volumes, settled and not; then the deletion's stamp. A
-//! crash in between leaves the rest for the next open.
+//! A deleted bucket is erased completely, and other buckets are untouched (INV-BUCKET-4). The
+//! bucket has objects, an upload and a part, inline and in volumes. A restart interrupts the
+//! erasure.
 
 use std::sync::{Arc, Mutex};
 
@@ -26,7 +26,7 @@ const DRIVE: DriveId = DriveId(0xd1);
 const DELETED: BucketId = BucketId(0xb);
 const KEPT: BucketId = BucketId(0xc);
 
-/// Registers of the deleted bucket: more than one tick erases.
+/// The number of objects in the deleted bucket, which is more than one tick erases.
 const OBJECTS: u64 = 700;
 
 struct Rig {
@@ -71,7 +71,7 @@ impl Rig {
         answer.expect("every request is answered once its batch is durable")
     }
 
-    /// Accepts a body of one shard, streamed when `streams`.
+    /// Accepts a body of one shard, which is uploaded to a volume if `streams` is set.
     fn put(&mut self, key: RegisterKey, body: &[u8], streams: bool) {
         self.ballots += 1;
         let time = HybridTime::from_micros(START_MICROS + self.ballots);
@@ -118,7 +118,7 @@ impl Rig {
         self.drive.flush();
     }
 
-    /// What a drive's I/O threads do for who waits.
+    /// Does the work of the drive's I/O threads until no request waits.
     fn look_up(&mut self) {
         while self.drive.waiting() > 0 {
             for job in self.drive.take_load_jobs() {
@@ -155,7 +155,7 @@ fn a_deleted_bucket_leaves_nothing_and_takes_nothing_else_along() {
     rig.tick();
     let some = rig.drive.facts().registers;
     assert!(kept.registers < some && some < OBJECTS, "{some} registers after one tick");
-    // A crash in between.
+    // Restart in the middle of the erasure.
     rig.drive = open(&rig.disk);
     for _ in 0..16 {
         rig.tick();

@@ -14,8 +14,8 @@ const LEN: usize = 300_000;
 const FILE_SYNC: u64 = 3;
 const DIRECTORY_SYNC: u64 = 5;
 
-/// The story: an upload created a volume, a sync failed, and the drive kept serving. The next
-/// upload repeated the sync. Method: each sync fails while a second upload is already open.
+/// If an upload creates a volume and a sync fails, the drive is fenced. A second upload, which is
+/// already open, must not retry that sync.
 #[test]
 fn a_failed_sync_of_a_new_volume_fences_the_drive_and_is_not_retried() {
     for (call, name, mishap) in [
@@ -36,7 +36,7 @@ fn a_failed_sync_of_a_new_volume_fences_the_drive_and_is_not_retried() {
     }
 }
 
-/// Goal: a lack of space or of descriptors for a new volume fails only the upload.
+/// A lack of space or of descriptors for a new volume fails only the upload.
 #[test]
 fn a_volume_that_lacks_space_or_a_descriptor_fences_nothing() {
     for (call, mishap, class) in [
@@ -55,7 +55,7 @@ fn a_volume_that_lacks_space_or_a_descriptor_fences_nothing() {
     }
 }
 
-/// Goal: a failed write of an upload's bytes fails only that upload, and frees its blocks.
+/// A failed write of an upload's bytes fails only that upload, and frees its blocks.
 #[test]
 fn a_failed_write_of_an_upload_fences_nothing() {
     let (disk, mut rig) = Rig::sim();

@@ -105,8 +105,8 @@ fn check(disk: &SimDisk, rig: &mut Rig, objects: &[Object]) {
     assert_eq!(disk.refusals(), 0, "the device itself is never full");
 }
 
-/// The story: a half-empty drive refused all writes, because its free blocks were in volumes that
-/// could not be emptied. Method: large objects give way to small ones and back, across a power cut.
+/// The space of deleted large objects serves small ones and then large ones again, across a power
+/// cut. A half-empty drive must accept writes even if none of its volumes can be emptied.
 #[test]
 fn space_of_large_objects_serves_small_ones_and_returns() {
     let (disk, mut rig) = drive(64 * MIB, without_moves());
@@ -127,7 +127,7 @@ fn space_of_large_objects_serves_small_ones_and_returns() {
     check(&disk, &mut rig, &[kept, again].concat());
 }
 
-/// The story: gaps below 256 KiB counted as free, but no large shard could use them.
+/// Gaps below 256 KiB count as free space, so large shards must be able to use them.
 #[test]
 fn short_gaps_serve_large_objects() {
     let (disk, mut rig) = drive(64 * MIB, without_moves());
@@ -137,8 +137,8 @@ fn short_gaps_serve_large_objects() {
     check(&disk, &mut rig, &[kept, large].concat());
 }
 
-/// The story: segments that were over 75 % live were compacted only once small objects were refused
-/// too, so a drive could refuse large objects with a fifth of it unused.
+/// Segments that are over 75 % live are compacted as soon as large objects are refused. Otherwise,
+/// a drive could refuse large objects with a fifth of its space unused.
 #[test]
 fn space_of_small_objects_serves_large_ones() {
     let (disk, mut rig) =
@@ -155,8 +155,8 @@ fn space_of_small_objects_serves_large_ones() {
     check(&disk, &mut rig, &kept);
 }
 
-/// The story: a new drive filled up during its rebuild. Shards that were restored twice, or whose
-/// objects had been overwritten meanwhile, kept their blocks for ten minutes.
+/// A restored shard that the drive already has, or whose object was overwritten, frees its blocks
+/// at once. Keeping them for ten minutes once filled up a new drive during its rebuild.
 #[test]
 fn a_restored_shard_that_is_not_needed_frees_its_blocks() {
     let (disk, mut rig) = drive(64 * MIB, without_moves());
@@ -176,8 +176,8 @@ fn a_restored_shard_that_is_not_needed_frees_its_blocks() {
     }
 }
 
-/// Goal: a drive that can still be rolled back has no holes, and reports its free blocks as
-/// stranded. After the level is raised, they serve small objects.
+/// A drive that can still be rolled back has no holes, and reports its free blocks as stranded.
+/// After the level is raised, they serve small objects.
 #[test]
 fn holes_wait_for_the_cluster_level() {
     let level = SharedLevel::new(ClusterLevel::RECOVERY);
@@ -194,7 +194,7 @@ fn holes_wait_for_the_cluster_level() {
     check(&disk, &mut rig, &kept);
 }
 
-/// Goal: a hole that cannot be allocated again fences nothing, and is filled later.
+/// A hole that cannot be allocated again fences nothing, and is filled later.
 #[test]
 fn a_hole_that_cannot_be_filled_does_no_harm() {
     let (disk, mut rig) = drive(64 * MIB, without_moves());
@@ -217,8 +217,8 @@ fn a_hole_that_cannot_be_filled_does_no_harm() {
     check(&disk, &mut rig, &[first, second]);
 }
 
-/// The story: one shard above 64 MiB kept its volume for good. Method: a file system without holes,
-/// and a power cut between two steps of the first copy.
+/// A shard above 64 MiB is moved too, so its volume can be removed. The file system has no holes,
+/// and the power is cut between two steps of the first copy.
 #[test]
 fn without_holes_a_long_shard_is_moved_in_steps() {
     let volumes = VolumeSizes { first: 128 * MIB, max: 128 * MIB, reserve: 8 * MIB };

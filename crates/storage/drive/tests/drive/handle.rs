@@ -1,4 +1,4 @@
-//! Who decides for a drive at work: a caller that finds it idle, or its actor.
+//! Which thread decides a request to a running drive: a caller that finds it idle, or its actor.
 
 use std::{
     sync::{Arc, mpsc},
@@ -22,7 +22,7 @@ fn read(name: &str) -> DriveRequest {
     })
 }
 
-/// A request whose answer goes to a channel, with the thread that it came from.
+/// A request whose reply is sent to a channel, with the ID of the thread that replied.
 fn heard(
     request: DriveRequest,
 ) -> (
@@ -34,8 +34,8 @@ fn heard(
     ((request, Box::new(done)), answer)
 }
 
-/// A drive that has nothing of its own to do until it is asked to write: while one of its threads tells it of a job or a batch, it
-/// is as busy as with a request, and rightly gives requests back.
+/// A running drive without background work. A thread that delivers the outcome of a job or batch
+/// holds the drive's lock, which would make `try_handle` return the requests.
 fn at_work() -> DriveHandle {
     let (_, mut rig) = Rig::sim();
     rig.put("a", 1, b"body").unwrap();
@@ -47,8 +47,8 @@ fn at_work() -> DriveHandle {
     )
 }
 
-/// Goal: who finds a drive idle has its answer without another thread, unless it must wait for the log; and batches follow each other
-/// without anybody's help. Method: a drive that has no actor at all.
+/// A caller that finds the drive idle gets its reply on its own thread, unless it must wait for the
+/// log. The log thread writes one batch after another by itself: this drive has no actor.
 #[test]
 fn an_idle_drive_decides_on_the_callers_thread() {
     let drive = at_work();
@@ -60,7 +60,7 @@ fn an_idle_drive_decides_on_the_callers_thread() {
     for n in 2..6 {
         let (put, answer) =
             heard(DriveRequest::Accept(Box::new(inline_put(&format!("k{n}"), n, b"body"))));
-        // Its log thread may still be telling it of the batch before.
+        // The log thread may still hold the lock to report the previous batch.
         if let Err(queued) = drive.try_handle(vec![put], u64::MAX) {
             drive.handle(queued, u64::MAX);
         }
@@ -70,9 +70,8 @@ fn an_idle_drive_decides_on_the_callers_thread() {
     }
 }
 
-/// Goal: nobody waits for a drive that somebody else works on, and nothing that may take long runs on a caller's thread: these requests come
-/// back untouched, for the actor. Method: ask while the drive gives its facts,
-/// ask for a scan, ask much.
+/// `try_handle` returns requests for the actor if the drive is locked, or if they could take long,
+/// as a request for facts, a scan or a large batch can.
 #[test]
 fn what_would_hold_a_caller_up_comes_back() {
     let drive = at_work();
@@ -103,8 +102,8 @@ fn what_would_hold_a_caller_up_comes_back() {
     assert!(drive.try_handle(many, u64::MAX).is_err());
 }
 
-/// Goal: requests that wait for a drive's actor are not overtaken: a Settle would find no entry yet. Method: a read stays behind one that
-/// waits, though the drive is idle, until that one was decided.
+/// A request does not overtake requests that are queued for the actor, even if the drive is idle.
+/// Otherwise, a Settle could arrive before its entry.
 #[test]
 fn who_waits_is_not_overtaken() {
     let drive = at_work();

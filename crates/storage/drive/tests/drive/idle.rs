@@ -1,4 +1,4 @@
-//! An idle log: corruption of its last records is seen (docs/internals/drive.md).
+//! Corruption of the last records of an idle log is detected (docs/internals/drive.md).
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use holdfast_types::seam::ManualClock;
 
 use crate::rig::*;
 
-/// Where the batches of the log begin: file, offset, number.
+/// The file, offset and number of each batch in the log.
 fn batches(disk: &SimDisk) -> Vec<(String, u64, u64)> {
     let mut found = Vec::new();
     for path in disk.files().into_iter().filter(|path| path.starts_with("log/")) {
@@ -28,7 +28,7 @@ fn batches(disk: &SimDisk) -> Vec<(String, u64, u64)> {
     found
 }
 
-/// Lets the drive be idle for `micros`, with a tick and what it wants written.
+/// Advances the clock by `micros`, runs a tick, and writes the batches that are due.
 fn idle(rig: &mut Rig, micros: u64) {
     rig.clock.advance_micros(micros);
     drop(rig.drive.tick());
@@ -38,9 +38,8 @@ fn idle(rig: &mut Rig, micros: u64) {
     }
 }
 
-/// Goal: corruption of the batch that holds the last acknowledged record is lost memory, not the
-/// end of the log, once the log has been idle for a while; an idle log does not grow. Method: a
-/// write, an idle while, corruption of each block of the last batches in turn, open.
+/// An idle log gets exactly one empty batch. After that, corruption of the last acknowledged batch
+/// makes the drive amnesic, instead of looking like the end of the log.
 #[test]
 fn corruption_of_the_last_records_is_lost_memory() {
     let (disk, mut rig) = Rig::sim();
@@ -60,7 +59,7 @@ fn corruption_of_the_last_records_is_lost_memory() {
         Drive::open(Arc::new(disk.clone()), options, clock).map(|_| ())
     };
     let (path, offset, _) = &all[written - 1];
-    // Header, records.
+    // One offset in the header, and one in the records.
     for at in [20, 100] {
         let corrupt = disk.fork();
         corrupt.flip_bits(path, offset + at, 1);
@@ -72,8 +71,8 @@ fn corruption_of_the_last_records_is_lost_memory() {
     assert_eq!(open(&corrupt), Ok(()), "a batch without records loses nothing");
 }
 
-/// Goal: a drive that is older than others remember it is refused, and the refusal leaves no trace that would let it in the
-/// next time (INV-MEMBER-3). Method: its last opening is known to others as the next one, then as the last; three tries.
+/// INV-MEMBER-3: a drive whose open count is below the one that other nodes remember is refused. A
+/// refused opening does not raise the count, so later attempts fail too.
 #[test]
 fn a_drive_that_is_older_than_it_was_is_refused() {
     let (disk, rig) = Rig::sim();

@@ -1,4 +1,4 @@
-//! The index under a drive: found out when it lies, and asked no more than it takes.
+//! Listings of pending items, and the detection of a falsified index.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ fn put_short(rig: &mut Rig, n: u64) {
     settle(rig, n, HolderMask::full(1));
 }
 
-/// Who of a set of two drives holds it.
+/// Settles object `n` in a set of two drives, with the given holders.
 fn settle(rig: &mut Rig, n: u64, holders: HolderMask) {
     let (key, version, operation) = (key(&format!("k{n}")), VersionId::NULL, OperationId(n.into()));
     let settle = Settle { scope: scope(), key, version, operation, holders, set_size: 2 };
@@ -36,8 +36,8 @@ fn repairs(rig: &mut Rig) -> Vec<PendingItem> {
     }
 }
 
-/// Goal: pending items are listed wherever they come, though each listing begins behind those that were found done. Method: a pending item of a
-/// name below one that is done, before and after a checkpoint.
+/// A listing skips the keys that earlier listings found empty, but still returns a new pending item
+/// among them, before and after a checkpoint.
 #[test]
 fn a_pending_item_below_those_that_are_done_is_listed() {
     let mut rig = Rig::new(Arc::new(SimDisk::new(1 << 30)));
@@ -58,9 +58,8 @@ fn a_pending_item_below_those_that_are_done_is_listed() {
     }
 }
 
-/// Goal: an index that says something else than the runs, under a sound certificate, is noticed by the next
-/// checkpoint or merge, told in the facts and built anew; one that is right is left alone. Method: repair
-/// records, checkpoints and merges; then one record of the index becomes another sound one.
+/// If the index disagrees with the runs despite a valid certificate, the next checkpoint notices.
+/// The fault is reported in the facts, and the index is rebuilt. A correct index is left alone.
 #[test]
 fn the_next_merge_notices_an_index_that_lies() {
     let medium = MemoryMedium::default();

@@ -1,5 +1,5 @@
-//! A drive end to end on the simulated disk and on a real directory: answers, survival, cost in
-//! syncs.
+//! End-to-end tests of a drive on the simulated disk and on a real directory: its replies, their
+//! durability, and their cost in syncs.
 
 mod descriptors;
 mod erase;
@@ -53,8 +53,8 @@ use holdfast_types::{
 
 use rig::*;
 
-/// Goal: what was answered is there after a restart, on a simulated disk that loses what was not
-/// synced and on a real directory. Method: small and large bodies, settled and not, then reopen.
+/// Checks that acknowledged writes, small and large, settled and not, survive `crash` and a
+/// restart.
 fn everything_answered_survives(mut rig: Rig, crash: impl Fn()) {
     let small = b"tiny body".repeat(50);
     let large: Vec<u8> = (0..900_000_u32).map(|i| ((i * 31) >> 3) as u8).collect();
@@ -97,9 +97,8 @@ fn everything_answered_survives_on_a_real_directory() {
     everything_answered_survives(Rig::new(disk), || {});
 }
 
-/// Goal: the log stays short under endless overwrites, runs and index take its place, long-lived
-/// inline shards are moved out of old segments, and all of it is there after a crash. Method: some
-/// keys that stay, others overwritten thousands of times, small segments, checkpoints in between.
+/// The log stays short under continuous overwrites, because checkpoints replace it and long-lived
+/// inline shards are moved out of old segments. Nothing is lost in a crash.
 #[test]
 fn the_log_is_bounded_and_nothing_is_lost_by_it() {
     let disk = SimDisk::new(1 << 30);
@@ -141,8 +140,8 @@ fn the_log_is_bounded_and_nothing_is_lost_by_it() {
     assert_eq!(rig.drive.facts().registers, 40 + 5);
 }
 
-/// The story: power went between the index's update and the manifest; replay put and purged a key,
-/// kept no trace of it, and the index, ahead of the manifest, brought it back. Method: power off at
+/// A power cut between the index update and the manifest leaves the index ahead of the manifest. A
+/// key that replay puts and purges must not return from that index. The test cuts the power at
 /// every call of the checkpoint.
 #[test]
 fn an_index_ahead_of_the_manifest_brings_nothing_back() {
@@ -169,7 +168,7 @@ fn an_index_ahead_of_the_manifest_brings_nothing_back() {
     }
 }
 
-/// Goal: INV-DRIVE-GATE. Method: hand requests in without running the log, and look who is answered.
+/// INV-DRIVE-GATE: an Accept, and a read and a refusal that depend on it, all wait for its batch.
 #[test]
 fn no_answer_leaves_before_its_batch_is_durable() {
     let (_, mut rig) = Rig::sim();
@@ -197,8 +196,7 @@ fn no_answer_leaves_before_its_batch_is_durable() {
     rig.drive.batch_done(outcome);
 }
 
-/// Goal: one fdatasync for a small PUT, two for a large one, none for a
-/// Settle or Purge, one for a batch of Accepts.
+/// A small PUT costs one fdatasync, a large one two, a Settle none, and a batch of Accepts one.
 #[test]
 fn writes_cost_the_syncs_they_may() {
     let (_, mut rig) = Rig::sim();
@@ -207,7 +205,7 @@ fn writes_cost_the_syncs_they_may() {
     rig.put("a", 2, b"small").unwrap();
     assert_eq!(rig.syncs() - before, 1, "a small PUT");
     let (geometry, shard) = shard_of(3, &[7; 300_000]);
-    // The first volume is written ahead of need in real life.
+    // This creates the first volume, whose syncs are not counted.
     let source = rig.upload("b", 3, &shard, geometry);
     rig.call(DriveRequest::Accept(Box::new(accept("b", entry(3, geometry), source)))).unwrap();
     let before = rig.syncs();
@@ -228,8 +226,8 @@ fn writes_cost_the_syncs_they_may() {
     assert!(rig.drive.take_batch().is_some(), "a lone Settle leaves within a second");
 }
 
-/// Goal: overwriting and settling gives bytes back, but not while they are pinned or read, and the
-/// blocks are used again. Method: fill one volume many times over.
+/// The blocks of an overwritten shard are reused once the new entry is settled, but a pinned shard
+/// stays readable. The test overwrites one key until it would have filled a volume several times.
 #[test]
 fn dropped_bytes_are_used_again_but_not_under_a_reader() {
     let (disk, mut rig) = Rig::sim();
@@ -280,7 +278,7 @@ fn a_finished_upload_is_readable_until_it_is_discarded() {
     assert!(rig.call(DriveRequest::Accept(Box::new(accept))).is_err());
 }
 
-/// Goal: promises outlive restarts by the ceiling. Method: promise, restart, try lower ballots.
+/// After a restart, the promise ceiling refuses the ballots that a promise had excluded.
 #[test]
 fn a_promise_survives_a_restart() {
     let (_, mut rig) = Rig::sim();
@@ -305,9 +303,9 @@ fn a_promise_survives_a_restart() {
     rig.put("k", 6_000_000, b"later").unwrap();
 }
 
-/// Writers of one key at several nodes of a fresh cluster were answered 503: none of its drives said what it had not accepted. Goal: a
-/// new drive knows that it has accepted nothing, and one that was opened before knows it when clocks cannot have differed by as much.
-/// Method: what each says of an operation of this moment.
+/// A new drive knows at once that it has accepted nothing. A reopened drive claims a complete
+/// memory only once the maximum clock skew has passed. Without the first rule, concurrent writers
+/// of one key got 503 on a new cluster.
 #[test]
 fn a_new_drive_has_forgotten_nothing() {
     let (_, mut rig) = Rig::sim();
@@ -327,7 +325,8 @@ fn a_new_drive_has_forgotten_nothing() {
     assert!(remembers(&mut rig, 11_000_000));
 }
 
-/// Goal: scans and pending items show what is there, page by page. Method: keys with awkward names.
+/// Scans and listings of pending items return everything, page by page, also for names with
+/// slashes.
 #[test]
 fn scans_and_pending_items_page_in_order() {
     let (_, mut rig) = Rig::sim();
@@ -369,8 +368,8 @@ fn scans_and_pending_items_page_in_order() {
     assert_eq!(rest.len(), 1);
 }
 
-/// Goal: pages of 16 drives fit one message however much metadata there is: a list of a thousand objects with long headers,
-/// or with many parts, was 503 for good. Method: records of half a mebibyte; a page ends early and says that there is more.
+/// A page also ends at a size limit, so that the pages of 16 drives fit into one message. Without
+/// it, listing objects with long headers or many parts always failed with 503.
 #[test]
 fn pages_end_by_bytes_as_well() {
     let (_, mut rig) = Rig::sim();
@@ -404,7 +403,7 @@ fn pages_end_by_bytes_as_well() {
     }
 }
 
-/// Goal: a purged register stays away. Method: tombstone, settle, purge, an older write, a restart.
+/// Only a settled tombstone is purged, and an older write is then refused, even after a restart.
 #[test]
 fn a_purged_register_refuses_what_is_older() {
     let (_, mut rig) = Rig::sim();
@@ -422,7 +421,8 @@ fn a_purged_register_refuses_what_is_older() {
     assert_eq!(late, purged);
 }
 
-/// Goal: a drive whose sync failed answers nothing more; a blank or foreign one is refused.
+/// A drive whose sync has failed serves no more requests. A blank or foreign drive does not open,
+/// and a formatted one is not formatted again.
 #[test]
 fn failed_and_foreign_drives_do_not_serve() {
     let (disk, mut rig) = Rig::sim();

@@ -1,4 +1,4 @@
-//! Manifests that do not read in all their parts (INV-MANIFEST-1, INV-MANIFEST-2).
+//! Manifests that are partly or completely unreadable (INV-MANIFEST-1, INV-MANIFEST-2).
 
 use std::sync::Arc;
 
@@ -22,8 +22,8 @@ fn spoil(disk: &SimDisk, path: &str) {
     (0..len).step_by(BLOCK).for_each(|at| disk.make_sector_unreadable(path, at));
 }
 
-/// A drive with more segments than a manifest names by itself, and shards in volumes; some of both are deleted, and some of that is
-/// in the log alone.
+/// A drive with shards in volumes, and so many segments that their table is stored in pages. Some
+/// shards of both kinds are deleted, and some of those deletes are only in the log.
 fn long_log() -> (SimDisk, Rig) {
     let disk = SimDisk::new(1 << 30);
     let options = DriveOptions { segment_bytes: 16 << 10, ..small_volumes() };
@@ -55,11 +55,9 @@ fn check(rig: &mut Rig) {
     }
 }
 
-/// Goal: bad sectors in what both manifests name cost no drive: what they said is told by the
-/// locations, as it is counted otherwise, and the next manifests say it again. The story: one such
-/// sector and a restart were lost memory; the drive's files were set aside, though log, runs and
-/// volumes were whole. Method: all pages of the maps, all of the segments, both; the drive goes on,
-/// and opens again.
+/// Bad sectors in the pages that both manifests reference do not make the drive amnesic. Their
+/// contents are rebuilt from the locations, and stored with the next manifests. The test damages
+/// the pages of the block maps, those of the segment table, and both.
 #[test]
 fn pages_shared_by_both_manifests_may_be_corrupt() {
     let (disk, rig) = long_log();
@@ -88,7 +86,7 @@ fn pages_shared_by_both_manifests_may_be_corrupt() {
     }
 }
 
-/// Goal: where no manifest reads, nothing is touched, and a person decides. Method: the first sector of both.
+/// If neither manifest is readable, the drive does not open, and leaves its files for an operator.
 #[test]
 fn a_drive_without_a_readable_manifest_is_left_as_it_is() {
     let (disk, mut rig) = Rig::sim();

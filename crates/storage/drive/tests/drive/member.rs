@@ -1,6 +1,4 @@
-//! Goal: a drive as a member of its set keeps its word over restarts and crashes: which epoch it
-//! adopted, where it stands, what its floor is (INV-MEMBER-1). Method: on the simulated disk, requests
-//! and crashes between them.
+//! A drive keeps its set epoch, its standing and its floor across crashes (INV-MEMBER-1).
 
 use std::sync::{Arc, Mutex};
 
@@ -68,7 +66,7 @@ impl Rig {
         Self { disk, clock, drive }
     }
 
-    /// The power goes; what was not synced may be lost.
+    /// Cuts the power, which may lose unsynced writes, and reopens the drive.
     fn crash(&mut self, seed: u64) {
         self.disk.crash(&SeededRandom::new(seed));
         let disk = Arc::new(self.disk.clone());
@@ -137,8 +135,8 @@ fn refusal(result: DriveResult) -> Refusal {
     }
 }
 
-/// A drive that adopted an epoch refuses older ones, after a crash, too; one that a request brings it
-/// adopts as well.
+/// A drive that has adopted an epoch refuses older ones, also after a crash. It adopts a newer
+/// epoch from an ordinary request too.
 #[test]
 fn an_epoch_once_adopted_is_kept() {
     let mut rig = Rig::new(Standing::Counting);
@@ -164,7 +162,7 @@ fn an_epoch_once_adopted_is_kept() {
     assert_eq!(refusal(rig.member(MemberRequest::Issue(issue(2)))), outdated(3));
 }
 
-/// What an epoch's issuer is told covers promises as well as entries, those of earlier opens included.
+/// The floor in the reply to an Issue covers promises, including those from before a restart.
 #[test]
 fn a_floor_covers_promises() {
     let mut rig = Rig::new(Standing::Counting);
@@ -182,8 +180,8 @@ fn a_floor_covers_promises() {
     assert!(floor(&mut rig, 3) >= ballot);
 }
 
-/// A joining drive serves nothing; with its floor it accepts above it and does not count; rebuilt, it
-/// counts. Each step survives a crash.
+/// A joining drive serves nothing. Once it has its floor, it accepts ballots above it but does not
+/// count. After the rebuild, it counts. Each step survives a crash.
 #[test]
 fn a_joining_drive_goes_step_by_step() {
     let mut rig = Rig::new(Standing::Joining);
@@ -214,8 +212,8 @@ fn a_joining_drive_goes_step_by_step() {
     assert_eq!(rig.drive.facts().state, DriveState::Healthy);
 }
 
-/// The index shows every register once, in order, across pages; a part whose shard is missing shows,
-/// and is brought.
+/// The index listing returns every register once and in order, across pages. It reports a part
+/// whose shard is missing, until `RepairPart` restores it.
 #[test]
 fn the_index_shows_what_is_missing_and_parts_are_brought() {
     let mut rig = Rig::new(Standing::Counting);

@@ -1,4 +1,4 @@
-//! Merges beside everything else: writes never wait for one, and one that fails costs nothing.
+//! Merges and checkpoints: writes never wait for a merge, and a failure of either loses nothing.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use holdfast_types::DriveState;
 
 use super::rig::*;
 
-/// A drive whose memtable is full after some objects, whose runs have many blocks, and whose merges take many steps.
+/// A drive with a small memtable, runs of many blocks, and merges of many steps.
 fn tiny() -> (SimDisk, Rig) {
     let disk = SimDisk::new(1 << 30);
     let runs = RunSizes {
@@ -48,8 +48,8 @@ fn check_all(rig: &mut Rig, count: u64) {
     }
 }
 
-/// Goal: writes go on, and so do checkpoints and small merges, however long a large merge takes. Method: a merge that has taken ten
-/// steps already hangs in the next one, while fifty times as much is written as the memtable may hold.
+/// Writes, checkpoints and small merges continue however long a large merge takes. One merge hangs
+/// after ten steps, while many times the memtable's size is written.
 #[test]
 fn writes_go_on_beside_a_merge_that_hangs() {
     let (disk, mut rig) = tiny();
@@ -63,7 +63,7 @@ fn writes_go_on_beside_a_merge_that_hangs() {
         for job in rig.drive.tick() {
             let is_merge = job.name == "merge runs";
             merges += usize::from(is_merge);
-            // Steps since a merge came to its end: small ones do within a few.
+            // The steps since a merge last finished. A small merge takes only a few.
             steps = if job.name == "name merged run" { 0 } else { steps + usize::from(is_merge) };
             if steps > 10 && is_merge && hung.is_none() {
                 hung = Some(job);
@@ -86,8 +86,8 @@ fn writes_go_on_beside_a_merge_that_hangs() {
     assert!(runs_of(&disk) <= before && before < 16, "{before}");
 }
 
-/// Goal: a merge whose outcome does not read back costs nothing: its runs stay, the drive says so, leaves it alone for a
-/// while, and merges them then. Method: whatever merges write is stored wrongly for an hour of the drive's clock.
+/// A merge whose output fails its read-back loses nothing. The drive keeps the inputs, reports the
+/// failure, backs off and merges them later. The test garbles all runs for an hour.
 #[test]
 fn a_merge_that_fails_is_tried_again_later() {
     let (disk, mut rig) = tiny();
@@ -102,7 +102,7 @@ fn a_merge_that_fails_is_tried_again_later() {
         }
         n
     };
-    // The fourth run wants to be merged; that step is dropped with the process.
+    // The fourth run makes a merge due. Its first step is dropped, and the drive is reopened.
     let written = fill(&mut rig, 4);
     rig.reopen();
     disk.garble(Some("runs/"));
@@ -131,8 +131,8 @@ fn a_merge_that_fails_is_tried_again_later() {
     check_all(&mut rig, written);
 }
 
-/// Goal: the same of a checkpoint: what it was to replace, memtable and log, stays until a run reads back. Method: runs are stored
-/// wrongly while one is written out; the drive falls, and opens again.
+/// If a checkpoint's run fails its read-back, the memtable and the log are kept, also across a
+/// restart, until a checkpoint succeeds.
 #[test]
 fn a_checkpoint_that_fails_is_tried_again() {
     let (disk, mut rig) = tiny();
@@ -158,8 +158,8 @@ fn a_checkpoint_that_fails_is_tried_again() {
     check_all(&mut rig, 50);
 }
 
-/// Goal: INV-MANIFEST-3: what an older manifest names stays until a newer one reads back. Method: manifests are stored wrongly while
-/// checkpoints come and go, more than are kept; the drive falls, and opens again.
+/// INV-MANIFEST-3: an older manifest and its files stay until a newer one has been read back. The
+/// test garbles the manifests of ten checkpoints, and then reopens the drive.
 #[test]
 fn a_manifest_that_does_not_read_back_is_not_used() {
     let (disk, mut rig) = tiny();
@@ -188,8 +188,8 @@ fn a_manifest_that_does_not_read_back_is_not_used() {
     check_all(&mut rig, 100);
 }
 
-/// Goal: a device that lets no file go for want of space costs nothing. The story: it refused to remove a run that was merged; the manifest
-/// was stored already, and the same checkpoint was stored once more, with its run in it twice. Method: checkpoints and merges on such a device.
+/// A device that is too full to remove a merged run does no harm. The manifest is already stored by
+/// then, so the checkpoint must not be retried, which would list its run twice.
 #[test]
 fn a_full_device_lets_no_run_go() {
     let (disk, mut rig) = tiny();

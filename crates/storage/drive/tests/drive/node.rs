@@ -1,4 +1,4 @@
-//! The node on real directories: actors, log threads, I/O threads and carrier together.
+//! Tests of a node on real directories, with its actors, log threads, I/O threads and `LocalNode`.
 
 use std::{
     collections::BTreeSet,
@@ -37,7 +37,7 @@ fn scope() -> Scope {
     Scope { bucket, set: SetIndex(0), set_epoch: SetEpoch(0), ahead_of_clock: false }
 }
 
-/// A clock that runs: real time is not for tests of this crate to ask for.
+/// A manual clock that a thread advances, because this crate's tests must not read the real time.
 fn running_clock() -> ManualClock {
     let clock = ManualClock::at(START_MICROS);
     let hand = clock.clone();
@@ -149,7 +149,7 @@ async fn each_drive_decides_on_its_own_arbiter() {
     }
 }
 
-/// The local carrier passes the suite of its trait. On four directories, one Arbiter and two.
+/// `LocalNode` passes the conformance suite on four directories, with one arbiter and with two.
 #[tokio::test]
 async fn the_local_node_conforms() {
     for arbiters in [1, 2] {
@@ -211,7 +211,8 @@ async fn put(node: &dyn Node, write: &Write) {
             guard: None,
         }))
     };
-    // Drives whose memtable is full refuse for a moment; a coordinator repeats, accepts are idempotent.
+    // A drive with a full memtable refuses briefly. Retry as a coordinator does, which is safe
+    // because an Accept is idempotent.
     for _ in 0..400 {
         let batch = (0..4).map(|shard| (DriveId(shard as u128 + 1), accept(shard))).collect();
         let answers = node.call(TIMEOUT, batch).await;
@@ -252,9 +253,8 @@ async fn holds(node: &dyn Node, write: &Write) -> bool {
     answers.iter().zip(&write.shards).all(right)
 }
 
-/// Goal: group commit, and durability of what was answered. Method: 64 writers put 640 small bodies on
-/// four drives; the drives' own count of syncs must stay far below the accepts; then the node ends
-/// and starts again, and everything is there.
+/// Group commit: the Accepts of 64 concurrent writers need far fewer syncs than one each, and all
+/// survive a restart of the node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_accepts_share_syncs_and_survive_a_restart() {
     const WRITERS: u64 = 64;
@@ -288,9 +288,9 @@ async fn concurrent_accepts_share_syncs_and_survive_a_restart() {
     assert!(node.shutdown(TIMEOUT).await);
 }
 
-/// Copies a directory, the manifests before all else: what either names is not changed
-/// (INV-MANIFEST-1), so a checkpoint that ends while the rest is copied does no harm, as it would
-/// if its manifest came with an older log.
+/// Copies a directory, starting with the manifests. The files that they reference do not change
+/// (INV-MANIFEST-1), so a checkpoint during the copy is harmless. A newer manifest with an older
+/// log would not be.
 fn copy_tree(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     let mut items: Vec<_> = std::fs::read_dir(from).unwrap().map(Result::unwrap).collect();
@@ -305,9 +305,8 @@ fn copy_tree(from: &Path, to: &Path) {
     }
 }
 
-/// Goal: what was answered is on the media at that moment, as for a process that is killed. Method:
-/// writers go on while the directories are copied under the running node, drive after drive; what
-/// had been answered before the copies began is all there in a node on the copies.
+/// Acknowledged writes survive a kill of the process. The test copies the directories of a node
+/// that is being written to, and starts a node on the copies.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_answered_survives_a_kill() {
     let (root, copies) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
@@ -327,7 +326,7 @@ async fn what_was_answered_survives_a_kill() {
         for drive in 1..=4 {
             let name = format!("drive{drive}");
             copy_tree(&from.join(&name), &to.join(&name));
-            // A killed node's sled is whatever it is.
+            // The sled index of a killed node may be in any state.
             let _ = std::fs::remove_dir_all(to.join(&name).join("index"));
         }
     })
@@ -343,10 +342,9 @@ async fn what_was_answered_survives_a_kill() {
     assert!(node.shutdown(TIMEOUT).await);
 }
 
-/// Goal: "delete or scribble the sled directory, restart, nothing is lost". Method: small memtables, so
-/// that checkpoints feed runs and sled while clients write; then one drive's index is deleted, one
-/// scribbled, one loses its certificate; the node starts again and has everything, and its drives
-/// build their indexes anew.
+/// Losing the sled index loses no data. The test deletes one drive's index, overwrites another's,
+/// and removes the certificate of a third. After a restart, all writes are there and the indexes
+/// are rebuilt.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_index_can_be_lost() {
     let root = tempfile::tempdir().unwrap();
@@ -395,9 +393,8 @@ async fn syncs(node: &NodeHandle) -> u64 {
     node.drives(TIMEOUT).await.iter().map(|facts| facts.syncs).sum()
 }
 
-/// Goal: drives that cannot serve are listed with cause and cure and answer `Unavailable`; the node
-/// serves with the others. Method: a blank, a foreign, a copied, a misplaced and an absent drive
-/// beside two good ones.
+/// Drives that cannot serve are listed as faulty with a reason, and return `Unavailable`, while the
+/// others serve. The test has a blank, a foreign, a copied, a misplaced and an absent drive.
 #[tokio::test]
 async fn drives_that_cannot_serve_are_faulty_and_the_others_serve() {
     let root = tempfile::tempdir().unwrap();

@@ -1,5 +1,4 @@
-//! The node with drives that hang, panic and are killed: what it costs the others, and what comes
-//! back.
+//! Tests of a node whose drives hang or panic: the effect on the other drives, and the recovery.
 
 use std::{
     path::Path,
@@ -33,7 +32,7 @@ const CLUSTER: ClusterId = ClusterId(1);
 const START_MICROS: u64 = 1_700_000_000_000_000;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A simulated disk that panics on demand, as a defect of ours would.
+/// A simulated disk that panics on demand, as a bug in the drive would.
 struct Moody {
     inner: SimDisk,
     panics: Arc<AtomicBool>,
@@ -87,7 +86,7 @@ impl Disk for Moody {
     }
 }
 
-/// Two drives on one Arbiter, and the strings to pull.
+/// A node with two drives on one arbiter, and the controls for their faults.
 struct Stage {
     node: NodeHandle,
     disks: Vec<SimDisk>,
@@ -204,9 +203,8 @@ async fn holds(node: &dyn Node, drive: u128, n: u64) -> bool {
     matches!(result, Ok(DriveReply::View { view, .. }) if !view.registers.is_empty())
 }
 
-/// Goal: INV-ACTOR-1: a hung drive costs its siblings nothing, calls to it end at their deadline, what
-/// waits is bounded. Method: hang one of two simulated devices on the same Arbiter for longer than
-/// several ticks; use up the permits; let it go on.
+/// INV-ACTOR-1: calls to a hung drive end at their deadline, and another drive on the same arbiter
+/// keeps serving.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hung_drive_costs_the_others_nothing() {
     let stage = stage(limits::BATCH_REQUESTS_MAX).await;
@@ -227,9 +225,8 @@ async fn a_hung_drive_costs_the_others_nothing() {
     assert!(stage.node.shutdown(TIMEOUT).await);
 }
 
-/// Goal: a device that hangs in a look-up below the memtable holds its own drive alone. Method: both
-/// drives' state is in runs, by small memtables; one device hangs, keys of it are read and overwritten;
-/// its sibling on the same Arbiter answers while these wait.
+/// A device that hangs in a lookup below the memtable blocks only its own drive. The other drive on
+/// the same arbiter replies while reads and overwrites of the first one wait.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hung_look_up_holds_its_own_drive_alone() {
     let small_bytes = 8 << 10;
@@ -238,13 +235,13 @@ async fn a_hung_look_up_holds_its_own_drive_alone() {
     let node = stage.node.node();
     for n in 0..40 {
         for drive in [1, 2] {
-            // Refused while the memtable waits to become a run.
+            // Writes are refused while a full memtable waits to be flushed.
             while !is_done(&one(&*node, drive, accept(n), TIMEOUT).await) {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         }
     }
-    // What is still in memory then are the last keys: not those that are read below.
+    // Wait until only the last keys are in the memtable, and not those that are read below.
     let in_memory = || stage.node.figures()[0].drive.as_ref().unwrap().index.memtable_bytes;
     let mut waited = 0;
     while in_memory() > small_bytes {
@@ -270,7 +267,7 @@ async fn a_hung_look_up_holds_its_own_drive_alone() {
     tokio::time::sleep(Duration::from_millis(50)).await;
     for n in 0..40 {
         assert!(holds(&*node, 2, n).await);
-        // Its memtable may be full for a while: what counts is that it answers.
+        // The memtable may be full for a while, so any reply will do.
         drop(one(&*node, 2, accept(1_000 + n), TIMEOUT).await);
     }
     assert!(late.iter().all(|late| !late.is_finished()), "the sibling waited for them");
@@ -284,10 +281,9 @@ async fn a_hung_look_up_holds_its_own_drive_alone() {
     assert!(stage.node.shutdown(TIMEOUT).await);
 }
 
-/// Goal: admission is bounded by drive, so that a hung one leaves the others their part, and a refusal
-/// is typed. Method: eight permits, two of them a drive's share; calls to a hung drive beyond its share
-/// are refused at once, its sibling serves; permits come back at the deadline though the device hangs
-/// on; what is still under way there counts until the drive lets go of it.
+/// A hung drive can hold only its share of the node's permits, here two of eight. Further calls to
+/// it fail at once with `Overloaded`, and the other drive keeps serving. A request that has timed
+/// out counts against the share until the drive finishes it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hung_drive_holds_its_share_alone() {
     let stage = stage(8).await;
@@ -344,8 +340,8 @@ async fn health_checks_fail_at_once_while_the_lock_of_a_drive_hangs() {
     assert!(stage.node.shutdown(TIMEOUT).await);
 }
 
-/// Goal: an upload loses a drive that hangs, and soon, but none of its siblings; it is not waited for like a slow client.
-/// Method: one of two devices hangs while both are sent a shard.
+/// An upload soon gives up a hung drive, instead of waiting as it would for a slow client. It
+/// succeeds on the other drive.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upload_leaves_a_drive_that_hangs() {
     let stage = stage(limits::BATCH_REQUESTS_MAX).await;
@@ -371,9 +367,8 @@ async fn an_upload_leaves_a_drive_that_hangs() {
     assert!(stage.node.shutdown(TIMEOUT).await);
 }
 
-/// Goal: a drive whose device hangs is suspect, with a reason, and says so though its device does not
-/// answer; afterwards it is healthy again. Its sibling is healthy all the time, and answers while the
-/// other's writer waits. Method: hang one of two devices for some windows while both are written to.
+/// A drive whose device hangs reports itself as suspect, with a reason, and becomes healthy again
+/// afterwards. The other drive stays healthy and keeps replying.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hung_drive_is_suspect_and_slows_nobody() {
     let stage = stage(limits::BATCH_REQUESTS_MAX).await;
@@ -406,8 +401,8 @@ async fn a_hung_drive_is_suspect_and_slows_nobody() {
     assert!(stage.node.shutdown(TIMEOUT).await);
 }
 
-/// Goal: a panic in a drive is nobody else's, and it comes back from disk with all it acknowledged;
-/// one that panics again and again is faulty. Method: let it panic in its tick, write between.
+/// A panic affects only its own drive, which is reopened with all acknowledged writes. A drive that
+/// keeps panicking becomes faulty.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drive_that_panics_is_opened_again() {
     let stage = stage(1_000).await;
@@ -440,9 +435,8 @@ async fn a_drive_that_panics_is_opened_again() {
     assert!(stage.node.shutdown(TIMEOUT).await);
 }
 
-/// Goal: there is never a second drive in a directory, which would write over the first one's log.
-/// The story: a drive that died was closed and opened again, and who looked after it meanwhile had
-/// it opened, too. Method: it panics, and is asked for again and again until it is back.
+/// A drive that has died is reopened only once, even if `reseat` is called for it meanwhile. A
+/// second drive in the same directory would overwrite the first one's log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drive_that_died_is_opened_once() {
     let stage = stage(1_000).await;
@@ -465,22 +459,22 @@ async fn a_drive_that_died_is_opened_once() {
         waits += 1;
         assert!(waits < 200, "it does not come back");
     };
-    // Who was opened beside it would raise the count a moment later.
+    // A second opening would raise the count a moment later.
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert_eq!((now, open_count(&stage.node).await), (opens + 1, Some(opens + 1)));
     assert!(holds(&*node, 1, 1).await);
     assert!(stage.node.shutdown(TIMEOUT).await);
 }
 
-/// How often drive 1 was opened; `None` while it is not open.
+/// The open count of drive 1, or `None` while it is not healthy.
 async fn open_count(node: &NodeHandle) -> Option<u64> {
     let facts = node.drives(TIMEOUT).await.remove(0);
     (facts.state == DriveState::Healthy).then_some(facts.open_count)
 }
 
-/// Goal: who reads from his own process need not verify what the drive has; corruption he is given
-/// as it lies, for him to find and to tell of (INV-BLOCK-1), and who is elsewhere verifies all.
-/// Method: a shard of three blocks, in chunks of two; a byte of the last is corrupted.
+/// With `verify`, the drive checks each block and marks it as verified. It returns a corrupt block
+/// unchanged and unmarked, for the reader to detect and report (INV-BLOCK-1). Without `verify`, as
+/// for a remote reader, it marks no block.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn blocks_are_verified_on_their_way_out_for_who_asks() {
     let stage = stage(limits::BATCH_REQUESTS_MAX).await;

@@ -1,8 +1,8 @@
-//! An operation has one shape, and its bytes are where an entry says they are. A conditional write
-//! that evaluated again used to encode its body anew under the same operation; drives that had taken
-//! the first attempt then answered for shards of the old shape, and the acknowledged object could not
-//! be read. Method: a drive on the simulated disk is asked to accept one operation in two shapes, and
-//! to adopt an operation whose shard it does not have.
+//! An operation has only one geometry, and a drive accepts an entry only if it has that shard.
+//!
+//! A conditional write once re-encoded its body under the same operation when it retried. Drives
+//! with the first attempt then reported shards of the old geometry, and the acknowledged object was
+//! unreadable.
 
 use std::sync::{Arc, Mutex};
 
@@ -40,7 +40,7 @@ fn open() -> Drive {
     Drive::open(disk, options, Arc::new(ManualClock::at(START_MICROS))).unwrap()
 }
 
-/// The same body in a code of `data_shards` of 16, under the n-th ballot.
+/// An Accept of the same body with `data_shards` of 16 shards, under ballot `n`.
 fn accept(n: u64, data_shards: u8, held: bool) -> DriveRequest {
     let body = vec![5; 40_000];
     let geometry = Geometry::new(data_shards, 16, body.len() as u64);

@@ -1,4 +1,4 @@
-//! Segments used again (INV-LOG-1, INV-LOG-5).
+//! The reuse of log segments (INV-LOG-1, INV-LOG-5).
 
 use std::sync::Arc;
 
@@ -19,19 +19,17 @@ use holdfast_types::{Geometry, VersionId, seam::SeededRandom};
 
 use crate::{rig::*, space::body};
 
-/// An entry without data: no inline shard keeps a segment of the log.
+/// Writes an entry without data, so that no inline shard keeps its segment in use.
 fn put(rig: &mut Rig, n: u64) {
     let put = accept(&format!("k{n}"), entry(n, Geometry::EMPTY), ShardSource::NoData);
     rig.call(DriveRequest::Accept(Box::new(put))).unwrap();
 }
 
-/// The story: a merge stores a second manifest at the log position of the checkpoint before it. The
-/// segment that the log goes on in then lay before the older of the two manifests, held no inline shard
-/// (those of large objects are in volumes), and was called free: the log came round to it, and wrote it
-/// anew from its beginning over batches that replay still needed.
+/// The segment that the log is writing to is never treated as free, even without inline shards.
 ///
-/// Method: entries without data, a checkpoint after each few until runs merge; then more of them than the
-/// free segments take, so that what was called free is used; a crash and a new open; all are there.
+/// A merge stores a second manifest at the log position of the previous checkpoint. That once made
+/// the current segment look free, and its reuse overwrote batches that replay needed. The test
+/// checkpoints until runs merge, writes enough to reuse all free segments, and crashes.
 #[test]
 fn the_segment_that_the_log_goes_on_in_is_not_free() {
     let disk = SimDisk::new(1 << 30);
@@ -58,9 +56,8 @@ fn the_segment_that_the_log_goes_on_in_is_not_free() {
     rig.drive.audit().unwrap();
 }
 
-/// Goal: moving thousands of shards out of a segment holds up nobody: it is done in parts, others have their turn between
-/// them, and none is lost. Method: small objects, two of three overwritten, until the log has more segments than it should;
-/// each job by hand.
+/// Compaction moves the shards of a segment in several jobs, so that requests are not held up, and
+/// loses none. The test overwrites two thirds of 2,000 small objects.
 #[test]
 fn shards_are_moved_a_part_at_a_time() {
     let disk = SimDisk::new(1 << 30);
@@ -98,10 +95,8 @@ fn shards_are_moved_a_part_at_a_time() {
     rig.drive.audit().unwrap();
 }
 
-/// Goal: a free segment that could not be given its next number keeps the one it had. The story:
-/// the directory had no room for the new name; the drive took note of the new number all the same,
-/// found no such file the next time, and was fenced. Method: the rename fails for want of space,
-/// once; the log goes on in that segment.
+/// A free segment keeps its old number if its rename fails for lack of space. Otherwise, the drive
+/// would look for a file that does not exist, and be fenced. Every second rename fails in the test.
 #[test]
 fn a_segment_that_keeps_its_number_is_used_again() {
     let disk = SimDisk::new(1 << 30);
@@ -130,9 +125,9 @@ fn a_segment_that_keeps_its_number_is_used_again() {
     rig.reopen();
 }
 
-/// Goal: a full drive whose segments were used again under the numbers they had opens with the sizes of today. The story: no such
-/// segment is ready when it opens, a new one had no room, and the free ones were shorter than what is made today. Method: both
-/// manifests say that numbers do not rise with the log; the device has no byte left, and segments are to have four times the length.
+/// A full drive from an older release, which reused segments under their old numbers, still opens.
+/// No segment is ready, there is no space for a new one, and the free ones are shorter than the
+/// configured length.
 #[test]
 fn a_full_drive_of_before_opens() {
     let disk = SimDisk::new(1 << 30);
@@ -157,7 +152,7 @@ fn a_full_drive_of_before_opens() {
     }
 }
 
-/// A log of small segments in which two of three shards are gone, and some checkpoints behind it.
+/// A drive in which two thirds of 100 inline shards have been overwritten.
 fn sparse(options: DriveOptions) -> (SimDisk, Rig) {
     let disk = SimDisk::new(1 << 30);
     let mut rig = Rig::with(Arc::new(disk.clone()), options);
@@ -181,8 +176,9 @@ fn check_bodies(rig: &mut Rig) {
     }
 }
 
-/// Goal: INV-VOL-4 for shards in the log: none leaves its segment for a copy that is not what was written. Method: what the log writes
-/// of the first moves is stored wrongly, and nothing is said; every shard is read, then again once no replay needs those batches.
+/// INV-VOL-4 for inline shards: a shard stays in its segment until its copy has been read back. The
+/// test silently garbles the log writes of the first moves, and reads every shard after each
+/// checkpoint and after a restart.
 #[test]
 fn a_moved_shard_that_does_not_read_back_is_moved_again() {
     let options = DriveOptions { segment_bytes: 256 << 10, segments_soft_max: 1, ..options() };
@@ -213,9 +209,8 @@ fn a_moved_shard_that_does_not_read_back_is_moved_again() {
     check_bodies(&mut rig);
 }
 
-/// Goal: while moved shards wait for room in the log nothing more is read: neither more of their segment nor another one. The story: on
-/// a full drive all that was read piled up in memory for as long as no segment came. Method: no segment is readied until something has
-/// waited for a while; then all goes on.
+/// While moved shards wait for space in the log, compaction reads nothing more. Otherwise, they
+/// would pile up in memory on a full drive. The test holds back new segments for 50 ticks.
 #[test]
 fn nothing_is_read_while_moves_wait_for_room() {
     let options = DriveOptions { segment_bytes: 256 << 10, segments_soft_max: 1, ..options() };

@@ -59,8 +59,8 @@ fn write_record(rig: &mut Rig, key: &RegisterKey, bytes: usize) -> Result<(), Er
     send(rig, Accept { scope: scope_of(key), key: key.clone(), ..request })
 }
 
-/// The story: a full store refused to disable a user, delete a bucket or take a new disk in.
-/// Method: each kind of write, with less and less of the reserve left.
+/// As the reserve shrinks, each kind of write is refused at its own limit. A full store must still
+/// be able to disable a user, delete a bucket and add a disk.
 #[test]
 fn each_kind_of_write_has_its_share_of_the_reserve() {
     let (disk, mut rig) = drive_with_reserve();
@@ -95,7 +95,7 @@ fn each_kind_of_write_has_its_share_of_the_reserve() {
     }
 }
 
-/// The story: a listing got 503 during a mass expiration, because it had to adopt a rejected PUT.
+/// A listing may have to adopt a rejected PUT, and must not get 503 for that on a full drive.
 #[test]
 fn an_adoption_that_adds_no_shard_needs_no_free_space() {
     let (disk, mut rig) = drive_with_reserve();
@@ -115,8 +115,8 @@ fn an_adoption_that_adds_no_shard_needs_no_free_space() {
     }
 }
 
-/// Goal: a users' directory that is too large for the log is stored, too, and clients cannot use
-/// the volume that it takes from the reserve.
+/// The users' document is stored even if it is too large for the log, and clients cannot use the
+/// volume that it takes from the reserve.
 #[test]
 fn large_document_gets_a_volume_on_a_full_drive() {
     let (disk, mut rig) = drive_with_reserve();
@@ -161,10 +161,9 @@ fn fill(rig: &mut Rig) -> Vec<u64> {
     stored
 }
 
-/// The story: deleting 8 % of a full drive's small objects freed nothing. Segments above 90 % live
-/// were never compacted, and neither was a log of few segments, nor its tail. Method: a drive of
-/// few segments and one of many are filled, and every 14th object is deleted. At least half as many
-/// fit again, and then the drive is idle.
+/// Deleting every 14th small object of a full drive makes space for at least half as many new ones,
+/// and then compaction stops. That needs compaction of segments over 90 % live, of a log with few
+/// segments, and of its tail.
 #[test]
 fn deleting_a_small_share_of_a_full_drive_frees_space() {
     for segments_soft_max in [2, 100] {
@@ -216,9 +215,9 @@ fn delete_without_upkeep(rig: &mut Rig, n: u64) -> bool {
     answer.map(|result| result.expect("a delete is not refused")).is_some()
 }
 
-/// The story: deletes came faster than compaction and used up the last segments of the log. Then
-/// nothing could be moved or deleted any more. Method: the device has no space for another segment,
-/// compaction is held in its first step, and deletes keep coming.
+/// Deletes must not use up the last log segments, or nothing could be moved or deleted any more. In
+/// the test, the device has no space for another segment, and compaction is held in its first step
+/// while deletes keep coming.
 #[test]
 fn deletes_leave_the_last_segments_to_compaction() {
     let disk = SimDisk::new(24 << 20);

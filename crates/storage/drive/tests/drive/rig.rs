@@ -1,4 +1,4 @@
-//! A drive under test, and what its threads would do.
+//! A drive under test, whose threads' work is done by the test.
 
 use std::sync::{Arc, Mutex};
 
@@ -20,7 +20,7 @@ use holdfast_types::{
     ShardIndex, VersionId, WriterId, seam::ManualClock,
 };
 
-/// Where a shard's reader comes to.
+/// The slot that receives a shard's reader.
 pub type Opened = Arc<Mutex<Option<Result<ShardReader, DriveError>>>>;
 
 pub const START_MICROS: u64 = 1_700_000_000_000_000;
@@ -79,7 +79,7 @@ impl Rig {
         (disk.clone(), Self::new(Arc::new(disk)))
     }
 
-    /// Hands a request in and runs what it takes until the answer comes.
+    /// Sends a request, runs its lookups, reads and batches, and returns the reply.
     pub fn call(&mut self, request: DriveRequest) -> DriveResult {
         let slot = Arc::new(Mutex::new(None));
         let filled = slot.clone();
@@ -96,7 +96,7 @@ impl Rig {
         answer.expect("every request is answered once its batch is durable")
     }
 
-    /// What a drive's I/O threads do for requests that wait.
+    /// Does the work of the drive's I/O threads until no request waits.
     pub fn look_up(&mut self) {
         while self.drive.waiting() > 0 {
             let loads = self.drive.take_load_jobs();
@@ -162,7 +162,8 @@ impl Rig {
         ShardSource::Upload(upload.finish().unwrap())
     }
 
-    /// Asks for a shard's reader; where it comes to once what it rests on is durable.
+    /// Requests a shard's reader. The slot is filled once the records that it depends on are
+    /// durable.
     pub fn open_shard(&mut self, n: u64, geometry: Geometry) -> Opened {
         let read = ShardRead {
             drive: DRIVE,
@@ -189,7 +190,7 @@ impl Rig {
     }
 }
 
-/// Of the first shard of key `k<n>`.
+/// The upload target for shard 0 of the key `k<n>`.
 pub fn target(n: u64, geometry: Geometry) -> UploadTarget {
     UploadTarget {
         drive: DRIVE,

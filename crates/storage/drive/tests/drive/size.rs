@@ -1,5 +1,5 @@
-//! What a drive has at hand does not grow with what it stores, and space of small objects comes back: at the sizes that drives are
-//! made for, scaled down.
+//! Scaled-down tests of large drives: replay time and open files do not grow with the stored data,
+//! and the space of deleted objects is reused.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -35,9 +35,9 @@ fn check(rig: &mut Rig, n: u64, len: usize) {
     assert_eq!(shards, [shard_of(n, &body(n, len)).1], "{n}");
 }
 
-/// The story: objects that came and went never filled the memtable, and a drive of 15 TB let a gibibyte of their records gather: half a
-/// minute of replay. Goal: checkpoints come by what a replay would cost, sooner where it has to read runs, or shards. Method: segments and a memtable
-/// that have room for all.
+/// Checkpoints are triggered by the estimated replay time, and come sooner if replay would have to
+/// read runs or shards. The memtable's size is not enough: short-lived objects never fill it, and
+/// once left a 15 TB drive with 1 GiB of log and half a minute of replay.
 #[test]
 fn what_a_replay_costs_is_bounded() {
     let options = DriveOptions { segment_bytes: 48 << 20, replay_micros_max: 10_000, ..options() };
@@ -69,8 +69,8 @@ fn what_a_replay_costs_is_bounded() {
     assert!(shards >= 2 * new_keys, "{shards} beside {new_keys}");
 }
 
-/// Goal: neither the files that a drive has open nor what it reads when it is opened grow with the segments of its log. Method: a disk
-/// that lets few be open; hundreds of segments, opened with half of them and with all; every shard is read.
+/// Neither a drive's open files nor the reads of its opening grow with the number of log segments.
+/// The test opens it with hundreds of segments and with twice as many, and reads every shard.
 #[test]
 fn neither_open_files_nor_openings_grow_with_the_log() {
     const LEN: usize = 25_000;
@@ -99,7 +99,7 @@ fn neither_open_files_nor_openings_grow_with_the_log() {
     (1..=700).for_each(|n| check(&mut rig, n, LEN));
     assert!(disk.open_files() <= OPEN_FILES_MAX + 50);
     rig.drive.audit().unwrap();
-    // Where the process may have more open, none is closed for another.
+    // With a higher limit, the drive keeps more files open.
     disk.set_open_files_max(None);
     rig.options.open_files_max = 1_000;
     rig.reopen();
@@ -107,7 +107,7 @@ fn neither_open_files_nor_openings_grow_with_the_log() {
     assert!(disk.open_files() > OPEN_FILES_MAX, "{} are open", disk.open_files());
 }
 
-/// Puts small objects until none is taken any more.
+/// Puts small objects until the drive refuses them, and returns how many it accepted.
 fn fill(rig: &mut Rig, live: &mut Vec<u64>, len: usize) -> usize {
     let (before, mut refused) = (live.len(), 0);
     while refused < 20 {
@@ -127,8 +127,9 @@ fn fill(rig: &mut Rig, live: &mut Vec<u64>, len: usize) -> usize {
     live.len() - before
 }
 
-/// Goal: space of deleted small objects comes back, though some live on in every segment. Method: a device is filled until it takes no
-/// more, every second object is deleted, three times round; as much fits again each time, and the device itself is never full.
+/// The space of deleted small objects is reused, although every segment still has live ones. The
+/// test repeatedly fills the drive and deletes every second object. The device itself never becomes
+/// full.
 #[test]
 fn small_objects_give_their_space_back() {
     const LEN: usize = 10_000;
@@ -167,7 +168,7 @@ fn small_objects_give_their_space_back() {
     rig.drive.audit().unwrap();
 }
 
-/// What a drive's threads do in a fifth of a second: a tick, and all that follows from what is done.
+/// Advances the clock by 200 ms, and runs one tick with all the work that follows from it.
 fn pass_a_tick(rig: &mut Rig) {
     rig.clock.advance_micros(200_000);
     let mut jobs: VecDeque<_> = rig.drive.tick().into();
@@ -181,8 +182,8 @@ fn pass_a_tick(rig: &mut Rig) {
     }
 }
 
-/// Goal: volumes are emptied as fast as their rate lets them be. The story: each shard waited for two ticks, and one volume took hours.
-/// Method: a rate of ten shards a second, for a second; a second's worth may be moved ahead.
+/// Shards are moved at the configured rate, here ten a second, plus at most a second's worth in
+/// advance. Waiting two ticks for each shard once made a volume take hours.
 #[test]
 fn volumes_are_emptied_at_their_rate() {
     let (_, mut rig) = fragmented_by(300);
@@ -193,9 +194,9 @@ fn volumes_are_emptied_at_their_rate() {
     assert!((10..=22).contains(&moved), "{moved} in a second");
 }
 
-/// Goal: a drive that was full and half emptied, again and again, takes as much as an empty one, and no byte costs it more work.
-/// Method: the sizes of a drive at 1/1024, with a device of some hundredths; objects of 4 KB to 1 MB until none is taken, three times
-/// round; live bytes, and those read and written for each byte that came.
+/// A drive that is repeatedly half emptied and refilled holds as much as a new one, with at most 25
+/// % more I/O per stored byte. The test uses sizes at a scale of 1/1024, and objects of 4 KB to 1
+/// MB.
 #[test]
 fn a_drive_filled_again_is_as_good_as_new() {
     const CAPACITY: u64 = 128 << 20;

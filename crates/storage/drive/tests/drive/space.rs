@@ -1,4 +1,4 @@
-//! Space: the reserve, and what is given back (INV-VOL-1, INV-VOL-3, INV-ROT-1).
+//! The reserve, and the return of space to the file system (INV-VOL-1, INV-VOL-3, INV-ROT-1).
 
 use std::sync::Arc;
 
@@ -19,8 +19,8 @@ use holdfast_types::{
 
 use crate::rig::*;
 
-/// Goal: uploads that wait for their clients hold less than a block each, and lose no byte by it.
-/// Method: forty shards come by turns in whole blocks, one of them in odd pieces; all read back.
+/// An upload writes every complete block at once, so it buffers less than a block while it waits
+/// for its client. Forty uploads take turns, one of them with unaligned pieces, and all read back.
 #[test]
 fn uploads_that_wait_hold_less_than_a_block() {
     let disk = Arc::new(SimDisk::new(1 << 30));
@@ -52,7 +52,7 @@ fn uploads_that_wait_hold_less_than_a_block() {
     }
 }
 
-/// What the background is given: enough ticks for all that follows from one another.
+/// Runs enough ticks for all background work to finish.
 pub fn tend(rig: &mut Rig) {
     for _ in 0..40 {
         rig.clock.advance_micros(1_100_000);
@@ -69,7 +69,7 @@ pub fn body(n: u64, len: usize) -> Vec<u8> {
     (0..len).map(mix).collect()
 }
 
-/// A put whose shard lies in volumes.
+/// Puts and settles an object whose shard is stored in volumes.
 pub fn put_large(rig: &mut Rig, n: u64, len: usize) -> DriveResult {
     let name = format!("k{n}");
     let (geometry, shard) = shard_of(n, &body(n, len));
@@ -82,13 +82,13 @@ pub fn put_large(rig: &mut Rig, n: u64, len: usize) -> DriveResult {
     Ok(done)
 }
 
-/// A number above all before it, for operation and ballot: by the clock.
+/// A new number for an operation and its ballot, taken from the clock.
 pub fn fresh(rig: &Rig) -> u64 {
     rig.clock.advance_micros(1000);
     rig.clock.wall_micros() - START_MICROS
 }
 
-/// A delete of what operation `n` put, and what follows once all drives have it.
+/// Deletes the key `k<n>`, and settles and purges its tombstone.
 pub fn delete(rig: &mut Rig, n: u64) -> DriveResult {
     let (name, grave) = (format!("k{n}"), fresh(rig));
     let tombstone = Entry { kind: EntryKind::Tombstone, ..entry(grave, Geometry::EMPTY) };
@@ -97,7 +97,7 @@ pub fn delete(rig: &mut Rig, n: u64) -> DriveResult {
     rig.call(purge(&name, grave))
 }
 
-/// A put whose shard rides in the log.
+/// Puts and settles an object whose shard is inline.
 fn put_small(rig: &mut Rig, n: u64) -> DriveResult {
     let name = format!("k{n}");
     rig.put(&name, n, &body(n, 30_000))?;
@@ -137,12 +137,12 @@ pub fn small_volumes() -> DriveOptions {
     DriveOptions { segment_bytes: 256 << 10, volumes, ..options() }
 }
 
-/// Sixty shards over some seven volumes, and then every second one is deleted.
+/// A drive with sixty shards in about seven volumes, of which every second one is deleted.
 fn fragmented() -> (SimDisk, Rig) {
     fragmented_by(60)
 }
 
-/// The same of so many shards.
+/// Like [`fragmented`], with `count` shards.
 pub fn fragmented_by(count: u64) -> (SimDisk, Rig) {
     let disk = SimDisk::new(1 << 30);
     let mut rig = Rig::with(Arc::new(disk.clone()), small_volumes());
@@ -166,8 +166,7 @@ fn check_survivors(rig: &mut Rig) {
     rig.drive.audit_blocks().unwrap();
 }
 
-/// Goal: what a burst leaves does not stay in memory while the drive is idle, and a few keys are not worth a run. Method:
-/// writes of a quarter of the memtable's bound, and of next to nothing; runs on the disk before and after a minute.
+/// An idle drive flushes its memtable after a minute, unless it has only a few keys.
 #[test]
 fn what_a_burst_leaves_is_written_out() {
     for (count, expected) in [(30, 1), (3, 0)] {
@@ -175,7 +174,7 @@ fn what_a_burst_leaves_is_written_out() {
         let options = DriveOptions { memtable_bytes_max: 64 << 10, ..small_volumes() };
         let mut rig = Rig::with(Arc::new(disk.clone()), options);
         let runs = || disk.files().iter().filter(|path| path.starts_with("runs/")).count();
-        // The first one is as old as the drive.
+        // Start with a checkpoint, so that the minute counts from here.
         rig.drive.begin_checkpoint();
         run_jobs(&mut rig.drive);
         let before = runs();
@@ -189,10 +188,9 @@ fn what_a_burst_leaves_is_written_out() {
     }
 }
 
-/// Goal: the reserve is the deletes' and the log's own. Puts are refused as `Full` well before the device
-/// is, deletes, checkpoints, merges and compaction go on, and then Puts work again. Method: a device of
-/// 24 MiB takes inline and large shards until it takes no more; then everything is deleted, with a
-/// checkpoint now and then; no call of the drive ever meets a full device.
+/// The reserve is kept for deletes and the log. Puts are refused as `Full` well before the device
+/// is full, while deletes, checkpoints, merges and compaction continue. After the deletes, puts
+/// work again.
 #[test]
 fn a_full_drive_refuses_puts_and_goes_on() {
     let disk = SimDisk::new(24 << 20);
@@ -247,8 +245,8 @@ fn a_full_drive_refuses_puts_and_goes_on() {
     }
 }
 
-/// Goal: free log segments are no reason to let Puts through. Method: the file system is left with less
-/// than half of the reserve while spare segments are ready.
+/// Puts are refused when less than half of the reserve is left, even if spare log segments are
+/// ready. Deletes still work.
 #[test]
 fn spare_segments_are_for_deletes() {
     let disk = SimDisk::new(1 << 30);
@@ -269,9 +267,7 @@ fn spare_segments_are_for_deletes() {
     rig.put("k2", n, &body(n, 1000)).unwrap();
 }
 
-/// Goal: a segment with a corrupt batch is read once, not with every tick. Method: sparse segments
-/// beyond the soft limit, one live shard is corrupted in place; reads of the device are counted
-/// while nothing happens.
+/// Compaction reads a sparse segment with a corrupt batch once, and not again at every tick.
 #[test]
 fn a_corrupt_batch_is_not_read_again_and_again() {
     let disk = SimDisk::new(1 << 30);
@@ -301,7 +297,7 @@ fn a_corrupt_batch_is_not_read_again_and_again() {
     assert_eq!(disk.reads() - before, 0, "nothing has changed since it was read");
 }
 
-/// Where on a file these bytes lie.
+/// The offset of `sample` in a file.
 fn find(disk: &SimDisk, path: &str, sample: &[u8]) -> Option<u64> {
     let file = disk.open(path, Access::Cached).unwrap();
     let mut bytes = vec![0; file.len().unwrap() as usize];
@@ -309,8 +305,8 @@ fn find(disk: &SimDisk, path: &str, sample: &[u8]) -> Option<u64> {
     bytes.windows(sample.len()).position(|window| window == sample).map(|at| at as u64)
 }
 
-/// Goal: volumes that hold nothing go, and the last one stays, whose number the next one's follows.
-/// Method: everything is deleted; then new shards come, also after a restart.
+/// Empty volumes are removed, except for the last one, which keeps numbers from being reused after
+/// a restart.
 #[test]
 fn empty_volumes_go() {
     let disk = SimDisk::new(1 << 30);
@@ -345,9 +341,8 @@ fn volumes(disk: &SimDisk) -> Vec<String> {
     files
 }
 
-/// Goal: on a fragmented drive shards are moved together, and the volumes they leave go; all that is live
-/// is right before and after a crash. Method: every second shard of all volumes is deleted; the bytes of
-/// the volumes' files fall.
+/// On a fragmented drive, shards are moved together and the emptied volumes are removed. All live
+/// shards are intact, before and after a crash.
 #[test]
 fn fragmented_volumes_are_emptied_and_go() {
     let (disk, mut rig) = fragmented();
@@ -365,8 +360,8 @@ fn fragmented_volumes_are_emptied_and_go() {
     println!("{before} bytes of volumes became {after}, {live} of them live; {given_back:?}");
 }
 
-/// Goal: moving is bounded in bytes a second, from above; from below by `volumes_are_emptied_at_their_rate`. Method: a rate of one shard a second; after ten seconds of
-/// many ticks about ten were moved.
+/// Moves do not exceed their rate, here one shard a second. `volumes_are_emptied_at_their_rate`
+/// checks that they reach it.
 #[test]
 fn moves_keep_their_rate() {
     let (_, mut rig) = fragmented();
@@ -380,9 +375,8 @@ fn moves_keep_their_rate() {
     assert!((5..=11).contains(&moved), "{moved} in ten seconds");
 }
 
-/// Goal: a reader in flight on the old location reads right bytes to its end, and the old location
-/// is not used again before (INV-VOL-1). Method: readers are opened on all survivors before the
-/// moves, much is written after them, then they read.
+/// INV-VOL-1: a moved shard's old blocks are not reused while a reader has them. The test opens
+/// readers before the moves, writes many shards afterwards, and then reads.
 #[test]
 fn readers_stay_on_the_old_location() {
     let (_, mut rig) = fragmented();
@@ -403,9 +397,8 @@ fn readers_stay_on_the_old_location() {
     check_survivors(&mut rig);
 }
 
-/// Goal: a shard that is corrupt when it is to be moved is recorded as missing and stays where it
-/// is; it is never copied (INV-ROT-1). Method: each survivor in turn is corrupted on the medium,
-/// before any move.
+/// INV-ROT-1: a shard that is found corrupt during a move is not copied. It stays in place, and is
+/// recorded as missing.
 #[test]
 fn a_corrupt_shard_is_recorded_not_moved() {
     let (disk, mut rig) = fragmented();
@@ -434,9 +427,8 @@ fn a_corrupt_shard_is_recorded_not_moved() {
     assert_eq!(held.shard, holdfast_register::ShardStatus::Missing);
 }
 
-/// Goal: INV-VOL-4: no shard leaves its location for a copy that is not what was written. Method:
-/// the device stores something else than what moves write, and says nothing; then it is right
-/// again.
+/// INV-VOL-4: a shard is not moved if its copy fails the read-back. The device silently garbles
+/// writes to volumes for a while.
 #[test]
 fn a_copy_that_does_not_read_back_moves_nothing() {
     let (disk, mut rig) = fragmented();
@@ -452,8 +444,8 @@ fn a_copy_that_does_not_read_back_moves_nothing() {
     check_survivors(&mut rig);
 }
 
-/// Goal: what is deleted while it is copied stays deleted, and its copy goes. Method: all survivors are
-/// deleted between the job that copies and its outcome.
+/// A shard that is deleted between its copy job and that job's outcome stays deleted, and the copy
+/// is freed.
 #[test]
 fn what_is_deleted_while_it_moves_stays_deleted() {
     let (disk, mut rig) = fragmented();
@@ -482,7 +474,7 @@ fn what_is_deleted_while_it_moves_stays_deleted() {
     assert_eq!(volume_bytes(&disk), 1 << 20);
 }
 
-/// A device that is full says so in its own words; the tests above count them.
+/// The simulated disk counts the calls that fail with `Full`, which the tests above rely on.
 #[test]
 fn the_simulated_device_counts_refusals() {
     let disk = SimDisk::new(1 << 20);

@@ -192,9 +192,9 @@ impl Subject {
     }
 }
 
-/// Goal: the work of finding one key does not grow with the tombstones before it, not even for the
-/// first list; after a restart only the first list reads them. Method: count requests and pages
-/// read behind 2,000 and 20,000 tombstones.
+/// The work of finding one key does not grow with the tombstones before it, not even for the first
+/// list; after a restart only the first list reads them. The test counts requests and pages read
+/// behind 2,000 and 20,000 tombstones.
 #[test]
 fn listing_behind_tombstones_takes_constant_work() {
     let mut subject = Subject::new();
@@ -260,8 +260,8 @@ fn purged_keys_are_merged_away_above_a_large_old_run() {
     assert_eq!(listed.pages_read, 1);
 }
 
-/// Goal: every kind of scan does a limited share of work behind removed keys that no merge has
-/// dropped, finds what is behind them, and a listing reads them only once.
+/// Every kind of scan does a limited share of work behind removed keys that no merge has dropped,
+/// finds what is behind them, and a listing reads them only once.
 #[test]
 fn scans_are_bounded_behind_purged_keys() {
     const PURGED: usize = 4 * REMOVED_MAX;
@@ -298,8 +298,8 @@ fn scans_are_bounded_behind_purged_keys() {
     assert!(matches!(&listed, Ok(DriveReply::Pending(items)) if items.len() == 1), "{listed:?}");
 }
 
-/// Goal: skipping never hides a live key. Method: random spans of keys are written and deleted, and
-/// each list is compared with a set of the live names.
+/// Skipping never hides a live key. Random spans of keys are written and deleted, and each list is
+/// compared with a set of the live names.
 #[test]
 fn a_scan_that_skips_shows_exactly_the_live_keys() {
     let random = SeededRandom::new(7);
@@ -323,9 +323,9 @@ fn a_scan_that_skips_shows_exactly_the_live_keys() {
     }
 }
 
-/// Goal: the short path returns the keys of the general one, and their digest (INV-LIST-4). Method:
-/// random pages over runs and memtables, some of them cut by the size of their metadata. A scan
-/// that keeps tombstones always takes the general path.
+/// The short path returns the keys of the general one, and their digest (INV-LIST-4). The test
+/// reads random pages over runs and memtables, some of them cut by the size of their metadata. A
+/// scan that keeps tombstones always takes the general path.
 #[test]
 fn plain_pages_and_their_digests_agree_with_the_general_path() {
     let random = SeededRandom::new(11);
@@ -364,7 +364,7 @@ fn plain_pages_and_their_digests_agree_with_the_general_path() {
     assert!(cut_by_size > 0 && listed.pages_read > 0);
 }
 
-/// Goal: a repair record is listed as new once, and again only when there is more to repair.
+/// A repair record is listed as new once, and again only when there is more to repair.
 #[test]
 fn new_repairs_are_listed_once() {
     let mut subject = Subject::new();
@@ -379,8 +379,8 @@ fn new_repairs_are_listed_once() {
     assert_eq!(subject.new_repairs(), ["b"]);
 }
 
-/// Goal: an entry below the purge floor is installed only at the end of a recheck that no purge of
-/// its register and no restart has interrupted (INV-PURGE-2).
+/// An entry below the purge floor is installed only at the end of a recheck that no purge of its
+/// register and no restart has interrupted (INV-PURGE-2).
 #[test]
 fn a_recheck_installs_below_the_purge_floor() {
     let mut subject = Subject::new();
@@ -404,8 +404,9 @@ fn a_recheck_installs_below_the_purge_floor() {
     assert_eq!(subject.rig.drive.facts().registers, 1);
 }
 
-/// Goal: buckets that were deleted long ago do not delay the erasure of another after a restart:
-/// each took three ticks. Method: 3,000 of them on both sides of a live bucket and the new one.
+/// Buckets that were deleted long ago do not delay the erasure of another one after a restart. Each
+/// of them once took three ticks. The test has 3,000, on both sides of a live bucket and the new
+/// one.
 #[test]
 fn old_deleted_buckets_do_not_delay_erasure() {
     let mut subject = Subject::new();

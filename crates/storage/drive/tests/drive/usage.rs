@@ -20,7 +20,7 @@ fn at_level(level: ClusterLevel) -> Subject {
     Subject::on(disk.clone(), Rig::with(Arc::new(disk), options))
 }
 
-/// What the drive reports; `None` while it is counting.
+/// The usage that the drive reports, or `None` while it is counting.
 fn reported(subject: &mut Subject) -> Option<BucketUsage> {
     match subject.rig.call(DriveRequest::Usage(vec![BUCKET.id])) {
         Ok(DriveReply::Usage(usage)) => usage.map(|usage| usage[0]),
@@ -50,8 +50,7 @@ fn totals(usage: Option<BucketUsage>) -> Option<[u64; 4]> {
     usage.map(|usage| [usage.bytes, usage.versions, usage.delete_markers, usage.objects])
 }
 
-/// Goal: the usage is exact after every change, crash and replay, without a new count. Method:
-/// seeded changes against a model.
+/// The usage matches a model after every random change, crash and replay, without a new count.
 #[test]
 fn usage_is_exact_at_once_after_changes_and_crashes() {
     for seed in 0..8 {
@@ -64,8 +63,8 @@ fn usage_is_exact_at_once_after_changes_and_crashes() {
     }
 }
 
-/// Goal: a drive whose manifest has no counts, as at the first cluster level, counts its objects
-/// while they change. Method: keys that span pages, and changes after each page of the walk.
+/// A drive whose manifest has no counts, as at the first cluster level, counts its objects while
+/// they change. The test's keys span several pages, and change after each page of the scan.
 #[test]
 fn usage_is_counted_beside_changes_when_the_manifest_has_none() {
     let random = SeededRandom::new(1);
@@ -94,8 +93,8 @@ fn usage_is_counted_beside_changes_when_the_manifest_has_none() {
     }
 }
 
-/// Goal: deleting thousands of versions from the newest down needs no new count, and a deleted
-/// bucket has no usage.
+/// Deleting thousands of versions from the newest down needs no new count, and a deleted bucket has
+/// no usage.
 #[test]
 fn usage_follows_a_long_run_of_deleted_versions() {
     let mut subject = Subject::new();

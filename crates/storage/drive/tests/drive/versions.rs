@@ -267,8 +267,8 @@ impl Subject {
     }
 }
 
-/// Goal: replies are what a drive with all registers in memory would send, wherever the registers
-/// are stored. Method: seeded writes, deletes, purges, checkpoints and crashes against a model.
+/// Replies match those of a model with all registers in memory, across random writes, deletes,
+/// purges, checkpoints and crashes.
 #[test]
 fn replies_match_a_model_with_all_versions() {
     for seed in 0..12 {
@@ -285,8 +285,8 @@ fn replies_match_a_model_with_all_versions() {
     }
 }
 
-/// Goal: INV-VERSION-4. Method: delete the oldest version, which no later request loads; a write
-/// just below that ballot is refused, also after a checkpoint and a restart.
+/// INV-VERSION-4: after a delete of the oldest version, which no later request loads, a write just
+/// below that ballot is refused, also after a checkpoint and a restart.
 #[test]
 fn a_write_to_an_old_version_bars_lower_ballots() {
     let mut subject = Subject::new();
@@ -305,9 +305,9 @@ fn a_write_to_an_old_version_bars_lower_ballots() {
     assert!(subject.accept("other", VersionId::NULL, unversioned).is_ok());
 }
 
-/// Goal: a key with 10,000 versions costs a read, a write and a listing what a key with one does,
-/// in each sorted run that has it.
-/// Method: count the registers in replies, and the device's reads after a restart.
+/// For a read, a write and a listing, a key with 10,000 versions costs as much as a key with one,
+/// in each sorted run that has it. The test counts the registers in replies, and the device's reads
+/// after a restart.
 #[test]
 fn ten_thousand_versions_cost_what_one_does() {
     let cost = |versions: usize| {
@@ -345,7 +345,7 @@ fn ten_thousand_versions_cost_what_one_does() {
     assert!(runs <= 6, "with {runs} runs, the limits would allow reading all versions");
 }
 
-/// Goal: a listing gets none of the keys behind delete markers, and reads them only once.
+/// A listing gets none of the keys behind delete markers, and reads them only once.
 #[test]
 fn delete_markers_are_skipped_and_read_once() {
     let mut subject = Subject::new();
@@ -379,8 +379,8 @@ fn is_skippable(state: &KeyState) -> bool {
     }
 }
 
-/// Goal: cached ranges hide no key that has changed since. Method: long spans of keys get delete
-/// markers or are purged, and single keys get any kind of write.
+/// Cached ranges hide no key that has changed since. Long spans of keys get delete markers or are
+/// purged, and single keys get any kind of write.
 #[test]
 fn skipping_delete_markers_shows_exactly_the_other_keys() {
     let random = SeededRandom::new(5);

@@ -1,5 +1,5 @@
-//! Requests whose look-ups are not in memory, and a log without room: who waits, in which order, for
-//! how long, and what is decided then.
+//! Requests that wait for a lookup on the disk or for space in the log: their order, their
+//! deadlines and their outcome.
 
 use std::sync::{Arc, Mutex};
 
@@ -41,7 +41,7 @@ fn read_of(name: &str) -> DriveRequest {
     })
 }
 
-/// A drive whose state lies in a run, on a disk of which nothing is in memory.
+/// A drive whose keys are in a run, on a disk with nothing in the page cache.
 fn cold(options: DriveOptions, keys: &[&str]) -> (SimDisk, Rig) {
     let disk = SimDisk::new(1 << 30);
     let mut rig = Rig::with(Arc::new(disk.clone()), options);
@@ -66,9 +66,8 @@ fn run_loads(rig: &mut Rig) -> usize {
     count
 }
 
-/// Goal: a look-up below the memtable is never made where the request is handled, requests for its key
-/// keep their order behind it, and others do not wait. Method: a run on a disk of which nothing is in
-/// memory; a read, a newer Accept and an older one of its key, an Accept of a key that is nowhere.
+/// The thread that handles a request never waits for the disk in a lookup. Later requests for the
+/// same key wait in order, and requests for other keys do not wait.
 #[test]
 fn look_ups_wait_in_the_order_of_their_key() {
     let (_, mut rig) = cold(options(), &["a"]);
@@ -102,15 +101,14 @@ fn look_ups_wait_in_the_order_of_their_key() {
     assert!(matches!(&answers[3].1, Err(DriveError::Refused { refusal, .. }) if *refusal == stale));
 }
 
-/// Goal: what was looked up before a checkpoint became part of the base is not decided on. Method:
-/// the look-up of a read is made while a newer entry lies in the memtable; before it is told, the
-/// memtable becomes a run.
+/// A lookup's result is discarded if a checkpoint has changed the base since. The test flushes a
+/// newer entry to a run between a read's lookup and the delivery of its outcome.
 #[test]
 fn a_look_up_of_an_earlier_base_is_made_again() {
-    // Without a cache of blocks, for replay looks up, too.
+    // No block cache, because the lookups of replay would fill it.
     let (_, mut rig) = cold(DriveOptions { run_cache_bytes: 0, ..options() }, &["a"]);
     rig.put("a", 9, b"newer").unwrap();
-    // Forgets what this Accept looked up.
+    // Reopen, so that the drive forgets this Accept's lookups.
     rig.reopen();
     let answers = Answers::default();
     rig.drive.handle(read_of("a"), slot(&answers, "read"));
@@ -130,10 +128,9 @@ fn a_look_up_of_an_earlier_base_is_made_again() {
     assert_eq!(view.highest, ballot(9));
 }
 
-/// Goal: memory that goes in the midst of a decision fences no drive. A merge or the kernel takes blocks away after a record was
-/// found ready, and the record has to be applied all the same. Method: an object of 40 parts, whose
-/// locations lie in a run, is overwritten; the disk turns cold after none of the reads, after one,
-/// and so on.
+/// A merge or the kernel may evict blocks after a record was found ready. The record must still be
+/// applied, without fencing the drive. The test overwrites an object of 40 parts, and turns the
+/// disk cold after each number of reads.
 #[test]
 fn memory_may_go_at_any_moment_of_a_decision() {
     const PARTS: u64 = 40;
@@ -160,8 +157,8 @@ fn memory_may_go_at_any_moment_of_a_decision() {
     }
 }
 
-/// Goal: a key with more versions than a request has rounds is read with their shards. Method: 100 versions in a run, no cache,
-/// a cold disk.
+/// A key with more versions than a request has lookup rounds is read with all its inline shards,
+/// from a cold disk without a cache.
 #[test]
 fn the_locations_of_many_versions_come_in_one_wait() {
     let disk = SimDisk::new(1 << 30);
@@ -179,8 +176,8 @@ fn the_locations_of_many_versions_come_in_one_wait() {
     assert_eq!((view.registers.len(), shards.len()), (100, 100));
 }
 
-/// Goal: a request whose deadline passes while it waits is answered, and never carried out. Method: an
-/// Accept waits for its look-up, the clock moves on, then the look-up comes.
+/// A request whose deadline passes during its lookup gets one `TimedOut` reply, and is never
+/// executed.
 #[test]
 fn whoever_waits_too_long_is_told_and_forgotten() {
     let (_, mut rig) = cold(options(), &["a"]);
@@ -200,7 +197,8 @@ fn whoever_waits_too_long_is_told_and_forgotten() {
     assert_eq!(names(&answers), ["newer"], "answered once");
 }
 
-/// Goal: what waits is bounded. Method: reads without a look-up being made, of one key and of many.
+/// The number of waiting requests is limited, and the rest fail with `Overloaded`. Each key has
+/// only one lookup in flight.
 #[test]
 fn what_waits_is_bounded() {
     let all: Vec<String> = (0..50).map(|n| format!("key {n}")).collect();
@@ -219,22 +217,23 @@ fn what_waits_is_bounded() {
     assert_eq!(rig.drive.take_load_jobs().len(), keys.len(), "one look-up a key");
 }
 
-/// Goal: what is written into a file whose name was not made durable by the process that made it is
-/// not lost with the name (seed 2518 of the crash test found it). Method: the directory fsync of a
-/// new segment fails, the process ends, the next one writes into that segment, then the power goes.
+/// A segment's name is made durable before it is used, even if another process created it. Seed
+/// 2518 of the crash test found this. The directory sync of a new segment fails, the next process
+/// writes into that segment, and then the power is cut.
 #[test]
 fn the_names_of_segments_are_durable_before_they_are_used() {
     let disk = SimDisk::new(1 << 30);
     let mut rig = Rig::with(Arc::new(disk.clone()), small_log());
     let files = disk.files().len();
     let job = loop {
-        // The tick's jobs but the segment's are not run.
+        // Run no background job, and stop at the one that creates a segment.
         if let Some(job) = rig.drive.urgent_job_for_log() {
             break job;
         }
         rig.put("fill", rig.syncs() + 10, &[7; 9_000]).unwrap();
     };
-    // An unfinished one is looked for; create, zeros, fdatasync, rename; then the directory.
+    // The calls are: remove an unfinished file, create, write zeros, fdatasync, rename, and sync
+    // the directory. The last one fails.
     disk.plan(5, InjectedFault::Fail);
     drop(job.run());
     assert_eq!(disk.files().len(), files + 1, "the segment is there, its name is not durable");
@@ -260,7 +259,7 @@ fn small_log() -> DriveOptions {
     }
 }
 
-/// Accepts until the log is full and three of them wait for its next segment; how many were sent.
+/// Sends Accepts until three of them wait for the next log segment. Returns how many were sent.
 fn accept_until_three_wait(rig: &mut Rig, answers: &Answers, body: &[u8]) -> u64 {
     let mut sent = 0;
     while rig.drive.waiting() < 3 {
@@ -272,8 +271,8 @@ fn accept_until_three_wait(rig: &mut Rig, answers: &Answers, body: &[u8]) -> u64
     sent
 }
 
-/// Goal: a full log is not extended where requests are handled: they wait for the segment, in order,
-/// or are refused when the disk is full. Method: Accepts without background work until one waits.
+/// The thread that handles requests never creates a log segment. Requests wait for the job that
+/// does, and are refused if the disk is full.
 #[test]
 fn a_full_log_waits_for_its_next_segment() {
     let disk = SimDisk::new(1 << 30);
@@ -311,8 +310,8 @@ fn a_full_log_waits_for_its_next_segment() {
     }
 }
 
-/// Goal: a process without descriptors is no fault of its drives: nothing is fenced, and the drive goes on
-/// when there are some again. Method: the creation of the next segment fails for want of one.
+/// If the next segment cannot be created for lack of file descriptors, the waiting requests fail.
+/// The drive is not fenced, and continues once descriptors are available.
 #[test]
 fn a_process_without_descriptors_fences_nothing() {
     let disk = SimDisk::new(1 << 30);
@@ -321,7 +320,7 @@ fn a_process_without_descriptors_fences_nothing() {
     let body = vec![7; 10_000];
     let mut sent = accept_until_three_wait(&mut rig, &answers, &body);
     rig.drive.flush();
-    // The unfinished file of before is removed first.
+    // Call 0 removes any unfinished file, and call 1 creates the segment.
     disk.plan(1, InjectedFault::Exhausted);
     let outcome = rig.drive.urgent_job_for_log().expect("a segment is wanted at once").run();
     rig.drive.job_done(outcome);
@@ -344,9 +343,8 @@ fn a_process_without_descriptors_fences_nothing() {
     assert!(refused.iter().all(names_it), "{refused:?}");
 }
 
-/// Goal: an inline shard that is not durable yet is read from memory, not from a file it may not be
-/// in, and its reader waits for its batch; afterwards it is read by an I/O thread. Method: a read
-/// between Accept and batch, and one behind it, on a cold disk.
+/// An inline shard that is not durable yet is read from memory, and the reply waits for its batch.
+/// Once it is durable, an I/O thread reads it from the cold disk.
 #[test]
 fn what_is_not_durable_yet_is_read_from_memory() {
     let disk = SimDisk::new(1 << 30);
@@ -375,8 +373,9 @@ fn what_is_not_durable_yet_is_read_from_memory() {
     assert_eq!(inline[0].bytes, expected);
 }
 
-/// Goal: a batch of Settles waits once for its registers and once for the locations that it frees,
-/// however many it has, and survives a restart. Method: 100 overwritten keys in a cold run.
+/// A batch of Settles waits once for its registers and once for the locations that it frees,
+/// however many it has, and survives a restart. The test settles 100 overwritten keys in a cold
+/// run.
 #[test]
 fn a_batch_of_settles_shares_its_lookups() {
     use holdfast_drive_api::{SettleBatch, SettleItem};
