@@ -34,8 +34,8 @@ use crate::device::{
 pub(crate) const LOST: u8 = 0xbd;
 
 /// After this many unreadable blocks, a read treats the rest of its range as lost without trying
-/// it, because a hard disk spends seconds on each bad block. This many blocks are 128 KiB, the size
-/// of one ordinary block of a shard.
+/// it, because a hard disk spends seconds on each bad block. These 4 KiB blocks add up to 128 KiB,
+/// which is one checksummed block of a shard.
 const LOST_MAX: usize = 32;
 
 /// Given the result of a read at `offset`, returns how many of its bytes were actually tried, and
@@ -171,7 +171,7 @@ pub(crate) trait RawFile: DiskFile {
     /// The counters of its device.
     fn traffic(&self) -> &Traffic;
 
-    /// Whether the device can read anything at all, judged by probing other data. Blocks.
+    /// Whether the device can read anything at all. This probes other data, so the call may block.
     fn is_device_readable(&self) -> bool;
 }
 

@@ -116,7 +116,7 @@ impl IndexError {
     }
 }
 
-/// An ordered map from keys to values that can be lost, but detects wrong content.
+/// An ordered map from keys to values. It may lose its content, but detects wrong content.
 ///
 /// A read returns either the value with the highest log position or an error (INV-INDEX-1). Each
 /// record has a checksum over its key and value. [`Self::certify`] stores a digest of all records,

@@ -99,7 +99,7 @@ pub(crate) struct LogWriter {
     /// The segments to write next, in ascending order, because numbers increase along the log.
     ready: VecDeque<Segment>,
     begun: Vec<StartedSegment>,
-    /// The highest segment number that has been used since the drive was opened.
+    /// The highest segment number that existed at the opening or has been allocated since.
     highest: u32,
     next: LogPosition,
     pending: VecDeque<PendingBatch>,

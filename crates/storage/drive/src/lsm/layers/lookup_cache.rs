@@ -1,5 +1,6 @@
-//! [`LookupCache`]: what the current decision has looked up. Once the decision has written a key of
-//! the same kind, a register or another key, the cache counts only if no memtable has the key.
+//! [`LookupCache`]: the results of the current decision's lookups. Keys are of two kinds:
+//! registers, and all others. Once the decision has written a key, a cached result of that kind is
+//! used only if no memtable has its key.
 //!
 //! No key is evicted during a decision. A block can leave the block cache at any moment, but once a
 //! record is in the log, it must be applied without waiting for the device.

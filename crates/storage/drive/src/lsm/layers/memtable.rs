@@ -70,9 +70,9 @@ struct SpaceIndex {
 #[derive(Debug)]
 pub struct Memtable {
     slots: Slots,
-    /// Sorted by first byte. That of unsettled items always exists.
+    /// The indexes, sorted by first byte. The index of unsettled items always exists.
     spaces: Vec<SpaceIndex>,
-    /// The last keys of that space, which have no slots.
+    /// The newest unsettled items, which have no slots and are not in that index.
     unsettled: UnsettledQueue,
     /// The keyspaces and buckets in which a version other than `null` was written.
     versioned: BTreeSet<[u8; SCOPE_BYTES]>,

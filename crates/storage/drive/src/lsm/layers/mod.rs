@@ -52,9 +52,9 @@ const PAGE_RECORDS: usize = 1024;
 /// times that a request may wait for them.
 pub(crate) const PAGES_MAX: usize = 16;
 
-/// After [`PAGES_MAX`] pages, a request that cannot end early doubles, with each further page, the
-/// number of removed keys that the page may pass. This is the most doublings. It lets the request
-/// pass ten million removed keys before it reaches its limit on waits for I/O threads.
+/// Limits how often a page's budget of removed keys doubles. For a request that cannot end early,
+/// the budget doubles with each page after the first [`PAGES_MAX`]. The request can then pass ten
+/// million removed keys before it reaches its limit on waits for I/O threads.
 const BUDGET_DOUBLINGS_MAX: usize = 6;
 
 /// The most shard locations that are kept for Settles, in about 3 MB. A memtable is usually flushed

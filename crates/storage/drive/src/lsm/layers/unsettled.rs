@@ -25,7 +25,7 @@ pub(super) const PREFIX_BYTES: usize = 9;
 
 #[derive(Debug)]
 pub(super) struct UnsettledQueue {
-    /// By time. A removed item leaves its time behind, until that is the first.
+    /// Sorted by time. A removed item stays as `None` until it reaches the front.
     items: VecDeque<(u64, Option<QueuedItem>)>,
     /// The number of items that were not removed.
     len: usize,
@@ -70,8 +70,8 @@ impl UnsettledQueue {
         &self.entry
     }
 
-    /// Notes the time of a key that the memtable is given. Returns whether it is later than all
-    /// before it, so that the key may be pushed.
+    /// Records the time of a key that is added to the memtable. Returns whether it is the latest so
+    /// far, so that the key may be pushed.
     pub(super) fn note(&mut self, time: u64) -> bool {
         let is_latest = time > self.latest;
         self.latest = self.latest.max(time);
@@ -118,7 +118,7 @@ impl UnsettledQueue {
             .filter_map(|(time, item)| Some((item.as_ref()?.key(*time), &self.entry)))
     }
 
-    /// The position from which on no item is below `key`, and before which all are.
+    /// The position in `items` that separates the items below `key` from the others.
     fn count_before(&self, key: &[u8]) -> usize {
         let Some(time) = time_of(key) else {
             return if key < &[UNSETTLED_SPACE][..] { 0 } else { self.items.len() };
