@@ -114,7 +114,8 @@ pub struct Checkpoint {
     /// The usage of the buckets that are not empty. `None` if the usage is unknown, or if the
     /// cluster level is too low for a manifest to contain it.
     pub usage: Option<Vec<(BucketId, CountedBucket)>>,
-    /// The footprints of those buckets. A manifest contains them only together with the usage.
+    /// The footprint of each of those buckets, which counts its versions and their bytes, and the
+    /// narrow ones among them. A manifest contains them only together with the usage.
     pub footprints: Option<Vec<(BucketId, Footprint)>>,
 }
 

@@ -6,7 +6,7 @@ use crate::device::io_pool::Priority;
 
 /// Blocking work for an I/O thread, with an outcome of type `T`.
 pub struct Job<T> {
-    /// A description for the list of workers.
+    /// The job's name in log messages. A shutdown and tests also select jobs by it.
     pub name: &'static str,
     /// Its priority in the queue of the I/O threads.
     pub priority: Priority,

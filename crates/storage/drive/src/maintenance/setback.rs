@@ -11,8 +11,8 @@ pub(crate) struct RetryBackoff {
 }
 
 impl RetryBackoff {
-    /// Records a failure. The delay begins at the start of `micros`, and doubles with each further
-    /// failure up to its end.
+    /// Records a failure. The first delay is the lower end of the range `micros`. It doubles with
+    /// each further failure, up to the upper end.
     pub fn meet(&mut self, now: u64, micros: &RangeInclusive<u64>, cause: String) {
         let wait = micros.start().saturating_mul(1 << self.times.min(30));
         self.until = now.saturating_add(wait.min(*micros.end()));

@@ -231,7 +231,7 @@ impl OfflineDrive {
         self.has_lost(|range| range.overlaps(prefix, end.as_deref()))
     }
 
-    /// Whether `is_wanted` selects a lost range. Filled ranges of shard locations count as lost
+    /// Whether `is_wanted` selects any lost range. Filled ranges of shard locations count as lost
     /// too, because a drive fills them without finding the shards again.
     fn has_lost(&self, is_wanted: impl Fn(&CorruptRange) -> bool) -> bool {
         let mut recounted =

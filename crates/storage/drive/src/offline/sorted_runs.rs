@@ -31,7 +31,7 @@ const READ_BYTES: usize = 256 << 10;
 pub(super) struct CheckedRuns {
     pub runs: Vec<Arc<Run>>,
     pub corrupt: Vec<CorruptRange>,
-    /// The highest log position of an item.
+    /// The highest log position of any item.
     pub newest: Lsn,
 }
 
@@ -74,8 +74,8 @@ impl CheckedRuns {
     }
 }
 
-/// A run's separators, rebuilt from its blocks and kept in a temporary table. Each key has the
-/// offset and length of its block.
+/// A run's separators, rebuilt from its blocks and kept in a temporary table. Each row's value has
+/// the offset and length of its block.
 struct SpilledSeparators {
     table: SortedTable,
     end: u64,

@@ -30,7 +30,8 @@ impl IncomingShard {
     }
 
     /// Determines whether the drive already has the entry's shard, or gets a valid one from
-    /// `source`. `verified_for` is that of [`DerivedFields`].
+    /// `source`. `verified_for` names the drive for which the inline shard was already verified, as
+    /// in [`DerivedFields`].
     pub fn of(
         core: &Core,
         entry: &Entry,

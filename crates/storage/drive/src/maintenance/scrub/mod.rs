@@ -102,7 +102,7 @@ struct RunAt {
     bytes: u64,
 }
 
-/// The outcome of a job. `Named` is that of reading the manifests and their pages.
+/// The outcome of a job. `Named` comes from the job that reads the manifests and their pages.
 pub(crate) enum ScrubStep {
     Shards {
         begun: u64,
