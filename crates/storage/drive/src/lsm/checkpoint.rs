@@ -114,8 +114,8 @@ pub struct Checkpoint {
     /// The usage of the buckets that are not empty. `None` if the usage is unknown, or if the
     /// cluster level is too low for a manifest to contain it.
     pub usage: Option<Vec<(BucketId, CountedBucket)>>,
-    /// The footprint of each of those buckets, which counts its versions and their bytes, and the
-    /// narrow ones among them. A manifest contains them only together with the usage.
+    /// The [`Footprint`] of each of those buckets: its narrow versions, and the bytes of its narrow
+    /// bodies, tiny bodies and records. A manifest contains footprints only with the usage.
     pub footprints: Option<Vec<(BucketId, Footprint)>>,
 }
 

@@ -236,8 +236,8 @@ impl<D: Decider> Parked<D> {
         std::mem::take(&mut self.jobs)
     }
 
-    /// Like [`Self::begin`], for a request. It stays with the caller unless it has to be parked,
-    /// which it also is behind the parked requests of its key.
+    /// Like [`Self::begin`], for a request. The request stays with the caller unless it is parked,
+    /// either because it has to wait or because an earlier request for its key is parked.
     pub fn request(
         &mut self,
         decider: &mut D,

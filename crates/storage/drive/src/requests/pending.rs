@@ -56,7 +56,8 @@ impl Decide for ListPending {
                 let register = (key.len() > register_at).then(|| key.slice(register_at..));
                 register.filter(|register| core.table.layers.corruption().of(register).is_none())
             };
-            // Items with a time are in its order, and the listing ends at the first young one.
+            // Items with a time are sorted by it, so the listing ends at the first one that is too
+            // young.
             let is_old = |key: &[u8]| space == REPAIR_SPACE || key[1..] < *young.as_slice();
             let old = page.items.iter().take_while(|(key, _)| is_old(key));
             core.table.layers.ready_in_bulk(old.filter_map(|(key, _)| shown(key)).collect())?;
@@ -112,7 +113,8 @@ fn take_new_repairs(table: &mut Table, limit: u32) -> DriveDecision {
 }
 
 /// Advances the start for future listings of `space` to the first item of `page`, or past an empty
-/// page. Call it only if no item precedes the page. Returns `true` if it is known to be empty.
+/// page. Call it only if no item precedes the page. Returns `true` if the page is known to be
+/// empty.
 fn advance_first_pending(table: &mut Table, space: u8, page: &Page) -> bool {
     if page.gap.is_some() {
         return false;

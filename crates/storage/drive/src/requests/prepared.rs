@@ -20,7 +20,8 @@ pub struct PreparedRequest {
     pub(crate) prefetched: Prefetched,
 }
 
-/// What follows from a request alone. Fields that do not apply to the request are empty.
+/// The values that are computed from a request alone. Fields that do not apply to the request are
+/// empty.
 #[derive(Default)]
 pub(crate) struct DerivedFields {
     /// The encoded key.
@@ -57,7 +58,7 @@ impl PreparedRequest {
         }
     }
 
-    /// Moves the request out, to be parked. What stays behind is only good for dropping.
+    /// Moves the request out, to be parked. The value that is left must only be dropped.
     pub(crate) fn take(&mut self) -> Self {
         std::mem::replace(self, Self::new(DriveRequest::Facts))
     }

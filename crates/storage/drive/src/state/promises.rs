@@ -189,7 +189,7 @@ impl Promises {
             && let Some(oldest) = self.forget_oldest()
         {
             // Record the eviction only for the key's group. Raising `since` would make the replies
-            // for all keys "unknown", until `since` is older than the clock skew limit.
+            // for all keys "unknown" until `since` is older than the clock skew limit.
             self.forgot.resize(GROUPS, HybridTime::default());
             let forgot = &mut self.forgot[group(oldest.key)];
             *forgot = oldest.latest().max(*forgot);
@@ -258,7 +258,7 @@ impl Promises {
     }
 }
 
-/// The index of the map in `Promises::last` that has a key.
+/// The index of the map in `Promises::last` that contains `key`.
 const fn part(key: u128) -> usize {
     key as usize % PARTS
 }

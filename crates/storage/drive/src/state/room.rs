@@ -34,7 +34,7 @@ const SMALL_RECORD_BYTES: usize = limits::INLINE_SHARD_BYTES_MAX as usize;
 pub(crate) enum SpaceClass {
     /// New data of a client.
     Client,
-    /// Data that the set has already, and this drive lacks.
+    /// Data that the set already has, but this drive lacks.
     Repair,
     /// A large record of the cluster.
     Record,
@@ -267,7 +267,7 @@ impl Core {
         self.volumes.total_bytes().saturating_sub(self.room.measured_volume_bytes)
     }
 
-    /// Bytes of the file system that new volumes can have.
+    /// The bytes of the file system that are available for new volumes.
     pub(crate) fn growth_bytes(&self) -> u64 {
         if self.lacks_inodes() {
             return 0;

@@ -311,7 +311,8 @@ impl VolumeSet {
     /// Syncs a volume. Concurrent callers share one fdatasync.
     ///
     /// # Errors
-    /// When the device fails. The caller must then fence the drive.
+    /// If the device fails or the file cannot be opened. The caller must then fence the drive,
+    /// unless the call had no effect (`DiskError::did_nothing`).
     pub fn sync(&self, volume: u32) -> Result<(), DiskError> {
         self.files.sync(volume, &self.syncs)
     }
@@ -338,8 +339,8 @@ impl VolumeSet {
     /// call blocks. If several threads call it, one does the work and the others wait.
     ///
     /// # Errors
-    /// [`DiskErrorKind::Full`] if it would need the reserve. Any other kind means that the device
-    /// has failed, and the caller must fence the drive.
+    /// [`DiskErrorKind::Full`] if it would need the reserve. After any other error, the caller must
+    /// fence the drive, unless the call had no effect (`DiskError::did_nothing`).
     pub fn grow(&self) -> Result<(), DiskError> {
         self.grow_within(self.reserve.load(Ordering::Relaxed), u64::MAX)
     }

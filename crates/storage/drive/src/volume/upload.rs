@@ -297,7 +297,7 @@ impl VolumeUpload {
     /// Ends the shard and makes it durable.
     ///
     /// # Errors
-    /// As [`Self::write`]; an upload without bytes.
+    /// As [`Self::write`], and `Invalid` if the upload has no bytes.
     pub fn finish(mut self) -> Result<UploadHandle, DriveError> {
         let short_block = self.assembler.end_block()?;
         self.write_blocks(short_block.as_slice())?;

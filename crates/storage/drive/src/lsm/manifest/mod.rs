@@ -291,8 +291,8 @@ impl ManifestStore {
     /// Stores a checkpoint durably, and removes the manifest that is then the third newest.
     ///
     /// # Errors
-    /// - [`ManifestError::Disk`]: the old or the new manifest is in effect, and the caller must
-    ///   fence the drive.
+    /// - [`ManifestError::Disk`]: the old or the new manifest is in effect. The caller must fence
+    ///   the drive, unless the disk is full or the process is out of file descriptors.
     /// - [`ManifestError::Garbled`]: the old manifest is in effect.
     ///
     /// # Panics

@@ -52,7 +52,8 @@ pub(super) struct LatestVersions {
 }
 
 impl LiveVersion {
-    /// What a register counts as; `None` if it is empty or deleted.
+    /// The version that a register counts as; `None` if the register is empty or its head is a
+    /// tombstone.
     pub fn of(version: VersionId, register: &RegisterState) -> Option<Self> {
         let entry = &register.head().filter(|head| head.entry.kind != EntryKind::Tombstone)?.entry;
         Some(Self { rank: version.rank(entry.order), usage: BucketUsage::of_version(entry) })
