@@ -281,7 +281,7 @@ impl Conditional {
         Step::Ballot { above, attempt: self.attempt }
     }
 
-    // ---- Prepare ---------------------------------------------------------------------------------
+    // ---- Prepare ----
 
     fn send_prepare(&mut self, ballot: Ballot) -> Step<DecideOutcome> {
         let first = *self.first.get_or_insert(ballot);
@@ -570,7 +570,7 @@ impl Conditional {
         step
     }
 
-    // ---- the decision ----------------------------------------------------------------------------
+    // ---- the decision ----
 
     fn send_own(
         &mut self,

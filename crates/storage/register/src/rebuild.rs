@@ -69,7 +69,7 @@ mod tests {
             let here = here.map(|entry| entry.ballot).max();
             assert_eq!(is_lacking(shown(), here, is_whole), expected, "{held:?}");
         }
-        // Others were told that 9 is settled, and this drive was not.
+        // The other drives know that 9 is settled, but this drive does not.
         let shown = [(7, false), (9, true)];
         assert!(is_lacking(shown.iter().map(entry), None, |operation| operation.0 == 9));
     }

@@ -1,5 +1,5 @@
-//! Every decision and every path of the machines, one fact at a time. What they add up to is the model
-//! checker's business (`testbed model`).
+//! Unit tests of the drives' decisions and of the state machines. The model checker
+//! (`testbed model`) tests how they work together.
 
 mod corruption;
 mod failed_rounds;
@@ -98,8 +98,7 @@ fn answers(views: &[&[(u128, u64)]]) -> Vec<Answer> {
     views.iter().map(|entries| Answer::View(view(entries))).collect()
 }
 
-/// Goal: a drive accepts exactly what `docs/internals/protocol.md` allows. Method: one state, one
-/// entry for each rule.
+/// A drive accepts exactly the entries that `docs/internals/protocol.md` allows.
 #[test]
 fn accept_follows_each_rule() {
     let mut state = key(&[(1, 10)]);
@@ -127,8 +126,8 @@ fn accept_follows_each_rule() {
     assert_eq!(refused, Err(Refusal::Purged { floor: ballot(40) }));
 }
 
-/// Goal: a repeated Accept adds the shard that was missing, and one that was overtaken is still known.
-/// Method: the same entry twice, without and with its shard; then settled over and repeated.
+/// A repeated Accept adds a missing shard. The drive still recognises the Accept after a newer
+/// entry has been settled.
 #[test]
 fn repeated_accepts_change_nothing_but_a_missing_shard() {
     let mut state = KeyState::default();
@@ -145,8 +144,8 @@ fn repeated_accepts_change_nothing_but_a_missing_shard() {
     assert_eq!(ask(&state), Ok(AcceptVerdict::Already));
 }
 
-/// Goal: promises rise, and restarts do not push the floor beyond the skew bound. Method: a hundred
-/// restarts, each followed by a promise one tick above the floor, on a clock that stands still.
+/// Restarts do not push the floor beyond the limit for clock skew. The clock stands still during
+/// 100 restarts, and each is followed by a promise one tick above the floor.
 #[test]
 fn restarts_do_not_ratchet_the_ceiling() {
     assert!(decide_prepare(&key(&[(1, 10)]), &drive(), ballot(10)).is_err());
@@ -162,7 +161,8 @@ fn restarts_do_not_ratchet_the_ceiling() {
     assert!(ceiling.micros() <= NOW + limits::CLOCK_SKEW_MICROS_MAX / 2);
 }
 
-/// Goal: install passes promises, never what is settled above it or purged. Method: one of each.
+/// An Install ignores promises. It is refused below a settled entry, and at or below the purge
+/// floor.
 #[test]
 fn install_is_bound_by_what_is_settled_only() {
     let mut state = key(&[(2, 20)]);
@@ -179,8 +179,8 @@ fn install_is_bound_by_what_is_settled_only() {
     assert_eq!(ask(&KeyState::default(), &purged), refused);
 }
 
-/// Goal: bytes go only under a settled entry that `A_v` drives hold. Method: a settle of two holders,
-/// then of three, in a set of four.
+/// A Settle drops older entries only if it names at least `A_v` holders, which is three in a set of
+/// four.
 #[test]
 fn settle_drops_what_lies_below_at_a_v() {
     let state = key(&[(1, 10), (2, 20)]);
@@ -203,15 +203,16 @@ fn settle_drops_what_lies_below_at_a_v() {
     assert_eq!(unknown, SettleVerdict::Ignore);
 }
 
-/// Goal: a memory says "unknown" when it began too late, was cut, or holds what it cannot explain.
-/// Method: each of the three, and the case where it knows.
+/// A drive does not claim to remember all accepts of a key if its memory started too late, has
+/// overflowed, or lacks an entry that the drive holds.
 #[test]
 fn memory_knows_what_it_does_not_know() {
     let since = ballot(5).time;
     assert!(remembers_since(&KeyState::default(), &drive(), since));
     let restarted = DriveContext { memory_since: HybridTime::from_micros(NOW - 1), ..drive() };
     assert!(!remembers_since(&KeyState::default(), &restarted, since));
-    // An operation that was led: no drive has held its first ballot against a clock.
+    // With `ahead_of_clock`, no drive has checked the operation's first ballot against its clock,
+    // so the ballot's time does not show that the operation started after the restart.
     let soon = HybridTime::from_micros(NOW + limits::CLOCK_SKEW_MICROS_MAX);
     assert!(remembers_since(&KeyState::default(), &restarted, soon));
     let ahead_of_clock = DriveContext { ahead_of_clock: true, ..restarted };
@@ -235,28 +236,27 @@ fn verdict(views: &[Answer]) -> Option<(u128, Verdict)> {
     }
 }
 
-/// Goal: settled, open and out as `docs/internals/protocol.md` defines them (n = 4: W 3, R 2).
-/// Method: tables of answers that differ in one drive.
+/// The verdicts are those of `docs/internals/protocol.md`, here for n = 4, W = 3 and R = 2.
 #[test]
 fn judging_counts_one_ballot_and_every_unknown() {
     let same: &[(u128, u64)] = &[(1, 10)];
     assert_eq!(verdict(&answers(&[same, same, same, &[]])), Some((1, Verdict::Settled)));
     assert_eq!(verdict(&answers(&[same, same, &[], &[]])), None);
-    // Three hold it, but not under one ballot: an adoption is under way.
+    // Three drives hold the operation, but under different ballots: an adoption is in progress.
     assert_eq!(verdict(&answers(&[same, same, &[(1, 12)], &[]])), Some((1, Verdict::Open)));
     let mut views = answers(&[same, same, &[], &[]]);
     views[3] = Answer::None;
     assert_eq!(verdict(&views), Some((1, Verdict::Open)));
     views[3] = Answer::View(KeyView { counts: false, ..view(&[]) });
     assert_eq!(verdict(&views), Some((1, Verdict::Open)), "a rebuilding drive is unknown");
-    // Of an older entry only one shard of two is left, and nobody else can have it.
+    // Only one of the two required shards exists, and no other drive can have one.
     views[0] = Answer::View(view(&[]));
     let narrow = [views[3].clone(), views[1].clone(), views[0].clone(), views[2].clone()];
     assert_eq!(verdict(&narrow), None, "never acknowledged, never readable again");
 }
 
-/// Goal: the latest version has the highest order, and is judged on one state of the key. Method: two
-/// versions on three drives; then one drive alone shows a late adoption of the lower one.
+/// The version with the highest order is the latest. The verdict is `Open` if only one drive shows
+/// a version that was adopted after the other drives replied.
 #[test]
 fn the_latest_is_judged_on_one_view() {
     let full = view_of(&[(2, &[(1, 10)]), (1, &[(2, 20)])]);
@@ -280,8 +280,8 @@ fn the_latest_is_judged_on_one_view() {
     assert_eq!(head.verdict, Verdict::Open);
 }
 
-/// Goal: what memory proves, disproves or leaves open. Method: one operation remembered on 3, 2 and 1
-/// of four drives, the others certain or restarted.
+/// An operation took effect if three of four drives show it. With two, it had no effect if the
+/// drives' memory is complete, and the outcome is unknown otherwise.
 #[test]
 fn effects_are_proved_by_memory() {
     let judged = |yes: usize, certain: bool| {
@@ -310,7 +310,8 @@ fn stale() -> Reply {
     Reply::Refused(Refusal::Stale { highest: ballot(50) })
 }
 
-/// Starts a blind write under ballot 10 on four drives and gives it replies; the step after the last.
+/// Starts an unconditional write under ballot 10 on four drives, and gives it `replies`. Returns
+/// the machine and its step after the last reply.
 fn blind(replies: &[Reply]) -> (UnconditionalWrite, Step<WriteOutcome>) {
     let all = HolderMask::full(4);
     let mut machine = UnconditionalWrite::new(Drives::all_up(4), NULL, entry(1, Ballot::ZERO), all);
@@ -322,8 +323,8 @@ fn blind(replies: &[Reply]) -> (UnconditionalWrite, Step<WriteOutcome>) {
     (machine, step)
 }
 
-/// Goal: each mix of replies to a blind write leads where `docs/internals/protocol.md` says.
-/// Method: the mixes of accept, refusal and silence that differ in kind.
+/// Each combination of accepts, refusals and missing replies leads to the step that
+/// `docs/internals/protocol.md` prescribes.
 #[test]
 fn a_blind_write_follows_each_mix() {
     let (machine, step) = blind(&[OK, OK, OK, OK]);
@@ -360,8 +361,8 @@ fn is_prepare<O>(step: &Step<O>) -> bool {
     matches!(step, Step::Send { commands, .. } if matches!(commands[0].1, Command::Prepare { .. }))
 }
 
-/// Goal: finish writes again only when memory proves that nothing happened. Method: the same mix, then
-/// answers of certain drives, and of restarted ones.
+/// A partly accepted write is sent again only if the drives' memory proves that it had no effect.
+/// If the drives have restarted, its outcome is unknown.
 #[test]
 fn finish_rests_on_memory() {
     for (certain, writes) in [(true, true), (false, false)] {
@@ -382,9 +383,9 @@ fn finish_rests_on_memory() {
     }
 }
 
-/// Goal: a write that took effect and was overtaken is answered only when its successor is safe: the
-/// model lost both with one drive. Method: five drives (W 3), the successor of three shards on three of
-/// them, which four ought to hold.
+/// A write that took effect and was overwritten first adopts the newer entry, if that has no spare
+/// shard. Otherwise the loss of one drive loses both, as the model checker showed. Here three of
+/// five drives hold the newer entry, which has three data shards.
 #[test]
 fn an_overtaken_write_waits_for_its_successor() {
     let wide = |op, tick| {
@@ -417,7 +418,7 @@ fn an_overtaken_write_waits_for_its_successor() {
         if entry.operation == OperationId(7)));
 }
 
-/// Goal: too few drives fail a write before anything is sent. Method: two of four up.
+/// With two of four drives online, a write fails before it sends anything.
 #[test]
 fn a_write_without_quorum_sends_nothing() {
     let drives = Drives { quorum: Quorum::with_default_parity(4), up: HolderMask(0b11) };
@@ -434,7 +435,8 @@ fn conditional() -> Conditional {
     machine
 }
 
-/// Goal: no decision rests on an open head. Method: two of four drives hold it, two are silent.
+/// A condition is never evaluated against an open head. Here two of four drives hold the head, and
+/// two do not reply.
 #[test]
 fn an_open_head_is_adopted_before_the_decision() {
     let mut machine = conditional();
@@ -451,8 +453,8 @@ fn an_open_head_is_adopted_before_the_decision() {
     assert!(commands.iter().all(|(_, command)| adopts(command)));
 }
 
-/// Goal: a failed condition is answered only after the own traces are sealed. Method: an Accept that
-/// one drive took and three refused; on the next Prepare another value is there.
+/// A conditional write that one drive accepted seals the register before it reports that its
+/// condition failed, so that its entry cannot be chosen later.
 #[test]
 fn a_failed_condition_seals_its_traces() {
     let mut machine = conditional();
@@ -483,7 +485,7 @@ fn a_failed_condition_seals_its_traces() {
     assert_eq!(step, Step::Done(Ok(Decided::Kept)));
 }
 
-/// Goal: a read asks R drives, more only when it must. Method: agreeing answers; then an open head.
+/// A read queries R drives, and queries more only if their replies leave the head open.
 #[test]
 fn a_read_asks_just_enough_drives() {
     let mut machine = QuorumRead::new(Drives::all_up(4), Target::Latest, &[2, 0, 1, 3]);
@@ -499,8 +501,8 @@ fn a_read_asks_just_enough_drives() {
     assert!(matches!(&step, Step::Send { commands, .. } if commands.len() == 2));
 }
 
-/// Goal: an open version with too few shards is an error that names have and need. Method: one of two
-/// shards, two drives silent.
+/// Resolving an open version with too few shards fails with the numbers of available and required
+/// shards.
 #[test]
 fn resolving_without_shards_names_what_is_missing() {
     let target = Target::Version(NULL);

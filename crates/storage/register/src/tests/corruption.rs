@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// `entry(1)` in a code of 2 of 3, as its writer wrote it at tick 10, on a drive with or without its shard.
+/// The entry of operation 1 under ballot 10, with 2 data shards of 3. `shard` says whether the
+/// drive has its shard.
 fn mine(shard: ShardStatus) -> Held {
     let entry = Entry { geometry: Geometry::new(2, 3, 1), ..entry(1, ballot(10)) };
     Held { entry, shard, settled: false, holders: HolderMask::default() }
@@ -24,9 +25,9 @@ fn judged(basis: Basis, views: [KeyView; 3]) -> Option<Verdict> {
     }
 }
 
-/// Goal: what two of three drives accepted and one of them lost is not settled, whoever is asked; it is out
-/// once every drive answered one Prepare, and never by Reads. Method: the third answers a Read and a Prepare, and
-/// as one that is being rebuilt; then with a flag that says that it was acknowledged.
+/// Two of three drives accepted an entry, and one of them has lost its shard. The entry counts as
+/// lost only if all drives replied to the same Prepare. It stays open after Reads, and while the
+/// third drive is rebuilding. It is settled if a drive has it marked as settled.
 #[test]
 fn what_lost_its_spare_shard_is_out_after_one_prepare_alone() {
     let two = |shard| [showing(vec![mine(HERE)]), showing(vec![mine(shard)])];
@@ -45,8 +46,8 @@ fn what_lost_its_spare_shard_is_out_after_one_prepare_alone() {
     assert_eq!(judged(prepare, views), Some(Verdict::Settled), "a Settle names A_v holders");
 }
 
-/// Goal: a silent drive may have the shard that makes a version readable, though never the one that made it
-/// acknowledged. Method: of a code of 3 of 5 two drives show theirs, two show nothing; the fifth is silent, or not.
+/// An offline drive may have the shard that makes a version readable. Here two of five drives show
+/// a shard and three shards are needed, so the version is open until the fifth drive replies.
 #[test]
 fn nothing_is_lost_while_a_drive_is_silent() {
     let shown = Held {
@@ -71,16 +72,18 @@ fn nothing_is_lost_while_a_drive_is_silent() {
     assert_eq!(with(Answer::View(view(&[]))), Judgement::Absent);
 }
 
-/// Goal: a ballot that an answer to a Read shows above a candidate bars nothing: it tells what that
-/// drive did before it answered, not what the others did since they had.
+/// A higher ballot in a reply to a Read does not prove that a candidate is lost. It shows what that
+/// drive did before it replied, but not what the other drives did after they replied.
 ///
-/// The story, `testbed model --part corruption` with seed 8032752 as it was: a version was chosen
-/// by drives 1 and 2, and read. Its writer finished meanwhile: drive 0 promised, answered the next
-/// reader that it held nothing, and accepted the version. The shard of drive 1 was corrupted. The
-/// write was begun again in another shape, which all three accepted, and drive 1 answered the
-/// reader: by the ballot that drive 0 had shown, it seemed to have missed the version for good.
+/// Found by `testbed model --part corruption` with seed 8032752: drives 1 and 2 chose a version,
+/// and a client read it. While its writer was finishing, drive 0 made a promise, sent an empty view
+/// to the next reader, and then accepted the version. The shard on drive 1 was corrupted. The write
+/// was retried with another geometry, which all three drives accepted, and then drive 1 replied to
+/// the reader. The ballot in the reply of drive 0 suggested that this drive could never get the
+/// version.
 ///
-/// Method: the third drive shows a promise and an entry above what two hold with one shard.
+/// Here two drives hold the entry with one shard between them. The third shows a higher promise or
+/// a higher entry.
 #[test]
 fn answers_to_reads_never_show_that_a_version_is_lost() {
     let above = entry(7, ballot(30));
@@ -97,8 +100,8 @@ fn answers_to_reads_never_show_that_a_version_is_lost() {
     }
 }
 
-/// Goal: INV-REG-4: a drive does not vouch for what it has lost. Method: two of three drives hold an
-/// operation; one loses its shard while it is open, and once it is settled.
+/// INV-REG-4: a drive that loses the shard of an unsettled entry also removes the operation from
+/// its memory, so the outcome is unknown. It keeps remembering a settled entry.
 #[test]
 fn a_drive_does_not_vouch_for_what_it_lost() {
     let remembered = Remembered { operation: OperationId(1), ballot: ballot(10), at: drive().now };
@@ -127,8 +130,8 @@ fn a_drive_does_not_vouch_for_what_it_lost() {
     }
 }
 
-/// Goal: a repetition that comes late brings no shard back below a promise: its owner may have taken the
-/// entry for lost. Method: the same Accept before and after the promise.
+/// A delayed duplicate of an Accept does not restore a shard below a promise, because the sender of
+/// the Prepare may have concluded that the entry is lost.
 #[test]
 fn a_late_repetition_brings_nothing_back_below_a_promise() {
     let mut state = KeyState::default();
@@ -140,16 +143,16 @@ fn a_late_repetition_brings_nothing_back_below_a_promise() {
     assert_eq!(ask(&state), Ok(AcceptVerdict::Already));
 }
 
-/// Goal: INV-REG-4: no success for what nobody can restore, whatever overtook it.
+/// INV-REG-4: a write that cannot be restored does not succeed, even if it has been replaced since.
 ///
-/// The story, `testbed model --part corruption` with seeds 111 and 231 as they were: a write was
-/// accepted by two of three drives, chosen but not acknowledged, and refused by the third. One of
-/// the two lost it to corruption, and remembered it. A sweeper found too little of it and sealed
-/// the register by a tombstone; the finishing writer took the tombstone for "deleted since" and
-/// answered success.
+/// Found by `testbed model --part corruption` with seeds 111 and 231: two of three drives accepted
+/// a write and the third refused it, so it was chosen but not acknowledged. One of the two lost its
+/// shard to corruption, but still remembered the operation. A sweep found too few shards and sealed
+/// the register with a tombstone. The finishing writer took the tombstone for a later deletion, and
+/// reported success.
 ///
-/// Method: all three hold the tombstone above what is left. The drive without its shard remembers nothing;
-/// then the same with nothing lost, where the write was deleted indeed.
+/// Here all three drives hold the tombstone, and the drive without its shard remembers nothing. In
+/// the second case no shard is lost, so the tombstone is a real deletion.
 #[test]
 fn a_write_corrupted_before_it_was_acknowledged_is_unknown() {
     for (shard, unknown) in [(GONE, true), (HERE, false)] {

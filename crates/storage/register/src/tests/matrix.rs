@@ -1,4 +1,4 @@
-//! The states of a machine as a table: where each reply leads from each of them.
+//! Prints the transitions of a state machine as a table.
 
 use std::{collections::BTreeSet, fmt::Debug, ops::ControlFlow};
 
@@ -8,8 +8,11 @@ pub fn variant(value: &impl Debug) -> String {
     text.split([' ', '(', '{']).next().unwrap_or(&text).to_owned()
 }
 
-/// Walks from `first` through all states, told apart by `name`, and gives every reply to each. A line holds a state,
-/// the replies that lead to the same, and where; `=` marks an end. What changes nothing is left out.
+/// Gives every reply to every state that is reachable from `first`. States are identified by
+/// `name`.
+///
+/// Each line has a state, the replies that lead to the same next state, and that state. `=` marks
+/// an outcome. Replies that change nothing are omitted.
 pub fn table<M: Clone + PartialEq, R: Clone, O: Debug>(
     first: M,
     replies: &[(&str, R)],
@@ -45,7 +48,7 @@ pub fn table<M: Clone + PartialEq, R: Clone, O: Debug>(
     lines
 }
 
-/// Tables under their headings; what one of them has shown is left out of the next.
+/// Joins tables under their headings, and omits lines that an earlier table already has.
 pub fn tables(parts: impl IntoIterator<Item = (&'static str, Vec<String>)>) -> String {
     let mut shown = BTreeSet::new();
     let part = |(heading, mut lines): (&str, Vec<String>)| {

@@ -1,9 +1,9 @@
-//! What a drive's state takes in memory.
+//! The memory use of a drive's state.
 
 use super::*;
 
-/// Goal: a register takes the memory that a memtable counts for it. Its first entry once took room for four, and kept it until
-/// it was settled. Method: the room after each accept.
+/// A register uses only the memory that a memtable counts for it. With the default growth of a
+/// `Vec`, its first entry would allocate space for four.
 #[test]
 fn a_register_has_no_spare_room() {
     let mut register = RegisterState::default();

@@ -1,11 +1,11 @@
-//! The short way to judge a key of a list.
+//! Tests of `judge_plain`, the fast path that evaluates a key in a listing.
 
 use proptest::prelude::*;
 
 use super::*;
 use crate::judge::judge_plain;
 
-/// An entry as one of a set of five drives may hold it: operations and ballots of few values, so that they meet.
+/// A random entry on one drive. Operations and ballots have few values, so that drives often agree.
 fn some_held() -> impl Strategy<Value = Held> {
     let shards = [ShardStatus::Present, ShardStatus::Present, ShardStatus::Missing];
     let kinds = [EntryKind::Put, EntryKind::Put, EntryKind::Tombstone];
@@ -14,7 +14,7 @@ fn some_held() -> impl Strategy<Value = Held> {
     let operation = prop_oneof![9 => Just(1_u128), 1 => Just(2)];
     (operation, 0_u64..2, shards, kinds, any::<bool>()).prop_map(
         |(op, later, shard, kind, settled)| {
-            // What an operation writes is one thing: the kind follows from it.
+            // Operation 1 has the same kind on every drive.
             let kind = if op == 1 { EntryKind::Put } else { kind };
             let order = ballot(10);
             let entry = Entry { kind, ballot: ballot(10 + later), order, ..entry(op, order) };
@@ -43,8 +43,8 @@ fn some_view() -> impl Strategy<Value = KeyView> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(4_000))]
 
-    /// Goal: what the short way says is what the whole judgement says. Method: random views of some drives
-    /// of sets of one to five; whenever the short way says something, both are compared.
+    /// Whenever `judge_plain` returns a result, it equals that of `judge_latest`. The views are
+    /// random, from sets of one to five drives.
     #[test]
     fn the_short_way_judges_as_the_long_one(
         n in 1_u8..6,
@@ -62,8 +62,8 @@ proptest! {
     }
 }
 
-/// Goal: the keys of a list that nothing is going on with take the short way. Method: all of a read quorum
-/// show the one settled entry, a tombstone, or the same by as many drives as choose it.
+/// The fast path handles keys without a write in progress: a read quorum shows the same settled
+/// entry or tombstone, or enough drives show an entry to choose it.
 #[test]
 fn what_is_settled_takes_the_short_way() {
     let quorum = Quorum::with_default_parity(4);

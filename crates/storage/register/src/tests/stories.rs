@@ -1,9 +1,10 @@
-//! What the model checker found, each retold with one machine and a few answers.
+//! Regression tests, mostly for bugs that the model checker found. Each uses one state machine and
+//! a few replies.
 
 use super::*;
 
-/// The answer of a drive that holds, in two registers, `mine` (operation 1) under an adopter's ballot
-/// and the tombstone (operation 9) of a version that was above it.
+/// The view of a drive with two registers. One holds operation 1 under the ballot of an adoption.
+/// The other holds the tombstone (operation 9) of a newer version.
 fn adopted_below_a_deleted_version() -> KeyView {
     let mine =
         Held { entry: Entry { ballot: ballot(30), ..entry(1, ballot(10)) }, ..held(1, NOW_0) };
@@ -23,7 +24,8 @@ fn of(entry: Entry) -> Held {
     Held { entry, shard: ShardStatus::Present, settled: false, holders: HolderMask::default() }
 }
 
-/// A write of a new version at tick 10 that met a mix, and now asks at tick 60.
+/// A write of a new version at tick 10 that one drive accepted and two refused. It has sent its
+/// Prepare at tick 60.
 fn finishing() -> UnconditionalWrite {
     let all = HolderMask::full(4);
     let mut machine =
@@ -39,15 +41,15 @@ fn finishing() -> UnconditionalWrite {
     machine
 }
 
-/// Goal: a version that clients read below another is never answered as the latest.
+/// A write whose version may have been read below a newer one does not succeed as the latest.
 ///
-/// The story, `testbed model --replay 5290450` as it was: a write met a mix. Another created a second
-/// version, which was acknowledged. A reader of the first version found it open and adopted it, with
-/// its old order: below the second. Then the second version was deleted. The writer finished, found its
-/// version heading the key, gave it a fresh order and answered that it had been written: but since it
-/// was asked, its version had been seen, and had not been the latest, before it was.
+/// Found by `testbed model --replay 5290450`: some drives accepted a write and others refused it. A
+/// second version was then written and acknowledged. A reader adopted the first version with its
+/// old order, below the second, which was then deleted. The first writer finished, found its
+/// version on top, gave it a new order and reported success. But clients had already seen that
+/// version while it was not the latest.
 ///
-/// Method: three drives hold the version as the reader adopted it, beside the tombstone.
+/// Here three drives hold the adopted version and the tombstone.
 #[test]
 fn a_write_seen_below_a_version_since_deleted_is_unknown() {
     let mut machine = finishing();
@@ -59,7 +61,8 @@ fn a_write_seen_below_a_version_since_deleted_is_unknown() {
     assert!(matches!(step, Step::Done(Err(Failure::Unknown { .. }))), "{step:?}");
 }
 
-/// The first Accept of a finishing write that one drive alone holds, below an entry of `kind`.
+/// The first Accept that `machine` sends when only one drive holds its version, and a newer version
+/// has an entry of `kind`.
 fn accept_of_unchosen_write(
     machine: &mut UnconditionalWrite,
     kind: EntryKind,
@@ -81,8 +84,8 @@ fn accept_of_unchosen_write(
     panic!("nothing was sent");
 }
 
-/// Goal: the rule above costs nothing where nobody can have read the version. Method: the same write and
-/// the same tombstone, but one drive alone holds the version, as its writer wrote it.
+/// With the same tombstone as in the previous test, a version that only one drive holds is written
+/// again, because no client can have read it.
 #[test]
 fn a_write_that_nobody_chose_becomes_the_latest() {
     let (version, entry) = accept_of_unchosen_write(&mut finishing(), EntryKind::Tombstone);
@@ -90,7 +93,7 @@ fn a_write_that_nobody_chose_becomes_the_latest() {
     assert_eq!((entry.operation, entry.order), (OperationId(1), ballot(10)));
 }
 
-/// INV-VERSION-2: below a live version it is sealed, and never written again under its ID.
+/// INV-VERSION-2: below a live version, the write is sealed and never repeated under its ID.
 #[test]
 fn an_overtaken_write_is_sealed() {
     let mut machine = finishing();
@@ -101,7 +104,7 @@ fn an_overtaken_write_is_sealed() {
     assert_eq!(steps[3], Step::Done(Err(Failure::Overtaken)));
 }
 
-/// INV-VERSION-1: of two first writes at one time, the ID could rank the later one lower.
+/// INV-VERSION-1: if two new versions had the same time, their IDs could rank the later one lower.
 #[test]
 fn a_version_needs_a_later_time_than_the_key_has_seen() {
     let same_time = Ballot { writer: WriterId(u128::MAX), ..ballot(10) };
@@ -113,15 +116,15 @@ fn a_version_needs_a_later_time_than_the_key_has_seen() {
     assert_eq!(verdict(VersionId::of(same_time)), Err(Refusal::Stale { highest: ballot(10) }));
 }
 
-/// Goal: INV-REG-5: a version that may have been read keeps its place among the key's versions.
+/// INV-REG-5: a version that may have been read keeps its rank among the key's versions.
 ///
-/// The story, `testbed model --replay 20597428` as it was: a reader adopted a version, read it as the
-/// latest and had it settled. Another version, open above it, was then adopted and read as the latest.
-/// The writer of the first, which had asked in between, wrote it once more with its new ballot as order.
-/// Two of four drives took that: it was not chosen, but they held the version as settled, so readers took
-/// it for the latest again.
+/// Found by `testbed model --replay 20597428`: a reader adopted a version, read it as the latest
+/// and settled it. A newer, open version was then adopted and read as the latest. The writer of the
+/// first version, whose Prepare came in between, wrote it again with its new ballot as the order.
+/// Two of four drives accepted that. It was not chosen, but those drives had the version marked as
+/// settled, so readers took it for the latest again.
 ///
-/// Method: three drives hold the version as its reader adopted it; so does a fourth that missed the adoption.
+/// Here all drives hold the version as the reader adopted it, with and without the settled flag.
 #[test]
 fn a_write_that_others_chose_keeps_its_place() {
     for settled in [true, false] {
@@ -147,10 +150,11 @@ fn a_write_that_others_chose_keeps_its_place() {
     }
 }
 
-/// Goal: a conditional write with traces left waits for the answers that settle an open head. It adopted as soon as a read quorum had answered, which never settles a head when R < W,
-/// asked again, adopted again, and gave up after 24 ballots.
+/// A conditional write that must seal waits for the replies that can show an open head to be
+/// settled. A read quorum alone cannot show that if R < W, so a write that adopted the head at once
+/// would repeat the adoption until it ran out of attempts.
 ///
-/// Method: the head is held by three of four drives; two answer, then the third.
+/// Here three of four drives hold the head. Two reply first, and then the third.
 #[test]
 fn sealing_waits_for_what_settles_an_open_head() {
     let machine = Conditional::new(Drives::all_up(4), NULL, Subject::Register, OperationId(99));
@@ -164,8 +168,8 @@ fn sealing_waits_for_what_settles_an_open_head() {
     assert!(matches!(&step, Step::Evaluate(Some(head)) if head.verdict == Verdict::Settled));
 }
 
-/// A write in a code of 2 of 4 that met silence: two drives accepted, two said nothing; and the same
-/// write begun again, as operation 2, for three drives.
+/// A write with 2 data shards of 4 that two drives accepted and two did not reply to. It is being
+/// retried as operation 2, on three drives.
 fn begun_again() -> UnconditionalWrite {
     let all = HolderMask::full(4);
     let mut machine = UnconditionalWrite::new(Drives::all_up(4), NULL, entry(1, NOW_0), all);
@@ -185,9 +189,8 @@ fn begun_again() -> UnconditionalWrite {
     machine
 }
 
-/// Goal: a write begun again takes effect once. What its first shape did is asked; when that
-/// was chosen, read and overwritten, nothing is written again. Method: the first shape took effect by an
-/// adoption at tick 15 and was overwritten by operation 7; three drives remember.
+/// A retried write takes effect only once. Here three drives remember that the first attempt was
+/// adopted at tick 15, and operation 7 has overwritten it, so nothing is written again.
 #[test]
 fn a_write_begun_again_is_not_written_over_what_overtook_it() {
     let mut machine = begun_again();
@@ -206,9 +209,8 @@ fn a_write_begun_again_is_not_written_over_what_overtook_it() {
     assert!(matches!(step, Step::Done(Ok(_))), "{step:?}");
 }
 
-/// Goal: when its first shape heads the key, or nobody can have chosen it, the new shape takes its place
-/// under the promise. Method: two drives hold the first shape under its own ballot, with and without a
-/// third one; where it is not known whether it was chosen, more drives are waited for.
+/// If the first attempt is the head, the retry replaces it under the new ballot and keeps its
+/// order. Two drives hold the first attempt, with and without a third one.
 #[test]
 fn a_write_begun_again_takes_the_place_of_its_first_shape() {
     for third in [&[(1, 10)][..], &[]] {
@@ -227,13 +229,14 @@ fn a_write_begun_again_takes_the_place_of_its_first_shape() {
     }
 }
 
-/// Goal: a version adopted late is not the latest because it stands alone in what one read was told.
+/// A version that was adopted late is not the latest just because a read's replies show no other.
 ///
-/// The story, `testbed model --replay 23784004` as it was: one drive answered a read before it held anything.
-/// It then took part in a version that was acknowledged; another drive, which had missed that one, took part in
-/// the late adoption of a version of lower order, and answered. The reader took that version for the latest.
+/// Found by `testbed model --replay 23784004`: one drive replied to a read while it held nothing,
+/// and then accepted a version that was acknowledged. Another drive missed that version, accepted
+/// the late adoption of a version with a lower order, and replied. The reader took the adopted
+/// version for the latest.
 ///
-/// Method: those two answers, and two that came after the adoption; then the same key without versions.
+/// The cases are those two replies, two replies from after the adoption, and a `null` version.
 #[test]
 fn a_version_that_stands_alone_is_judged_on_one_view() {
     let settled = |version: u128| {
@@ -259,14 +262,16 @@ fn a_version_that_stands_alone_is_judged_on_one_view() {
     assert_eq!(judged([early(), settled(0)]), Verdict::Settled);
 }
 
-/// Goal: what a drive did not hold when it answered early proves nothing beside what others adopted since.
+/// A drive's early, empty reply is not combined with replies from after an adoption to prove that a
+/// version was never chosen.
 ///
-/// The model checker found this: a read asked a drive that held nothing yet. Version 1 was then
-/// acknowledged by three of four drives, that one among them; after it version 2, of lower order,
-/// was adopted. Two late answers knew of both ballots, but one of those drives had missed version
-/// 1: with the early answer that made two drives without it, so it counted as never chosen.
+/// Found by the model checker: a read queried a drive that held nothing yet. Three of four drives,
+/// including that one, then accepted version 1, which was acknowledged. After that, version 2 was
+/// adopted with a lower order. Two late replies showed the adoption, but one of those drives had
+/// missed version 1. With the early reply, two drives seemed to lack version 1, so it counted as
+/// never chosen.
 ///
-/// Method: those three answers, and then the early drive asked late.
+/// The cases are those three replies, and the same with a late reply from the first drive.
 #[test]
 fn early_answers_prove_nothing_beside_late_ones() {
     let late = |both: bool| {
@@ -293,8 +298,8 @@ fn early_answers_prove_nothing_beside_late_ones() {
     assert_eq!(judged(late(true)), (1, Verdict::Open));
 }
 
-/// A create in a code of 2 of 4 that met silence: two drives accepted, two said nothing; and the same create
-/// begun again, as operation 2, for three drives.
+/// A conditional create with 2 data shards of 4 that two drives accepted and two did not reply to.
+/// It is being retried as operation 2, on three drives.
 fn create_begun_again() -> Conditional {
     let mut machine = Conditional::new(Drives::all_up(4), NULL, Subject::Register, OperationId(99));
     machine.start();
@@ -319,9 +324,8 @@ fn create_begun_again() -> Conditional {
     machine
 }
 
-/// Goal: a conditional write begun again replaces its first shape where that heads the key, in its place, and is
-/// not decided anew: its own first shape would make its condition fail. Method: two drives hold the
-/// first shape; then the new one is accepted by the three that are left.
+/// A retried conditional write replaces its first attempt if that is the head, and keeps its order.
+/// The condition is not evaluated again, because the first attempt would make it fail.
 #[test]
 fn a_create_begun_again_does_not_fail_on_its_own_first_shape() {
     let mut machine = create_begun_again();
@@ -344,8 +348,8 @@ fn a_create_begun_again_does_not_fail_on_its_own_first_shape() {
     assert_eq!(written.operation, OperationId(2));
 }
 
-/// Goal: what its first shape did is not done again: chosen, read and overwritten, it was written. Method: three
-/// drives remember the first shape under an adopter's ballot, and hold operation 7 settled above it.
+/// A retried create succeeds without writing if its first attempt was chosen and then overwritten.
+/// Three drives remember an adoption of the first attempt, and hold operation 7 as settled.
 #[test]
 fn a_create_begun_again_is_not_written_over_what_overtook_it() {
     let mut machine = create_begun_again();
@@ -364,8 +368,8 @@ fn a_create_begun_again_is_not_written_over_what_overtook_it() {
     assert!(matches!(step, Step::Done(Ok(Decided::Written(_)))), "{step:?}");
 }
 
-/// Goal: when nobody can have chosen its first shape, the condition is decided anew on what is there. Method:
-/// three drives hold operation 7 settled, and remember nothing of the create.
+/// If the first attempt cannot have been chosen, the condition is evaluated again. Three drives
+/// hold operation 7 as settled, and do not remember the create.
 #[test]
 fn a_create_begun_again_that_nobody_chose_is_decided_anew() {
     let mut machine = create_begun_again();

@@ -1,4 +1,4 @@
-//! The states of a bucket's change, as a whole.
+//! Tests of the state machine that changes a bucket.
 
 use std::collections::VecDeque;
 
@@ -12,7 +12,7 @@ type Change = BucketChange<&'static str>;
 
 const NOW: u64 = 1_000_000_000;
 
-/// What the registry may show.
+/// A reply with the registration of bucket `id`.
 fn registered(id: u128, phase: BucketPhase, is_overdue: bool) -> BucketReply<&'static str> {
     let fresh = Registration::creating(BucketId(id), NOW);
     let stamp = BucketStamp { phase, ..fresh.stamp };
@@ -58,8 +58,9 @@ fn matrix(first: Change) -> Vec<String> {
     table(first, &replies, name, |change, reply| change.on_reply(reply, NOW))
 }
 
-/// Goal: the states are the drawing above, whole. Method: from each beginning every reply to every state. A star
-/// marks the steps that bring the bucket to rest, an exclamation mark an error that is kept.
+/// Gives every reply to every reachable state, and compares the transitions with `matrix.txt`.
+/// There, `*` marks the steps that complete an interrupted change, and `!` marks a state that has
+/// saved an error.
 #[test]
 fn the_matrix_of_changes() {
     let firsts = [
@@ -72,7 +73,7 @@ fn the_matrix_of_changes() {
     assert!(found == include_str!("matrix.txt"), "{found}");
 }
 
-/// Goal: who is overtaken again and again gives up. Method: drives know a newer stamp each time.
+/// A change ends with `Contended` if the drives report a newer stamp in every round.
 #[test]
 fn a_change_gives_up_in_the_end() {
     let mut change = Change::delete();

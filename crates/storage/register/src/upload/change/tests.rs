@@ -1,4 +1,4 @@
-//! The states of an upload's change, as a whole.
+//! Tests of the state machine that changes an upload.
 
 use super::*;
 use crate::tests::matrix::{table, tables, variant};
@@ -50,9 +50,9 @@ fn matrix(first: Change) -> Vec<String> {
     table(first, &replies, name, |change, reply| change.on_reply(reply, NOW))
 }
 
-/// Goal: the states are the drawing above, whole. Method: from each beginning every reply to every state. A
-/// question mark stands behind steps that settle the own completion after drives refused it, an exclamation mark
-/// after an error.
+/// Gives every reply to every reachable state, and compares the transitions with `matrix.txt`.
+/// There, `?` marks the steps that clean up the request's own completion after the drives refused
+/// it, and `!` marks those after an error.
 #[test]
 fn the_matrix_of_changes() {
     let firsts = [
@@ -65,7 +65,7 @@ fn the_matrix_of_changes() {
     assert!(found == include_str!("matrix.txt"), "{found}");
 }
 
-/// Goal: a completion gives up when others are in its way for too long. Method: there is always another.
+/// A completion ends with `Contended` if another completion gets ahead of it in every round.
 #[test]
 fn a_completion_gives_up_in_the_end() {
     let other = || {
