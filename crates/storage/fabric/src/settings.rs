@@ -124,7 +124,7 @@ pub(crate) const STREAM_OPENING_BYTES_MAX: usize = 64 << 10;
 /// The default limit on the concurrent calls of all peers. More are refused as overloaded.
 pub const CALLS_MAX: usize = 4096;
 
-/// The most bytes of calls that a node holds for its peers at a time.
+/// The default limit on the bytes of calls that a node holds for its peers at a time.
 pub(crate) const CALL_BYTES_MAX: usize = 512 << 20;
 
 /// The default limit on the concurrent shard reads of all peers, and separately on their uploads.

@@ -12,8 +12,9 @@ use crate::wire::auth::CallKey;
 /// The name under which a handshake compares the [`SeparationCount`].
 pub(crate) const SEPARATIONS: &str = "separations";
 
-/// How often this process's cluster was separated from a possible original, once that is known. A
-/// process opens no session with a peer that has another count (INV-BACKUP-3). Clones share it.
+/// How often this process's cluster was *separated*: restored from a backup, or moved to new
+/// addresses. It is unknown at first. A process opens no session with a peer that has another count
+/// (INV-BACKUP-3). Clones share it.
 #[derive(Clone, Default, Debug)]
 pub struct SeparationCount(Arc<Mutex<Option<u32>>>);
 
@@ -72,9 +73,7 @@ mod tests {
         SharedSettings(of.iter().map(|(name, value)| (*name, (*value).to_owned())).collect())
     }
 
-    /// Goal: settings that differ are reported, and those that only one release knows are not.
-    /// Method: one equal setting, one that differs, one that only this node has, and one that only
-    /// the peer has.
+    /// Settings that differ are reported, and those that only one of the two nodes knows are not.
     #[test]
     fn only_what_both_know_can_differ() {
         let key = CallKey::of_secret(b"sixteen bytes or more");

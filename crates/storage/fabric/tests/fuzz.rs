@@ -1,6 +1,9 @@
-//! Goal: bytes behind a right checksum, or from a peer that means harm, never make a reader panic, nor take more memory than they are
-//! long. Method: the carriers' suite runs over real drives; its requests, its answers and the logs it leaves are changed at random, by a
-//! seed, and read. `HOLDFAST_FUZZ_ROUNDS=100000000` goes on for long, and `HOLDFAST_FUZZ_ONLY=exchanges` with these alone.
+//! Fuzzes the decoders of messages and log records: malformed bytes with a valid checksum or
+//! signature must not cause a panic, or an allocation out of proportion to their length.
+//!
+//! The samples are the requests, replies and logs from a run of the conformance suite on real
+//! drives, and are mutated with a fixed seed. Set `HOLDFAST_FUZZ_ROUNDS=100000000` for a long run,
+//! and `HOLDFAST_FUZZ_ONLY=exchanges` to run only one target.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -49,19 +52,20 @@ use prost::Message;
 
 const NOW_MICROS: u64 = 1_700_000_000_000_000;
 
-/// What a reader may take beside its input's length: a record in memory is larger than the few bytes that say it is empty.
+/// A decoder may allocate this much, plus `TAKEN_FACTOR` times its input's length. A record in
+/// memory is much larger than its shortest encoding.
 const TAKEN_BYTES_MAX: usize = 1 << 20;
 const TAKEN_FACTOR: usize = 1_024;
 
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-/// Feeds `read` with what comes of `samples`.
+/// Calls `read` with mutations of `samples`, and checks how much it allocates.
 fn torment(name: &str, samples: &[Vec<u8>], read: impl Fn(&[u8])) {
     torment_for(30_000, name, samples, read);
 }
 
-/// The same, so many times in an everyday run.
+/// Like `torment`, with `few` rounds by default.
 fn torment_for(few: usize, name: &str, samples: &[Vec<u8>], read: impl Fn(&[u8])) {
     assert!(samples.len() > 3, "{name}: {} samples", samples.len());
     let mutants = Mutants::new(1);
@@ -73,7 +77,7 @@ fn torment_for(few: usize, name: &str, samples: &[Vec<u8>], read: impl Fn(&[u8])
     }
 }
 
-/// A node that remembers what was said.
+/// Wraps a node, and records the encoded requests and replies.
 struct Listening {
     node: Arc<dyn Node>,
     calls: Mutex<Vec<Vec<u8>>>,
@@ -138,7 +142,7 @@ fn seat(root: &Path, n: u128) -> Seat {
     Seat { path: named, disk: Arc::new(device), expected: Some(DriveId(n)), options: None }
 }
 
-/// What the suite says to drives below `root`, and what they say.
+/// Runs the conformance suite on drives below `root`, and returns its requests and replies.
 async fn overhear(root: &Path) -> (Vec<Vec<u8>>, Vec<Vec<u8>>) {
     let (hanging, in_memory) = Hanging::format(&identity(9), &options());
     let handle = start_supervisor(NodeConfig {
@@ -223,7 +227,7 @@ fn frame_mac() -> FrameMac {
     FrameMac::new(&key(), Direction::Ask, 1)
 }
 
-/// What the frames of an exchange hold when these calls and answers are in them.
+/// The contents of exchange frames that carry these calls and replies.
 fn exchanges(calls: &[Vec<u8>], results: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let call = |bytes: &Vec<u8>| {
         Content::Call(v1::CallRequest::decode(&bytes[..]).expect("it was overheard"))
@@ -257,8 +261,7 @@ fn read_part(part: v1::ExchangePart) {
     }
 }
 
-/// Goal: as above, for what begins streams of shards, and for their blocks. Method: openings of uploads and reads, and a whole
-/// upload as it passes through a connection.
+/// Fuzzes the opening messages of uploads and reads, and the frames of a whole upload.
 #[test]
 fn harmful_streams_are_errors() {
     let bucket = BucketStamp { id: BucketId(5), epoch: BucketEpoch(1), phase: BucketPhase::Live };
@@ -316,9 +319,8 @@ fn harmful_streams_are_errors() {
     });
 }
 
-/// Goal: unauthenticated clients who shake hands make no reader panic, and no changed signature is
-/// taken for a right one. Method: the messages of both sides, and the headers of a signed call, a
-/// line each.
+/// Fuzzes the handshake messages of both sides and the headers of a signed call. No decoder panics,
+/// and no modified signature is accepted.
 #[test]
 fn harmful_handshakes_are_errors() {
     let id = || value::id([7; 16]);

@@ -260,9 +260,8 @@ mod tests {
     use holdfast_drive_api::Scope;
     use http_body_util::Full;
 
-    /// Goal: a node's reply counts even if it arrives before the end of the stream was sent.
-    /// Otherwise the node would count as down, and its shard as not stored. Method: a node that
-    /// takes the last message, replies, and takes nothing more.
+    /// A node's reply counts even if it arrives before the end of the stream was sent. Otherwise
+    /// the node would count as down, and its shard as not stored.
     #[tokio::test]
     async fn an_answer_may_come_before_the_stream_ends() {
         let target = UploadTarget {

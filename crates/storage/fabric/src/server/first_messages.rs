@@ -135,9 +135,7 @@ impl FirstMessages {
 mod tests {
     use super::*;
 
-    /// Goal: waiting messages are limited in number and in bytes, and the newest one is always
-    /// admitted. Method: add more messages than the limit allows, and then one that takes all the
-    /// memory.
+    /// Waiting messages are limited in number and in bytes, and the newest one is always admitted.
     #[test]
     fn who_waits_longest_makes_room() {
         let mut waiting = WaitingMessages::default();

@@ -179,8 +179,7 @@ mod tests {
         sessions
     }
 
-    /// Goal: each number is admitted once, in any order within the window. Method: numbers forwards,
-    /// backwards and far ahead, each twice.
+    /// Each call number is admitted once, in any order within the window.
     #[test]
     fn each_call_is_admitted_once_and_old_ones_never() {
         let mut sessions = sessions();
@@ -208,9 +207,8 @@ mod tests {
         assert!(matches!(late, Err(AuthError::Skewed { .. })));
     }
 
-    /// Goal: a flood of handshakes neither grows memory without limit nor permits replays. Method:
-    /// fill the table of handshakes, and check that the next one is refused until they have
-    /// expired.
+    /// A flood of handshakes neither grows memory without limit nor permits replays. Once the table
+    /// is full, new handshakes are refused until the old ones have expired.
     #[test]
     fn a_flood_of_handshakes_is_bounded_and_passes() {
         let mut sessions = Sessions::default();

@@ -171,7 +171,7 @@ pub fn verify(
 /// Bytes of a MAC.
 pub(crate) const MAC_BYTES: usize = 32;
 
-/// The direction of an exchange's frames.
+/// The direction of a stream's frames.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Direction {
     /// From caller to node.
@@ -191,7 +191,8 @@ pub struct FrameMac {
 }
 
 impl FrameMac {
-    /// For the exchange that was opened as call `number` of the session with this key.
+    /// For the exchange or read stream that was opened as call `number` of the session with this
+    /// key.
     #[must_use]
     pub fn new(session: &CallKey, direction: Direction, number: u64) -> Self {
         let way: &[u8] = match direction {
@@ -280,8 +281,6 @@ mod tests {
         headers
     }
 
-    /// Goal: a signature is valid only for exactly what was signed. Method: change each field in
-    /// turn, and verify the signature.
     #[test]
     fn a_signature_covers_key_method_stamp_and_message() {
         let key = CallKey::of_secret(b"the secret of this cluster");

@@ -444,8 +444,7 @@ mod tests {
         message_frame(&v1::BlocksReply { blocks: Bytes::from(vec![1; 100]), ..Default::default() })
     }
 
-    /// Goal: a stream may be silent between messages, but not within one. Method: on a simulated
-    /// clock, send a message, pause, and send another with a pause in its middle.
+    /// A stream may be silent between messages, but not within one.
     #[tokio::test(start_paused = true)]
     async fn silence_between_messages_is_borne_where_it_is_expected() {
         let message = message_frame(&v1::UploadMessage { target: 3, ..Default::default() });
@@ -469,9 +468,8 @@ mod tests {
         assert!(broken.message().contains("no progress"), "{broken}");
     }
 
-    /// Goal: heads that are encoded by hand are valid protobuf, and messages are the same however
-    /// the network splits them. Method: encode frames for several targets, split them into pieces
-    /// of various sizes, and decode them with prost too.
+    /// Hand-encoded message headers are valid protobuf, and messages decode the same however the
+    /// network splits them.
     #[tokio::test]
     async fn handmade_messages_are_protobuf_however_they_are_cut() {
         let blocks = Bytes::from(vec![9; 300]);
@@ -512,9 +510,8 @@ mod tests {
         assert!(reader(&compressed.into(), 64).next(1000).await.is_err());
     }
 
-    /// Goal: the first message is the same however it is split, no bytes after it are lost, and it
-    /// takes no more memory than its length. Method: two messages in pieces of various sizes; then
-    /// a first message that is too long, truncated, or refused by `hold`.
+    /// The first message is the same however it is split, no bytes after it are lost, and it takes
+    /// no more memory than its length. It fails if it is too long, truncated, or refused by `hold`.
     #[tokio::test]
     async fn an_opening_is_whole_and_leaves_the_rest() {
         let first = blocks_frame();

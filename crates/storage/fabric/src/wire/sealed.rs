@@ -36,7 +36,7 @@ use super::{
     frame::{HEADER_BYTES, put_header, trailers},
 };
 
-/// Fields 1 and 2 and their tags.
+/// The length of a frame's seal: fields 1 and 2, with their tags.
 const SEAL_BYTES: usize = 1 + 8 + 2 + MAC_BYTES;
 
 /// The longest head of a frame: the header, the seal, and the tag and length of the content.
@@ -247,10 +247,9 @@ mod tests {
         (part, v1::ExchangePart { number, content })
     }
 
-    /// Goal: prost can read the frames that are encoded by hand, and they verify only unchanged and
-    /// in order. Verification fails for a changed bit, a repeated frame, a gap, and a frame of
-    /// another direction or stream. Method: sign three frames, and verify them intact, corrupted,
-    /// repeated and out of order.
+    /// prost can read the hand-encoded frames, and they verify only unchanged and in order.
+    /// Verification fails for a changed bit, a repeated frame, a gap, and a frame of another
+    /// direction or stream.
     #[test]
     fn frames_open_once_in_order_and_unchanged() {
         let (mac, mut theirs) = macs();
@@ -290,9 +289,8 @@ mod tests {
         }
     }
 
-    /// Goal: parts that are queued together share a frame, a single part is sent without waiting,
-    /// and the end of the stream follows the parts that were queued before it. Method: poll a body
-    /// by hand.
+    /// Parts that are queued together share a frame, a single part is sent without waiting, and the
+    /// end of the stream follows the parts that were queued before it.
     #[tokio::test]
     async fn what_waits_together_leaves_together() {
         use http_body_util::BodyExt;

@@ -1,5 +1,5 @@
-//! Goal: requests and replies come out of the wire as they went in. Method: samples of every variant with every
-//! optional part present and absent, encoded to bytes and back; cut and damaged messages must be errors, never panics.
+//! Round trips of requests and replies through their wire format, with samples of every variant and
+//! optional field. Truncated and corrupt messages must not cause a panic.
 
 use std::time::Duration;
 
@@ -438,8 +438,7 @@ fn every_result_round_trips_as_a_message_and_errors_as_details() {
     }
 }
 
-/// A batch to the four drives of a node carries its entry and its key once, because a PUT has the same entry for every
-/// drive.
+/// The text of an error or of a drive's state is truncated to `ERROR_MESSAGE_BYTES_MAX`.
 #[test]
 fn overlong_messages_from_a_peer_are_shortened() {
     let limit = holdfast_types::limits::ERROR_MESSAGE_BYTES_MAX;

@@ -1,4 +1,4 @@
-//! Batches.
+//! Calls that carry batches of requests.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -41,7 +41,7 @@ fn accept(n: u8, bytes: usize) -> DriveRequest {
     }))
 }
 
-/// One drive's error is its own: the others' answers stand, each in its place.
+/// One drive's error does not affect the other replies of the batch, or their order.
 #[tokio::test]
 async fn every_request_gets_its_own_answer_in_order() {
     let server = Server::start().await;
@@ -82,8 +82,8 @@ async fn a_late_drive_holds_up_no_answers_but_its_own() {
     );
 }
 
-/// Goal: drives that are late one after the other are all heard. It happened that whoever waited for the third part of an answer
-/// was told that he had gone, and drives that had answered counted as silent. Method: three drives, three parts.
+/// The replies of three drives that finish one after another arrive in three parts. The caller once
+/// lost the third part, so that drives that had replied counted as silent.
 #[tokio::test]
 async fn answers_come_in_as_many_parts_as_drives_are_late() {
     let server = Server::start().await;
@@ -95,7 +95,8 @@ async fn answers_come_in_as_many_parts_as_drives_are_late() {
     assert_eq!(parts, [said(1), said(2), said(0)]);
 }
 
-/// A batch beyond a message's limit goes in several, in order, and every request is answered.
+/// A batch above the size limit of a message is sent in several messages, in order, and every
+/// request gets a reply.
 #[tokio::test]
 async fn a_batch_beyond_a_message_goes_in_several() {
     let server = Server::start().await;
@@ -140,8 +141,8 @@ async fn startup_calls_carry_documents_and_typed_errors() {
     assert_eq!(client.peer().await.expect("connected").name, "here");
 }
 
-/// Goal: who is there is heard, also while calls are not answered; who says nothing is not. Method: a double that answers no call
-/// takes an upload; then nobody sends anything.
+/// Upload traffic advances `Node::heard` even while the node replies to no call. Without traffic,
+/// the value stops changing.
 #[tokio::test]
 async fn a_node_that_only_takes_an_upload_is_heard() {
     let server = Server::start().await;
@@ -153,7 +154,7 @@ async fn a_node_that_only_takes_an_upload_is_heard() {
     assert!(upload.finish().await[0].is_ok());
     let heard = client.heard();
     assert!(heard > quiet && heard.is_some(), "{heard:?} after {quiet:?}");
-    // The last frames of the upload may still be on their way.
+    // The last frames of the upload may still be in flight.
     for _ in 0..100 {
         let heard = client.heard();
         tokio::time::sleep(SECOND / 5).await;
@@ -164,8 +165,7 @@ async fn a_node_that_only_takes_an_upload_is_heard() {
     panic!("it is heard though nobody sends anything");
 }
 
-/// Goal: an operator's question comes to the node as it is, and the parts of its report come back in order. Method: a
-/// node that answers in three parts.
+/// The query for a report reaches the node unchanged, and the report's parts return in order.
 #[tokio::test]
 async fn reports_come_in_parts() {
     let server = Server::start().await;

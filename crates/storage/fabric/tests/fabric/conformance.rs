@@ -1,4 +1,4 @@
-//! The suite that every carrier passes, over the fabric in front of real drives.
+//! Runs the conformance suite of the `Node` trait over the fabric, against real drives.
 
 use std::{sync::Arc, time::Duration};
 
@@ -72,7 +72,7 @@ pub async fn start_node(root: &std::path::Path, drives: u128) -> (NodeHandle, Ha
     (handle, hanging)
 }
 
-/// Goal: a remote node is a node. Method: the carriers' suite through client and server over loopback.
+/// A `RemoteNode` passes the conformance suite, with client and server connected over loopback.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_remote_node_is_a_node() {
     let dir = tempfile::tempdir().expect("a folder");

@@ -1,4 +1,4 @@
-//! A node that remembers what it was asked and answers what it is told to.
+//! A test double of a node, which records its requests and sends canned replies.
 
 use std::{
     sync::{
@@ -22,20 +22,20 @@ use tokio::sync::Notify;
 /// The drive that refuses everything.
 pub const BROKEN: DriveId = DriveId(0xbad);
 
-/// The drive whose answers come when [`Double::late`] lets them.
+/// The drive whose replies wait for a notification of [`Double::late`].
 pub const SLOW: DriveId = DriveId(0x510e);
 
-/// The drive whose answers come after those, when it lets them, too.
+/// The drive whose replies follow those of [`SLOW`], after another notification.
 pub const SLOWEST: DriveId = DriveId(0x510f);
 
 #[derive(Default)]
 pub struct Double {
     pub calls: AtomicUsize,
     pub hang: AtomicBool,
-    /// Each notification lets one late part go.
+    /// Each notification releases one delayed part of a reply.
     pub late: Arc<Notify>,
     pub seen: Mutex<Vec<(DriveId, DriveRequest)>>,
-    /// The task that took each part of an answer.
+    /// The task that polled each part of a reply.
     pub tasks: Arc<Mutex<Vec<Option<tokio::task::Id>>>>,
     /// Finished uploads: all bytes of each target.
     pub shards: Arc<Mutex<Vec<(DriveId, Bytes)>>>,

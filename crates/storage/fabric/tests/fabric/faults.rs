@@ -1,4 +1,4 @@
-//! Peers that die, hang or were never there.
+//! Peers that are killed, hang or were never running.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
@@ -14,7 +14,8 @@ fn class(results: &[holdfast_drive_api::DriveResult]) -> Option<ErrorClass> {
     results[0].as_ref().err().map(holdfast_drive_api::DriveError::class)
 }
 
-/// Nothing was sent, so nothing was done: another place may serve, long before the deadline.
+/// The call fails long before its deadline. The error is `Unavailable` because nothing was sent, so
+/// the caller can safely use another node.
 #[tokio::test]
 async fn a_node_that_is_not_there_is_unavailable_at_once() {
     let server = Server::start().await;
@@ -29,7 +30,8 @@ async fn a_node_that_is_not_there_is_unavailable_at_once() {
     assert!(!client.is_up() && client.why_down().is_some());
 }
 
-/// A call to a node that hangs ends with its deadline, as unknown: it may still be carried out.
+/// A call to a hung node ends at its deadline with `TimedOut`, because the node may still execute
+/// it.
 #[tokio::test]
 async fn a_hung_node_costs_the_deadline_and_no_more() {
     let server = Server::start().await;
@@ -44,7 +46,8 @@ async fn a_hung_node_costs_the_deadline_and_no_more() {
     assert_eq!(class(&client.call(DEADLINE, ASK.to_vec()).await), None);
 }
 
-/// The call was on its way when the node died: unknown, and known soon, not at the deadline.
+/// A call that is in flight when the node dies fails with `TimedOut`, because its outcome is
+/// unknown. It fails at once, not at the deadline.
 #[tokio::test]
 async fn a_node_killed_in_a_call_leaves_it_unknown() {
     let server = Server::start().await;
@@ -66,8 +69,7 @@ async fn a_node_killed_in_a_call_leaves_it_unknown() {
     assert!(asked.elapsed() < 10 * SECOND, "{:?}", asked.elapsed());
 }
 
-/// Goal: a restarted node is found again by itself; the session it does not know is renewed under the
-/// caller. Method: kill, start at the same port, call until an answer comes.
+/// A client reconnects and opens a new session by itself after the node restarts on the same port.
 #[tokio::test]
 async fn a_node_that_comes_back_is_found_again() {
     let server = Server::start().await;

@@ -1,5 +1,5 @@
-//! Goal: over the fabric drives answer as they do at home, and nobody else can make them answer.
-//! Method: a real server and client over loopback TCP in front of a double of a node.
+//! Remote drives behave like local ones, and only authenticated peers can reach them. The tests run
+//! a real server and client over loopback TCP, mostly with a test double as the node.
 
 mod double;
 mod rig;

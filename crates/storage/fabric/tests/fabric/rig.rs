@@ -28,12 +28,12 @@ use crate::double::Double;
 pub const SECRET: &[u8] = b"the secret of this cluster";
 pub const CLUSTER: ClusterId = ClusterId(77);
 pub const SECOND: Duration = Duration::from_secs(1);
-/// The deadline of calls that are to be answered, on a busy machine, too.
+/// The deadline of calls that should succeed. It is long enough for a busy machine.
 pub const DEADLINE: Duration = Duration::from_secs(30);
 /// The clock of both sides, far from zero.
 pub const NOW_MICROS: u64 = 1_700_000_000_000_000;
 
-/// Remembers what it was asked to keep.
+/// Implements `Startup`, and records the documents, progress marks and admin requests it receives.
 #[derive(Default)]
 pub struct Papers(pub Mutex<Vec<Bytes>>);
 
@@ -95,7 +95,7 @@ pub struct Server {
     pub clock: ManualClock,
     pub level: SharedLevel,
     pub address: SocketAddr,
-    /// What every connection is served with.
+    /// The service that handles every connection.
     pub service: FabricService,
     listener: JoinHandle<()>,
     connections: Arc<Mutex<Vec<JoinHandle<()>>>>,
@@ -121,7 +121,7 @@ impl Server {
         Self::start_with(address, seed, double.clone(), double).await
     }
 
-    /// In front of `node` instead of a double.
+    /// Starts a server for `node` instead of the test double.
     pub async fn start_over(node: Arc<dyn Node>) -> Self {
         let address = "127.0.0.1:0".parse().expect("an address");
         Self::start_with(address, 1, Arc::default(), node).await
@@ -154,7 +154,7 @@ impl Server {
         Self { node: double, papers, clock, level, address, service, listener, connections }
     }
 
-    /// Ends as a killed process does: every connection closes, the port is free.
+    /// Closes all connections and frees the port, as if the process was killed.
     pub async fn kill(self) {
         self.listener.abort();
         let _ = self.listener.await;
@@ -202,7 +202,7 @@ pub fn client(
     RemoteNode::start(config)
 }
 
-/// How to reach the server at `address`.
+/// The configuration of a client for the server at `address`.
 pub fn config(address: SocketAddr, seed: u64) -> RemoteConfig {
     RemoteConfig {
         url: format!("http://{address}"),

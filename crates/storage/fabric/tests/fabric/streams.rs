@@ -1,4 +1,4 @@
-//! Shards up and down.
+//! Uploads and reads of shards.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
@@ -52,8 +52,8 @@ pub fn read(drive: DriveId, first_block: u64, block_count: u64) -> ShardRead {
     }
 }
 
-/// Goal: bytes arrive whole and in order, however long the pieces they are sent in; each target has
-/// its own result. Method: three targets, one of which fails at the end.
+/// Bytes arrive intact and in order, whatever the size of the pieces. Each of the three targets has
+/// its own result, and one of them fails at the end.
 #[tokio::test]
 async fn an_upload_arrives_whole_for_every_target() {
     let server = Server::start().await;
@@ -101,7 +101,7 @@ async fn joined_blocks_reach_their_own_targets() {
     assert!(server.node.shards.lock().iter().map(|(_, bytes)| bytes).eq(&sent));
 }
 
-/// An upload that is dropped must not pass for a finished one.
+/// An upload that is dropped must not count as finished.
 #[tokio::test]
 async fn a_dropped_upload_leaves_nothing() {
     let server = Server::start().await;
@@ -129,8 +129,8 @@ async fn refusals_of_streams_keep_their_type() {
     assert_eq!(refused, Some(failure(BROKEN)));
 }
 
-/// Goal: blocks come in order and end with the range; an error in the midst keeps its type and ends the
-/// stream. Method: 40 blocks; then a range over the block that fails.
+/// Blocks arrive in order and end with the range. An error in the middle keeps its type and ends
+/// the stream.
 #[tokio::test]
 async fn a_shard_is_read_in_order_and_errors_come_in_the_stream() {
     let server = Server::start().await;
@@ -149,7 +149,8 @@ async fn a_shard_is_read_in_order_and_errors_come_in_the_stream() {
     assert!(blocks.next().await.is_none());
 }
 
-/// Streams given up midway give their windows back: twenty of them do not starve the next.
+/// Abandoned reads release their flow-control windows, so twenty of them do not block the next
+/// read.
 #[tokio::test]
 async fn a_reader_may_stop_midway_and_the_connection_lives_on() {
     let server = Server::start().await;
@@ -164,8 +165,8 @@ async fn a_reader_may_stop_midway_and_the_connection_lives_on() {
     assert!(blocks.next().await.is_none());
 }
 
-/// Ten clients that did not read their objects once held up all others: streams that nobody took from had filled the
-/// windows of the bulk connections. Goal: they hold up nobody. Method: more of them than it took; then others are read.
+/// Reads that are not consumed do not block other reads. Ten clients that did not read their
+/// objects once filled the windows of the bulk connections, and blocked all other clients.
 #[tokio::test]
 async fn streams_that_stand_still_hold_up_no_others() {
     let server = Server::start().await;
@@ -174,7 +175,7 @@ async fn streams_that_stand_still_hold_up_no_others() {
     for _ in 0..40 {
         still.push(client.read_shard(read(DriveId(1), 100, 10_000)).await.expect("opened"));
     }
-    // Until nothing moves on them any more.
+    // Wait until the unread streams have filled their windows.
     tokio::time::sleep(Duration::from_millis(500)).await;
     for _ in 0..4 {
         let read = async {

@@ -1,4 +1,4 @@
-//! Who is not let in.
+//! Callers that a node refuses.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -39,7 +39,8 @@ use tower::{Service, ServiceExt};
 
 use crate::rig::{CLUSTER, DEADLINE, NOW_MICROS, SECRET, Server, client};
 
-/// Calls as a client changed by `change`; nothing may reach the drives. Returns what it is told.
+/// Calls with a client whose configuration `change` has modified, and checks that nothing reaches
+/// the drives. Returns the error message.
 async fn reported(change: impl FnOnce(&mut RemoteConfig)) -> String {
     let server = Server::start().await;
     let client = client(server.address, 7, change);
@@ -84,7 +85,7 @@ async fn another_cluster_is_refused_and_none_is_not() {
     assert_eq!(client.peer().await.expect("let in").cluster, CLUSTER);
 }
 
-/// A raw call to the server: what a captured or made-up request would be.
+/// Sends a hand-built request to the server, like one that was captured or forged.
 async fn raw(server: &Server, path: &str, stamp: Stamp, key: &CallKey, frame: &Bytes) -> Status {
     let endpoint = Endpoint::from_shared(format!("http://{}", server.address)).expect("a URL");
     let mut channel = endpoint.connect_lazy();
@@ -133,10 +134,9 @@ async fn a_replayed_handshake_is_refused() {
     assert!(second.message().contains("is a replay"), "{}", second.message());
 }
 
-/// The story: an unauthenticated client captured a handshake on its way to one node and replayed it
-/// to another. Its connection then counted as a peer's, which may stay open and needs no client
-/// permit. Goal: only a caller with the key of a session counts as a peer. Method: a handshake as
-/// it may be captured, and the call that only its author can make next.
+/// Only a caller with a session's key counts as a peer. A handshake is not enough, because it can
+/// be captured and replayed to another node, and a peer's connection may stay open and needs no
+/// client permit.
 #[tokio::test]
 async fn a_handshake_alone_makes_no_peer() {
     let server = Server::start().await;
@@ -265,8 +265,8 @@ async fn a_handshake_passes_the_level_on() {
     }
 }
 
-/// Goal: the cluster secret alone opens no call or stream: they need a session, and so cannot be
-/// carried from one node (or one life of it) to another. Method: well-signed calls without one.
+/// A signature with the cluster secret does not open a call or stream. These need a session, so
+/// they cannot be replayed to another node, or to the same node after a restart.
 #[tokio::test]
 async fn calls_and_streams_without_a_session_are_refused() {
     let server = Server::start().await;
@@ -282,8 +282,8 @@ async fn calls_and_streams_without_a_session_are_refused() {
     assert_eq!(server.node.calls.load(Ordering::SeqCst), 0);
 }
 
-/// A request of an unauthenticated client whose body comes byte by byte and never ends. The channel
-/// has to live as long as it is to be held.
+/// Sends an unauthenticated request whose body arrives byte by byte and never ends. The request
+/// stays open only as long as `channel` lives.
 async fn held_open(channel: &mut Channel, path: &str, key: &CallKey, bytes: usize) -> Held {
     let begun = Bytes::from_static(&[0, 0, 0, 0x0f, 0]).into_iter().chain([7; 1000]).take(bytes);
     let pieces = begun.map(|byte| Ok::<_, Status>(Frame::data(Bytes::from(vec![byte]))));
@@ -304,9 +304,8 @@ fn connect(server: &Server) -> Channel {
     Endpoint::from_shared(format!("http://{}", server.address)).expect("a URL").connect_lazy()
 }
 
-/// An unauthenticated client's body once took room among the calls of peers before anybody looked
-/// at its signature. Goal: who knows no session is refused on its headers. Method: calls of which
-/// not a byte comes.
+/// A caller without a session is refused on its headers, before it has sent any of its body. Its
+/// body therefore takes none of the memory that is meant for the calls of peers.
 #[tokio::test]
 async fn unauthenticated_request_is_refused_before_its_body() {
     let server = Server::start().await;
@@ -321,9 +320,8 @@ async fn unauthenticated_request_is_refused_before_its_body() {
     }
 }
 
-/// Handshakes are read of anybody. Goal: those of unauthenticated clients keep no peer out,
-/// whatever they hold back. Method: more of them held open than there are places, for calls or for
-/// openings; then a peer that connects and calls.
+/// A node must read handshakes from any client. A peer can still connect and call while
+/// unauthenticated clients keep more incomplete handshakes open than the node's limits allow.
 #[tokio::test]
 async fn handshakes_held_open_keep_no_peer_out() {
     let server = Server::start().await;
@@ -342,7 +340,7 @@ async fn handshakes_held_open_keep_no_peer_out() {
     assert!(still_open > 0, "the strangers are still there");
 }
 
-/// A clock that runs away after the handshake is noticed at the next call.
+/// A clock that jumps after the handshake is detected at the next call.
 #[tokio::test]
 async fn a_clock_that_runs_away_later_is_noticed() {
     let server = Server::start().await;
