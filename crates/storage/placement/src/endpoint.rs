@@ -166,7 +166,7 @@ pub(crate) fn is_node_url(url: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// Goal: one drive has one spelling. Method: vectors of argument, node and path.
+    /// Different spellings of a drive's address are normalised to one.
     #[test]
     fn endpoints_are_read_into_one_form() {
         let vectors = [
@@ -188,7 +188,7 @@ mod tests {
         }
     }
 
-    /// Goal: what is no drive is refused with its reason. Method: one vector a reason and more.
+    /// Each kind of invalid endpoint has its own error.
     #[test]
     fn what_names_no_drive_is_refused() {
         let vectors = [

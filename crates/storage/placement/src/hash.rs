@@ -122,8 +122,8 @@ fn negative_log2(draw: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// Goal: the integer logarithm is one. Method: compare with the floating-point one over the whole
-    /// range of draws, and at the edges exactly.
+    /// The integer logarithm matches the floating-point one over the whole range of inputs, and is
+    /// exact at the edges.
     #[test]
     fn the_logarithm_is_right() {
         assert_eq!(negative_log2(u64::MAX), 0);
@@ -138,8 +138,8 @@ mod tests {
         }
     }
 
-    /// Goal: permutations are permutations, and each slot comes first equally often. Method: 16,000
-    /// keys, every slot's count within 15 % of the mean (5 sigma of a count of 1,000).
+    /// Each order is a permutation, and every slot is first and last about equally often. With
+    /// 16,000 keys, each count is within 15 % (5 sigma) of the mean of 1,000.
     #[test]
     fn orders_are_uniform_permutations() {
         let mut first = [0_u32; 16];
@@ -155,7 +155,7 @@ mod tests {
         let even = |count: &u32| (850..=1150).contains(count);
         assert!(first.iter().all(even) && last.iter().all(even), "{first:?} {last:?}");
         assert_eq!(KeyHash::new(ClusterId(1), BucketId(2), b"x").order(1), [0]);
-        // INV-PLACE-1: pinned for ever.
+        // INV-PLACE-1: this order must never change.
         let pinned = [13, 6, 8, 12, 15, 0, 11, 2, 10, 7, 14, 9, 4, 5, 3, 1];
         assert_eq!(KeyHash::new(ClusterId(1), BucketId(2), b"x").order(16), pinned);
     }

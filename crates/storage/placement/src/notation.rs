@@ -142,7 +142,6 @@ fn split(argument: &str) -> Result<(Vec<&str>, Vec<NumberRange>), PlacementError
 mod tests {
     use super::*;
 
-    /// Goal: what operators write stands for what they mean. Method: vectors of argument and expansion.
     #[test]
     fn ranges_expand_as_written() {
         let vectors: [(&str, &[&str]); 8] = [
@@ -160,8 +159,7 @@ mod tests {
         }
     }
 
-    /// Goal: every malformed argument is refused for its own reason. Method: one vector a reason and
-    /// the edges of each; the variant's name is compared.
+    /// Each kind of malformed range has its own error, whose message contains the argument.
     #[test]
     fn malformed_ranges_are_refused() {
         let vectors = [

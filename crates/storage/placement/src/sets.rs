@@ -64,8 +64,8 @@ mod tests {
         parse_volumes(arguments).expect("valid").remove(0)
     }
 
-    /// Goal: clusters of usual sizes get the sets that operators are told of. Method: hosts x drives -> sets x size; the drives of each
-    /// planned set are spread evenly over its hosts (INV-PLACE-3), and no drive is lost.
+    /// Common numbers of hosts and drives get the documented number and size of sets. Every drive
+    /// is used, and each set is spread evenly over the hosts (INV-PLACE-3).
     #[test]
     fn the_vectors_of_the_design() {
         let vectors = [
@@ -109,8 +109,8 @@ mod tests {
         }
     }
 
-    /// Goal: what cannot be spread is refused. Method: prime numbers of hosts above 16, a prime number
-    /// of drives, hosts with different numbers of drives.
+    /// The cases include a prime number of hosts or drives above 16, and hosts with different
+    /// numbers of drives.
     #[test]
     fn pools_that_cannot_be_spread_are_refused() {
         for (hosts, drives) in [(17, 1), (17, 8), (17, 16), (19, 8), (1, 17), (0, 4)] {
@@ -122,7 +122,7 @@ mod tests {
         assert!(matches!(uneven, Err(PlacementError::Uneven { have: 1, need: 2, .. })));
     }
 
-    /// Goal: a single node. Method: one path is 1x1, four directories are 1x4.
+    /// On a single node, one directory is a set of one, and four directories are a set of four.
     #[test]
     fn single_nodes() {
         assert_eq!(plan_sets(&pool(&["/d".to_owned()])).expect("1x1")[0].len(), 1);
@@ -130,8 +130,8 @@ mod tests {
         assert_eq!((plan.len(), plan[0].len()), (1, 4));
     }
 
-    /// Goal: the order of plain arguments does not matter for the spread. Method: a test cluster of
-    /// 8 x 4 with its arguments grouped by node gives sets with two drives of each node.
+    /// Sets are spread over the hosts even if the arguments are grouped by host. Here 8 hosts with
+    /// 4 drives each give two sets.
     #[test]
     fn plain_arguments_are_dealt_out_host_by_host() {
         let argument = |i: usize| format!("http://127.0.0.1:{}/D/n{}/d{}", 1 + i / 4, i / 4, i % 4);

@@ -184,7 +184,7 @@ mod tests {
         split_setting(text, &|_| false)
     }
 
-    /// Goal: one list, however it was typed. Method: spellings of two lists.
+    /// Different separators, quotes and spaces give the same list of volumes.
     #[test]
     fn what_is_meant_in_one_way_is_understood() {
         let directories = [
@@ -227,8 +227,7 @@ mod tests {
         assert_eq!(split_argument("/d1 /d2", &|_| false).map(|all| all.len()), Ok(2));
     }
 
-    /// Goal: a typo gets its own error and never becomes a directory. Method: a text for each, and
-    /// the same text where such a directory exists.
+    /// Each kind of typo has its own error, unless a directory with that name exists.
     #[test]
     fn slips_are_named() {
         let slips = [
@@ -260,8 +259,8 @@ mod tests {
         }
     }
 
-    /// Goal: a store whose name looks like a typo is found again, and no empty one is created
-    /// beside it. Method: patterns of which one directory exists, in an argument and in a setting.
+    /// An existing directory whose name looks like a typo is used as it is, so that no empty store
+    /// is created beside it. One existing directory of a pattern is enough.
     #[test]
     fn directories_that_are_there_are_taken_at_their_word() {
         let there =

@@ -48,7 +48,7 @@ impl PoolSpec {
         nodes
     }
 
-    /// Makes the relative paths of a single node absolute; `base` is the absolute working directory.
+    /// Makes a single node's relative paths absolute. `base` is the absolute working directory.
     pub fn make_absolute(&mut self, base: &str) {
         let base = base.trim_end_matches('/');
         for endpoint in self.endpoints.iter_mut().filter(|e| !e.path.starts_with('/')) {
@@ -153,7 +153,7 @@ mod tests {
         pool.endpoints.iter().map(ToString::to_string).collect()
     }
 
-    /// Goal: one argument a pool, hosts vary fastest. Method: two pools.
+    /// Each argument is one pool, in which the host varies fastest.
     #[test]
     fn one_argument_with_ranges_is_one_pool() {
         let pools =
@@ -163,8 +163,8 @@ mod tests {
         assert_eq!(texts(&pools[1]), ["http://m01:9000/e", "http://m02:9000/e"]);
     }
 
-    /// Goal: plain arguments are one pool, a node being host and port; paths are one node. Method:
-    /// a test cluster's arguments, and a single node's.
+    /// Arguments without ranges form one pool. Host and port identify a node, and paths without a
+    /// host all belong to one node.
     #[test]
     fn plain_arguments_are_one_pool() {
         let cluster = [
@@ -194,8 +194,7 @@ mod tests {
         assert_eq!(check_notation(&pools[..1]), Ok(()));
     }
 
-    /// Goal: refusals that concern several arguments. Method: one vector a reason; cause and cure are
-    /// single lines.
+    /// Each conflict between arguments has its own error, whose message and fix are one line each.
     #[test]
     fn contradictions_are_refused() {
         let vectors: [(&[&str], &str); 8] = [

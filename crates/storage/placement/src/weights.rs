@@ -65,8 +65,9 @@ mod tests {
         Some(weighted.pools.iter().map(|pool| pool.weight).collect())
     }
 
-    /// Goal: a weight is what the pool holds after parity. Method: a 2 + 2 set and two 12 + 4 sets,
-    /// with equal drives, one small drive, drives below one unit and one drive of unknown size.
+    /// A pool's weight is its capacity after parity. The pools are one 2 + 2 set and two 12 + 4
+    /// sets. The cases are equal drives, one small drive, drives below one unit and a drive of
+    /// unknown size.
     #[test]
     fn weight_is_smallest_drive_times_data_shards() {
         let layout = planned(["/a{1...4}", "/b{1...32}"]);
@@ -77,8 +78,8 @@ mod tests {
         assert_eq!(weights(&layout, |path| (path != "/b7").then_some(MIB)), None);
     }
 
-    /// Two pools of four drives got half of the keys each, although one was six times larger.
-    /// Method: count where 14,000 keys go; the small pool gets a seventh, within 5 sigma.
+    /// If one of two pools is six times as large, the small one gets a seventh of 14,000 keys,
+    /// within 5 sigma.
     #[test]
     fn keys_are_shared_in_proportion_to_bytes() {
         let size = |slot: &DriveSlot| Some(if slot.path.starts_with("/a") { 1 } else { 6 } << 30);

@@ -188,7 +188,8 @@ impl Layout {
         Self { registry: set, ..self.next_generation() }
     }
 
-    /// The next generation, in which a pool is retired. The caller has proved that it is empty.
+    /// The next generation, in which a pool is retired. The pool may still store objects that an
+    /// operator has discarded, so it does not become deletable.
     ///
     /// # Errors
     /// [`PlacementError`] when the pool has a weight in the goal, or stores the registry.

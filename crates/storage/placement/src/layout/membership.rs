@@ -186,8 +186,7 @@ mod tests {
         Layout::plan(ClusterId(7), &pools, "", &SeededRandom::new(1)).unwrap()
     }
 
-    /// Goal: a document comes back as it was written, and a changed one is an error. Method: round
-    /// trip; every byte flipped.
+    /// A membership survives a round trip, and a flipped bit in any byte is noticed.
     #[test]
     fn a_membership_is_whole_or_an_error() {
         let set = layout().registry_set().with_replaced(2, DriveId(9)).unwrap();
@@ -200,8 +199,7 @@ mod tests {
         }
     }
 
-    /// Goal: drives of a set are replaced one after the other, and every change has an epoch of its
-    /// own.
+    /// The drives of a set are replaced one at a time, and every change increases the epoch.
     #[test]
     fn one_drive_after_the_other() {
         let before = layout().registry_set().clone();
@@ -217,8 +215,8 @@ mod tests {
         assert_eq!(done.with_replaced(2, DriveId(11)).unwrap().epoch, SetEpoch(4));
     }
 
-    /// Goal: of two documents each set's newer membership is kept, whichever is asked. Method: sets
-    /// newer on either side, a newer generation, a membership that does not fit.
+    /// Merging two layouts keeps the newer membership of each set, in either order and across
+    /// generations. A membership with the wrong number of drives is ignored.
     #[test]
     fn documents_merge_by_set() {
         let old = layout();

@@ -1,4 +1,4 @@
-//! The layout document: round trips, and bad ones only ever produce errors.
+//! The layout document survives round trips, and invalid documents produce errors.
 
 use holdfast_placement::{Layout, PlacementError, SetLayout, parse_volumes};
 use holdfast_types::{
@@ -21,8 +21,8 @@ fn good() -> Layout {
     plan(&["http://n{1...4}/mnt/d{1...4}", "http://m{1...2}/mnt/d{1...2}"]).expect("it fits")
 }
 
-/// Goal: planning gives a layout in the order of the arguments, and the document brings it back.
-/// Method: two pools; and a single node of four directories, which is one set of four.
+/// A planned layout follows the order of the arguments, and survives a round trip. A single node
+/// with four directories gets one set of four.
 #[test]
 fn layouts_are_planned_and_come_back() {
     let layout = good();
@@ -41,8 +41,7 @@ fn layouts_are_planned_and_come_back() {
     assert!(plan(&["data"]).is_err(), "relative paths are made absolute before");
 }
 
-/// Goal: a layout that contradicts itself is refused although its checksum is right. Method: one
-/// change a rule.
+/// An inconsistent layout is refused even if its checksum is valid. Each case breaks one rule.
 #[test]
 fn contradictions_are_refused() {
     let changes: [(&str, fn(&mut Layout)); 18] = [
@@ -83,8 +82,8 @@ fn contradictions_are_refused() {
     }
 }
 
-/// Goal: whatever a layout says behind a right checksum, it is refused, or every key has its place by it. Method: layouts are changed
-/// at random, by a seed, and written; `HOLDFAST_FUZZ_ROUNDS=1000000` goes on for long.
+/// A randomly mutated layout with a valid checksum is either refused or can place every key. Set
+/// `HOLDFAST_FUZZ_ROUNDS=1000000` for a long run.
 #[test]
 fn harmful_layouts_are_refused_or_of_use() {
     let single = plan(&["/srv/d{1...4}"]).expect("1x4");
@@ -108,7 +107,7 @@ fn harmful_layouts_are_refused_or_of_use() {
     });
 }
 
-/// Goal: a node is host and port, however the cluster speaks. Method: look nodes up by either scheme.
+/// The lookup of a node ignores the scheme of its URL.
 #[test]
 fn nodes_are_found_by_host_and_port() {
     let layout = good();
@@ -118,8 +117,7 @@ fn nodes_are_found_by_host_and_port() {
     assert_eq!(layout.node("https://elsewhere:9000"), None);
 }
 
-/// Goal: documents of other formats and versions, and hand-made changes, are told apart. Method: edit
-/// the text.
+/// Another format, an unknown version and a manual edit each produce a different error.
 #[test]
 fn foreign_documents_are_refused() {
     let text = String::from_utf8(good().to_bytes()).expect("JSON is UTF-8");
@@ -145,8 +143,7 @@ fn foreign_documents_are_refused() {
     }
 }
 
-/// Goal: the document is a format: what this release writes the next one reads. Method: a document
-/// written by the first release, kept in the tree.
+/// `layout-v2.json` was written by the first release, and must stay readable.
 #[test]
 fn the_first_release_s_document_is_read() {
     let layout = Layout::from_bytes(include_bytes!("layout-v2.json")).expect("it was valid once");
@@ -156,8 +153,8 @@ fn the_first_release_s_document_is_read() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
 
-    /// Goal: bytes from a disk only ever produce errors. Method: flip, cut or double bytes of a
-    /// document; it is refused, or it says the same (a change of spacing).
+    /// A document with a changed or inserted byte, or a truncated one, is refused unless only its
+    /// whitespace changed.
     #[test]
     fn damaged_documents_never_mislead(at in any::<prop::sample::Index>(), flip in 0..=255_u8, how in 0..3) {
         let mut bytes = good().to_bytes();
@@ -172,7 +169,7 @@ proptest! {
         }
     }
 
-    /// Goal: no bytes at all make reading panic. Method: random bytes, and random JSON-like text.
+    /// Random bytes and random JSON-like text are refused without a panic.
     #[test]
     fn random_bytes_are_refused(bytes in prop::collection::vec(any::<u8>(), 0..200), text in "[\\[\\]{}\",:0-9a-z]{0,80}") {
         prop_assert!(Layout::from_bytes(&bytes).is_err());

@@ -1,4 +1,4 @@
-//! Where keys go: uniformly, minimally moved, and the same for ever.
+//! Keys are placed uniformly, move as little as possible, and keep their place across releases.
 
 use std::collections::HashMap;
 
@@ -48,8 +48,7 @@ fn counts(layout: &Layout, keys: u32) -> HashMap<u16, u32> {
     counts
 }
 
-/// Goal: keys spread evenly over the sets of a pool. Method: 40,000 keys on 20 sets; every count is
-/// within 5 sigma (about 11 %) of 2,000.
+/// With 40,000 keys on 20 sets, every count is within 5 sigma (about 11 %) of 2,000.
 #[test]
 fn sets_of_a_pool_get_equal_shares() {
     let counts = counts(&layout(&[(1, 20)]), 40_000);
@@ -57,8 +56,7 @@ fn sets_of_a_pool_get_equal_shares() {
     assert!(counts.values().all(|count| (1780..=2220).contains(count)), "{counts:?}");
 }
 
-/// Goal: pools get keys in proportion to their weights, whatever the unit. Method: weights 1:3:4 in
-/// units of one and of a terabyte, one set each, 40,000 keys; counts within 5 %.
+/// Pools get keys in proportion to their weights, within 5 %, whatever the unit of the weights.
 #[test]
 fn pools_get_shares_by_weight() {
     for unit in [1, 1 << 40, u64::MAX / 4] {
@@ -69,8 +67,8 @@ fn pools_get_shares_by_weight() {
     }
 }
 
-/// Goal: INV-PLACE-2. Method: place 20,000 keys before and after a pool is added; each stays or goes
-/// to the new pool, and the new pool gets its share. Setting a pool's weight to 0 moves only its keys.
+/// INV-PLACE-2: when a pool is added, each key stays or moves to the new pool, which gets its
+/// share. Setting a pool's weight to 0 moves only that pool's keys.
 #[test]
 fn adding_a_pool_moves_keys_only_into_it() {
     let before = layout(&[(2, 3), (2, 2)]);
@@ -92,8 +90,8 @@ fn adding_a_pool_moves_keys_only_into_it() {
     assert!((9_500..=10_500).contains(&moved), "{moved}");
 }
 
-/// Goal: an object, its uploads and their parts share set and order; registries live in the first
-/// set; other buckets and clusters place otherwise. Method: compare.
+/// An object, its uploads and their parts have the same set and order of drives. The same key in
+/// another bucket is placed independently. Bucket records are in the registry's set.
 #[test]
 fn what_belongs_together_is_placed_together() {
     let layout = layout(&[(1, 8), (1, 8)]);
@@ -118,8 +116,8 @@ fn what_belongs_together_is_placed_together() {
     assert!(layout.set_of(&broken).is_err());
 }
 
-/// Goal: INV-PLACE-1: the meaning of a layout on disk never changes. Method: pinned results; if this
-/// test fails, a cluster formatted before the change would not find its objects after it.
+/// INV-PLACE-1: the meaning of a stored layout never changes. If this test fails, an existing
+/// cluster would not find its objects after an upgrade.
 #[test]
 fn places_are_pinned() {
     let layout = layout(&[(3, 5), (2, 7)]);
