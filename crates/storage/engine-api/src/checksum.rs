@@ -309,8 +309,7 @@ mod tests {
         PartSum { size: bytes.len() as u64, value: hasher.finish(algorithm) }
     }
 
-    /// Goal: the CRC of a whole body can be combined from the CRCs of its parts. Method: split a
-    /// body at several offsets, also into empty parts, and compare with the CRC over all bytes.
+    /// The body is split at several offsets, including into empty parts.
     #[test]
     fn crcs_of_parts_combine_to_the_crc_of_the_whole() {
         let body: Vec<u8> = (0..200_u32).map(|i| (i * 37 + i / 7) as u8).collect();
@@ -325,8 +324,8 @@ mod tests {
         }
     }
 
-    /// Goal: our values are those other implementations compute. Method: the published check values
-    /// over "123456789", and the values ceph/s3-tests expect of three parts of 5 MiB of A, B, C.
+    /// The checksums match the published check values for "123456789", and the values that
+    /// ceph/s3-tests expects for three parts of 5 MiB of A, B and C.
     #[test]
     fn values_are_those_of_the_standards() {
         let checks = [
@@ -361,10 +360,8 @@ mod tests {
         assert_eq!(sum(Algorithm::Sha256, b"").value.len(), Algorithm::Sha256.value_len());
     }
 
-    /// Goal: SHA-256 is correct on this processor, however many blocks are hashed at once. There
-    /// are separate code paths for one block, for several and for eight. Method: the standard's
-    /// test vector of a million `a`, and every length up to twenty blocks, hashed both at once and
-    /// block by block.
+    /// SHA-256 is correct on this processor, however many blocks are hashed at once. There are
+    /// separate code paths for one block, for several and for eight.
     #[test]
     fn sha_256_is_the_standards() {
         let million = sum(Algorithm::Sha256, &vec![b'a'; 1_000_000]).value;

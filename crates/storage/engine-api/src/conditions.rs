@@ -125,8 +125,8 @@ mod tests {
         ObjectMeta { etag: "e".to_owned(), modified_micros, ..ObjectMeta::default() }
     }
 
-    /// Goal: conditional writes have the same results as in S3 (ceph/s3-tests
-    /// `test_put_object_if_match`). Method: a table of conditions, each with and without an object.
+    /// Conditional writes have the same results as in S3 (ceph/s3-tests
+    /// `test_put_object_if_match`).
     #[test]
     fn the_table_of_conditional_writes() {
         let object = object();
@@ -146,8 +146,8 @@ mod tests {
         }
     }
 
-    /// Goal: the conditions of reads are evaluated in the order of RFC 9110, in which an ETag takes
-    /// precedence over a date. Method: a table of conditions and results.
+    /// The conditions of reads are evaluated in the order of RFC 9110, in which an ETag takes
+    /// precedence over a date.
     #[test]
     fn the_table_of_conditional_reads() {
         let object = object();

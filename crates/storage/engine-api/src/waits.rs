@@ -97,8 +97,8 @@ pub fn waited(micros: u64, late: impl FnOnce() -> Vec<String>) {
 mod tests {
     use super::*;
 
-    /// Goal: waits are counted for the request that waited, and the drives of the longest wait are
-    /// recorded. Method: report waits within a request and outside any request.
+    /// Waits are counted for the request that waited, and the drives of the longest wait are
+    /// recorded.
     #[tokio::test]
     async fn waits_belong_to_a_request() {
         let waits = Arc::new(DriveWaits::default());
