@@ -102,9 +102,8 @@ mod tests {
         seal_owned(&SALT, 4, payload.to_vec()).to_vec()
     }
 
-    /// Goal: corruption of any byte is detected. Method: flip each bit pattern of a small set at
-    /// each byte of blocks of all lengths around XXH3's internal thresholds (3, 8, 16, 128, 240,
-    /// 1024).
+    /// Corruption of any byte is detected, in blocks with lengths around XXH3's internal thresholds
+    /// (3, 8, 16, 128, 240, 1024).
     #[test]
     fn a_flipped_byte_anywhere_is_detected() {
         for len in [1, 2, 3, 4, 8, 9, 16, 17, 128, 129, 240, 241, 1024, 1025] {
@@ -122,8 +121,8 @@ mod tests {
         }
     }
 
-    /// Goal: a block that reached the wrong place never verifies. Method: open it under salts that
-    /// differ in one field each, zero payload included (what a fresh file holds).
+    /// A block does not verify under another operation, drive, shard or block number. That includes
+    /// a payload of zeros, as in a new file.
     #[test]
     fn misdirected_blocks_are_refused() {
         for payload in [&b"some payload"[..], &[0; 4096]] {
@@ -140,7 +139,7 @@ mod tests {
         }
     }
 
-    /// Goal: no slice panics and no truncation passes. Method: every prefix of a block.
+    /// Every prefix of a block is refused without a panic.
     #[test]
     fn truncated_blocks_are_refused() {
         let block = sealed(b"0123456789abcdef0123456789");
@@ -149,8 +148,8 @@ mod tests {
         }
     }
 
-    /// Goal: the checksum is an on-disk format. Method: one pinned value; if this test fails, blocks
-    /// written before the change cannot be read after it.
+    /// The checksum is an on-disk format. If this test fails, existing blocks can no longer be
+    /// read.
     #[test]
     fn the_checksum_is_pinned() {
         let block = sealed(b"holdfast");

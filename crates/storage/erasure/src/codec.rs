@@ -132,8 +132,8 @@ fn add_multiple(target: &mut Row, row: &Row, factor: u8) {
 mod tests {
     use super::*;
 
-    /// Goal: the code is an on-disk format (INV-CODE-2). Method: the parity rows of two codes are
-    /// pinned; if this test fails, shards written before the change cannot be restored after it.
+    /// The code is an on-disk format (INV-CODE-2). If this test fails, existing shards can no
+    /// longer be decoded.
     #[test]
     fn the_matrix_is_pinned() {
         assert_eq!(Codec::of(2, 4).rows[2][..2], [3, 2]);
@@ -144,7 +144,7 @@ mod tests {
         assert_eq!(Codec::of(12, 16).rows[15][..12], last);
     }
 
-    /// Goal: one data shard means replicas, all data shards mean no parity. Method: look at the rows.
+    /// With one data shard, every shard is a copy. With n data shards, there is no parity.
     #[test]
     fn the_edges_of_the_table() {
         for n in 1..=SHARDS_MAX as u8 {

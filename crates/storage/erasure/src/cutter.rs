@@ -126,8 +126,8 @@ impl StripeCutter {
 mod tests {
     use super::*;
 
-    /// Goal: stripes are full but the last, and together they are the body. Method: one body cut with
-    /// chunk sizes from one byte to several stripes, at sizes around the edges of a stripe.
+    /// All stripes except the last are full, and together they equal the body. The chunks range
+    /// from one byte to several stripes.
     #[test]
     fn stripes_are_full_and_in_order() {
         let geometry = Geometry { data_shards: 3, total_shards: 4, block_bytes: 8208, size: 0 };
@@ -152,8 +152,7 @@ mod tests {
         }
     }
 
-    /// Goal: large chunks are not copied, tiny ones do not pile up as pieces. Method: compare
-    /// addresses, count pieces.
+    /// Large chunks are not copied, and tiny chunks are joined into one piece.
     #[test]
     fn large_chunks_are_shared_and_tiny_ones_joined() {
         let geometry = Geometry { data_shards: 1, total_shards: 1, block_bytes: 65_552, size: 0 };

@@ -171,8 +171,8 @@ mod tests {
 
     use super::*;
 
-    /// Goal: the field is the one that shards were written with (INV-CODE-2). Method: every product against the
-    /// crate that gives the matrices.
+    /// INV-CODE-2: the multiplication tables match the field of the crate that supplies the
+    /// matrices.
     #[test]
     fn products_are_those_of_the_matrices() {
         for (a, halves) in (0..=u8::MAX).zip(&PRODUCTS) {
@@ -183,7 +183,7 @@ mod tests {
         }
     }
 
-    /// Every loop of this processor, by name, besides the one that works a byte at a time.
+    /// The vector implementations that this processor supports, with their names.
     fn loops<const M: usize>() -> Vec<(&'static str, Loop<M>)> {
         #[cfg(target_arch = "x86_64")]
         if is_x86_feature_detected!("ssse3") {
@@ -208,8 +208,8 @@ mod tests {
         }
     }
 
-    /// Goal: all loops give the same bytes, at every length around a vector's and at odd addresses. Method: compared
-    /// with the loop that works a byte at a time.
+    /// Every vector implementation gives the same result as the byte-wise one, at lengths around
+    /// the vector sizes and at unaligned addresses.
     #[test]
     fn loops_agree() {
         let bytes: Vec<u8> =

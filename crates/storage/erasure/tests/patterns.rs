@@ -1,4 +1,4 @@
-//! Any `k` of `n` sealed blocks restore a stripe, whatever happened to the others.
+//! Any `k` of a stripe's `n` blocks restore it, whatever happened to the others.
 
 use bytes::Bytes;
 use holdfast_erasure::{
@@ -21,7 +21,7 @@ fn body(size: usize) -> Vec<u8> {
     (0..size).map(|i| (i.wrapping_mul(31) ^ (i >> 8)) as u8).collect()
 }
 
-/// Opens the blocks of one stripe, corrupt ones as lost.
+/// Verifies the blocks of one stripe, and returns their payloads. A corrupt block becomes `None`.
 fn open_all(salts: &[Salt], stripe: u64, blocks: &[Bytes]) -> Vec<Option<Bytes>> {
     let open = |(salt, block): (&Salt, &Bytes)| {
         let payload: Result<&[u8], BlockError> = open_block(salt, stripe, block);
@@ -34,9 +34,9 @@ fn joined(pieces: &[Bytes]) -> Vec<u8> {
     pieces.concat()
 }
 
-/// Goal: INV-CODE-1 for every code there is. Method: for all 136 pairs k <= n <= 16 and every pattern
-/// of up to n - k damaged shards (a million patterns) decode a small stripe whose length leaves
-/// padding; damaged shards are lost or corrupt in turn. The first lost shard is restored, too.
+/// INV-CODE-1 for all 136 codes with k <= n <= 16. A small stripe with padding is decoded for every
+/// pattern of up to n - k missing shards, and the first missing shard is restored. Corrupt blocks
+/// fail verification, and so count as missing.
 #[test]
 fn every_pattern_of_lost_and_corrupt_shards_is_restored() {
     for n in 1..=16_u8 {
@@ -59,7 +59,7 @@ fn every_pattern_of_lost_and_corrupt_shards_is_restored() {
     }
 }
 
-/// The same blocks, each with another byte flipped.
+/// Copies of the blocks, each with one bit flipped at a different position.
 fn corrupt_blocks(blocks: &[Bytes]) -> Vec<Bytes> {
     let flip = |(i, block): (usize, &Bytes)| {
         let mut bytes = block.to_vec();
@@ -88,8 +88,7 @@ fn check_pattern(geometry: &Geometry, body: &[u8], whole: &[Option<Bytes>], dama
     }
 }
 
-/// Goal: one loss more than the code bears is an error, never wrong bytes. Method: for every code
-/// lose n - k + 1 shards.
+/// For every code, the loss of n - k + 1 shards is an error, and never produces wrong bytes.
 #[test]
 fn one_loss_too_many_is_an_error() {
     for n in 1..=16_u8 {
@@ -106,8 +105,8 @@ fn one_loss_too_many_is_an_error() {
     }
 }
 
-/// Goal: payloads that are not the geometry's are refused, not misread. Method: wrong counts, wrong
-/// lengths, stripes and shards beyond the end, an empty geometry.
+/// Payloads that do not match the geometry are refused: wrong counts, wrong lengths, stripes and
+/// shards out of range, and an empty geometry.
 #[test]
 fn payloads_of_another_shape_are_refused() {
     let geometry = Geometry::new(2, 3, 10);
@@ -125,7 +124,7 @@ fn payloads_of_another_shape_are_refused() {
     assert_eq!(decode_stripe(&geometry, 0, &long), Err(expected));
 }
 
-/// Goal: with the data shards there nothing is copied. Method: compare addresses.
+/// Decoding copies nothing if all data shards are present.
 #[test]
 fn decoding_whole_data_is_zero_copy() {
     let geometry = Geometry::new(4, 6, 100_000);
@@ -137,9 +136,9 @@ fn decoding_whole_data_is_zero_copy() {
     }
 }
 
-/// Goal: bodies of any length around the edges of blocks and stripes come back. Method: with a small
-/// block size, every size of 1 to 3 stripes and a bit; whole encoding and stripe by stripe agree, a
-/// shard's blocks lie where the geometry says, and the stripes decode with all parity in use.
+/// For every size up to just over three small stripes, encoding the whole body equals encoding it
+/// stripe by stripe. The blocks are at the geometry's offsets, and decode without the first n - k
+/// shards.
 #[test]
 fn sizes_around_the_edges_come_back() {
     for (k, n) in [(1, 1), (1, 3), (2, 2), (3, 5), (4, 8)] {
@@ -180,8 +179,9 @@ fn encode_pieces(
     StripeEncoder::new(geometry, stripe, body, salts, &groups).finish()
 }
 
-/// Sizes go down, so that shorter stripes get the memory of longer ones, which must not show in
-/// their padding or parity. They cross the borders of steps, slices and XXH3's short inputs.
+/// The sizes decrease, so that shorter stripes reuse the buffers of longer ones. Old bytes must not
+/// appear in their padding or parity. The sizes are at the boundaries of the encoder's steps and
+/// slices, and of XXH3's short inputs.
 #[test]
 fn grouped_blocks_are_aligned_and_equal_those_of_one_pass() {
     let geometry = Geometry { data_shards: 4, total_shards: 7, block_bytes: 1 << 20, size: 0 };
@@ -206,9 +206,8 @@ fn grouped_blocks_are_aligned_and_equal_those_of_one_pass() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
-    /// Goal: the whole way of a streamed body. Method: random code, size and chunking; cut, encode,
-    /// lose or corrupt random shards of each stripe within the code's means, restore and seal one
-    /// of them, decode.
+    /// Cuts and encodes a body with a random code, size and chunking. Then n - k shards of each
+    /// stripe are lost or corrupted, one of them is restored, and the body is decoded.
     #[test]
     fn a_streamed_body_survives(
         n in 1..=16_u8,
@@ -248,7 +247,7 @@ proptest! {
     }
 }
 
-/// Empties or corrupts `count` distinct blocks, and names one of them.
+/// Empties or corrupts `count` distinct blocks, and returns the index of the first.
 fn damage(blocks: &mut [Bytes], seed: u64, count: u8) -> Option<usize> {
     let n = blocks.len();
     let start = (seed % n as u64) as usize;
