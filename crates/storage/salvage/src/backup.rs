@@ -1,7 +1,8 @@
 //! Recognizes drives that were copied between one `adminctl backup start` and its `backup finish`.
 //!
-//! Such copies can be of different times, so the later ones show that the earlier ones are old. Yet
-//! each has all that its drive had when the backup began, and so it can confirm those objects.
+//! These copies may have been taken at different times, so the progress marks on the later ones
+//! make the earlier ones look outdated. But each copy has everything that its drive had when the
+//! backup began, so it can confirm those objects.
 
 use holdfast_engine::offline::{backup_limit_micros, backup_register};
 use holdfast_types::Entry;
@@ -11,7 +12,8 @@ use crate::{
     merge::{MergedRegisters, PrefixRange},
 };
 
-/// Records in `drives` which of them belong to the backup that the newest ones show in progress.
+/// If the drives show a backup in progress, records its start time, and marks the drives that look
+/// outdated only because they were copied early in that backup.
 pub(crate) fn find_backup(drives: &mut SourceDrives) {
     let Some((started_micros, is_copy)) = copies_of_backup(drives) else { return };
     drives.backup_started_micros = Some(started_micros);

@@ -23,11 +23,11 @@ pub(crate) enum Certainty {
     /// The witnesses that may have deleted and purged it are a read quorum, and outnumber its
     /// holders.
     Outvoted,
-    /// It is a new object, which too many of a backup's copies were taken too early to have.
+    /// The object was created during a backup, after too many of the drives had been copied.
     AfterBackup,
 }
 
-/// Why a backup is not of one moment for a key.
+/// The reason for a key whose copies in a backup disagree about a delete.
 pub(crate) const DELETED_BETWEEN: &str = "it was deleted between the copies of the backup";
 
 /// An entry and the set whose drives have its shards.

@@ -63,7 +63,7 @@ pub(crate) struct SourceDrives {
     pub sets: BTreeMap<SetIndex, Quorum>,
     /// Whether the cluster is known to have no other sets.
     pub has_all_sets: bool,
-    /// When the backup began that the drives show in progress.
+    /// The start time of the backup that was in progress when the drives were copied.
     pub backup_started_micros: Option<u64>,
 }
 

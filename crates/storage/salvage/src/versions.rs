@@ -137,8 +137,8 @@ fn across_sets(
     Some(SalvageVersion { key, id, value, others, is_latest: false })
 }
 
-/// The value that an early copy of a backup still has, if `value` is a later tombstone. The backup
-/// is then not of one moment: an object that was renamed may be in it under neither name.
+/// The value that an early copy in a backup still has, if `value` is a later tombstone. The backup
+/// is then not a consistent snapshot: a renamed object may be in it under neither name.
 fn deleted_between_copies(
     drives: &SourceDrives,
     register: &RegisterCopies<'_>,

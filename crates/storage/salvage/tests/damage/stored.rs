@@ -38,8 +38,8 @@ pub fn key(number: u64) -> String {
     format!("{number:06}-{}", "k".repeat(60))
 }
 
-/// Every second body is in a volume. The last tenth of the objects is only in the log,
-/// rounded up to ten.
+/// Every second body is in a volume. The last tenth of the objects is only in the log, rounded up
+/// to ten.
 pub fn drive_with(objects: u64) -> DriveFiles {
     let disk = SimDisk::new(1 << 32);
     let device: Arc<dyn Disk> = Arc::new(disk.clone());
