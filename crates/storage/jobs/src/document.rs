@@ -19,7 +19,7 @@ pub struct JsonDocument<T> {
     name: &'static str,
     store: Arc<dyn ObjectStore>,
     cache: CachedDocument<Arc<T>>,
-    /// The writers of one node would only make each other retry.
+    /// Serializes this node's writers, which would otherwise make each other retry.
     writing: Mutex<()>,
 }
 

@@ -1,8 +1,9 @@
 //! Background work. A [`Worker`] repeats a round for as long as its node runs. A bucket job is one
 //! long pass over the objects of a bucket, such as lifecycle expiration.
 //!
-//! Owns which node runs a job, its stored position, its pace and its status. Never decides what is
-//! done with an object, which is the [`JobWork`] of each kind.
+//! This crate decides which node runs a job, and keeps its position, pace and status. The
+//! [`JobWork`] of each kind decides what is done with an object. A job's *pace* is the percentage
+//! of the time in which it works. It *rests* for the remainder.
 //!
 //! ```text
 //! waiting --a node has a free slot--> running --> done, failed or cancelled
@@ -10,8 +11,8 @@
 //!                                      `---' its owner restarts or is silent: resumed
 //! ```
 //!
-//! Ownership only avoids duplicate work. An owner that is cut off goes on, and the work since the
-//! last stored position is repeated, so all work must be safe to do twice.
+//! Ownership only avoids duplicate work. An owner that is cut off keeps working, and a new owner
+//! repeats the work since the last stored position, so all work must be safe to do twice.
 //!
 //! | module | holds |
 //! |---|---|

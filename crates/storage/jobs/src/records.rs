@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use holdfast_types::view::{JobState, JobView, JobsView};
 
-/// An owner that has stored nothing for this long has lost its job. It is well above the time
-/// between checkpoints plus the skew that clocks may have.
+/// An owner that has stored nothing for this long loses its job. This is well above the time
+/// between checkpoints plus the allowed clock skew.
 const SILENCE_MICROS_MAX: u64 = 30_000_000;
 
 /// Ended jobs of each kind that stay in the list.

@@ -79,7 +79,8 @@ impl JobRun {
         }
     }
 
-    /// Records that all keys up to `key` are done, and rests as long as the pace demands.
+    /// Records that all keys up to `key` are done, and sleeps for as long as the job's pace
+    /// requires.
     #[dyn_async]
     pub async fn advance(&mut self, key: &str) {
         key.clone_into(&mut self.job.progress.key);

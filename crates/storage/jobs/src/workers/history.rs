@@ -16,10 +16,12 @@ const REMINDER_MICROS: u64 = 600_000_000;
 /// A round hangs if nothing that it waits for has happened for this long.
 const SILENCE_MICROS_MAX: u64 = 60_000_000;
 
-/// A longer round is no failure, but it may be retrying in vain, so one more node does the work.
+/// If a round takes longer than this, one more node starts the work. The round does not count as
+/// failed, but it may be retrying without success.
 const ALONE_MICROS_MAX: u64 = 600_000_000;
 
-/// A round that may wait counts as working again once it has run this long without failing.
+/// After a failure, a worker whose rounds may wait counts as working again once its next round has
+/// run for this long.
 const RECOVERED_MICROS: u64 = 10_000_000;
 
 /// A round that has not ended.

@@ -300,7 +300,7 @@ impl WorkerRunner {
         }
     }
 
-    /// The panic hook has logged it.
+    /// Counts a panic. It is not logged here, because the panic hook has done that.
     fn count_panic(&self, name: &'static str, panic: &(dyn Any + Send)) -> WorkerError {
         let error = WorkerError::Panicked(panic_message(panic));
         self.update((name, 0), |history| history.record_panic(&error));
