@@ -129,7 +129,8 @@ struct Process {
     workers: Arc<WorkerRunner>,
     /// A gateway's part in `adminctl cache`.
     cache_agent: OnceLock<Arc<CacheAgent>>,
-    /// The cluster level that drives are marked with, and below which peers are refused.
+    /// The cluster level that this node marks its drives with. Peers that do not support it are
+    /// refused.
     level_mark: SharedLevel,
     /// The runtimes that share the work with the one that [`run`] was called on.
     other_runtimes: Vec<Handle>,
@@ -345,9 +346,11 @@ impl Process {
         })
     }
 
-    /// Plans the layout of a new cluster with these volumes. If they cannot form one, the error is
-    /// normally fatal. But the volumes may list the drives of an existing cluster that has grown
-    /// and needs no plan. If that is possible, the error is returned as the inner error instead.
+    /// Plans the layout of a new cluster with these volumes.
+    ///
+    /// Volumes that cannot form a new cluster are normally a fatal error. But they may list the
+    /// drives of an existing cluster that has grown, which needs no plan. If that is possible, the
+    /// planning error is returned inside `Ok`.
     fn plan_cluster(
         &self,
         pools: &[PoolSpec],

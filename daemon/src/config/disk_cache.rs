@@ -7,10 +7,10 @@ use holdfast_node::failure::FatalError;
 use holdfast_provision::parse_quantity;
 use holdfast_types::amount::parse_duration;
 
-/// A model that is loaded once a week stays cached.
+/// Longer than a week, so that a model that is loaded once a week stays cached.
 const DEFAULT_EXPIRY: Duration = Duration::from_secs(8 * 86_400);
 
-/// A smaller size probably lacks its unit.
+/// The smallest cache size. A smaller number probably lacks its unit.
 const SIZE_BYTES_MIN: u64 = 1 << 20;
 
 /// Reads the settings; `None` without a directory. `base` is the working directory.

@@ -341,7 +341,7 @@ fn meant(rest: &str) -> Option<&'static str> {
     if slips(&nearest) <= bound {
         return Some(nearest);
     }
-    // PASSWORD for ROOT_PASSWORD, ADDR for ADDRESS, VOLUMES_LIST for VOLUMES.
+    // For example PASSWORD for ROOT_PASSWORD, ADDR for ADDRESS, and VOLUMES_LIST for VOLUMES.
     let part = |known: &&str| {
         // NAMESPACE or MOUNT alone is unlikely to be about Vault, or PASSWORD about LDAP.
         let ends = known.ends_with(&format!("_{rest}")) && !known.starts_with("LDAP_");

@@ -100,7 +100,8 @@ impl Translated {
             if ours.starts_with("OPENID") && !has_openid || ours.starts_with("LDAP") && !has_ldap {
                 continue;
             }
-            // Both variables are read, because a wrong guess would last for the life of a pool.
+            // The parity is not translated: `config/parity.rs` reads both variables and a conflict
+            // is an error, because a wrong guess would last for the life of a pool.
             if ours == "PARITY" && is_open(ours) {
                 continue;
             }

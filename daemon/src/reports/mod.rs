@@ -12,7 +12,7 @@
 //! | `Keys`, `ProbeRootKey` | [`keys`] |
 //! | `Condition`, `Destinations`, `Log`, `LogFeed`, `Machine`, `Settings` | [`parts`] |
 //! | `LayoutGeneration`, `ServingDrives`, `Workers`, `Accept` | [`parts`], for other nodes |
-//! | `SendRepairs` | [`parts`], for the node that runs a repair |
+//! | `SendRepairs`, `PeersWithoutBackups` | [`parts`], for the node that runs a repair or backup |
 //! | `DriveSpeed`, `LinkSpeed`, `ObjectSpeed` | [`speed`] |
 //! | `Time`, `Payload` | [`speed::links`], for other nodes |
 

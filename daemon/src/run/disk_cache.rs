@@ -11,8 +11,8 @@ use holdfast_node::failure::FatalError;
 
 use super::{Process, sizes::memory_bytes};
 
-/// Data that waits for the disk takes at most the memory divided by this. A node gives more than
-/// that to its drives, which a gateway does not have.
+/// Data that waits to be written to the cache takes at most the memory divided by this. A gateway
+/// can spare that much, because a node spends more than that on its drives.
 const QUEUE_SHARE: u64 = 8;
 
 /// A longer queue would not help a disk that is slower than the network.
@@ -45,7 +45,7 @@ pub(super) fn attach(process: &Process, engine: &Arc<Engine>, cache: Option<Arc<
     process.cache_agent.get_or_init(start);
 }
 
-/// Fails while the cache has a problem, which brings that to the log.
+/// A worker whose rounds fail while the cache has a problem, so that the problem is logged.
 struct DiskCacheMonitor(Arc<DiskCache>);
 
 #[dyn_async]

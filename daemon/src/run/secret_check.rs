@@ -10,7 +10,8 @@ use super::Running;
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
-/// A KMS that takes longer than this to unwrap the ring has an outage, which keeps no node unready.
+/// If the KMS takes longer than this to unwrap the ring, it is assumed to have an outage. An outage
+/// does not make a node unready.
 const KMS_WAIT: Duration = Duration::from_secs(10);
 
 const USERS: &str = "the stored users were encrypted with a different cluster secret; restore \
@@ -49,7 +50,8 @@ impl Running {
             return Ok(Some(USERS));
         }
         let keys = &self.engine.keys;
-        // Read the ring outside the time limit, so that slow drives do not pass for an outage.
+        // Read the ring outside the time limit, so that slow drives are not mistaken for a KMS
+        // outage.
         keys.status().await?;
         let found = tokio::time::timeout(KMS_WAIT, keys.find_missing_key()).await;
         if let Some(missing) = found.unwrap_or_else(|_| Ok(keys.missing_key()))? {

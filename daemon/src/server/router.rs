@@ -104,8 +104,8 @@ pub struct RequestRouter {
     console: OnceLock<Console>,
     redirect: OnceLock<ConsoleRedirect>,
     ready: Arc<AtomicBool>,
-    /// Set while `HOLDFAST_IMPORT_FROM` is unfinished. Applications must not take an object that
-    /// has not been copied yet for one that does not exist.
+    /// Set while the import of `HOLDFAST_IMPORT_FROM` is unfinished. Applications get 503 then,
+    /// because an object that has not been copied yet would otherwise look deleted.
     is_importing: AtomicBool,
     /// The cause and the fix, while the cluster secret cannot decrypt the stored users or keys.
     secret_problem: Mutex<Option<&'static str>>,

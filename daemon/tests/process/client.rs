@@ -1,4 +1,4 @@
-//! A minimal S3 client: put and get, one request a connection, signature version 4.
+//! A minimal S3 client with Signature Version 4, which uses one connection for each request.
 
 use std::{
     io::{Read, Write},
@@ -30,13 +30,13 @@ impl Client {
         Self { tls: Some(tls), ..Self::new(address) }
     }
 
-    /// Status and body of a signed request; 0 when there was no answer. A query is to be given as it is
-    /// signed: names in order, everything encoded.
+    /// Sends a signed request, and returns the status and body. The status is 0 without a response.
+    /// A query must be in canonical form: sorted by name, and percent-encoded.
     pub fn request(&self, method: &str, path: &str, body: &[u8]) -> (u16, Vec<u8>) {
         self.request_with(method, path, body, "")
     }
 
-    /// The same with more headers, which are not signed: whole lines.
+    /// Like `request`, with additional unsigned headers. `more` consists of complete header lines.
     pub fn request_with(
         &self,
         method: &str,
@@ -89,7 +89,7 @@ impl Client {
     }
 }
 
-/// Status and body of an unsigned GET in the clear.
+/// Status and body of an unsigned GET without TLS.
 pub fn get(address: SocketAddr, path: &str) -> (u16, Vec<u8>) {
     get_over(address, None, path)
 }
@@ -177,11 +177,11 @@ fn date(seconds: u64) -> String {
     format!("{year:04}{month:02}{day:02}")
 }
 
-/// Tries of a request that fails with 503 or no response while a node dies or members change. Stock clients repeat such
-/// requests, too.
+/// The number of attempts for a request that gets a 503 or no response, while a node dies or the
+/// membership changes. Standard clients retry such requests too.
 const TRIES: usize = 12;
 
-/// Repeats a request until the outcome is neither 503 nor silence.
+/// Retries a request until it gets a response other than 503, at most `TRIES` times.
 pub fn retrying(client: &Client, method: &str, path: &str, body: &[u8]) -> (u16, Vec<u8>) {
     let mut answer = (0, Vec::new());
     for _ in 0..TRIES {

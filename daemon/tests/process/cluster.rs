@@ -29,9 +29,8 @@ fn start(dir: &Path, ports: &[u16], n: usize, more: &[&str]) -> Node {
     Node::start_with_keys(dir, ports[n], &args)
 }
 
-/// Goal: a cluster forms once, serves from every node, goes on without one, and takes it back; a
-/// gateway without drives joins it. Method: start in reverse order; put at one node, get at the
-/// others; kill one; start it again.
+/// A cluster is formatted once, serves from every node, and keeps serving while one node is killed
+/// and restarted. A gateway without drives can join it.
 #[test]
 fn four_nodes_form_once_and_serve_without_one() {
     let dir = tempfile::tempdir().expect("a folder");
@@ -71,8 +70,8 @@ fn four_nodes_form_once_and_serve_without_one() {
     let client = |n: usize| Client::new(nodes[n].as_ref().expect("it runs").address);
     assert!(client(0).request("GET", "/first/large", b"") == (200, large.clone()));
     assert!(client(1).request("GET", "/first/through", b"") == (200, small.clone()));
-    // A write during the node's death is answered 503, perhaps before its body was taken, which resets the connection
-    // (0 here). Stock clients repeat either.
+    // Just after a node's death, a write may get a 503. If that happens before its body was read,
+    // the connection is reset (status 0 here). Standard clients retry both.
     let put = || client(3).request("PUT", "/first/without", &large);
     let (status, answer) =
         (0..4).map(|_| put()).find(|(status, _)| ![0, 503].contains(status)).unwrap_or_else(put);
@@ -86,13 +85,13 @@ fn four_nodes_form_once_and_serve_without_one() {
     readiness_follows_the_drives(dir.path(), &ports, &mut nodes, &at_gateway);
 }
 
-/// An operator who restarts one node after the other goes on when a node is ready. The others must know by then that
-/// its drives are back.
+/// In a rolling restart, the operator continues as soon as a node is ready. By then, the other
+/// nodes must know that its drives are back.
 fn ready_means_seen_by_others(dir: &Path, ports: &[u16], nodes: &mut [Option<Node>]) {
     let other = Client::new(nodes[0].as_ref().expect("it runs").address);
     for _ in 0..4 {
         nodes[3].take().expect("it runs").terminate();
-        // The others have noticed that it is down, and ask it from time to time.
+        // The other nodes have noticed that it is down, and probe it periodically.
         assert_eq!(other.request("GET", "/first/small", b"").0, 200);
         std::thread::sleep(Duration::from_secs(1));
         let again = nodes[3].insert(start(dir, ports, 3, &[]));
@@ -103,7 +102,7 @@ fn ready_means_seen_by_others(dir: &Path, ports: &[u16], nodes: &mut [Option<Nod
     }
 }
 
-/// A node that cannot reach the drives that writes need must get no clients until it can again.
+/// A node or gateway is not ready while it cannot reach a write quorum.
 fn readiness_follows_the_drives(
     dir: &Path,
     ports: &[u16],
@@ -131,8 +130,7 @@ fn readiness_follows_the_drives(
     becomes(200);
 }
 
-/// Goal: a node that waits for its peers ends when it is told to, like one that is ready. Method: a formatted
-/// cluster of which one node starts again, alone.
+/// A node that is still waiting for its peers exits promptly on SIGTERM, like one that is ready.
 #[test]
 fn a_node_that_waits_for_its_peers_goes_when_told() {
     let dir = tempfile::tempdir().expect("a folder");

@@ -1,6 +1,5 @@
-//! Goal: the real binary starts, serves, ends and starts again as an operator expects. Method: child
-//! processes on loopback ports and temporary directories, a small signed S3 client over plain
-//! sockets.
+//! Tests that the real binary starts, serves, stops and restarts as an operator expects. They run
+//! child processes on loopback ports and temporary directories, and use a minimal S3 client.
 
 mod client;
 mod cluster;

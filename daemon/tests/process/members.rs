@@ -54,7 +54,7 @@ impl Cluster {
         self.dir.path().join(format!("n{n}/d{d}"))
     }
 
-    /// Waits until a drive has another identity than `old` and every drive of the cluster is healthy.
+    /// Waits until `drive` has an identity other than `old`, and all drives are healthy.
     fn wait_rebuilt(&self, drive: &Path, old: &[u8]) {
         let begun = Instant::now();
         let mut last = String::new();
@@ -85,7 +85,7 @@ fn body(n: usize) -> Vec<u8> {
     (0..len).map(|at| (at * 31 + n * 7 + at / 251) as u8).collect()
 }
 
-/// Ends the writer also when the test fails: it would be waited for for ever.
+/// Stops the writer even if the test panics, because its thread scope would otherwise never end.
 struct Stops<'a>(&'a AtomicBool);
 
 impl Drop for Stops<'_> {
@@ -94,7 +94,7 @@ impl Drop for Stops<'_> {
     }
 }
 
-/// Puts objects through the first node until told to stop; how many were acknowledged, each in turn.
+/// Puts at least 40 objects, one after another, until `stop` is set. Returns their number.
 fn write(client: &Client, stop: &AtomicBool) -> usize {
     let mut count = 0;
     while !stop.load(Ordering::SeqCst) || count < 40 {
@@ -106,9 +106,9 @@ fn write(client: &Client, stop: &AtomicBool) -> usize {
     count
 }
 
-/// Goal: a drive that was wiped is taken in again by itself, under load, and so is a second one of the
-/// same set: every object whole from every node, every shard there. Method: one is wiped while its node is
-/// stopped, the other under a running node; a writer all the while.
+/// Two wiped drives of one set are rebuilt automatically while a client writes. One is wiped while
+/// its node is stopped, and the other while its node runs. Afterwards every object is readable from
+/// every node, and has all its shards.
 #[test]
 fn two_wiped_drives_of_a_set_are_rebuilt_under_load() {
     let mut cluster = Cluster::start();
@@ -148,7 +148,7 @@ fn two_wiped_drives_of_a_set_are_rebuilt_under_load() {
     assert!(!layout.contains("\"rebuilding\": true"), "{layout}");
 }
 
-/// Waits until an object's shards are all there: what was written while a drive was away is healed.
+/// Waits until an object has all its shards, including those that an offline drive missed.
 fn full_width(cluster: &Cluster, path: &str) {
     let begun = Instant::now();
     loop {

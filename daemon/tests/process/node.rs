@@ -17,29 +17,30 @@ use rustls::ClientConfig;
 
 use crate::client::{PASSWORD, USER, get_over};
 
-/// Longer than anything takes on a busy machine; the promises of 10 s are measured where they are made.
+/// Longer than any step takes on a busy machine. Tests of a 10 s limit measure it themselves.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Node {
     pub address: SocketAddr,
-    /// How its health is asked for.
+    /// The TLS configuration for its health checks.
     pub tls: Option<Arc<ClientConfig>>,
     child: Child,
     log: PathBuf,
 }
 
-/// A free port of loopback that no other test gets. Those that the kernel hands out (32768 and up) come twice, also
-/// to connections, and then two clusters of tests are one.
+/// A free loopback port that no other test gets. Ephemeral ports (32768 and up) are avoided,
+/// because the kernel can assign one twice, and two test clusters would then reach each other.
 pub fn free_port() -> u16 {
     static GIVEN: AtomicU16 = AtomicU16::new(0);
-    // Other test processes may run beside this one: they seldom begin at the same port, and then find it taken.
+    // Other test processes may run at the same time. They rarely start at the same port, and ports
+    // in use are skipped.
     let first = 10_000 + u16::try_from(std::process::id() % 2_000).expect("small") * 10;
     let candidates = std::iter::repeat_with(|| first + GIVEN.fetch_add(1, Ordering::Relaxed));
     let free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
     candidates.take(1_000).find(free).expect("one of a thousand ports is free")
 }
 
-/// The daemon with nothing of the environment but what tests give it.
+/// A command that runs the daemon with an empty environment.
 pub fn holdfastd(directory: &Path, args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_holdfastd"));
     command.args(args).current_dir(directory).env_clear();
@@ -59,12 +60,12 @@ impl Node {
         Self { address, tls: None, child: command.spawn().expect("started"), log }
     }
 
-    /// With root's keys as [`crate::client::Client`] has them.
+    /// Starts a node with the root credentials that [`crate::client::Client`] uses.
     pub fn start_with_keys(directory: &Path, port: u16, args: &[&str]) -> Self {
         Self::start_with_env(directory, port, args, &[])
     }
 
-    /// The same with more environment.
+    /// Like `start_with_keys`, with more environment variables.
     pub fn start_with_env(
         directory: &Path,
         port: u16,
@@ -80,7 +81,7 @@ impl Node {
         Self::start(directory, port, args, &env)
     }
 
-    /// Waits until it says that it is ready; returns how long that took.
+    /// Waits until the node is ready, and returns how long that took.
     pub fn wait_ready(&mut self) -> Duration {
         let started = Instant::now();
         while get_over(self.address, self.tls.as_ref(), "/_health/ready").0 != 200 {
@@ -94,7 +95,7 @@ impl Node {
         started.elapsed()
     }
 
-    /// SIGTERM; how it ended and how long that took.
+    /// Sends SIGTERM, and returns the exit status and the time until the exit.
     pub fn terminate(mut self) -> (ExitStatus, Duration) {
         let started = Instant::now();
         kill_process(self.pid(), Signal::TERM).expect("it runs");

@@ -1,4 +1,4 @@
-//! What the daemon refuses to start with: exit 1, one line of cause, one of cure.
+//! Startup errors: exit code 1, with one line for the cause and one for the fix.
 
 use std::{net::TcpListener, path::Path};
 
@@ -41,9 +41,8 @@ fn refusals_are_two_lines_and_exit_1() {
     assert!(said.contains("find this node"), "{said}");
 }
 
-/// Goal: two processes never write to the same directories (INV-DISK-1), and the directories are
-/// free when one of them ended, however. Method: a second daemon while the first serves; then kill,
-/// and start again.
+/// INV-DISK-1: a second process cannot use the directories of a running one. They are free again
+/// once the first process has ended, even by SIGKILL.
 #[test]
 fn directories_in_use_are_refused() {
     let dir = tempfile::tempdir().expect("a folder");

@@ -1,4 +1,4 @@
-//! What logs never hold.
+//! Logs contain no secrets, and unauthenticated clients cannot flood them.
 
 use std::{
     fs,
@@ -24,7 +24,7 @@ fn mac(algorithm: hmac::Algorithm, key: &[u8], text: &str) -> Vec<u8> {
     hmac::sign(&hmac::Key::new(algorithm, key), text.as_bytes()).as_ref().to_vec()
 }
 
-/// Signs as root by version 4, without headers.
+/// Creates presigned URLs and POST forms with root's credentials and Signature Version 4.
 struct Signer {
     /// `20130524T000000Z`
     date: String,
@@ -87,7 +87,7 @@ impl Signer {
     }
 }
 
-/// A URL for a GET that root has signed by version 2, and its signature.
+/// A presigned GET URL with root's credentials and Signature Version 2, and its signature.
 fn old_url(path: &str) -> (String, String) {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
     let ends = (now + Duration::from_secs(600)).as_secs();
@@ -98,7 +98,7 @@ fn old_url(path: &str) -> (String, String) {
     (format!("{path}?AWSAccessKeyId={USER}&Expires={ends}&Signature={signature}"), signature)
 }
 
-/// What a node tells of the requests of all nodes, from now on until it has told of both `last` ones.
+/// Collects the request trace of all nodes from `node`, until it contains both paths in `last`.
 fn listen(node: &Node, signer: &Signer, last: [String; 2]) -> JoinHandle<String> {
     let mut stream = TcpStream::connect(node.address).expect("it listens");
     stream.set_read_timeout(Some(Duration::from_secs(60))).expect("set");
@@ -116,14 +116,15 @@ fn listen(node: &Node, signer: &Signer, last: [String; 2]) -> JoinHandle<String>
     })
 }
 
-/// What stands in an element of XML.
+/// The text of the XML element `name`.
 fn element(xml: &[u8], name: &str) -> String {
     let text = String::from_utf8_lossy(xml);
     let found = text.split_once(&format!("<{name}>")).and_then(|(_, rest)| rest.split_once("</"));
     found.unwrap_or_else(|| panic!("no {name} in {text}")).0.to_owned()
 }
 
-/// Sends requests of every kind that has a secret, or is signed by one, to `node`, and returns these.
+/// Sends `node` every kind of request that contains a secret or a signature, and returns those
+/// secrets and signatures.
 fn use_secrets(node: &Node, signer: &Signer) -> Vec<String> {
     let (client, mut secrets) = (Client::new(node.address), Vec::new());
     let send = |method: &str, path: &str, body: &[u8], more: &str, expected: u16| {
@@ -155,7 +156,7 @@ fn use_secrets(node: &Node, signer: &Signer) -> Vec<String> {
 
     for (url, signature) in [signer.url(node, "/first/a"), old_url("/first/a")] {
         assert_eq!(get(node.address, &url).0, 200, "{url}");
-        // Some clients take the whole URL for the name of an object.
+        // Some clients escape the whole URL as if it were an object key.
         for escaped in [url.replacen('?', "%3F", 1), url.replace('?', "%3F").replace('=', "%3D")] {
             assert_eq!(get(node.address, &escaped).0, 403, "{escaped}");
         }
@@ -175,10 +176,9 @@ fn use_secrets(node: &Node, signer: &Signer) -> Vec<String> {
     secrets
 }
 
-/// The story: s3s logged the valid signature of a refused request, and anybody could send the request with it; tokens stood in
-/// the audit log when they came in the query. Goal: no log holds what signs a request or makes somebody else of its reader,
-/// at any level. Method: two nodes that log everything; requests of every kind that has a secret, served and refused; search
-/// the logs, the audit logs and the trace for each.
+/// Even at the most verbose level, no secret, token or signature appears in the logs, the audit
+/// logs or the request trace. s3s once logged the valid signature of a refused request, and tokens
+/// in a query once reached the audit log.
 #[test]
 fn the_loudest_log_holds_no_secrets() {
     let dir = tempfile::tempdir().expect("a folder");
@@ -208,7 +208,7 @@ fn the_loudest_log_holds_no_secrets() {
         assert_eq!(get(node.address, last).0, 403);
     }
     let reported = reported.join().expect("it heard of all");
-    // The index is opened in the background, and has much to say.
+    // The drives' indexes open in the background, and log many lines.
     ports.iter().for_each(|port| wait_for_log(dir.path(), *port, "TRACE"));
     for node in nodes {
         node.terminate();
@@ -227,9 +227,8 @@ fn the_loudest_log_holds_no_secrets() {
     ["Signature=", "signature="].iter().for_each(|mark| search(mark, &all[..2]));
 }
 
-/// Goal: unauthenticated clients do not fill disks with lines. Method: many requests without a
-/// signature, and with a wrong one, at a node with the log level of the README: the log reports
-/// some of the refusals, not each.
+/// At the `info` level, the log does not get a line for each unsigned or wrongly signed request, so
+/// unauthenticated clients cannot fill the disk.
 #[test]
 fn anonymous_clients_do_not_fill_the_log() {
     let dir = tempfile::tempdir().expect("a folder");

@@ -10,8 +10,8 @@ use crate::{
 
 const OTHER_PASSWORD: &str = "another good password";
 
-/// Goal: a node with another password or domain than the rest is named, at the start and by `adminctl cluster info`, and the
-/// passwords are not. Method: two nodes, one of them started otherwise.
+/// If a node has a different password or domain, the logs and `adminctl cluster info` name the node
+/// and the settings. The password itself is not logged.
 #[test]
 fn a_node_with_other_settings_is_named() {
     let dir = tempfile::tempdir().expect("a folder");

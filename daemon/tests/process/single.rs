@@ -21,8 +21,7 @@ fn body(seed: u8, length: usize) -> Vec<u8> {
     (0..length).map(|n| (n as u8).wrapping_mul(31).wrapping_add(seed)).collect()
 }
 
-/// Goal: `holdfastd` without arguments is a working store whose objects survive SIGTERM and SIGKILL.
-/// Method: put a small and a larger object, end it either way, start it again, get them.
+/// `holdfastd` without arguments is a working store, whose objects survive SIGTERM and SIGKILL.
 #[test]
 fn without_arguments_it_serves_and_keeps_what_it_acknowledged() {
     let dir = tempfile::tempdir().expect("a folder");
@@ -38,7 +37,7 @@ fn without_arguments_it_serves_and_keeps_what_it_acknowledged() {
     let mut lines = kept.lines().map(str::to_owned);
     let mut next = || lines.next().expect("two lines");
     let client = Client { address: node.address, tls: None, user: next(), password: next() };
-    // A thread of its own writes the greeting, which may come after the first response.
+    // A separate thread writes the startup message, which may appear after the first response.
     let stdout = || fs::read_to_string(dir.path().join(format!("out-{port}"))).expect("stdout");
     let begin = std::time::Instant::now();
     while !stdout().contains("web console") && begin.elapsed() < TEN_SECONDS {
@@ -81,7 +80,7 @@ fn without_arguments_it_serves_and_keeps_what_it_acknowledged() {
     check_private(&dir.path().join("holdfast-data"));
 }
 
-/// Whatever was made below `directory` is its owner's alone.
+/// Checks that only the owner has access to anything below `directory`.
 fn check_private(directory: &Path) {
     for entry in fs::read_dir(directory).expect("a folder") {
         let entry = entry.expect("an entry");
@@ -93,8 +92,8 @@ fn check_private(directory: &Path) {
     }
 }
 
-/// Goal: a drive whose file system is not mounted keeps no others from serving, nothing is written in its place, and it serves once it is
-/// mounted. Method: links from the root file system to another stand for mounts.
+/// A node serves without a drive whose file system is not mounted, writes nothing to its mount
+/// point, and uses the drive once it is mounted. Symbolic links to `/dev/shm` simulate the mounts.
 #[test]
 fn a_drive_that_is_not_mounted_is_missed_alone() {
     let Ok(mounted) = tempfile::tempdir_in("/dev/shm") else {
@@ -110,7 +109,7 @@ fn a_drive_that_is_not_mounted_is_missed_alone() {
     (1..=4).for_each(mount);
     let port = free_port();
     let volumes = format!("{}/d{{1...4}}", dir.path().display());
-    // The links lead to one file system, where drives are made when that is allowed.
+    // All links lead to one file system, so formatting the drives needs `--allow-root-disk`.
     let first = ["server", "--allow-root-disk", &volumes];
     let mut node = Node::start_with_keys(dir.path(), port, &first);
     node.wait_ready();
@@ -149,9 +148,8 @@ fn a_drive_that_is_not_mounted_is_missed_alone() {
     }
 }
 
-/// Goal: a node serves without a drive that was wiped, and takes it in again under a new identity: a drive without its
-/// memory must not vote with its old one. Method: remove one of four drives' directories while the
-/// node is stopped; objects are read and written at once; then all drives are healthy.
+/// A node serves without a wiped drive, and rebuilds it under a new identity. A drive that has lost
+/// its data must not count towards quorums under its old one.
 #[test]
 fn a_wiped_drive_is_somebody_new_and_the_node_serves() {
     let dir = tempfile::tempdir().expect("a folder");
@@ -169,7 +167,7 @@ fn a_wiped_drive_is_somebody_new_and_the_node_serves() {
     fs::remove_dir_all(&wiped).expect("wiped");
     let mut node = Node::start_with_keys(dir.path(), port, &args);
     node.wait_ready();
-    // Its set may change its members meanwhile.
+    // The set's membership may change during these requests.
     let (status, answer) = retrying(&client, "GET", "/first/a", b"");
     assert_eq!((status, answer == body(3, 100_000)), (200, true));
     assert_eq!(retrying(&client, "PUT", "/first/b", &body(4, 100_000)).0, 200);
@@ -192,8 +190,8 @@ fn a_wiped_drive_is_somebody_new_and_the_node_serves() {
     assert!(log.contains("blank") && log.contains("faulty"), "{log}");
 }
 
-/// The story: another process had a drive's directory when the node started, and the drive stayed
-/// down long after that process had ended. Method: this test has the directory, and lets go of it.
+/// A drive whose directory another process had locked at startup is opened once the lock is
+/// released.
 #[test]
 fn a_drive_whose_directory_was_in_use_is_opened_when_it_is_free() {
     let dir = tempfile::tempdir().expect("a folder");

@@ -60,9 +60,8 @@ pub fn wait_for_log(dir: &Path, port: u16, text: &str) {
     }
 }
 
-/// Goal: S3 and the fabric over TLS on one port, health included, by HTTP/1.1 and HTTP/2; a gateway
-/// joins over it; who speaks in the clear is told; a renewed certificate is shown after SIGHUP. Method:
-/// two nodes and a gateway with certificates of one authority.
+/// One TLS port serves S3, the fabric and health checks, and offers HTTP/1.1 and HTTP/2. A gateway
+/// joins over TLS, a plain HTTP client gets an explanation, and SIGHUP loads a renewed certificate.
 #[test]
 fn a_cluster_speaks_tls_with_clients_and_itself() {
     let dir = tempfile::tempdir().expect("a folder");
@@ -95,7 +94,7 @@ fn a_cluster_speaks_tls_with_clients_and_itself() {
     gateway.wait_ready();
     assert!(client(&gateway).request("GET", "/first/large", b"") == (200, large));
 
-    // A new authority: who trusts only that one is let in when the node has read its files again.
+    // A client that trusts only a new CA can connect once the node has reloaded its certificates.
     let other = Authority::new();
     let (_, trusting) = certificates(dir, &other);
     assert_eq!(get_over(nodes[0].address, Some(&trusting), "/_health/live").0, 0);
@@ -106,7 +105,7 @@ fn a_cluster_speaks_tls_with_clients_and_itself() {
     assert_eq!(protocol(nodes[0].address, h2), Some(H2.to_vec()));
 }
 
-/// The protocol that a server agrees to.
+/// The protocol that the server selects with ALPN.
 fn protocol(address: std::net::SocketAddr, config: Arc<ClientConfig>) -> Option<Vec<u8>> {
     let mut stream = std::net::TcpStream::connect(address).expect("connected");
     let mut connection =
@@ -117,8 +116,7 @@ fn protocol(address: std::net::SocketAddr, config: Arc<ClientConfig>) -> Option<
     connection.alpn_protocol().map(<[u8]>::to_vec)
 }
 
-/// Goal: a cluster that was formatted in the clear is the same cluster over TLS. Method: one object
-/// written before, read after.
+/// A cluster that was formatted without TLS keeps its objects when TLS is turned on.
 #[test]
 fn tls_can_be_turned_on_later() {
     let dir = tempfile::tempdir().expect("a folder");
@@ -144,8 +142,8 @@ fn tls_can_be_turned_on_later() {
     assert_eq!(after.request("GET", "/first/a", b""), (200, b"before".to_vec()));
 }
 
-/// Goal: a node in the clear and one with TLS tell each other's operators. Method: one each way, and a
-/// peer whose certificate is of another authority.
+/// If only one of two nodes uses TLS, both log the cause and the fix. A node also logs a peer's
+/// certificate from an unknown CA.
 #[test]
 fn a_peer_that_cannot_be_spoken_to_is_explained() {
     let dir = tempfile::tempdir().expect("a folder");
@@ -164,8 +162,8 @@ fn a_peer_that_cannot_be_spoken_to_is_explained() {
     wait_for_log(dir, ports[1], "is signed by an unknown CA; put that CA's certificate");
 }
 
-/// Goal: bad certificates are refused before anything is done, in two lines. Method: the binary with a
-/// directory that is missing, expired, of other names, without authorities.
+/// Bad certificates stop the node before it creates anything, with a cause and a fix. The cases are
+/// a missing directory, an expired certificate, a wrong key, a wrong name and a missing CA.
 #[test]
 fn bad_certificates_are_refused_at_the_start() {
     let dir = tempfile::tempdir().expect("a folder");

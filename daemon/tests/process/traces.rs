@@ -79,9 +79,9 @@ fn collector() -> (SocketAddr, Spans) {
     (address, spans)
 }
 
-/// From the client's span to this one, by names: `client > PUT > set.write > ...`; nodes are told apart
-/// by a `*` before the names of spans that another node made than the one before. An error, from where
-/// the way breaks off, when a parent is missing.
+/// The names of the spans from the client's to `span`, as in `client > PUT > set.write`. A `*`
+/// marks a span from a different node than its parent. If a parent is missing, the error has the
+/// rest of the path.
 fn path(spans: &Kept, span: &Span) -> Result<String, String> {
     let mut names = Vec::new();
     let mut at = &span.span_id;
@@ -98,15 +98,15 @@ fn path(spans: &Kept, span: &Span) -> Result<String, String> {
     if is_whole { Ok(path) } else { Err(path) }
 }
 
-/// The paths to all spans of a trace that have one so far: a parent ends, and is sent, after its children.
+/// The complete paths of a trace so far. A parent ends, and is exported, after its children.
 fn paths(spans: &Spans, trace: u128) -> BTreeSet<String> {
     let spans = spans.lock().expect("no panic while it is held");
     let ours = spans.values().filter(|(_, span)| span.trace_id == trace.to_be_bytes());
     ours.filter_map(|(_, span)| path(&spans, span).ok()).collect()
 }
 
-/// Every span of these traces has a path. To be asked when all nodes have ended: until then a parent may
-/// be on its way.
+/// Checks that every span of these traces has a path from the client's. Call it after all nodes
+/// have exited, because until then a parent may still be in flight.
 fn assert_no_orphans(spans: &Spans, traces: &[u128]) {
     let spans = spans.lock().expect("no panic while it is held");
     let is_ours = |span: &Span| traces.iter().any(|trace| span.trace_id == trace.to_be_bytes());
@@ -121,7 +121,7 @@ fn assert_no_orphans(spans: &Spans, traces: &[u128]) {
 
 const CLIENT_SPAN: u64 = 0xb7ad_6b71_6920_3331;
 
-/// The header of a client that traces.
+/// The `traceparent` header of a sampled request.
 fn header(trace: u128) -> String {
     format!("traceparent: 00-{trace:032x}-{CLIENT_SPAN:016x}-01\r\n")
 }
@@ -135,7 +135,7 @@ fn start(dir: &Path, ports: [u16; 2], n: usize, env: &[(&str, &str)]) -> Node {
     Node::start_with_env(dir, ports[n], &args, env)
 }
 
-/// The status that the span of a trace's request says it was answered with.
+/// The HTTP status that the span of a trace's request has recorded.
 fn answered(spans: &Spans, trace: u128) -> Option<i64> {
     let spans = spans.lock().expect("no panic while it is held");
     let ours = |span: &&Span| span.trace_id == trace.to_be_bytes();
@@ -172,9 +172,8 @@ fn wait_for(spans: &Spans, trace: u128, wanted: &[&str]) {
     }
 }
 
-/// Goal: one trace from the client's span through S3, the set, the fabric and the other node to the
-/// drive's log and the I/O of shards; nothing of a request that the client does not trace. Method: a
-/// collector in the test, two nodes, a small and a large object put and got.
+/// A request is one trace, from the client's span through S3, the set and the fabric to the log and
+/// shard I/O of the other node. A request that the client does not sample creates no spans.
 #[test]
 fn a_request_is_one_tree_over_both_nodes() {
     let dir = tempfile::tempdir().expect("a folder");
@@ -193,7 +192,7 @@ fn a_request_is_one_tree_over_both_nodes() {
         answer
     };
     traced(1, "PUT", "/first", b"");
-    // The root is sent last: what this node did for it has come, too.
+    // The root span is exported last, so this node's other spans have arrived too.
     wait_for(&spans, 1, &["client > PUT"]);
     let (small, large) = (vec![7; 10_240], vec![8; 5 << 20]);
     traced(2, "PUT", "/first/small", &small);
@@ -222,7 +221,7 @@ fn a_request_is_one_tree_over_both_nodes() {
     let remote = "client > GET > fabric.call > *fabric.serve > node.call > shard.read";
     wait_for_one(&spans, 5, &[local, remote]);
 
-    // What is refused before it is routed is a request, too.
+    // A request that is refused before routing has a span too.
     let (status, _) = client.request_with("GET", "/first?torrent", b"", &header(7));
     assert_eq!(status, 403);
     wait_for(&spans, 7, &["client > GET"]);

@@ -1,4 +1,4 @@
-//! The unit for systemd, and what it hears from the process.
+//! The systemd units, and the daemon's notifications to systemd.
 
 use std::{
     fs,
@@ -33,7 +33,7 @@ fn setting(name: &str) -> &'static str {
     line.unwrap_or_else(|| panic!("the unit says nothing of {name}"))
 }
 
-/// Goal: the unit gives the process what it needs by its own constants. Method: compare them.
+/// The unit's stop timeout and file limit are large enough for the daemon's constants.
 #[test]
 fn the_unit_fits_the_process() {
     assert_eq!(setting("Type"), "notify");
@@ -41,14 +41,13 @@ fn the_unit_fits_the_process() {
     assert!(stop >= DRAIN + CLOSE_TIMEOUT + FLUSH_TIMEOUT + Duration::from_secs(5), "{stop:?}");
     let files: usize = setting("LimitNOFILE").parse().expect("a number");
     assert!(files >= CLIENTS_SHARE * CONNECTIONS_MAX);
-    // What `fs.nr_open` is unless somebody raised it: a unit that asks for more does not start.
+    // The default of `fs.nr_open`. A unit with a higher limit does not start.
     assert!(files <= 1 << 20);
     let file = setting("StandardInput").strip_prefix("file:").expect("a file");
     assert!(UNIT.contains(&format!("AssertFileNotEmpty={file}")) && DEFAULTS.contains(file));
 }
 
-/// Goal: systemd finds nothing wrong with the units. Method: `systemd-analyze verify` over them, with the path of the
-/// binary that was built; not looked at where the tool is not installed.
+/// `systemd-analyze verify` accepts the units. The test is skipped if that tool is not installed.
 #[test]
 fn systemd_verifies_the_units() {
     if Command::new("systemd-analyze").arg("--version").output().is_err() {
@@ -62,7 +61,7 @@ fn systemd_verifies_the_units() {
     verify.args(["verify", "--man=no"]);
     for (name, unit) in [("holdfast.service", UNIT)].into_iter().chain(HARDWARE) {
         let path = dir.path().join(name);
-        // adminctl is another package's binary. Only that there is a program matters here.
+        // `adminctl` is built by another package, and any executable can stand in for it here.
         let unit = unit.replace("=holdfastd ", program).replace("=adminctl ", program);
         fs::write(&path, unit).expect("written");
         verify.arg(path);
@@ -73,8 +72,7 @@ fn systemd_verifies_the_units() {
     assert!(output.status.success() && ours.is_empty(), "{said}");
 }
 
-/// Goal: the variables of the defaults file are ones that the process reads. Method: each name stands in
-/// the table of settings.
+/// Every variable in the defaults file is in the table of settings.
 #[test]
 fn every_default_is_a_setting() {
     let names = DEFAULTS.lines().filter_map(|line| {
@@ -89,8 +87,8 @@ fn every_default_is_a_setting() {
     }
 }
 
-/// Goal: systemd hears READY=1 when the node serves and not before, WATCHDOG=1 while it lives, and
-/// STOPPING=1 when it is told to go. Method: a socket in systemd's place.
+/// The daemon sends `READY=1` only once it serves, `WATCHDOG=1` while it runs, and `STOPPING=1` on
+/// SIGTERM.
 #[test]
 fn systemd_is_told_how_it_is() {
     let dir = tempfile::tempdir().expect("a folder");

@@ -10,7 +10,7 @@ fn settle(variables: &[(&str, &str)]) -> Result<Environment, FatalError> {
     Environment::settle(owned.collect(), |setting| setting != "NODES", read)
 }
 
-/// Goal: a node does not start with a misspelt setting. Method: usual slips, each with the name that was meant.
+/// A misspelt setting stops the node from starting, and the error suggests the right name.
 #[test]
 fn misspelt_names_are_refused_with_the_right_one() {
     let slips = [
@@ -51,7 +51,8 @@ fn misspelt_names_are_refused_with_the_right_one() {
     let of_others =
         settle(&[("HOLDFAST_NODE", "rack1")]).expect("only gateways read HOLDFAST_NODES");
     assert_eq!(of_others.notes.len(), 1);
-    // What MinIO and its clients have besides, and what Kubernetes sets for a service called so.
+    // Other variables of MinIO and its clients, and those that Kubernetes sets for a service called
+    // `minio`, are not taken for typos.
     for theirs in
         ["MINIO_ACCESS_KEY_OLD", "MINIO_HOST", "MINIO_PORT", "MINIO_USER", "MINIO_SERVER_URL"]
     {
@@ -62,8 +63,8 @@ fn misspelt_names_are_refused_with_the_right_one() {
     assert!(settle(&[("MINIO_SECRETKEY", "of an application"), in_file]).is_ok());
 }
 
-/// Goal: a node creates no new store when the settings are meant for another one. Method: an empty setting, one of
-/// gateways, one that nobody reads, one of MinIO's; none, and keys alone.
+/// A node refuses to create the default store if its settings suggest that another one was meant:
+/// empty volumes, a gateway's setting, an unknown setting, or one of MinIO's.
 #[test]
 fn a_store_that_nobody_asked_for_is_not_begun() {
     let reported =
@@ -88,8 +89,8 @@ fn a_store_that_nobody_asked_for_is_not_begun() {
     );
 }
 
-/// Goal: variables that Kubernetes sets for a service of our name are ignored, and other unknown names are
-/// reported. Method: its variables, and an odd one.
+/// The variables that Kubernetes sets for a service called `holdfast` are ignored. Other unknown
+/// names cause a warning.
 #[test]
 fn foreign_names_are_told_and_service_links_are_not() {
     let links = [
@@ -109,8 +110,8 @@ fn foreign_names_are_told_and_service_links_are_not() {
     assert!(notes.contains("HOLDFAST_COLOUR") && notes.contains("default minioadmin"), "{notes}");
 }
 
-/// Goal: a secret may stand in a file. Method: a file that ends with a line end, one that is missing, both forms of
-/// a setting.
+/// A secret can be read from a file, without its byte-order mark and line ending. A missing file is
+/// an error, and so is setting both the variable and its `_FILE` form.
 #[test]
 fn secrets_come_from_files() {
     let file = ("HOLDFAST_ROOT_PASSWORD_FILE", "/run/secrets/password");
@@ -124,8 +125,8 @@ fn secrets_come_from_files() {
     assert!(failure.cause.contains("/none"), "{failure}");
 }
 
-/// Goal: marks that a settings file left in a value are reported, and never printed with a secret. Method: one
-/// each.
+/// Quotes, comments and carriage returns that a settings file left in a value are reported, without
+/// showing a secret.
 #[test]
 fn marks_in_values_are_named() {
     let failure = settle(&[("HOLDFAST_ROOT_PASSWORD", "sesame12\r")]).expect_err("no password");

@@ -1,4 +1,4 @@
-//! Places, bounds and patience, with time that passes by itself.
+//! The limits and timeouts of client connections, in virtual time.
 
 use super::*;
 
@@ -6,8 +6,8 @@ fn from(place: &ConnectionPermit) -> bool {
     place.0.clients.present.lock().staying.contains_key(&place.0.number)
 }
 
-/// Goal: unauthenticated clients who hold all places keep nobody out, and busy clients stay.
-/// Method: one address takes all places, some of them busy; others come from two more.
+/// When one address holds all permits, its idle connections are closed to admit other clients. Busy
+/// connections stay open.
 #[tokio::test(start_paused = true)]
 async fn whoever_has_most_makes_room() {
     let clients = ClientConnections::new(64);
@@ -26,8 +26,8 @@ async fn whoever_has_most_makes_room() {
         .expect("it is told");
 }
 
-/// Goal: clients are never busy on all places, so that peers find one; a peer keeps its connection and takes no
-/// place of a client. Method: as many busy clients as there may be, one more, and a peer.
+/// Busy clients never hold all permits, so a peer can always connect. A peer does not count as a
+/// client, and its connection has no idle timeout.
 #[tokio::test(start_paused = true)]
 async fn busy_clients_leave_places_to_peers() {
     let clients = ClientConnections::new(4);
@@ -44,8 +44,7 @@ async fn busy_clients_leave_places_to_peers() {
     assert!(patient.is_err(), "a peer may be idle");
 }
 
-/// Goal: the memory of incomplete heads is bounded. Method: more of them than there may be; those that began first
-/// end.
+/// The number of incomplete request heads is limited, and the oldest are closed first.
 #[tokio::test(start_paused = true)]
 async fn few_are_within_a_head_at_a_time() {
     let clients = ClientConnections::new(4 * PARTIAL_HEADS_MAX);
@@ -62,8 +61,8 @@ async fn few_are_within_a_head_at_a_time() {
     assert_eq!(clients.speaking.load(Relaxed), 0);
 }
 
-/// Goal: clients who say a byte beside their downloads keep nobody else from speaking. The story: they counted, and were never among
-/// those that end. Method: as many of them as may be within a head, and one more.
+/// Clients that send a byte during a download cannot use up the limit of incomplete heads. They
+/// once counted towards that limit without ever being closed.
 #[tokio::test(start_paused = true)]
 async fn who_speaks_beside_a_download_counts_once() {
     let clients = ClientConnections::new(4 * PARTIAL_HEADS_MAX);
@@ -77,8 +76,8 @@ async fn who_speaks_beside_a_download_counts_once() {
     assert_eq!(clients.speaking.load(Relaxed), 0);
 }
 
-/// Goal: idle connections outlive every client's pool; silent ones and incomplete requests do not. Method: the time
-/// that each kind of connection has, by the clock.
+/// An idle connection has a longer timeout than clients' connection pools. A new connection, or one
+/// with an incomplete request, has the short `HEADER_TIMEOUT`.
 #[tokio::test(start_paused = true)]
 async fn the_idle_timeout_depends_on_what_was_heard() {
     let clients = ClientConnections::new(4);
@@ -99,8 +98,8 @@ async fn the_idle_timeout_depends_on_what_was_heard() {
     assert!(began.elapsed() >= IDLE_MAX && began.elapsed() < IDLE_MAX + HEADER_TIMEOUT);
 }
 
-/// The story: the next head that begins behind a whole request, and endless frames of HTTP/2, had no bound. Goal: they
-/// count as the beginning of a request. Method: bytes beside requests with and without a body, and more than pings need.
+/// Bytes that follow a complete request count as the start of the next one, and so do more HTTP/2
+/// frames than pings need. Otherwise neither would have a time limit.
 #[tokio::test(start_paused = true)]
 async fn what_begins_behind_a_request_counts() {
     let clients = ClientConnections::new(4);
@@ -124,8 +123,8 @@ async fn what_begins_behind_a_request_counts() {
     assert!(!client.is_within_head(), "HTTP/2 can say that it ends");
 }
 
-/// The story: connections that were told to end were no longer counted, and stayed. Goal: there are never more sockets
-/// than places for them, and there is room again when they are closed. Method: clients that come and do not go.
+/// A dismissed connection counts towards the limit until its socket is closed, so the number of
+/// sockets stays bounded.
 #[tokio::test(start_paused = true)]
 async fn sockets_count_until_they_are_closed() {
     let clients = ClientConnections::new(64);
@@ -140,8 +139,8 @@ async fn sockets_count_until_they_are_closed() {
     assert!(come().is_some());
 }
 
-/// Goal: whoever was told to end completes what is on its way, and begins nothing more. Method: requests at once, and
-/// again and again.
+/// A dismissed connection completes its requests in flight, and accepts no new ones after the grace
+/// period.
 #[tokio::test(start_paused = true)]
 async fn who_was_told_to_end_lets_no_request_in() {
     let clients = ClientConnections::new(4);
@@ -163,8 +162,8 @@ async fn who_was_told_to_end_lets_no_request_in() {
     asking.abort();
 }
 
-/// Goal: refusals that nobody takes are bounded in time and number, and cost no honest client its connection. Method: one
-/// client with a refusal, and two that leave thousands.
+/// Unread error responses are limited in time and in number. The connection with the most of them
+/// is closed, and the others stay open.
 #[tokio::test(start_paused = true)]
 async fn refusals_are_taken_or_forgotten() {
     let clients = ClientConnections::new(4);
@@ -181,7 +180,7 @@ async fn refusals_are_taken_or_forgotten() {
     assert_eq!(clients.refusals.load(Relaxed), 0);
 }
 
-/// One customer's IPv6 network has more addresses than there are places.
+/// A single client's IPv6 network has more addresses than the node has permits.
 #[test]
 fn an_address_stands_for_its_network() {
     let of = |text: &str| network(text.parse().expect("an address"));

@@ -1,4 +1,4 @@
-//! Connections over loopback, with time that passes by itself.
+//! Connections over loopback, mostly in virtual time.
 
 use std::io;
 
@@ -7,8 +7,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use super::*;
 use crate::server::connections::{HEADER_TIMEOUT, IDLE_MAX};
 
-/// The story: a node that was killed and started again at once ended, because its old process still had the port.
-/// Method: a port that is released after a while, and one that is not, with time that passes by itself.
+/// A node that restarts at once after a kill waits for its old process to release the port. It
+/// fails if the port stays in use.
 #[tokio::test(start_paused = true)]
 async fn a_port_that_is_being_given_up_is_waited_for() {
     let former = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port");
@@ -23,8 +23,7 @@ async fn a_port_that_is_being_given_up_is_waited_for() {
     bind(listen).await.expect("it is free");
 }
 
-/// Goal: a connection that sends nothing, or too little to tell its version of HTTP, is closed. Method: such
-/// connections, with time that passes by itself.
+/// A connection is closed if it sends nothing, or too little to identify its HTTP version.
 #[tokio::test(start_paused = true)]
 async fn who_says_too_little_is_not_waited_for() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port");
@@ -53,9 +52,8 @@ async fn who_says_too_little_is_not_waited_for() {
     serving.await.expect("ended");
 }
 
-/// Clients keep idle connections for minutes, and their next request fails when the server has ended the
-/// connection. Goal: an idle connection outlives their pools, but ends at last. Method: a request, minutes of
-/// nothing, another, and nothing again.
+/// Clients keep idle connections for minutes, and their next request fails if the server has closed
+/// the connection. So an idle connection stays open for longer than that, but not forever.
 #[tokio::test(start_paused = true)]
 async fn an_idle_connection_outlives_clients_pools() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port");
@@ -83,8 +81,7 @@ async fn an_idle_connection_outlives_clients_pools() {
     assert_eq!(ended.expect("ended").expect("in peace"), 0);
 }
 
-/// The story: silent HTTP/2 connections kept their places for ever, as long as they answered pings. Goal: they end.
-/// Method: a connection that does nothing else.
+/// An HTTP/2 connection that only replies to pings is closed, so that it cannot keep its permit.
 #[tokio::test(start_paused = true)]
 async fn answering_pings_is_not_enough() {
     const PING: u8 = 6;
@@ -155,7 +152,7 @@ async fn serving(connections: usize) -> (SocketAddr, watch::Sender<bool>) {
     (address, stop)
 }
 
-/// A client of HTTP/2 that can do what no library does.
+/// An HTTP/2 client that sends raw frames, so that it can misbehave.
 struct RawHttp2(TcpStream);
 
 impl RawHttp2 {
@@ -165,7 +162,7 @@ impl RawHttp2 {
     const PING: u8 = 6;
     const GOAWAY: u8 = 7;
 
-    /// Connects, and takes `window` bytes of each response.
+    /// Connects with an initial stream window of `window` bytes.
     async fn connect(address: SocketAddr, window: u32) -> Self {
         let mut stream = TcpStream::connect(address).await.expect("connected");
         stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.expect("sent");
@@ -183,7 +180,7 @@ impl RawHttp2 {
 
     /// `GET /_health/live`.
     async fn ask(&mut self, stream: u32) -> io::Result<()> {
-        // Of the static table: GET, http, and a path and an authority as they are.
+        // HPACK: GET and http from the static table, then a literal path and authority.
         let path = b"/_health/live";
         let head = [&[0x82, 0x86, 0x04, path.len() as u8][..], path, &[0x01, 1, b'x']].concat();
         self.send(Self::HEADERS, 5, stream, &head).await
@@ -198,7 +195,7 @@ impl RawHttp2 {
         Ok((head[3], content))
     }
 
-    /// Answers pings until the connection ends, but not that which asks whether it may end.
+    /// Replies to pings until the connection closes, except to the ping of a graceful shutdown.
     async fn stay(&mut self) {
         const MAY_END: [u8; 8] = [0x0b, 0x7b, 0xa2, 0xf0, 0x8b, 0x9b, 0xfe, 0x54];
         while let Ok((kind, content)) = self.next().await {
@@ -209,9 +206,9 @@ impl RawHttp2 {
     }
 }
 
-/// The story: unauthenticated clients who took none of their refusals held all places, and the
-/// memory of a thousand refusals each. Goal: such a connection ends as soon as one that sends no
-/// request. Method: a window of 0, and answers to pings.
+/// A client with a window of 0 never reads its responses. Its connection is closed like one that
+/// sends no request. Otherwise unauthenticated clients could hold all permits, and the memory of a
+/// thousand responses each.
 #[tokio::test(start_paused = true)]
 async fn who_takes_no_answer_is_not_kept() {
     let (address, _stop) = serving(8).await;
@@ -222,8 +219,8 @@ async fn who_takes_no_answer_is_not_kept() {
     assert!(began.elapsed() >= HEADER_TIMEOUT, "{:?}", began.elapsed());
 }
 
-/// The story: connections that were told to end went on asking for health, and were no longer counted, so that
-/// descriptors ran out. Goal: they end soon. Method: others take all places, and the first connection stays and asks.
+/// A dismissed connection is closed soon, even if it keeps sending health checks. Otherwise such
+/// connections could use up the file descriptors.
 #[tokio::test(start_paused = true)]
 async fn who_is_told_to_leave_leaves() {
     let (address, _stop) = serving(8).await;
@@ -251,8 +248,8 @@ async fn who_is_told_to_leave_leaves() {
     tokio::time::timeout(HEADER_TIMEOUT / 2, staying).await.expect("ended");
 }
 
-/// Goal: a head that S3 allows is taken, and the memory of others is bounded. Method: more than the longest URL and
-/// metadata take, and more than fits.
+/// A head with the longest URL and metadata that S3 allows is accepted, and a much larger one is
+/// refused.
 #[tokio::test(start_paused = true)]
 async fn heads_are_bounded_and_legal_ones_fit() {
     let (address, _stop) = serving(8).await;
@@ -267,7 +264,7 @@ async fn heads_are_bounded_and_legal_ones_fit() {
     }
 }
 
-/// The story: for lack of descriptors the log had twenty equal lines a second. Goal: one a minute.
+/// A recurring error, such as a lack of file descriptors, is logged once a minute.
 #[tokio::test(start_paused = true)]
 async fn the_log_repeats_itself_seldom() {
     let mut reminder = Reminder::default();
