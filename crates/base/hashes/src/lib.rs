@@ -246,8 +246,8 @@ mod tests {
         }
     }
 
-    /// Goal: the digests are MD5 and SHA-256. Method: every length around three blocks, in one piece and cut
-    /// everywhere in two, against other implementations.
+    /// MD5 and SHA-256 match other implementations for every length up to about three blocks, in
+    /// one piece and split in two at every offset.
     #[test]
     fn every_length_and_cut_gives_the_digest() {
         every_length_and_cut::<Md5Function>(md5_of);
@@ -257,7 +257,7 @@ mod tests {
     fn streams_that_share_lanes<F: Function>(expected: impl Fn(&[u8]) -> F::Digest) {
         let widths = [Width::One, Width::Two, Width::Eight, Width::Sixteen];
         let here = Width::detect().max(F::width());
-        // Only SHA-256 has two lanes, by SHA extensions.
+        // Only SHA-256 has a width of two lanes, which uses the SHA extensions.
         let is_here =
             |width: &Width| *width <= here && (*width != Width::Two || F::width() == Width::Two);
         for width in widths.into_iter().filter(is_here) {
@@ -291,8 +291,7 @@ mod tests {
         }
     }
 
-    /// Goal: messages in pieces have the same digest as whole ones. Method: twenty of unequal lengths, cut unequally,
-    /// one of them empty.
+    /// Messages that consist of several pieces have the same digests as contiguous ones.
     #[test]
     fn messages_may_lie_in_pieces() {
         let bodies: Vec<Vec<u8>> = (0..20).map(|n| bytes(n * 997, n)).collect();
@@ -304,9 +303,8 @@ mod tests {
         assert_eq!(digests::<Sha256Function>(&pieces), expected);
     }
 
-    /// Goal: streams that share lanes do not disturb each other, whatever their number, lengths and
-    /// cuts, at every width this processor has. Method: 1 to 40 streams of unequal lengths, fed in
-    /// unequal pieces, against other implementations.
+    /// Streams that are hashed together in SIMD lanes do not affect each other. The test uses up to
+    /// 39 streams with unequal lengths and pieces, at every width that this processor supports.
     #[test]
     fn streams_that_share_lanes_are_hashed_as_alone() {
         streams_that_share_lanes::<Md5Function>(md5_of);

@@ -77,7 +77,7 @@ mod tests {
         Sha256::digest(bytes).into()
     }
 
-    /// Goal: chunks and trailers are verified as AWS signs them. Method: the examples of both pages.
+    /// The examples in AWS's documentation of signed chunks, with and without a trailer.
     #[test]
     fn the_published_chains() {
         let chunks = [vec![b'a'; 65_536], vec![b'a'; 1024], Vec::new()];

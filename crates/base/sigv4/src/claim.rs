@@ -130,8 +130,8 @@ impl<'r> Claim<'r> {
 mod tests {
     use super::*;
 
-    /// Goal: the claims of all clients are parsed. Method: fields in other orders, keys with
-    /// slashes, regions of any spelling, and each flaw.
+    /// Parsing accepts fields in any order, access keys with slashes and any region. Each kind of
+    /// malformed credential has its own error.
     #[test]
     fn claims_are_read_or_said_to_be_wrong() {
         let of = |credential: &str| {

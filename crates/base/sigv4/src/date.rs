@@ -28,7 +28,8 @@ pub fn text(seconds: i64) -> String {
 mod tests {
     use super::*;
 
-    /// Goal: one form, both ways, and no other. Method: the example's date, and neighbours of the form.
+    /// Dates in the format `YYYYMMDDTHHMMSSZ` round-trip. Other formats and impossible dates are
+    /// refused.
     #[test]
     fn there_and_back() {
         assert_eq!(parse("20130524T000000Z"), Some(1_369_353_600));

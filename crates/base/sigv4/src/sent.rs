@@ -156,8 +156,8 @@ mod tests {
         ReceivedRequest { method: "PUT", path, query: &[], headers, payload, date: DATE }
     }
 
-    /// Goal: a presigned URL is verified as AWS signs it, and a changed one is not. Method: the example of "Authenticating
-    /// Requests: Using Query Parameters".
+    /// The presigned URL in AWS's "Authenticating Requests: Using Query Parameters" verifies, and a
+    /// modified one does not.
     #[test]
     fn the_published_url() {
         let mut query: Vec<(Cow<'_, str>, Cow<'_, str>)> = [
@@ -189,8 +189,8 @@ mod tests {
         assert!(!is_signed(&query));
     }
 
-    /// The story: `mc watch` names several events, and its signature was refused. Goal: values of one parameter are signed
-    /// in order, or as they came, and never otherwise. Method: three values, signed in each order.
+    /// The values of a repeated parameter may be signed in sorted order or in the order sent, but
+    /// in no other. `mc watch` repeats a parameter for its events.
     #[test]
     fn parameters_that_come_several_times() {
         let pairs = |text: &'static str| -> Vec<(Cow<'static, str>, Cow<'static, str>)> {
@@ -221,8 +221,9 @@ mod tests {
         }
     }
 
-    /// Goal: what clients sign in other forms is verified, and another text never. The story: the names of screenshots hold
-    /// U+202F, which was folded to a space that nobody had signed. Method: each form, signed by hand.
+    /// Signatures verify in the canonical forms that other clients use, but never for a different
+    /// request. For example, the names of screenshots contain U+202F, which only some clients fold
+    /// to a space.
     #[test]
     fn forms_of_other_clients() {
         let screenshot = "9.41\u{202f}AM  b".as_bytes();

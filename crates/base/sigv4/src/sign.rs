@@ -128,8 +128,8 @@ mod tests {
     const HOST: (&str, &str) = ("host", "examplebucket.s3.amazonaws.com");
     const AT: &str = "20130524T000000Z";
 
-    /// Goal: signatures are AWS's. Method: the four examples of the S3 API's page "Signature
-    /// Calculations for the Authorization Header: Transferring Payload in a Single Chunk".
+    /// The four examples in AWS's "Signature Calculations for the Authorization Header:
+    /// Transferring Payload in a Single Chunk".
     #[test]
     fn the_published_examples() {
         let credentials = Credentials {
@@ -192,15 +192,15 @@ mod tests {
         assert_eq!(sha256_hex(b"Welcome to Amazon S3."), WELCOME);
     }
 
-    /// Goal: escapes are AWS's. Method: all that is special.
+    /// Paths and queries are percent-encoded as AWS specifies.
     #[test]
     fn escapes() {
         assert_eq!(escape_path("/b/a b+c~d-e_f.g/ü%"), "/b/a%20b%2Bc~d-e_f.g/%C3%BC%25");
         assert_eq!(canonical_query(&[("b", "x/y"), ("a", "=&")]), "a=%3D%26&b=x%2Fy");
     }
 
-    /// Goal: chunks are signed as AWS does, and as long as they are said to be. Method: the example of the S3 API's page "Signature
-    /// Calculations for the Authorization Header: Transferring Payload in Multiple Chunks".
+    /// The signatures and lengths match the example in AWS's "Signature Calculations for the
+    /// Authorization Header: Transferring Payload in Multiple Chunks".
     #[test]
     fn chunks_are_signed_as_in_the_example() {
         let credentials = Credentials {

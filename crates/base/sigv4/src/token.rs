@@ -133,8 +133,8 @@ mod tests {
         token.check("somepassword", NOW)
     }
 
-    /// Goal: tokens that MinIO's client made go on to hold, and no forged ones. Method: one that it printed for these keys,
-    /// ours, and tokens with one fault each.
+    /// Our tokens and one that MinIO's client generated are accepted. Expired, forged and malformed
+    /// tokens are refused.
     #[test]
     fn tokens_of_who_has_the_key_hold() {
         let printed = "eyJhbGciOiJIUzUxMiIsInR5cCI6IkpXVCJ9.\

@@ -114,8 +114,8 @@ pub fn verifies(secret: &str, text: &str, signature: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// Goal: a URL is verified as AWS signs it, and a changed one is not. Method: the example of "Query string request
-    /// authentication alternative"; each of its parts changed.
+    /// The URL in AWS's "Query string request authentication alternative" verifies, and fails to if
+    /// any signed part changes.
     #[test]
     fn the_published_url() {
         let secret = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
@@ -148,7 +148,8 @@ mod tests {
         assert!(!verifies("another", &published.string_to_sign(), "NpgCjnDzrM+WFzoENXmpNDUsSn8="));
     }
 
-    /// Goal: what is signed has the form that clients give it. Method: headers and parameters, some of them not signed.
+    /// The string to sign contains the `x-amz-` headers and the sorted subresources, but no other
+    /// query parameters.
     #[test]
     fn headers_and_parameters_have_their_place() {
         let pair = |name: &'static str, value: &'static str| (name.into(), value.into());

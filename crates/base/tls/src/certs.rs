@@ -290,8 +290,7 @@ mod tests {
     use super::*;
     use crate::identity::unusable;
 
-    /// Goal: every kind of bad directory is refused with its cause and fix, and a good one is
-    /// accepted. Method: a good directory, damaged in each way.
+    /// Each kind of bad directory is refused with its cause and fix, and a valid one is accepted.
     #[test]
     fn bad_directories_are_refused_with_cause_and_cure() {
         let dir = tempfile::tempdir().expect("a folder");
@@ -349,9 +348,9 @@ mod tests {
         assert!(matches!(alone.client_config(), Err(TlsError::NoCaCertificates { .. })));
     }
 
-    /// Goal: a chain is served with the node's own certificate first, in whatever order the file has it, and unusable
-    /// keys are named by their kind. Method: files joined without a line end, in the wrong order, saved with a
-    /// byte-order mark, in wide letters; the beginnings of keys.
+    /// The node's own certificate is served first, whatever the order in the file. The file may
+    /// lack a newline between certificates, have a byte-order mark, or be UTF-16. Unsupported keys
+    /// are reported with their type.
     #[test]
     fn files_as_people_save_them() {
         let dir = tempfile::tempdir().expect("a folder");
@@ -393,8 +392,7 @@ mod tests {
         assert!(key(&[0x2b, 0x81, 0x04, 0x00, 0x23], 230).is_some_and(|it| it.contains("P-521")));
     }
 
-    /// Goal: a renewed certificate takes effect without a restart, and a broken one changes nothing. Method: reload
-    /// unchanged, renewed, broken files.
+    /// A renewed certificate takes effect without a restart, and a broken one changes nothing.
     #[test]
     fn renewed_files_are_taken_over_and_broken_ones_are_not() {
         let dir = tempfile::tempdir().expect("a folder");
@@ -409,7 +407,8 @@ mod tests {
         assert_eq!(certs.reload(), Ok(true));
         let second = shown(&certs);
         assert_ne!(second, first);
-        // Peers reach the node by this name. Without it the next connection would be refused, weeks later perhaps.
+        // Peers reach the node by this name. A renewal without it is refused, because their next
+        // connection would fail, perhaps weeks later.
         assert_eq!(certs.check_name("localhost"), Ok(()));
         authority.issue(&["s3.example.org"], 60).write(dir.path(), &authority).expect("written");
         assert!(matches!(certs.reload(), Err(TlsError::HostMismatch { .. })));
@@ -439,9 +438,8 @@ mod tests {
         true
     }
 
-    /// Goal: each name is served with a certificate for it, and additional certificates are
-    /// reloaded too. Method: a directory for another name, which clients request; then its files
-    /// are renewed, and broken.
+    /// Each host name is served with its own certificate from a subdirectory, and these
+    /// certificates are reloaded too.
     #[test]
     fn further_names_have_their_own_certificates() {
         let dir = tempfile::tempdir().expect("a folder");

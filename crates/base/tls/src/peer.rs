@@ -65,7 +65,7 @@ fn explain_certificate(why: &CertificateError, url: &str, authorities: &str) -> 
 mod tests {
     use super::*;
 
-    /// Goal: errors that an operator can repair have a cure. Method: errors as rustls makes them.
+    /// The rustls errors that an operator can fix are explained with their fix.
     #[test]
     fn failures_say_what_to_do() {
         let of = |error: Error| {

@@ -212,8 +212,8 @@ mod tests {
         assert!(matches!(server_name("no host"), Err(TlsError::Name { .. })));
     }
 
-    /// Goal: a client trusts the named authorities, or says why not. Method: no file, no certificate, too large a file,
-    /// a good one.
+    /// A client trusts the CAs in a file. A file that is missing, too large or without a
+    /// certificate is an error.
     #[test]
     fn authorities_come_from_a_file() {
         let dir = tempfile::tempdir().expect("a folder");

@@ -117,8 +117,7 @@ mod tests {
 
     const PARENT_TEXT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
-    /// Goal: what W3C allows is read, everything else is no context. Method: vectors of the standard's
-    /// rules.
+    /// A `traceparent` is accepted only if it follows the W3C Trace Context standard.
     #[test]
     fn parents_are_read_by_the_standard() {
         let read = |parent: &str| {

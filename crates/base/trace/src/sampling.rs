@@ -89,8 +89,7 @@ pub fn root(
 mod tests {
     use super::*;
 
-    /// Goal: the samplers of the specification decide as it says. Method: each, with and without a
-    /// caller's decision.
+    /// Each sampler follows the OpenTelemetry specification, with and without a caller's decision.
     #[test]
     fn samplers_decide_as_specified() {
         let takes = |name, argument, parent, random| {

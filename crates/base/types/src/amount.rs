@@ -80,7 +80,7 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
 mod tests {
     use super::*;
 
-    /// Goal: what people type is understood, and the rest is refused with the reason. Method: both kinds.
+    /// Amounts are read with decimal units, binary units or no unit. Anything else is refused.
     #[test]
     fn amounts_have_units() {
         let read =

@@ -129,7 +129,7 @@ pub fn planted(bug: Bug) -> bool {
 mod tests {
     use super::*;
 
-    /// Goal: every bug has a name of its own that leads back to it. Method: the table.
+    /// Every planted bug is found by its unique name, and none is active by default.
     #[test]
     fn bugs_are_found_by_name() {
         for (bug, name, _) in BUGS {

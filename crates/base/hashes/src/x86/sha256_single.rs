@@ -164,7 +164,7 @@ mod tests {
     use super::*;
     use crate::{function::Function as _, sha256::Sha256Function};
 
-    /// SHA-256 by this module alone, whatever else the processor has.
+    /// Computes SHA-256 with this module, even if the processor has a faster way.
     fn digest(message: &[u8]) -> [u8; 32] {
         let mut padded = message.to_vec();
         padded.push(0x80);
@@ -179,8 +179,8 @@ mod tests {
         digest.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// Goal: the examples that NIST publishes for SHA-256 (CSRC, "Cryptographic Standards and Guidelines: Example Values"; the last is
-    /// from FIPS 180-2, appendix B.3) come out.
+    /// The examples that NIST publishes for SHA-256 (CSRC, "Cryptographic Standards and Guidelines:
+    /// Example Values"). The last is from FIPS 180-2, appendix B.3.
     #[test]
     fn official_examples_come_out() {
         if !has_one_of_sha256() {
@@ -201,8 +201,8 @@ mod tests {
         }
     }
 
-    /// Goal: every number of blocks is hashed right, with whole groups of eight, with rests scheduled together and alone.
-    /// Method: 0 to 40 blocks with unlike bytes against the published crate.
+    /// The result matches the `sha2` crate for 0 to 40 blocks. That covers full groups of eight,
+    /// and both ways of hashing the remaining blocks.
     #[test]
     fn any_number_of_blocks_is_as_by_the_published_crate() {
         if !has_one_of_sha256() {

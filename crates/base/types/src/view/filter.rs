@@ -125,7 +125,7 @@ mod tests {
         assert!(fits("*ab", "aab") && fits("a*a*b", "aaaaab") && !fits("a*a*c", "aaaaab"));
     }
 
-    /// Goal: each condition holds by itself, and all must. Method: a request, and every condition that fits it or does not.
+    /// A request matches a filter only if it meets all of the filter's conditions.
     #[test]
     fn all_conditions_must_hold() {
         let texts = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
