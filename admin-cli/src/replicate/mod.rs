@@ -62,7 +62,7 @@ pub(crate) enum ReplicateCommand {
         /// The destination's ID, ARN or URL. Defaults to all of the bucket's destinations.
         destination: Option<String>,
     },
-    /// Let deletes pass versions that keep failing.
+    /// Let deletes and the recovery point pass versions that keep failing.
     ///
     /// If such a version came from a rename, the destination loses the object's old name too.
     Unblock {
@@ -71,6 +71,9 @@ pub(crate) enum ReplicateCommand {
         /// The failing keys at the source. Later writes to them hold back deletes again.
         #[arg(value_name = "BUCKET/PREFIX")]
         path: String,
+        /// Also let lifecycle rules delete the present versions there that the destination lacks.
+        #[arg(long)]
+        expire: bool,
     },
     /// Remove a destination with its rules and its backlog, which is listed first. Its objects
     /// stay.
@@ -115,8 +118,9 @@ pub(crate) async fn run(
             let query = selection(bucket, destination.as_deref());
             client.post("/_admin/v1/replication/resync", &query).await
         }
-        ReplicateCommand::Unblock { destination, path } => {
-            let query = [("destination", destination.as_str()), ("path", path.as_str())];
+        ReplicateCommand::Unblock { destination, path, expire } => {
+            let expire = expire.to_string();
+            let query = [("destination", &**destination), ("path", path), ("expire", &expire)];
             client.post("/_admin/v1/replication/unblock", &query).await
         }
         ReplicateCommand::Remove { bucket, destination, options } => {

@@ -245,6 +245,8 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     // Replication and the standby site.
     GET "replication", Action("admin:ServerInfo"), Repeatable =>
         json(&replication::status(admin, request.parameter("bucket")).await?);
+    GET "replication/waits", Action("admin:ServerInfo"), Repeatable =>
+        json(&replication::waits::list(admin).await?);
     GET "replication/writers", Action("admin:GetBucketTarget"), Repeatable =>
         json(&replication::writers::list(admin, request.required("bucket")?).await?);
     POST "replication/allow", Action("admin:SetBucketTarget"), Once =>
@@ -252,7 +254,8 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     POST "replication/resync", Action("admin:SetBucketTarget"), Once =>
         routes::replication::resync(admin, request).await?;
     POST "replication/unblock", Action("admin:SetBucketTarget"), Once =>
-        unblock(admin, request.required("destination")?, request.required("path")?).await?;
+        unblock(admin, request.required("destination")?, request.required("path")?,
+            request.is_true("expire")).await?;
     POST "replication/remove", Action("admin:SetBucketTarget"), Once =>
         routes::replication::remove(admin, request).await?;
     GET "replication/verify", Action("admin:ReplicationDiff"), Repeatable =>

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use holdfast_types::view::{ClusterView, JobsView, PoolPhase, PoolsView, ScrubView};
 
-use crate::{Area, CacheView, Fix, Problem, Severity, SiteStatusView, problem};
+use crate::{Area, CacheView, DestinationWaitView, Fix, Problem, Severity, SiteStatusView, problem};
 
 /// The reports on the background work that belongs to the whole cluster. Each is an error if it
 /// could not be read.
@@ -23,6 +23,8 @@ pub struct BackgroundReports {
     pub omitted_grants: Result<Vec<String>, String>,
     /// The cluster's part in a pair of sites.
     pub site: Result<SiteStatusView, String>,
+    /// What waits for replication destinations.
+    pub replication: Result<Vec<DestinationWaitView>, String>,
 }
 
 impl Default for BackgroundReports {
@@ -34,6 +36,7 @@ impl Default for BackgroundReports {
             caches: Ok(CacheView::default()),
             omitted_grants: Ok(Vec::new()),
             site: Ok(SiteStatusView::default()),
+            replication: Ok(Vec::new()),
         }
     }
 }
@@ -46,6 +49,8 @@ pub fn is_withheld(code: &str) -> bool {
 }
 
 pub(crate) fn find(cluster: &ClusterView, reports: &BackgroundReports) -> Vec<Problem> {
+    let held =
+        |waits: &Vec<_>| Vec::from_iter(waits.iter().filter_map(crate::replication::find_held));
     let found = [
         ("pools", reports.pools.as_ref().map(|pools| held_move(cluster, pools))),
         ("scrub", reports.scrub.as_ref().map(paused_scrub)),
@@ -53,6 +58,7 @@ pub(crate) fn find(cluster: &ClusterView, reports: &BackgroundReports) -> Vec<Pr
         ("gateways", reports.caches.as_ref().map(crate::cache::find)),
         ("provisioning", reports.omitted_grants.as_deref().map(omitted_grants)),
         ("site", reports.site.as_ref().map(crate::site::find)),
+        ("replication", reports.replication.as_ref().map(held)),
     ];
     let or_unknown = |(name, found): (&str, Result<Vec<Problem>, &String>)| {
         found.unwrap_or_else(|error| {

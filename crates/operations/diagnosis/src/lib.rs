@@ -27,6 +27,7 @@ pub use crate::{
     cache::{CacheView, GatewayCacheView, WarmProgress, WarmRequestView, WarmState},
     outage::{has_outage, headline},
     site::{SiteStatusView, UnconfirmedRevocationView, find_unconfirmed_revocations},
+    replication::{DestinationWaitCause, DestinationWaitView, HeldVersionView},
 };
 
 /// From this usage on, a set is reported as nearly full, because a full set accepts no writes.
@@ -116,7 +117,9 @@ pub fn find(
     found.extend(find_sets_at_risk(cluster));
     let answers = |node: &&NodeConditionView| !is_unreachable(cluster, &node.node);
     found.extend(nodes.iter().filter(answers).flat_map(failures));
-    found.extend(nodes.iter().flat_map(|node| &node.destinations).filter_map(replication::find));
+    let waits = background.replication.as_deref().unwrap_or_default();
+    let destinations = nodes.iter().flat_map(|node| &node.destinations);
+    found.extend(destinations.filter_map(|view| replication::find(view, waits)));
     found.extend(nodes.iter().flat_map(notifications));
     found.extend(nodes.iter().flat_map(volumes));
     found.extend(find_backup(nodes));

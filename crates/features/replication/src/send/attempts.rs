@@ -122,10 +122,7 @@ async fn unless_refused(
     match transfer.read_for_sending().await? {
         SourceState::Present(state) if keeps_markers || !state.is_delete_marker => {
             transfer.note_sending(&state.meta)?;
-            Err(SendError::invalid(
-                "the destination cannot store this key; copy the object to another key, and \
-                 delete the versions of this one",
-            ))
+            Err(SendError::UnstorableKey)
         }
         _ => Ok(Arrival::Current),
     }

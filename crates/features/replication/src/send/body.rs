@@ -86,7 +86,7 @@ pub(super) async fn put_range(
 ) -> SendResult<String> {
     let _permit = match transfer.queue {
         ChangeQueue::Large => transfer.link.server.parts.acquire().await.ok(),
-        ChangeQueue::Small => None,
+        ChangeQueue::Deletes | ChangeQueue::Small => None,
     };
     if transfer.context.registry.get(&transfer.destination.id).is_none() {
         return Err(SendError::invalid("the destination was removed"));

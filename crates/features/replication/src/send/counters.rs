@@ -3,6 +3,8 @@
 use holdfast_engine_api::replication::VersionChange;
 use holdfast_types::view::FailingKeyView;
 
+use super::error::LOCK_CONFLICT;
+
 /// Enough to show what failing keys have in common.
 const FAILING_KEYS_MAX: usize = 20;
 
@@ -26,6 +28,12 @@ pub struct SendCounters {
 }
 
 impl SendCounters {
+    /// Whether a failed change was dropped, instead of waiting for a retry.
+    #[must_use]
+    pub fn was_dropped(failing: &FailingKeyView) -> bool {
+        failing.error.starts_with(LOCK_CONFLICT)
+    }
+
     pub(super) fn count_success(&mut self, change: &VersionChange) {
         self.sent += 1;
         self.error.clear();

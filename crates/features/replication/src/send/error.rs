@@ -1,11 +1,14 @@
 //! Why a change was not sent.
 
-use holdfast_engine_api::StoreError;
+use holdfast_engine_api::{StoreError, replication::SendObstacle};
 use holdfast_remote::s3::{CallError, ServerRole};
 use holdfast_services::destinations::DestinationKind;
-use holdfast_types::replica;
+use holdfast_types::{ErrorCause, replica};
 
 use super::spare_copy::SwapCopy;
+
+/// How the message of the only error begins after which a change is dropped.
+pub(super) const LOCK_CONFLICT: &str = "an object lock at the destination forbids this change";
 
 pub(super) type SendResult<T> = Result<T, SendError>;
 
@@ -33,13 +36,18 @@ pub(super) enum SendError {
          destination again with --exclude-sse-c"
     )]
     CustomerKey,
+    #[error(
+        "the destination cannot store this key; copy the object to another key, and delete the \
+         versions of this one"
+    )]
+    UnstorableKey,
     #[error("the source failed: {0}")]
     Source(#[from] StoreError),
     #[error(transparent)]
     Call(CallError),
 
     // No retry helps, so the change is reported and dropped.
-    #[error("an object lock at the destination forbids this change: {0}")]
+    #[error("{LOCK_CONFLICT}: {0}")]
     LockConflict(String),
 }
 
@@ -73,6 +81,26 @@ impl SendError {
     pub(super) fn is_race(&self) -> bool {
         matches!(self, Self::Outdated | Self::NotAdmitted(_) | Self::NeedsSpare(_))
             || self.has_code(replica::STALE)
+    }
+
+    /// What stops a write whatever the sender does. Missing drives count if that `has_lasted`.
+    pub(super) fn obstacle(&self, has_lasted: bool) -> Option<SendObstacle> {
+        use StoreError::{AccessDenied, BelowQuorum, Internal, KeyUnavailable, NoSuchKmsKey};
+        let is_full = matches!(self, Self::Call(error) if error.has_cause(ErrorCause::NoSpace))
+            || self.status() == Some(507)
+            || self.has_code("XMinioAdminBucketQuotaExceeded");
+        let is_unsendable = match self {
+            Self::CustomerKey
+            | Self::UnstorableKey
+            | Self::Source(AccessDenied { .. } | NoSuchKmsKey { .. }) => true,
+            Self::Source(BelowQuorum { .. } | Internal { .. } | KeyUnavailable { .. }) => {
+                has_lasted
+            }
+            _ => false,
+        };
+        is_full
+            .then_some(SendObstacle::NoSpace)
+            .or(is_unsendable.then_some(SendObstacle::Unsendable))
     }
 
     /// Whether other changes would fail too. That includes the 503 of a full Holdfast. A bucket

@@ -17,8 +17,9 @@ use http::Method;
 use super::{
     body,
     error::{SendError, SendResult, was_stored},
-    headers, own_null, reused_keys,
-    transfer::{ChangeTransfer, SourceState},
+    headers, own_null,
+    reused_keys::{self, rules_out_reuse},
+    transfer::{ChangeTransfer, SourceState, is_same_write},
     upload,
 };
 
@@ -33,7 +34,7 @@ pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
     if is_removal && !is_site {
         return remove(transfer, read_micros).await;
     }
-    if let Some(read) = read_new_version(transfer).await {
+    if let Some(read) = read_new_version(transfer).boxed().await {
         return Box::pin(put(transfer, read, change.order, read_micros)).await;
     }
     match transfer.read_for_sending().await? {
@@ -57,20 +58,28 @@ pub(super) async fn send(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
     }
 }
 
-/// The fast path for a small, new version that a client wrote, which needs only one read. Such a
-/// version cannot be in another bucket of the same name, and its order never changes, so the change
-/// has all other facts. Returns `None` on any failure, and the general path then takes over.
+/// The fast path for a small, new version that a client wrote, which waits for only one read.
+/// Returns `None` on any failure, and the general path then takes over.
 async fn read_new_version(transfer: &ChangeTransfer<'_>) -> Option<ObjectRead> {
     let change = transfer.change;
     if change.kind != ChangeKind::Written
         || change.is_delete_marker
-        || change.version.is_null()
+        || (change.version.is_null() && transfer.destination.kind != DestinationKind::Site)
         || change.size > transfer.admitted_bytes
     {
         return None;
     }
-    let get = transfer.source_request(change.version);
-    let read = transfer.context.store.get_object(get).await.ok()?;
+    let reading = transfer.context.store.get_object(transfer.source_request(change.version));
+    let read = if change.version.is_null() {
+        // Later writes and later buckets have this ID too, and it replaces an object.
+        let (read, state, is_unused) =
+            tokio::join!(reading, transfer.read_state(), rules_out_reuse(transfer));
+        let Ok(SourceState::Present(state)) = state else { return None };
+        let is_same = |read: &ObjectRead| is_same_write(&read.info.meta, &state.meta);
+        read.ok().filter(|read| is_unused && state.order == change.order && is_same(read))?
+    } else {
+        reading.await.ok()?
+    };
     let meta = &read.info.meta;
     (meta.origin.is_none() && !body::goes_in_parts(transfer, meta).ok()?).then_some(read)
 }
@@ -136,11 +145,26 @@ async fn put_in_parts(
 }
 
 async fn remove(transfer: &ChangeTransfer<'_>, read_micros: u64) -> SendResult<()> {
+    let call =
+        write_call(transfer, Method::DELETE, describe_removal(transfer, read_micros)).await?;
+    was_stored(transfer.request(call).await).map(drop)
+}
+
+/// Removes a version at a standby. The primary has deleted its bucket, so the request names no
+/// settings for the standby to wait for.
+pub(super) async fn remove_from_deleted_bucket(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
+    let described = headers::owned(describe_removal(transfer, transfer.now_micros()));
+    let call = transfer.version_call(Method::DELETE).headers(described);
+    was_stored(transfer.request(call).await).map(drop)
+}
+
+fn describe_removal(
+    transfer: &ChangeTransfer<'_>,
+    read_micros: u64,
+) -> Vec<(&'static str, String)> {
     let change = transfer.change;
     let (lock, times) = change.removed.as_ref().map(|it| (it.lock, it.times)).unwrap_or_default();
-    let described = replica_headers::of_deletion(change.order, lock, times, read_micros);
-    let call = write_call(transfer, Method::DELETE, described).await?;
-    was_stored(transfer.request(call).await).map(drop)
+    replica_headers::of_deletion(change.order, lock, times, read_micros)
 }
 
 fn with_content(call: S3Call, meta: &ObjectMeta) -> S3Call {

@@ -23,6 +23,7 @@ use super::{
     bandwidth::{BandwidthLimit, RateSource},
     counters::SendCounters,
     error::{SendError, SendResult},
+    kept_deletes::KeptDeletes,
     reuse_scan::ReusedKeys,
 };
 
@@ -65,7 +66,8 @@ impl ServerBudget {
 }
 
 pub(super) struct DestinationLink {
-    pub(super) reused_keys: ReusedKeys,
+    pub(super) reused_keys: Arc<ReusedKeys>,
+    pub(super) kept_deletes: KeptDeletes,
     /// The destination's object lock configuration, and the monotonic time at which it expires.
     pub(super) remote_lock: tokio::sync::Mutex<(BucketLock, u64)>,
     pub(super) server: Arc<ServerBudget>,
@@ -84,7 +86,8 @@ impl DestinationLink {
             server,
             bandwidth: BandwidthLimit::new(rate, clock.clone()),
             counters: Mutex::default(),
-            reused_keys: ReusedKeys::default(),
+            reused_keys: Arc::default(),
+            kept_deletes: KeptDeletes::default(),
             remote_lock: tokio::sync::Mutex::default(),
             client: Mutex::default(),
             clock,

@@ -7,6 +7,7 @@
 //! | `minio_default` | the default retention of a bucket at MinIO |
 //! | `own_null` | the check that a `null` version replaces no object of the destination's own |
 //! | `reused_keys`, `reuse_scan` | the wait of a new object under a key with an unsent delete |
+//! | `early_delete`, `kept_deletes` | the deletes that may pass writes which cannot arrive |
 //! | `spare_copy` | the temporary key that keeps an object while keys swap objects |
 //! | `upload`, `parts`, `saved_uploads` | large bodies, in parts that survive a restart |
 //! | `body`, `headers` | bodies with their MD5, and the description of a version |
@@ -18,9 +19,11 @@ mod attempts;
 mod bandwidth;
 mod body;
 mod counters;
+mod early_delete;
 mod error;
 mod headers;
 mod holdfast;
+mod kept_deletes;
 mod link;
 mod minio;
 mod minio_attributes;
@@ -149,6 +152,35 @@ impl Replicator {
         link
     }
 
+    /// Sends a change, and counts the outcome. `is_early` is for a delete that passes writes.
+    async fn send_change(
+        &self,
+        destination: &str,
+        change: &VersionChange,
+        queue: ChangeQueue,
+        is_early: bool,
+    ) -> SendOutcome {
+        let destination = match self.context.registry.find(destination).await {
+            Ok(Some(held)) if self.context.registry.is_held(&held) => {
+                return SendOutcome::Unavailable;
+            }
+            Ok(Some(destination)) => destination,
+            Ok(None) => return SendOutcome::Done,
+            Err(error) => {
+                tracing::debug!(%error, "cannot read the replication destinations");
+                return SendOutcome::Unavailable;
+            }
+        };
+        let link = self.link(&destination);
+        match self.deliver(&destination, &link, change, queue, is_early).await {
+            Ok(outcome) => {
+                link.counters.lock().count_success(change);
+                outcome
+            }
+            Err(error) => self.report(&destination, change, &error),
+        }
+    }
+
     /// Delivers a change, and a correction if another change of the key overtook it.
     async fn deliver(
         &self,
@@ -156,6 +188,7 @@ impl Replicator {
         link: &Arc<DestinationLink>,
         change: &VersionChange,
         queue: ChangeQueue,
+        is_early: bool,
     ) -> SendResult<SendOutcome> {
         let client = self.client(destination).map_err(SendError::invalid)?;
         let transfer = |change| ChangeTransfer {
@@ -169,6 +202,10 @@ impl Replicator {
             admitted_bytes: 0,
             progress: Mutex::default(),
         };
+        if is_early {
+            let _permit = link.admit(0).await;
+            early_delete::prepare(&transfer(change)).boxed().await?;
+        }
         let mut outcome = attempts::deliver(transfer(change)).boxed().await;
         if let Err(SendError::NeedsSpare(spare)) = outcome {
             attempts::deliver(transfer(change).of_spare(&spare)).boxed().await?;
@@ -198,6 +235,7 @@ impl Replicator {
         let as_delete = || {
             SendOutcome::Replaced(Box::new(VersionChange { gone_micros: now, ..change.clone() }))
         };
+        let obstacle = error.obstacle(!is_recent).map(SendOutcome::Obstructed);
         let outcome = match error {
             SendError::TooLarge => return SendOutcome::TooLarge,
             SendError::Gone => return as_delete(),
@@ -206,8 +244,10 @@ impl Replicator {
             }
             _ if error.is_race() && is_recent => return SendOutcome::Failed,
             SendError::LockConflict(_) => SendOutcome::Done,
-            _ if error.affects_all_keys(destination.kind) => SendOutcome::Unavailable,
-            _ => SendOutcome::Failed,
+            _ if error.affects_all_keys(destination.kind) => {
+                obstacle.unwrap_or(SendOutcome::Unavailable)
+            }
+            _ => obstacle.unwrap_or(SendOutcome::Failed),
         };
         let link = self.link(destination);
         let mut counters = link.counters.lock();
@@ -225,18 +265,10 @@ impl Replicator {
         }
         let failing = Some(change).filter(|_| outcome != SendOutcome::Unavailable);
         counters.count_failure(failing, error.to_string(), now);
-        if !is_dropped && is_unblocked(destination, change) { as_delete() } else { outcome }
+        // Deletes pass an unblocked write, which is then retried together with them.
+        let is_unblocked = change.gone_micros == 0 && destination.is_unblocked(change);
+        if is_unblocked && !is_dropped { as_delete() } else { outcome }
     }
-}
-
-/// Whether `adminctl replicate unblock` lets deletes pass this write. The write is then retried
-/// together with the deletes.
-fn is_unblocked(destination: &RemoteDestination, change: &VersionChange) -> bool {
-    let path = format!("{}/{}", change.bucket, String::from_utf8_lossy(&change.key));
-    let mut unblocked = destination.unblocked.iter();
-    change.deleted_micros().is_none()
-        && unblocked
-            .any(|(start, micros)| path.starts_with(start) && change.order.micros() < *micros)
 }
 
 #[dyn_async]
@@ -258,24 +290,20 @@ impl ChangeSink for Replicator {
         change: &VersionChange,
         queue: ChangeQueue,
     ) -> SendOutcome {
-        let destination = match self.context.registry.find(destination).await {
-            Ok(Some(held)) if self.context.registry.is_held(&held) => {
-                return SendOutcome::Unavailable;
-            }
-            Ok(Some(destination)) => destination,
-            Ok(None) => return SendOutcome::Done,
-            Err(error) => {
-                tracing::debug!(%error, "cannot read the replication destinations");
-                return SendOutcome::Unavailable;
-            }
-        };
-        let link = self.link(&destination);
-        match self.deliver(&destination, &link, change, queue).await {
-            Ok(outcome) => {
-                link.counters.lock().count_success(change);
-                outcome
-            }
-            Err(error) => self.report(&destination, change, &error),
-        }
+        self.send_change(destination, change, queue, false).await
+    }
+
+    async fn send_early(
+        &self,
+        destination: &str,
+        change: &VersionChange,
+        queue: ChangeQueue,
+    ) -> SendOutcome {
+        Box::pin(self.send_change(destination, change, queue, true)).await
+    }
+
+    fn unblocked_micros(&self, destination: &str) -> u64 {
+        let stored = self.context.registry.get(destination);
+        stored.and_then(|it| it.unblocked.values().copied().max()).unwrap_or(0)
     }
 }

@@ -12,8 +12,8 @@ use std::{
 
 use bytes::Bytes;
 use holdfast_engine::ChangeFeed;
-use holdfast_engine_api::replication::{ChangeKind, LocalVersion, VersionChange};
-use holdfast_types::{limits::CLOCK_SKEW_MICROS_MAX, seam::Clock};
+use holdfast_engine_api::replication::{SendObstacle, VersionChange};
+use holdfast_types::{HybridTime, VersionId, limits::CLOCK_SKEW_MICROS_MAX, seam::Clock};
 
 use super::error::{SendError, SendResult};
 
@@ -23,9 +23,13 @@ const PAUSE_FACTOR: u64 = 4;
 /// A change that would wait longer for the next scan is left to the backlog.
 const WAIT_MICROS_MAX: u64 = 1_000_000;
 
-/// A scan that only saves a HEAD is given up after this time, and then not tried for a while.
+/// A search for deletes only saves a HEAD. It is given up after this time, and then not tried for a
+/// while.
 const QUICK_WAIT: Duration = Duration::from_millis(200);
 const QUICK_PAUSE_MICROS: u64 = 10_000_000;
+
+/// Writes wait for these searches, so only the time beyond this causes a pause after one.
+const QUICK_MICROS: u64 = 20_000;
 
 /// Writes that a scan keeps in memory.
 const WRITES_MAX: usize = 200_000;
@@ -34,9 +38,46 @@ const WRITES_MAX: usize = 200_000;
 #[derive(Default)]
 pub(super) struct ReusedKeys {
     scans_begun: AtomicU64,
+    last: tokio::sync::Mutex<Arc<ReuseScan>>,
+    searches_begun: AtomicU64,
+    last_search: tokio::sync::Mutex<DeleteSearch>,
     /// On the monotonic clock.
     slow_until_micros: AtomicU64,
-    last: tokio::sync::Mutex<Arc<ReuseScan>>,
+}
+
+/// A scan that reads only the deletes.
+#[derive(Default)]
+struct DeleteSearch {
+    number: u64,
+    /// On the monotonic clock.
+    pause_ends_micros: u64,
+    /// The hashes of their keys.
+    keys: BTreeSet<u64>,
+}
+
+/// The size and time of an unsent write, and the hash of its key.
+pub(super) type WriteRank = (u64, u64, u64);
+
+/// The parts of an unsent write that a scan keeps.
+pub(super) struct UnsentWrite {
+    bucket: String,
+    key: Bytes,
+    version: VersionId,
+    order: HybridTime,
+    /// Whether its key has a later delete.
+    pub(super) is_deleted: bool,
+}
+
+impl UnsentWrite {
+    pub(super) fn to_change(&self) -> VersionChange {
+        VersionChange {
+            bucket: self.bucket.clone(),
+            key: self.key.clone(),
+            version: self.version,
+            order: self.order,
+            ..VersionChange::default()
+        }
+    }
 }
 
 #[derive(Default)]
@@ -47,36 +88,63 @@ pub(super) struct ReuseScan {
     pause_ends_micros: u64,
     /// The key's hash and the time of each unsent delete.
     deletes: BTreeSet<(u64, u64)>,
-    /// The oldest unsent write of a key that is not reused.
+    /// The oldest unsent write of a key that is not reused, unless it cannot be sent.
     pub(super) oldest_write_micros: Option<u64>,
-    /// The bucket and key of unsent writes, by size, time and the key's hash.
-    pub(super) writes: BTreeMap<(u64, u64, u64), (String, Bytes)>,
+    pub(super) writes: BTreeMap<WriteRank, UnsentWrite>,
     /// By size, the times of each write that was deleted before it was sent, and of that delete.
     gaps: BTreeMap<u64, Vec<(u64, u64)>>,
 }
 
 impl ReusedKeys {
-    /// Whether a scan shows within [`QUICK_WAIT`] that the key of `change` has no unsent delete.
+    /// Whether a search shows within [`QUICK_WAIT`] that the key of `change` has no unsent delete
+    /// from before this call.
     pub(super) async fn rules_out(
-        &self,
-        feed: &ChangeFeed,
-        clock: &dyn Clock,
+        self: &Arc<Self>,
+        feed: Arc<ChangeFeed>,
+        clock: &Arc<dyn Clock>,
         id: &str,
         change: &VersionChange,
-        state: &LocalVersion,
     ) -> bool {
         if clock.monotonic_micros() < self.slow_until_micros.load(SeqCst) {
             return false;
         }
-        let scanning = self.scan_for(feed, clock, id, change, state);
-        if let Ok(Ok(scan)) = tokio::time::timeout(QUICK_WAIT, scanning).await {
-            return scan.delete_after(key_hash(change), 0).is_none();
+        // A slow search is not cancelled, because the first one also makes the later ones cheap.
+        let searching = self.clone().has_delete(feed, clock.clone(), id.into(), key_hash(change));
+        let found = tokio::time::timeout(QUICK_WAIT, tokio::spawn(searching)).await;
+        if let Ok(Ok(Ok(is_reused))) = found {
+            return !is_reused;
         }
         self.slow_until_micros.store(clock.monotonic_micros() + QUICK_PAUSE_MICROS, SeqCst);
         false
     }
 
-    /// Returns a scan that includes all deletes before `state`. If scans are slow, it need only
+    /// Concurrent callers share a search, which begins after their calls.
+    async fn has_delete(
+        self: Arc<Self>,
+        feed: Arc<ChangeFeed>,
+        clock: Arc<dyn Clock>,
+        id: String,
+        key: u64,
+    ) -> SendResult<bool> {
+        let outdated = self.searches_begun.load(SeqCst);
+        let mut last = self.last_search.lock().await;
+        if last.number <= outdated {
+            let pause = last.pause_ends_micros.saturating_sub(clock.monotonic_micros());
+            if pause > 0 {
+                tokio::time::sleep(Duration::from_micros(pause)).await;
+            }
+            let number = self.searches_begun.fetch_add(1, SeqCst) + 1;
+            let start = clock.monotonic_micros();
+            let mut keys = BTreeSet::new();
+            feed.visit_deletes(&id, &mut |change| keys.extend([key_hash(&change)])).await?;
+            let end = clock.monotonic_micros();
+            let pause_ends_micros = end + (end - start).saturating_sub(QUICK_MICROS) * PAUSE_FACTOR;
+            *last = DeleteSearch { number, pause_ends_micros, keys };
+        }
+        Ok(last.keys.contains(&key))
+    }
+
+    /// Returns a scan that includes all deletes before `order`. If scans are slow, it need only
     /// include the deletes before `change`.
     pub(super) async fn scan_for(
         &self,
@@ -84,7 +152,7 @@ impl ReusedKeys {
         clock: &dyn Clock,
         id: &str,
         change: &VersionChange,
-        state: &LocalVersion,
+        order: HybridTime,
     ) -> SendResult<Arc<ReuseScan>> {
         let outdated = self.scans_begun.load(SeqCst);
         let mut last = self.last.lock().await;
@@ -92,7 +160,7 @@ impl ReusedKeys {
         let pause = last.pause_ends_micros.saturating_sub(now);
         let is_slow = pause > WAIT_MICROS_MAX;
         let changed = change.time_micros;
-        let needed = if is_slow { changed } else { changed.max(state.order.micros()) };
+        let needed = if is_slow { changed } else { changed.max(order.micros()) };
         let is_recent = now < last.pause_ends_micros + WAIT_MICROS_MAX;
         if last.number > outdated
             || (is_recent && needed + CLOCK_SKEW_MICROS_MAX < last.began_micros)
@@ -117,11 +185,9 @@ impl ReuseScan {
     async fn read(feed: &ChangeFeed, id: &str, began_micros: u64) -> SendResult<Self> {
         let mut scan = Self { began_micros, ..Self::default() };
         let mut add_delete = |change: VersionChange| {
-            if is_delete(&change) {
-                scan.deletes.insert((key_hash(&change), change.time_micros));
-            }
+            scan.deletes.insert((key_hash(&change), change.time_micros));
         };
-        feed.visit_waiting(id, &mut add_delete).await?;
+        feed.visit_deletes(id, &mut add_delete).await?;
         if !scan.deletes.is_empty() {
             feed.visit_waiting(id, &mut |change| scan.add_write(change)).await?;
             scan.gaps.values_mut().for_each(|gaps| gaps.sort_unstable());
@@ -130,21 +196,29 @@ impl ReuseScan {
     }
 
     fn add_write(&mut self, change: VersionChange) {
-        if is_delete(&change) {
+        if change.is_delete() {
             return;
         }
-        let key = key_hash(&change);
-        let time = change.time_micros;
-        if let Some(deleted) = self.delete_after(key, time) {
-            self.gaps.entry(change.size).or_default().push((time, deleted));
-        } else if change.gone_micros == 0 {
-            if self.delete_after(key, 0).is_none() {
-                self.oldest_write_micros = Some(self.oldest_write_micros.unwrap_or(time).min(time));
-            }
-            if change.size > 0 && self.writes.len() < WRITES_MAX {
-                self.writes.insert((change.size, time, key), (change.bucket, change.key));
-            }
+        let hash = key_hash(&change);
+        let VersionChange { bucket, key, version, order, size, time_micros: time, .. } = change;
+        let deleted = self.delete_after(hash, time);
+        if let Some(deleted) = deleted {
+            self.gaps.entry(size).or_default().push((time, deleted));
         }
+        if change.gone_micros > 0 {
+            return;
+        }
+        if self.delete_after(hash, 0).is_none() && change.obstacle != SendObstacle::Unsendable {
+            self.oldest_write_micros = Some(self.oldest_write_micros.unwrap_or(time).min(time));
+        }
+        if size > 0 && self.has_all_writes() {
+            let write = UnsentWrite { bucket, key, version, order, is_deleted: deleted.is_some() };
+            self.writes.insert((size, time, hash), write);
+        }
+    }
+
+    pub(super) fn has_all_writes(&self) -> bool {
+        self.writes.len() < WRITES_MAX
     }
 
     /// The latest time at which an object that was renamed by `micros` may have been renamed again.
@@ -159,10 +233,6 @@ impl ReuseScan {
     pub(super) fn delete_after(&self, key: u64, micros: u64) -> Option<u64> {
         self.deletes.range((key, micros + 1)..=(key, u64::MAX)).next().map(|(_, time)| *time)
     }
-}
-
-fn is_delete(change: &VersionChange) -> bool {
-    change.kind == ChangeKind::Removed || change.is_delete_marker
 }
 
 pub(super) fn key_hash(change: &VersionChange) -> u64 {

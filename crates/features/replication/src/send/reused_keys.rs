@@ -34,7 +34,7 @@
 
 use holdfast_engine::ChangeFeed;
 use holdfast_engine_api::{
-    StoreError,
+    ObjectMeta, StoreError,
     replication::{ChangeKind, LocalVersion, VersionChange},
 };
 use holdfast_services::destinations::DestinationKind;
@@ -44,16 +44,23 @@ use http::{HeaderMap, Method};
 use super::{
     error::{SendError, SendResult},
     headers::{SSE, text},
-    reuse_scan::{ReuseScan, key_hash},
+    reuse_scan::{ReuseScan, UnsentWrite, WriteRank, key_hash},
     spare_copy::SwapCopy,
     transfer::{ChangeTransfer, has_customer_key},
 };
 
 /// The most writes of the same size that are compared on each side of the delete's time.
-const COMPARED_MAX: usize = 16;
+pub(super) const COMPARED_MAX: usize = 16;
+
+/// Whether a quick search shows that the key of the change is not reused.
+pub(super) async fn rules_out_reuse(transfer: &ChangeTransfer<'_>) -> bool {
+    let ChangeTransfer { context, link, destination, change, .. } = *transfer;
+    let Some(feed) = context.feed.upgrade() else { return false };
+    link.reused_keys.rules_out(feed, &context.clock, &destination.id, change).await
+}
 
 /// As [`check`], for a standby, where only the version `null` replaces anything. It sends the HEAD
-/// itself, unless a quick scan shows that the key is not reused.
+/// itself, unless a quick search shows that the key is not reused.
 pub(super) async fn check_standby(
     transfer: &ChangeTransfer<'_>,
     state: &LocalVersion,
@@ -63,7 +70,7 @@ pub(super) async fn check_standby(
     }
     let ChangeTransfer { context, link, destination, change, .. } = transfer;
     let feed = context.feed.upgrade().ok_or(SendError::KeyReused)?;
-    if link.reused_keys.rules_out(&feed, &*context.clock, &destination.id, change, state).await {
+    if rules_out_reuse(transfer).await {
         return Ok(());
     }
     let found = match transfer.head(transfer.version_call(Method::HEAD)).await {
@@ -74,7 +81,7 @@ pub(super) async fn check_standby(
         Err(error) if error.status().is_some() => {
             let scan = link
                 .reused_keys
-                .scan_for(&feed, &*context.clock, &destination.id, change, state)
+                .scan_for(&feed, &*context.clock, &destination.id, change, state.order)
                 .await?;
             // Only a reused key needs the HEAD. Any other write proceeds, and if it is refused too,
             // its response explains why.
@@ -102,7 +109,7 @@ pub(super) async fn check(
     let feed = transfer.context.feed.upgrade().ok_or(SendError::KeyReused)?;
     let clock = &*transfer.context.clock;
     let id = &transfer.destination.id;
-    let scan = transfer.link.reused_keys.scan_for(&feed, clock, id, change, state).await?;
+    let scan = transfer.link.reused_keys.scan_for(&feed, clock, id, change, state.order).await?;
     let key = key_hash(change);
     let Some(first) = scan.delete_after(key, 0) else { return Ok(()) };
     let next = scan.delete_after(key, change.time_micros);
@@ -187,38 +194,38 @@ async fn find_copies(
     let mut copies = Vec::new();
     let Ok(size) = text(replaced, "content-length").parse::<u64>() else { return Ok(copies) };
     let etag = text(replaced, "etag").trim_matches('"');
-    let is_kms_encrypted = text(replaced, SSE).starts_with("aws:kms");
     let end = scan.last_rename(size, deleted_micros) + CLOCK_SKEW_MICROS_MAX;
     let middle = (size, deleted_micros, 0);
+    let exists = |(_, write): &(&WriteRank, &UnsentWrite)| !write.is_deleted;
     let mut nearest: Vec<_> =
-        scan.writes.range((size, 0, 0)..middle).rev().take(COMPARED_MAX).collect();
-    nearest.extend(scan.writes.range(middle..(size, end, 0)).take(COMPARED_MAX));
+        scan.writes.range((size, 0, 0)..middle).rev().filter(exists).take(COMPARED_MAX).collect();
+    nearest.extend(scan.writes.range(middle..(size, end, 0)).filter(exists).take(COMPARED_MAX));
     let is_rare_size = nearest.len() < COMPARED_MAX;
     let own_hash = key_hash(transfer.change);
     nearest.retain(|((_, _, hash), _)| *hash != own_hash);
-    for (_, (bucket, key)) in nearest {
-        let found = match transfer.context.store.version_state(bucket, key, None).await {
+    for (_, write) in nearest {
+        let VersionChange { bucket, key, .. } = write.to_change();
+        let found = match transfer.context.store.version_state(&bucket, &key, None).await {
             Err(StoreError::NoSuchBucket { .. }) => continue,
             found => found?,
         };
         let (bucket_id, Some(other)) = found else { continue };
         let meta = &other.meta;
-        // Multipart uploads and encryption give the same bytes another ETag.
-        let is_opaque = is_kms_encrypted
-            || etag.contains('-')
-            || meta.etag.contains('-')
-            || meta.envelope().is_some();
-        let is_match = meta.etag == etag || (is_opaque && is_rare_size);
+        let is_match = meta.etag == etag || (hides_content(replaced, meta) && is_rare_size);
         // An object with SSE-C is never sent.
         if is_match && meta.size == size && !has_customer_key(meta) {
-            let write = VersionChange {
-                bucket: bucket.clone(),
-                bucket_id,
-                key: key.clone(),
-                ..VersionChange::default()
-            };
+            let write = VersionChange { bucket, bucket_id, key, ..VersionChange::default() };
             copies.push((write, other));
         }
     }
     Ok(copies)
+}
+
+/// Whether an object that a HEAD has `found` and a version may have the same bytes although their
+/// ETags differ, because of a multipart upload or encryption.
+pub(super) fn hides_content(found: &HeaderMap, meta: &ObjectMeta) -> bool {
+    text(found, SSE).starts_with("aws:kms")
+        || text(found, "etag").contains('-')
+        || meta.etag.contains('-')
+        || meta.envelope().is_some()
 }

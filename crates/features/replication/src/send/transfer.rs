@@ -184,11 +184,8 @@ impl ChangeTransfer<'_> {
             get.wanted = Wanted::Range { first: range.start, last: Some(range.end - 1) };
             self.context.store.get_object(get).await
         };
-        let is_same = |meta: &ObjectMeta| {
-            meta.modified_micros == state.meta.modified_micros && meta.etag == state.meta.etag
-        };
         match read {
-            Ok(read) if is_same(&read.info.meta) => Ok(read),
+            Ok(read) if is_same_write(&read.info.meta, &state.meta) => Ok(read),
             Ok(_)
             | Err(
                 StoreError::NoSuchBucket { .. }
@@ -280,6 +277,10 @@ impl ChangeTransfer<'_> {
         let key = String::from_utf8_lossy(self.key);
         Ok(is_listed(&self.client, self.destination, &key).await?)
     }
+}
+
+pub(super) fn is_same_write(one: &ObjectMeta, other: &ObjectMeta) -> bool {
+    one.modified_micros == other.modified_micros && one.etag == other.etag
 }
 
 pub(super) fn has_customer_key(meta: &ObjectMeta) -> bool {

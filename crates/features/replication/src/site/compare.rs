@@ -16,7 +16,7 @@ use super::{
     buckets, digest, documents,
     link::{LinkRequest, SitePeer},
     local::LocalSite,
-    refused,
+    losses, refused,
 };
 use crate::verify::SiteCheck;
 
@@ -35,6 +35,16 @@ impl SiteCheck for SettingsCheck {
         let site = self.0.upgrade().ok_or_else(|| refused("the node is stopping"))?;
         let peer = SitePeer::new(&site, site.state().read().await?).await?;
         differences(&site, &peer).await
+    }
+
+    async fn promoted_micros(&self) -> Result<Option<u64>, StoreError> {
+        let site = self.0.upgrade().ok_or_else(|| refused("the node is stopping"))?;
+        let state = site.state().read().await?;
+        let history = losses::current(&site, &state).await?;
+        Ok(match &history.peer.loss {
+            None => Some(state.promoted_from_micros.unwrap_or(0)),
+            Some(loss) => (loss.position <= history.resynced).then_some(0),
+        })
     }
 }
 

@@ -54,13 +54,13 @@ pub(super) async fn secret(site: &LocalSite, state: &SiteState) -> Result<String
 pub(super) async fn store(site: &LocalSite, state: &SiteState) -> Result<(), StoreError> {
     let old = site.services.destinations.find(&state.destination_id()).await?;
     let created_micros = old.as_ref().map_or(site.clock.wall_micros(), |old| old.created_micros);
-    let unblocked = old.as_ref().map(|old| old.unblocked.clone()).unwrap_or_default();
-    let new = RemoteDestination { created_micros, unblocked, ..of(site, state).await? };
+    let RemoteDestination { unblocked, released, .. } = old.as_deref().cloned().unwrap_or_default();
+    let new = RemoteDestination { created_micros, unblocked, released, ..of(site, state).await? };
     if old.is_none() && state.term > 1 {
         // The destinations of buckets have missed what this cluster received as a standby.
         for other in site.services.destinations.all() {
             if other.kind != DestinationKind::Site {
-                unless_deleted(site.verifier.resync(&other.id).await)?;
+                unless_deleted(site.verifier.catch_up(&other.id).await)?;
             }
         }
     }

@@ -3,6 +3,8 @@
 //! The standby stores the pair first. If the command is interrupted, it can be repeated, because a
 //! standby accepts a new link key from the cluster that it is paired with.
 
+use std::time::Duration;
+
 use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::{CallError, ServerRole};
@@ -22,7 +24,7 @@ use super::{
     history::SiteHistory,
     link::{self, LinkRequest, SitePeer},
     local::LocalSite,
-    losses, refused, rival, worker, wrong_role,
+    losses, refused, rival, sending, worker, wrong_role,
 };
 
 const ENDPOINTS_MAX: usize = 32;
@@ -54,6 +56,9 @@ pub struct PairReply {
     #[serde(default)]
     will_rejoin: bool,
 }
+
+/// How long the command itself sends users and buckets to a new standby.
+const FIRST_SEND_MAX: Duration = Duration::from_secs(3);
 
 /// Pairs this cluster with an empty one or its former standby, or changes the settings of its pair.
 ///
@@ -110,7 +115,12 @@ pub async fn add(site: &LocalSite, asked: NewStandby) -> Result<(), StoreError> 
         );
         site.progress.add_notes(state.term, vec![note]).await?;
     }
-    check_way_back(site, &SitePeer::new(site, state).await?).await
+    let peer = SitePeer::new(site, state).await?;
+    if reply.is_new {
+        // Clients then find the buckets at once. The worker sends the rest, and reports errors.
+        drop(tokio::time::timeout(FIRST_SEND_MAX, Box::pin(sending::send_all(site, &peer))).await);
+    }
+    check_way_back(site, &peer).await
 }
 
 /// Checks that the standby could replicate to this cluster after a failover.

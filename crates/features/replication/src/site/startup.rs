@@ -35,7 +35,7 @@ pub fn start(
             services.destinations.clone(),
             replicator,
             config.lifecycle_day,
-            Box::new(SettingsCheck(site.clone())),
+            Arc::new(SettingsCheck(site.clone())),
         ),
         services: services.clone(),
         engine: engine.clone(),

@@ -13,6 +13,7 @@ use super::{
     local::LocalSite,
     losses, refused,
 };
+use crate::verify::waits;
 
 /// A comparison that ended early continues after this time.
 const RETRY_MICROS: u64 = 5_000_000;
@@ -20,12 +21,21 @@ const RETRY_MICROS: u64 = 5_000_000;
 /// Keeps the reply that lists quarantined versions near 1 MiB.
 const QUARANTINED_MAX: usize = 1000;
 
-/// Fails if the standby knows that it cannot read a version, which no listing shows. Returns
-/// what only one of the sites has.
+/// Fails if the standby lacks a version in spite of its recovery point, or knows that it cannot
+/// read one, which no listing shows. Returns what only one of the sites has.
 pub(super) async fn check_standby(
     site: &LocalSite,
     peer: &SitePeer,
 ) -> Result<Vec<String>, StoreError> {
+    if let Some(write) = waits::left_out(&site.verifier, &peer.state.destination_id()).await? {
+        return Err(refused(format!(
+            "the standby lacks version {} of {}/{}, which was unblocked; delete that version, or \
+             fix the error that `adminctl replicate status` shows",
+            write.version,
+            write.bucket,
+            String::from_utf8_lossy(&write.key)
+        )));
+    }
     let report = losses::report(site, &peer.state).await?;
     let reply = peer.exchange(site, LinkRequest::CallBack, Some(report)).await?;
     let theirs = reply.report.unwrap_or_default();

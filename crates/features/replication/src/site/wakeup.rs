@@ -9,12 +9,13 @@ use holdfast_types::view::NodeQuery;
 use tokio::time::{sleep, timeout};
 
 use super::local::LocalSite;
+use crate::verify::waits;
 
 /// The time between two messages of a repair that keeps queuing changes. Each costs every node a
 /// scan of its sets. It is also the wait for a node that does not respond.
 const MESSAGE_EVERY: Duration = Duration::from_millis(500);
 
-/// Without a trigger, a round only shows that the worker runs.
+/// Without a trigger, a round only stores what this node's lifecycle jobs had to keep.
 const IDLE_PAUSE: Duration = Duration::from_secs(5);
 
 /// Starts this work. Needs a tokio runtime.
@@ -62,6 +63,6 @@ impl Worker for RepairWakeup {
             }
             None => {}
         }
-        Ok(())
+        Ok(Box::pin(waits::store_held(&self.site.verifier)).await?)
     }
 }

@@ -5,9 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use holdfast_engine_api::{
-    StoreError,
-    replication::{ReplicaProgress, ReplicationConfig},
-    shared_settings::check_writable,
+    StoreError, replication::ReplicationConfig, shared_settings::check_writable,
 };
 use holdfast_jobs::{Jobs, JsonDocument};
 use holdfast_macros::dyn_async;
@@ -35,12 +33,6 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The version that a trial delete names. No object has it.
 const TRIAL_VERSION: &str = "00000000-0000-4000-8000-000000000001";
-
-/// Lifecycle's day divided by this is the longest time between the write of an entry and that of
-/// its record in the feed. It exceeds a request's duration plus the clock skew. `DELAY_MIN` applies
-/// if the day is shortened.
-const FEED_DELAY_DIVISOR: u32 = 1000;
-const DELAY_MIN: Duration = Duration::from_secs(2);
 
 /// What a destination last said about its bucket.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -128,7 +120,7 @@ impl Verifier {
     /// Starts a resync if the destination lacks one of a few objects that it should have. Returns
     /// `false` if that cannot be checked now.
     async fn check_sample(&self, destination: &RemoteDestination) -> Result<bool, StoreError> {
-        if self.recovery_point(&destination.id).await.micros().is_none() {
+        if !Box::pin(self.is_compared(destination)).await.unwrap_or(false) {
             return Ok(false);
         }
         let mut job = self.draft(VERIFY, destination, false);
@@ -193,20 +185,6 @@ impl Verifier {
             self.resync_after_loss(&destination).await?;
         }
         self.identities.store(registry, id, found).await
-    }
-}
-
-#[dyn_async]
-impl ReplicaProgress for Verifier {
-    async fn complete_before(&self, destination: &str) -> Option<u64> {
-        let delay = (self.context.day / FEED_DELAY_DIVISOR).max(DELAY_MIN);
-        self.check_identity(destination, delay.min(IDENTITY_CHECK_EVERY)).await.ok()?;
-        let point = self.recovery_point(destination).await.micros()?;
-        Some(point.saturating_sub(delay.as_micros() as u64))
-    }
-
-    async fn repair_horizon(&self, destination: &str) -> Result<u64, StoreError> {
-        self.context.repair_horizon(destination).await
     }
 }
 

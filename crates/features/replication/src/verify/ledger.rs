@@ -18,6 +18,9 @@ pub(super) const REPEATED: &str = "repeated";
 /// The counter of the versions that need the operator's decision.
 pub(super) const UNDECIDED: &str = "undecided";
 
+/// The counter of those among them that the destination lacks.
+pub(super) const LACKING: &str = "undecided_lacking";
+
 /// A repair that leaves such versions runs again after ten times its duration, and at least this
 /// long, because they may be resolved at the other side.
 const UNDECIDED_MICROS_MIN: u64 = 60_000_000;
@@ -48,6 +51,18 @@ pub(super) struct RepairRecord {
     pub(super) job: JobView,
     /// Since this time, everything in that scope has either arrived or is in the feed.
     pub(super) complete_micros: Option<u64>,
+    /// `None` from a loss at the destination until a repair has queued all that it lacks. A node of
+    /// an older release drops it with any change, also when that node records a loss.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) arrived: Option<ArrivedMark>,
+}
+
+/// All versions in a scope that were stored before a time have arrived.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct ArrivedMark {
+    pub(super) scope: String,
+    pub(super) before_micros: u64,
 }
 
 /// The repair that a destination needs now.
@@ -95,6 +110,14 @@ impl RepairRecord {
     /// Whether only a decision about unmatched versions is needed for a recovery point.
     pub(super) fn is_undecided(&self) -> bool {
         self.complete_micros.is_none() && self.job.has_ended() && self.job.count(UNDECIDED) > 0
+    }
+
+    /// Since when all that the destination lacks is in the feed, for this scope and these losses.
+    /// Undecided versions that only the destination has do not matter for that.
+    pub(super) fn compared_micros(&self, scope: &str, losses: usize) -> Option<u64> {
+        let has_only_extras = self.is_undecided() && self.arrived.is_some();
+        let end = self.complete_micros.or(has_only_extras.then_some(self.job.updated_micros));
+        end.filter(|_| self.scope == scope && self.losses >= losses)
     }
 
     /// This record as the successor of `old`.
@@ -147,6 +170,7 @@ mod tests {
     }
 
     /// A node of the previous release rewrites the whole ledger with only the fields that it knows.
+    /// Only `arrived` may be lost.
     #[test]
     fn a_record_has_no_field_that_the_previous_release_drops() {
         let json = serde_json::to_value(RepairRecord::default()).unwrap();

@@ -44,6 +44,7 @@ pub(super) async fn record_loss(
         let withdraw = |ledger: &mut RepairLedger| {
             if let Some(record) = ledger.get_mut(&pair.destination.id) {
                 record.complete_micros = None;
+                record.arrived = None;
             }
         };
         Box::pin(pair.context.ledger.change(&withdraw)).await?;

@@ -12,7 +12,9 @@
 //! | `losses` | the end of a recovery point when the destination has lost a version |
 //! | `confirm` | separating lasting differences from changes in flight |
 //! | `content`, `headers` | the comparison of bodies, and of the headers of a copy |
-//! | `identity` | destinations that have lost their objects, and what lifecycle rules may delete |
+//! | `identity` | destinations that have lost their objects |
+//! | `progress` | the versions that lifecycle rules may delete |
+//! | [`waits`] | what waits for a destination and needs an operator |
 //! | `ledger` | each destination's last repair, and when the next one is due |
 //! | `delivered_repairs` | the repairs whose changes have arrived |
 //! | `inspect` | the comparison of keys, with the requests for what listings do not show |
@@ -36,17 +38,22 @@ mod ledger;
 mod listing;
 mod losses;
 mod pair;
+mod progress;
 mod remote_version;
 mod removal;
 mod repair_job;
 mod scope;
 mod unmatched;
 mod verify_job;
+pub mod waits;
 
 use std::{sync::Arc, time::Duration};
 
 use holdfast_engine::ChangeFeed;
-use holdfast_engine_api::{StoreError, replication::UNDATED_MICROS};
+use holdfast_engine_api::{
+    StoreError,
+    replication::{UNDATED_MICROS, VersionChange},
+};
 use holdfast_jobs::{Jobs, JsonDocument, Worker, WorkerError, WorkerScope};
 use holdfast_macros::dyn_async;
 use holdfast_services::destinations::{DestinationRegistry, RemoteDestination};
@@ -57,10 +64,11 @@ pub use self::{arguments::Unmatched, identity::IDENTITY_CHECK_EVERY, pair::REPAI
 use self::{
     arguments::{AUTOMATIC, CONTENT, DESTINATION, UNMATCHED},
     delivered_repairs::DeliveredRepairs,
-    ledger::{RepairLedger, RepairRecord, RepairStep},
+    ledger::{ArrivedMark, RepairLedger, RepairRecord, RepairStep},
     pair::ComparisonContext,
     repair_job::RepairWork,
     verify_job::VerifyWork,
+    waits::HeldExamples,
 };
 use crate::send::Replicator;
 
@@ -77,8 +85,8 @@ const ORPHAN_MICROS_MAX: u64 = 3_600_000_000;
 /// How far a destination is known to be complete.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RecoveryPoint {
-    /// Every write that was acknowledged before this time has arrived, or a later state of it has.
-    /// Microseconds since the Unix epoch.
+    /// Every write that was acknowledged before this time has arrived, or a later state of it has,
+    /// or an operator has unblocked it. Microseconds since the Unix epoch.
     At(u64),
     /// It is unknown for this reason.
     Unknown(String),
@@ -98,6 +106,8 @@ pub struct Verifier {
     context: Arc<ComparisonContext>,
     identities: identity::KnownIdentities,
     delivered_repairs: DeliveredRepairs,
+    site_check: Arc<dyn SiteCheck>,
+    held: HeldExamples,
 }
 
 impl Verifier {
@@ -109,7 +119,7 @@ impl Verifier {
         registry: Arc<DestinationRegistry>,
         replicator: Arc<Replicator>,
         day: Duration,
-        site_check: Box<dyn SiteCheck>,
+        site_check: Arc<dyn SiteCheck>,
     ) -> Arc<Self> {
         let store = jobs.store.clone();
         let clock = jobs.clock.clone();
@@ -125,13 +135,16 @@ impl Verifier {
             ledger,
             corrupt,
         });
-        let verify = Arc::new(VerifyWork { context: context.clone(), site_check });
+        let verify =
+            Arc::new(VerifyWork { context: context.clone(), site_check: site_check.clone() });
         let repair = RepairWork { context: context.clone() };
         jobs.register(VERIFY, verify);
         jobs.register(REPAIR, Arc::new(repair));
         let identities = identity::KnownIdentities::new(&jobs);
         let delivered_repairs = DeliveredRepairs::default();
-        let verifier = Arc::new(Self { jobs, context, identities, delivered_repairs });
+        let held = HeldExamples::new(&jobs);
+        let verifier =
+            Arc::new(Self { jobs, context, identities, delivered_repairs, site_check, held });
         verifier.context.feed.set_progress(Arc::<Self>::downgrade(&verifier));
         verifier
     }
@@ -168,6 +181,11 @@ impl Verifier {
         self.repair(id, false, Unmatched::Report).await
     }
 
+    /// As [`Self::resync`], for a destination that has missed writes but has lost nothing.
+    pub(crate) async fn catch_up(&self, id: &str) -> Result<JobView, StoreError> {
+        self.start_repair(id, false, &[(UNMATCHED, Unmatched::Report.name())], false).await
+    }
+
     /// As [`Self::resync`]. With `content`, it compares all bytes.
     ///
     /// # Errors
@@ -179,7 +197,7 @@ impl Verifier {
         content: bool,
         unmatched: Unmatched,
     ) -> Result<JobView, StoreError> {
-        self.start_repair(id, content, &[(UNMATCHED, unmatched.name())]).await
+        self.start_repair(id, content, &[(UNMATCHED, unmatched.name())], true).await
     }
 
     /// As [`Self::repair`] with [`Unmatched::Remove`], and also removes the versions that an
@@ -195,7 +213,7 @@ impl Verifier {
     ) -> Result<JobView, StoreError> {
         let confirmed = removal::confirmation_of(earlier);
         let arguments = [(UNMATCHED, Unmatched::Remove.name()), (removal::CONFIRMED, &confirmed)];
-        self.start_repair(earlier.argument(DESTINATION), content, &arguments).await
+        self.start_repair(earlier.argument(DESTINATION), content, &arguments, true).await
     }
 
     async fn start_repair(
@@ -203,6 +221,7 @@ impl Verifier {
         id: &str,
         content: bool,
         arguments: &[(&str, &str)],
+        suspects_loss: bool,
     ) -> Result<JobView, StoreError> {
         let destination = self.context.destination(id).await?;
         let scope =
@@ -211,10 +230,12 @@ impl Verifier {
         job.arguments.extend(arguments.iter().map(|&(name, value)| (name.into(), value.into())));
         job.arguments.insert(AUTOMATIC.into(), "false".into());
         let losses = self.context.feed.losses();
-        let record = RepairRecord { scope, losses, job, complete_micros: None };
+        let mut record = RepairRecord { scope, losses, job, ..RepairRecord::default() };
         loop {
             let ledger = self.context.ledger.read().await?;
-            if let Some(job) = Box::pin(self.replace_repair(id, ledger.get(id), &record)).await? {
+            let old = ledger.get(id);
+            record.arrived = arrived_since(old).filter(|_| !suspects_loss || old.is_none());
+            if let Some(job) = Box::pin(self.replace_repair(id, old, &record)).await? {
                 return Ok(job);
             }
         }
@@ -292,7 +313,11 @@ impl Verifier {
         let destination = self.context.destination(id).await?;
         // The repair must have ended before the scan, and its scope must still apply after it.
         let ledger = self.context.ledger.read().await?;
-        let delivered = self.context.feed.delivered_before(id).await?;
+        let is_left_out = |change: &VersionChange| destination.is_left_out(change);
+        let delivered = match destination.unblocked.is_empty() {
+            true => self.context.feed.delivered_before(id).await?,
+            false => self.context.feed.delivered_before_except(id, Some(&is_left_out)).await?,
+        };
         if delivered == UNDATED_MICROS {
             return unknown("changes from a time when the clock was ahead have not arrived yet");
         }
@@ -406,11 +431,17 @@ impl Verifier {
                 RepairStep::Weekly => {}
                 RepairStep::Continue(last) => job = self.jobs.continuation(job, last),
             }
-            let new = RepairRecord { scope, losses, job, complete_micros };
+            let new =
+                RepairRecord { scope, losses, job, complete_micros, arrived: arrived_since(old) };
             self.replace_repair(&destination.id, old, &new).await?;
         }
         Ok(())
     }
+}
+
+/// The mark that the next repair takes over. A new destination has lost nothing.
+fn arrived_since(old: Option<&RepairRecord>) -> Option<ArrivedMark> {
+    old.map_or_else(|| Some(ArrivedMark::default()), |old| old.arrived.clone())
 }
 
 struct RepairScheduler(Arc<Verifier>);
@@ -430,8 +461,18 @@ impl Worker for RepairScheduler {
     }
 
     async fn round(&mut self) -> Result<(), WorkerError> {
-        if !self.0.context.registry.all().is_empty() {
-            self.0.start_due_repairs().await?;
+        let verifier = &self.0;
+        let destinations = verifier.context.registry.all();
+        if destinations.is_empty() {
+            return Ok(());
+        }
+        verifier.start_due_repairs().await?;
+        let ledger = verifier.context.ledger.read().await?;
+        for destination in destinations {
+            // An older mark stays true, and the recovery point shows the cause of a failure.
+            if let Err(error) = Box::pin(verifier.advance_mark(&destination, &ledger)).await {
+                tracing::debug!(%error, "cannot store how far a destination is complete");
+            }
         }
         Ok(())
     }

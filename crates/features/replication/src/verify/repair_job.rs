@@ -19,7 +19,7 @@ use super::{
     compare::{ComparedVersion, VersionSummary, VersionVerdict},
     fetch::VersionFetch,
     inspect::{ComparedKey, compare_batch},
-    ledger::{CorruptDestinations, RepairLedger, UNDECIDED},
+    ledger::{CorruptDestinations, LACKING, RepairLedger, UNDECIDED},
     listing::PairListing,
     losses::{CORRUPT, confirm_losses, recheck_corrupt, record_loss},
     pair::{BucketPair, ComparisonContext},
@@ -63,6 +63,13 @@ impl JobWork for RepairWork {
                 record.job.clone_from(&done);
                 if done.count(UNDECIDED) == 0 && !has_corrupt_copy {
                     record.complete_micros.get_or_insert(now);
+                }
+                // Only a site has neither a bucket nor a scope. An idle bucket was not compared.
+                let is_idle = record.scope.is_empty() && !done.bucket.is_empty();
+                if done.count(LACKING) > 0 || has_corrupt_copy {
+                    record.arrived = None;
+                } else if !is_idle {
+                    record.arrived.get_or_insert_default();
                 }
             }
         };

@@ -25,7 +25,7 @@ use super::{
     confirm::{STALLED, confirm},
     fetch::{FetchOutcome, VersionFetch},
     inspect::ComparedKey,
-    ledger::{REPEATED, UNDECIDED},
+    ledger::{LACKING, REPEATED, UNDECIDED},
     pair::BucketPair,
     remote_version::RemoteCopy,
     removal::{CONFIRMED, RemovalPlan, plan_removal},
@@ -80,6 +80,7 @@ impl<'a> UnmatchedRepair<'a> {
                 match (self.step(version), &version.copy) {
                     (Some(UnmatchedStep::Report(problem)), _) => {
                         run.report(UNDECIDED, format!("{}: {problem}", self.name(key, version)));
+                        run.add(LACKING, version.listed.is_some().into());
                     }
                     (Some(UnmatchedStep::Remove), Some(copy)) => {
                         let change = VersionChange { key: key.clone().into(), ..blank.clone() };

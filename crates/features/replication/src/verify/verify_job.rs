@@ -26,16 +26,20 @@ const CONFIRMED_MAX: u64 = 1000;
 /// How often a difference in a site's users or settings must be seen again.
 const SITE_RECHECKS: u32 = 5;
 
-/// Compares what a standby has beside objects.
+/// Compares what a standby has beside objects, and knows its past.
 #[dyn_async]
 pub(crate) trait SiteCheck: Send + Sync + 'static {
     /// The differences in users, buckets and settings, one line each.
     async fn differences(&self) -> Result<Vec<String>, StoreError>;
+
+    /// The recovery point at this site's promotion, or 0 if that says nothing about the other site.
+    /// `None` if the other site has lost data, and its repair has not started yet.
+    async fn promoted_micros(&self) -> Result<Option<u64>, StoreError>;
 }
 
 pub(super) struct VerifyWork {
     pub(super) context: Arc<ComparisonContext>,
-    pub(super) site_check: Box<dyn SiteCheck>,
+    pub(super) site_check: Arc<dyn SiteCheck>,
 }
 
 #[dyn_async]

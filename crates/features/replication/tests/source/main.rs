@@ -20,7 +20,8 @@ use holdfast_engine_api::{
     ObjectStore,
     api::{ObjectInfo, PutObject},
     replication::{
-        ChangeKind, ChangeQueue, ChangeSink, ReplicaProgress, SendOutcome, VersionChange,
+        ChangeKind, ChangeQueue, ChangeSink, DestinationProgress, ReplicaProgress, SendObstacle,
+        SendOutcome, VersionChange,
     },
 };
 use holdfast_macros::dyn_async;
@@ -68,6 +69,8 @@ impl ChangeSink for ScriptedSink {
         let (outcome, millis) = match queue {
             _ if self.hangs.load(Ordering::SeqCst) => (SendOutcome::Unavailable, 120_000),
             _ if is("503") || self.is_down.load(Ordering::SeqCst) => (SendOutcome::Unavailable, 1),
+            _ if is("full") => (SendOutcome::Obstructed(SendObstacle::NoSpace), 1),
+            _ if is("unreadable") => (SendOutcome::Obstructed(SendObstacle::Unsendable), 1),
             _ if is("bad") => (SendOutcome::Failed, 1),
             _ if is("overtaken") => {
                 let correction = VersionChange { key: "bad".into(), ..change.clone() };
@@ -84,19 +87,30 @@ impl ChangeSink for ScriptedSink {
                 )
             }
             ChangeQueue::Small if is("large") => (SendOutcome::TooLarge, 1),
-            ChangeQueue::Small => (SendOutcome::Done, 100),
+            ChangeQueue::Deletes | ChangeQueue::Small => (SendOutcome::Done, 100),
             ChangeQueue::Large => (SendOutcome::Done, 900_000),
         };
         self.calls.lock().push((destination.to_owned(), change.clone(), outcome.clone()));
         tokio::time::sleep(Duration::from_millis(millis)).await;
         outcome
     }
+
+    async fn send_early(
+        &self,
+        destination: &str,
+        change: &VersionChange,
+        queue: ChangeQueue,
+    ) -> SendOutcome {
+        let key = [b"early ", &change.key[..]].concat().into();
+        self.send(destination, &VersionChange { key, ..change.clone() }, queue).await
+    }
 }
 
 #[dyn_async]
 impl ReplicaProgress for ScriptedSink {
-    async fn complete_before(&self, _: &str) -> Option<u64> {
-        *self.complete_micros.lock()
+    async fn progress(&self, _: &str, _: &str) -> DestinationProgress {
+        let complete_micros = *self.complete_micros.lock();
+        DestinationProgress { complete_micros, is_compared: true, ..Default::default() }
     }
 
     async fn repair_horizon(&self, _: &str) -> Result<u64, holdfast_engine_api::StoreError> {

@@ -91,3 +91,23 @@ async fn a_delete_waits_for_the_writes_that_may_have_replaced_an_unsent_one() {
     assert_eq!(source.sent_keys(800).await, ["large"]);
     assert_eq!(source.sent_keys(200).await, ["gone", "old"]);
 }
+
+/// INV-FEED-9. A full destination stops the write that has not been refused for space too.
+#[tokio::test(start_paused = true)]
+async fn a_delete_is_sent_early_only_if_obstacles_stop_all_earlier_writes() {
+    let cases: [(&[&str], &[&str]); 4] = [
+        (&["good"], &["old"]),
+        (&["unreadable", "good"], &["early old"]),
+        (&["unreadable", "bad"], &[]),
+        (&["bad", "full"], &["early old"]),
+    ];
+    for (writes, expected) in cases {
+        let source = SourceCluster::new(ONE_RULE).await;
+        for key in writes {
+            source.put(key).await;
+        }
+        source.sent(30).await;
+        source.delete("old").await;
+        assert_eq!(source.sent_keys(60).await, expected, "after {writes:?}");
+    }
+}

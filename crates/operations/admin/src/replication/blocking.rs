@@ -1,6 +1,7 @@
 //! Reports the write that holds back a destination's deletes (INV-FEED-5), and lets an operator
 //! unblock them.
 
+use holdfast_engine_api::replication::{SendObstacle, VersionChange};
 use holdfast_s3_gateway::admin::error::{AdminResult, invalid};
 use holdfast_services::destinations::RemoteDestination;
 use holdfast_types::{
@@ -30,9 +31,17 @@ pub(super) async fn describe(admin: &Admin, view: &DestinationView) -> Option<St
         return None;
     }
     let write = changes(admin).ok()?.oldest_write(&view.id).await.ok()??;
-    let path = format!("{}/{}", write.bucket, String::from_utf8_lossy(&write.key));
+    let path = path_of(&write);
+    let waiting = match write.obstacle {
+        SendObstacle::Unknown => "later deletes wait for",
+        SendObstacle::Unsendable => "the recovery point waits for",
+        SendObstacle::NoSpace => {
+            "the destination is full, and still gets deletes, except of objects that look like an \
+             unsent one; the oldest unsent write is"
+        }
+    };
     Some(format!(
-        "later deletes wait for {path} (version {}); if it can never arrive, run `adminctl \
+        "{waiting} {path} (version {}); if it can never arrive, run `adminctl \
          replicate unblock {} '{}'`, or delete that version",
         write.version,
         view.id,
@@ -40,13 +49,27 @@ pub(super) async fn describe(admin: &Admin, view: &DestinationView) -> Option<St
     ))
 }
 
+/// `BUCKET/KEY`.
+pub(super) fn path_of(change: &VersionChange) -> String {
+    format!("{}/{}", change.bucket, String::from_utf8_lossy(&change.key))
+}
+
 async fn waits_for_repair(admin: &Admin, view: &DestinationView) -> bool {
     let Ok(feed) = changes(admin) else { return false };
     view.recovery_point_micros.is_none() && feed.repair_horizon(&view.id).await == Ok(u64::MAX)
 }
 
-/// Stops deletes from waiting for the existing versions under `path` that fail to be sent.
-pub(crate) async fn unblock(admin: &Admin, id: &str, path: &str) -> AdminResult<String> {
+/// Stops deletes and the recovery point from waiting for the existing versions under `path` that
+/// fail to be sent. With `expire`, lifecycle rules do not wait for any version there either.
+pub(crate) async fn unblock(
+    admin: &Admin,
+    id: &str,
+    path: &str,
+    expire: bool,
+) -> AdminResult<String> {
+    if expire {
+        admin.store.require_level(ClusterLevel::GROWTH, "the expiry of unsent versions").await?;
+    }
     admin.store.require_level(ClusterLevel::INTEGRITY, "unblocking deletes").await?;
     admin.destinations.refresh().await?;
     let wrong = |message: String| invalid("InvalidArgument", message);
@@ -61,13 +84,18 @@ pub(crate) async fn unblock(admin: &Admin, id: &str, path: &str) -> AdminResult<
     })?;
     admin.require_bucket(bucket).await?;
     let mut destination = RemoteDestination::clone(&stored);
-    destination.unblocked.retain(|other, _| !other.starts_with(path));
-    destination.unblocked.insert(path.to_owned(), admin.clock.wall_micros());
+    let released = expire.then_some(&mut destination.released);
+    for paths in released.into_iter().chain([&mut destination.unblocked]) {
+        paths.retain(|other, _| !other.starts_with(path));
+        paths.insert(path.to_owned(), admin.clock.wall_micros());
+    }
     admin.destinations.insert(&destination).await?;
     admin.query_all_nodes(&NodeQuery::Destinations).await;
-    tracing::warn!(%url, path, "deletes no longer wait for failing writes");
+    admin.query_all_nodes(&NodeQuery::SendRepairs).await;
+    tracing::warn!(%url, path, expire, "deletes no longer wait for failing writes");
+    let lifecycle = if expire { "may delete them unsent" } else { "keep them" };
     Ok(format!(
-        "deletes for {url} no longer wait for the present versions under {path} that fail; these \
-         are still retried, and hold back the recovery point"
+        "deletes and the recovery point of {url} no longer wait for the present versions under \
+         {path} that fail; these are still retried, and lifecycle rules {lifecycle}"
     ))
 }

@@ -12,6 +12,7 @@
 //! | `overlap` | checking that it does not write another destination's keys |
 //! | `probe` | checking that a destination works |
 //! | `status` | the backlog, recovery point and counters |
+//! | `waits` | what waits for a destination, and why |
 //! | `writers` | the keys that may replicate into a bucket |
 
 pub(crate) mod add;
@@ -19,6 +20,7 @@ pub(crate) mod blocking;
 mod overlap;
 mod probe;
 mod status;
+pub(crate) mod waits;
 pub(crate) mod writers;
 
 use std::sync::Arc;

@@ -7,10 +7,13 @@ use holdfast_engine_api::{
     StoreError,
     replication::{ReplicationConfig, SiteRole, SiteSetting},
 };
-use holdfast_replication::verify::RecoveryPoint;
+use holdfast_replication::{SendCounters, verify::RecoveryPoint};
 use holdfast_s3_gateway::admin::error::AdminResult;
 use holdfast_services::destinations::{DestinationKind, RemoteDestination};
-use holdfast_types::view::{DestinationView, JobState, JobView, NodeQuery};
+use holdfast_types::{
+    limits::CLOCK_SKEW_MICROS_MAX,
+    view::{DestinationView, JobState, JobView, NodeQuery},
+};
 
 use super::{blocking, changes, is_bucket_deleted};
 use crate::operations::Admin;
@@ -18,7 +21,7 @@ use crate::operations::Admin;
 /// The number of destinations that are measured at once. Each takes a few scans of every set.
 const MEASURED_AT_ONCE: usize = 8;
 
-const FAILING_KEYS_MAX: usize = 20;
+pub(super) const FAILING_KEYS_MAX: usize = 20;
 
 /// The destinations of one bucket or of all, by bucket, with the counters of all nodes.
 pub(crate) async fn status(
@@ -48,6 +51,7 @@ pub(super) async fn status_within(
     let checks: Vec<_> =
         destinations.iter().map(|it| verifier.check_identity(&it.id, max_age)).collect();
     let checks = join_all(checks).await;
+    let began_micros = admin.clock.wall_micros();
     let mut views = Vec::new();
     for batch in destinations.chunks(MEASURED_AT_ONCE) {
         let measured: Vec<_> = batch.iter().map(|it| Box::pin(view_of(admin, it))).collect();
@@ -61,11 +65,9 @@ pub(super) async fn status_within(
             view.unknown_reason = error.to_string();
         }
     }
-    for document in admin.query_all_nodes(&NodeQuery::Destinations).await {
-        for part in serde_json::from_slice::<Vec<DestinationView>>(&document).unwrap_or_default() {
-            if let Some(sum) = views.iter_mut().find(|view| view.id == part.id) {
-                add_counters(sum, part);
-            }
+    for part in read_counters(admin).await {
+        if let Some(sum) = views.iter_mut().find(|view| view.id == part.id) {
+            add_counters(sum, part, began_micros);
         }
     }
     for view in &mut views {
@@ -73,6 +75,13 @@ pub(super) async fn status_within(
         view.blocking_write = blocking.unwrap_or_default();
     }
     Ok(views)
+}
+
+/// Each node's counters of each destination.
+pub(super) async fn read_counters(admin: &Admin) -> Vec<DestinationView> {
+    let documents = admin.query_all_nodes(&NodeQuery::Destinations).await;
+    let parts = documents.iter().filter_map(|it| serde_json::from_slice::<Vec<_>>(it).ok());
+    parts.flatten().collect()
 }
 
 async fn view_of(admin: &Admin, destination: &RemoteDestination) -> DestinationView {
@@ -161,15 +170,21 @@ fn progress(job: &JobView) -> String {
     if job.error.is_empty() { text } else { format!("{text}; it is retried after: {}", job.error) }
 }
 
-fn add_counters(sum: &mut DestinationView, part: DestinationView) {
+/// `measured_micros` is the time just before the backlog in `sum` was measured.
+fn add_counters(sum: &mut DestinationView, part: DestinationView, measured_micros: u64) {
     sum.sent += part.sent;
     sum.sent_bytes += part.sent_bytes;
     sum.failed += part.failed;
-    // A node keeps its last error even if another node has sent the change since.
+    // A node keeps its failures even if another node has sent the change since.
     if sum.error.is_empty() && sum.waiting > 0 {
         sum.error = part.error;
     }
+    let oldest = sum.oldest_seconds * 1_000_000 + CLOCK_SKEW_MICROS_MAX;
     for new in part.failing_keys {
+        let may_wait = sum.waiting > 0 && new.time_micros + oldest >= measured_micros;
+        if !may_wait && !SendCounters::was_dropped(&new) {
+            continue;
+        }
         let keys = &mut sum.failing_keys;
         keys.retain(|old| old.bucket != new.bucket || old.key != new.key);
         keys.push(new);

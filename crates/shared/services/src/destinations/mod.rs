@@ -5,6 +5,7 @@ mod registry;
 
 use std::collections::BTreeMap;
 
+use holdfast_engine_api::replication::VersionChange;
 use serde::{Deserialize, Serialize};
 
 pub use self::registry::DestinationRegistry;
@@ -79,8 +80,13 @@ pub struct RemoteDestination {
     /// this source's own if their originals are older than this time.
     pub taken_over_micros: u64,
     /// The paths (`BUCKET/PREFIX`) that an operator has unblocked, each with the time of the
-    /// command. Deletes do not wait for an older write under that path that fails (INV-FEED-5).
+    /// command. Neither deletes nor the recovery point wait for an older write under that path that
+    /// fails (INV-FEED-5).
     pub unblocked: BTreeMap<String, u64>,
+    /// The paths under which lifecycle rules may delete older versions that are unsent, in the same
+    /// form (INV-FEED-6).
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub released: BTreeMap<String, u64>,
 }
 
 impl RemoteDestination {
@@ -94,6 +100,22 @@ impl RemoteDestination {
     #[must_use]
     pub fn remote_key(&self, key: &str) -> String {
         [self.remote_prefix.as_str(), key].concat()
+    }
+
+    /// Whether `adminctl replicate unblock` covers this write.
+    #[must_use]
+    pub fn is_unblocked(&self, change: &VersionChange) -> bool {
+        let path = format!("{}/{}", change.bucket, String::from_utf8_lossy(&change.key));
+        let mut unblocked = self.unblocked.iter();
+        !change.is_delete()
+            && unblocked
+                .any(|(start, micros)| path.starts_with(start) && change.order.micros() < *micros)
+    }
+
+    /// Whether this write is unblocked and has failed since, so that nothing waits for it.
+    #[must_use]
+    pub fn is_left_out(&self, change: &VersionChange) -> bool {
+        change.gone_micros > 0 && self.is_unblocked(change)
     }
 
     /// Whether both are known to lead from the same bucket to the same remote bucket and prefix.

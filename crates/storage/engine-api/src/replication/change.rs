@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use holdfast_macros::dyn_async;
-use holdfast_types::{BucketId, Entry, HybridTime, VersionId, codec::CodecError};
+use holdfast_types::{BucketId, ClusterLevel, Entry, HybridTime, VersionId, codec::CodecError};
 use prost::{Enumeration, Message};
 
 use crate::meta::ObjectMeta;
@@ -26,6 +26,18 @@ pub enum ChangeKind {
     Removed = 2,
     /// A verification of the destination found the version missing or different there.
     Repair = 3,
+}
+
+/// Why a write cannot arrive, however often it is retried. Deletes need not wait for such a write,
+/// unless it may be the new name of the object that they delete (INV-FEED-9).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
+pub enum SendObstacle {
+    /// None is known.
+    Unknown = 0,
+    /// The source cannot read the version, or the destination cannot store its key.
+    Unsendable = 1,
+    /// The destination is full, which stops the other writes too.
+    NoSpace = 2,
 }
 
 /// A change of one version. Unless it is a removal, the sender sends the version's present state.
@@ -56,6 +68,8 @@ pub struct VersionChange {
     pub gone_micros: u64,
     /// The order of the current object that a lifecycle rule has deleted or hidden.
     pub expired_order: Option<HybridTime>,
+    /// What has stopped the last attempt to send this write.
+    pub obstacle: SendObstacle,
 }
 
 /// A version or delete marker as a sender reads it.
@@ -71,9 +85,12 @@ pub struct LocalVersion {
     pub meta: ObjectMeta,
 }
 
-/// Each destination has two queues, so that a long transfer delays no small object.
+/// The queues of a destination. They are separate so that a long transfer delays no small object,
+/// and so that a search for deletes does not have to read the writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeQueue {
+    /// Deletes and delete markers, from cluster level 6 on. A sender gets them as small changes.
+    Deletes,
     /// Small bodies, and changes without a body.
     Small,
     /// Bodies above [`LARGE_BODY_BYTES`].
@@ -85,6 +102,7 @@ impl ChangeQueue {
     /// has no slash.
     const fn prefix(self) -> &'static str {
         match self {
+            Self::Deletes => "deletes/",
             Self::Small => "small/",
             Self::Large => "large/",
         }
@@ -99,7 +117,7 @@ impl ChangeQueue {
     /// The inverse of [`Self::target`]. `None` for a notification target.
     #[must_use]
     pub fn of_target(target: &str) -> Option<(Self, &str)> {
-        [Self::Small, Self::Large]
+        [Self::Deletes, Self::Small, Self::Large]
             .into_iter()
             .find_map(|queue| Some((queue, target.strip_prefix(queue.prefix())?)))
     }
@@ -109,7 +127,7 @@ impl ChangeQueue {
     #[must_use]
     pub const fn record_changes_max(self) -> usize {
         match self {
-            Self::Small => 32,
+            Self::Deletes | Self::Small => 32,
             Self::Large => 1,
         }
     }
@@ -124,6 +142,8 @@ pub enum SendOutcome {
     Failed,
     /// The destination accepts nothing, so it is only probed until it does.
     Unavailable,
+    /// The change is retried later. A full destination is only probed until it accepts a write.
+    Obstructed(SendObstacle),
     /// The change turns out to need a large body, and moves to [`ChangeQueue::Large`].
     TooLarge,
     /// The version has changed at the source meanwhile. This correction replaces the change in the
@@ -149,6 +169,22 @@ pub trait ChangeSink: Send + Sync + 'static {
         change: &VersionChange,
         queue: ChangeQueue,
     ) -> SendOutcome;
+
+    /// Sends a delete although earlier writes wait behind a [`SendObstacle`], unless one of them
+    /// may need the object that it deletes.
+    async fn send_early(
+        &self,
+        _destination: &str,
+        _change: &VersionChange,
+        _queue: ChangeQueue,
+    ) -> SendOutcome {
+        SendOutcome::Failed
+    }
+
+    /// When an operator last unblocked changes. Those that have failed are then retried at once.
+    fn unblocked_micros(&self, _destination: &str) -> u64 {
+        0
+    }
 }
 
 /// The changes that wait for one destination, in the whole cluster.
@@ -179,8 +215,13 @@ impl VersionChange {
     /// time must reach the destination before this change is sent. `None` for other changes.
     #[must_use]
     pub fn deleted_micros(&self) -> Option<u64> {
-        (self.kind == ChangeKind::Removed || self.is_delete_marker || self.gone_micros > 0)
-            .then_some(self.time_micros.max(self.gone_micros))
+        (self.is_delete() || self.gone_micros > 0).then_some(self.time_micros.max(self.gone_micros))
+    }
+
+    /// Whether it removes a version, or concerns a delete marker.
+    #[must_use]
+    pub fn is_delete(&self) -> bool {
+        self.kind == ChangeKind::Removed || self.is_delete_marker
     }
 
     /// The bytes that probably have to be sent.
@@ -188,9 +229,15 @@ impl VersionChange {
         if self.kind == ChangeKind::Revised { 0 } else { self.size }
     }
 
-    /// The queue in which the change waits.
-    pub fn queue(&self) -> ChangeQueue {
-        if self.body_bytes() > LARGE_BODY_BYTES { ChangeQueue::Large } else { ChangeQueue::Small }
+    /// The queue in which a cluster at this level stores the change.
+    pub fn queue(&self, level: ClusterLevel) -> ChangeQueue {
+        if self.is_delete() && level >= ClusterLevel::GROWTH {
+            ChangeQueue::Deletes
+        } else if self.body_bytes() > LARGE_BODY_BYTES {
+            ChangeQueue::Large
+        } else {
+            ChangeQueue::Small
+        }
     }
 }
 
@@ -239,6 +286,8 @@ pub struct StoredChange {
     gone_micros: u64,
     #[prost(uint64, optional, tag = "12")]
     expired_order: Option<u64>,
+    #[prost(enumeration = "SendObstacle", tag = "13")]
+    obstacle: i32,
 }
 
 impl From<VersionChange> for StoredChange {
@@ -256,6 +305,7 @@ impl From<VersionChange> for StoredChange {
             removed: change.removed.map(|meta| meta.to_bytes()),
             gone_micros: change.gone_micros,
             expired_order: change.expired_order.map(|order| order.0),
+            obstacle: change.obstacle.into(),
         }
     }
 }
@@ -270,6 +320,7 @@ impl TryFrom<StoredChange> for VersionChange {
         let removed = stored.removed.as_deref().map(ObjectMeta::from_bytes).transpose()?;
         Ok(Self {
             kind: stored.kind(),
+            obstacle: stored.obstacle(),
             bucket: stored.bucket,
             bucket_id: BucketId(id(&stored.bucket_id)?),
             key: stored.key,

@@ -2,34 +2,37 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Arc, OnceLock, Weak,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
+    sync::{Arc, OnceLock, Weak},
 };
 
 use holdfast_macros::dyn_async;
 use holdfast_types::{
-    Entry, OperationId,
+    OperationId,
     sabotage::{Bug, planted},
     seam::Clock,
 };
 
 use crate::error::StoreError;
-use crate::meta::ObjectMeta;
 
-use super::policy::ReplicationPolicy;
+use super::{
+    policy::ReplicationPolicy,
+    progress::{DestinationProgress, DueVersion},
+};
 
-/// How long the progress of a bucket's destinations is cached.
-const CACHED_MICROS: u64 = 1_000_000;
-
-const LOG_EVERY_MICROS: u64 = 3_600_000_000;
+/// The progress of a bucket's destinations is cached this many times as long as it took to read,
+/// within these limits. A long backlog takes long to read.
+const CACHED_FACTOR: u64 = 10;
+const CACHED_MICROS_MIN: u64 = 1_000_000;
+const CACHED_MICROS_MAX: u64 = 10_000_000;
 
 /// Reports how far replication to each destination has progressed.
 #[dyn_async]
 pub trait ReplicaProgress: Send + Sync + 'static {
-    /// A time before which all entries have reached the destination; `None` if that is unknown.
-    async fn complete_before(&self, destination: &str) -> Option<u64>;
+    /// What the destination is known to have of a bucket.
+    async fn progress(&self, destination: &str, bucket: &str) -> DestinationProgress;
+
+    /// Notes for the operator that an expired version stays, because the destination may lack it.
+    fn note_held(&self, _destination: &str, _bucket: &str, _due: &DueVersion<'_>) {}
 
     /// The time up to which a repair (a comparison of the bucket with its destination) has queued
     /// changes. Those changes stand for earlier writes, so all deletes must wait for them. The time
@@ -37,8 +40,8 @@ pub trait ReplicaProgress: Send + Sync + 'static {
     async fn repair_horizon(&self, destination: &str) -> Result<u64, StoreError>;
 }
 
-/// The result of [`ReplicaProgress::complete_before`] for each destination of a bucket, in order.
-type ProgressTimes = Arc<[Option<u64>]>;
+/// The ID and the progress of each destination of a bucket.
+type BucketProgress = Arc<[(String, DestinationProgress)]>;
 
 /// Keeps lifecycle rules from deleting versions that a destination still lacks.
 pub struct ExpiryGuard {
@@ -46,23 +49,21 @@ pub struct ExpiryGuard {
     pub progress: OnceLock<Weak<dyn ReplicaProgress>>,
     clock: Arc<dyn Clock>,
     /// The cached progress by the ID of the bucket's settings, with the monotonic time at which it
-    /// was read.
-    cached: tokio::sync::Mutex<BTreeMap<OperationId, (ProgressTimes, u64)>>,
-    logged_period: AtomicU64,
+    /// expires.
+    cached: tokio::sync::Mutex<BTreeMap<OperationId, (BucketProgress, u64)>>,
 }
 
 /// Decides which expired versions of one bucket must stay.
 pub struct ExpiryCheck<'a> {
     guard: &'a ExpiryGuard,
     bucket: &'a str,
-    destinations: Option<(&'a ReplicationPolicy, ProgressTimes)>,
+    destinations: Option<(&'a ReplicationPolicy, BucketProgress)>,
 }
 
 impl ExpiryGuard {
     /// A guard that has no source of progress yet.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        let cached = tokio::sync::Mutex::default();
-        Self { progress: OnceLock::new(), clock, cached, logged_period: AtomicU64::new(0) }
+        Self { progress: OnceLock::new(), clock, cached: tokio::sync::Mutex::default() }
     }
 
     /// See [`ReplicaProgress::repair_horizon`].
@@ -83,46 +84,50 @@ impl ExpiryGuard {
     ) -> ExpiryCheck<'a> {
         let mut check = ExpiryCheck { guard: self, bucket, destinations: None };
         if let Some(policy) = policy.filter(|_| !planted(Bug::UnsentVersionExpires)) {
-            check.destinations = Some((policy, self.read_progress(settings, policy).await));
+            check.destinations = Some((policy, self.read_progress(bucket, settings, policy).await));
         }
         check
     }
 
-    async fn read_progress(&self, settings: OperationId, of: &ReplicationPolicy) -> ProgressTimes {
+    async fn read_progress(
+        &self,
+        bucket: &str,
+        settings: OperationId,
+        policy: &ReplicationPolicy,
+    ) -> BucketProgress {
         let mut cached = self.cached.lock().await;
-        cached.retain(|_, (_, read)| self.clock.monotonic_micros() < *read + CACHED_MICROS);
-        if let Some((times, _)) = cached.get(&settings) {
-            return times.clone();
+        let start = self.clock.monotonic_micros();
+        cached.retain(|_, (_, expires)| start < *expires);
+        if let Some((all, _)) = cached.get(&settings) {
+            return all.clone();
         }
-        let mut times = Vec::new();
-        let ids: Vec<String> = of.destinations().map(|it| it.id.clone()).collect();
-        for id in &ids {
-            times.push(match self.progress.get().and_then(Weak::upgrade) {
-                Some(progress) => progress.complete_before(id).await,
-                None => None,
-            });
+        let mut all = Vec::new();
+        for id in policy.destination_ids() {
+            let progress = match self.progress.get().and_then(Weak::upgrade) {
+                Some(source) => source.progress(&id, bucket).await,
+                None => DestinationProgress::default(),
+            };
+            all.push((id, progress));
         }
-        let times = ProgressTimes::from(times);
-        cached.insert(settings, (times.clone(), self.clock.monotonic_micros()));
-        times
+        let all = BucketProgress::from(all);
+        let end = self.clock.monotonic_micros();
+        let lifetime = ((end - start) * CACHED_FACTOR).clamp(CACHED_MICROS_MIN, CACHED_MICROS_MAX);
+        cached.insert(settings, (all.clone(), end + lifetime));
+        all
     }
 }
 
 impl ExpiryCheck<'_> {
     /// Whether an expired version must stay.
-    pub fn spares(&self, key: &[u8], entry: &Entry, meta: &ObjectMeta) -> bool {
-        let Some((policy, times)) = &self.destinations else { return false };
-        let mut all = policy.destinations().zip(times.iter());
-        let lacking = all.find(|(it, time)| policy.may_lack(it, **time, key, entry, meta));
-        let Some((destination, _)) = lacking else { return false };
-        let period = self.guard.clock.wall_micros() / LOG_EVERY_MICROS;
-        if self.guard.logged_period.swap(period, Relaxed) != period {
-            tracing::warn!(
-                bucket = self.bucket,
-                destination = destination.id,
-                "expired objects stay until they are replicated; see `adminctl replicate status`"
-            );
+    pub fn spares(&self, due: &DueVersion<'_>) -> bool {
+        let Some((policy, all)) = &self.destinations else { return false };
+        let mut is_lacking = false;
+        for (id, _) in all.iter().filter(|(id, progress)| policy.may_lack(id, progress, due)) {
+            is_lacking = true;
+            if let Some(source) = self.guard.progress.get().and_then(Weak::upgrade) {
+                source.note_held(id, self.bucket, due);
+            }
         }
-        true
+        is_lacking
     }
 }

@@ -10,7 +10,7 @@
 use std::borrow::Cow;
 
 use holdfast_types::{
-    BucketId, Entry, EntryKind,
+    BucketId,
     sabotage::{Bug, planted},
 };
 
@@ -25,6 +25,7 @@ use crate::{
 use super::{
     change::{ChangeKind, ReplicationNote, VersionChange},
     config::{BucketDestination, MirrorScope, ReplicationConfig},
+    progress::{DestinationProgress, DueVersion},
 };
 
 /// Why an entry is written.
@@ -103,7 +104,7 @@ impl ReplicationPolicy {
 
     /// All destinations, including the standby site. The standby counts as a mirror of all keys,
     /// because versions store no replication status for it, as for a mirror.
-    pub(super) fn destinations(&self) -> impl Iterator<Item = Cow<'_, BucketDestination>> {
+    fn destinations(&self) -> impl Iterator<Item = Cow<'_, BucketDestination>> {
         let standby = self.site.as_ref().map(|site| BucketDestination {
             id: site.destination.clone(),
             mirror: Some(MirrorScope::default()),
@@ -113,32 +114,34 @@ impl ReplicationPolicy {
         self.config.destinations.iter().map(Cow::Borrowed).chain(standby.map(Cow::Owned))
     }
 
-    /// Whether a version may still have to be sent to a destination that has all entries from
-    /// before `complete_micros`. A disabled rule counts, because it sends the version once it is
-    /// enabled.
-    pub(super) fn may_lack(
-        &self,
-        destination: &BucketDestination,
-        complete_micros: Option<u64>,
-        key: &[u8],
-        entry: &Entry,
-        meta: &ObjectMeta,
-    ) -> bool {
-        let id = &destination.id;
-        if is_excluded(destination, meta) {
+    /// The IDs of all destinations, including the standby site.
+    pub(super) fn destination_ids(&self) -> Vec<String> {
+        self.destinations().map(|it| it.id.clone()).collect()
+    }
+
+    /// Whether a version may still have to be sent to a destination. A disabled rule counts,
+    /// because it sends the version once it is enabled.
+    #[must_use]
+    pub fn may_lack(&self, id: &str, progress: &DestinationProgress, due: &DueVersion<'_>) -> bool {
+        let DueVersion { key, meta, .. } = *due;
+        let Some(destination) = self.destinations().find(|it| it.id == id) else { return false };
+        if is_excluded(&destination, meta) || progress.is_released(due) {
             return false;
         }
+        let is_unsent = progress.is_unsent(due);
         if destination.mirror.is_some() {
-            // Use the ballot, because a replica's Last-Modified can be long before its arrival.
-            let is_later = |complete| entry.ballot.time.micros() >= complete;
-            return self.covers(destination, key) && complete_micros.is_none_or(is_later);
+            return self.covers(&destination, key) && (is_unsent || !progress.covers(due));
         }
         let mut rules = self.config.rules_of(id).filter(|rule| rule.matches_key(key));
+        let is_selected = self.config.rule_for(id, key, &meta.tags).is_some();
         match meta.status_at(id) {
-            Some(status) if status != ReplicationStatus::Completed => rules.next().is_some(),
-            _ if self.config.rule_for(id, key, &meta.tags).is_some() => complete_micros.is_none(),
-            Some(_) => false,
-            None => entry.kind == EntryKind::Put && rules.any(|it| it.matches_tags(&meta.tags)),
+            Some(ReplicationStatus::Completed) => {
+                is_selected && (is_unsent || progress.complete_micros.is_none())
+            }
+            Some(_) => rules.next().is_some(),
+            // Only a repair sends a version without a status.
+            None if is_selected => is_unsent || !(progress.is_compared || progress.covers(due)),
+            None => !due.is_delete_marker && rules.any(|it| it.matches_tags(&meta.tags)),
         }
     }
 

@@ -78,8 +78,13 @@ impl Feed {
         let courier = Arc::new(Courier::new(&sets));
         let expiry = Arc::new(ExpiryGuard::new(sets.seams.clock.clone()));
         let queued = Notify::new();
-        let changes =
-            Arc::new(ChangeFeed { sets: sets.clone(), lanes: Arc::default(), queued, expiry });
+        let changes = Arc::new(ChangeFeed {
+            sets: sets.clone(),
+            lanes: Arc::default(),
+            queued,
+            expiry,
+            with_separate_deletes: parking_lot::Mutex::default(),
+        });
         let outbox = Outbox::new(&sets, courier.clone(), changes.lanes.clone());
         assert!(sets.recorder.set(Arc::new(outbox)).is_ok(), "sets have one feed");
         Self { sets, courier, changes }

@@ -156,7 +156,10 @@ impl EventRecorder for Outbox {
         register: (&RegisterKey, VersionId),
         entry: &Entry,
     ) -> Result<(), StoreError> {
-        let events = events_of(register, entry).map_err(|error| damaged(register.0, &error))?;
+        let stopped = || StoreError::Internal { message: "the feed has stopped".to_owned() };
+        let level = self.sets.upgrade().ok_or_else(stopped)?.level();
+        let events =
+            events_of(register, entry, level).map_err(|error| damaged(register.0, &error))?;
         let mut outcomes = Vec::with_capacity(events.len());
         for (target, encoded) in events {
             let (stored, outcome) = oneshot::channel();
@@ -167,8 +170,7 @@ impl EventRecorder for Outbox {
             outcomes.push(outcome);
         }
         for outcome in outcomes {
-            let stopped = |_| StoreError::Internal { message: "the feed has stopped".to_owned() };
-            outcome.await.map_err(stopped)??;
+            outcome.await.map_err(|_| stopped())??;
         }
         Ok(())
     }

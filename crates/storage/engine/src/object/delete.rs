@@ -19,7 +19,7 @@ use holdfast_engine_api::{
     api::{DeleteKey, Deleted, IsDue, IsVersionDue, KeyVersion},
     conditions::check_write,
     events::ObjectChange,
-    replication::{ExpiryCheck, WriteCause, order_of},
+    replication::{DueVersion, ExpiryCheck, WriteCause, order_of},
 };
 use holdfast_register::Candidate;
 use holdfast_types::{BucketStamp, EntryKind, RegisterKey, VersionId, limits};
@@ -77,7 +77,7 @@ impl Objects {
             let check = self.expiry_check(bucket, &live).await;
             let decide = |latest: Option<&Candidate>| {
                 let due = latest.zip(live_meta(latest)?).filter(|(found, meta)| {
-                    is_due(meta) && !check.spares(&name, &found.entry, meta)
+                    is_due(meta) && !check.spares(&due_version(&name, found, meta))
                 });
                 Ok(match due.map(|(found, _)| order_of(found.version, &found.entry)) {
                     Some(order) if order == *first_due.get_or_init(|| order) => {
@@ -112,7 +112,7 @@ impl Objects {
                 return Ok(DraftDecision::Keep(None));
             };
             if !is_due(&versions, index)
-                || check.spares(key, &live[index].entry, &versions[index].meta)
+                || check.spares(&due_version(key, &live[index], &versions[index].meta))
             {
                 return Ok(DraftDecision::Keep(None));
             }
@@ -300,6 +300,16 @@ impl Objects {
         let meta = ObjectMeta { modified_micros: self.sets.now_micros(), ..ObjectMeta::default() };
         let record = Draft::record(operation, meta.to_bytes()).of_client(client);
         (Draft { kind: EntryKind::DeleteMarker, ..record }, ObjectChange::MarkerCreated)
+    }
+}
+
+fn due_version<'a>(key: &'a [u8], found: &Candidate, meta: &'a ObjectMeta) -> DueVersion<'a> {
+    DueVersion {
+        key,
+        version: meta.version_id(found.version),
+        stored_micros: found.entry.ballot.time.micros(),
+        is_delete_marker: found.entry.kind == EntryKind::DeleteMarker,
+        meta,
     }
 }
 

@@ -12,6 +12,9 @@
 //! Some writes are not in the feed until a repair finds them, such as those made while a
 //! replication rule was disabled. All deletes wait until that repair has ended and its writes have
 //! arrived.
+//!
+//! A write with a [`SendObstacle`] may never arrive, or only after the deletes have made space. If
+//! all earlier writes are of that kind, the sender decides for each delete (INV-FEED-9).
 
 use std::{
     cmp::Reverse,
@@ -26,7 +29,7 @@ use std::{
 use futures::future::try_join_all;
 use holdfast_engine_api::{
     StoreError,
-    replication::{ExpiryGuard, IgnoredWrites},
+    replication::{ExpiryGuard, IgnoredWrites, SendObstacle},
 };
 use holdfast_types::{
     limits::CLOCK_SKEW_MICROS_MAX,
@@ -71,16 +74,36 @@ struct WriteScan {
     began_micros: u64,
     /// On the monotonic clock.
     pause_ends_micros: u64,
-    /// The time of the oldest unsent write; `u64::MAX` if there is none.
-    oldest_micros: u64,
-    /// A time that is at least that of the newest unsent write.
+    span: UnsentSpan,
+}
+
+/// The times of a destination's unsent writes.
+#[derive(Clone, Copy, Default)]
+pub(super) struct UnsentSpan {
+    /// The time of the oldest one; `u64::MAX` if there is none.
+    pub(super) oldest_micros: u64,
+    /// The same among those that no obstacle stops.
+    unobstructed_micros: u64,
+    /// A time that is at least that of the newest one.
     newest_micros: u64,
+}
+
+/// How a delete passes the barrier.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum BarrierPassage {
+    /// All earlier writes have arrived.
+    InOrder,
+    /// Obstacles stop those that have not.
+    Early,
 }
 
 /// The writes that a scan has found, by the times of their records.
 #[derive(Default)]
 struct UnsentWrites {
     times: Vec<u64>,
+    /// Those with an obstacle, which `times` leaves out.
+    obstructed: Vec<u64>,
+    is_full: bool,
     gaps: Vec<RangeInclusive<u64>>,
 }
 
@@ -95,27 +118,30 @@ impl DeleteBarrier {
         }
     }
 
-    /// Waits a few seconds for the writes before a delete, and returns whether they have arrived.
-    pub(super) async fn wait(&self, sets: &Sets, deleted_micros: u64) -> bool {
+    /// Waits a few seconds for the writes before a delete; `None` if it still has to wait.
+    pub(super) async fn wait(&self, sets: &Sets, deleted_micros: u64) -> Option<BarrierPassage> {
         // A node whose clock is ahead gives an earlier write a later time.
         let mut horizon = deleted_micros.saturating_add(CLOCK_SKEW_MICROS_MAX);
         let last = *self.last.lock();
-        if horizon < last.oldest_micros
+        if horizon < last.span.oldest_micros
             && (horizon..=sets.now_micros()).contains(&last.began_micros)
         {
-            return true;
+            return Some(BarrierPassage::InOrder);
         }
         let clock = &sets.seams.clock;
         let end = clock.monotonic_micros() + WAIT_MICROS_MAX;
         while clock.monotonic_micros() < end {
-            let scan = self.next_scan(sets).await;
+            let span = self.next_scan(sets).await.span;
             // Ignore writes that only a later scan finds, because they came after the delete.
-            horizon = horizon.min(scan.newest_micros);
-            if horizon < scan.oldest_micros {
-                return true;
+            horizon = horizon.min(span.newest_micros);
+            if horizon < span.oldest_micros {
+                return Some(BarrierPassage::InOrder);
+            }
+            if horizon < span.unobstructed_micros {
+                return Some(BarrierPassage::Early);
             }
         }
-        false
+        None
     }
 
     /// Whether a recent scan has found a write for which a delete in the backlog must wait.
@@ -123,10 +149,10 @@ impl DeleteBarrier {
         let horizon = deleted_micros.saturating_add(CLOCK_SKEW_MICROS_MAX);
         let mut scan = *self.last.lock();
         let is_old = sets.seams.clock.monotonic_micros() > scan.pause_ends_micros + REUSE_MICROS;
-        if is_old && scan.oldest_micros <= horizon {
+        if is_old && scan.span.unobstructed_micros <= horizon {
             scan = self.next_scan(sets).await;
         }
-        scan.oldest_micros <= horizon
+        scan.span.unobstructed_micros <= horizon
     }
 
     /// Returns a scan that began after this call did. Concurrent callers share one.
@@ -149,15 +175,14 @@ impl DeleteBarrier {
             Ok(span) => (span, (end - start) * PAUSE_FACTOR),
             Err(error) => {
                 tracing::debug!(%error, "deletes wait, because the feed cannot be read");
-                ((0, u64::MAX), REUSE_MICROS)
+                (UnsentSpan::UNKNOWN, REUSE_MICROS)
             }
         };
         let scan = WriteScan {
             number,
             began_micros,
             pause_ends_micros: end + pause.clamp(PAUSE_MICROS_MIN, WAIT_MICROS_MAX),
-            oldest_micros: span.0,
-            newest_micros: span.1,
+            span,
         };
         *self.last.lock() = scan;
         scan
@@ -165,25 +190,32 @@ impl DeleteBarrier {
 
     /// As [`unsent_span`], but the span starts at 0 while a repair is running or its writes are
     /// unsent.
-    async fn read_span(&self, sets: &Sets) -> Result<(u64, u64), StoreError> {
+    async fn read_span(&self, sets: &Sets) -> Result<UnsentSpan, StoreError> {
         let repaired = self.guard.repair_horizon(&self.destination).await?;
         if repaired == u64::MAX {
-            return Ok((0, u64::MAX));
+            return Ok(UnsentSpan::UNKNOWN);
         }
-        let (oldest, newest) =
-            unsent_span(sets, &self.destination, &IgnoredWrites::default()).await?;
-        Ok((if oldest <= repaired { 0 } else { oldest }, newest))
+        let mut span = unsent_span(sets, &self.destination, &IgnoredWrites::default()).await?;
+        for oldest in [&mut span.oldest_micros, &mut span.unobstructed_micros] {
+            *oldest = if *oldest <= repaired { 0 } else { *oldest };
+        }
+        Ok(span)
     }
 }
 
-/// The times of the oldest and the newest unsent write, leaving out the `ignored` ones.
+impl UnsentSpan {
+    const UNKNOWN: Self =
+        Self { oldest_micros: 0, unobstructed_micros: 0, newest_micros: u64::MAX };
+}
+
+/// The times of the unsent writes, leaving out the `ignored` ones.
 pub(super) async fn unsent_span(
     sets: &Sets,
     destination: &str,
     ignored: &IgnoredWrites,
-) -> Result<(u64, u64), StoreError> {
+) -> Result<UnsentSpan, StoreError> {
     if planted(Bug::DeleteOvertakesWrite) {
-        return Ok((u64::MAX, 0));
+        return Ok(UnsentWrites::default().span(&(0..=0)));
     }
     let began_micros = sets.now_micros();
     let mut all = UnsentWrites::default();
@@ -192,14 +224,16 @@ pub(super) async fn unsent_span(
         let scans = sets.all().iter().map(|set| find_writes_in(set, range.clone(), ignored));
         for found in try_join_all(scans).await? {
             all.times.extend(found.times);
+            all.obstructed.extend(found.obstructed);
+            all.is_full |= found.is_full;
             all.gaps.extend(found.gaps);
         }
     }
-    Ok(all.span(began_micros..=sets.now_micros() + CLOCK_SKEW_MICROS_MAX))
+    Ok(all.span(&(began_micros..=sets.now_micros() + CLOCK_SKEW_MICROS_MAX)))
 }
 
-/// Reads up to the first page that has a write. If more pages follow, the newest write is unknown
-/// and is given as `u64::MAX`.
+/// Reads up to the first page that has a write without an obstacle, or shows that the destination
+/// is full. If more pages follow, the newest write is unknown and is given as `u64::MAX`.
 async fn find_writes_in(
     set: &Set,
     range: RecordRange,
@@ -207,7 +241,7 @@ async fn find_writes_in(
 ) -> Result<UnsentWrites, StoreError> {
     let mut found = UnsentWrites::default();
     let mut next = Some(range);
-    while let Some(range) = next.take_if(|_| found.times.is_empty()) {
+    while let Some(range) = next.take_if(|_| found.times.is_empty() && !found.is_full) {
         let (records, rest) = range.peek(set, PAGE_RECORDS).await?;
         next = rest;
         for record in &records {
@@ -229,12 +263,17 @@ impl UnsentWrites {
         let time = if stored > now_micros + CLOCK_SKEW_MICROS_MAX { 0 } else { stored };
         let changes = changes_in(record)?;
         let gone = changes.iter().map(|change| change.gone_micros).max().unwrap_or(0);
-        if changes
+        let writes = changes
             .iter()
-            .any(|it| it.deleted_micros().is_none() && !ignored.buckets.contains(&it.bucket))
-        {
+            .filter(|it| it.deleted_micros().is_none() && !ignored.buckets.contains(&it.bucket));
+        let obstacles: Vec<_> = writes.map(|it| it.obstacle).collect();
+        self.is_full |= obstacles.contains(&SendObstacle::NoSpace);
+        if obstacles.contains(&SendObstacle::Unknown) {
             self.times.push(time);
-        } else if gone > 0 && !ignored.gone {
+            return Ok(());
+        }
+        self.obstructed.extend(obstacles.first().map(|_| time));
+        if gone > 0 && !ignored.gone {
             let overlapped = self.gaps.pop_if(|last| last.contains(&time));
             let (start, end) = overlapped.map_or((time, time), RangeInclusive::into_inner);
             self.gaps.push(start..=end.max(gone));
@@ -242,10 +281,18 @@ impl UnsentWrites {
         Ok(())
     }
 
-    fn span(mut self, during: RangeInclusive<u64>) -> (u64, u64) {
+    fn span(mut self, during: &RangeInclusive<u64>) -> UnsentSpan {
+        self.gaps.sort_unstable_by_key(|gap| Reverse(*gap.end()));
+        let unobstructed_micros = if self.is_full { u64::MAX } else { self.extremes(during).0 };
+        self.times.append(&mut self.obstructed);
+        let (oldest_micros, newest_micros) = self.extremes(during);
+        UnsentSpan { oldest_micros, unobstructed_micros, newest_micros }
+    }
+
+    /// The oldest and the newest of `times`, and of the gaps that reach them.
+    fn extremes(&self, during: &RangeInclusive<u64>) -> (u64, u64) {
         let mut oldest = self.times.iter().copied().min().unwrap_or(u64::MAX);
         let mut newest = self.times.iter().copied().max().unwrap_or(0);
-        self.gaps.sort_unstable_by_key(|gap| Reverse(*gap.end()));
         for gap in &self.gaps {
             // A gap that ends `during` the scan counts too: the scan may have missed its writes.
             if *gap.end() >= oldest || during.contains(gap.end()) {

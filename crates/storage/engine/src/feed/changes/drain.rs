@@ -177,7 +177,7 @@ impl BacklogPass {
             Box::pin(undate_future(sets, set, &lane.target())).await?;
         }
         let now = sets.now_micros();
-        lane.retries.lock().retain(|_, at| (now..now + LONG_TURN_MICROS).contains(at));
+        lane.end_waits(now);
         // The clock of the repair's node may be a little ahead.
         let end =
             if reads_young { now + WRITTEN_MICROS } else { now.saturating_sub(WRITTEN_MICROS) };

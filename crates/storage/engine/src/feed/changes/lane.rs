@@ -6,14 +6,19 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Weak, atomic::AtomicBool},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
 };
 
 use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_engine_api::{
     StoreError,
-    replication::{ChangeKind, ChangeQueue, ChangeSink, ExpiryGuard, SendOutcome, VersionChange},
+    replication::{
+        ChangeKind, ChangeQueue, ChangeSink, ExpiryGuard, SendObstacle, SendOutcome, VersionChange,
+    },
 };
 use holdfast_types::SetIndex;
 use parking_lot::Mutex;
@@ -32,7 +37,7 @@ use crate::{
 
 use super::{
     changes_in,
-    delete_barrier::DeleteBarrier,
+    delete_barrier::{BarrierPassage, DeleteBarrier},
     format::encode_changes,
     held::{HeldRecords, RecordHold},
     reach::DestinationReach,
@@ -78,6 +83,8 @@ pub(super) struct ChangeLane {
     outage_micros: Mutex<Option<u64>>,
     /// When failed records may be sent again, by ID.
     pub(super) retries: Mutex<BTreeMap<u64, u64>>,
+    /// The last known result of [`ChangeSink::unblocked_micros`].
+    unblocked_micros: AtomicU64,
     shares: Mutex<BTreeMap<SetIndex, LaneShare>>,
 }
 
@@ -168,7 +175,7 @@ impl ChangeLane {
         // The window for new small changes is the largest, because such a change spends most of its
         // time waiting until its replication status can be stored.
         let (new, backlog) = match queue {
-            ChangeQueue::Small => (512, 256),
+            ChangeQueue::Deletes | ChangeQueue::Small => (512, 256),
             ChangeQueue::Large => (4, 4),
         };
         Self {
@@ -183,6 +190,7 @@ impl ChangeLane {
             backlog_window: Arc::new(Semaphore::new(backlog)),
             outage_micros: Mutex::default(),
             retries: Mutex::default(),
+            unblocked_micros: AtomicU64::new(0),
             shares: Mutex::default(),
         }
     }
@@ -202,6 +210,15 @@ impl ChangeLane {
 
     pub(super) fn has_outage(&self) -> bool {
         self.outage_micros.lock().is_some()
+    }
+
+    /// Ends the waits of failed records that are over, or all of them after an operator's unblock.
+    pub(super) fn end_waits(&self, now_micros: u64) {
+        let unblocked = self.sink.unblocked_micros(&self.destination);
+        let is_unchanged = self.unblocked_micros.swap(unblocked, Relaxed) == unblocked;
+        // A time beyond this range is from a clock that was ahead.
+        let pending = now_micros..=now_micros + RETRY_MICROS_MAX;
+        self.retries.lock().retain(|_, at| is_unchanged && pending.contains(at));
     }
 
     pub(super) fn read(&self, stored: FeedRecord) -> Option<ChangeRecord> {
@@ -243,7 +260,7 @@ impl ChangeLane {
     ) {
         let window = permits.semaphore().clone();
         if record.deleted_micros().is_none() {
-            let Some(rest) = self.send(&sets, record, permits).await else { return };
+            let Some(rest) = self.send(&sets, record, permits, None).await else { return };
             record = rest;
         } else {
             // Free the slots, because the writes that the deletes wait for may need them.
@@ -251,28 +268,35 @@ impl ChangeLane {
         }
         if let Some(micros) = record.deleted_micros()
             && let Ok(_waiting) = self.waiting_deletes.try_acquire_many(record.changes.len() as u32)
-            && self.barrier.wait(&sets, micros).await
+            && let Some(passage) = self.barrier.wait(&sets, micros).await
         {
             let permits = record.permits(&window).await;
-            self.send(&sets, record, permits).await;
+            self.send(&sets, record, permits, Some(passage)).await;
         }
     }
 
-    /// Sends a record's writes, or its deletes if it has no writes. Returns the unsent remainder.
+    /// Sends a record's writes, or its deletes once they have passed the barrier. Returns the
+    /// unsent remainder.
     async fn send(
         &self,
         sets: &Sets,
         record: ChangeRecord,
         mut permits: OwnedSemaphorePermit,
+        passage: Option<BarrierPassage>,
     ) -> Option<ChangeRecord> {
-        let sends_deletes = record.deleted_micros().is_some();
+        let queue = if self.queue == ChangeQueue::Large { self.queue } else { ChangeQueue::Small };
         let mut sends = Vec::with_capacity(record.changes.len());
         for change in &record.changes {
             // Each change frees its slot once it is sent. The last slot is kept until the record is
             // deleted, so that the window also limits the number of delivery tasks.
             let permit = if permits.num_permits() > 1 { permits.split(1) } else { None };
-            let is_due = sends_deletes || change.deleted_micros().is_none();
-            let sending = is_due.then(|| self.sink.send(&self.destination, change, self.queue));
+            let is_due = passage.is_some() || change.deleted_micros().is_none();
+            let sending = is_due.then(|| match passage {
+                Some(BarrierPassage::Early) => {
+                    self.sink.send_early(&self.destination, change, queue)
+                }
+                _ => self.sink.send(&self.destination, change, queue),
+            });
             sends.push(async move {
                 let _permit = permit;
                 Some(sending?.await)
@@ -280,9 +304,11 @@ impl ChangeLane {
         }
         let outcomes = join_all(sends).await;
         let now = sets.now_micros();
-        let is_outage = outcomes.iter().flatten().all(|it| *it == SendOutcome::Unavailable);
+        let outages = [SendOutcome::Unavailable, SendOutcome::Obstructed(SendObstacle::NoSpace)];
+        let failures = [SendOutcome::Failed, SendOutcome::Obstructed(SendObstacle::Unsendable)];
+        let is_outage = outcomes.iter().flatten().all(|it| outages.contains(it));
         *self.outage_micros.lock() = is_outage.then_some(now);
-        if outcomes.contains(&Some(SendOutcome::Failed)) {
+        if outcomes.iter().flatten().any(|it| failures.contains(it)) {
             let age = now.saturating_sub(record.stored.name.stored_micros);
             let mut retries = self.retries.lock();
             if retries.len() < RETRIES_MAX {
@@ -308,10 +334,16 @@ impl ChangeLane {
         for (change, outcome) in changes.iter().cloned().zip(outcomes) {
             match outcome {
                 Some(SendOutcome::Done) => {}
-                Some(SendOutcome::TooLarge) if self.queue == ChangeQueue::Small => {
+                Some(SendOutcome::TooLarge) if self.queue != ChangeQueue::Large => {
                     large.push(change);
                 }
                 Some(SendOutcome::Replaced(correction)) => rest.push((**correction).clone()),
+                Some(SendOutcome::Obstructed(obstacle)) => {
+                    rest.push(VersionChange { obstacle: *obstacle, ..change });
+                }
+                Some(SendOutcome::Failed) => {
+                    rest.push(VersionChange { obstacle: SendObstacle::Unknown, ..change });
+                }
                 _ => rest.push(change),
             }
         }

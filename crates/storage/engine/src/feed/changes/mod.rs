@@ -2,9 +2,9 @@
 //! replication"). They are stored like events, but all nodes send them at once, record by record.
 //!
 //! In this module, a *repair* is the replication job that compares a bucket with its destination
-//! and queues a change for each difference. A destination has two *queues*, for small and for large
-//! bodies, and each queue is a target of the feed. The *backlog* is the records that their writers
-//! did not send at once.
+//! and queues a change for each difference. A destination has three *queues*, for deletes, small
+//! bodies and large bodies, and each queue is a target of the feed. The *backlog* is the records
+//! that their writers did not send at once.
 //!
 //! | module | holds |
 //! |---|---|
@@ -41,6 +41,7 @@ use holdfast_engine_api::{
 };
 use holdfast_macros::dyn_async;
 use holdfast_types::{ClusterLevel, limits::PAGE_KEYS_MAX, view::LossPage};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::{
@@ -64,8 +65,13 @@ use super::{
 /// A status report stops counting the changes of one queue in one set at about this number.
 const COUNTED_CHANGES_MAX: u64 = 50_000;
 
+/// A search for the oldest change passes over at most about this many records in each range.
+const IGNORED_RECORDS_MAX: usize = 10_000;
+
 /// This node's lanes, once it has a sender.
 pub(super) type LanesSlot = Arc<OnceLock<Arc<ChangeLanes>>>;
+
+type ChangeFilter<'a> = dyn Fn(&VersionChange) -> bool + Sync + 'a;
 
 /// The unsent changes of the cluster, and this process' part in sending them.
 pub struct ChangeFeed {
@@ -73,6 +79,8 @@ pub struct ChangeFeed {
     pub(super) lanes: LanesSlot,
     pub(super) queued: Notify,
     pub(crate) expiry: Arc<ExpiryGuard>,
+    /// The destinations whose other queues have no delete left from a lower cluster level.
+    pub(super) with_separate_deletes: Mutex<BTreeSet<String>>,
 }
 
 impl ChangeFeed {
@@ -129,9 +137,11 @@ impl ChangeFeed {
     ) -> Result<(), StoreError> {
         let sets = &self.sets;
         sets.require_level(ClusterLevel::RECOVERY, "replication").await?;
-        for queue in QUEUES {
+        let level = sets.level();
+        // Deletes are stored last, so that they find the writes that they must wait for.
+        for queue in QUEUES.into_iter().rev() {
             let own: Vec<VersionChange> =
-                changes.extract_if(.., |it| it.queue() == queue).collect();
+                changes.extract_if(.., |it| it.queue(level) == queue).collect();
             let storing = store_changes(sets, (queue, destination), sets.now_micros(), &own);
             Box::pin(storing).await?;
         }
@@ -165,15 +175,29 @@ impl ChangeFeed {
     /// When a set has no read quorum.
     #[dyn_async]
     pub async fn delivered_before(&self, destination: &str) -> Result<u64, StoreError> {
+        self.delivered_before_except(destination, None).await
+    }
+
+    /// As [`Self::delivered_before`], but without the changes that are ignored.
+    ///
+    /// # Errors
+    /// When a set has no read quorum.
+    #[dyn_async]
+    pub async fn delivered_before_except(
+        &self,
+        destination: &str,
+        is_ignored: Option<&ChangeFilter<'_>>,
+    ) -> Result<u64, StoreError> {
         let mut before = self.sets.now_micros();
         for queue in scan_order(&self.sets).await? {
             let target = queue.target(destination);
             // `undated` moves records with a future time to the front of the queue. Read the future
             // range before the front, so that a record that moves meanwhile is not missed.
-            if self.oldest_in(undated::future_of(&self.sets, &target)).await?.is_some() {
+            if self.oldest_in(undated::future_of(&self.sets, &target), None).await?.is_some() {
                 return Ok(UNDATED_MICROS);
             }
-            before = self.oldest_in(RecordRange::of(&target, before)).await?.unwrap_or(before);
+            let range = RecordRange::of(&target, before);
+            before = self.oldest_in(range, is_ignored).await?.unwrap_or(before);
         }
         Ok(before)
     }
@@ -198,7 +222,8 @@ impl ChangeFeed {
         ignored: &IgnoredWrites,
     ) -> Result<u64, StoreError> {
         let start = self.sets.now_micros();
-        Ok(delete_barrier::unsent_span(&self.sets, destination, ignored).await?.0.min(start))
+        let span = delete_barrier::unsent_span(&self.sets, destination, ignored).await?;
+        Ok(span.oldest_micros.min(start))
     }
 
     /// Counts the changes that wait for a destination.
@@ -267,19 +292,82 @@ impl ChangeFeed {
         destination: &str,
         visit: &mut (dyn FnMut(VersionChange) + Send),
     ) -> Result<(), StoreError> {
-        for queue in scan_order(&self.sets).await? {
-            for set in self.sets.all() {
-                let mut next = Some(RecordRange::of(&queue.target(destination), CLAIM_TIME_BASE));
-                while let Some(range) = next {
-                    let (records, rest) = range.peek(set, PAGE_KEYS_MAX).await?;
-                    next = rest;
-                    for record in &records {
-                        changes_in(record)?.into_iter().for_each(&mut *visit);
-                    }
-                }
+        let queues = scan_order(&self.sets).await?;
+        self.visit_queues(destination, queues, u64::MAX, &mut |_, it| visit(it)).await.map(drop)
+    }
+
+    /// As [`Self::visit_waiting`], but only for deletes. It normally reads only their queue, so its
+    /// cost does not depend on the rate of writes.
+    ///
+    /// # Errors
+    /// When a set has no read quorum.
+    #[dyn_async]
+    pub async fn visit_deletes(
+        &self,
+        destination: &str,
+        visit: &mut (dyn FnMut(VersionChange) + Send),
+    ) -> Result<(), StoreError> {
+        let mut are_separate = self.sets.level() >= ClusterLevel::GROWTH;
+        let (own, others): (Vec<_>, Vec<_>) =
+            scan_order(&self.sets).await?.into_iter().partition(|it| *it == ChangeQueue::Deletes);
+        self.visit_queues(destination, own, u64::MAX, &mut |_, it| visit(it)).await?;
+        if self.with_separate_deletes.lock().contains(destination) {
+            return Ok(());
+        }
+        let mut visit_delete = |_, change: VersionChange| {
+            if change.is_delete() {
+                are_separate = false;
+                visit(change);
+            }
+        };
+        self.visit_queues(destination, others, u64::MAX, &mut visit_delete).await?;
+        self.with_separate_deletes.lock().extend(are_separate.then(|| destination.to_owned()));
+        Ok(())
+    }
+
+    /// Visits the oldest waiting changes, each with the time of its record. Returns a time before
+    /// which every stored change has been sent or visited (INV-FEED-4).
+    ///
+    /// # Errors
+    /// When a set has no read quorum.
+    #[dyn_async]
+    pub async fn visit_oldest(
+        &self,
+        destination: &str,
+        visit: &mut (dyn FnMut(u64, VersionChange) + Send),
+    ) -> Result<u64, StoreError> {
+        let start = self.sets.now_micros();
+        let queues = scan_order(&self.sets).await?;
+        for queue in QUEUES {
+            let future = undated::future_of(&self.sets, &queue.target(destination));
+            if self.oldest_in(future, None).await?.is_some() {
+                return Ok(UNDATED_MICROS);
             }
         }
-        Ok(())
+        Ok(self.visit_queues(destination, queues, COUNTED_CHANGES_MAX, visit).await?.min(start))
+    }
+
+    /// Visits about `limit` changes of each queue in each set. Returns the time of the oldest
+    /// record that it has left out, or `u64::MAX`.
+    async fn visit_queues(
+        &self,
+        destination: &str,
+        queues: Vec<ChangeQueue>,
+        limit: u64,
+        visit: &mut (dyn FnMut(u64, VersionChange) + Send),
+    ) -> Result<u64, StoreError> {
+        let visit = Mutex::new(visit);
+        let shared = |micros, change| (visit.lock())(micros, change);
+        let mut left_out = u64::MAX;
+        for queue in queues {
+            let range = RecordRange::of(&queue.target(destination), CLAIM_TIME_BASE);
+            let mut visits = Vec::new();
+            for set in self.sets.all() {
+                visits.push(visit_in((set, range.clone()), limit, &shared));
+            }
+            left_out = try_join_all(visits).await?.into_iter().flatten().fold(left_out, u64::min);
+        }
+        Ok(left_out)
     }
 
     /// The oldest unsent write, for which all later deletes wait (INV-FEED-5).
@@ -308,12 +396,19 @@ impl ChangeFeed {
         Ok(dropped)
     }
 
-    async fn oldest_in(&self, range: RecordRange) -> Result<Option<u64>, StoreError> {
-        let firsts = self.sets.all().iter().map(|set| range.clone().first(set));
-        Ok(try_join_all(firsts).await?.into_iter().flatten().map(|it| it.stored_micros).min())
+    async fn oldest_in(
+        &self,
+        range: RecordRange,
+        is_ignored: Option<&ChangeFilter<'_>>,
+    ) -> Result<Option<u64>, StoreError> {
+        let mut firsts = Vec::new();
+        for set in self.sets.all() {
+            firsts.push(first_time_in(set, range.clone(), is_ignored));
+        }
+        Ok(try_join_all(firsts).await?.into_iter().flatten().min())
     }
 
-    /// The records of both queues in each set.
+    /// The records of all queues in each set.
     fn ranges(&self, destination: &str) -> Vec<(&Set, RecordRange)> {
         let mut ranges = Vec::new();
         for queue in QUEUES {
@@ -329,11 +424,60 @@ async fn scan_order(sets: &Sets) -> Result<Vec<ChangeQueue>, StoreError> {
     // Other nodes may store records in a pool that this one has not heard of.
     Box::pin(sets.read_layout()).await?;
     // A record that moves is stored under its new name before the old one is deleted. Changes move
-    // only from the small queue to the large one, so the large one is scanned last. With several
-    // pools, a second scan finds the records that changed pools during the first.
+    // only to the large queue, so that one is scanned last. With several pools,
+    // a second scan finds the records that changed pools during the first.
     let pool_of = |set: Option<&Set>| sets.layout().pool_of(set?.index());
     let scans = if pool_of(sets.all().first()) == pool_of(sets.all().last()) { 1 } else { 2 };
     Ok(QUEUES.into_iter().flat_map(|queue| std::iter::repeat_n(queue, scans)).collect())
+}
+
+/// The time of the first record that has a change which is not ignored.
+async fn first_time_in(
+    set: &Set,
+    range: RecordRange,
+    is_ignored: Option<&ChangeFilter<'_>>,
+) -> Result<Option<u64>, StoreError> {
+    let Some(is_ignored) = is_ignored else {
+        return Ok(range.first(set).await?.map(|name| name.stored_micros));
+    };
+    let mut ignored = 0;
+    let mut next = Some(range);
+    while let Some(range) = next {
+        let (records, rest) = range.peek(set, PAGE_KEYS_MAX).await?;
+        next = rest;
+        for record in &records {
+            if ignored == IGNORED_RECORDS_MAX || !changes_in(record)?.iter().all(is_ignored) {
+                return Ok(Some(record.name.stored_micros));
+            }
+            ignored += 1;
+        }
+    }
+    Ok(None)
+}
+
+/// Visits the changes in a range with the times of their records, until about `limit` were
+/// visited. Returns the time of the first record that it has left out, if any.
+async fn visit_in(
+    (set, range): (&Set, RecordRange),
+    limit: u64,
+    visit: &(dyn Fn(u64, VersionChange) + Sync),
+) -> Result<Option<u64>, StoreError> {
+    let mut visited = 0;
+    let mut next = Some(range);
+    while let Some(range) = next {
+        let (records, rest) = range.peek(set, PAGE_KEYS_MAX).await?;
+        next = rest;
+        for record in &records {
+            if visited >= limit {
+                return Ok(Some(record.name.stored_micros));
+            }
+            for change in changes_in(record)? {
+                visited += 1;
+                visit(record.name.stored_micros, change);
+            }
+        }
+    }
+    Ok(None)
 }
 
 async fn count_in((set, range): (&Set, RecordRange)) -> Result<ChangeBacklog, StoreError> {
