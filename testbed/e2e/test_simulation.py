@@ -61,6 +61,8 @@ INCIDENTS = {
     "abandon": (11, "copy lost"),
     "rename": (3, "rename arrived"),
     "expire": (3, "expired after replication"),
+    "full": (2, "waited for space"),
+    "unreadable": (3, "expired beside an unreadable object"),
 }
 
 
@@ -136,8 +138,9 @@ def test_every_kind_of_replication_converges_and_reaches_its_rare_paths():
 
 
 def test_the_last_copy_survives_each_incident():
-    """INV-REPLICA-5. These seeds restore a primary, abandon a primary's pool, and rename and expire objects."""
-    summary = simulate("--seeds 226..229 --replication --shapes 1x4 --faults none --wan-faults none", requests=50)
+    """INV-REPLICA-5. Each seed takes one case of an incident."""
+    options = f"--replication {','.join(INCIDENTS)} --shapes 1x4 --faults none --wan-faults none"
+    summary = simulate(f"--seeds {22 * len(INCIDENTS)}..{23 * len(INCIDENTS) - 1} {options}", requests=50)
     assert summary["workloads"].keys() == INCIDENTS.keys(), summary
     assert all(summary["rare_paths"][count] for _, count in INCIDENTS.values()), summary
 

@@ -28,7 +28,7 @@ impl SimCluster {
         let new_node = |(number, drives): (usize, usize)| {
             let name = format!("node{number}");
             let seed = xxh3_64_with_seed(name.as_bytes(), scenario.seed());
-            SimNode::new(name, drives, hardware, network.clone(), seed)
+            SimNode::new(name, drives, hardware.of_node(scenario, number), network.clone(), seed)
         };
         Self { nodes: (1..).zip(scenario.drives()).map(new_node).collect(), network }
     }

@@ -44,12 +44,17 @@ impl Hardware {
             link_latency_max: tick * pick(&random, &[1, 4, 8]),
             disk_latency_max: Duration::from_millis(pick(&random, &[1, 3, 8])),
             has_cold_disks: pick(&random, &[false, false, true]),
-            capacity_bytes: if scenario.fills_drives() {
-                TINY_CAPACITY_BYTES
-            } else {
-                CAPACITY_BYTES
-            },
+            capacity_bytes: CAPACITY_BYTES,
             memtable_bytes: pick(&random, &[16 << 10, 48 << 10, 128 << 10]),
+        }
+    }
+
+    /// The hardware of one node, which counts from 1.
+    pub(crate) fn of_node(self, scenario: &Scenario, node: usize) -> Self {
+        if scenario.fills_drives(node) {
+            Self { capacity_bytes: TINY_CAPACITY_BYTES, ..self }
+        } else {
+            self
         }
     }
 

@@ -7,6 +7,8 @@
 //! | `command` | Runs the command, and confirms it |
 //! | `automatic` | Waits |
 //! | `external` | Last of all, deletes the lost objects in the quarantine, and runs any command |
+//!
+//! A command that gives up a destination's copies is run only once it has been advised for a while.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,13 +27,16 @@ use crate::{bench::client::Client, machines::Action};
 
 /// Work that makes no progress for this long must appear as a problem. The manual promises five
 /// minutes, and a node may notice the wait a little later than the checker.
-const HIDDEN_MAX: Duration = Duration::from_secs(330);
+pub(super) const HIDDEN_MAX: Duration = Duration::from_secs(330);
 
 /// A remedy brings progress within this time. The longest wait that ends by itself is ten minutes.
 const STUCK_MAX: Duration = Duration::from_secs(720);
 
 /// A command that is still advised after this time is run again.
 const REPEAT_AFTER: Duration = Duration::from_secs(120);
+
+/// A write that fails for this long, with all hardware repaired, will not arrive by itself.
+const LAST_RESORT_AFTER: Duration = Duration::from_secs(45);
 
 /// The pause between two rounds grows from the first to the second while nothing changes.
 const POLL: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(15)];
@@ -63,6 +68,7 @@ struct ShownProblem {
     what: String,
     cure: String,
     severity: String,
+    area: String,
     remedy: ShownRemedy,
 }
 
@@ -95,6 +101,8 @@ pub(super) struct SimulatedOperator<'a> {
     output: String,
     /// When each command was last run.
     commands: BTreeMap<Vec<String>, Instant>,
+    /// When each command was first advised as a last resort for replication.
+    advised: BTreeMap<Vec<String>, Instant>,
     /// When the outstanding work last shrank or a new remedy was applied, and its amount since.
     progress: (Instant, u64),
 }
@@ -108,6 +116,7 @@ impl<'a> SimulatedOperator<'a> {
             lost: BTreeSet::new(),
             output: String::new(),
             commands: BTreeMap::new(),
+            advised: BTreeMap::new(),
             progress: (Instant::now(), u64::MAX),
         }
     }
@@ -238,12 +247,19 @@ impl<'a> SimulatedOperator<'a> {
                 if !self.lost.is_empty() {
                     self.delete_quarantined(node).await?;
                 }
-                if !problem.remedy.command.is_empty() {
+                if !problem.remedy.command.is_empty() && !self.is_too_early(problem) {
                     self.run_command(node, problem).await?;
                 }
             }
         }
         Ok(())
+    }
+
+    fn is_too_early(&mut self, problem: &ShownProblem) -> bool {
+        problem.area == "replication" && {
+            let first = self.advised.entry(problem.remedy.command.clone());
+            first.or_insert_with(Instant::now).elapsed() < LAST_RESORT_AFTER
+        }
     }
 
     fn is_about(&self, problem: &ShownProblem, part: &BrokenPart) -> bool {

@@ -84,9 +84,12 @@ impl Scenario {
         clusters.iter().flat_map(|plan| vec![plan.shape.drives; plan.nodes()]).collect()
     }
 
-    /// Whether the run fills its drives, which must then be tiny.
-    pub fn fills_drives(&self) -> bool {
-        matches!(self.plans, Plans::Single(Plan { disaster: Some(Disaster::Rollback), .. }))
+    /// Whether the run fills the drives of a node, which must then be tiny.
+    pub fn fills_drives(&self, node: usize) -> bool {
+        match &self.plans {
+            Plans::Single(plan) => matches!(plan.disaster, Some(Disaster::Rollback)),
+            Plans::Pair(plan) => plan.fills_drives(node),
+        }
     }
 
     /// Runs the scenario on the clients' host.

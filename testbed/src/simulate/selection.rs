@@ -4,7 +4,7 @@ use clap::{ValueEnum, builder::PossibleValuesParser};
 use holdfast_types::sabotage::BUGS;
 
 const ALL_REPLICATION: &str =
-    "one-way,two-way,mirror,site,switch,promote,restore,abandon,rename,expire";
+    "one-way,two-way,mirror,site,switch,promote,restore,abandon,rename,expire,full,unreadable";
 
 const ALL_DISASTERS: &str = "bad-sector,full-drive,rollback";
 
@@ -132,6 +132,10 @@ pub(super) enum Replication {
     Switch,
     /// A standby site that is promoted while its primary is cut off. The primary then rejoins.
     Promote,
+    /// The destination is too small until objects are deleted at the source.
+    Full,
+    /// The source cannot read some objects, because their KMS key was removed.
+    Unreadable,
     /// One side starts from an older snapshot. The seeds take the setups and sides in turn.
     Restore,
     /// One side abandons a pool.

@@ -47,6 +47,8 @@ pub(super) struct TrackedObjects<'a> {
     pub pair: &'a Pair,
     pub paths: BTreeMap<u64, ObjectPath>,
     pub random: ChaCha8Rng,
+    /// New objects have at least this size.
+    pub bytes_min: u64,
     written: u64,
 }
 
@@ -54,7 +56,7 @@ impl<'a> TrackedObjects<'a> {
     pub(super) fn new(pair: &'a Pair) -> Self {
         let mut random = ChaCha8Rng::seed_from_u64(pair.plan.seed);
         random.set_stream(100);
-        Self { pair, paths: BTreeMap::new(), random, written: 0 }
+        Self { pair, paths: BTreeMap::new(), random, bytes_min: 0, written: 0 }
     }
 
     /// Writes `count` new keys, to the replicated buckets in turn.
@@ -72,7 +74,8 @@ impl<'a> TrackedObjects<'a> {
     /// Writes an object, and returns its size.
     pub(super) async fn put(&mut self, path: ObjectPath, is_held: bool) -> Result<u64> {
         self.written += 1;
-        let size = self.written + if self.random.random_ratio(1, 12) { 200_000 } else { 0 };
+        let extra_bytes = if self.random.random_ratio(1, 12) { 200_000 } else { 0 };
+        let size = self.written + self.bytes_min.max(extra_bytes);
         let mut headers = vec![checksum(&self.pair.body(size))];
         if is_held {
             headers.push(("x-amz-object-lock-legal-hold", "ON".to_owned()));

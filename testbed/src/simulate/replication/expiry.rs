@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use super::{
     copies::{DUE, TrackedObjects},
-    operator::{self, wait_caught_up},
+    operator::{self, wait_caught_up, wait_for_advice},
     pair::{Pair, wait_for},
     snapshot::get,
     waves::run_waves,
@@ -20,7 +20,7 @@ use crate::{
 const OBJECTS: usize = 6;
 
 /// A current version expires within two days and a quarter, and a noncurrent one does too.
-const CUT_DAYS: u32 = 3;
+pub(super) const CUT_DAYS: u32 = 3;
 
 pub(super) async fn run(pair: &Pair) -> Result<()> {
     let mut objects = TrackedObjects::new(pair);
@@ -31,11 +31,7 @@ pub(super) async fn run(pair: &Pair) -> Result<()> {
         wait_caught_up(pair).await?;
     }
     pair.cut_wan();
-    for &bucket in pair.buckets() {
-        let node = pair.sides[0].shared.targets[0].clone();
-        let mut client = Client::new(Target { bucket: bucket.to_owned(), ..node });
-        client.configure("lifecycle", RULES.to_owned()).await?;
-    }
+    add_rules(pair).await?;
     let unsent = objects.add(DUE, OBJECTS).await?;
     for size in early.iter().take(2).chain(unsent.iter().take(2)) {
         let path = objects.paths[size].clone();
@@ -43,6 +39,7 @@ pub(super) async fn run(pair: &Pair) -> Result<()> {
     }
     sleep(CUT_DAYS * DAY).await;
     objects.check_last_copies().await?;
+    wait_for_advice(pair, 0, "lifecycle rules keep").await?;
     run_waves(pair, 0).boxed_local().await?;
     wait_for("the expiry at the source", async || check_expired(pair, 0).await).await?;
     pair.count("expired after replication", objects.paths.len() - kept.len());
@@ -55,7 +52,17 @@ pub(super) async fn run(pair: &Pair) -> Result<()> {
     objects.check_in_place([&kept, &objects.paths.keys().copied().collect()]).await
 }
 
-async fn check_expired(pair: &Pair, side: usize) -> Result<()> {
+/// Makes the first side expire the objects under [`DUE`].
+pub(super) async fn add_rules(pair: &Pair) -> Result<()> {
+    for &bucket in pair.buckets() {
+        let node = pair.sides[0].shared.targets[0].clone();
+        let mut client = Client::new(Target { bucket: bucket.to_owned(), ..node });
+        client.configure("lifecycle", RULES.to_owned()).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn check_expired(pair: &Pair, side: usize) -> Result<()> {
     for bucket in pair.buckets() {
         let query = [("prefix", DUE), ("versions", "")];
         let left = get(&mut pair.client(side, bucket), "", &query, &[]).await?.texts("Version");

@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::{
     history::{Field, MARKER, VersionName},
-    operator::{post, recovery_point, site_status},
+    operator::{post, recovery_point, site_status, wait_for_advice},
     pair::{Pair, bucket_tag, wait_for},
     snapshot::{Snapshot, get},
 };
@@ -74,6 +74,7 @@ pub(super) async fn promote(pair: &Pair) -> Result<Unsent> {
 /// Makes the old primary the standby, and checks that it has rescued its unsent writes.
 pub(super) async fn rejoin(pair: &Pair, unsent: &Unsent) -> Result<()> {
     pair.note("rejoin");
+    wait_for_advice(pair, 0, "adminctl site rejoin").await?;
     wait_for("the rejoin to start", async || command(pair, "v1/site/rejoin").await).await?;
     let status = wait_for("the rejoin to end", async || {
         recovery_point(pair, 1).await?;

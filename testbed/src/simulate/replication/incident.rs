@@ -5,6 +5,8 @@ use crate::simulate::selection::Replication;
 /// The event that a run is built around.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Incident {
+    Full,
+    Unreadable,
     /// A side starts from an older snapshot of all its drives.
     Restore(Remedy),
     /// A side abandons its second pool.
@@ -33,6 +35,7 @@ impl Incident {
     /// Whether a mirror has `--delete`. Without it, the mirror keeps what the source has given up.
     pub(super) fn mirrors_deletes(self) -> bool {
         match self {
+            Self::Full | Self::Unreadable => true,
             Self::Restore(remedy) | Self::Abandon(remedy) => remedy == Remedy::Fetch,
             Self::Mistake | Self::Rename => true,
             Self::Expire => false,
@@ -65,6 +68,8 @@ pub(super) fn case_of(kind: Replication, turn: usize) -> (Replication, Option<In
     ];
     let (setup, remedy) = losses[turn % losses.len()];
     match kind {
+        Replication::Full => ([Site, Mirror][turn % 2], Some(Incident::Full)),
+        Replication::Unreadable => ([Site, OneWay, Mirror][turn % 3], Some(Incident::Unreadable)),
         // A restored primary is read-only, so it cannot fetch. Another case takes that turn.
         Replication::Restore if (setup, remedy) == (Site, Fetch) => {
             (Site, Some(Incident::Restore(FailOver)))

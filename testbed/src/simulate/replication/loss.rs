@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use futures::FutureExt as _;
 use http::Method;
 use rand::Rng as _;
@@ -13,8 +13,8 @@ use super::{
     copies::{ObjectPath, ObjectSizes, TrackedObjects, send},
     failover,
     incident::{Incident, Remedy},
-    operator::{self, insist, site_status, wait_caught_up},
-    pair::{Pair, wait_for},
+    operator::{self, insist, wait_caught_up, wait_for_advice},
+    pair::Pair,
     waves::run_waves,
 };
 use crate::simulate::selection::Replication;
@@ -130,13 +130,7 @@ async fn recover(pair: &Pair, remedy: Remedy) -> Result<()> {
 }
 
 async fn recover_primary(pair: &Pair, remedy: Remedy) -> Result<()> {
-    wait_for("the standby to refuse the primary", async || {
-        let status = site_status(pair, 1, "standby").await?;
-        let problem = status["problem"].as_str().unwrap_or_default();
-        ensure!(problem.contains("site promote --force"), "{status}");
-        Ok(())
-    })
-    .await?;
+    wait_for_advice(pair, 1, "adminctl site promote --force").await?;
     if remedy == Remedy::Fetch {
         operator::repair(pair, "restore").await?;
     }

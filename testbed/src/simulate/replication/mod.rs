@@ -17,6 +17,8 @@
 //! | `incident` | The events that put the last copy of an object at risk |
 //! | `loss`, `rename`, `expiry` | The runs with such an incident |
 //! | `mistake` | The run in which a promotion is taken back |
+//! | `obstacle` | The runs with a full destination or an unreadable object |
+//! | `recovery` | The operator who follows `status` at the end of every run |
 //! | `copies` | Their client, which checks that each object has a copy |
 
 mod copies;
@@ -27,9 +29,11 @@ mod incident;
 mod isolation;
 mod loss;
 mod mistake;
+mod obstacle;
 mod operator;
 mod pair;
 mod plan;
+mod recovery;
 mod rename;
 mod scenario;
 mod snapshot;

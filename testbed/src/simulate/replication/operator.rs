@@ -101,6 +101,20 @@ pub(super) async fn wait_caught_up(pair: &Pair) -> Result<()> {
     Ok(())
 }
 
+/// Waits until a problem in `adminctl status` at a side contains `text`. An incident that needs a
+/// person's decision makes that decision only then.
+pub(super) async fn wait_for_advice(pair: &Pair, side: usize, text: &str) -> Result<()> {
+    let cluster = &pair.sides[side];
+    wait_for(&format!("status at side {side} to say `{text}`"), async || {
+        let node = *cluster.running().first().context("no node is running")?;
+        let problems = cluster.adminctl(node, &["status", "problems"]).await;
+        let problems = problems.map_err(Error::msg)?;
+        ensure!(problems.contains(text), "it says {problems}");
+        Ok(())
+    })
+    .await
+}
+
 /// The status of the only destination of `source`.
 pub(super) async fn destination_status(pair: &Pair, source: usize) -> Result<Json> {
     Ok(get(pair, source, "v1/replication", &[]).await?[0].clone())

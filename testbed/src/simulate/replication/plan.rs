@@ -100,6 +100,9 @@ impl PairPlan {
             }
         }
         match incident {
+            Incident::Full | Incident::Unreadable => {
+                self.sides[0].workloads.push(Workload::Lifecycle);
+            }
             // The faults are drawn already, so they hit only the pool that stays.
             Incident::Abandon(remedy) => {
                 self.sides[remedy.losing_side()].workloads.push(Workload::Pools);
@@ -107,6 +110,11 @@ impl PairPlan {
             Incident::Expire => self.sides[0].workloads.push(Workload::Lifecycle),
             Incident::Restore(_) | Incident::Mistake | Incident::Rename => {}
         }
+    }
+
+    /// Whether the run fills the drives of a node, which counts from 1 through both sides.
+    pub(in crate::simulate) fn fills_drives(&self, node: usize) -> bool {
+        self.incident == Some(Incident::Full) && node > self.sides[0].nodes()
     }
 
     /// How far any clock is off at most, in microseconds.

@@ -15,10 +15,10 @@ use super::{
     expiry, failover,
     history::ALL_DUE,
     incident::Incident,
-    isolation, loss, mistake, operator,
+    isolation, loss, mistake, obstacle, operator,
     pair::{POLL_INTERVAL, Pair, wait_for},
     plan::PairPlan,
-    rename,
+    recovery, rename,
     snapshot::Snapshot,
     waves::{BURST, run_waves},
     writer,
@@ -26,7 +26,6 @@ use super::{
 use crate::simulate::{
     cluster::{SimulatedCluster, Simulator},
     faults::run_operations,
-    operator::SimulatedOperator,
     report::{RECOVERY_CHECKS, Report},
     scenario::{first_violation, report_of},
     selection::{Replication, name_of},
@@ -44,7 +43,7 @@ pub(in crate::simulate) async fn run(plan: PairPlan, simulator: Arc<dyn Simulato
     let pair = Pair::new(plan, &simulator);
     let [first, second] = &pair.sides;
     let outcome = tokio::select! {
-        outcome = run_phases(&pair).boxed_local() => outcome,
+        outcome = run_and_recover(&pair).boxed_local() => outcome,
         outcome = watch_recovery_point(&pair, 0).boxed_local() => outcome,
         outcome = watch_recovery_point(&pair, 1).boxed_local() => outcome,
         () = first_violation(first) => Ok(()),
@@ -61,6 +60,15 @@ pub(in crate::simulate) async fn run(plan: PairPlan, simulator: Arc<dyn Simulato
     report
 }
 
+async fn run_and_recover(pair: &Pair) -> Result<()> {
+    run_phases(pair).boxed_local().await?;
+    if pair.plan.incident.is_some() {
+        recovery::follow_status(pair).boxed_local().await?;
+        recovery::check_equal_sites(pair).boxed_local().await?;
+    }
+    Ok(())
+}
+
 async fn run_phases(pair: &Pair) -> Result<()> {
     try_join_all(pair.sides.iter().map(SimulatedCluster::start)).await?;
     if let Some(Incident::Abandon(remedy)) = pair.plan.incident {
@@ -70,6 +78,8 @@ async fn run_phases(pair: &Pair) -> Result<()> {
     if let Some(incident) = pair.plan.incident {
         pair.note(&format!("{}: {incident:?}", name_of(&pair.plan.mode)));
         return match incident {
+            Incident::Full => obstacle::run_full(pair).boxed_local().await,
+            Incident::Unreadable => obstacle::run_unreadable(pair).boxed_local().await,
             Incident::Restore(remedy) | Incident::Abandon(remedy) => {
                 loss::run(pair, remedy).boxed_local().await
             }
@@ -80,8 +90,7 @@ async fn run_phases(pair: &Pair) -> Result<()> {
     }
     tokio::try_join!(run_faults(pair).boxed_local(), writer::run(pair).map(Ok).boxed_local())?;
     pair.note("convergence");
-    let recover = async |side| SimulatedOperator::new(side).recover().boxed_local().await;
-    try_join_all(pair.sides.iter().map(recover)).await?;
+    recovery::follow_status(pair).boxed_local().await?;
     wait_until_quiet(pair).await?;
     if pair.wan.has_kept() {
         sleep(PURGED_WITHIN).await;
