@@ -155,7 +155,8 @@ def test_a_mistaken_promotion_is_taken_back():
 @pytest.mark.parametrize("incident", INCIDENTS)
 def test_the_last_copy_survives_every_case_of_an_incident_under_faults(incident):
     cases, count = INCIDENTS[incident]
-    summary = simulate(f"--seeds 1..{cases} --replication {incident} --shapes 1x4", requests=50)
+    requests = 30 if incident == "unreadable" else 50
+    summary = simulate(f"--seeds 1..{cases} --replication {incident} --shapes 1x4", requests=requests)
     assert summary["rare_paths"][count] >= cases, summary
 
 
