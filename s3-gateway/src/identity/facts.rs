@@ -19,6 +19,7 @@ use http::{HeaderMap, Uri, request::Parts};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{
+    context::InternalCaller,
     headers::original_headers,
     identity::{
         Caller,
@@ -36,6 +37,8 @@ pub(crate) struct RequestFacts {
     /// The other end of the connection, or the client behind it ([`crate::proxies`]).
     pub(crate) client: Option<IpAddr>,
     pub(crate) is_tls: bool,
+    /// Whether a part of this process has sent it.
+    pub(crate) is_internal: bool,
     /// Seconds since 1970.
     now: i64,
     /// The cluster's region. Clients may sign for any.
@@ -108,6 +111,7 @@ impl RequestFacts {
             uri: parts.uri.clone(),
             client,
             is_tls,
+            is_internal: parts.extensions.get::<InternalCaller>().is_some(),
             now,
             region,
             signature: parts.extensions.get().copied().unwrap_or_default(),

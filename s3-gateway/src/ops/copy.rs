@@ -16,7 +16,10 @@ use crate::{
     error::{denied, invalid, not_implemented, s3_error},
     headers::{conditions, minio_extensions::is_replica_write, original_headers::OriginalHeaders},
     identity::asks::RequiredAction,
-    ops::{Gateway, acl, encryption::Encrypting, object_lock, object_metadata, replica, tagging},
+    ops::{
+        Gateway, acl, encryption::Encrypting, new_object, object_lock, object_metadata, replica,
+        tagging,
+    },
     sse::OF_SOURCE,
 };
 
@@ -64,7 +67,7 @@ pub(crate) async fn copy(
         source,
         bucket: input.bucket,
         key: Bytes::from(input.key),
-        attributes,
+        attributes: new_object::without_reserved_metadata(gateway, attributes),
         replace_metadata,
         tags,
         conditions: of_target,

@@ -7,8 +7,12 @@ use s3s::{S3Result, dto::Metadata};
 use crate::{
     error::s3_error,
     headers::{original_headers::OriginalHeaders, replica},
+    identity::asks::RequiredAction,
     ops::{Gateway, acl, object_lock, object_metadata, tagging},
 };
+
+/// The model hub's proof that it has verified an object's content.
+const VERIFIED_METADATA: &str = "holdfast-verified";
 
 /// The headers, metadata, ACL, tags, lock and owner that a request gives a new object.
 pub(crate) async fn attributes(
@@ -22,7 +26,21 @@ pub(crate) async fn attributes(
     attributes.tags = tagging::of_header(headers)?;
     attributes.lock = object_lock::headers::of_new_object(gateway, bucket, headers).await?;
     attributes.owner = owner(gateway).await?;
-    Ok(attributes)
+    Ok(without_reserved_metadata(gateway, attributes))
+}
+
+/// Only the node itself and replication can set [`VERIFIED_METADATA`]. Editors keep an object's
+/// metadata, and would otherwise carry the proof over to other content.
+pub(super) fn without_reserved_metadata(
+    gateway: &Gateway,
+    mut attributes: api::ObjectAttributes,
+) -> api::ObjectAttributes {
+    let authority = &gateway.authority;
+    let replicates = authority.asked.first().is_some_and(RequiredAction::replicates);
+    if !(authority.facts.is_internal || replicates) {
+        attributes.user.remove(VERIFIED_METADATA);
+    }
+    attributes
 }
 
 /// The owner of a new object. Only the other site of a primary and standby pair may name an owner

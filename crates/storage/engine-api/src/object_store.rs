@@ -7,7 +7,7 @@
 //! - A write that fails with [`StoreError::Unknown`] may still take effect later, but never in
 //!   part.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_crypt::{Envelope, Key};
@@ -16,10 +16,10 @@ use holdfast_types::{BucketId, ClusterLevel, OperationId, VersionId};
 
 use crate::{
     api::{
-        BoxBody, BucketInfo, BucketPage, BucketReport, CompleteUpload, Copied, CopyObject,
-        CreateUpload, DeleteKey, Deleted, Document, GetObject, IsDue, IsVersionDue, ListObjects,
-        ListUploads, ListVersions, ObjectInfo, ObjectPage, ObjectRead, PartInfo, PartPage,
-        PutObject, PutPart, Replica, Revision, UploadInfo, UploadPage, VersionPage,
+        BoxBody, BucketInfo, BucketPage, BucketReport, ByteStream, CompleteUpload, Copied,
+        CopyObject, CreateUpload, DeleteKey, Deleted, Document, GetObject, IsDue, IsVersionDue,
+        ListObjects, ListUploads, ListVersions, ObjectInfo, ObjectPage, ObjectRead, PartInfo,
+        PartPage, PutObject, PutPart, Replica, Revision, UploadInfo, UploadPage, VersionPage,
     },
     error::StoreError,
     meta::ObjectMeta,
@@ -272,6 +272,17 @@ pub trait ObjectStore: Send + Sync + 'static {
         limit: usize,
         customer_key: Option<Key>,
     ) -> Result<PartPage, StoreError>;
+
+    /// Describes a part of an unfinished upload, and reads a range of it. S3 has no such operation.
+    /// The read can break off once the upload is completed or aborted.
+    async fn read_part(
+        &self,
+        bucket: &str,
+        key: &[u8],
+        upload: OperationId,
+        number: u16,
+        range: Range<u64>,
+    ) -> Result<(PartInfo, ByteStream), StoreError>;
 
     /// S3: ListMultipartUploads.
     async fn list_uploads(&self, list: ListUploads) -> Result<UploadPage, StoreError>;

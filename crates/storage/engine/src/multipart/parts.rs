@@ -113,7 +113,10 @@ impl UploadParts<'_> {
     }
 }
 
-fn found_part(register: &RegisterKey, candidate: Candidate) -> Result<FoundPart, StoreError> {
+pub(super) fn found_part(
+    register: &RegisterKey,
+    candidate: Candidate,
+) -> Result<FoundPart, StoreError> {
     let number = number_of(register)?;
     let record =
         PartRecord::from_bytes(&candidate.entry.metadata).map_err(|e| damaged(register, &e))?;

@@ -1,20 +1,23 @@
-//! Creates and aborts multipart uploads, and writes and lists their parts. The state machine
-//! [`UploadChange`] decides the changes of an upload's phase.
+//! Creates and aborts multipart uploads, and writes, reads and lists their parts. The state
+//! machine [`UploadChange`] decides the changes of an upload's phase.
+
+use std::ops::Range;
 
 use bytes::Bytes;
 use holdfast_crypt::{Envelope, Key};
 use holdfast_engine_api::{
-    StoreError,
-    api::{BodyDigest, BoxBody, CreateUpload, PartInfo, PartPage, PutPart, UploadInfo},
+    ObjectMeta, StoreError,
+    api::{BodyDigest, BoxBody, ByteStream, CreateUpload, PartInfo, PartPage, PutPart, UploadInfo},
     checksum::Algorithm,
     error::damaged,
     meta::PartMeta,
 };
 use holdfast_register::upload::{UploadChange, UploadOutcome};
-use holdfast_types::{OperationId, VersionId, limits};
+use holdfast_types::{EntryKind, OperationId, VersionId, limits};
 
 use crate::{
     bucket::{LiveBucket, check_quota},
+    drives::read_query::ReadQuery,
     encryption::{self, BodyTarget, ObjectKey},
     set::{draft::Draft, scan::OpenEntryPolicy},
 };
@@ -24,7 +27,7 @@ use super::{
     assembly::PartRecord,
     complete::{UploadWrites, unexpected},
     encrypted,
-    parts::{UploadLocator, UploadParts},
+    parts::{UploadLocator, UploadParts, found_part},
     record::{UploadPhase, UploadRecord, UploadState},
 };
 
@@ -214,6 +217,48 @@ impl Uploads {
             to.transfer_body_from(from, at.stamp, &register, draft.data.clone()).await?;
         let draft = Draft { operation: self.sets.draw_operation(), ..draft }.with_data(data);
         self.change(&at, UploadChange::part(), UploadWrites::Part(number, &draft)).await.map(drop)
+    }
+
+    /// Describes a part of an unfinished upload, and reads a range of its plaintext.
+    pub(crate) async fn read_part(
+        &self,
+        bucket: &str,
+        key: &[u8],
+        upload: OperationId,
+        number: u16,
+        range: Range<u64>,
+    ) -> Result<(PartInfo, ByteStream), StoreError> {
+        let range = &range;
+        let work = |live: LiveBucket| async move {
+            let at = self.locate(&live, key, upload).await?;
+            let state = self.visible_upload(at.clone()).await?;
+            let set = self.sets.at(at.set)?;
+            let route = set.drives.route(&at.part(number))?;
+            let version = Some(VersionId::NULL);
+            let query = ReadQuery { scope: at.stamp, route, version, inline: true };
+            let found = set.read_with_inline(&query).await?;
+            let found = found.filter(|it| it.candidate.entry.kind == EntryKind::Put);
+            let found = found.ok_or(StoreError::InvalidPart { number })?;
+            let record = found_part(&query.route.key, found.candidate.clone())?.record;
+            if range.end > record.part.size {
+                return Err(StoreError::InvalidPart { number });
+            }
+            let open = |stored| set.open_found(&query, found, stored);
+            let body = match encrypted::key_of(&self.keys, &at, state.record(), None).await? {
+                None => open(range.clone()).await?,
+                Some(key) => {
+                    let meta = ObjectMeta {
+                        size: record.part.size,
+                        parts: vec![record.part.clone()].into(),
+                        encryption: record.encryption.clone(),
+                        ..ObjectMeta::default()
+                    };
+                    Box::pin(encryption::read(&key, &meta, range.clone(), open)).await?
+                }
+            };
+            Ok((record.info(), body))
+        };
+        self.buckets.with_live(bucket, work).await
     }
 
     /// S3: `ListParts`.

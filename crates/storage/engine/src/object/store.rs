@@ -1,17 +1,17 @@
 //! The engine's implementation of [`ObjectStore`]. Its methods count client operations for
 //! admission control, and delegate to the module that does the work.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_crypt::{Envelope, Key};
 use holdfast_engine_api::{
     ObjectMeta, ObjectStore, StoreError,
     api::{
-        BoxBody, BucketInfo, BucketPage, BucketReport, CompleteUpload, Copied, CopyObject,
-        CreateUpload, DeleteKey, Deleted, Document, GetObject, IsDue, IsVersionDue, ListObjects,
-        ListUploads, ListVersions, ObjectInfo, ObjectPage, ObjectRead, PartInfo, PartPage,
-        PutObject, PutPart, Replica, Revision, UploadInfo, UploadPage, VersionPage,
+        BoxBody, BucketInfo, BucketPage, BucketReport, ByteStream, CompleteUpload, Copied,
+        CopyObject, CreateUpload, DeleteKey, Deleted, Document, GetObject, IsDue, IsVersionDue,
+        ListObjects, ListUploads, ListVersions, ObjectInfo, ObjectPage, ObjectRead, PartInfo,
+        PartPage, PutObject, PutPart, Replica, Revision, UploadInfo, UploadPage, VersionPage,
     },
     replication::{LocalVersion, ReplicationStatus, VersionChange},
     settings::{AuthorizationHook, BucketSettings, Edit},
@@ -365,6 +365,18 @@ impl ObjectStore for Store {
     ) -> Result<PartPage, StoreError> {
         let _under_way = self.admission.operation();
         self.uploads.list_parts(bucket, key, upload, after, limit, customer_key).await
+    }
+
+    async fn read_part(
+        &self,
+        bucket: &str,
+        key: &[u8],
+        upload: OperationId,
+        number: u16,
+        range: Range<u64>,
+    ) -> Result<(PartInfo, ByteStream), StoreError> {
+        let _under_way = self.admission.operation();
+        self.uploads.read_part(bucket, key, upload, number, range).await
     }
 
     async fn list_uploads(&self, list: ListUploads) -> Result<UploadPage, StoreError> {
