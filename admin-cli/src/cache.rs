@@ -1,9 +1,6 @@
 //! `adminctl cache`: warms the disk caches of gateways, and shows what they have.
 
-use std::{
-    io::{IsTerminal as _, Write as _},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use comfy_table::Cell;
@@ -14,6 +11,7 @@ use serde_json::json;
 use crate::{
     client::{Client, ClientError},
     hub,
+    progress_bar::ProgressBar,
     tables::{bytes, number, print, table},
 };
 
@@ -23,11 +21,6 @@ const POLL_PAUSE: Duration = Duration::from_millis(500);
 
 /// Polls may fail for this long, for example while the node restarts.
 const FAILING_MAX: Duration = Duration::from_secs(60);
-
-/// The pause between lines of progress that do not go to a terminal.
-const LINE_PAUSE: Duration = Duration::from_secs(10);
-
-const BAR_WIDTH: u64 = 20;
 
 #[derive(Subcommand)]
 pub(crate) enum CacheCommand {
@@ -142,9 +135,8 @@ async fn wait(
     target: &str,
     only_with_cache: bool,
 ) -> Result<Vec<(String, WarmProgress)>, ClientError> {
-    let is_terminal = std::io::stderr().is_terminal();
+    let mut bar = ProgressBar::default();
     let mut answered_at = Instant::now();
-    let mut next_line_at = answered_at;
     loop {
         tokio::time::sleep(POLL_PAUSE).await;
         let mut view: CacheView = match client.view(VIEW).await {
@@ -164,16 +156,7 @@ async fn wait(
         let gateways: Vec<_> = view.gateways.into_iter().map(of).collect();
         let is_over = gateways.iter().all(|(_, it)| it.state != WarmState::Warming);
         let (percent, line) = progress_line(&gateways);
-        // The command continues if nobody reads its progress.
-        if is_terminal {
-            let bar = "#".repeat((percent * BAR_WIDTH / 100) as usize);
-            let width = BAR_WIDTH as usize;
-            let end = if is_over { "\n" } else { "" };
-            let _ = write!(std::io::stderr(), "\r\x1b[K[{bar:width$}] {line}{end}");
-        } else if !is_over && answered_at >= next_line_at {
-            let _ = writeln!(std::io::stderr(), "{line}");
-            next_line_at = answered_at + LINE_PAUSE;
-        }
+        bar.show(percent, &line, is_over);
         if is_over {
             return Ok(gateways);
         }

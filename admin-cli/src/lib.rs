@@ -29,6 +29,7 @@
 //! | `pools` | adding, rebalancing and decommissioning pools |
 //! | `preflight` | whether this machine is fit for a node |
 //! | `prepare` | file systems and mounts for this machine's data drives |
+//! | `progress_bar` | the progress of a command that waits for the nodes |
 //! | `quarantine` | versions that cannot be restored |
 //! | `quorum_warning` | the warning before a command costs a set its quorum |
 //! | `replicate` | the replication and mirroring of buckets |
@@ -69,6 +70,7 @@ mod perf;
 mod pools;
 mod preflight;
 mod prepare;
+mod progress_bar;
 mod quarantine;
 mod quorum_warning;
 mod redundancy;

@@ -311,6 +311,14 @@ groups:
           description: >-
             The worker was restarted. Report this bug with the node's log.
 
+      - alert: HoldfastHubTagStale
+        expr: max by (job) (holdfast_hub_tag_stale_seconds) > 3600
+        labels: { severity: warning }
+        annotations:
+          summary: 'A tag in the model hub has not followed upstream for more than an hour'
+          description: >-
+            Clients still get the stored commit. `adminctl hub status` shows the tag and the cause.
+
       - alert: HoldfastDescriptorsShort
         expr: holdfast_process_open_fds / holdfast_process_max_fds > 0.9
         for: 10m

@@ -29,8 +29,11 @@ class Model:
     info: dict[str, Any]
     # For the next requests, one each. With 0, the connection is closed without a response.
     statuses: list[int] = field(default_factory=list)
-    # Downloads wait at this offset.
+    # For all requests for files, until it is set to None again.
+    refusal: tuple[int, dict[str, str]] | None = None
+    # Downloads wait at this offset, unless they start at `stall_end` or later.
     stall_at: int = sys.maxsize
+    stall_end: int = sys.maxsize
     has_ranges: bool = True
     bytes_per_second: float = float("inf")
     sent_bytes: int = 0
@@ -79,6 +82,8 @@ class PullHandler(BaseHTTPRequestHandler):
             elif model.statuses:
                 if status := model.statuses.pop(0):
                     self.begin(status, {"Retry-After": "1" if status == 429 else "0"})
+            elif model.refusal and operation in ("resolve", "blobs"):
+                self.begin(*model.refusal)
             elif operation == "blobs":
                 self.send_file(model, model.files["/".join(rest)])
             elif rest and rest[0] not in ("main", "v1") and not model.commit.startswith(rest[0]):
@@ -116,7 +121,7 @@ class PullHandler(BaseHTTPRequestHandler):
         facts = {"Content-Length": str(end - int(first)), "ETag": str(len(content))}
         self.begin(206 if asked else 200, facts | {"X-Repo-Commit": model.commit})
         for offset in range(int(first), end if self.command == "GET" else 0, CHUNK_BYTES):
-            while offset >= model.stall_at:
+            while model.stall_at <= offset and int(first) < model.stall_end:
                 time.sleep(0.02)
             chunk = content[offset : min(end, offset + CHUNK_BYTES)]
             # All connections share one link, which has a buffer of 50 ms.

@@ -97,6 +97,7 @@ def test_the_dashboard_counts_only_holdfast_nodes(check):
         ("background_failing_seconds", "HoldfastWorkerFailing", 60, 900),
         ("background_waiting_seconds", "HoldfastWorkHeldUp", 900, 7200),
         ("background_panics_total", "HoldfastWorkerPanicked", 1, "0x20 1"),
+        ("hub_tag_stale_seconds", "HoldfastHubTagStale", 900, 7200),
         ("move_blockers", "HoldfastMoveBlocked", 0, 1),
         ("abandoned_upload_bytes", "HoldfastAbandonedUploads", 1, 6),
     ],

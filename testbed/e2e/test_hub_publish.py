@@ -70,7 +70,8 @@ def test_an_import_outlasts_rate_limits_and_broken_connections(cluster, hub, ups
     }
     assert imported(cluster, upstream, "o/rough")["commit"] == COMMIT
     assert hub.files("o/rough") == FILES
-    assert [headers["Range"] for path, headers in upstream.requests if path == "/blobs/model.bin"] == [None, "bytes=7-"]
+    ranges = [headers["Range"] for path, headers in upstream.requests if path == "/blobs/model.bin"]
+    assert ranges == ["bytes=0-6999", "bytes=7-6999"]
     tokens = {(f"http://{headers['Host']}", headers["Authorization"]) for _, headers in upstream.requests}
     assert tokens == {(upstream.url, "Bearer hf_gated"), (upstream.cdn_url, None)}
     stored = cluster.s3().get_object(Bucket="hub", Key=f"models/o/rough/{COMMIT}/model.bin")

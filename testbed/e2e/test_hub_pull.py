@@ -9,14 +9,14 @@ from urllib.request import Request, urlopen
 
 import pytest
 from console import add_user, allow
-from harness import shared, until
+from harness import free_port, shared, until, wait_ready
 from hub_upstream import TOKEN, pull_upstream
-from huggingface_hub import HfApi, constants
+from huggingface_hub import HfApi, constants, errors
 from model_hub import SETTINGS, HubClient, hub_client
 from test_capacity import node as node
 from test_drives import SCALED, needs_mounts
 from test_hub import embed, push, put, read_files
-from test_metrics import scrape
+from test_metrics import samples, scrape
 
 MIB = 1 << 20
 LARGE = random.Random(1).randbytes(18 * MIB + 5)
@@ -75,13 +75,21 @@ def wait_for_copies(cluster, name, count):
     until(f"{count} should be left", lambda: len(copies()) == count, details=copies)
 
 
-def age_records(cluster, name, seconds):
+def wait_for_parts(cluster, name, count):
     s3 = cluster.s3()
-    for key in keys(cluster, ".fetches/"):
-        record = json.load(s3.get_object(Bucket="hub", Key=key)["Body"])
-        if record["repository"] == name:
-            record["updated_at"] -= seconds
-            s3.put_object(Bucket="hub", Key=key, Body=json.dumps(record))
+    (upload,) = s3.list_multipart_uploads(Bucket="hub", Prefix=f"models/{name}/")["Uploads"]
+    where = {"Bucket": "hub", "Key": upload["Key"], "UploadId": upload["UploadId"]}
+    until(f"{count} parts should be stored", lambda: len(s3.list_parts(**where).get("Parts", [])) == count)
+
+
+def owner(cluster, name):
+    """The number of the node that fetches from a repository."""
+    (node,) = {it["node"] for it in cluster.ask("hub", "status")["fetches"] if it["repository"] == name}
+    return [url.split("//")[1] for url in cluster.endpoints].index(node) + 1
+
+
+def fetched_bytes(cluster, node):
+    return samples(scrape(cluster, node=node)[1])["holdfast_hub_fetched_bytes_total"]
 
 
 def test_only_requested_files_are_fetched(cluster, upstream, hubs, folder):
@@ -100,8 +108,7 @@ def test_only_requested_files_are_fetched(cluster, upstream, hubs, folder):
     sent = {("/blobs/" in path, token) for path, token in upstream.requests}
     assert sent == {(True, None), (False, f"Bearer {TOKEN}")}
     assert TOKEN not in cluster.log(1)
-    _, metrics = scrape(cluster)
-    assert float(metrics.split("\nholdfast_hub_fetched_bytes_total ")[1].split()[0]) > MIB
+    assert sum(fetched_bytes(cluster, node) for node in (1, 2, 3)) > MIB
 
 
 @pytest.mark.long
@@ -135,6 +142,75 @@ def test_bytes_flow_at_every_node_and_the_fetch_outlives_its_client(cluster, ups
     wait_for_copies(cluster, "o/flow", 1)
 
 
+def test_late_ranges_wait_for_no_earlier_bytes_and_share_the_download(upstream, hubs):
+    model = upstream.add("o/ranges", {"w.bin": LARGE})
+    model.stall_at = model.stall_end = MIB
+
+    def read(start, end):
+        return open_weights(hubs[start // MIB % 3], "o/ranges", Range=f"bytes={start}-{end - 1}").read()
+
+    with ThreadPoolExecutor(9) as pool:
+        starts = range(0, len(LARGE) - 5, 2 * MIB)
+        ranges = [pool.submit(read, start, start + 2 * MIB + 5 * (start == starts[-1])) for start in starts]
+        assert ranges[6].result() == LARGE[12 * MIB : 14 * MIB]
+        assert read(len(LARGE) - 8, len(LARGE)) == LARGE[-8:]
+        assert read(5 * MIB, 5 * MIB + 8) == LARGE[5 * MIB :][:8]
+        assert not ranges[-1].done()
+        model.stall_at = sys.maxsize
+        assert b"".join(it.result() for it in ranges) == LARGE
+    assert model.sent_bytes < len(LARGE) + MIB // 4
+
+
+@pytest.mark.long
+def test_a_client_stays_connected_while_other_fetches_take_the_memory(upstream):
+    busy = upstream.add("o/busy", {f"{number}.bin": LARGE[number:][: 8 * MIB] for number in range(16)})
+    busy.stall_at = MIB
+    upstream.add("o/next", {"w.bin": WEIGHTS})
+    with shared(1, 1, env=upstream.settings() | {"HOLDFAST_MEMORY": "1GiB"}) as cluster:
+        hub = hub_client(cluster)
+        login = {"Authorization": f"Bearer {hub.token}"}
+        first = [urlopen(Request(f"{hub.endpoint}/o/busy/resolve/main/{path}", None, login)) for path in busy.files]
+        waiting = open_weights(hub, "o/next")
+        assert waiting.read(513) == WEIGHTS[:513]
+        busy.stall_at = sys.maxsize
+        assert waiting.read() == WEIGHTS[513:]
+        assert [it.read() for it in first] == list(busy.files.values())
+
+
+def test_a_gateway_needs_no_internet_and_no_settings(cluster, upstream, hubs, start, folder):
+    model = upstream.add("o/remote", FILES)
+    port = free_port()
+    env = {name: value for name, value in cluster.facts["env"].items() if "_HUB_" not in name} | SETTINGS
+    wait_ready(start("gateway", "--address", f"127.0.0.1:{port}", "--nodes", *cluster.endpoints, env=env), port)
+    gateway = HubClient(f"http://127.0.0.1:{port}", hubs[0].token)
+    assert load(gateway, "o/remote", folder) == FILES
+    assert model.sent_bytes == sum(map(len, FILES.values()))
+    assert gateway.get("api/models/other/remote").error == (404, "RepoNotFound")
+    assert hubs[0].request("POST", "api/holdfast/peer", body='["Status", false]').status == 403
+
+
+def test_upstreams_refusals_reach_the_client(upstream, hubs, folder):
+    masked = upstream.add("o/masked", FILES)
+    masked.entries[-1]["lfs"]["oid"] = "*" * 64
+    with pytest.raises(errors.GatedRepoError):
+        load(hubs[0], "o/masked", folder)
+    model = upstream.add("o/refusing", FILES)
+    for error, refusal in {
+        errors.GatedRepoError: (403, {"X-Error-Code": "GatedRepo"}),
+        errors.RepositoryNotFoundError: (404, {"X-Error-Code": "RepoNotFound"}),
+        errors.DisabledRepoError: (403, {"X-Error-Message": "Access to this resource is disabled."}),
+    }.items():
+        model.refusal = refusal
+        with pytest.raises(error):
+            HfApi(hubs[1].endpoint, hubs[1].token).hf_hub_download("o/refusing", "w.bin", cache_dir=folder)
+    model.refusal = 429, {"RateLimit": '"resolvers";r=0;t=280'}
+    for hub in hubs:
+        reply = hub.get("o/refusing/resolve/main/w.bin")
+        assert (reply.status, reply.headers["RateLimit"]) == (429, '"resolvers";r=0;t=280')
+    model.refusal = None
+    assert load(hubs[2], "o/refusing", folder) == FILES
+
+
 def test_a_rate_limiting_upstream_without_ranges(upstream, hubs):
     model = upstream.add("o/limited", {"w.bin": LARGE[: 9 * MIB]})
     model.has_ranges = False
@@ -145,7 +221,7 @@ def test_a_rate_limiting_upstream_without_ranges(upstream, hubs):
     assert model.sent_bytes == 9 * MIB
 
 
-@pytest.mark.parametrize("stored_by", ["fetch", "import"])
+@pytest.mark.parametrize("stored_by", ["pull", "import"])
 def test_wrong_bytes_are_neither_published_nor_resumed(cluster, upstream, hubs, stored_by):
     name = f"o/lying-{stored_by}"
     model = upstream.add(name, {"w.bin": LARGE})
@@ -160,12 +236,20 @@ def test_wrong_bytes_are_neither_published_nor_resumed(cluster, upstream, hubs, 
     assert refused.error == (502, "FetchFailed") and b"hash" in refused.body
     wait_for_copies(cluster, name, 0)
     model.files["w.bin"] = LARGE
-    age_records(cluster, name, 60)
+    responses = []
     if stored_by == "import":
         cluster.adminctl("hub", "import", name, "--from", upstream.url)
-    for when in ("during the next fetch", "after it"):
-        resumed = open_weights(hubs[0], name, Range="bytes=100-")
-        assert (resumed.status, resumed.read() == LARGE) == (200, True), when
+    else:
+        model.stall_at = MIB
+        sent_bytes = model.sent_bytes
+        with ThreadPoolExecutor(1) as pool:
+            pulling = pool.submit(cluster.adminctl, "hub", "pull", name)
+            until("the pull should fetch despite the pause", lambda: model.sent_bytes > sent_bytes)
+            responses.append(open_weights(hubs[0], name, Range="bytes=100-"))
+            model.stall_at = sys.maxsize
+            pulling.result()
+    for resumed in [*responses, open_weights(hubs[0], name, Range="bytes=100-")]:
+        assert (resumed.status, resumed.read() == LARGE) == (200, True)
 
 
 @pytest.mark.parametrize("status", [0, 200, 401, 403, 404, 500])
@@ -173,7 +257,8 @@ def test_a_failed_lookup_is_not_a_miss(upstream, hubs, status):
     model = upstream.add(f"o/failing{status}", FILES)
     model.statuses += [status] * 10
     path = f"{model.name}/resolve/main/config.json"
-    assert hubs[0].request("HEAD", path).error == (503, "Unavailable")
+    expected = (status, "UpstreamRefused") if status in (401, 403) else (503, "Unavailable")
+    assert hubs[0].request("HEAD", path).error == expected
     model.statuses.clear()
     assert hubs[1].get(path).body == b"{}"
 
@@ -272,13 +357,13 @@ def test_quotas_apply_and_versioning_keeps_no_pieces(upstream):
         upstream.add("o/fits", FILES).bytes_per_second = 2 * MIB
         assert open_weights(hub, "o/fits").read() == WEIGHTS
         wait_for_copies(cluster, "o/fits", 1)
-        upstream.add("o/excess", {"w.bin": LARGE})
-        with pytest.raises((IncompleteRead, OSError)):
-            open_weights(hub, "o/excess").read()
-        wait_for_copies(cluster, "o/excess", 0)
+        excess = upstream.add("o/excess", {"w.bin": LARGE})
         refused = hub.get("o/excess/resolve/main/w.bin")
-        assert refused.status == 507 and b"quota" in refused.body
-        assert len(keys(cluster, ".fetches/")) == 2
+        assert refused.error == (507, "NoSpace") and b"quota" in refused.body
+        assert (excess.sent_bytes, keys(cluster, ".fetches/")) == (0, [])
+        assert "quota" in cluster.adminctl("status", "problems", check=False).stdout
+        cluster.adminctl("bucket", "quota", "clear", "hub")
+        assert open_weights(hub, "o/excess", Range="bytes=9-").status == 206
 
 
 @needs_mounts
@@ -299,34 +384,52 @@ def test_a_full_cluster_publishes_nothing_and_keeps_serving(upstream, node):
 
     until("the space should be freed", lambda: not leftovers(), details=leftovers)
     refused = hub.get("o/huge/resolve/main/w.bin")
-    assert refused.error == (503, "FetchFailed") and b"space" in refused.body
+    assert refused.error == (507, "FetchFailed") and b"space" in refused.body
     assert hub.get("o/huge/resolve/main/config.json").body == b"{}"
 
 
 @pytest.mark.long
 def test_another_node_continues_the_fetch_of_a_killed_one(upstream, folder):
     model = upstream.add("o/killed", {"w.bin": LARGE})
-    upstream.add("o/abandoned", {"w.bin": LARGE}).stall_at = model.stall_at = 17 * MIB
-    with shared(3, 1, env=upstream.settings()) as cluster, ThreadPoolExecutor(1) as pool:
-        for name in ("o/killed", "o/abandoned"):
-            open_weights(hub_client(cluster), name).read(17 * MIB - 512)
-        hub = hub_client(cluster, node=2)
+    model.stall_at = 17 * MIB
+    with shared(3, 1, env=upstream.settings()) as cluster, ThreadPoolExecutor(2) as pool:
+        open_weights(hub_client(cluster), "o/killed").read(17 * MIB - 512)
+        wait_for_parts(cluster, "o/killed", 2)
+        killed = owner(cluster, "o/killed")
+        other = killed % 3 + 1
+        hub = hub_client(cluster, node=other)
         loading = pool.submit(load, hub, "o/killed", folder)
+        pulling = pool.submit(cluster.adminctl, "hub", "pull", "o/killed", node=other)
         waiting = open_weights(hub, "o/killed")
-        cluster.fault("kill-node", 1)
+        until("the pull should begin", lambda: cluster.ask("hub", "status")["pulls"])
+        cluster.fault("kill-node", killed)
         prefix = f"models/o/killed/{model.commit}"
-        published = cluster.s3(2).list_objects_v2(Bucket="hub", Prefix=prefix)["KeyCount"]
+        published = cluster.s3(other).list_objects_v2(Bucket="hub", Prefix=prefix)["KeyCount"]
         model.stall_at = sys.maxsize
         assert published == 0
         assert waiting.read() == LARGE and loading.result() == model.files
+        assert prefix in pulling.result().stdout
         assert model.sent_bytes < len(LARGE) + 2 * MIB
+        cluster.start(killed)
         wait_for_copies(cluster, "o/killed", 1)
+
+
+def test_the_remains_of_fetches_are_deleted(upstream):
+    """Those of a killed node, and the records and pieces of the previous release. A day lasts 84 seconds here."""
+    upstream.add("o/abandoned", {"w.bin": LARGE}).stall_at = 9 * MIB
+    with shared(1, 1, scale="1024", env=upstream.settings()) as cluster:
+        open_weights(hub_client(cluster), "o/abandoned").read(MIB)
+        cluster.fault("kill-node", 1)
         cluster.start(1)
-        age_records(cluster, "o/abandoned", 3600)
-        # The cleanup runs when a node starts.
-        cluster.fault("stop-node", 2)
-        cluster.start(2)
+        s3 = cluster.s3()
+        s3.put_bucket_versioning(Bucket="hub", VersioningConfiguration={"Status": "Enabled"})
+        upload = s3.create_multipart_upload(Bucket="hub", Key="models/o/old/c/w.bin")["UploadId"]
+        s3.put_object(Bucket="hub", Key="models/o/old/.fetch/000000000000001f/0/w.bin", Body=b"piece")
+        record = {"repository": "o/old", "commit": "c", "path": "w.bin", "updated_at": 1, "generation": 31}
+        s3.put_object(Bucket="hub", Key=".fetches/1", Body=json.dumps(record | {"upload": upload}))
         wait_for_copies(cluster, "o/abandoned", 0)
+        until("the record should be deleted", lambda: not keys(cluster, ".fetches/"))
+        assert keys(cluster, "models/o/old/") == []
 
 
 @pytest.mark.long
@@ -338,8 +441,7 @@ def test_a_real_model_loads_by_name_through_an_empty_hub(folder):
         hub = hub_client(cluster)
         hub.hf(folder, "download", name, "--include=*.json", "--include=onnx/model_quantized.onnx")
         hub.hf(folder, "cache", "verify", name)
-        stored = [key for key in keys(cluster, "") if "/.fetch/" not in key]
-        assert sum(key.endswith(".onnx") for key in stored) == 1
+        assert sum(key.endswith(".onnx") for key in keys(cluster, "")) == 1
     (loaded,) = folder.glob("hub/models--*/snapshots/*")
     embedding = embed(loaded, "Every pod loads this model from the cluster.")
     assert len(embedding) == 384 and embedding != embed(loaded, "Another sentence.")

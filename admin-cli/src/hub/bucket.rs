@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use holdfast_hub_format::{
-    CommitFile, HubListing, HubReader, HubStore, RepoKind, RepoStore, Repository, RevisionSummary,
-    is_full, read_catalog,
+    CommitFile, HubListing, HubReader, HubStore, RepoKind, RepoOrigin, RepoStore, Repository,
+    RevisionSummary, is_full, read_catalog,
 };
 use holdfast_hub_source::HashingReader;
 use holdfast_macros::dyn_async;
@@ -160,8 +160,13 @@ impl HubBucket {
     ) -> Result<bool, CallError> {
         let repo = self.repo(repository);
         let marker = repository.upstream_key();
-        if repo.read(&marker).await?.is_none() {
+        if repo.read(&marker).await?.is_none() && repo.origin().await? != RepoOrigin::Upstream {
             return Ok(false);
+        }
+        // Without this, nodes would take the marker for lost. A full bucket must allow removals.
+        match self.request(Method::PUT, &repository.local_key(), &[], Bytes::new()).await {
+            Err(error) if !is_full(&error) => return Err(error),
+            _ => {}
         }
         // This also deletes the cached list of upstream's branches, whose key starts with the
         // marker's key.

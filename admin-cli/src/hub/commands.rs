@@ -8,7 +8,7 @@ use holdfast_hub_format::{
     COMMIT_FILES_MAX, RepoKind, Repository, TAG_RULE, is_file_path, is_revision, is_tag,
 };
 use holdfast_remote::s3::CallError;
-use holdfast_types::amount::parse_duration;
+use holdfast_types::amount::{parse_bytes, parse_duration};
 use url::Url;
 
 pub(super) const PUBLIC_HUB: &str = "https://huggingface.co/";
@@ -30,6 +30,28 @@ pub(crate) enum HubCommand {
     Import(HubImportArgs),
     /// Publish a local directory as one atomic revision.
     Push(HubPushArgs),
+    /// Have the nodes fetch a revision from their upstream now, and print its s3:// URL.
+    ///
+    /// Also allows clients to fetch from this repository, whatever HOLDFAST_HUB_ALLOW says. The
+    /// nodes continue after Ctrl-C.
+    Pull(HubPullArgs),
+    /// Show the nodes' fetches, stale tags, size limit, and repositories allowed by pulls.
+    Status,
+    /// Limit the size of the hub's bucket, by evicting the least recently used fetched files.
+    ///
+    /// Pinned, imported and pushed files count, but are never evicted. An evicted file is lost if
+    /// upstream no longer has it.
+    Limit {
+        /// Such as 2TiB, or `off`.
+        #[arg(value_parser = parse_limit)]
+        size: u64,
+    },
+    /// Stop fetching from a repository that `pull` has allowed.
+    Disallow {
+        /// The repository.
+        #[arg(value_name = "ORG/NAME", value_parser = parse_repository)]
+        repository: Repository,
+    },
     /// List repositories with their revisions, tags, sizes and damage.
     List {
         /// Only this repository, or with ORG/ only this organization.
@@ -72,9 +94,9 @@ pub(crate) enum HubCommand {
         #[arg(value_name = "ORG/NAME[@REVISION]", value_parser = parse_target)]
         target: RevisionTarget,
     },
-    /// Delete old commits without a tag, and the files that no commit uses.
+    /// Delete unused commits without a tag, and the files that no commit uses.
     ///
-    /// Keeps plain directories, and commits that were imported or fetched by their ID.
+    /// Keeps plain directories, and commits that were imported by their ID.
     Prune(HubPruneArgs),
     /// Delete a tag, an alias, a revision with its tags, or a whole repository.
     ///
@@ -112,6 +134,19 @@ pub(crate) struct HubImportArgs {
     /// s3:// readers then need `hub materialize`.
     #[arg(long)]
     pub(super) share: bool,
+    #[command(flatten)]
+    pub(super) patterns: FilePatterns,
+}
+
+#[derive(Args)]
+pub(crate) struct HubPullArgs {
+    /// The repository, and a branch, tag or commit other than main.
+    #[arg(value_name = "ORG/NAME[@REVISION]", value_parser = parse_target)]
+    pub(super) target: RevisionTarget,
+    /// Keep the files, and keep the tag at this commit until the next --pin. `hub remove` with the
+    /// tag ends that.
+    #[arg(long)]
+    pub(super) pin: bool,
     #[command(flatten)]
     pub(super) patterns: FilePatterns,
 }
@@ -157,10 +192,10 @@ pub(crate) struct HubPruneArgs {
     /// Only this repository, or with ORG/ only this organization.
     #[arg(value_name = "ORG/NAME", value_parser = parse_key_prefix)]
     pub(super) repository: Option<String>,
-    /// Keep this many of each repository's newest commits without a tag.
+    /// Keep this many of each repository's most recently used commits without a tag.
     #[arg(long, default_value_t = 1, value_name = "N")]
     pub(super) keep: usize,
-    /// Keep the commits that were published or replaced within this time.
+    /// Keep the commits that were published, replaced or used within this time.
     #[arg(long, default_value = "30d", value_name = "AGE", value_parser = parse_age)]
     pub(super) older_than: Duration,
     /// Only show what would be deleted.
@@ -181,10 +216,10 @@ pub(crate) struct RevisionTarget {
 pub(super) struct FilePatterns {
     /// Only the files that match, as in '*.json' or 'onnx/'. * also matches /. Can be repeated.
     #[arg(long, value_name = "PATTERN", value_parser = parse_pattern)]
-    include: Vec<Pattern>,
+    pub(super) include: Vec<Pattern>,
     /// Leave out the files that match. Can be repeated.
     #[arg(long, value_name = "PATTERN", value_parser = parse_pattern)]
-    exclude: Vec<Pattern>,
+    pub(super) exclude: Vec<Pattern>,
 }
 
 impl FilePatterns {
@@ -262,6 +297,14 @@ fn parse_hub_url(text: &str) -> Result<Url, &'static str> {
     let is_plain =
         |url: &Url| matches!(url.scheme(), "http" | "https") && url.username().is_empty();
     Url::parse(text).ok().filter(is_plain).ok_or("expected http(s)://HOST[:PORT][/PATH]")
+}
+
+/// 0 stands for no limit.
+fn parse_limit(text: &str) -> Result<u64, String> {
+    match text {
+        "off" => Ok(0),
+        size => parse_bytes(size),
+    }
 }
 
 fn parse_age(text: &str) -> Result<Duration, &'static str> {

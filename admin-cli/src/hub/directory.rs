@@ -112,7 +112,7 @@ impl LocalDirectory<'_> {
 }
 
 impl ContentSource for LocalDirectory<'_> {
-    fn read<'a>(&'a self, path: &'a str) -> ContentStream<'a> {
+    fn read<'a>(&'a self, path: &'a str, _size: u64) -> ContentStream<'a> {
         let path = self.0.directory.join(path);
         tokio::fs::File::open(path.clone())
             .map_ok(|file| ReaderStream::with_capacity(file, READ_BYTES))

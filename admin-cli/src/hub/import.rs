@@ -100,7 +100,7 @@ async fn select_files(
     for path in shown.files.keys().filter(|path| !files.contains_key(*path)) {
         note(&format!("left out {path}, which is excluded or no longer at the source"));
     }
-    Ok((CommitList { on_demand, ..CommitList::new(files) }, selected))
+    Ok((CommitList { on_demand, imported: on_demand, ..CommitList::new(files) }, selected))
 }
 
 /// Returns the repository that clients already get under `name` through an alias or another letter
@@ -133,6 +133,7 @@ fn open_hub(args: &HubImportArgs) -> UpstreamHub {
         token_setting: "SOURCE_HF_TOKEN",
         idle_max: IDLE_MAX,
         retries_max: RETRIES_MAX,
+        is_patient: true,
         note,
     }
 }

@@ -42,6 +42,15 @@ pub(super) async fn tag(
     if !bucket.repo(repository).tag_commit(tag, &commit).await? {
         return Err(removed_meanwhile(repository, &commit));
     }
+    let list = bucket.repo(repository).read_with_fetched(&commit).await?.unwrap_or_default();
+    let unstored = list.files.values().filter(|file| !file.is_stored()).count();
+    if unstored > 0 {
+        note(&format!(
+            "warning: {unstored} of its files still need upstream; fetch them with `adminctl hub \
+             pull {}@{tag}`",
+            repository.url_path()
+        ));
+    }
     Ok(format!("{repository}@{tag} is now commit {commit}"))
 }
 
@@ -68,7 +77,10 @@ pub(super) async fn materialize(
     target: &RevisionTarget,
 ) -> Result<String, CallError> {
     let repository = &target.repository;
-    let (commit, list) = find_commit(bucket, target).await?;
+    let (commit, mut list) = find_commit(bucket, target).await?;
+    if list.on_demand {
+        bucket.repo(repository).locate(&commit, &mut list).await?;
+    }
     let stored = copy_within(bucket, repository, &commit, &list.files).await?;
     let shared = list.files.iter().filter(|(_, file)| file.directory.is_some());
     let originals = shared.map(|(path, file)| repository.file_key(&commit, path, file));
@@ -85,7 +97,7 @@ pub(super) async fn materialize(
     let cause = if file.is_stored() {
         format!("is damaged; run `adminctl hub verify --repair {name}`")
     } else {
-        format!("was never fetched; run `adminctl hub import {name}@{commit}`")
+        format!("was never fetched; run `adminctl hub pull {name}@{commit}`")
     };
     let lacking = list.files.len() - stored.len();
     Err(CallError::Invalid(format!("{url} still lacks {lacking} files: {path} {cause}")))
@@ -162,6 +174,9 @@ async fn remove_confirmed(
     // A killed import may have left uploads, but no object.
     let prefix = revision.as_ref().map_or(repository.prefix(), |it| repository.files_prefix(it));
     bucket.abort_uploads(&prefix).await;
+    if revision.is_none() && repo.read(&repository.local_key()).await?.is_some() {
+        repo.delete(&repository.local_key()).await?;
+    }
     let has_forgotten = should_forget && forget(bucket, target).await?;
     if revision.is_none()
         && names.is_empty()

@@ -1,4 +1,4 @@
-//! `adminctl hub`: manages the repositories of the model hub, using only S3 requests.
+//! `adminctl hub`: manages the repositories of the model hub, mostly with S3 requests.
 //!
 //! A commit consists of its files and its *list*, a document with the path, size, hash and ETag of
 //! each file. A *hold* keeps concurrent deletions away from the files of a commit that is being
@@ -13,6 +13,7 @@
 //! | `upload`, `transfer` | storing one verified file, and all files of a commit |
 //! | `publish` | storing a commit |
 //! | `manage` | `list`, `tag`, `alias`, `materialize` and `remove` |
+//! | `pull` | `pull` and `status`, which are admin requests |
 //! | `verify`, `prune` | the commands of those names |
 
 mod bucket;
@@ -23,6 +24,7 @@ mod manage;
 mod model_card;
 mod prune;
 mod publish;
+mod pull;
 mod transfer;
 mod upload;
 mod verify;
@@ -72,7 +74,16 @@ pub(crate) async fn run(
         HubCommand::Materialize { target } => {
             return manage::materialize(&bucket, target).await.map_err(failure);
         }
-        HubCommand::Prune(args) => return prune::run(&bucket, args, json).await,
+        HubCommand::Pull(args) => return pull::run(client, &bucket, args, json).await,
+        HubCommand::Status => return pull::status(client, json).await,
+        HubCommand::Limit { size } => {
+            return client.post("/_admin/v1/hub/limit", &[("bytes", &size.to_string())]).await;
+        }
+        HubCommand::Disallow { repository } => {
+            let query = [("repository", &*repository.url_path())];
+            return client.post("/_admin/v1/hub/disallow", &query).await;
+        }
+        HubCommand::Prune(args) => return prune::run(client, &bucket, args, json).await,
         HubCommand::Remove(args) => return manage::remove(&bucket, args).await,
         HubCommand::Token { expires_in } => return token(client, *expires_in, json).await,
     };

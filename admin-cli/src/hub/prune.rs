@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::{bucket::HubBucket, commands::HubPruneArgs, failure, note, now_seconds};
 use crate::{
-    client::ClientError,
+    client::{Client, ClientError},
     confirm::is_confirmed,
     tables::{self, bytes, number},
 };
@@ -34,16 +34,17 @@ impl<'a> PrunedRepository<'a> {
 }
 
 pub(super) async fn run(
+    client: &Client,
     bucket: &HubBucket,
     args: &HubPruneArgs,
     json: bool,
 ) -> Result<String, ClientError> {
-    let age_seconds = args.older_than.as_secs();
-    let rules = PruneRules { keep: args.keep, age_seconds, now_seconds: now_seconds() };
     let repositories = bucket.repositories(args.repository.as_deref()).await.map_err(failure)?;
     let mut rows = Vec::new();
     for (name, _) in &repositories {
-        rows.push(PrunedRepository::new(name, plan_prune(bucket.repo(name), &rules).await));
+        let planning =
+            async { plan_prune(bucket.repo(name), &read_rules(client, name, args).await?).await };
+        rows.push(PrunedRepository::new(name, planning.await));
     }
     rows.retain(|row| row.has_work() || row.error.is_some());
     if !args.dry_run && !args.yes && rows.iter().any(PrunedRepository::has_work) {
@@ -53,13 +54,36 @@ pub(super) async fn run(
         }
     }
     for row in rows.iter_mut().filter(|row| !args.dry_run && row.has_work()) {
-        let result = prune(bucket.repo(row.name), &rules, &row.report.revisions).await;
+        // A commit may have been used while the user was asked.
+        let result = match read_rules(client, row.name, args).await {
+            Ok(rules) => prune(bucket.repo(row.name), &rules, &row.report.revisions).await,
+            Err(error) => Err(error),
+        };
         *row = PrunedRepository::new(row.name, result);
     }
     let verb = if args.dry_run { "would delete" } else { "deleted" };
     let text = tables::print(json, &rows, || describe(&rows, verb))?;
     let has_failed = rows.iter().any(|row| row.error.is_some());
     if has_failed { Err(ClientError::PartlyDone(text)) } else { Ok(text) }
+}
+
+async fn read_rules(
+    client: &Client,
+    repository: &Repository,
+    args: &HubPruneArgs,
+) -> Result<PruneRules, CallError> {
+    let uses =
+        match client.get("/_admin/v1/hub/uses", &[("repository", &repository.url_path())]).await {
+            // A node of an earlier release records no use.
+            Err(ClientError::Refused { code, .. }) if code == "NotImplemented" => {
+                Ok(Default::default())
+            }
+            reply => reply.and_then(|json| Ok(serde_json::from_slice(&json)?)),
+        };
+    let unknown = |why| CallError::Invalid(format!("the use of its commits is unknown: {why}"));
+    let uses = uses.map_err(unknown)?;
+    let age_seconds = args.older_than.as_secs();
+    Ok(PruneRules { keep: args.keep, age_seconds, now_seconds: now_seconds(), uses })
 }
 
 fn describe(rows: &[PrunedRepository<'_>], verb: &str) -> String {

@@ -147,6 +147,7 @@ impl CommitDraft<'_> {
         let merge = |published: &mut CommitList| {
             record_locations(published, &stored);
             published.pinned |= list.pinned;
+            published.imported = published.on_demand;
             published.metadata.fill_from(list.metadata.clone());
         };
         let merged = repo.update_list(commit, &merge).await?;

@@ -100,7 +100,7 @@ impl CommitTransfer<'_> {
         let mut copies: BTreeMap<_, _> =
             wanted.values().map(|file| (file.content_hash(), BTreeSet::new())).collect();
         for commit in repo.list_names().await?.commits {
-            for (path, file) in repo.read_valid_list(&commit).await?.unwrap_or_default().files {
+            for (path, file) in self.recorded_files(&commit).await? {
                 let key = self.repository.file_key(&commit, &path, &file);
                 let is_here = file.directory.as_deref() == Some(self.commit);
                 if is_here && wanted.get(&path).is_some_and(|it| !it.has_same_content(&file)) {
@@ -116,6 +116,19 @@ impl CommitTransfer<'_> {
             }
         }
         Ok(copies)
+    }
+
+    /// The list's own ETags are kept for damaged files, so that their repair reaches the list.
+    async fn recorded_files(&self, commit: &str) -> Result<FilesByPath, CallError> {
+        let repo = self.bucket.repo(self.repository);
+        let mut list = repo.read_valid_list(commit).await?.unwrap_or_default();
+        if list.on_demand {
+            let objects = repo.list_by_key(&self.repository.files_prefix(commit)).await?;
+            // As for an imported commit, no location is cleared.
+            list.imported = true;
+            list.add_fetched(self.repository, commit, &objects);
+        }
+        Ok(list.files)
     }
 }
 

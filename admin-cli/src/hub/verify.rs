@@ -116,6 +116,8 @@ impl RepoCheck<'_> {
                     intact.insert(key.clone(), CommitFile { etag: etag.clone(), ..file.clone() });
                     intact_rows.push(self.add(commit, path, "intact, but has another ETag"));
                 }
+                // The object is not served, and the next fetch replaces it.
+                Ok(_) if !file.is_stored() => {}
                 Ok(content) => {
                     let is_missing = matches!(content, ObjectContent::Missing);
                     let problem = if is_missing { "missing" } else { "has other content" };
@@ -148,17 +150,18 @@ impl RepoCheck<'_> {
     ) -> Result<Vec<SuspectFile>, CallError> {
         let repo = self.bucket.repo(self.repository);
         let prefix = self.repository.prefix();
-        let objects = repo.list(&prefix).await?;
-        let etags: BTreeMap<_, _> = objects.into_iter().map(|it| (it.path, it.etag)).collect();
+        let objects = repo.list_by_key(&prefix).await?;
         let mut suspects = Vec::new();
         for revision in revisions.iter().filter(|it| it.kind != RevisionKind::Directory) {
             let commit = &revision.revision;
             match repo.read_list(commit).await {
-                Ok(Some(list)) => {
+                Ok(Some(mut list)) => {
                     self.report.commits += 1;
-                    for (path, file) in list.files.into_iter().filter(|(_, it)| it.is_stored()) {
+                    list.add_fetched(self.repository, commit, &objects);
+                    for (path, file) in list.files {
                         let key = self.repository.file_key(commit, &path, &file);
-                        if etags.get(&key[prefix.len()..]) != Some(&file.etag) {
+                        // A fetched file that was restored or edited is not recognized any more.
+                        if objects.get(&key).map_or("", |it| &it.etag) != file.etag {
                             suspects.push(SuspectFile { commit: commit.clone(), path, key, file });
                         }
                     }

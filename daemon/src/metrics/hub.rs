@@ -6,7 +6,7 @@ use holdfast_hub::PullCounters;
 
 use super::exposition::{MetricFamily, labels};
 
-pub(super) fn families(hub: &PullCounters) -> [MetricFamily; 4] {
+pub(super) fn families(hub: &PullCounters) -> [MetricFamily; 6] {
     let counter = MetricFamily::counter;
     let results = [("stored", &hub.stored), ("failed", &hub.failed)];
     [
@@ -18,5 +18,12 @@ pub(super) fn families(hub: &PullCounters) -> [MetricFamily; 4] {
             .alone(hub.bytes.load(Relaxed)),
         counter("holdfast_hub_lookup_failures_total", "Failures to get a revision from upstream.")
             .alone(hub.failed_lookups.load(Relaxed)),
+        counter("holdfast_hub_evicted_bytes_total", "Bytes of fetched files that have made room.")
+            .alone(hub.evicted_bytes.load(Relaxed)),
+        MetricFamily::gauge(
+            "holdfast_hub_tag_stale_seconds",
+            "The longest time for which a requested tag has failed to follow upstream.",
+        )
+        .alone(hub.stale_seconds.load(Relaxed)),
     ]
 }

@@ -12,7 +12,7 @@ use holdfast_drive::host::supervisor::NodeHandle;
 use holdfast_engine::Engine;
 use holdfast_engine_api::ObjectStore;
 use holdfast_fabric::PeerList;
-use holdfast_hub::{Hub, PullConfig};
+use holdfast_hub::{Hub, HubConfig, PullConfig};
 use holdfast_node::{
     cluster::{level::LevelKeeper, worker_peers::FabricWorkerPeers},
     node_sizes::NodeSizes,
@@ -231,11 +231,15 @@ impl Process {
         gateway: &GatewayConfig,
         here: &LocalReports,
         reports: &Arc<ClusterReports>,
+        level: &Arc<LevelKeeper>,
+        pools: &Arc<PoolManager>,
     ) -> AdminConfig {
         let sizes = here.parts.sources.sizes.clone();
         let peers = reports.peers.clone();
         AdminConfig {
             view: Some(here.parts.admin.clone()),
+            level: Some(level.clone()),
+            pools: Some(pools.clone()),
             reports: Some(reports.clone()),
             feed: Some(here.parts.sources.engine.feed.clone()),
             sizes: Arc::new(move || sizes.view()),
@@ -317,10 +321,10 @@ impl Process {
         let process = ProcessReports::new(&parts, router.readiness(), self.end_orders.clone());
         let here = Arc::new(LocalReports { node, ending: self.ending.clone(), parts, process });
         let reports = self.cluster_reports(&here, sources.peers.clone());
-        let mut admin = self.admin_config(&config, &here, &reports);
-        admin.level = Some(level.clone());
+        let mut admin = self.admin_config(&config, &here, &reports, level, pools);
         admin.local_site = Some(self.start_site(&config, &sources, replicator, reports.clone()));
-        admin.pools = Some(pools.clone());
+        let hub = self.model_hub(&gateway, &config, &sources);
+        admin.hub = hub.node();
         if sources.drives.is_some() {
             let own = BucketAssignment::following(&sources.server, admin.other_nodes.clone());
             self.start_jobs(&config, &sources.services, own);
@@ -328,22 +332,44 @@ impl Process {
         let admin = holdfast_admin::install(&gateway, admin);
         self.start_admin_workers(&admin, &sources);
         let metrics = self.metrics(sources.clone(), &gateway, admin.clone());
-        router.install(gateway.clone(), admin, metrics, self.model_hub(&gateway, &sources));
+        router.install(gateway.clone(), admin, metrics, hub);
         self.open_console(router, engine, gateway, reports, &openid);
         here
     }
 
-    fn model_hub(&self, gateway: &GatewayService, sources: &MetricSources) -> Hub {
+    fn model_hub(
+        &self,
+        gateway: &GatewayService,
+        config: &GatewayConfig,
+        sources: &MetricSources,
+    ) -> Hub {
         let pull = self.config.hub_upstream.clone().map(|upstream| PullConfig {
             settings: upstream.settings,
             token: upstream.token.map(|token| token.0),
             connector: self.config.connector().with_guard(self.config.outbound.clone()),
-            node: sources.server.clone(),
-            memory_bytes: sources.sizes.current().machine.memory_bytes,
-            random: self.random.clone(),
-            counters: sources.hub.clone(),
         });
-        Hub::new(gateway.clone(), self.config.hub_bucket.clone(), self.clock.clone(), pull)
+        let config = HubConfig {
+            bucket: self.config.hub_bucket.clone(),
+            pull,
+            node: sources.sizes.view().node,
+            is_gateway: sources.drives.is_none(),
+            peers: Box::new(PeerS3Ports {
+                peers: sources.peers.clone(),
+                certs: self.certs.clone(),
+            }),
+            secret: self.secret_or_random(),
+            memory_bytes: sources.sizes.current().machine.memory_bytes,
+            day: config.lifecycle_day,
+            counters: sources.hub.clone(),
+        };
+        Hub::new(gateway.clone(), self.clock.clone(), config)
+    }
+
+    /// A single node may have no lasting cluster secret. It then signs all users out of the console
+    /// when it restarts.
+    fn secret_or_random(&self) -> Vec<u8> {
+        let random = || (0..2).flat_map(|_| self.random.next_u128().to_le_bytes()).collect();
+        self.lasting_secret.clone().unwrap_or_else(random)
     }
 
     /// Opens the web console on its own port, in front of `gateway`.
@@ -357,8 +383,6 @@ impl Process {
     ) {
         let settings = &self.config.console;
         let peers = reports.peers.clone();
-        // A single node without a lasting cluster secret signs all users out when it restarts.
-        let random_secret = || (0..2).flat_map(|_| self.random.next_u128().to_le_bytes()).collect();
         let config = ConsoleConfig {
             gateway,
             store: engine.store.clone(),
@@ -368,7 +392,7 @@ impl Process {
             session_seconds: settings.session_seconds,
             clock: self.clock.clone(),
             random: self.random.clone(),
-            secret: self.lasting_secret.clone().unwrap_or_else(random_secret),
+            secret: self.secret_or_random(),
             cluster: engine.membership.current_layout().cluster.to_string(),
             trusted_proxies: self.config.trusted_proxies.clone(),
             is_tls: self.served_certs().is_some(),

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use holdfast_console::{Console, ConsoleConfig, PeerGateways};
 use holdfast_drive_api::node::Node as _;
 use holdfast_fabric::PeerList;
+use holdfast_hub::HubPeers;
 use holdfast_macros::dyn_async;
 use holdfast_node::system::open_files;
 use holdfast_remote::{Connector, HttpClient, TlsSettings};
@@ -134,7 +135,7 @@ fn bind(listen: Listen) -> io::Result<(TcpListener, u16)> {
     Ok((TcpListener::from_std(socket)?, port))
 }
 
-/// Sends the console's requests to the S3 ports of other nodes.
+/// Sends the requests of the console and the model hub to the S3 ports of other nodes.
 pub(crate) struct PeerS3Ports {
     pub(crate) peers: PeerList,
     pub(crate) certs: Option<Arc<Certs>>,
@@ -142,6 +143,19 @@ pub(crate) struct PeerS3Ports {
 
 impl PeerS3Ports {
     async fn exchange(&self, request: Request<Bytes>) -> Result<(StatusCode, Bytes), String> {
+        let response = self.client()?.send_once(request).await?;
+        let status = response.status;
+        Ok((status, response.bytes(PEER_RESPONSE_BYTES_MAX).await?))
+    }
+}
+
+impl HubPeers for PeerS3Ports {
+    fn connected(&self) -> Vec<String> {
+        let connected = self.peers.now().into_iter().filter(|peer| peer.is_up());
+        connected.map(|peer| peer.name().to_owned()).collect()
+    }
+
+    fn client(&self) -> Result<HttpClient, String> {
         let config = match &self.certs {
             Some(certs) => {
                 let mut config =
@@ -153,10 +167,7 @@ impl PeerS3Ports {
         };
         // Nodes are never reached through a proxy.
         let tls = TlsSettings { config, ca_hint: Some("CAs/"), ..TlsSettings::default() };
-        let http = HttpClient::new(Connector::default().with_tls(tls));
-        let response = http.send_once(request).await?;
-        let status = response.status;
-        Ok((status, response.bytes(PEER_RESPONSE_BYTES_MAX).await?))
+        Ok(HttpClient::new(Connector::default().with_tls(tls)))
     }
 }
 

@@ -10,8 +10,8 @@ use holdfast_remote::s3::CallError;
 use serde::Serialize;
 
 use crate::{
-    CommitList, HubListing, HubObject, HubStore, RepoKind, RepoStore, Repository, is_commit,
-    is_file_path, is_revision,
+    CommitList, HubListing, HubObject, HubStore, RepoStore, Repository, is_commit, is_file_path,
+    is_revision,
     names::{COMMITS, TAGS},
     read_tag,
 };
@@ -72,7 +72,7 @@ struct RepoCatalog {
     /// By commit.
     list_etags: BTreeMap<String, String>,
     /// By key, for the directories of commits.
-    file_etags: BTreeMap<String, String>,
+    objects: BTreeMap<String, HubObject>,
 }
 
 /// The revisions below `prefix`: by repository, and the newest of a repository first.
@@ -86,7 +86,7 @@ pub async fn read_catalog(
 ) -> Result<Vec<RevisionSummary>, CallError> {
     let mut all = Vec::new();
     let mut current: Option<RepoCatalog> = None;
-    let mut listing = HubListing::new(store, prefix.to_owned());
+    let mut listing = HubListing::new(store, prefix.to_owned()).with_metadata();
     loop {
         let object = match listing.next_entry().await {
             // The first import or push creates the bucket.
@@ -95,7 +95,7 @@ pub async fn read_catalog(
         };
         let Some(object) = object else { break };
         let key = format!("{prefix}{}", object.path);
-        let Some((repository, directory, path)) = split_key(&key) else { continue };
+        let Some((repository, directory, path)) = Repository::split_key(&key) else { continue };
         if let Some(complete) = current.take_if(|it| it.repository != repository) {
             all.extend(complete.finish(store).await?);
         }
@@ -115,7 +115,7 @@ impl RepoCatalog {
             revisions: BTreeMap::new(),
             tags: Vec::new(),
             list_etags: BTreeMap::new(),
-            file_etags: BTreeMap::new(),
+            objects: BTreeMap::new(),
         }
     }
 
@@ -130,10 +130,10 @@ impl RepoCatalog {
             revision.files += 1;
             revision.bytes += object.size;
             if object.modified > revision.modified {
-                revision.modified = object.modified;
+                revision.modified.clone_from(&object.modified);
             }
             if is_commit(directory) {
-                self.file_etags.insert(self.repository.files_prefix(directory) + path, object.etag);
+                self.objects.insert(self.repository.files_prefix(directory) + path, object);
             }
         }
     }
@@ -153,7 +153,7 @@ impl RepoCatalog {
             match repo.read(&repository.commit_key(&commit)).await {
                 // A newer list can name files that were written after the listing.
                 Ok(Some((etag, json))) if etag == listed => match CommitList::parse(&json) {
-                    Ok(list) => self.compare(&commit, &list),
+                    Ok(list) => self.compare(&commit, list),
                     Err(why) => {
                         self.summary(&commit).damage = Some(format!("unreadable file list: {why}"));
                     }
@@ -165,12 +165,13 @@ impl RepoCatalog {
         Ok(self.revisions.into_values().collect())
     }
 
-    fn compare(&mut self, commit: &str, list: &CommitList) {
+    fn compare(&mut self, commit: &str, mut list: CommitList) {
+        list.add_fetched(&self.repository, commit, &self.objects);
         let stored = || list.files.iter().filter(|(_, file)| file.is_stored());
         let mut damaged = stored().filter_map(|(path, file)| {
-            match self.file_etags.get(&self.repository.file_key(commit, path, file)) {
+            match self.objects.get(&self.repository.file_key(commit, path, file)) {
                 None => Some((path, "is missing")),
-                Some(etag) => (*etag != file.etag).then_some((path, "has another ETag")),
+                Some(object) => (object.etag != file.etag).then_some((path, "has another ETag")),
             }
         });
         let damage = damaged.next().map(|(path, problem)| match damaged.count() {
@@ -188,8 +189,7 @@ impl RepoCatalog {
         let summary = self.summary(commit);
         summary.damage = damage;
         summary.shared_files = shared_files;
-        summary.files = stored().count() as u64;
-        summary.bytes = stored().map(|(_, file)| file.size).sum();
+        (summary.files, summary.bytes) = list.stored_totals();
         summary.unfetched_files = list.files.len() as u64 - summary.files;
         summary.pinned = list.is_pinned(commit);
         if let Some(created) = list.created {
@@ -217,12 +217,4 @@ impl RepoCatalog {
             unchecked: false,
         })
     }
-}
-
-/// The repository of a key, the directory in it, and the rest.
-fn split_key(key: &str) -> Option<(Repository, &str, &str)> {
-    let mut parts = key.splitn(5, '/');
-    let kind = RepoKind::from_plural(parts.next()?)?;
-    let repository = Repository::new(kind, &format!("{}/{}", parts.next()?, parts.next()?))?;
-    Some((repository, parts.next()?, parts.next()?))
 }

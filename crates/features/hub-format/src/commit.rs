@@ -1,6 +1,6 @@
 //! The list of a commit's files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_sigv4::sign::sha256_hex;
 use serde::{Deserialize, Serialize};
@@ -15,6 +15,10 @@ pub const SHARING_LEVEL: u32 = 5;
 
 /// Marks the objects that the hub has written. It does not prove their content: edits keep it.
 pub const HASH_HEADER: &str = "x-amz-meta-hub-hash";
+
+/// The content hash of a file that pull-through has verified. The gateway drops this header from
+/// clients' writes, so an edited object does not have it.
+pub const VERIFIED_HEADER: &str = "x-amz-meta-holdfast-verified";
 
 /// Above the size of any object. The sizes of a list can be added without overflow.
 const FILE_BYTES_MAX: u64 = 1 << 46;
@@ -38,7 +42,7 @@ pub struct CommitFile {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sha256: Option<String>,
     /// The S3 ETag, with its quotes, of the object that was verified to have this content.
-    /// Empty if the file is not stored yet.
+    /// Empty if the file is not stored, or only [`VERIFIED_HEADER`] shows that it is.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub etag: String,
     /// The other commit in whose directory the object is, under the same path.
@@ -120,9 +124,12 @@ pub struct CommitList {
     /// Whether pull-through fetches the files that are not stored.
     #[serde(default)]
     pub on_demand: bool,
-    /// Whether it was requested by its ID, and so is in use without a tag.
+    /// Whether it is kept without a tag, because it was imported by its ID.
     #[serde(default)]
     pub pinned: bool,
+    /// Whether an import has stored files of this `on_demand` commit, so that none is evicted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub imported: bool,
     /// For the model's description.
     #[serde(default)]
     pub metadata: ModelMetadata,
@@ -218,12 +225,44 @@ impl CommitList {
         })
     }
 
+    /// The number of the stored files, and their size.
+    #[must_use]
+    pub fn stored_totals(&self) -> (u64, u64) {
+        let stored = self.files.values().filter(|file| file.is_stored());
+        stored.fold((0, 0), |(files, bytes), file| (files + 1, bytes + file.size))
+    }
+
+    /// The paths that this commit must have stored before a tag moves to it from `old`.
+    ///
+    /// These are the paths that `old` has stored. New paths are added if `old` has all files of
+    /// their directory and extension, or all files, because weights get split in other ways.
+    #[must_use]
+    pub fn successors_of(&self, old: &Self) -> BTreeSet<String> {
+        let mut is_whole = BTreeMap::new();
+        for (path, file) in &old.files {
+            *is_whole.entry(family_of(path)).or_insert(true) &= file.is_stored();
+        }
+        let has_all = !is_whole.is_empty() && is_whole.values().all(|is_whole| *is_whole);
+        let is_needed = |path: &&String| match old.files.get(*path) {
+            Some(file) => file.is_stored(),
+            None => has_all || is_whole.get(&family_of(path)) == Some(&true),
+        };
+        self.files.keys().filter(is_needed).cloned().collect()
+    }
+
     /// A hash of the paths and their contents, in the form of a commit ID.
     #[must_use]
     pub fn fingerprint(&self) -> String {
         let lines = self.files.iter().flat_map(|(path, it)| [it.content_hash(), " ", path, "\n"]);
         short_hash(&lines.collect::<String>())
     }
+}
+
+/// The directory and the extension. The index of split weights goes with the weights.
+fn family_of(path: &str) -> (&str, &str) {
+    let (directory, name) = path.rsplit_once('/').unwrap_or(("", path));
+    let name = name.strip_suffix(".index.json").unwrap_or(name);
+    (directory, name.rsplit_once('.').map_or("", |(_, extension)| extension))
 }
 
 /// `If-Match` also accepts a list or `*`, which would match more than one content.

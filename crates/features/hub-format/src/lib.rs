@@ -8,13 +8,18 @@
 //! | `metadata` | the fields of a model's description |
 //! | `reader` | reading and listing the bucket |
 //! | `store` | a repository's lists and aliases |
+//! | `locating` | which files of a commit are stored now |
 //! | `locks` | the holds of writers and the locks of deletions |
 //! | `publishing`, `removal` | adding and deleting commits and tags |
+//! | `eviction` | which fetched files may make room |
+//! | `views` | the documents of the admin API |
 //! | `catalog` | repositories with their revisions, sizes and damage |
 //! | `token` | the values of `HF_TOKEN` |
 
 mod catalog;
 mod commit;
+mod eviction;
+mod locating;
 mod locks;
 mod metadata;
 mod names;
@@ -23,18 +28,21 @@ mod reader;
 mod removal;
 mod store;
 mod token;
+mod views;
 
 pub use self::{
     catalog::{RevisionKind, RevisionSummary, read_catalog},
     commit::{
         COMMIT_FILES_MAX, CommitFile, CommitList, CommitUpstream, HASH_HEADER, SHARING_LEVEL,
-        short_hash,
+        VERIFIED_HEADER, short_hash,
     },
+    eviction::FetchedFiles,
     locks::{CommitHold, is_full},
     metadata::ModelMetadata,
     names::{RepoKind, Repository, TAG_RULE, is_commit, is_file_path, is_hex, is_revision, is_tag},
-    reader::{HubListing, HubObject, HubReader, HubTag, TAG_RANGE, read_tag},
+    reader::{HubListing, HubObject, HubReader, HubTag, STORED_HEADER, TAG_RANGE, read_tag},
     removal::{PruneRules, RemovalReport, delete_unused, plan_prune, prune, remove_revisions},
     store::{HubStore, RepoIndex, RepoOrigin, RepoStore},
     token::HubToken,
+    views::{CommitUses, FetchState, FetchView, HubStatus, PullRequest, PullView, StaleTagView},
 };

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 /// Hugging Face's limit for the name of an organization or a repository.
 const NAME_BYTES_MAX: usize = 96;
 
@@ -12,6 +14,7 @@ const PATH_BYTES_MAX: usize = 720;
 const NO_ORGANIZATION: &str = "_";
 
 pub(crate) const COMMITS: &str = ".commits";
+pub(crate) const LOCAL: &str = ".local";
 pub(crate) const PIECES: &str = ".fetch";
 pub(crate) const TAGS: &str = ".refs";
 
@@ -56,7 +59,8 @@ impl RepoKind {
 }
 
 /// A repository with a valid name. It is displayed as `ORG/NAME`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
 pub struct Repository {
     /// What it holds.
     pub kind: RepoKind,
@@ -129,6 +133,21 @@ impl Repository {
         self.prefix() + ".upstream"
     }
 
+    /// The key whose presence shows that [`Self::upstream_key`] was deleted on purpose.
+    #[must_use]
+    pub fn local_key(&self) -> String {
+        self.prefix() + LOCAL
+    }
+
+    /// The repository of a key, the directory in it, and the rest.
+    #[must_use]
+    pub fn split_key(key: &str) -> Option<(Self, &str, &str)> {
+        let mut parts = key.splitn(5, '/');
+        let kind = RepoKind::from_plural(parts.next()?)?;
+        let repository = Self::new(kind, &format!("{}/{}", parts.next()?, parts.next()?))?;
+        Some((repository, parts.next()?, parts.next()?))
+    }
+
     pub(crate) fn lock_key(&self, name: &str) -> String {
         self.files_prefix(".locks") + name
     }
@@ -149,6 +168,22 @@ impl fmt::Display for Repository {
             NO_ORGANIZATION => f.write_str(&self.name),
             organization => write!(f, "{organization}/{}", self.name),
         }
+    }
+}
+
+impl From<Repository> for String {
+    fn from(repository: Repository) -> Self {
+        // A model without this prefix could be taken for a dataset, as in `datasets/name`.
+        format!("{}/{repository}", repository.kind.plural())
+    }
+}
+
+impl TryFrom<String> for Repository {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let parse = |(kind, id)| Self::new(RepoKind::from_plural(kind)?, id);
+        text.split_once('/').and_then(parse).ok_or("the repository's name is not valid")
     }
 }
 

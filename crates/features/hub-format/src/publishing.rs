@@ -1,11 +1,12 @@
 //! Adds commits and tags, each under a hold.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::CallError;
+use http::Method;
 
-use crate::{CommitFile, CommitHold, CommitList, RepoStore, store::contended};
+use crate::{
+    CommitFile, CommitHold, CommitList, HubTag, RepoStore, STORED_HEADER, store::contended,
+};
 
 impl<'a> RepoStore<'a> {
     /// Holds a commit that is about to be written. With `share`, its files that are not stored yet
@@ -20,8 +21,16 @@ impl<'a> RepoStore<'a> {
             return CommitHold::acquire(self, commit, list).await;
         }
         point_to_equal_files(self, list).await?;
+        self.hold_shared_files(commit, list).await
+    }
+
+    async fn hold_shared_files(
+        self,
+        commit: &str,
+        list: &mut CommitList,
+    ) -> Result<CommitHold<'a>, CallError> {
         let hold = CommitHold::acquire(self, commit, list).await?;
-        if let Err(error) = drop_broken_pointers(self, commit, list).await {
+        if let Err(error) = self.locate(commit, list).await {
             hold.release().await;
             return Err(error);
         }
@@ -39,21 +48,34 @@ impl RepoStore<'_> {
         list: CommitList,
     ) -> Result<CommitList, CallError> {
         let mut list = list;
-        let hold = self.hold_commit(commit, &mut list, true).await?;
+        point_to_equal_files(*self, &mut list).await?;
+        // Without shared files there is nothing to hold.
+        if !list.files.values().any(CommitFile::is_stored) {
+            let key = self.repository.commit_key(commit);
+            if self.replace(&key, None, list.to_json().into()).await? {
+                return Ok(list);
+            }
+            return self.read_list(commit).await?.ok_or_else(|| contended(&key));
+        }
+        let hold = self.hold_shared_files(commit, &mut list).await?;
         let stored = hold.publish(list).await;
         hold.release().await;
         stored
     }
 
-    /// The entry of a stored file that some commit has at `path` with the content of `unstored`.
-    pub async fn find_equal_file(
+    /// Stores a tag, with a header that makes the write conditional if there is a `condition`.
+    pub async fn write_tag(
         &self,
-        path: &str,
-        unstored: &CommitFile,
-    ) -> Result<Option<CommitFile>, CallError> {
-        let mut list = CommitList::new([(path.to_owned(), unstored.clone())].into());
-        point_to_equal_files(*self, &mut list).await?;
-        Ok(list.files.remove(path).filter(CommitFile::is_stored))
+        name: &str,
+        tag: &HubTag,
+        condition: Option<(&'static str, &str)>,
+    ) -> Result<(), CallError> {
+        let list = self.read_with_fetched(&tag.commit).await?.unwrap_or_default();
+        let (files, bytes) = list.stored_totals();
+        let stored = format!("{files} {bytes}");
+        let headers = [&[(STORED_HEADER, stored.as_str())], condition.as_slice()].concat();
+        let key = self.repository.tag_key(name);
+        self.store.request(Method::PUT, &key, &headers, tag.to_string().into()).await.map(drop)
     }
 
     /// Points a tag to a commit, and returns whether that commit exists.
@@ -90,7 +112,8 @@ impl CommitHold<'_> {
 
     /// Points a tag to the published commit. Such a tag does not follow upstream.
     pub async fn set_tag(&self, tag: &str) -> Result<(), CallError> {
-        self.repo.put(&self.repo.repository.tag_key(tag), self.commit.clone().into()).await
+        let target = HubTag { commit: self.commit.clone(), follows_upstream: false };
+        self.repo.write_tag(tag, &target, None).await
     }
 }
 
@@ -103,7 +126,7 @@ async fn point_to_equal_files(repo: RepoStore<'_>, list: &mut CommitList) -> Res
         if list.files.values().all(CommitFile::is_stored) {
             break;
         }
-        for (path, stored) in repo.read_valid_list(&commit).await?.unwrap_or_default().files {
+        for (path, stored) in repo.read_with_fetched(&commit).await?.unwrap_or_default().files {
             if let Some(file) = list.files.get_mut(&path)
                 && !file.is_stored()
                 && stored.is_stored()
@@ -113,30 +136,6 @@ async fn point_to_equal_files(repo: RepoStore<'_>, list: &mut CommitList) -> Res
                 file.directory = stored.directory.or_else(|| Some(commit.clone()));
             }
         }
-    }
-    Ok(())
-}
-
-#[dyn_async]
-async fn drop_broken_pointers(
-    repo: RepoStore<'_>,
-    commit: &str,
-    list: &mut CommitList,
-) -> Result<(), CallError> {
-    let directories: BTreeSet<String> =
-        list.files.values().filter_map(|file| file.directory.clone()).collect();
-    let mut etags = BTreeMap::new();
-    for directory in directories {
-        let prefix = repo.repository.files_prefix(&directory);
-        for object in repo.list(&prefix).await? {
-            etags.insert(format!("{prefix}{}", object.path), object.etag);
-        }
-    }
-    for (path, file) in list.files.iter_mut().filter(|(_, file)| file.directory.is_some()) {
-        if etags.get(&repo.repository.file_key(commit, path, file)) != Some(&file.etag) {
-            file.clear_location();
-        }
-        file.directory.take_if(|directory| directory == commit);
     }
     Ok(())
 }

@@ -9,10 +9,14 @@ use holdfast_remote::s3::{
 };
 use holdfast_sigv4::text::decode_query;
 
-use crate::{Repository, is_commit};
+use crate::{Repository, VERIFIED_HEADER, is_commit};
 
 /// What nodes read of a tag, so that a large object in its place is not loaded into memory.
 pub const TAG_RANGE: &str = "bytes=0-99";
+
+/// The number of files that a tag's commit had stored when the tag was written, a space, and their
+/// size. It tells a replica when they have all arrived.
+pub const STORED_HEADER: &str = "x-amz-meta-hub-stored";
 
 /// Sends one user's GET requests to the hub's bucket.
 #[dyn_async]
@@ -74,7 +78,10 @@ pub struct HubObject {
     pub size: u64,
     /// With its quotes.
     pub etag: String,
-    pub(crate) modified: String,
+    /// When it was written, as in RFC 3339.
+    pub modified: String,
+    /// The value of [`VERIFIED_HEADER`], if the listing has metadata.
+    pub(crate) verified: String,
 }
 
 impl HubObject {
@@ -93,12 +100,20 @@ pub struct HubListing<'a>(ListingCursor<HubLister<'a>>);
 struct HubLister<'a> {
     reader: &'a dyn HubReader,
     is_shallow: bool,
+    has_metadata: bool,
 }
 
 impl<'a> HubListing<'a> {
     /// Lists all objects below `prefix`.
     pub fn new(reader: &'a dyn HubReader, prefix: String) -> Self {
-        Self(ListingCursor::new(HubLister { reader, is_shallow: false }, &prefix))
+        let lister = HubLister { reader, is_shallow: false, has_metadata: false };
+        Self(ListingCursor::new(lister, &prefix))
+    }
+
+    /// Also lists the metadata that marks fetched files.
+    pub(crate) fn with_metadata(mut self) -> Self {
+        self.0.lister.has_metadata = true;
+        self
     }
 
     /// Lists subdirectories, as paths that end with `/`, instead of their objects.
@@ -131,11 +146,15 @@ impl PagedLister for HubLister<'_> {
     ) -> Result<ListedPage<HubObject>, CallError> {
         let mut query = vec![("list-type", "2"), ("encoding-type", "url"), ("prefix", prefix)];
         query.extend(self.is_shallow.then_some(("delimiter", "/")));
+        query.extend(self.has_metadata.then_some(("metadata", "true")));
         query.extend((!token.is_empty()).then_some(("continuation-token", token.as_str())));
         let root = expect_root(&self.reader.get("", &query).await?, "ListBucketResult")?;
         let entries = root.children.iter().filter_map(|entry| {
             let key = decode_query(&entry.child("Key").or(entry.child("Prefix"))?.text);
+            let mut metadata = entry.child("UserMetadata").into_iter().flat_map(|it| &it.children);
+            let verified = metadata.find(|it| it.name.eq_ignore_ascii_case(VERIFIED_HEADER));
             Some(HubObject {
+                verified: verified.map(|it| it.text.clone()).unwrap_or_default(),
                 path: str::from_utf8(&key).ok()?.strip_prefix(prefix)?.to_owned(),
                 size: entry.text_of("Size").parse().unwrap_or(0),
                 etag: entry.text_of("ETag").to_owned(),

@@ -11,7 +11,7 @@ use holdfast_remote::s3::CallError;
 use serde::Serialize;
 
 use crate::{
-    RepoStore, is_commit,
+    CommitUses, RepoStore, is_commit,
     locks::{HOLD_SECONDS, SweepLock, clear_locks, is_full, read_holds},
     names::PIECES,
     read_tag,
@@ -33,13 +33,16 @@ pub struct RemovalReport {
 }
 
 /// Which commits without a tag a prune removes.
+#[derive(Default)]
 pub struct PruneRules {
-    /// This many of the newest are kept.
+    /// This many of the most recently used are kept.
     pub keep: usize,
-    /// The time for which a commit is kept after it was published or replaced.
+    /// The time for which a commit is kept after it was published, replaced or used.
     pub age_seconds: u64,
     /// Since 1970.
     pub now_seconds: u64,
+    /// When clients have last used the repository's commits.
+    pub uses: CommitUses,
 }
 
 /// Deletes commits or plain directories with their tags. Running imports of them fail.
@@ -140,11 +143,13 @@ async fn expired_commits(
         }
     }
     for (used_at, _, commit) in &mut unused {
-        *used_at = replaced_at.get(commit).copied().unwrap_or(0).max(*used_at);
+        let known = [replaced_at.get(commit), rules.uses.used_at.get(commit)];
+        *used_at = known.into_iter().flatten().fold(*used_at, |latest, at| latest.max(*at));
     }
     unused.sort();
     unused.truncate(unused.len().saturating_sub(rules.keep));
-    unused.retain(|(used_at, ..)| rules.now_seconds.saturating_sub(*used_at) >= rules.age_seconds);
+    let age = |used_at: u64| rules.now_seconds.saturating_sub(used_at.max(rules.uses.known_since));
+    unused.retain(|(used_at, ..)| age(*used_at) >= rules.age_seconds);
     Ok(unused.into_iter().map(|(_, _, commit)| commit).collect())
 }
 

@@ -167,7 +167,9 @@ impl RepoStore<'_> {
     /// A plain directory makes a repository local, because a fetched tag could hide it.
     pub async fn origin(&self) -> Result<RepoOrigin, CallError> {
         let mut listing = HubListing::new(self.store, self.repository.prefix()).shallow();
+        let mut first_directory = None;
         let mut has_commits = false;
+        let mut is_stopped = false;
         loop {
             let entry = match listing.next_entry().await {
                 Err(error) if error.has_code("NoSuchBucket") => None,
@@ -175,18 +177,40 @@ impl RepoStore<'_> {
             };
             let Some(entry) = entry else { break };
             let name = entry.path.strip_suffix('/').unwrap_or_default();
-            if name == crate::names::COMMITS || is_commit(name) {
+            is_stopped |= entry.path == crate::names::LOCAL;
+            if name == crate::names::COMMITS {
                 has_commits = true;
+            } else if is_commit(name) {
+                first_directory.get_or_insert_with(|| name.to_owned());
             } else if is_revision(name) {
                 return Ok(RepoOrigin::Local);
             }
         }
         // The marker is written before the first commit, so it must be read after the listing.
-        Ok(match self.read(&self.repository.upstream_key()).await? {
-            Some(_) => RepoOrigin::Upstream,
-            None if has_commits => RepoOrigin::Local,
-            None => RepoOrigin::Absent,
-        })
+        if self.read(&self.repository.upstream_key()).await?.is_some() {
+            return Ok(RepoOrigin::Upstream);
+        }
+        if !has_commits && first_directory.is_none() {
+            return Ok(RepoOrigin::Absent);
+        }
+        let is_fetched = !is_stopped && self.has_only_fetched_commits(first_directory).await?;
+        Ok(if is_fetched { RepoOrigin::Upstream } else { RepoOrigin::Local })
+    }
+
+    /// Recognizes a repository whose marker was lost, for example to a lifecycle rule.
+    async fn has_only_fetched_commits(&self, directory: Option<String>) -> Result<bool, CallError> {
+        let commits = self.list_names().await?.commits;
+        for commit in &commits {
+            if !self.read_valid_list(commit).await?.is_some_and(|list| list.on_demand) {
+                return Ok(false);
+            }
+        }
+        let Some(directory) = directory.filter(|_| commits.is_empty()) else {
+            return Ok(!commits.is_empty());
+        };
+        let prefix = self.repository.files_prefix(&directory);
+        let first = HubListing::new(self.store, prefix).with_metadata().next_entry().await?;
+        Ok(first.is_some_and(|object| !object.verified.is_empty()))
     }
 
     /// The repository that this name, in any letter case, stands for.

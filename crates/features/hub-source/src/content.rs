@@ -8,13 +8,16 @@ use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
 
 const PART_BYTES: u64 = 16 << 20;
 
+/// The step in which bytes are hashed if nobody needs them as parts.
+const HASHED_BYTES: u64 = 1 << 20;
+
 /// The bytes of a file.
 pub type ContentStream<'a> = BoxStream<'a, Result<Bytes, CallError>>;
 
 /// Where the files of a commit come from.
 pub trait ContentSource {
-    /// Reads one file from its start.
-    fn read<'a>(&'a self, path: &'a str) -> ContentStream<'a>;
+    /// Reads one file, which was listed with this size.
+    fn read<'a>(&'a self, path: &'a str, size: u64) -> ContentStream<'a>;
 }
 
 /// Reads a file in the parts of a multipart upload.
@@ -31,7 +34,7 @@ pub struct HashingReader<'a> {
 impl<'a> HashingReader<'a> {
     /// An LFS file is hashed with SHA-256, and any other as a Git blob.
     pub fn new(source: &'a dyn ContentSource, path: &'a str, size: u64, is_lfs: bool) -> Self {
-        Self::from_stream(source.read(path), path, size, is_lfs)
+        Self::from_stream(source.read(path, size), path, size, is_lfs)
     }
 
     /// As [`Self::new`], for a file that is open already.
@@ -83,6 +86,7 @@ impl<'a> HashingReader<'a> {
     /// # Errors
     /// When the source fails, or the file has another size.
     pub async fn finish(mut self) -> Result<String, CallError> {
+        self.part_bytes = HASHED_BYTES;
         while !self.is_at_end() {
             self.next_part().await?;
         }

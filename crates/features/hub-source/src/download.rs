@@ -1,9 +1,14 @@
-//! The bytes of another hub's file.
+//! The bytes of another hub's file. They are always requested as ranges, because huggingface.co's
+//! CDN refuses other requests for very large files.
 
-use std::{collections::VecDeque, ops::Range, sync::Arc};
+use std::{
+    collections::VecDeque,
+    ops::Range,
+    sync::{Arc, OnceLock},
+};
 
-use bytes::Bytes;
-use futures::{StreamExt as _, stream};
+use bytes::{Buf as _, Bytes};
+use futures::{StreamExt as _, stream, stream::BoxStream};
 use holdfast_remote::{HttpResponse, s3::CallError, within};
 use holdfast_sigv4::sign::escape_path;
 use http::StatusCode;
@@ -15,82 +20,122 @@ use url::Url;
 
 use crate::{
     content::{ContentSource, ContentStream},
-    requests::header_text,
+    requests::{UpstreamError, header_text},
     revision::UpstreamCommit,
 };
 
-/// A parallel download holds at most this many ranges of this size in memory.
+/// The most ranges of one file that are downloaded at a time.
 const RANGES_AT_ONCE: usize = 4;
-const RANGE_BYTES: u64 = 8 << 20;
 
-struct UpstreamFile {
+/// The size of a range, which is held in memory.
+pub const RANGE_BYTES: u64 = 8 << 20;
+
+/// One file, and what its requests have shown about the hub.
+pub struct UpstreamFile {
     source: UpstreamCommit,
     path: String,
-    /// The listed size, if responses must agree with it.
-    size: Option<u64>,
+    size: u64,
     /// Where the hub has redirected to. Only requests to the hub count against its rate limit.
     location: Mutex<Option<Url>>,
+    has_ranges: OnceLock<bool>,
+    /// The rest of a response with the whole file, for the next range.
+    parked: Mutex<Option<OpenBody>>,
+}
+
+struct OpenBody {
+    body: Incoming,
+    /// Received, but not used yet.
+    pending: Bytes,
+    /// The place of `pending` in the file.
+    offset: u64,
+    /// Whether the server has ignored `Range`.
+    is_whole: bool,
 }
 
 /// A download that continues where a broken connection left it.
 struct ResumedDownload {
     file: Arc<UpstreamFile>,
-    body: Option<Incoming>,
-    offset: u64,
-    /// `None` reads to the end of the response.
-    end: Option<u64>,
-    /// The start of `body` that is not wanted, if the server has ignored `Range`.
-    repeated_bytes: u64,
+    open: Option<OpenBody>,
+    left: Range<u64>,
 }
 
 /// Returns the chunks of one range as they arrive, while the next ranges are downloaded.
 struct ParallelDownload {
     file: Arc<UpstreamFile>,
     unrequested: Range<u64>,
-    ranges: VecDeque<mpsc::UnboundedReceiver<Result<Bytes, CallError>>>,
+    ranges: VecDeque<mpsc::UnboundedReceiver<Result<Bytes, UpstreamError>>>,
     tasks: JoinSet<()>,
 }
 
 impl UpstreamCommit {
-    /// Exactly these bytes of a file, over several connections if the hub supports ranges.
+    /// The file with this path and listed size. Nothing is requested yet.
     #[must_use]
-    pub fn read_range(&self, path: &str, size: u64, range: Range<u64>) -> ContentStream<'static> {
-        let file = self.file(path, Some(size));
-        let opening = async move {
-            let first_end = range.end.min(range.start + RANGE_BYTES);
-            let mut first = ResumedDownload::new(file.clone(), range.start, Some(first_end));
-            if first_end == range.end || !first.open().await? {
-                first.end = Some(range.end);
-                return Ok(first.into_stream());
-            }
-            let mut all = ParallelDownload {
-                file,
-                unrequested: first_end..range.end,
-                ranges: VecDeque::new(),
-                tasks: JoinSet::new(),
-            };
-            all.start(first);
-            Ok::<_, CallError>(stream::unfold(all, ParallelDownload::next_chunk).boxed())
-        };
-        futures::TryFutureExt::try_flatten_stream(opening).boxed()
-    }
-
-    fn file(&self, path: &str, size: Option<u64>) -> Arc<UpstreamFile> {
-        let location = Mutex::default();
-        Arc::new(UpstreamFile { source: self.clone(), path: path.to_owned(), size, location })
+    pub fn file(&self, path: &str, size: u64) -> Arc<UpstreamFile> {
+        Arc::new(UpstreamFile {
+            source: self.clone(),
+            path: path.to_owned(),
+            size,
+            location: Mutex::default(),
+            has_ranges: OnceLock::new(),
+            parked: Mutex::default(),
+        })
     }
 }
 
 impl ContentSource for UpstreamCommit {
-    fn read<'a>(&'a self, path: &'a str) -> ContentStream<'a> {
-        ResumedDownload::new(self.file(path, None), 0, None).into_stream()
+    fn read<'a>(&'a self, path: &'a str, size: u64) -> ContentStream<'a> {
+        let download = ParallelDownload {
+            file: self.file(path, size),
+            unrequested: 0..size,
+            ranges: VecDeque::new(),
+            tasks: JoinSet::new(),
+        };
+        stream::unfold(download, ParallelDownload::next_chunk).boxed()
     }
 }
 
 impl UpstreamFile {
+    /// Exactly these bytes.
+    #[must_use]
+    pub fn read(
+        self: &Arc<Self>,
+        range: Range<u64>,
+    ) -> BoxStream<'static, Result<Bytes, UpstreamError>> {
+        let download = ResumedDownload { file: self.clone(), open: None, left: range };
+        let chunks = stream::try_unfold(download, |mut download| async move {
+            Ok(download.next_chunk().await?.map(|chunk| (chunk, download)))
+        });
+        chunks.boxed()
+    }
+
+    /// Whether the hub serves ranges; `None` before its first response. If it does not, ranges
+    /// should be read in order, because they then share one response.
+    #[must_use]
+    pub fn has_ranges(&self) -> Option<bool> {
+        self.has_ranges.get().copied()
+    }
+
+    /// The number of ranges that may be read at a time now.
+    #[must_use]
+    pub fn ranges_at_once(&self) -> usize {
+        if self.has_ranges() == Some(true) { RANGES_AT_ONCE } else { 1 }
+    }
+
+    async fn open(&self, range: &Range<u64>) -> Result<OpenBody, UpstreamError> {
+        if let Some(parked) = self.parked.lock().take_if(|it| it.offset <= range.start) {
+            return Ok(parked);
+        }
+        let response = self.get(&format!("bytes={}-{}", range.start, range.end - 1)).await?;
+        self.check(&response, range.start)?;
+        let is_whole = response.status != StatusCode::PARTIAL_CONTENT;
+        self.has_ranges.get_or_init(|| !is_whole);
+        let offset = if is_whole { 0 } else { range.start };
+        Ok(OpenBody { body: response.body, pending: Bytes::new(), offset, is_whole })
+    }
+
     /// No hash covers a range that is passed on, so a proxy's page or another range is refused.
     fn check(&self, response: &HttpResponse, offset: u64) -> Result<(), CallError> {
-        let Some(size) = self.size else { return Ok(()) };
+        let size = self.size;
         let sent = if response.status == StatusCode::PARTIAL_CONTENT {
             let range = header_text(&response.headers, "content-range");
             let fits = range.is_empty() || range.starts_with(&format!("bytes {offset}-"));
@@ -101,84 +146,68 @@ impl UpstreamFile {
         };
         let Some(sent) = sent else { return Ok(()) };
         Err(CallError::Invalid(format!(
-            "upstream sent {sent} for offset {offset} of {}, which has {size} bytes; check {} and \
-             the proxy",
+            "upstream sent {sent} for offset {offset} of {}, whose size is {size} bytes; check {} \
+             and the proxy",
             self.path, self.source.hub.url_setting
         )))
     }
 
-    async fn get(&self, range: Option<&str>) -> Result<HttpResponse, CallError> {
+    async fn get(&self, range: &str) -> Result<HttpResponse, UpstreamError> {
         let UpstreamCommit { hub, repository, commit } = &self.source;
         let location = self.location.lock().clone();
         // A signed URL expires, and then the hub is asked for a new one.
         if let Some(location) = location
-            && let Ok((response, _)) = Box::pin(hub.follow(&location, range)).await
+            && let Ok((response, _)) = Box::pin(hub.follow(&location, Some(range))).await
             && response.status.is_success()
         {
             return Ok(response);
         }
         let path = format!("{}/resolve/{commit}/{}", repository.url_path(), self.path);
         let url = hub.url(&escape_path(&path));
-        let (response, location) = hub.get(&url, range, false).await?;
+        let is_first = !hub.is_patient && self.has_ranges().is_none();
+        let (response, location) = hub.get(&url, Some(range), is_first).await?;
         *self.location.lock() = (location != url).then_some(location);
         Ok(response)
     }
 }
 
 impl ResumedDownload {
-    const fn new(file: Arc<UpstreamFile>, offset: u64, end: Option<u64>) -> Self {
-        Self { file, body: None, offset, end, repeated_bytes: 0 }
-    }
-
-    fn into_stream(self) -> ContentStream<'static> {
-        let chunks = stream::try_unfold(self, |mut download| async move {
-            Ok(download.next_chunk().await?.map(|chunk| (chunk, download)))
-        });
-        chunks.boxed()
-    }
-
-    /// Returns whether the server has honored a range.
-    async fn open(&mut self) -> Result<bool, CallError> {
-        let range = match self.end {
-            Some(end) => Some(format!("bytes={}-{}", self.offset, end - 1)),
-            None => (self.offset > 0).then(|| format!("bytes={}-", self.offset)),
-        };
-        let response = self.file.get(range.as_deref()).await?;
-        self.file.check(&response, self.offset)?;
-        let is_range = response.status == StatusCode::PARTIAL_CONTENT;
-        self.repeated_bytes = if is_range { 0 } else { self.offset };
-        self.body = Some(response.body);
-        Ok(is_range)
-    }
-
-    async fn next_chunk(&mut self) -> Result<Option<Bytes>, CallError> {
-        let file = self.file.clone();
+    async fn next_chunk(&mut self) -> Result<Option<Bytes>, UpstreamError> {
+        let Self { file, left, .. } = self;
         let hub = &file.source.hub;
         let mut failures = 0;
-        while self.end != Some(self.offset) {
-            let Some(body) = &mut self.body else {
-                self.open().await?;
-                continue;
+        while left.start < left.end {
+            let mut open = match self.open.take() {
+                Some(open) => open,
+                None => file.open(left).await?,
             };
-            let reading = async { body.frame().await.transpose().map_err(|it| it.to_string()) };
-            let mut chunk = match within(hub.idle_max, reading).await {
-                Ok(Some(frame)) => frame.into_data().unwrap_or_default(),
-                Ok(None) if self.end.is_none() => break,
-                broken => {
-                    self.body = None;
-                    let why = broken.err().unwrap_or_else(|| "it is shorter than listed".into());
-                    let problem = format!("cannot download {}: {why}", file.path);
-                    hub.pause(&mut failures, problem, None).await?;
-                    continue;
+            if open.pending.is_empty() {
+                let reading =
+                    async { open.body.frame().await.transpose().map_err(|it| it.to_string()) };
+                match within(hub.idle_max, reading).await {
+                    Ok(Some(frame)) => open.pending = frame.into_data().unwrap_or_default(),
+                    broken => {
+                        let why = broken.err();
+                        let why = why.unwrap_or_else(|| "it is shorter than listed".into());
+                        let problem = format!("cannot download {}: {why}", file.path);
+                        hub.pause(&mut failures, CallError::Invalid(problem).into(), None).await?;
+                        continue;
+                    }
                 }
-            };
-            let repeated = self.repeated_bytes.min(chunk.len() as u64);
-            self.repeated_bytes -= repeated;
-            let mut new = chunk.split_off(repeated as usize);
-            new.truncate(self.end.map_or(usize::MAX, |end| (end - self.offset) as usize));
-            if !new.is_empty() {
-                self.offset += new.len() as u64;
-                return Ok(Some(new));
+            }
+            let skipped = (left.start - open.offset).min(open.pending.len() as u64);
+            open.pending.advance(skipped as usize);
+            let length = (left.end - left.start).min(open.pending.len() as u64);
+            let chunk = open.pending.split_to(length as usize);
+            open.offset += skipped + length;
+            left.start += length;
+            if left.start == left.end && open.is_whole {
+                *file.parked.lock() = Some(open);
+            } else {
+                self.open = Some(open);
+            }
+            if length > 0 {
+                return Ok(Some(chunk));
             }
         }
         Ok(None)
@@ -186,12 +215,12 @@ impl ResumedDownload {
 }
 
 impl ParallelDownload {
-    fn start(&mut self, download: ResumedDownload) {
+    fn start(&mut self, range: Range<u64>) {
         let (sender, receiver) = mpsc::unbounded_channel();
         self.ranges.push_back(receiver);
         while self.tasks.try_join_next().is_some() {}
+        let mut chunks = self.file.read(range);
         self.tasks.spawn(async move {
-            let mut chunks = download.into_stream();
             while let Some(chunk) = chunks.next().await
                 && sender.send(chunk).is_ok()
             {}
@@ -200,14 +229,14 @@ impl ParallelDownload {
 
     async fn next_chunk(mut self) -> Option<(Result<Bytes, CallError>, Self)> {
         loop {
-            while self.ranges.len() < RANGES_AT_ONCE && !self.unrequested.is_empty() {
+            while self.ranges.len() < self.file.ranges_at_once() && !self.unrequested.is_empty() {
                 let start = self.unrequested.start;
                 let end = self.unrequested.end.min(start + RANGE_BYTES);
                 self.unrequested.start = end;
-                self.start(ResumedDownload::new(self.file.clone(), start, Some(end)));
+                self.start(start..end);
             }
             if let Some(chunk) = self.ranges.front_mut()?.recv().await {
-                return Some((chunk, self));
+                return Some((chunk.map_err(CallError::from), self));
             }
             self.ranges.pop_front();
         }

@@ -17,6 +17,7 @@ pub use url::Url;
 
 pub use self::{
     content::{ContentSource, ContentStream, HashingReader, blob_hash},
-    requests::{UpstreamError, UpstreamHub},
+    download::{RANGE_BYTES, UpstreamFile},
+    requests::{REFUSAL_HEADERS, UpstreamError, UpstreamHub},
     revision::{UpstreamCommit, UpstreamRevision},
 };

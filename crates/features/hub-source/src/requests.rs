@@ -9,11 +9,18 @@ use holdfast_remote::{
     s3::{CallError, ServerRole},
     within,
 };
-use http::{HeaderMap, Request, header};
+use http::{HeaderMap, Request, StatusCode, header};
 use url::Url;
 
 /// Limits the pause that a server can ask for.
 const PAUSE_SECONDS_MAX: u64 = 600;
+
+/// The longest pause for a caller that is not patient.
+const SHORT_PAUSE_SECONDS: u64 = 4;
+
+/// The headers of a refusal by which clients choose their exception and their pause.
+pub const REFUSAL_HEADERS: [&str; 4] =
+    ["x-error-message", "retry-after", "ratelimit", "ratelimit-policy"];
 
 const REDIRECTS_MAX: usize = 10;
 
@@ -34,6 +41,8 @@ pub struct UpstreamHub {
     pub idle_max: Duration,
     /// The pauses between retries double from one second, unless the hub asks for others.
     pub retries_max: u32,
+    /// Whether to wait out rate limits and failures to connect, instead of returning them.
+    pub is_patient: bool,
     /// Reports each retry.
     pub note: fn(&str),
 }
@@ -41,12 +50,20 @@ pub struct UpstreamHub {
 /// Why another hub did not return something.
 #[derive(Debug, thiserror::Error)]
 pub enum UpstreamError {
-    /// The hub says that the repository does not exist, or hides it.
-    #[error("{0}")]
-    NoRepository(String),
-    /// The hub says that the revision does not exist.
-    #[error("{0}")]
-    NoRevision(String),
+    /// The hub denies access, says that something does not exist, or limits the rate.
+    #[error("{message}")]
+    Refused {
+        /// The HTTP status.
+        status: StatusCode,
+        /// Hugging Face's error code; may be empty.
+        code: String,
+        /// The problem and its fix.
+        message: String,
+        /// Those of [`REFUSAL_HEADERS`] that the response had.
+        headers: Vec<(String, String)>,
+        /// The time until a rate limit ends, if the hub names it.
+        wait_seconds: Option<u64>,
+    },
     /// Whether it exists is unknown.
     #[error(transparent)]
     Failed(#[from] CallError),
@@ -56,7 +73,7 @@ impl From<UpstreamError> for CallError {
     fn from(error: UpstreamError) -> Self {
         match error {
             UpstreamError::Failed(error) => error,
-            missing => Self::Invalid(missing.to_string()),
+            refusal => Self::Invalid(refusal.to_string()),
         }
     }
 }
@@ -81,15 +98,15 @@ impl UpstreamHub {
         loop {
             let (problem, asked_seconds) = match self.follow(url, range).await {
                 Ok(found) if found.0.status.is_success() => return Ok(found),
-                Ok((response, _)) => {
-                    let refusal = self.refusal(url, &response);
+                Ok((response, last)) => {
+                    let refusal = self.refusal(url, &response, last.origin() == url.origin());
                     if !matches!(response.status.as_u16(), 408 | 429 | 500 | 502..=504) {
                         return Err(refusal);
                     }
-                    (refusal.to_string(), asked_pause(&response.headers))
+                    (refusal, asked_pause(&response.headers))
                 }
                 Err(error) if is_first || !error.is_transient() => return Err(error.into()),
-                Err(error) => (error.to_string(), None),
+                Err(error) => (error.into(), None),
             };
             self.pause(&mut failures, problem, asked_seconds).await?;
         }
@@ -137,39 +154,50 @@ impl UpstreamHub {
     pub(crate) async fn pause(
         &self,
         failures: &mut u32,
-        problem: String,
+        problem: UpstreamError,
         seconds: Option<u64>,
-    ) -> Result<(), CallError> {
-        if *failures == self.retries_max {
-            return Err(CallError::Invalid(problem));
-        }
+    ) -> Result<(), UpstreamError> {
         let seconds = seconds.unwrap_or(1 << *failures).min(PAUSE_SECONDS_MAX);
+        if *failures == self.retries_max || (seconds > SHORT_PAUSE_SECONDS && !self.is_patient) {
+            return Err(problem);
+        }
         *failures += 1;
         (self.note)(&format!("{problem}; retrying in {seconds} s"));
         tokio::time::sleep(Duration::from_secs(seconds)).await;
         Ok(())
     }
 
-    /// A proxy's 404 and the 401 for a bad token have no error code, and do not mean "missing".
-    fn refusal(&self, url: &Url, response: &HttpResponse) -> UpstreamError {
-        let details =
-            ["x-error-code", "x-error-message"].map(|it| header_text(&response.headers, it));
-        let problem = format!("{url} returned {}: {}", response.status, details.join(" ").trim());
-        let problem = problem.trim_end_matches([' ', ':', '.']);
-
-        if !matches!(response.status.as_u16(), 401 | 403 | 404) {
-            return CallError::Invalid(problem.to_owned()).into();
+    /// A proxy's 404 has no error code, and does not mean "missing". A CDN's 403 is about its
+    /// signed URL, and not about the repository.
+    fn refusal(&self, url: &Url, response: &HttpResponse, is_from_hub: bool) -> UpstreamError {
+        let text = |name| header_text(&response.headers, name);
+        let mut status = response.status;
+        let mut code = text("x-error-code");
+        let details = format!("{code} {}", text("x-error-message"));
+        let problem = format!("{url} returned {status}: {}", details.trim());
+        let mut message = problem.trim_end_matches([' ', ':', '.']).to_owned();
+        if matches!(status.as_u16(), 401 | 403 | 404) {
+            message += &format!("; check the name and the revision, and {}", self.token_hint());
         }
-        let hint = self.token_hint();
-        let problem = format!("{problem}; check the name and the revision, and {hint}");
-        match details[0] {
-            "RevisionNotFound" => UpstreamError::NoRevision(problem),
-            "RepoNotFound" => UpstreamError::NoRepository(problem),
-            // This is how huggingface.co hides from anonymous clients whether a repository exists.
-            _ if response.status == 401 && self.token.is_none() => {
-                UpstreamError::NoRepository(problem)
-            }
-            _ => CallError::Invalid(problem).into(),
+        // This is how huggingface.co hides from anonymous clients whether a repository exists.
+        if status == 401 && self.token.is_none() && code != "GatedRepo" {
+            code = "RepoNotFound";
+        }
+        let is_missing = matches!(code, "RepoNotFound" | "RevisionNotFound");
+        match status.as_u16() {
+            401 | 403 | 404 if is_from_hub && is_missing => status = StatusCode::NOT_FOUND,
+            401 | 403 | 410 | 451 if is_from_hub => {}
+            429 => {}
+            _ => return CallError::Invalid(message).into(),
+        }
+        let headers = REFUSAL_HEADERS.into_iter().filter(|name| !text(name).is_empty());
+        let wait_seconds = asked_pause(&response.headers).filter(|_| status == 429);
+        UpstreamError::Refused {
+            status,
+            code: code.to_owned(),
+            message,
+            headers: headers.map(|name| (name.to_owned(), text(name).to_owned())).collect(),
+            wait_seconds: wait_seconds.map(|seconds| seconds.min(PAUSE_SECONDS_MAX)),
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_hub_format::{COMMIT_FILES_MAX, CommitFile, ModelMetadata, Repository, is_commit};
 use holdfast_macros::dyn_async;
 use holdfast_remote::{s3::CallError, within};
-use http::{HeaderMap, header};
+use http::{HeaderMap, StatusCode, header};
 use serde_json::Value;
 use url::Url;
 
@@ -77,7 +77,7 @@ impl UpstreamHub {
     pub async fn refs(
         &self,
         repository: &Repository,
-    ) -> Result<BTreeMap<String, String>, CallError> {
+    ) -> Result<BTreeMap<String, String>, UpstreamError> {
         let (refs, _) = self.get_json(&self.api_url(repository, "refs"), true).await?;
         let entries = ["tags", "branches"].into_iter().filter_map(|kind| refs[kind].as_array());
         let named = entries.flatten().filter_map(|entry| {
@@ -114,9 +114,8 @@ impl UpstreamCommit {
     pub async fn list(
         &self,
         selects: &(dyn for<'p> Fn(&'p str) -> bool + Sync),
-    ) -> Result<BTreeMap<String, CommitFile>, CallError> {
+    ) -> Result<BTreeMap<String, CommitFile>, UpstreamError> {
         let hub = &self.hub;
-        let hint = hub.token_hint();
         let mut url = hub.api_url(&self.repository, &format!("tree/{}", self.commit));
         let mut files = BTreeMap::new();
         let mut seen = BTreeSet::new();
@@ -128,14 +127,28 @@ impl UpstreamCommit {
             for entry in entries.ok_or_else(|| hub.malformed(&url))? {
                 let path = entry["path"].as_str().ok_or_else(|| hub.malformed(&url))?;
                 if entry["type"] != "directory" && selects(path) {
-                    let problem = || format!("{path} has no valid size or hash; {hint}");
-                    let file = parse_file(entry).ok_or_else(|| CallError::Invalid(problem()))?;
+                    let file = parse_file(entry).ok_or_else(|| unusable(hub, path, entry))?;
                     files.insert(path.to_owned(), file);
                 }
             }
             next = next_query(&headers);
         }
         Ok(files)
+    }
+}
+
+/// The hub shows the hashes of a gated repository as asterisks to a caller without access.
+fn unusable(hub: &UpstreamHub, path: &str, entry: &Value) -> UpstreamError {
+    let message = format!("{path} has no valid size or hash; {}", hub.token_hint());
+    if !entry["lfs"]["oid"].as_str().is_some_and(|hash| hash.starts_with('*')) {
+        return CallError::Invalid(message).into();
+    }
+    UpstreamError::Refused {
+        status: StatusCode::FORBIDDEN,
+        code: "GatedRepo".to_owned(),
+        message: format!("upstream has not granted access to this gated repository, so {message}"),
+        headers: Vec::new(),
+        wait_seconds: None,
     }
 }
 

@@ -1,17 +1,24 @@
 //! The hub's own S3 requests to this node's gateway. No client is shown what they return unless
 //! its own permissions allow that.
 
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
-use holdfast_hub_format::{HubReader, HubStore, RepoStore, Repository};
+use holdfast_engine_api::{
+    ObjectMeta, ObjectStore, StoreError,
+    api::{GetObject, ListObjects, ListUploads, ListVersions, ListedVersion, UploadInfo},
+    settings::BucketSettings,
+};
+use holdfast_hub_format::{
+    CommitFile, HubReader, HubStore, RepoStore, Repository, VERIFIED_HEADER,
+};
 use holdfast_hub_source::ContentStream;
 use holdfast_macros::dyn_async;
-use holdfast_remote::s3::{CallError, ErrorDocument, ServerRole, retrying};
+use holdfast_remote::s3::{CallError, ErrorDocument, ServerRole, XmlElement, retrying};
 use holdfast_s3_gateway::{GatewayBody, GatewayService, InternalCaller};
 use holdfast_sigv4::text;
-use holdfast_types::{level::ClusterLevel, seam::Clock};
+use holdfast_types::{VersionId, level::ClusterLevel, seam::Clock};
 use http::{Method, Request, Response, header, request};
 use http_body_util::BodyExt as _;
 
@@ -31,8 +38,47 @@ pub(crate) struct ServedBucket {
 
 impl ServedBucket {
     /// Retries transient failures. A status other than 2xx is an error.
+    ///
+    /// A policy can require that a new object's request names its encryption, even if the bucket
+    /// has a default. A denied write is therefore repeated with each mode, the default first.
     #[dyn_async]
     pub(crate) async fn send(
+        &self,
+        method: Method,
+        key: &str,
+        query: &[(&'static str, &str)],
+        headers: &[(&'static str, &str)],
+        body: Bytes,
+    ) -> Result<ObjectResponse, CallError> {
+        let creates = (method == Method::PUT && query.is_empty()) || query == [("uploads", "")];
+        let denial = match self.send_as_is(method.clone(), key, query, headers, body.clone()).await
+        {
+            Err(error) if creates && !key.is_empty() && has_status(&error, 403) => error,
+            outcome => return outcome,
+        };
+        let query_default = [("encryption", "")];
+        let default =
+            match self.send_as_is(Method::GET, "", &query_default, &[], Bytes::new()).await {
+                Ok(response) => XmlElement::parse(&read_document(response).await?)?,
+                Err(_) => XmlElement::default(),
+            };
+        let rule = default.child("Rule");
+        let rule = rule.and_then(|rule| rule.child("ApplyServerSideEncryptionByDefault"));
+        let default = rule.map(|it| (it.text_of("SSEAlgorithm"), it.text_of("KMSMasterKeyID")));
+        for (mode, key_id) in default.into_iter().chain([("AES256", ""), ("aws:kms", "")]) {
+            let mut headers = [headers, &[("x-amz-server-side-encryption", mode)]].concat();
+            let name = "x-amz-server-side-encryption-aws-kms-key-id";
+            headers.extend((!key_id.is_empty()).then_some((name, key_id)));
+            match self.send_as_is(method.clone(), key, query, &headers, body.clone()).await {
+                Err(error) if has_status(&error, 403) || has_status(&error, 501) => {}
+                outcome => return outcome,
+            }
+        }
+        Err(denial)
+    }
+
+    #[dyn_async]
+    async fn send_as_is(
         &self,
         method: Method,
         key: &str,
@@ -61,15 +107,123 @@ impl ServedBucket {
         }
     }
 
-    /// Deletes the object of a response, and leaves no old version in a bucket with versioning.
-    pub(crate) async fn delete(&self, key: &str, object: &ObjectIdentity) -> Result<(), CallError> {
-        let version = object.version.as_deref().map(|version| ("versionId", version));
-        let condition = version.is_none().then_some(("if-match", &*object.etag));
-        let query = version.as_slice();
-        match self.send(Method::DELETE, key, query, condition.as_slice(), Bytes::new()).await {
+    /// The store, for what S3 has no request for. Writes go through the gateway.
+    pub(crate) fn store(&self) -> &Arc<dyn ObjectStore> {
+        &self.gateway.services().store
+    }
+
+    /// The record of an object; `None` if it is missing.
+    pub(crate) async fn describe(&self, key: &str) -> Result<Option<ObjectMeta>, StoreError> {
+        let bucket = self.name.clone();
+        let get = GetObject { bucket, key: key.to_owned().into(), ..GetObject::default() };
+        match self.store().head_object(get).await {
+            Err(StoreError::NoSuchKey { .. } | StoreError::NoSuchBucket { .. }) => Ok(None),
+            found => Ok(Some(found?.info.meta)),
+        }
+    }
+
+    /// The ETag of the object at `key`, if pull-through has verified it to be this file.
+    pub(crate) async fn fetched_etag(
+        &self,
+        key: &str,
+        file: &CommitFile,
+    ) -> Result<Option<String>, StoreError> {
+        let is_file = |meta: &ObjectMeta| is_verified(meta, file);
+        Ok(self.describe(key).await?.filter(is_file).map(|meta| format!("\"{}\"", meta.etag)))
+    }
+
+    /// Passes on the versions and delete markers below `prefix`, the newest of a key first.
+    pub(crate) async fn scan(
+        &self,
+        prefix: &str,
+        mut visit: impl FnMut(ListedVersion) + Send,
+    ) -> Result<(), StoreError> {
+        let list = ListObjects {
+            bucket: self.name.clone(),
+            prefix: prefix.to_owned().into(),
+            limit: 1_000,
+            with_attributes: true,
+            ..ListObjects::default()
+        };
+        let mut list = ListVersions { list, after_version: None };
+        loop {
+            let page = match self.store().list_versions(list.clone()).await {
+                Err(StoreError::NoSuchBucket { .. }) => return Ok(()),
+                page => page?,
+            };
+            page.versions.into_iter().for_each(&mut visit);
+            let Some(next) = page.next else { return Ok(()) };
+            (list.list.after, list.after_version) = next;
+        }
+    }
+
+    /// Deletes a version for good. With an `etag`, the key must still have that content.
+    pub(crate) async fn delete_version(
+        &self,
+        key: &str,
+        version: VersionId,
+        etag: Option<&str>,
+    ) -> Result<(), CallError> {
+        let query = [("versionId", &*version.to_string())];
+        let condition = etag.map(|etag| ("if-match", etag));
+        match self.send(Method::DELETE, key, &query, condition.as_slice(), Bytes::new()).await {
             Err(error) if !is_lost_race(&error) => Err(error),
             _ => Ok(()),
         }
+    }
+
+    /// Deletes the objects below `prefix` with all their versions. One that Object Lock protects
+    /// gets a delete marker instead.
+    pub(crate) async fn erase(&self, prefix: &str) -> Result<(), CallError> {
+        let mut versions = Vec::new();
+        let scanned = self.scan(prefix, |it| versions.push(it)).await;
+        scanned.map_err(|error| CallError::Invalid(error.to_string()))?;
+        // The oldest is first, so that none becomes current again.
+        for listed in versions.into_iter().rev().filter(|it| !it.is_delete_marker) {
+            let key = String::from_utf8_lossy(&listed.object.key);
+            match self.delete_version(&key, listed.object.version, None).await {
+                Err(error) if error.is_transient() => return Err(error),
+                Err(_) if listed.is_latest => {
+                    self.send(Method::DELETE, &key, &[], &[], Bytes::new()).await?;
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn abort_upload(&self, key: &str, upload: &str) -> Result<(), CallError> {
+        match self.send(Method::DELETE, key, &[("uploadId", upload)], &[], Bytes::new()).await {
+            Err(error) if !has_status(&error, 404) => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// The first open uploads of fetches below `prefix`.
+    pub(crate) async fn open_uploads(&self, prefix: &str) -> Result<Vec<UploadInfo>, StoreError> {
+        let bucket = self.name.clone();
+        let prefix = prefix.to_owned().into();
+        let list = ListUploads { bucket, prefix, limit: 1_000, ..ListUploads::default() };
+        let mut uploads = match self.store().list_uploads(list).await {
+            Err(StoreError::NoSuchBucket { .. }) => Vec::new(),
+            page => page?.uploads,
+        };
+        uploads.retain(|it| !metadata(&it.attributes.user, VERIFIED_HEADER).is_empty());
+        Ok(uploads)
+    }
+
+    /// The bucket's settings, which are the defaults until it exists.
+    pub(crate) async fn settings(&self) -> Result<Arc<BucketSettings>, StoreError> {
+        match self.store().newest_settings(&self.name).await {
+            Err(StoreError::NoSuchBucket { .. }) => Ok(Arc::default()),
+            settings => settings,
+        }
+    }
+
+    /// Whether the cluster may still have nodes that find a fetched file only in its commit's list,
+    /// and that record no use.
+    pub(crate) async fn has_older_nodes(&self) -> bool {
+        self.store().require_level(ClusterLevel::GROWTH, "pull-through").await.is_err()
     }
 
     #[dyn_async]
@@ -106,8 +260,7 @@ impl ServedBucket {
 
     /// Fails unless all nodes read version 2 of a commit's list.
     pub(crate) async fn require_level(&self) -> Result<(), String> {
-        let store = &self.gateway.services().store;
-        let checked = store.require_level(ClusterLevel::INTEGRITY, "pull-through").await;
+        let checked = self.store().require_level(ClusterLevel::INTEGRITY, "pull-through").await;
         checked.map_err(|error| error.to_string())
     }
 
@@ -132,24 +285,25 @@ impl HubStore for ServedBucket {
         headers: &[(&'static str, &str)],
         body: Bytes,
     ) -> Result<(String, Bytes), CallError> {
+        // Versioning would keep each hold and each renewal of a lock.
+        if method == Method::DELETE && Repository::split_key(key).is_some_and(|it| it.1 == ".locks")
+        {
+            return self.erase(key).await.map(|()| Default::default());
+        }
         let response = self.send(method, key, &[], headers, body).await?;
         let etag = etag_of(&response);
         Ok((etag, read_document(response).await?))
     }
 }
 
-/// Distinguishes an object from the later objects under its key.
-#[derive(Clone, PartialEq, Eq)]
-pub(crate) struct ObjectIdentity {
-    pub(crate) etag: String,
-    pub(crate) version: Option<String>,
+/// Whether pull-through has verified that an object has a file's content.
+pub(crate) fn is_verified(meta: &ObjectMeta, file: &CommitFile) -> bool {
+    meta.size == file.size && metadata(&meta.user, VERIFIED_HEADER) == file.content_hash()
 }
 
-impl ObjectIdentity {
-    pub(crate) fn of(response: &ObjectResponse) -> Self {
-        let version = header_of(response, "x-amz-version-id").map(str::to_owned);
-        Self { etag: etag_of(response), version }
-    }
+/// The value of a header of user metadata; empty if there is none.
+pub(crate) fn metadata<'a>(user: &'a HashMap<String, String>, header: &str) -> &'a str {
+    user.get(header.trim_start_matches("x-amz-meta-")).map_or("", String::as_str)
 }
 
 /// The header with which a write replaces only the object with this ETag, or none.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_hub_format::{HubReader, HubToken, TAG_RANGE};
+use holdfast_hub_format::{HubReader, HubToken};
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::{CallError, S3Endpoint, ServerRole};
 use holdfast_s3_gateway::{CredentialSource as _, activity::ClientAddress};
@@ -132,9 +132,7 @@ impl HubClient {
 #[dyn_async]
 impl HubReader for HubClient {
     async fn get(&self, key: &str, query: &[(&'static str, &str)]) -> Result<Bytes, CallError> {
-        // The only objects that are read this way are tags.
-        let range = (!key.is_empty()).then_some(("range", TAG_RANGE));
-        read_document(self.send(Method::GET, key, query, range.as_slice()).await?).await
+        read_document(self.send(Method::GET, key, query, &[]).await?).await
     }
 }
 

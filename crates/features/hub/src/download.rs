@@ -9,14 +9,11 @@ use http_body_util::StreamBody;
 use hyper::body::Frame;
 
 use crate::{
-    bucket::header_of,
+    bucket::{is_lost_race, is_verified},
     client::HubClient,
-    pull::{
-        record::{DISCARDED_HEADER, forbids_resuming, read_discarded_at},
-        stream::WantedFile,
-    },
+    pull::stream::WantedFile,
     range,
-    response::{HubBody, HubError, HubResult, set_header},
+    response::{HubBody, HubError, HubResult, is_hidden, set_header},
     revisions::{RepoAccess, RepoSnapshot},
     route::ROOT,
 };
@@ -43,8 +40,7 @@ pub(crate) async fn serve(
             set_header(&mut redirect, "location", &escape_path(&pinned));
             redirect
         }
-        Some(file) if file.is_stored() => read_stored(access, snapshot, path, file).await?,
-        Some(file) => Box::pin(read_unstored(access, snapshot, path, file)).await?,
+        Some(file) => read(access, snapshot, path, file).await?,
     };
     set_header(&mut response, "x-repo-commit", &snapshot.commit);
     Ok(response)
@@ -65,32 +61,79 @@ fn quoted_hash(file: &CommitFile) -> String {
     format!("\"{}\"", file.content_hash())
 }
 
-async fn read_stored(
+async fn read(
     access: &RepoAccess<'_>,
     snapshot: &RepoSnapshot,
     path: &str,
     file: &CommitFile,
 ) -> HubResult {
     let client = access.client;
-    let key = snapshot.file_key(access.repository, path);
     let mut range = range_of(client, file);
-    // An import may have stored the file after a failed fetch, without `DISCARDED_HEADER`.
-    if snapshot.list.on_demand && range.is_some_and(range::is_resumption) {
-        let found = read_discarded_at(&client.bucket, access.repository, &snapshot.commit, path);
-        let discarded_at = Box::pin(found).await.map_err(HubError::unavailable)?;
-        range.take_if(|_| forbids_resuming(discarded_at, client.bucket.now_seconds()));
+    let listed_key = snapshot.file_key(access.repository, path);
+    if !snapshot.list.on_demand {
+        let object = read_object(client, (&listed_key, &file.etag), file, range).await;
+        return object.map_err(|error| explain(error, access, snapshot, &listed_key));
     }
-    let (head, body) = loop {
-        let mut headers = vec![("if-match", file.etag.as_str())];
-        headers.extend(range.map(|range| ("range", range)));
-        let object = client.send(client.request.method.clone(), &key, &[], &headers).await;
-        let object = object.map_err(|error| explain(error, access, snapshot, &key))?;
-        let discarded_at = header_of(&object, DISCARDED_HEADER).and_then(|at| at.parse().ok());
-        let is_resumption = range.take().is_some_and(range::is_resumption);
-        if !(is_resumption && forbids_resuming(discarded_at, client.bucket.now_seconds())) {
-            break object.into_parts();
+    // After a wrong hash, a client that resumes gets the whole file: its start may be wrong.
+    if range.is_some_and(range::is_resumption)
+        && access.node.rejected_at(&format!("{}{path}", snapshot.prefix)).await?.is_some()
+    {
+        range = None;
+    }
+    if let Some(response) = read_fetched(access, snapshot, path, range).await? {
+        return Ok(response);
+    }
+    // The second attempt is for a file that was evicted as soon as it was stored.
+    for _ in 0..2 {
+        let fetching = Box::pin(read_unstored(access, snapshot, path, file, range));
+        if let Some(response) = fetching.await? {
+            return Ok(response);
         }
-    };
+        let snapshot = access.resolve(&snapshot.commit, None).await?;
+        if let Some(response) = read_fetched(access, &snapshot, path, range).await? {
+            return Ok(response);
+        }
+    }
+    Err(HubError::unavailable(format!("{listed_key} has just changed; try again")))
+}
+
+/// Reads a file of a commit that pull-through completes. `None` if it is not stored now.
+async fn read_fetched(
+    access: &RepoAccess<'_>,
+    snapshot: &RepoSnapshot,
+    path: &str,
+    range: Option<&str>,
+) -> HubResult<Option<Response<HubBody>>> {
+    let client = access.client;
+    let Some(file) = snapshot.list.files.get(path) else { return Ok(None) };
+    let listed_key = snapshot.file_key(access.repository, path);
+    let own_key = file.directory.as_ref().map(|_| format!("{}{path}", snapshot.prefix));
+    for key in own_key.iter().chain([&listed_key]) {
+        let Some(meta) = client.bucket.describe(key).await? else { continue };
+        let etag = format!("\"{}\"", meta.etag);
+        if is_verified(&meta, file) || (*key == listed_key && etag == file.etag) {
+            match read_object(client, (key, &etag), file, range).await {
+                Err(error) if is_lost_race(&error) => {}
+                // A caller who may not list gets 403 for an object that has just been deleted.
+                Err(error) if is_hidden(&error) && client.bucket.describe(key).await?.is_none() => {
+                }
+                object => return object.map(Some).map_err(|it| explain(it, access, snapshot, key)),
+            }
+        }
+    }
+    Ok(None)
+}
+
+async fn read_object(
+    client: &HubClient,
+    (key, etag): (&str, &str),
+    file: &CommitFile,
+    range: Option<&str>,
+) -> Result<Response<HubBody>, CallError> {
+    let mut headers = vec![("if-match", etag)];
+    headers.extend(range.map(|range| ("range", range)));
+    let object = client.send(client.request.method.clone(), key, &[], &headers).await?;
+    let (head, body) = object.into_parts();
     let mut response = file_response(client, file, HubBody::new(body));
     *response.status_mut() = head.status;
     for name in PASSED {
@@ -101,34 +144,28 @@ async fn read_stored(
     Ok(response)
 }
 
-/// A HEAD is served from the list, and a GET fetches the file.
+/// A HEAD is served from the list, and a GET fetches the file. `None` if it is stored by now.
 async fn read_unstored(
     access: &RepoAccess<'_>,
     snapshot: &RepoSnapshot,
     path: &str,
     file: &CommitFile,
-) -> HubResult {
+    range: Option<&str>,
+) -> HubResult<Option<Response<HubBody>>> {
     let RepoAccess { client, repository, .. } = *access;
-    let key = snapshot.file_key(repository, path);
+    let key = format!("{}{path}", snapshot.prefix);
     if !client.may("s3:GetObject", &key).await? {
         return Err(denied(&key));
     }
-    let range = range_of(client, file).and_then(|header| range::select(header, file.size));
+    let range = range.and_then(|header| range::select(header, file.size));
     if range.as_ref().is_some_and(std::ops::Range::is_empty) {
         let message = format!("the range is outside the {} bytes of {path}", file.size);
         return Err(HubError::new(StatusCode::RANGE_NOT_SATISFIABLE, "InvalidRange", message));
     }
-    let mut wanted = WantedFile { client, repository, commit: &snapshot.commit, path, file, range };
+    let wanted = WantedFile { client, repository, commit: &snapshot.commit, path, file, range };
     let mut body = HubBody::default();
     if client.request.method == Method::GET {
-        let fix = "set HOLDFAST_HUB_UPSTREAM on every node, or run `adminctl hub import`";
-        let off = || HubError::forbidden(format!("{key} has not been fetched; {fix}"));
-        let Some(chunks) = wanted.open(access.pull.ok_or_else(off)?).await? else {
-            let snapshot = access.resolve(&snapshot.commit, None).await?;
-            let file = snapshot.list.files.get(path).filter(|file| file.is_stored());
-            let changed = || HubError::unavailable(format!("{key} has just changed; try again"));
-            return read_stored(access, &snapshot, path, file.ok_or_else(changed)?).await;
-        };
+        let Some(chunks) = wanted.open(access.node).await? else { return Ok(None) };
         body = HubBody::new(StreamBody::new(chunks.map_ok(Frame::data).err_into()));
     }
     let mut response = file_response(client, file, body);
@@ -140,7 +177,7 @@ async fn read_unstored(
         let bytes = format!("bytes {}-{}/{}", range.start, range.end - 1, file.size);
         set_header(&mut response, "content-range", &bytes);
     }
-    Ok(response)
+    Ok(Some(response))
 }
 
 fn file_response(client: &HubClient, file: &CommitFile, body: HubBody) -> Response<HubBody> {

@@ -3,8 +3,8 @@
 //! Never decides about access. Each request becomes S3 requests of the token's access key, which
 //! pass through the gateway with the client's address. Only pull-through writes, as the hub itself.
 //!
-//! Clients cache by commit for ever, so one commit must never show two contents. A commit therefore
-//! fixes the S3 ETag of each file, and every read of a file is conditional on that ETag.
+//! Clients cache by commit for ever, so one commit must never show two contents. Every read of a file
+//! is therefore conditional on the S3 ETag of an object that was verified to have that content.
 //!
 //! | module | holds |
 //! |---|---|
@@ -15,7 +15,7 @@
 //! | `names` | other letter case, aliases, and whether a repository is local |
 //! | `revisions` | from a revision's name to its files, with a cache |
 //! | `download`, `range` | HEAD and GET of a file |
-//! | `pull` | fetching missing revisions and files from upstream |
+//! | `pull` | fetching missing revisions and files, and keeping those that are in use |
 //! | `retry` | the status that makes a client retry |
 //! | `info`, `tree` | the JSON that describes repositories, files and directories |
 //! | `response` | responses and the hub's error codes |
@@ -37,9 +37,9 @@ mod tree;
 pub use self::{
     pull::{
         settings::PullSettings,
-        state::{PullConfig, PullCounters},
+        state::{HubConfig, HubNode, HubPeers, PullConfig, PullCounters},
     },
-    response::HubBody,
+    response::{HubBody, HubError},
     retry::RetryStatus,
     route::is_hub_path,
     service::Hub,

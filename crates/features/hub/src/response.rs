@@ -3,9 +3,14 @@
 use std::fmt::Display;
 
 use bytes::Bytes;
+use futures::stream::BoxStream;
+use holdfast_engine_api::StoreError;
+use holdfast_hub_format::is_full;
+use holdfast_hub_source::{REFUSAL_HEADERS, UpstreamError};
 use holdfast_remote::{StreamFailure, s3::CallError};
 use http::{HeaderValue, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full, combinators::UnsyncBoxBody};
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 /// Keeps a response's headers within the 4 KiB that nginx accepts by default.
@@ -16,17 +21,59 @@ pub type HubBody = UnsyncBoxBody<Bytes, StreamFailure>;
 
 pub(crate) type HubResult<T = Response<HubBody>> = Result<T, HubError>;
 
+/// Bytes of a file, or the reply to a call between nodes.
+pub(crate) type HubChunks = BoxStream<'static, HubResult<Bytes>>;
+
 /// A failed request. Loaders probe for many files, and continue only if the code is right.
-#[derive(Clone, Debug)]
-pub(crate) struct HubError {
-    status: StatusCode,
-    code: String,
+#[derive(Clone, Debug, Default, Serialize, Deserialize, thiserror::Error)]
+#[serde(default)]
+#[error("{message}")]
+pub struct HubError {
+    status: u16,
+    /// Hugging Face's code, or one of the hub's own.
+    pub code: String,
     message: String,
+    /// Upstream's [`REFUSAL_HEADERS`].
+    headers: Vec<(String, String)>,
+    /// The time until upstream's rate limit ends.
+    pub(crate) wait_seconds: Option<u64>,
+    /// Whether this node cannot reach upstream. Another one may.
+    pub(crate) is_offline: bool,
 }
 
 impl HubError {
     pub(crate) fn new(status: StatusCode, code: &str, message: impl Into<String>) -> Self {
-        Self { status, code: code.to_owned(), message: message.into() }
+        let status = status.as_u16();
+        Self { status, code: code.to_owned(), message: message.into(), ..Self::default() }
+    }
+
+    /// The HTTP status.
+    #[must_use]
+    pub fn status(&self) -> StatusCode {
+        StatusCode::from_u16(self.status).unwrap_or(StatusCode::SERVICE_UNAVAILABLE)
+    }
+
+    /// Whether the same request may soon succeed.
+    pub(crate) const fn is_transient(&self) -> bool {
+        matches!(self.status, 429 | 503)
+    }
+
+    /// Says what has failed. A failure that has no cause of its own gets `code`.
+    pub(crate) fn context(mut self, code: &str, what: impl Display) -> Self {
+        if self.code == "Unavailable" {
+            code.clone_into(&mut self.code);
+        }
+        Self { message: format!("{what}: {}", self.message), ..self }
+    }
+
+    /// For a request of the hub itself. Its 403 or 404 says nothing about the client's request.
+    pub(crate) fn of_store(error: CallError) -> Self {
+        match error {
+            CallError::Refused { .. } if is_refused_write(&error) => {
+                Self::new(StatusCode::INSUFFICIENT_STORAGE, "FetchFailed", error.to_string())
+            }
+            _ => Self::unavailable(error),
+        }
     }
 
     pub(crate) fn bad_request(message: impl Into<String>) -> Self {
@@ -55,9 +102,8 @@ impl HubError {
         self.is_no_repository() || self.code == "RevisionNotFound"
     }
 
-    /// For a file that is known to exist.
-    pub(crate) fn never_missing(self) -> Self {
-        if self.is_miss() { Self::unavailable(self.message) } else { self }
+    pub(crate) fn no_space(message: String) -> Self {
+        Self::new(StatusCode::INSUFFICIENT_STORAGE, "NoSpace", message)
     }
 
     pub(crate) fn unavailable(why: impl Display) -> Self {
@@ -79,9 +125,14 @@ impl HubError {
 
     pub(crate) fn into_response(self) -> Response<HubBody> {
         let mut response = json_response(json!({ "error": self.message }).to_string());
-        *response.status_mut() = self.status;
+        *response.status_mut() = self.status();
         set_header(&mut response, "x-error-code", &self.code);
         set_header(&mut response, "x-error-message", &self.message);
+        for (name, value) in &self.headers {
+            if let Some(name) = REFUSAL_HEADERS.into_iter().find(|it| it == name) {
+                set_header(&mut response, name, value);
+            }
+        }
         response
     }
 }
@@ -90,10 +141,38 @@ impl From<CallError> for HubError {
     fn from(error: CallError) -> Self {
         match error {
             _ if is_hidden(&error) => Self::no_repository(),
-            CallError::Refused { status, code, message, .. } => Self { status, code, message },
+            CallError::Refused { status, code, message, .. } => Self::new(status, &code, message),
             _ => Self::unavailable(error),
         }
     }
+}
+
+impl From<StoreError> for HubError {
+    fn from(error: StoreError) -> Self {
+        Self::unavailable(error)
+    }
+}
+
+impl From<UpstreamError> for HubError {
+    fn from(error: UpstreamError) -> Self {
+        match error {
+            UpstreamError::Refused { status, code, message, headers, wait_seconds } => {
+                let code = if code.is_empty() { "UpstreamRefused" } else { &code };
+                Self { headers, wait_seconds, ..Self::new(status, code, message) }
+            }
+            UpstreamError::Failed(error) => {
+                let is_offline = matches!(error, CallError::Unreachable { .. });
+                Self { is_offline, ..Self::unavailable(error) }
+            }
+        }
+    }
+}
+
+/// Whether the store refuses a write for a reason that lasts. The other codes come from races with
+/// other writers of the same key.
+fn is_refused_write(error: &CallError) -> bool {
+    let races = ["PreconditionFailed", "NoSuchKey", "NoSuchUpload", "InvalidPart"];
+    is_full(error) || !(error.is_transient() || races.iter().any(|code| error.has_code(code)))
 }
 
 /// Whether an object is missing or forbidden. S3 distinguishes these only for users who may list.

@@ -9,8 +9,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_hub_format::{
-    COMMIT_FILES_MAX, CommitFile, CommitList, HubListing, HubReader as _, HubTag, RepoIndex,
-    Repository, is_commit, is_file_path, is_revision, short_hash,
+    COMMIT_FILES_MAX, CommitFile, CommitList, HubListing, HubReader as _, RepoIndex, Repository,
+    TAG_RANGE, is_commit, is_file_path, is_revision, short_hash,
 };
 use holdfast_types::{fifo_cache::FifoCache, seam::Clock};
 use http::Method;
@@ -19,7 +19,11 @@ use parking_lot::RwLock;
 use crate::{
     bucket::{etag_of, read_document},
     client::HubClient,
-    pull::state::PullThrough,
+    pull::{
+        lookup,
+        state::HubNode,
+        tags::{self, StoredTag},
+    },
     response::{HubError, HubResult, is_hidden},
     route::is_commit_prefix,
 };
@@ -80,7 +84,7 @@ pub(crate) struct RepoAccess<'a> {
     pub(crate) repository: &'a Repository,
     pub(crate) cache: &'a SnapshotCache,
     pub(crate) clock: &'a dyn Clock,
-    pub(crate) pull: Option<&'a Arc<PullThrough>>,
+    pub(crate) node: &'a Arc<HubNode>,
 }
 
 impl RepoAccess<'_> {
@@ -141,10 +145,7 @@ impl RepoAccess<'_> {
 
     /// The commit of each directory and tag that the caller can read.
     pub(crate) async fn named_commits(&self) -> HubResult<BTreeMap<String, String>> {
-        let mut commits = match self.pull {
-            Some(pull) => pull.upstream_refs(self.client, self.repository).await?,
-            None => BTreeMap::new(),
-        };
+        let mut commits = lookup::upstream_refs(self.node, self.client, self.repository).await?;
         let directories = self.directories().await;
         for name in directories.iter().flatten() {
             let snapshot = self.list_directory(name).await?;
@@ -166,19 +167,18 @@ impl RepoAccess<'_> {
 
     async fn tagged_commit(&self, name: &str) -> HubResult<Option<String>> {
         let mut tag = self.read_tag(name).await?;
-        if let Some(pull) = self.pull
-            && tag.as_ref().is_some_and(|tag| tag.follows_upstream)
-        {
-            Box::pin(pull.recheck_tag(self.client, self.repository, name)).await?;
+        if tag.as_ref().is_some_and(|tag| tag.target.follows_upstream) {
+            Box::pin(lookup::recheck_tag(self.node, self.client, self.repository, name)).await?;
             tag = self.read_tag(name).await?;
         }
-        Ok(tag.map(|tag| tag.commit))
+        Ok(tag.map(|tag| tag.served))
     }
 
-    async fn read_tag(&self, name: &str) -> HubResult<Option<HubTag>> {
-        match self.client.get(&self.repository.tag_key(name), &[]).await {
+    async fn read_tag(&self, name: &str) -> HubResult<Option<StoredTag>> {
+        let key = self.repository.tag_key(name);
+        match self.client.send(Method::GET, &key, &[], &[("range", TAG_RANGE)]).await {
             Err(error) if is_hidden(&error) || error.has_code("InvalidRange") => Ok(None),
-            body => Ok(HubTag::parse(&body?)),
+            response => tags::parse_tag(self.node, self.repository, name, response?).await,
         }
     }
 

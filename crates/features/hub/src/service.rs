@@ -19,7 +19,10 @@ use crate::{
     download, info, names,
     pull::{
         cleanup::FetchCleanup,
-        state::{PullConfig, PullThrough},
+        lookup, owner,
+        peers::PEER_PATH,
+        state::{HubConfig, HubNode},
+        uses,
     },
     response::{HubBody, HubError, HubResult, json_response, set_header},
     revisions::{RepoAccess, RepoSnapshot, SnapshotCache},
@@ -33,9 +36,16 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The model hub of one node.
 pub struct Hub {
-    bucket: Option<Arc<ServedBucket>>,
-    pull: Option<Arc<PullThrough>>,
+    /// `None` if the hub is off.
+    node: Option<Arc<HubNode>>,
     cache: SnapshotCache,
+}
+
+/// A request about a repository.
+struct RepoRequest<'a> {
+    client: &'a HubClient,
+    node: &'a Arc<HubNode>,
+    cache: &'a SnapshotCache,
 }
 
 /// What a request is about, once its repository has been found.
@@ -45,20 +55,25 @@ enum RouteTarget {
 }
 
 impl Hub {
-    /// Without a `bucket`, every response says how to turn the hub on.
+    /// Without a bucket, every response says how to turn the hub on.
     #[must_use]
-    pub fn new(
-        gateway: GatewayService,
-        bucket: Option<String>,
-        clock: Arc<dyn Clock>,
-        pull: Option<PullConfig>,
-    ) -> Self {
-        let bucket = bucket.map(|name| Arc::new(ServedBucket { gateway, name, clock }));
-        let pull = bucket.clone().zip(pull).map(|(bucket, config)| {
-            bucket.gateway.services().workers.start(FetchCleanup(bucket.clone()));
-            Arc::new(PullThrough::new(bucket, config))
+    pub fn new(gateway: GatewayService, clock: Arc<dyn Clock>, config: HubConfig) -> Self {
+        let node = config.bucket.clone().map(|name| {
+            let workers = gateway.services().workers.clone();
+            let has_upstream = config.pull.is_some() && !config.is_gateway;
+            let node = owner::create_node(ServedBucket { gateway, name, clock }, config);
+            if has_upstream {
+                workers.start(FetchCleanup(node.clone()));
+            }
+            node
         });
-        Self { bucket, pull, cache: SnapshotCache::default() }
+        Self { node, cache: SnapshotCache::default() }
+    }
+
+    /// The operations for the admin API; `None` if the hub is off.
+    #[must_use]
+    pub fn node(&self) -> Option<Arc<HubNode>> {
+        self.node.clone()
     }
 
     /// Serves one request. Its extensions must have the gateway's `ClientAddress`.
@@ -75,11 +90,12 @@ impl Hub {
     }
 
     async fn route(&self, parts: Parts, body: Incoming) -> HubResult {
-        let Some(bucket) = &self.bucket else {
+        let Some(node) = &self.node else {
             // Clients report other codes as a network problem.
             let message = "the model hub is off; set HOLDFAST_HUB_BUCKET on every node";
             return Err(HubError::new(StatusCode::NOT_FOUND, "RepoNotFound", message));
         };
+        let bucket = &node.bucket;
         let uri = parts.uri.clone();
         let path = uri.path().strip_prefix(ROOT).unwrap_or_default().trim_start_matches('/');
         let route = RepoRoute::parse(&parts.method, path);
@@ -87,6 +103,9 @@ impl Hub {
         match parts.method {
             Method::GET | Method::HEAD => {}
             Method::POST if is_query => {}
+            Method::POST if path == PEER_PATH => {
+                return node.serve_peer(&parts.headers, &read_body(body).await?).await;
+            }
             _ => {
                 // Closing the connection with an unread body could cost the client the message.
                 let _ = read_body(body).await;
@@ -96,8 +115,9 @@ impl Hub {
             }
         }
         let client = HubClient::authenticate(bucket.clone(), parts).await?;
+        let request = RepoRequest { client: &client, node, cache: &self.cache };
         match (route, path.split('/').collect::<Vec<_>>().as_slice()) {
-            (Some(route), _) => self.serve_repository(&client, route, body).await,
+            (Some(route), _) => request.serve(route, body).await,
             (None, ["api", "holdfast"]) => {
                 let version = if bucket.require_level().await.is_ok() { 2 } else { 1 };
                 let json = json!({ "bucket": bucket.name, "list_version": version });
@@ -116,17 +136,12 @@ impl Hub {
             }
         }
     }
+}
 
-    async fn serve_repository(
-        &self,
-        client: &HubClient,
-        mut route: RepoRoute,
-        body: Incoming,
-    ) -> HubResult {
-        let target = match self.find(client, &route).await {
-            Err(miss) if miss.is_miss() => {
-                Box::pin(self.find_elsewhere(client, &mut route, miss)).await
-            }
+impl RepoRequest<'_> {
+    async fn serve(&self, mut route: RepoRoute, body: Incoming) -> HubResult {
+        let target = match self.find(&route).await {
+            Err(miss) if miss.is_miss() => Box::pin(self.find_elsewhere(&mut route, miss)).await,
             target => target,
         };
         let snapshot = match target? {
@@ -134,8 +149,11 @@ impl Hub {
             RouteTarget::Json(json) => return Ok(json_response(json)),
         };
         let RepoRoute { operation, repository, revision, path } = &route;
-        let access = self.access(client, repository);
-        let query = client.request.uri.query().unwrap_or_default();
+        if snapshot.list_etag.is_some() {
+            uses::note_use(self.node, repository, &snapshot.commit);
+        }
+        let access = self.access(repository);
+        let query = self.client.request.uri.query().unwrap_or_default();
         match operation {
             RepoOperation::File => download::serve(&access, &snapshot, revision, path).await,
             RepoOperation::Tree => tree::list(snapshot, path, is_set(query, "recursive")),
@@ -152,8 +170,8 @@ impl Hub {
     }
 
     #[dyn_async]
-    async fn find(&self, client: &HubClient, route: &RepoRoute) -> HubResult<RouteTarget> {
-        let access = self.access(client, &route.repository);
+    async fn find(&self, route: &RepoRoute) -> HubResult<RouteTarget> {
+        let access = self.access(&route.repository);
         let only_path = (route.operation == RepoOperation::File).then_some(&*route.path);
         match route.operation {
             RepoOperation::Refs => describe_refs(&access).await.map(RouteTarget::Json),
@@ -168,27 +186,30 @@ impl Hub {
     /// for the repository that `route` ends up with.
     async fn find_elsewhere(
         &self,
-        client: &HubClient,
         route: &mut RepoRoute,
         mut miss: HubError,
     ) -> HubResult<RouteTarget> {
-        let (repository, origin) = names::locate(&client.bucket, &route.repository).await?;
+        let (repository, origin) = names::locate(&self.client.bucket, &route.repository).await?;
         if repository != route.repository {
             route.repository = repository;
-            miss = match self.find(client, route).await {
+            miss = match self.find(route).await {
                 Err(miss) if miss.is_miss() => miss,
                 target => return target,
             };
         }
-        let Some(pull) = &self.pull else { return Err(miss) };
-        let pulled = pull.pull_revision(client, (&route.repository, origin), &route.revision);
+        let pulled = lookup::pull_revision(
+            self.node,
+            self.client,
+            (&route.repository, origin),
+            &route.revision,
+        );
         route.repository = pulled.await?.ok_or(miss)?;
-        self.find(client, route).await
+        self.find(route).await
     }
 
-    fn access<'a>(&'a self, client: &'a HubClient, repository: &'a Repository) -> RepoAccess<'a> {
-        let clock = &*client.bucket.clock;
-        RepoAccess { client, repository, cache: &self.cache, clock, pull: self.pull.as_ref() }
+    fn access<'a>(&'a self, repository: &'a Repository) -> RepoAccess<'a> {
+        let Self { client, node, cache } = *self;
+        RepoAccess { client, repository, cache, clock: &*client.bucket.clock, node }
     }
 }
 

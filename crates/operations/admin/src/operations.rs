@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_engine::Feed;
 use holdfast_engine_api::{ObjectStore, keys::KeyRing};
+use holdfast_hub::HubNode;
 use holdfast_jobs::Jobs;
 use holdfast_replication::{site::LocalSite, verify::Verifier};
 use holdfast_s3_gateway::{
@@ -65,6 +66,8 @@ pub struct AdminConfig {
     pub keys: Option<Arc<KeyRing>>,
     /// The stored events. Without it, requests about their backlog get `NotImplemented`.
     pub feed: Option<Arc<Feed>>,
+    /// The model hub, unless it is off.
+    pub hub: Option<Arc<HubNode>>,
     /// The limits and sizes of this node.
     pub sizes: SizesSource,
     /// Hosts and ports of the other nodes. This node rejects requests that are signed for them.
@@ -90,6 +93,7 @@ impl AdminConfig {
             local_site: None,
             reports: None,
             feed: None,
+            hub: None,
             keys: gateway.encryption.keys.clone(),
             sizes: Arc::new(SizesView::default),
             other_nodes: Arc::new(Vec::new),
@@ -115,6 +119,7 @@ pub struct Admin {
     pub(crate) reports: Option<Arc<dyn NodeReports>>,
     pub(crate) keys: Option<Arc<KeyRing>>,
     pub(crate) feed: Option<Arc<Feed>>,
+    pub(crate) hub: Option<Arc<HubNode>>,
     pub(crate) notifier: Arc<Notifier>,
     pub(crate) jobs: Arc<Jobs>,
     pub(crate) caches: CacheDocuments,
@@ -164,6 +169,7 @@ impl Admin {
             reports: config.reports,
             keys: config.keys,
             feed: config.feed,
+            hub: config.hub,
             notifier: services.notifier.clone(),
             jobs: services.jobs.clone(),
             sizes: config.sizes,

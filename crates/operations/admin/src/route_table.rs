@@ -44,7 +44,7 @@ use crate::{
         self, accept,
         cluster::{self, act, drive_id},
         events::admit_target,
-        jobs, json_body, kms, losses,
+        hub, jobs, json_body, kms, losses,
         node_queries::{self, ask_all},
         number, pools, site, verify,
     },
@@ -209,6 +209,12 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     POST "backup/resume-replication", Action("admin:SetBucketTarget"), Checked =>
         pools::control(admin, request, ResumeReplication).await?;
 
+    // The model hub.
+    GET "hub", Action("admin:ServerInfo"), Repeatable => json(&hub::status(admin).await?);
+    GET "hub/uses", Signed, Repeatable => json(&hub::uses(admin, request).await?);
+    POST "hub/disallow", Action("admin:ConfigUpdate"), Once => hub::disallow(admin, request).await?;
+    POST "hub/limit", Action("admin:ConfigUpdate"), Once => hub::set_limit(admin, request).await?;
+
     // The disk caches of gateways.
     GET "cache", Action("admin:ServerInfo"), Repeatable => json(&cache::view(admin).await?);
     POST "cache/warm", Action("admin:StartBatchJob"), Checked => cache::warm(admin, request).await?;
@@ -289,6 +295,8 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     [Body]
     POST "apply", Action("admin:ImportIAM"), Checked, BodyLimit::LARGE =>
         routes::apply::answer(admin, request, body).await?;
+    POST "hub/pull", Action("admin:ConfigUpdate"), Once =>
+        json(&hub::pull(admin, request, json_body(body)?).await?);
     POST "kms/import", Action("admin:KMSRestore"), Once, BodyLimit::LARGE =>
         admin.import_key_ring(body).await?;
     POST "events/set", Action("admin:ConfigUpdate"), Checked =>

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_hub_format::HubStatus;
 use holdfast_types::view::{ClusterView, JobsView, PoolPhase, PoolsView, ScrubView};
 
 use crate::{Area, CacheView, DestinationWaitView, Fix, Problem, Severity, SiteStatusView, problem};
@@ -25,6 +26,8 @@ pub struct BackgroundReports {
     pub site: Result<SiteStatusView, String>,
     /// What waits for replication destinations.
     pub replication: Result<Vec<DestinationWaitView>, String>,
+    /// The model hub's fetches and tags.
+    pub hub: Result<HubStatus, String>,
 }
 
 impl Default for BackgroundReports {
@@ -37,6 +40,7 @@ impl Default for BackgroundReports {
             omitted_grants: Ok(Vec::new()),
             site: Ok(SiteStatusView::default()),
             replication: Ok(Vec::new()),
+            hub: Ok(HubStatus::default()),
         }
     }
 }
@@ -59,6 +63,7 @@ pub(crate) fn find(cluster: &ClusterView, reports: &BackgroundReports) -> Vec<Pr
         ("provisioning", reports.omitted_grants.as_deref().map(omitted_grants)),
         ("site", reports.site.as_ref().map(crate::site::find)),
         ("replication", reports.replication.as_ref().map(held)),
+        ("model hub", reports.hub.as_ref().map(crate::hub::find)),
     ];
     let or_unknown = |(name, found): (&str, Result<Vec<Problem>, &String>)| {
         found.unwrap_or_else(|error| {

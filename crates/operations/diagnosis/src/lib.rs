@@ -6,6 +6,7 @@ mod background;
 mod backup;
 mod cache;
 mod fix;
+mod hub;
 mod outage;
 mod redundancy;
 mod replication;

@@ -78,8 +78,8 @@ impl MemoryBucket {
     }
 
     async fn prune(&self) -> RemovalReport {
-        let rules =
-            PruneRules { keep: 0, age_seconds: 0, now_seconds: self.started.elapsed().as_secs() };
+        let now_seconds = self.started.elapsed().as_secs();
+        let rules = PruneRules { now_seconds, ..PruneRules::default() };
         let plan = plan_prune(self.repo(), &rules).await.unwrap();
         prune(self.repo(), &rules, &plan.revisions).await.unwrap()
     }

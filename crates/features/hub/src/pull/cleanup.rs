@@ -1,22 +1,45 @@
-//! Deletes old records, and the pieces and uploads of fetches that nobody has continued.
+//! The worker that checks stale tags again, and deletes what interrupted fetches have left.
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_hub_format::HubListing;
+use holdfast_hub_format::{FetchState, HubListing, HubReader as _, Repository};
 use holdfast_jobs::{Worker, WorkerError};
 use holdfast_macros::dyn_async;
-use holdfast_remote::s3::CallError;
+use serde::Deserialize;
 
 use super::{
-    record::{DISCARDED_SECONDS, FetchState, RECORDS_PREFIX, RecordSlot},
-    staging,
+    calls::OwnerCall,
+    lookup,
+    state::{HubNode, StaleTag},
+    tags,
 };
-use crate::bucket::{ServedBucket, is_lost_race};
+use crate::{
+    bucket::has_status,
+    response::{HubError, HubResult},
+};
 
-/// For this long, the console shows a stored file, and an interrupted fetch can be continued.
-const KEEP_SECONDS: u64 = 600;
+/// Five minutes.
+const ROUNDS_PER_DAY: u32 = 288;
 
-pub(crate) struct FetchCleanup(pub(crate) Arc<ServedBucket>);
+/// An hour, for which an interrupted fetch can be continued.
+const UPLOAD_LIVES_PER_DAY: u32 = 24;
+
+/// Where earlier releases kept the status of their fetches, which they rewrote every few seconds.
+const OLD_RECORDS: &str = ".fetches/";
+const OLD_RECORD_SECONDS: u64 = 600;
+
+#[derive(Deserialize)]
+struct OldFetchRecord {
+    repository: String,
+    commit: String,
+    path: String,
+    updated_at: u64,
+    /// Names its pieces.
+    generation: u64,
+    upload: Option<String>,
+}
+
+pub(crate) struct FetchCleanup(pub(crate) Arc<HubNode>);
 
 #[dyn_async]
 impl Worker for FetchCleanup {
@@ -25,55 +48,98 @@ impl Worker for FetchCleanup {
     }
 
     fn pause(&self) -> Duration {
-        Duration::from_secs(KEEP_SECONDS / 2)
+        (self.0.config.day / ROUNDS_PER_DAY).max(Duration::from_secs(1))
+    }
+
+    fn may_wait(&self) -> bool {
+        true
     }
 
     async fn round(&mut self) -> Result<(), WorkerError> {
-        match self.clean_all().await {
-            Err(error) if !error.has_code("NoSuchBucket") => {
-                Err(WorkerError::Failed(format!("cannot clean up the hub's fetches: {error}")))
-            }
-            _ => Ok(()),
+        for tag in tags::drop_settled_tags(&self.0).await {
+            self.retry(tag).await;
         }
+        let cleaning = async {
+            // A standby's objects are the primary's to delete.
+            if self.0.check_writable().await.is_ok() {
+                self.abort_idle_uploads().await?;
+                self.delete_old_records().await?;
+            }
+            Ok(())
+        };
+        cleaning.await.map_err(|error: HubError| {
+            WorkerError::Failed(format!("cannot clean up the hub's fetches: {error}"))
+        })
     }
 }
 
 impl FetchCleanup {
-    async fn clean_all(&self) -> Result<(), CallError> {
-        let mut listing = HubListing::new(&*self.0, RECORDS_PREFIX.to_owned());
-        let mut outcome = Ok(());
-        while let Some(entry) = listing.next_entry().await? {
-            match self.clean(format!("{RECORDS_PREFIX}{}", entry.path)).await {
-                Err(error) if !is_lost_race(&error) => outcome = Err(error),
-                _ => {}
+    /// Another failure is recorded with the tag. A tag is not stale only because this node cannot
+    /// reach upstream, if another one can.
+    async fn retry(&self, tag: StaleTag) {
+        let hub = &self.0;
+        let StaleTag { repository, name, .. } = tag;
+        if lookup::update(hub, &repository, &name).await.is_err_and(|error| error.is_offline) {
+            let call =
+                OwnerCall::Revision { repository: repository.clone(), revision: name.clone() };
+            for node in hub.config.peers.connected() {
+                if hub.call_node(&node, &call, false).await.is_ok() {
+                    tags::note_tag(hub, &repository, &name, None);
+                    return;
+                }
             }
         }
-        outcome
     }
 
-    async fn clean(&self, key: String) -> Result<(), CallError> {
-        let (mut slot, Some(mut record)) = RecordSlot::read(&self.0, key).await? else {
-            return Ok(());
-        };
-        let now = self.0.now_seconds();
-        let age = now.saturating_sub(record.updated_at);
-        if age < KEEP_SECONDS {
+    async fn abort_idle_uploads(&self) -> HubResult<()> {
+        let bucket = &self.0.bucket;
+        let life_micros = (self.0.config.day / UPLOAD_LIVES_PER_DAY).as_micros() as u64;
+        let mut uploads = bucket.open_uploads("").await?;
+        uploads.retain(|it| it.created_micros + life_micros < bucket.clock.wall_micros());
+        if uploads.is_empty() {
             return Ok(());
         }
-        let was_discarded = record.is_discarded;
-        record.discard(now);
-        // The pieces come first, because a full bucket may have no space for the record.
-        staging::clean(&self.0, &record).await?;
-        if record.state == FetchState::Running {
-            record.state = FetchState::Failed;
-            record.error = format!("{} stopped while it fetched the file", record.node);
+        let status = self.0.status().await?;
+        for upload in uploads.into_iter().filter(|_| status.silent_nodes.is_empty()) {
+            let key = String::from_utf8_lossy(&upload.key);
+            // A fetch that has just failed is shown too, and its client may be about to retry.
+            let is_wanted = status.fetches.iter().any(|it| {
+                it.state != FetchState::Stored
+                    && key.ends_with(&format!("{}/{}", it.commit, it.path))
+            });
+            if !is_wanted {
+                let aborted = bucket.abort_upload(&key, &upload.upload.to_string()).await;
+                aborted.map_err(HubError::unavailable)?;
+            }
         }
-        if !was_discarded {
-            slot.write(&record).await
-        } else if record.state == FetchState::Stored || age >= DISCARDED_SECONDS {
-            slot.delete().await
-        } else {
+        Ok(())
+    }
+
+    async fn delete_old_records(&self) -> HubResult<()> {
+        let bucket = &*self.0.bucket;
+        let deleting = async {
+            let mut listing = HubListing::new(bucket, OLD_RECORDS.to_owned());
+            while let Some(entry) = listing.next_entry().await? {
+                let key = format!("{OLD_RECORDS}{}", entry.path);
+                let record =
+                    serde_json::from_slice::<OldFetchRecord>(&bucket.get(&key, &[]).await?);
+                let is_idle =
+                    |it: &OldFetchRecord| it.updated_at + OLD_RECORD_SECONDS < bucket.now_seconds();
+                let Some(record) = record.ok().filter(is_idle) else { continue };
+                let Some(repository) = Repository::parse(&record.repository) else { continue };
+                if let Some(upload) = &record.upload {
+                    let file = repository.files_prefix(&record.commit) + &record.path;
+                    bucket.abort_upload(&file, upload).await?;
+                }
+                let pieces = format!(".fetch/{:016x}", record.generation);
+                bucket.erase(&repository.files_prefix(&pieces)).await?;
+                bucket.erase(&key).await?;
+            }
             Ok(())
+        };
+        match deleting.await {
+            Err(error) if !has_status(&error, 404) => Err(HubError::unavailable(error)),
+            _ => Ok(()),
         }
     }
 }

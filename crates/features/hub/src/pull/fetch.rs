@@ -1,274 +1,166 @@
-//! One task for each file that a node's clients wait for. It claims the fetch, or follows the
-//! record of the node that has, and takes over when that node stops renewing it.
+//! A file's fetch at its owner: starting it, or joining it.
 
 use std::{
     ops::Range,
     sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
 };
 
-use holdfast_hub_format::{CommitFile, delete_unused};
-use holdfast_hub_source::UpstreamCommit;
-use holdfast_remote::s3::{CallError, ServerRole};
-use tokio::{
-    sync::{Notify, watch},
-    time::{sleep, timeout},
-};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use holdfast_hub_format::RepoOrigin;
+use holdfast_hub_source::{UpstreamCommit, UpstreamFile};
 
 use super::{
-    record::{FetchRecord, FetchState, RecordSlot},
-    staging,
-    state::PullThrough,
-    transfer::{FileTransfer, TransferError},
+    calls::FileRequest,
+    commits,
+    parts::FileFetch,
+    reader::{self, FIRST_ADVANCE},
+    state::HubNode,
+    transfer::{self, is_wasted},
 };
-use crate::{
-    bucket::is_lost_race,
-    response::{HubError, HubResult},
-};
+use crate::response::{HubChunks, HubError, HubResult};
 
-/// How often progress is written and read.
-const POLL: Duration = Duration::from_millis(100);
+/// The end of a file that no client gets before the hash has matched. A smaller file is held back
+/// whole, so that its failure still has a status.
+const TAIL_BYTES: u64 = 64 << 10;
 
-/// `POLL` < renewal < expiry. A follower measures the expiry with its own clock.
-const RENEW_MICROS: u64 = 2_000_000;
-const EXPIRY_MICROS: u64 = 10_000_000;
+/// The pause after a download was wasted. It outlasts the retries of clients, which would otherwise
+/// have a corrupt or oversized file downloaded for ever.
+const PAUSE_MICROS: u64 = 30_000_000;
 
-/// The pause after a fetch was discarded. It outlasts the retries of clients, which would
-/// otherwise have a corrupt or oversized file downloaded for ever.
-const DISCARD_PAUSE_SECONDS: u64 = 30;
+const RUNNING_MAX: usize = 1024;
+const ENDED_MAX: usize = 100;
 
-/// Files up to this size never queue behind large ones.
-const SMALL_BYTES: u64 = 1 << 20;
-const FILES_MAX: usize = 256;
-
-pub(super) struct FileFetch {
-    pub(super) pull: Arc<PullThrough>,
-    pub(super) source: UpstreamCommit,
-    pub(super) file: CommitFile,
-    /// The record of a new fetch.
-    pub(super) blank: FetchRecord,
+/// Serves [`super::calls::OwnerCall::File`].
+pub(super) async fn serve_file(
+    hub: &Arc<HubNode>,
+    request: FileRequest,
+    range: Option<Range<u64>>,
+) -> HubResult<HubChunks> {
+    let size = request.file.size;
+    let fetch = join(hub, request).await?;
+    let (left, stop) = match range.filter(|range| range.start < range.end) {
+        Some(range) => (range, size.saturating_sub(TAIL_BYTES)),
+        None => (0..1, 0),
+    };
+    started(reader::read_fetch(hub, fetch, left, stop, Some(FIRST_ADVANCE))).await
 }
 
-impl FileFetch {
-    /// The progress of this node's task for the file, which continues if the caller leaves.
-    pub(super) fn join(self) -> HubResult<watch::Receiver<FetchRecord>> {
-        let pull = self.pull.clone();
-        let mut fetches = pull.fetches.lock();
-        fetches
-            .retain(|_, it| it.has_changed().is_ok() && it.borrow().state == FetchState::Running);
-        if let Some(progress) = fetches.get(&self.blank.key()) {
-            return Ok(progress.clone());
-        }
-        if fetches.len() >= FILES_MAX {
-            return Err(HubError::unavailable("too many files are being fetched; try again"));
-        }
-        let (progress, receiver) = watch::channel(self.blank.clone());
-        fetches.insert(self.blank.key(), receiver.clone());
-        tokio::spawn(async move {
-            if let Err(error) = Box::pin(self.follow(&progress)).await {
-                progress.send_modify(|record| self.fail(record, &error.into()));
-            }
-        });
-        Ok(receiver)
+/// Serves a range from a running fetch if that has it, and otherwise from upstream.
+pub(super) async fn peek(
+    hub: &Arc<HubNode>,
+    request: FileRequest,
+    range: Range<u64>,
+) -> HubResult<HubChunks> {
+    let size = request.file.size;
+    let running = hub.fetches.lock().running.get(&request.key()).cloned();
+    let Some(fetch) = running else {
+        let file = open_upstream(hub, &request).await?;
+        let began_micros = hub.now_micros();
+        let chunks = started(reader::read_upstream(hub, &file, range)).await;
+        hub.note_reach(began_micros, &chunks);
+        return chunks;
+    };
+    let has = |offset| fetch.find(&fetch.progress.borrow(), &(offset..offset + 1)).is_some();
+    if has(range.start) && has(range.end - 1) {
+        return started(reader::read_fetch(hub, fetch, range, size, None)).await;
     }
-
-    async fn follow(&self, progress: &watch::Sender<FetchRecord>) -> Result<(), CallError> {
-        let bucket = &*self.pull.bucket;
-        let mut seen = None;
-        let mut seen_micros = 0;
-        let mut was_running = false;
-        loop {
-            let (slot, record) = RecordSlot::read(bucket, self.blank.key()).await?;
-            if slot.object != seen {
-                seen.clone_from(&slot.object);
-                seen_micros = bucket.clock.monotonic_micros();
-            }
-            let is_renewed = bucket.clock.monotonic_micros() - seen_micros < EXPIRY_MICROS;
-            let is_current = |record: &FetchRecord| match record.state {
-                FetchState::Running => is_renewed,
-                _ => was_running || is_pausing(record, bucket.now_seconds()),
-            };
-            match record {
-                Some(record) if is_current(&record) => drop(progress.send_replace(record)),
-                previous => match self.attempt(slot, previous, progress).await {
-                    Ok(false) => {
-                        sleep(5 * POLL).await;
-                        continue;
-                    }
-                    Err(error) if !is_taken_over(&error) => return Err(error),
-                    _ => {}
-                },
-            }
-            if progress.borrow().state != FetchState::Running {
-                return Ok(());
-            }
-            was_running = true;
-            sleep(POLL).await;
-        }
-    }
-
-    /// Claims and runs the fetch. Returns `false` if this node has no memory for it now.
-    async fn attempt(
-        &self,
-        mut slot: RecordSlot<'_>,
-        mut previous: Option<FetchRecord>,
-        progress: &watch::Sender<FetchRecord>,
-    ) -> Result<bool, CallError> {
-        let PullThrough { bucket, config, large_fetches, .. } = &*self.pull;
-        let permits = u32::from(self.file.size > SMALL_BYTES);
-        let Ok(_permit) = large_fetches.try_acquire_many(permits) else { return Ok(false) };
-        let list =
-            bucket.repository(&self.source.repository).read_list(&self.source.commit).await?;
-        if list.is_none_or(|it| it.files.get(&self.blank.path).is_none_or(CommitFile::is_stored)) {
-            progress.send_replace(FetchRecord { state: FetchState::Stored, ..self.blank.clone() });
-            return Ok(true);
-        }
-        let (claim, staged) = self.plan(previous.as_mut()).await?;
-        slot.write(&claim).await?;
-        progress.send_replace(claim.clone());
-        let done = Notify::new();
-        let work = async {
-            if let Some(previous) = &previous {
-                self.clean(previous).await;
-            }
-            let outcome = Box::pin(self.store(&claim, staged, progress)).await;
-            done.notify_one();
-            Ok(outcome)
-        };
-        config.counters.running.fetch_add(1, Relaxed);
-        let outcome = futures::try_join!(work, self.renew(&mut slot, progress, &done));
-        config.counters.running.fetch_sub(1, Relaxed);
-        let outcome = outcome.map_or_else(|error| Err(error.into()), |(outcome, ())| outcome);
-        self.finish(slot, outcome, progress).await.map(|()| true)
-    }
-
-    /// The claim, and the pieces of an earlier attempt that it continues.
-    async fn plan(
-        &self,
-        previous: Option<&mut FetchRecord>,
-    ) -> Result<(FetchRecord, Vec<Range<u64>>), CallError> {
-        let generation = self.pull.config.random.next_u64();
-        let mut claim = FetchRecord { generation, ..self.blank.clone() };
-        let Some(previous) = previous else { return Ok((claim, Vec::new())) };
-        let mut staged = staging::list(&self.pull.bucket, previous).await?;
-        let end = staged.last().map_or(0, |piece| piece.end);
-        if previous.is_discarded || end < previous.fetched_bytes {
-            previous.discard(self.pull.bucket.now_seconds());
-            staged.clear();
-        } else {
-            claim.generation = previous.generation;
-            claim.fetched_bytes = end;
-        }
-        claim.discarded_at = previous.discarded_at;
-        Ok((claim, staged))
-    }
-
-    /// The file is published by its entry in the list. Before that, a crash only repeats work.
-    async fn store(
-        &self,
-        claim: &FetchRecord,
-        staged: Vec<Range<u64>>,
-        progress: &watch::Sender<FetchRecord>,
-    ) -> Result<String, TransferError> {
-        let Self { pull, source, file, .. } = self;
-        let etag = FileTransfer { pull, source, file, claim, progress }.run(staged).await?;
-        let store = pull.bucket.repository(&source.repository);
-        if store.record_file(&source.commit, &claim.path, &etag).await?.is_none() {
-            // The object would turn a removed repository into a local one.
-            delete_unused(store, vec![claim.file_key()]).await?;
-            return Err(CallError::Invalid("its commit has been removed".to_owned()).into());
-        }
-        Ok(etag)
-    }
-
-    async fn renew(
-        &self,
-        slot: &mut RecordSlot<'_>,
-        progress: &watch::Sender<FetchRecord>,
-        done: &Notify,
-    ) -> Result<(), CallError> {
-        let clock = &self.pull.bucket.clock;
-        let mut changes = progress.subscribe();
-        let mut due_micros = clock.monotonic_micros() + RENEW_MICROS;
-        while timeout(POLL, done.notified()).await.is_err() {
-            if changes.has_changed().unwrap_or(false) || clock.monotonic_micros() >= due_micros {
-                let record = changes.borrow_and_update().clone();
-                slot.write(&record).await?;
-                due_micros = clock.monotonic_micros() + RENEW_MICROS;
-            }
-        }
-        Ok(())
-    }
-
-    async fn finish(
-        &self,
-        mut slot: RecordSlot<'_>,
-        outcome: Result<String, TransferError>,
-        progress: &watch::Sender<FetchRecord>,
-    ) -> Result<(), CallError> {
-        let mut record = progress.borrow().clone();
-        match outcome {
-            Ok(etag) => {
-                self.pull.config.counters.stored.fetch_add(1, Relaxed);
-                record.state = FetchState::Stored;
-                record.fetched_bytes = record.size;
-                record.is_discarded = true;
-                record.etag = etag;
-            }
-            Err(TransferError::Call(error)) if is_taken_over(&error) => {
-                self.clean(&record).await;
-                return Err(error);
-            }
-            Err(error) => self.fail(&mut record, &error),
-        }
-        let is_written = match slot.write(&record).await {
-            Err(error) if is_lost_race(&error) => return Err(error),
-            written => written.is_ok(),
-        };
-        progress.send_replace(record.clone());
-        self.clean(&record).await;
-        // In a full bucket, only the deleted pieces make space for the record.
-        if !is_written && let Err(error) = slot.write(&record).await {
-            tracing::warn!("cannot record the fetch of {}: {error}", record.file_key());
-        }
-        Ok(())
-    }
-
-    /// The pieces are kept only if upstream has failed, so that the next attempt continues them.
-    fn fail(&self, record: &mut FetchRecord, error: &TransferError) {
-        let (status, why) = match error {
-            TransferError::WrongHash(hash) => {
-                let listed = self.file.content_hash();
-                (502, format!("upstream sent bytes with the hash {hash} instead of {listed}"))
-            }
-            TransferError::Call(error) if error.is_from(ServerRole::Destination) => {
-                (if error.is_transient() { 503 } else { 507 }, error.to_string())
-            }
-            TransferError::Call(error) => (503, error.to_string()),
-        };
-        if !matches!(error, TransferError::Call(it) if !it.is_from(ServerRole::Destination)) {
-            record.discard(self.pull.bucket.now_seconds());
-        }
-        record.state = FetchState::Failed;
-        record.status = status;
-        record.error = format!("cannot fetch {} of {}: {why}", record.path, record.repository);
-        self.pull.config.counters.failed.fetch_add(1, Relaxed);
-        tracing::warn!("{}", record.error);
-    }
-
-    async fn clean(&self, record: &FetchRecord) {
-        if let Err(error) = staging::clean(&self.pull.bucket, record).await {
-            tracing::warn!("cannot delete {}: {error}", record.pieces_prefix());
-        }
-    }
+    // Without ranges, this request must not take the response that the fetch continues.
+    let file = match fetch.upstream.has_ranges() {
+        Some(false) => open_upstream(hub, &request).await?,
+        _ => fetch.upstream.clone(),
+    };
+    started(reader::read_upstream(hub, &file, range)).await
 }
 
-fn is_pausing(record: &FetchRecord, now: u64) -> bool {
-    record.is_discarded
-        && record.status != 0
-        && now.abs_diff(record.updated_at) < DISCARD_PAUSE_SECONDS
+async fn open_upstream(hub: &Arc<HubNode>, request: &FileRequest) -> HubResult<Arc<UpstreamFile>> {
+    let FileRequest { repository, commit, path, file, .. } = request;
+    let upstream = hub.upstream()?.clone();
+    let refuse =
+        |why| Err(HubError::forbidden(format!("{} is not stored, and {why}", request.key())));
+    if !hub.allows(repository, false).await? {
+        return refuse("its repository is not in HOLDFAST_HUB_ALLOW");
+    } else if hub.origin(repository).await? != RepoOrigin::Upstream {
+        return refuse("its repository is local; add the file with `adminctl hub import`");
+    }
+    // Any writer of the bucket can store a list, so the list does not prove what the token may
+    // be used for.
+    if upstream.token.is_some() {
+        let found = commits::resolve(hub, repository, commit).await;
+        let found = found.map_err(|error| error.context("FetchFailed", path))?;
+        commits::check_allowed(hub, repository, &found).await?;
+    }
+    let source =
+        UpstreamCommit { hub: upstream, repository: repository.clone(), commit: commit.clone() };
+    Ok(source.file(path, file.size))
 }
 
-fn is_taken_over(error: &CallError) -> bool {
-    is_lost_race(error) || error.has_code("NoSuchUpload")
+/// The file's fetch, which continues if the caller leaves.
+async fn join(hub: &Arc<HubNode>, request: FileRequest) -> HubResult<Arc<FileFetch>> {
+    let key = request.key();
+    if let Some(fetch) = hub.fetches.lock().running.get(&key) {
+        return Ok(fetch.clone());
+    }
+    let upstream = open_upstream(hub, &request).await?;
+    let mut fetches = hub.fetches.lock();
+    if let Some(fetch) = fetches.running.get(&key) {
+        return Ok(fetch.clone());
+    }
+    if let Some(last) = fetches.ended.iter().find(|it| it.request.key() == key) {
+        let progress = last.progress.borrow();
+        if let Some(Err(error)) = &progress.outcome
+            && is_wasted(error)
+            && !request.is_for_pull
+            && hub.now_micros() - progress.ended_micros < PAUSE_MICROS
+        {
+            return Err(error.clone());
+        }
+    }
+    if fetches.running.len() >= RUNNING_MAX {
+        return Err(HubError::unavailable("too many files are being fetched; try again"));
+    }
+    let fetch = Arc::new(FileFetch::new(request, upstream, hub.bucket.now_seconds()));
+    fetches.running.insert(key, fetch.clone());
+    hub.config.counters.running.fetch_add(1, Relaxed);
+    let hub = hub.clone();
+    let running = fetch.clone();
+    tokio::spawn(async move {
+        let workers = &hub.bucket.gateway.services().workers;
+        let outcome = workers.catch_panic("hub-cleanup", transfer::copy_file(&hub, &running)).await;
+        end(&hub, running, outcome.unwrap_or_else(|panic| Err(HubError::unavailable(panic))));
+    });
+    Ok(fetch)
+}
+
+fn end(hub: &HubNode, fetch: Arc<FileFetch>, outcome: HubResult<()>) {
+    let FileRequest { repository, path, .. } = &fetch.request;
+    let what = || format!("cannot fetch {path} of {}", repository.url_path());
+    let outcome = outcome.map_err(|error| error.context("FetchFailed", what()));
+    let counters = &hub.config.counters;
+    counters.running.fetch_sub(1, Relaxed);
+    if let Err(error) = &outcome {
+        counters.failed.fetch_add(1, Relaxed);
+        tracing::warn!("{error}");
+    }
+    let key = fetch.request.key();
+    let mut fetches = hub.fetches.lock();
+    fetch.progress.send_modify(|progress| {
+        progress.parts = Vec::new();
+        progress.waits_for = "";
+        progress.outcome = Some(outcome);
+        progress.ended_micros = hub.now_micros();
+    });
+    fetches.running.remove(&key);
+    fetches.ended.retain(|it| it.request.key() != key);
+    if fetches.ended.len() == ENDED_MAX {
+        fetches.ended.pop_front();
+    }
+    fetches.ended.push_back(fetch);
+}
+
+/// Waits for the first chunk, so that an early failure becomes the call's error.
+async fn started(mut chunks: HubChunks) -> HubResult<HubChunks> {
+    Ok(match chunks.try_next().await? {
+        Some(first) => stream::iter([Ok(first)]).chain(chunks).boxed(),
+        None => stream::empty().boxed(),
+    })
 }

@@ -1,279 +1,214 @@
-//! Asks upstream for a revision, and stores its whole list of files and its tag.
+//! Finds a missing revision for a client, and lets tags follow upstream.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, atomic::Ordering::Relaxed},
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use holdfast_hub_format::{
-    CommitList, CommitUpstream, HubStore as _, HubTag, RepoOrigin, Repository, is_commit,
-    is_revision,
+    FetchState, HubStore as _, HubTag, PullRequest, RepoOrigin, Repository, is_revision,
 };
-use holdfast_hub_source::{UpstreamError, UpstreamRevision};
-use holdfast_remote::s3::CallError;
-use http::{Method, StatusCode};
+use http::Method;
 
-use super::state::PullThrough;
+use super::{
+    calls::OwnerCall,
+    commits::{self, names_commit},
+    pulls,
+    state::{HubNode, OFF},
+    tags,
+};
 use crate::{
-    bucket::{DOCUMENT_BYTES_MAX, has_status, is_lost_race, read_document, replacing},
+    bucket::{is_lost_race, read_document, replacing},
     client::HubClient,
     names,
     response::{HubError, HubResult, is_hidden},
-    route::is_commit_prefix,
 };
 
-impl PullThrough {
-    /// Stores a missing revision, and returns the repository that has it. `None` if the caller
-    /// may not fetch it, or if it belongs to a local repository.
-    pub(crate) async fn pull_revision(
-        self: &Arc<Self>,
-        client: &HubClient,
-        (name, origin): (&Repository, RepoOrigin),
-        revision: &str,
-    ) -> HubResult<Option<Repository>> {
-        if origin == RepoOrigin::Local
-            || !is_revision(revision)
-            || !self.may_ask(client, name, revision).await?
-        {
+/// A request waits this long for its tag to move, which is enough if only small files have changed.
+const MOVE_WAIT: Duration = Duration::from_secs(2);
+
+/// Stores a missing revision, and returns the repository that has it. `None` if the caller
+/// may not fetch it, or if it belongs to a local repository.
+pub(crate) async fn pull_revision(
+    hub: &Arc<HubNode>,
+    client: &HubClient,
+    (name, origin): (&Repository, RepoOrigin),
+    revision: &str,
+) -> HubResult<Option<Repository>> {
+    if origin == RepoOrigin::Local || !is_revision(revision) {
+        return Ok(None);
+    }
+    let Some(repository) = look_up(hub, client, name, revision).await? else { return Ok(None) };
+    if repository != *name {
+        if look_up(hub, client, &repository, revision).await?.as_ref() != Some(&repository) {
             return Ok(None);
         }
-        self.bucket.require_level().await.map_err(HubError::unavailable)?;
-        let found = self.ask(name, revision).await?;
-        let (repository, origin) = match origin {
-            RepoOrigin::Absent if found.id != *name => {
-                names::locate(&self.bucket, &found.id).await.map_err(HubError::unavailable)?
-            }
-            _ => (name.clone(), origin),
-        };
-        if origin == RepoOrigin::Local || !self.may_ask(client, &repository, revision).await? {
-            return Ok(None);
-        }
-        check_restricted(client, &found, &found.id.tag_key(revision)).await?;
-        self.store_once(&repository, revision, found).await?;
-        if repository != *name {
-            let store = self.bucket.repository(&repository);
-            store.add_alias(name).await.map_err(HubError::unavailable)?;
-        }
-        Ok(Some(repository))
+        let store = hub.bucket.repository(&repository);
+        store.add_alias(name).await.map_err(HubError::unavailable)?;
     }
+    // This was the tag's check.
+    let _ = hub.rechecks.run(repository.tag_key(revision), Box::pin(async { Ok(()) })).await;
+    Ok(Some(repository))
+}
 
-    /// Moves a tag to upstream's commit if its check is due. After a failure the tag stays.
-    pub(crate) async fn recheck_tag(
-        self: &Arc<Self>,
-        client: &HubClient,
-        repository: &Repository,
-        tag: &str,
-    ) -> HubResult<()> {
-        if !self.may_ask(client, repository, tag).await? {
-            return Ok(());
-        }
-        let key = repository.tag_key(tag);
-        let pull = self.clone();
-        let repository = repository.clone();
-        let tag = tag.to_owned();
-        let client = client.clone();
-        let work = async move {
-            if pull.is_pulled(&repository).await? {
-                let found = pull.ask(&repository, &tag).await?;
-                check_restricted(&client, &found, &found.id.tag_key(&tag)).await?;
-                pull.store_once(&repository, &tag, found).await?;
-            }
-            Ok(())
-        };
-        let _ = self.rechecks.run(key, Box::pin(work)).await;
-        Ok(())
+async fn look_up(
+    hub: &Arc<HubNode>,
+    client: &HubClient,
+    repository: &Repository,
+    revision: &str,
+) -> HubResult<Option<Repository>> {
+    let key = repository.tag_key(revision);
+    if !hub.can_fetch() || !client.may_fetch(&key).await? {
+        return Ok(None);
     }
-
-    /// Upstream's branches and tags as last seen. The `kernels` library finds its versions there.
-    pub(crate) async fn upstream_refs(
-        self: &Arc<Self>,
-        client: &HubClient,
-        repository: &Repository,
-    ) -> HubResult<BTreeMap<String, String>> {
-        if !self.is_pulled(repository).await? {
-            return Ok(BTreeMap::new());
-        }
-        let key = repository.upstream_key() + "-refs";
-        if self.may_ask(client, repository, "main").await? {
-            let work = self.clone().store_refs(repository.clone(), key.clone());
-            let _ = self.rechecks.run(key.clone(), Box::pin(work)).await;
-        }
-        let json = match client.send(Method::GET, &key, &[], &[]).await {
-            Err(error) if is_hidden(&error) => return Ok(BTreeMap::new()),
-            response => read_document(response?).await?,
-        };
-        serde_json::from_slice(&json)
-            .map_err(|why| HubError::unavailable(format!("cannot read {key}: {why}; delete it")))
-    }
-
-    async fn store_refs(self: Arc<Self>, repository: Repository, key: String) -> HubResult<()> {
-        let refs = self.upstream.refs(&repository).await;
-        let refs = refs.map_err(|error| self.failed(&repository, &error))?;
-        let json = serde_json::to_vec(&refs).expect("it is a plain value");
-        self.bucket.request(Method::PUT, &key, &[], json.into()).await?;
-        Ok(())
-    }
-
-    pub(super) async fn is_pulled(&self, repository: &Repository) -> HubResult<bool> {
-        let origin = self.bucket.repository(repository).origin().await;
-        Ok(origin.map_err(HubError::unavailable)? == RepoOrigin::Upstream)
-    }
-
-    async fn may_ask(
-        &self,
-        client: &HubClient,
-        name: &Repository,
-        revision: &str,
-    ) -> HubResult<bool> {
-        Ok(self.config.settings.allows(name, false)
-            && client.may_fetch(&name.tag_key(revision)).await?)
-    }
-
-    /// Resolves a revision at upstream. Fails unless `HOLDFAST_HUB_ALLOW` also allows the
-    /// repository that upstream reports, which may be renamed, gated or private.
-    pub(super) async fn ask(
-        self: &Arc<Self>,
-        name: &Repository,
-        revision: &str,
-    ) -> HubResult<Arc<UpstreamRevision>> {
-        let key = name.tag_key(revision);
-        let lookups = if is_commit(revision) { &self.commit_lookups } else { &self.lookups };
-        let pull = self.clone();
-        let name = name.clone();
-        let revision = revision.to_owned();
-        let work = async move {
-            match pull.upstream.resolve(&name, &revision).await {
-                Ok(found) => Ok(Arc::new(found)),
-                Err(UpstreamError::NoRepository(why)) => {
-                    Err(HubError::new(StatusCode::NOT_FOUND, "RepoNotFound", why))
-                }
-                Err(UpstreamError::NoRevision(why)) => Err(HubError::no_revision(why)),
-                Err(UpstreamError::Failed(error)) => Err(pull.failed(&name, &error)),
-            }
-        };
-        let found = lookups.run(key, Box::pin(work)).await?;
-        if self.config.settings.allows(&found.id, found.is_restricted) {
-            return Ok(found);
-        }
-        let why = if found.is_restricted { "is gated or private" } else { "has been renamed" };
-        let name = found.id.url_path();
-        Err(HubError::forbidden(format!("the repository {why}; add {name} to HOLDFAST_HUB_ALLOW")))
-    }
-
-    async fn store_once(
-        self: &Arc<Self>,
-        repository: &Repository,
-        revision: &str,
-        found: Arc<UpstreamRevision>,
-    ) -> HubResult<()> {
-        let key = repository.tag_key(revision);
-        let pull = self.clone();
-        let repository = repository.clone();
-        let revision = revision.to_owned();
-        let work = async move {
-            let stored = pull.store(&repository, &revision, &found).await;
-            stored.map_err(|error| pull.failed(&repository, &error))
-        };
-        self.stores.run(key, Box::pin(work)).await
-    }
-
-    /// Writes the marker, the list and the tag. After a crash, the next request does the rest.
-    async fn store(
-        &self,
-        repository: &Repository,
-        revision: &str,
-        found: &UpstreamRevision,
-    ) -> Result<(), CallError> {
-        let commit = &found.source.commit;
-        let is_id = is_commit_prefix(revision) && commit.starts_with(&revision.to_lowercase());
-        let key = repository.tag_key(revision);
-        let (etag, tag) = match self.bucket.request(Method::GET, &key, &[], Bytes::new()).await {
-            Ok((etag, body)) => (Some(etag), HubTag::parse(&body)),
-            Err(error) if has_status(&error, 404) => (None, None),
-            Err(error) => return Err(error),
-        };
-        if tag.as_ref().is_some_and(|tag| !tag.follows_upstream) {
-            return Ok(());
-        }
-        let parent = tag.map(|tag| tag.commit);
-        let store = self.bucket.repository(repository);
-        if self.bucket.find(Method::HEAD, &repository.commit_key(commit)).await?.is_none() {
-            let mut list = self.list(found).await?;
-            list.parent = parent.clone().filter(|parent| parent != commit);
-            list.pinned = is_id;
-            self.create_repository(repository).await?;
-            store.create_commit(commit, list).await?;
-        }
-        if is_id || parent.as_ref() == Some(commit) {
-            return Ok(());
-        }
-        let body = HubTag { commit: commit.clone(), follows_upstream: true }.to_string().into();
-        match self.bucket.request(Method::PUT, &key, &[replacing(etag.as_deref())], body).await {
-            Err(error) if !is_lost_race(&error) => Err(error),
-            _ => Ok(()),
-        }
-    }
-
-    /// Clients cache the absence of a file, so a list that may be incomplete is refused.
-    async fn list(&self, found: &UpstreamRevision) -> Result<CommitList, CallError> {
-        let mut list = CommitList::new(found.source.list(&|_| true).await?);
-        let url = self.upstream.base.to_string();
-        list.upstream = Some(CommitUpstream { url, commit: found.source.commit.clone() });
-        list.created = Some(self.bucket.now_seconds());
-        list.metadata = found.metadata.clone();
-        list.on_demand = true;
-        let json = list.to_json();
-        let problem = match CommitList::parse(&json) {
-            Err(why) => why,
-            // The list grows by an ETag with each fetched file.
-            _ if json.len() > DOCUMENT_BYTES_MAX / 2 => "its paths are too long".to_owned(),
-            _ if list.files.len() < found.file_count => {
-                format!("it has only {} of {} files", list.files.len(), found.file_count)
-            }
-            _ => return Ok(list),
-        };
-        Err(CallError::Invalid(format!(
-            "upstream's list of files is unusable: {problem}; use `adminctl hub import`"
-        )))
-    }
-
-    async fn create_repository(&self, repository: &Repository) -> Result<(), CallError> {
-        let bucket = &self.bucket;
-        match bucket.repository(repository).origin().await? {
-            RepoOrigin::Upstream => return Ok(()),
-            RepoOrigin::Local => return Err(CallError::Invalid("it is now a local one".into())),
-            RepoOrigin::Absent => {}
-        }
-        if bucket.find(Method::HEAD, "").await?.is_none()
-            && let Err(error) = bucket.request(Method::PUT, "", &[], Bytes::new()).await
-            && !error.has_code("BucketAlreadyOwnedByYou")
-        {
-            return Err(error);
-        }
-        let url = self.upstream.base.to_string().into();
-        bucket.request(Method::PUT, &repository.upstream_key(), &[], url).await.map(drop)
-    }
-
-    fn failed(&self, repository: &Repository, error: &CallError) -> HubError {
-        self.config.counters.failed_lookups.fetch_add(1, Relaxed);
-        let message = format!("cannot fetch the repository {}: {error}", repository.url_path());
-        tracing::warn!("{message}");
-        HubError::unavailable(message)
+    let caller = hub.clone();
+    let call = OwnerCall::Revision { repository: repository.clone(), revision: revision.into() };
+    match hub.lookups.run(key, Box::pin(async move { caller.ask(call).await })).await {
+        Err(error) if error.code == OFF => Ok(None),
+        found => found,
     }
 }
 
-/// A gated or private repository also needs the permissions for `key`, which has upstream's name.
-/// A writer could otherwise evade a policy by marking another spelling or an old name as fetched.
-pub(super) async fn check_restricted(
+/// Lets a tag follow upstream if its check is due. After a failure the tag stays.
+pub(crate) async fn recheck_tag(
+    hub: &Arc<HubNode>,
     client: &HubClient,
-    found: &UpstreamRevision,
-    key: &str,
+    repository: &Repository,
+    tag: &str,
 ) -> HubResult<()> {
-    if !found.is_restricted || client.may_fetch(key).await? {
+    let call = OwnerCall::Revision { repository: repository.clone(), revision: tag.into() };
+    let key = repository.tag_key(tag);
+    if hub.can_fetch() && client.may_fetch(&key).await? {
+        recheck(hub, key, call).await;
+    }
+    Ok(())
+}
+
+async fn recheck(hub: &Arc<HubNode>, key: String, call: OwnerCall) {
+    let caller = hub.clone();
+    let work = async move { caller.ask::<serde::de::IgnoredAny>(call).await.map(drop) };
+    let _ = hub.rechecks.run(key, Box::pin(work)).await;
+}
+
+/// Upstream's branches and tags as last seen. The `kernels` library finds its versions there.
+pub(crate) async fn upstream_refs(
+    hub: &Arc<HubNode>,
+    client: &HubClient,
+    repository: &Repository,
+) -> HubResult<BTreeMap<String, String>> {
+    if !hub.can_fetch() || hub.origin(repository).await? != RepoOrigin::Upstream {
+        return Ok(BTreeMap::new());
+    }
+    let key = refs_key(repository);
+    if client.may_fetch(&repository.tag_key("main")).await? {
+        recheck(hub, key.clone(), OwnerCall::Refs(repository.clone())).await;
+    }
+    let json = match client.send(Method::GET, &key, &[], &[]).await {
+        Err(error) if is_hidden(&error) => return Ok(BTreeMap::new()),
+        response => read_document(response?).await?,
+    };
+    serde_json::from_slice(&json)
+        .map_err(|why| HubError::unavailable(format!("cannot read {key}: {why}; delete it")))
+}
+
+/// Serves [`OwnerCall::Refs`].
+pub(super) async fn store_refs(hub: &HubNode, repository: &Repository) -> HubResult<()> {
+    if !hub.allows(repository, false).await? {
         return Ok(());
     }
-    Err(HubError::forbidden(format!(
-        "the repository is gated or private; it needs s3:GetObject and s3:FetchModel for {key}"
-    )))
+    let refs = hub.upstream()?.refs(repository).await;
+    let refs = refs.map_err(|error| commits::failed(hub, repository, error.into()))?;
+    let json = Bytes::from(serde_json::to_vec(&refs).expect("it is a plain value"));
+    let key = refs_key(repository);
+    if hub.bucket.repository(repository).read(&key).await?.is_none_or(|it| it.1 != json) {
+        hub.bucket.request(Method::PUT, &key, &[], json).await?;
+    }
+    Ok(())
+}
+
+/// Serves [`OwnerCall::Revision`].
+pub(super) async fn update_once(
+    hub: &Arc<HubNode>,
+    repository: Repository,
+    revision: String,
+) -> HubResult<Option<Repository>> {
+    let key = repository.tag_key(&revision);
+    let now = hub.now_micros();
+    hub.stale_tags.lock().entry(key.clone()).and_modify(|it| it.requested_micros = now);
+    let owner = hub.clone();
+    let work = async move { update(&owner, &repository, &revision).await };
+    hub.updates.run(key, Box::pin(work)).await
+}
+
+pub(super) async fn update(
+    hub: &Arc<HubNode>,
+    repository: &Repository,
+    revision: &str,
+) -> HubResult<Option<Repository>> {
+    let is_allowed = hub.allows(repository, false).await?;
+    let origin = hub.origin(repository).await?;
+    let tag = tags::read_tag(hub, repository, revision).await?;
+    let is_pinned = tag.as_ref().is_some_and(|tag| !tag.target.follows_upstream);
+    let writable = hub.check_writable().await;
+    let has_nothing_to_follow = is_pinned || (tag.is_some() && writable.is_err());
+    if !is_allowed || origin == RepoOrigin::Local || has_nothing_to_follow {
+        tags::note_tag(hub, repository, revision, None);
+        return Ok(None);
+    }
+    writable?;
+    let found = commits::resolve(hub, repository, revision).await;
+    if let Ok(found) = &found
+        && origin == RepoOrigin::Absent
+        && found.id != *repository
+    {
+        commits::check_allowed(hub, &found.id, found).await?;
+        let located = names::locate(&hub.bucket, &found.id).await;
+        let (other, origin) = located.map_err(HubError::unavailable)?;
+        if other != *repository {
+            return Ok((origin != RepoOrigin::Local).then_some(other));
+        }
+    }
+    let has_tag = tag.is_some();
+    let storing = async {
+        let found = found?;
+        let served = tag.as_ref().map(|tag| tag.served.as_str());
+        commits::store_commit(hub, repository, revision, &found, served).await?;
+        follow(hub, repository, revision, &found.source.commit, served).await
+    };
+    match storing.await {
+        Err(error) if has_tag => {
+            tags::note_tag(hub, repository, revision, Some(&error));
+            Err(error)
+        }
+        stored => stored.map(|()| Some(repository.clone())),
+    }
+}
+
+/// Creates a tag at once. One that exists moves when a pull has stored what it needs.
+async fn follow(
+    hub: &Arc<HubNode>,
+    repository: &Repository,
+    name: &str,
+    commit: &str,
+    served: Option<&str>,
+) -> HubResult<()> {
+    if served.is_some_and(|served| served != commit) {
+        let id = format!("{}@{name}", repository.url_path());
+        let request = PullRequest { id, revision: name.to_owned(), ..PullRequest::default() };
+        let mut pull = pulls::start_pull(hub, repository.clone(), request, Some(commit.to_owned()));
+        let ending = pull.wait_for(|pull| pull.state != FetchState::Running);
+        let _ = tokio::time::timeout(MOVE_WAIT, ending).await;
+        return Ok(());
+    }
+    tags::note_tag(hub, repository, name, None);
+    if served.is_some() || names_commit(name, commit) {
+        return Ok(());
+    }
+    let tag = HubTag { commit: commit.to_owned(), follows_upstream: true };
+    match hub.bucket.repository(repository).write_tag(name, &tag, Some(replacing(None))).await {
+        Err(error) if !is_lost_race(&error) => Err(HubError::of_store(error)),
+        _ => Ok(()),
+    }
+}
+
+fn refs_key(repository: &Repository) -> String {
+    repository.upstream_key() + "-refs"
 }

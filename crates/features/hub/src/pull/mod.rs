@@ -1,33 +1,49 @@
 //! Pull-through: missing revisions and files come from an upstream hub, once for the cluster.
 //!
+//! Each repository and each file has an *owner*, which is the connected storage node with the
+//! highest hash of its name and theirs. The process that a client asks checks the permissions, and
+//! calls the owner. One more owner, the *keeper*, grants space and records the use of commits.
+//!
 //! ```text
-//! upstream --> the node with the claim --+--> staged pieces --> waiting clients of all nodes
-//!                                        `--> hash, upload --> the file --> the commit's list
+//! client <-- any node or gateway <-- the file's owner <--+-- parts in memory <-- upstream
+//!                                                        `-- parts of the open upload
 //! ```
 //!
-//! The last piece is never staged. Clients read it from the file, which exists only once its hash
-//! has matched, so no download of wrong bytes completes.
+//! Owners keep their state in memory. Two owners at once, as during a partition, only repeat work,
+//! because every write is conditional. The end of a file is read only from the finished object,
+//! which exists once its hash has matched, so no download of wrong bytes completes.
 //!
 //! | module | holds |
 //! |---|---|
-//! | `settings` | the upstream, and the allowed repositories |
-//! | `state` | what a node's requests share, and the metrics |
+//! | `settings`, `documents` | the variables, and what commands and clients add to them |
+//! | `state` | what a process's requests share, and the metrics |
+//! | `calls`, `peers`, `owner` | the calls to owners, their way there, and their handler |
 //! | `shared_calls` | one call for concurrent requests, and its cached result |
-//! | `lookup` | storing upstream's commits and tags |
-//! | `record` | the claim and status of a fetch |
-//! | `staging` | the pieces of a fetch |
-//! | `fetch` | following, claiming and taking over a fetch |
-//! | `transfer` | from upstream to the verified file |
+//! | `lookup`, `commits`, `tags` | finding and storing upstream's commits, and their tags |
+//! | `pulls` | fetching many files: for `adminctl hub pull`, and before a tag moves |
 //! | `stream` | the response to a waiting client |
-//! | `cleanup` | deleting old records and pieces |
+//! | `fetch`, `parts`, `transfer`, `reader` | a file's fetch at its owner |
+//! | `space`, `uses` | the keeper's work |
+//! | `operator` | the admin API's operations |
+//! | `cleanup` | the worker |
 
+mod calls;
 pub(crate) mod cleanup;
+mod commits;
+mod documents;
 mod fetch;
 pub(crate) mod lookup;
-pub(crate) mod record;
+mod operator;
+pub(crate) mod owner;
+mod parts;
+pub(crate) mod peers;
+mod pulls;
+mod reader;
 pub(crate) mod settings;
 mod shared_calls;
-mod staging;
+mod space;
 pub(crate) mod state;
 pub(crate) mod stream;
+pub(crate) mod tags;
 mod transfer;
+pub(crate) mod uses;

@@ -1,19 +1,33 @@
-//! What the requests of one node share about pull-through.
+//! What the requests of one process share about pull-through and the use of commits.
 
 use std::{
-    collections::HashMap,
-    sync::{Arc, atomic::AtomicU64},
+    collections::{BTreeMap, VecDeque},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
+use futures::future::BoxFuture;
+use holdfast_engine_api::replication::SiteSetting;
+use holdfast_hub_format::{PullView, RepoOrigin, Repository};
 use holdfast_hub_source::{UpstreamHub, UpstreamRevision};
 use holdfast_remote::{Connector, HttpClient};
-use holdfast_types::seam::Random;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
-use super::{record::FetchRecord, settings::PullSettings, shared_calls::SharedCalls};
-use crate::bucket::ServedBucket;
+use super::{
+    calls::{OwnerCall, SpaceClaim},
+    documents::{HubDocument, HubRules, UseRecord},
+    parts::FileFetch,
+    settings::PullSettings,
+    shared_calls::SharedCalls,
+};
+use crate::{
+    bucket::ServedBucket,
+    response::{HubChunks, HubError, HubResult},
+};
 
 /// Below the minute after which proxies give up. Clients do not retry a request for a model's info.
 const LOOKUP_WAIT: Duration = Duration::from_secs(50);
@@ -27,10 +41,43 @@ const MISS_SECONDS: u64 = 60;
 /// Lets a burst of clients share one response or failure.
 const BURST_SECONDS: u64 = 2;
 
-/// The memory of one large fetch: four ranges, a piece and two parts.
-const FETCH_MEMORY_BYTES: u64 = 80 << 20;
+/// A node whose call to upstream took this long to fail declines others for [`OFFLINE_MICROS`].
+/// Clients would not wait for it to fail again before the next node is called.
+const SLOW_FAILURE_MICROS: u64 = 5_000_000;
+const OFFLINE_MICROS: u64 = 120_000_000;
 
-/// What a node needs for pull-through.
+/// For this long after a wrong hash, a client may come back with a partial file of wrong bytes.
+pub(super) const NO_RESUMING_MICROS: u64 = 86_400_000_000;
+
+/// The code of the error for a call that needs upstream, at a node without it.
+pub(crate) const OFF: &str = "PullThroughOff";
+
+/// Carries out a call as its owner. With the flag, it does so even if upstream has timed out.
+type CallHandler = fn(&Arc<HubNode>, OwnerCall, bool) -> BoxFuture<'_, HubResult<HubChunks>>;
+
+/// What the hub needs to know about its process.
+pub struct HubConfig {
+    /// The bucket that it serves; `None` if the hub is off.
+    pub bucket: Option<String>,
+    /// `None` if this process does not fetch.
+    pub pull: Option<PullConfig>,
+    /// This node's URL, or a gateway's name.
+    pub node: String,
+    /// Whether it has no drives.
+    pub is_gateway: bool,
+    /// The storage nodes.
+    pub peers: Box<dyn HubPeers>,
+    /// A secret of the whole cluster, which signs the calls between processes.
+    pub secret: Vec<u8>,
+    /// The process's memory, of which fetches take an eighth.
+    pub memory_bytes: u64,
+    /// The length of a day, which tests shorten.
+    pub day: Duration,
+    /// Where the work is counted.
+    pub counters: Arc<PullCounters>,
+}
+
+/// What a node needs to fetch.
 pub struct PullConfig {
     /// The upstream and the allowed repositories.
     pub settings: PullSettings,
@@ -38,14 +85,18 @@ pub struct PullConfig {
     pub token: Option<String>,
     /// Must have a guard, because upstream's redirects are followed.
     pub connector: Connector,
-    /// The name of this node in the status of a fetch.
-    pub node: String,
-    /// The node's memory, of which fetches take an eighth.
-    pub memory_bytes: u64,
-    /// For the names of staged pieces.
-    pub random: Arc<dyn Random>,
-    /// Where the work is counted.
-    pub counters: Arc<PullCounters>,
+}
+
+/// The other storage nodes.
+pub trait HubPeers: Send + Sync {
+    /// The URLs of those that are connected.
+    fn connected(&self) -> Vec<String>;
+
+    /// A new client for their S3 ports.
+    ///
+    /// # Errors
+    /// When the certificates are unusable.
+    fn client(&self) -> Result<HttpClient, String>;
 }
 
 /// The metrics of one node's pull-through.
@@ -61,56 +112,175 @@ pub struct PullCounters {
     pub bytes: AtomicU64,
     /// Revisions that upstream could not be asked about.
     pub failed_lookups: AtomicU64,
+    /// Bytes of files that it has evicted.
+    pub evicted_bytes: AtomicU64,
+    /// The longest time for which one of its tags has failed to follow upstream.
+    pub stale_seconds: AtomicU64,
 }
 
-pub(crate) struct PullThrough {
-    pub(crate) config: PullConfig,
-    pub(super) bucket: Arc<ServedBucket>,
-    pub(super) upstream: UpstreamHub,
-    pub(super) lookups: SharedCalls<Arc<UpstreamRevision>>,
-    /// Reused for longer, because every file needs one and upstream limits their rate.
-    pub(super) commit_lookups: SharedCalls<Arc<UpstreamRevision>>,
-    pub(super) stores: SharedCalls<()>,
+/// A process's part in the cluster's hub.
+pub struct HubNode {
+    pub(super) config: HubConfig,
+    pub(crate) bucket: Arc<ServedBucket>,
+    pub(super) rules: HubDocument<HubRules>,
+    pub(super) use_record: HubDocument<UseRecord>,
+
+    // As the process that clients ask.
+    pub(super) peer_client: Mutex<Option<HttpClient>>,
+    pub(super) lookups: SharedCalls<Option<Repository>>,
     pub(super) rechecks: SharedCalls<()>,
-    /// The fetches that this node runs or follows, by the keys of their records.
-    pub(super) fetches: Mutex<HashMap<String, watch::Receiver<FetchRecord>>>,
-    pub(super) large_fetches: Semaphore,
+    /// By a version of a tag: the commit to serve, and whether that is the tag's own.
+    pub(super) replica_tags: SharedCalls<(String, bool)>,
+    /// The uses that the keeper has not heard of; `None` while no task sends them.
+    pub(super) unsent_uses: Mutex<Option<BTreeMap<String, u64>>>,
+
+    // As an owner.
+    pub(super) execute: CallHandler,
+    upstream: Option<UpstreamHub>,
+    /// Until when, by the monotonic clock, it declines new work because upstream has timed out.
+    pub(super) offline_until_micros: AtomicU64,
+    /// Reused for long, because every file needs one and upstream limits their rate.
+    pub(super) commit_lookups: SharedCalls<Arc<UpstreamRevision>>,
+    pub(super) updates: SharedCalls<Option<Repository>>,
+    pub(super) fetches: Mutex<OwnedFetches>,
+    /// In KiB.
+    pub(super) memory: Semaphore,
+    /// By ID, each with the monotonic time of its last change of state.
+    pub(super) pulls: Mutex<BTreeMap<String, (watch::Receiver<PullView>, u64)>>,
+    /// By key.
+    pub(super) stale_tags: Mutex<BTreeMap<String, StaleTag>>,
+
+    // As the keeper.
+    /// By name, each with its expiry by the monotonic clock.
+    pub(super) claims: Mutex<BTreeMap<String, (SpaceClaim, u64)>>,
+    /// Held while a claim is decided.
+    pub(super) granting: tokio::sync::Mutex<()>,
+    pub(super) uses: Mutex<BTreeMap<String, u64>>,
 }
 
-impl PullThrough {
-    pub(crate) fn new(bucket: Arc<ServedBucket>, config: PullConfig) -> Self {
-        let upstream = UpstreamHub {
-            http: HttpClient::new(config.connector.clone()),
-            base: config.settings.upstream.clone(),
-            token: config.token.clone(),
+#[derive(Default)]
+pub(super) struct OwnedFetches {
+    /// By key.
+    pub(super) running: BTreeMap<String, Arc<FileFetch>>,
+    /// The newest is last.
+    pub(super) ended: VecDeque<Arc<FileFetch>>,
+}
+
+/// Times are by the monotonic clock.
+#[derive(Clone)]
+pub(super) struct StaleTag {
+    pub(super) repository: Repository,
+    pub(super) name: String,
+    pub(super) error: HubError,
+    pub(super) since_micros: u64,
+    pub(super) requested_micros: u64,
+}
+
+impl HubConfig {
+    /// The memory for the parts of all fetches.
+    pub(super) fn budget_kib(&self) -> usize {
+        (self.memory_bytes >> 13).clamp(64 << 10, 8 << 20) as usize
+    }
+}
+
+impl HubNode {
+    pub(super) fn new(bucket: Arc<ServedBucket>, config: HubConfig, execute: CallHandler) -> Self {
+        let upstream = config.pull.as_ref().map(|pull| UpstreamHub {
+            http: HttpClient::new(pull.connector.clone()),
+            base: pull.settings.upstream.clone(),
+            token: pull.token.clone(),
             url_setting: "HOLDFAST_HUB_UPSTREAM",
             token_setting: "HOLDFAST_HUB_UPSTREAM_TOKEN",
             idle_max: Duration::from_secs(30),
             retries_max: 3,
+            is_patient: false,
             note: |problem| tracing::info!("upstream hub: {problem}"),
-        };
+        });
         let clock = &bucket.clock;
-        // One client downloads eight files at a time.
-        let large_max = (config.memory_bytes / 8 / FETCH_MEMORY_BYTES).clamp(8, 128);
         Self {
+            rules: HubDocument::new("hub", &bucket),
+            use_record: HubDocument::new("hub-uses", &bucket),
+            peer_client: Mutex::default(),
             lookups: SharedCalls::new(clock.clone(), LOOKUP_WAIT, |result| match result {
-                Err(error) if error.is_miss() => MISS_SECONDS,
-                _ => BURST_SECONDS,
-            }),
-            commit_lookups: SharedCalls::new(clock.clone(), LOOKUP_WAIT, |result| match result {
-                Ok(_) => RECHECK_SECONDS,
+                Ok(_) => 0,
                 Err(error) if error.is_miss() => MISS_SECONDS,
                 Err(_) => BURST_SECONDS,
             }),
-            stores: SharedCalls::new(clock.clone(), LOOKUP_WAIT, |_| 0),
             rechecks: SharedCalls::new(clock.clone(), RECHECK_WAIT, |result| {
                 if result.is_ok() { RECHECK_SECONDS } else { MISS_SECONDS }
             }),
-            fetches: Mutex::default(),
-            large_fetches: Semaphore::new(large_max as usize),
+            replica_tags: SharedCalls::new(clock.clone(), LOOKUP_WAIT, |result| match result {
+                Ok((_, true)) => RECHECK_SECONDS,
+                _ => BURST_SECONDS,
+            }),
+            unsent_uses: Mutex::default(),
+            execute,
             upstream,
+            offline_until_micros: AtomicU64::new(0),
+            commit_lookups: SharedCalls::new(clock.clone(), LOOKUP_WAIT, |result| {
+                if result.is_ok() { RECHECK_SECONDS } else { 0 }
+            }),
+            updates: SharedCalls::new(clock.clone(), LOOKUP_WAIT, |_| 0),
+            fetches: Mutex::default(),
+            memory: Semaphore::new(config.budget_kib()),
+            pulls: Mutex::default(),
+            stale_tags: Mutex::default(),
+            claims: Mutex::default(),
+            granting: tokio::sync::Mutex::default(),
+            uses: Mutex::default(),
             bucket,
             config,
         }
+    }
+
+    /// Whether a miss is worth a call. A gateway needs no settings, because the nodes have them.
+    pub(crate) const fn can_fetch(&self) -> bool {
+        self.upstream.is_some() || self.config.is_gateway
+    }
+
+    pub(super) fn upstream(&self) -> HubResult<&UpstreamHub> {
+        self.upstream.as_ref().ok_or_else(|| {
+            let message = "pull-through is off; set HOLDFAST_HUB_UPSTREAM on the storage nodes";
+            HubError::new(http::StatusCode::FORBIDDEN, OFF, message)
+        })
+    }
+
+    pub(super) async fn origin(&self, repository: &Repository) -> HubResult<RepoOrigin> {
+        self.bucket.repository(repository).origin().await.map_err(HubError::unavailable)
+    }
+
+    /// A gated or private repository must be allowed by its full name.
+    pub(super) async fn allows(&self, name: &Repository, is_restricted: bool) -> HubResult<bool> {
+        self.upstream()?;
+        let has_pattern = |it: &PullConfig| it.settings.allows(name, is_restricted);
+        Ok(self.config.pull.as_ref().is_some_and(has_pattern)
+            || self.rules.read().await?.allowed.contains(&name.to_lowercase().url_path()))
+    }
+
+    pub(super) async fn check_writable(&self) -> HubResult<()> {
+        self.bucket.require_level().await.map_err(HubError::unavailable)?;
+        let site = SiteSetting::of(&self.bucket.settings().await?.texts);
+        if site.is_some_and(|site| !site.accepts_writes()) {
+            return Err(HubError::unavailable("this site is a standby; fetch at the primary"));
+        }
+        Ok(())
+    }
+
+    /// Notes whether a request to upstream that began at `began_micros` has timed out.
+    pub(super) fn note_reach<T>(&self, began_micros: u64, outcome: &HubResult<T>) {
+        let now = self.now_micros();
+        let is_offline = outcome.as_ref().is_err_and(|error| error.is_offline);
+        let is_slow = is_offline && now - began_micros >= SLOW_FAILURE_MICROS;
+        self.offline_until_micros.store(if is_slow { now + OFFLINE_MICROS } else { 0 }, Relaxed);
+    }
+
+    /// When a fetch to this key had a wrong hash, if clients may still have bytes of it.
+    pub(crate) async fn rejected_at(&self, key: &str) -> HubResult<Option<u64>> {
+        let at = self.rules.read().await?.wrong_hashes.get(key).copied();
+        Ok(at.filter(|at| self.bucket.clock.wall_micros().saturating_sub(*at) < NO_RESUMING_MICROS))
+    }
+
+    pub(super) fn now_micros(&self) -> u64 {
+        self.bucket.clock.monotonic_micros()
     }
 }

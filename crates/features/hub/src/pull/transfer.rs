@@ -1,198 +1,387 @@
-//! Copies a file from upstream. Its bytes are staged, hashed and uploaded as they arrive, and the
-//! upload is completed only if the hash matches.
+//! Copies a file from upstream into the parts of an upload, which is completed only if the hash
+//! matches. A file of one part is a plain PUT.
 
-use std::{ops::Range, sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{
+    ops::Range,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use bytes::{Bytes, BytesMut};
-use futures::{StreamExt as _, TryStreamExt as _, stream};
-use holdfast_hub_format::{CommitFile, HASH_HEADER, is_full};
-use holdfast_hub_source::{ContentStream, HashingReader, UpstreamCommit};
-use holdfast_macros::dyn_async;
+use futures::{StreamExt as _, TryStreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use holdfast_hub_format::{HASH_HEADER, VERIFIED_HEADER, delete_unused, is_commit};
+use holdfast_hub_source::{ContentStream, HashingReader};
 use holdfast_remote::s3::{
     CallError, ErrorDocument, ServerRole, UploadedPart, completion_document, expect_root,
 };
+use holdfast_types::OperationId;
 use http::{Method, StatusCode};
-use tokio::sync::watch;
+use tokio::sync::SemaphorePermit;
 
 use super::{
-    record::{DISCARDED_HEADER, FetchRecord},
-    staging,
-    state::PullThrough,
+    calls::{FileRequest, SpaceClaim},
+    parts::{FileFetch, FilePart},
+    reader, space,
+    state::{HubNode, NO_RESUMING_MICROS},
 };
-use crate::bucket::{chunks_of, etag_of, header_of, is_lost_race, read_document, replacing};
+use crate::{
+    bucket::{ServedBucket, chunks_of, etag_of, is_lost_race, metadata, read_document, replacing},
+    response::{HubChunks, HubError, HubResult},
+};
 
-/// A piece is staged when it is this large or this old, so bytes flow at any speed of upstream.
-const PIECE_BYTES: usize = 8 << 20;
-const PIECE_TIME: Duration = Duration::from_millis(250);
+/// Files up to this size never queue for memory, and are not worth a search for a copy.
+const SMALL_BYTES: u64 = 1 << 20;
 
-/// For fewer bytes, searching the other commits for a copy would cost more than it saves.
-const COPY_BYTES_MIN: u64 = 1 << 20;
+/// The most commits that are searched for a copy, the newest first.
+const SEARCHED_COMMITS_MAX: usize = 32;
 
-pub(super) enum TransferError {
-    /// The file has this hash instead of the listed one.
-    WrongHash(String),
-    Call(CallError),
+struct FileTransfer<'a> {
+    hub: &'a Arc<HubNode>,
+    bucket: &'a ServedBucket,
+    fetch: &'a Arc<FileFetch>,
+    request: &'a FileRequest,
+    key: String,
+    /// The key and ETag of an equal file in another commit.
+    original: Option<(String, String)>,
 }
 
-impl From<CallError> for TransferError {
-    fn from(error: CallError) -> Self {
-        Self::Call(error)
-    }
-}
-
-pub(super) struct FileTransfer<'a> {
-    pub(super) pull: &'a PullThrough,
-    pub(super) source: &'a UpstreamCommit,
-    pub(super) file: &'a CommitFile,
-    /// As it was when the fetch was claimed.
-    pub(super) claim: &'a FetchRecord,
-    pub(super) progress: &'a watch::Sender<FetchRecord>,
+pub(super) fn copy_file<'a>(
+    hub: &'a Arc<HubNode>,
+    fetch: &'a Arc<FileFetch>,
+) -> BoxFuture<'a, HubResult<()>> {
+    let request = &fetch.request;
+    let key = request.key();
+    let bucket = &*hub.bucket;
+    Box::pin(FileTransfer { hub, bucket, fetch, request, key, original: None }.run())
 }
 
 impl FileTransfer<'_> {
-    /// Continues after the `staged` pieces, and returns the stored file's ETag.
-    pub(super) async fn run(&self, staged: Vec<Range<u64>>) -> Result<String, TransferError> {
-        let mut reader = self.hashing(self.content(staged, self.open_rest().await?));
-        let mut body = reader.next_part().await?;
-        let discarded_at = self.claim.discarded_at.map(|at| at.to_string());
-        let mut headers = vec![(HASH_HEADER, self.file.content_hash())];
-        headers.extend(discarded_at.as_deref().map(|at| (DISCARDED_HEADER, at)));
-        let mut upload = None;
-        if !reader.is_at_end() {
-            let created = self.post(("uploads", ""), &headers, Bytes::new()).await?;
-            let created = expect_root(&created, "InitiateMultipartUploadResult")?;
-            let id = upload.insert(created.text_of("UploadId").to_owned());
-            self.progress.send_modify(|record| record.upload = Some(id.clone()));
-            body = self.put_parts(id, body, &mut reader).await?;
+    async fn run(mut self) -> HubResult<()> {
+        let FileRequest { repository, commit, file, is_for_pull, .. } = self.request;
+        if self.is_fetched().await? {
+            return Ok(());
         }
-        let hash = reader.finish().await?;
-        if hash != self.file.content_hash() {
-            return Err(TransferError::WrongHash(hash));
-        }
-        match self.complete(upload.as_deref(), &headers, body.clone()).await {
-            // The pieces are verified now, so they can make space for the file.
-            Err(error) if is_full(&error) => {
-                let pieces = FetchRecord { is_discarded: true, ..self.claim.clone() };
-                staging::clean(&self.pull.bucket, &pieces).await?;
-                Ok(self.complete(upload.as_deref(), &headers, body).await?)
-            }
-            stored => Ok(stored?),
-        }
-    }
-
-    /// `body` completes the upload or, without one, is the whole file.
-    #[dyn_async]
-    async fn complete(
-        &self,
-        upload: Option<&str>,
-        headers: &[(&'static str, &str)],
-        body: Bytes,
-    ) -> Result<String, CallError> {
-        // Other commits may name the ETag of an intact object, so that one must stay.
+        self.hub.check_writable().await?;
+        // An import, a restore or an earlier release may have stored the file. Other commits may
+        // name the ETag of that object, so it must stay.
         let replaced = match self.inspect_stored().await? {
-            Some((etag, true)) => return Ok(etag),
+            Some((etag, true)) => return self.publish(Some(&etag)).await,
             other => other.map(|(etag, _)| etag),
         };
-        let condition = replacing(replaced.as_deref());
-        let Some(upload) = upload else {
-            let headers = [headers, &[condition]].concat();
-            let key = self.claim.file_key();
-            let stored = self.pull.bucket.send(Method::PUT, &key, &[], &headers, body).await?;
-            return Ok(etag_of(&stored));
+        self.original = self.find_original().await?;
+        let claim = SpaceClaim {
+            name: self.key.clone(),
+            commit_prefix: repository.files_prefix(commit),
+            bytes: file.size,
+            is_pull: false,
+            is_for_pull: *is_for_pull,
         };
-        let result = self.post(("uploadId", upload), &[condition], body).await?;
+        let waiting = || self.admit("it waits for other fetches to make space");
+        let storing = Box::pin(self.store(replaced.as_deref()));
+        let outcome = space::with_space(self.hub, claim, &waiting, storing).await;
+        let is_done_elsewhere = outcome.is_err() && self.is_fetched().await.unwrap_or(false);
+        let upload = self.fetch.progress.borrow().upload.filter(|_| outcome.is_err());
+        // After other failures, the next fetch continues the upload.
+        if let Some(upload) = upload
+            && (is_done_elsewhere || outcome.as_ref().is_err_and(is_wasted))
+            && let Err(error) = self.bucket.abort_upload(&self.key, &upload.to_string()).await
+        {
+            tracing::warn!("cannot abort the upload of {}: {error}", self.key);
+        }
+        if is_done_elsewhere {
+            return Ok(());
+        }
+        let etag = outcome?;
+        self.hub.config.counters.stored.fetch_add(1, Relaxed);
+        self.publish(self.bucket.has_older_nodes().await.then_some(&etag)).await
+    }
+
+    async fn is_fetched(&self) -> HubResult<bool> {
+        Ok(self.bucket.fetched_etag(&self.key, &self.request.file).await?.is_some())
+    }
+
+    /// Records an `etag` in the commit's list, for an object that would not be found otherwise.
+    async fn publish(&self, etag: Option<&str>) -> HubResult<()> {
+        let FileRequest { repository, commit, path, .. } = self.request;
+        let repo = self.bucket.repository(repository);
+        if let Some(etag) = etag {
+            repo.record_file(commit, path, etag).await.map_err(HubError::of_store)?;
+        }
+        if self.bucket.describe(&repository.commit_key(commit)).await?.is_some() {
+            return Ok(());
+        }
+        delete_unused(repo, vec![self.key.clone()]).await.map_err(HubError::of_store)?;
+        Err(HubError::no_revision("its commit has been removed".to_owned()))
+    }
+
+    fn admit(&self, waits_for: &'static str) {
+        self.fetch.progress.send_modify(|progress| {
+            progress.is_admitted = true;
+            progress.waits_for = waits_for;
+        });
+    }
+
+    /// Returns the stored file's ETag.
+    async fn store(&self, replaced: Option<&str>) -> HubResult<String> {
+        let file = &self.request.file;
+        let headers = [(HASH_HEADER, file.content_hash()), (VERIFIED_HEADER, file.content_hash())];
+        if self.fetch.progress.borrow().parts.len() > 1 && !self.continue_upload().await? {
+            let created = self.post(("uploads", ""), &headers, Bytes::new()).await?;
+            let created = expect_root(&created, "InitiateMultipartUploadResult")?;
+            let upload = created.text_of("UploadId").parse().map_err(HubError::unavailable)?;
+            self.fetch.progress.send_modify(|progress| progress.upload = Some(upload));
+        }
+        // The hash is of the bytes that clients get, also of those that an earlier fetch has stored.
+        let chunks =
+            reader::read_fetch(self.hub, self.fetch.clone(), 0..file.size, file.size, None);
+        let hashing = self.hash(chunks.map_err(|it| CallError::Invalid(it.to_string())).boxed());
+        let (_memory, hash) = futures::try_join!(self.load_parts(), hashing)?;
+        if hash != file.content_hash() {
+            return Err(self.reject(&hash).await?);
+        }
+        let mut etags = Vec::new();
+        let mut whole = Bytes::new();
+        for part in &self.fetch.progress.borrow().parts {
+            match part {
+                FilePart::Stored(etag) => etags.push(etag.clone()),
+                FilePart::Loaded(bytes) => whole = bytes.clone(),
+                FilePart::Missing | FilePart::Loading(_) => unreachable!("all parts are loaded"),
+            }
+        }
+        let condition = replacing(replaced);
+        let Some(upload) = self.upload() else {
+            let headers = [&headers[..], &[condition]].concat();
+            let stored = self.bucket.send(Method::PUT, &self.key, &[], &headers, whole).await;
+            return Ok(etag_of(&stored.map_err(HubError::of_store)?));
+        };
+        let parts = completion_document(&UploadedPart::numbered(&etags));
+        let result = self.post(("uploadId", &upload.to_string()), &[condition], parts).await?;
         let root = expect_root(&result, "CompleteMultipartUploadResult").map_err(|_| {
             // A slow completion reports its error after the status 200.
             let status = StatusCode::SERVICE_UNAVAILABLE;
-            ErrorDocument::read(status, &result).into_error(ServerRole::Destination, status)
+            let error = ErrorDocument::read(status, &result);
+            HubError::of_store(error.into_error(ServerRole::Destination, status))
         })?;
-        self.progress.send_modify(|record| record.upload = None);
         Ok(root.text_of("ETag").to_owned())
     }
 
-    /// The bytes after the staged pieces. Another commit may have fetched the same file since this
-    /// one was listed.
-    #[dyn_async]
-    async fn open_rest(&self) -> Result<ContentStream<'static>, CallError> {
-        let Self { pull, source, file, claim, .. } = *self;
-        let offset = claim.fetched_bytes.min(file.size);
-        let store = pull.bucket.repository(&source.repository);
-        if file.size - offset >= COPY_BYTES_MIN
-            && let Some(equal) = store.find_equal_file(&claim.path, file).await?
-        {
-            let key = source.repository.file_key(&source.commit, &claim.path, &equal);
-            let range = format!("bytes={offset}-{}", file.size - 1);
-            let headers = [("if-match", &*equal.etag), ("range", &range)];
-            match pull.bucket.send(Method::GET, &key, &[], &headers, Bytes::new()).await {
-                Err(error) if is_lost_race(&error) => {}
-                response => return response.map(chunks_of),
+    fn upload(&self) -> Option<OperationId> {
+        self.fetch.progress.borrow().upload
+    }
+
+    /// Forbids resuming before any client learns of the failure, and returns that failure.
+    async fn reject(&self, hash: &str) -> HubResult<HubError> {
+        let now = self.bucket.clock.wall_micros();
+        let recording = self.hub.rules.change(|rules| {
+            rules.wrong_hashes.retain(|_, at| now.saturating_sub(*at) < NO_RESUMING_MICROS);
+            rules.wrong_hashes.insert(self.key.clone(), now);
+        });
+        recording.await?;
+        let listed = self.request.file.content_hash();
+        let message = format!("upstream sent bytes with the hash {hash} instead of {listed}");
+        Ok(HubError::new(StatusCode::BAD_GATEWAY, "FetchFailed", message))
+    }
+
+    /// Takes over the upload of an interrupted fetch. Returns whether there is one.
+    async fn continue_upload(&self) -> HubResult<bool> {
+        let hash = self.request.file.content_hash();
+        let uploads = self.bucket.open_uploads(&self.key).await?;
+        let Some(upload) = uploads.iter().find_map(|it| {
+            let fits = it.key == self.key && metadata(&it.attributes.user, VERIFIED_HEADER) == hash;
+            fits.then_some(it.upload)
+        }) else {
+            return Ok(false);
+        };
+        self.fetch.progress.send_modify(|progress| progress.upload = Some(upload));
+        let mut after = Some(0);
+        while let Some(number) = after {
+            let key = self.key.as_bytes();
+            let listing =
+                self.bucket.store().list_parts(&self.bucket.name, key, upload, number, 1_000, None);
+            let page = listing.await?;
+            after = page.parts.last().filter(|_| page.truncated).map(|it| it.part.number as u16);
+            self.fetch.progress.send_modify(|progress| {
+                for part in page.parts.into_iter().map(|it| it.part) {
+                    let index = part.number as usize - 1;
+                    let range = self.fetch.range_of(index);
+                    if index < progress.parts.len() && part.size == range.end - range.start {
+                        progress.fetched_bytes += part.size;
+                        progress.set(index, FilePart::Stored(part.etag));
+                    }
+                }
+            });
+        }
+        Ok(true)
+    }
+
+    /// Downloads the missing parts. Each takes its memory from the node's budget, first come first
+    /// served, so all files make progress. Returns the permit of a part that is still in memory.
+    async fn load_parts(&self) -> HubResult<Option<SemaphorePermit<'_>>> {
+        let Self { hub, fetch, .. } = self;
+        let budget_kib = hub.config.budget_kib();
+        let mut changes = fetch.progress.subscribe();
+        let mut loading = FuturesUnordered::new();
+        let mut kept = None;
+        self.admit("");
+        loop {
+            let mut next = None;
+            // A second part at a time must leave memory for the first parts of other files.
+            let is_idle = hub.memory.available_permits() > budget_kib / 2;
+            if loading.is_empty() || (is_idle && loading.len() < fetch.upstream.ranges_at_once()) {
+                let is_in_order = fetch.upstream.has_ranges() == Some(false);
+                fetch.progress.send_if_modified(|progress| {
+                    next = progress.next_missing(is_in_order);
+                    false
+                });
+            }
+            if let Some(index) = next {
+                let range = fetch.range_of(index);
+                let length = range.end - range.start;
+                let is_small = self.request.file.size <= SMALL_BYTES;
+                let kib = if is_small { 0 } else { (length >> 10).min(budget_kib as u64) as u32 };
+                let permit = match hub.memory.try_acquire_many(kib) {
+                    Err(_) if loading.is_empty() => hub.memory.acquire_many(kib).await.ok(),
+                    permit => permit.ok(),
+                };
+                if let Some(permit) = permit {
+                    let buffer = BytesMut::with_capacity(length as usize);
+                    fetch.progress.send_modify(|it| it.set(index, FilePart::Loading(buffer)));
+                    loading.push(Box::pin(self.load_part(index, range, permit)));
+                    continue;
+                }
+            }
+            tokio::select! {
+                biased;
+                done = loading.next() => match done {
+                    Some(permit) => kept = permit?,
+                    None => return Ok(kept),
+                },
+                _ = changes.changed() => {}
             }
         }
-        let counters = pull.config.counters.clone();
-        let count = move |chunk: &Bytes| _ = counters.bytes.fetch_add(chunk.len() as u64, Relaxed);
-        Ok(source.read_range(&claim.path, file.size, offset..file.size).inspect_ok(count).boxed())
     }
 
-    /// Staged pieces are hashed again, because they are what clients have received.
-    fn content(&self, staged: Vec<Range<u64>>, rest: ContentStream<'static>) -> ContentStream<'_> {
-        let old = stream::iter(staged).then(move |piece| async move {
-            let key = self.claim.piece_key(piece.start);
-            self.pull.bucket.send(Method::GET, &key, &[], &[], Bytes::new()).await.map(chunks_of)
-        });
-        let offset = self.claim.fetched_bytes.min(self.file.size);
-        let new = stream::try_unfold((rest, offset), move |(mut chunks, offset)| async move {
-            if offset == self.file.size {
-                return Ok(None);
-            }
-            let piece = next_piece(&mut chunks, self.file.size - offset).await?;
-            let end = offset + piece.len() as u64;
-            if end < self.file.size {
-                let key = self.claim.piece_key(offset);
-                let is_new = [replacing(None)];
-                self.pull.bucket.send(Method::PUT, &key, &[], &is_new, piece.clone()).await?;
-                self.progress.send_modify(|record| record.fetched_bytes = end);
-            }
-            Ok(Some((piece, (chunks, end))))
-        });
-        old.try_flatten().chain(new).boxed()
-    }
-
-    /// Returns the document that completes the upload.
-    async fn put_parts(
+    async fn load_part<'p>(
         &self,
-        upload: &str,
-        mut part: Bytes,
-        reader: &mut HashingReader<'_>,
-    ) -> Result<Bytes, CallError> {
-        let key = self.claim.file_key();
-        let mut etags = Vec::new();
-        while !part.is_empty() {
-            let number = (etags.len() + 1).to_string();
-            let query = [("uploadId", upload), ("partNumber", &number)];
-            let sending = self.pull.bucket.send(Method::PUT, &key, &query, &[], part);
-            let storing = async { sending.await.map(|response| etag_of(&response)) };
-            let (etag, next) = futures::try_join!(storing, reader.next_part())?;
-            etags.push(etag);
-            part = next;
+        index: usize,
+        mut left: Range<u64>,
+        permit: SemaphorePermit<'p>,
+    ) -> HubResult<Option<SemaphorePermit<'p>>> {
+        let progress = &self.fetch.progress;
+        while let Err(error) = self.receive(index, &mut left).await {
+            // Clients that have bytes stay connected. Others are told to wait.
+            let has_begun = progress.borrow().fetched_bytes > 0;
+            let seconds = error.wait_seconds.filter(|_| has_begun).ok_or(error)?;
+            self.admit("it waits for upstream's rate limit");
+            tokio::time::sleep(Duration::from_secs(seconds + 1)).await;
+            self.admit("");
         }
-        Ok(completion_document(&UploadedPart::numbered(&etags)))
+        let mut bytes = Bytes::new();
+        progress.send_modify(|progress| {
+            if let FilePart::Loading(buffer) = &mut progress.parts[index] {
+                bytes = std::mem::take(buffer).freeze();
+            }
+            progress.set(index, FilePart::Loaded(bytes.clone()));
+        });
+        let Some(upload) = self.upload() else { return Ok(Some(permit)) };
+        let query = [("uploadId", &*upload.to_string()), ("partNumber", &*(index + 1).to_string())];
+        let stored = self.bucket.send(Method::PUT, &self.key, &query, &[], bytes).await;
+        let etag = etag_of(&stored.map_err(HubError::of_store)?);
+        progress.send_modify(|progress| progress.set(index, FilePart::Stored(etag)));
+        Ok(None)
+    }
+
+    /// Appends the bytes of `left` to a part's buffer.
+    async fn receive(&self, index: usize, left: &mut Range<u64>) -> HubResult<()> {
+        if left.is_empty() {
+            return Ok(());
+        }
+        let mut chunks = self.open_source(left.clone()).await?;
+        let mut began_micros = self.original.is_none().then(|| self.hub.now_micros());
+        loop {
+            let next = chunks.try_next().await;
+            if let Some(began_micros) = began_micros.take() {
+                self.hub.note_reach(began_micros, &next);
+            }
+            let Some(chunk) = next? else { return Ok(()) };
+            left.start += chunk.len() as u64;
+            self.fetch.progress.send_modify(|progress| {
+                if let FilePart::Loading(buffer) = &mut progress.parts[index] {
+                    buffer.extend_from_slice(&chunk);
+                }
+                progress.fetched_bytes += chunk.len() as u64;
+            });
+        }
+    }
+
+    async fn open_source(&self, range: Range<u64>) -> HubResult<HubChunks> {
+        if let Some((key, etag)) = &self.original {
+            let bytes = format!("bytes={}-{}", range.start, range.end - 1);
+            let headers = [("if-match", etag.as_str()), ("range", &bytes)];
+            match self.bucket.send(Method::GET, key, &[], &headers, Bytes::new()).await {
+                Ok(response) => {
+                    return Ok(chunks_of(response).map_err(HubError::unavailable).boxed());
+                }
+                Err(error) if is_lost_race(&error) => {}
+                Err(error) => return Err(HubError::unavailable(error)),
+            }
+        }
+        Ok(reader::read_upstream(self.hub, &self.fetch.upstream, range))
+    }
+
+    /// Another commit may have the same file, also one that has fetched it since this commit was
+    /// listed.
+    async fn find_original(&self) -> HubResult<Option<(String, String)>> {
+        let FileRequest { repository, commit, path, file, .. } = self.request;
+        let shared = repository.file_key(commit, path, file);
+        if shared != self.key
+            && self
+                .bucket
+                .describe(&shared)
+                .await?
+                .is_some_and(|it| it.etag == file.etag.trim_matches('"'))
+        {
+            return Ok(Some((shared, file.etag.clone())));
+        }
+        if file.size < SMALL_BYTES {
+            return Ok(None);
+        }
+        let listed = self.bucket.repository(repository).list(&repository.commit_key("")).await;
+        let mut others = listed.map_err(HubError::unavailable)?;
+        others.retain(|other| is_commit(&other.path) && other.path != *commit);
+        others.sort_by(|a, b| b.modified.cmp(&a.modified));
+        others.truncate(SEARCHED_COMMITS_MAX);
+        for other in others {
+            let key = repository.files_prefix(&other.path) + path;
+            if let Some(etag) = self.bucket.fetched_etag(&key, file).await? {
+                return Ok(Some((key, etag)));
+            }
+        }
+        Ok(None)
     }
 
     /// The ETag of the object at the file's key, and whether its content is right.
-    async fn inspect_stored(&self) -> Result<Option<(String, bool)>, CallError> {
-        let Some(stored) = self.pull.bucket.find(Method::GET, &self.claim.file_key()).await? else {
-            return Ok(None);
-        };
-        let etag = etag_of(&stored);
-        let has_size = header_of(&stored, "content-length") == Some(&self.file.size.to_string());
+    async fn inspect_stored(&self) -> HubResult<Option<(String, bool)>> {
+        let file = &self.request.file;
+        let Some(meta) = self.bucket.describe(&self.key).await? else { return Ok(None) };
+        let etag = format!("\"{}\"", meta.etag);
+        if meta.size != file.size {
+            return Ok(Some((etag, false)));
+        }
+        let condition = [("if-match", etag.as_str())];
         let is_intact =
-            has_size && self.hashing(chunks_of(stored)).finish().await? == self.file.content_hash();
+            match self.bucket.send(Method::GET, &self.key, &[], &condition, Bytes::new()).await {
+                Ok(stored) => self.hash(chunks_of(stored)).await? == file.content_hash(),
+                Err(error) if error.is_transient() => return Err(HubError::unavailable(error)),
+                Err(_) => false,
+            };
         Ok(Some((etag, is_intact)))
     }
 
-    fn hashing<'a>(&'a self, chunks: ContentStream<'a>) -> HashingReader<'a> {
-        let is_lfs = self.file.sha256.is_some();
-        HashingReader::from_stream(chunks, &self.claim.path, self.file.size, is_lfs)
+    async fn hash(&self, chunks: ContentStream<'static>) -> HubResult<String> {
+        let FileRequest { path, file, .. } = self.request;
+        let reader = HashingReader::from_stream(chunks, path, file.size, file.sha256.is_some());
+        reader.finish().await.map_err(HubError::unavailable)
     }
 
     async fn post(
@@ -200,22 +389,13 @@ impl FileTransfer<'_> {
         query: (&'static str, &str),
         headers: &[(&'static str, &str)],
         body: Bytes,
-    ) -> Result<Bytes, CallError> {
-        let key = self.claim.file_key();
-        let response = self.pull.bucket.send(Method::POST, &key, &[query], headers, body).await?;
-        read_document(response).await
+    ) -> HubResult<Bytes> {
+        let response = self.bucket.send(Method::POST, &self.key, &[query], headers, body).await;
+        read_document(response.map_err(HubError::of_store)?).await.map_err(HubError::unavailable)
     }
 }
 
-async fn next_piece(chunks: &mut ContentStream<'_>, left_bytes: u64) -> Result<Bytes, CallError> {
-    let ended = || CallError::Invalid("the download ended early".to_owned());
-    let mut piece = BytesMut::from(&chunks.try_next().await?.ok_or_else(ended)?[..]);
-    let filling = async {
-        while piece.len() < PIECE_BYTES && (piece.len() as u64) < left_bytes {
-            piece.extend_from_slice(&chunks.try_next().await?.ok_or_else(ended)?);
-        }
-        Ok::<_, CallError>(())
-    };
-    tokio::time::timeout(PIECE_TIME, filling).await.unwrap_or(Ok(()))?;
-    Ok(piece.freeze())
+/// Whether a failure has cost a download, and would do so again. Its upload is not continued.
+pub(super) fn is_wasted(error: &HubError) -> bool {
+    error.code == "FetchFailed" && !error.is_transient()
 }

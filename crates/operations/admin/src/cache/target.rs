@@ -1,6 +1,6 @@
 //! What a request names, and which keys that stands for at present.
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
@@ -65,8 +65,20 @@ impl WarmTarget {
         };
         let list = CommitList::parse(&json)
             .map_err(|why| invalid(format!("cannot read the files of commit {commit}: {why}")))?;
-        let stored = list.files.iter().filter(|(_, file)| file.is_stored());
-        let keys = stored.map(|(path, file)| repository.file_key(commit, path, file).into());
+        // Only the objects show which files pull-through has fetched, and which it has evicted.
+        let mut existing = BTreeSet::new();
+        for directory in list.directories(commit).into_iter().filter(|_| list.on_demand) {
+            let prefix = repository.files_prefix(&directory);
+            existing.extend(self.list(store, prefix, usize::MAX).await?.keys);
+        }
+        let keys = list.files.iter().filter_map(|(path, file)| {
+            let own = Bytes::from(repository.files_prefix(commit) + path);
+            let listed = Bytes::from(repository.file_key(commit, path, file));
+            match list.on_demand {
+                true => [own, listed].into_iter().find(|key| existing.contains(key)),
+                false => Some(listed),
+            }
+        });
         let keys: Vec<Bytes> = keys.collect();
         Ok(TargetKeys { unfetched: list.files.len() - keys.len(), keys })
     }

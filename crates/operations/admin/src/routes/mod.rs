@@ -6,6 +6,7 @@ pub(crate) mod accept;
 pub(crate) mod apply;
 pub(crate) mod cluster;
 pub(crate) mod events;
+pub(crate) mod hub;
 pub(crate) mod import;
 pub(crate) mod jobs;
 pub(crate) mod kms;

@@ -221,7 +221,7 @@ function showSnippets({ repository, revision, prefix, shared_files, unfetched_fi
           {},
           "For an S3 URL, first run ",
           mono(
-            `adminctl hub ${unfetched_files ? "import" : "materialize"} ${repository}@${revision}`,
+            `adminctl hub ${unfetched_files ? "pull" : "materialize"} ${repository}@${revision}`,
           ),
           ".",
         )

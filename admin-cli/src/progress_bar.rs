@@ -1,0 +1,31 @@
+//! The progress of a command that waits for the nodes, on standard error.
+
+use std::{
+    io::{IsTerminal as _, Write as _},
+    time::{Duration, Instant},
+};
+
+/// The pause between lines of progress that do not go to a terminal.
+const LINE_PAUSE: Duration = Duration::from_secs(10);
+
+const WIDTH: usize = 20;
+
+#[derive(Default)]
+pub(crate) struct ProgressBar {
+    last_line_at: Option<Instant>,
+}
+
+impl ProgressBar {
+    /// The command continues if nobody reads its progress.
+    pub(crate) fn show(&mut self, percent: u64, line: &str, is_over: bool) {
+        let mut output = std::io::stderr();
+        if output.is_terminal() {
+            let bar = "#".repeat(percent as usize * WIDTH / 100);
+            let end = if is_over { "\n" } else { "" };
+            let _ = write!(output, "\r\x1b[K[{bar:WIDTH$}] {line}{end}");
+        } else if !is_over && self.last_line_at.is_none_or(|at| at.elapsed() >= LINE_PAUSE) {
+            let _ = writeln!(output, "{line}");
+            self.last_line_at = Some(Instant::now());
+        }
+    }
+}

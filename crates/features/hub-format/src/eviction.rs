@@ -1,0 +1,96 @@
+//! Decides which fetched files may make room for others, and deletes them under a sweep's lock.
+//!
+//! Lists stay, so that an evicted file is fetched again instead of being reported as absent.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::BoxFuture;
+use holdfast_macros::dyn_async;
+use holdfast_remote::s3::CallError;
+
+use crate::{
+    HubTag, RepoOrigin, RepoStore, Repository,
+    locks::{HOLD_SECONDS, SweepLock, read_holds},
+};
+
+/// Deletes the object with this key.
+type DeleteFile<'a> = dyn Fn(String) -> BoxFuture<'a, Result<(), CallError>> + Sync + 'a;
+
+/// The fetched files of one repository.
+pub struct FetchedFiles<'a> {
+    /// The repository.
+    pub repo: RepoStore<'a>,
+    /// The keys of the objects that have [`crate::VERIFIED_HEADER`].
+    pub keys: BTreeSet<String>,
+    /// Since 1970.
+    pub now_seconds: u64,
+}
+
+#[dyn_async]
+impl FetchedFiles<'_> {
+    /// The keys that may be evicted, each with the commits that use it. Files of pinned, imported
+    /// and pushed commits are left out. Fails if a list is unreadable, because that may name any.
+    pub async fn evictable(&self) -> Result<BTreeMap<String, Vec<String>>, CallError> {
+        let repo = self.repo;
+        let repository = repo.repository;
+        let mut users = BTreeMap::new();
+        if repo.origin().await? != RepoOrigin::Upstream {
+            return Ok(users);
+        }
+        for key in &self.keys {
+            let owner = Repository::split_key(key).map(|(_, commit, _)| commit.to_owned());
+            users.extend(owner.map(|commit| (key.clone(), vec![commit])));
+        }
+        // Holds are read first, because a writer releases its hold last.
+        let mut kept = BTreeSet::new();
+        for (commit, keys) in
+            read_holds(repo, self.now_seconds.saturating_sub(HOLD_SECONDS)).await?
+        {
+            keys.iter().for_each(|key| drop(users.remove(key)));
+            kept.insert(commit);
+        }
+        let names = repo.list_names().await?;
+        for name in &names.tags {
+            let (_, body) = repo.read(&repository.tag_key(name)).await?.unwrap_or_default();
+            kept.extend(HubTag::parse(&body).filter(|it| !it.follows_upstream).map(|it| it.commit));
+        }
+        for commit in names.commits {
+            let Some(list) = repo.read_list(&commit).await? else { continue };
+            for (path, file) in list.files.iter().filter(|(_, file)| file.directory.is_some()) {
+                let has_own = self.keys.contains(&(repository.files_prefix(&commit) + path));
+                if !(has_own && list.on_demand)
+                    && let Some(commits) = users.get_mut(&repository.file_key(&commit, path, file))
+                {
+                    commits.push(commit.clone());
+                }
+            }
+            if !list.on_demand || list.imported || list.is_pinned(&commit) {
+                kept.insert(commit);
+            }
+        }
+        users.retain(|_, commits| !commits.iter().any(|commit| kept.contains(commit)));
+        Ok(users)
+    }
+
+    /// Deletes those of the `victims` that are still evictable while no writer can claim them.
+    pub async fn evict(
+        &self,
+        victims: Vec<String>,
+        delete: &DeleteFile<'_>,
+    ) -> Result<(), CallError> {
+        let lock = SweepLock::new(self.repo)?;
+        let deleting = async {
+            let mut evictable = self.evictable().await?;
+            for key in victims {
+                if lock.retry_if_refused().await? {
+                    evictable = self.evictable().await?;
+                }
+                if evictable.contains_key(&key) {
+                    delete(key).await?;
+                }
+            }
+            Ok(())
+        };
+        lock.run(deleting).await
+    }
+}

@@ -1,0 +1,136 @@
+//! The documents of the admin API about the hub. Times are in seconds since 1970.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+/// `GET hub`: what the nodes fetch, and what fails.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HubStatus {
+    /// The size of the bucket above which fetched files are evicted.
+    pub limit_bytes: Option<u64>,
+    /// The repositories that `adminctl hub pull` has allowed, in lower case.
+    pub allowed: BTreeSet<String>,
+    /// Running and recent fetches.
+    pub fetches: Vec<FetchView>,
+    /// Running and recent pulls, also those that prepare the move of a tag.
+    pub pulls: Vec<PullView>,
+    /// The requested tags that cannot follow upstream.
+    pub stale_tags: Vec<StaleTagView>,
+    /// The nodes whose work is missing here, because they did not respond.
+    pub silent_nodes: Vec<String>,
+}
+
+/// How far a fetch or a pull is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum FetchState {
+    /// It makes progress, or waits.
+    #[default]
+    Running,
+    /// It has succeeded.
+    Stored,
+    /// It has ended with an error.
+    Failed,
+}
+
+/// The fetch of one file.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FetchView {
+    /// As in `adminctl hub list`.
+    pub repository: String,
+    /// The commit's ID.
+    pub commit: String,
+    /// The file.
+    pub path: String,
+    /// In bytes.
+    pub size: u64,
+    /// The bytes that have arrived.
+    pub fetched_bytes: u64,
+    /// How far it is.
+    pub state: FetchState,
+    /// Why it has failed, or what it waits for.
+    pub error: String,
+    /// Whether it was refused for the hub's size limit or the bucket's quota.
+    pub lacks_space: bool,
+    /// The node that fetches.
+    pub node: String,
+    /// The access key of the first client that asked for it.
+    pub user: String,
+    /// When it began.
+    pub started_at: u64,
+}
+
+/// The body of `POST hub/pull`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PullRequest {
+    /// Chosen by the caller. A pull that is running or has just ended is not started again.
+    pub id: String,
+    /// As in `adminctl hub list`.
+    pub repository: String,
+    /// A branch, tag or commit of upstream.
+    pub revision: String,
+    /// Patterns for the files to fetch; all files without any.
+    pub include: Vec<String>,
+    /// Patterns for the files to leave out.
+    pub exclude: Vec<String>,
+    /// Whether to pin the commit with a tag.
+    pub pin: bool,
+}
+
+/// The progress of a [`PullRequest`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PullView {
+    /// That of the request.
+    pub id: String,
+    /// The name under which the repository is stored.
+    pub repository: String,
+    /// That of the request.
+    pub revision: String,
+    /// Empty until upstream has named it.
+    pub commit: String,
+    /// The number of selected files.
+    pub files: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// The part of that which has arrived.
+    pub fetched_bytes: u64,
+    /// The number of the commit's files that are not selected.
+    pub other_files: u64,
+    /// The tag that pins the commit.
+    pub pin: Option<String>,
+    /// How far it is.
+    pub state: FetchState,
+    /// Why it has failed, or what it waits for.
+    pub error: String,
+}
+
+/// A tag that clients request, and that may be behind upstream.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StaleTagView {
+    /// As in `adminctl hub list`.
+    pub repository: String,
+    /// Its name.
+    pub tag: String,
+    /// The time since the first failure.
+    pub seconds: u64,
+    /// The last failure.
+    pub error: String,
+    /// Whether that is a refusal, which no retry changes.
+    pub is_refused: bool,
+}
+
+/// `GET hub/uses`: when clients have last used the commits of one repository.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CommitUses {
+    /// By commit.
+    pub used_at: BTreeMap<String, u64>,
+    /// Any commit may have been used until this time, for example at the other site.
+    pub known_since: u64,
+}

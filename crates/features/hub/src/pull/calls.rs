@@ -1,0 +1,83 @@
+//! What a process asks of an owner. A node that does not know a call is skipped.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use holdfast_hub_format::{CommitFile, PullRequest, Repository};
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum OwnerCall {
+    /// Upstream's own name for a repository.
+    Name { repository: Repository, revision: String },
+    /// Stores or updates a revision. The reply is the repository that has it, another one to ask
+    /// for instead, or none if it may not be fetched.
+    Revision { repository: Repository, revision: String },
+    /// Stores upstream's branches and tags.
+    Refs(Repository),
+    /// Starts a pull.
+    Pull(Repository, PullRequest),
+    /// Fetches a file. The reply has the bytes of the range, and ends early once the file is
+    /// stored. Without a range it only waits for that.
+    File(FileRequest, Option<Range<u64>>),
+    /// A small range, which starts no fetch.
+    Peek(FileRequest, Range<u64>),
+    /// Asks for space. The reply is false if the caller must wait for other fetches.
+    Reserve(SpaceClaim),
+    /// Extends a granted claim, or tells a new keeper of it.
+    Renew(SpaceClaim),
+    /// Ends the claim with this name.
+    Release(String),
+    /// Records uses, as in the document `hub-uses`.
+    Used(BTreeMap<String, u64>),
+    /// The uses of a repository's commits.
+    Uses(Repository),
+    /// The work of the node itself.
+    Status,
+}
+
+/// A file of a commit whose list the caller has read.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct FileRequest {
+    pub(super) repository: Repository,
+    pub(super) commit: String,
+    pub(super) path: String,
+    pub(super) file: CommitFile,
+    pub(super) user: String,
+    /// Whether a pull wants it. A pull has no pause after a failure, and waits for no other pull.
+    pub(super) is_for_pull: bool,
+}
+
+/// Space for a file, or for the files of a pull.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct SpaceClaim {
+    /// The file's key, or the pull's ID.
+    pub(super) name: String,
+    /// The prefix of the commit's files.
+    pub(super) commit_prefix: String,
+    pub(super) bytes: u64,
+    /// A pull's claim keeps its commit from being evicted. It takes no space once it is granted,
+    /// because each of its files has a claim of its own.
+    pub(super) is_pull: bool,
+    pub(super) is_for_pull: bool,
+}
+
+impl OwnerCall {
+    /// The name whose owner gets the call.
+    pub(super) fn subject(&self) -> String {
+        match self {
+            Self::Name { repository, .. }
+            | Self::Revision { repository, .. }
+            | Self::Refs(repository)
+            | Self::Pull(repository, _) => repository.prefix(),
+            Self::File(request, _) | Self::Peek(request, _) => request.key(),
+            _ => "keeper".to_owned(),
+        }
+    }
+}
+
+impl FileRequest {
+    /// The key that the file is fetched to.
+    pub(super) fn key(&self) -> String {
+        self.repository.files_prefix(&self.commit) + &self.path
+    }
+}

@@ -1,0 +1,138 @@
+//! Asks upstream for a revision, and stores its whole list of files.
+
+use std::sync::{Arc, atomic::Ordering::Relaxed};
+
+use bytes::Bytes;
+use holdfast_hub_format::{
+    CommitList, CommitUpstream, HubStore as _, RepoOrigin, Repository, is_commit,
+};
+use holdfast_hub_source::UpstreamRevision;
+use holdfast_remote::s3::CallError;
+use http::Method;
+
+use super::state::HubNode;
+use crate::{
+    bucket::DOCUMENT_BYTES_MAX,
+    response::{HubError, HubResult},
+    route::is_commit_prefix,
+};
+
+pub(super) async fn resolve(
+    hub: &Arc<HubNode>,
+    name: &Repository,
+    revision: &str,
+) -> HubResult<Arc<UpstreamRevision>> {
+    let key = name.tag_key(revision);
+    let is_fixed = is_commit(revision);
+    let owner = hub.clone();
+    let name = name.clone();
+    let revision = revision.to_owned();
+    let work = async move {
+        let began_micros = owner.now_micros();
+        let found = owner.upstream()?.resolve(&name, &revision).await.map_err(HubError::from);
+        owner.note_reach(began_micros, &found);
+        found.map(Arc::new).map_err(|error| failed(&owner, &name, error))
+    };
+    if is_fixed { hub.commit_lookups.run(key, Box::pin(work)).await } else { work.await }
+}
+
+/// Fails unless the repository that upstream reports is allowed too. A gated or private one is
+/// fetched only under upstream's name, because a writer could otherwise evade a policy by
+/// marking another spelling or an old name as fetched.
+pub(super) async fn check_allowed(
+    hub: &HubNode,
+    stored_as: &Repository,
+    found: &UpstreamRevision,
+) -> HubResult<()> {
+    let name = found.id.url_path();
+    let why = if found.is_restricted { "is gated or private" } else { "has been renamed" };
+    let fix = if !hub.allows(&found.id, found.is_restricted).await? {
+        format!("add {name} to HOLDFAST_HUB_ALLOW, or run `adminctl hub pull {name}`")
+    } else if found.is_restricted && found.id != *stored_as {
+        format!("load it as {name}")
+    } else {
+        return Ok(());
+    };
+    Err(HubError::forbidden(format!("the repository {why}; {fix}")))
+}
+
+/// Writes the marker and the list. After a crash, the next request does the rest.
+pub(super) async fn store_commit(
+    hub: &HubNode,
+    repository: &Repository,
+    revision: &str,
+    found: &UpstreamRevision,
+    parent: Option<&str>,
+) -> HubResult<()> {
+    check_allowed(hub, repository, found).await?;
+    let commit = &found.source.commit;
+    if hub.bucket.describe(&repository.commit_key(commit)).await?.is_some() {
+        return Ok(());
+    }
+    let mut list = list_files(hub, found).await.map_err(|error| failed(hub, repository, error))?;
+    list.parent = parent.filter(|parent| parent != commit).map(str::to_owned);
+    list.pinned = names_commit(revision, commit) && hub.bucket.has_older_nodes().await;
+    let storing = async {
+        create_repository(hub, repository).await?;
+        hub.bucket.repository(repository).create_commit(commit, list).await.map(drop)
+    };
+    storing.await.map_err(|error| failed(hub, repository, HubError::of_store(error)))
+}
+
+/// Clients cache the absence of a file, so a list that may be incomplete is refused.
+async fn list_files(hub: &HubNode, found: &UpstreamRevision) -> HubResult<CommitList> {
+    let mut list = CommitList::new(found.source.list(&|_| true).await?);
+    let url = found.source.hub.base.to_string();
+    list.upstream = Some(CommitUpstream { url, commit: found.source.commit.clone() });
+    list.created = Some(hub.bucket.now_seconds());
+    list.metadata = found.metadata.clone();
+    list.on_demand = true;
+    let json = list.to_json();
+    let problem = match CommitList::parse(&json) {
+        Err(why) => why,
+        // The list can grow by an ETag for each file.
+        _ if json.len() > DOCUMENT_BYTES_MAX / 2 => "its paths are too long".to_owned(),
+        _ if list.files.len() < found.file_count => {
+            format!("it has only {} of {} files", list.files.len(), found.file_count)
+        }
+        _ => return Ok(list),
+    };
+    Err(HubError::unavailable(format!(
+        "upstream's list of files is unusable: {problem}; use `adminctl hub import`"
+    )))
+}
+
+async fn create_repository(hub: &HubNode, repository: &Repository) -> Result<(), CallError> {
+    let bucket = &hub.bucket;
+    let marker = repository.upstream_key();
+    if bucket.repository(repository).origin().await? == RepoOrigin::Local {
+        return Err(CallError::Invalid("it is now a local one".into()));
+    }
+    if bucket.find(Method::HEAD, &marker).await?.is_some() {
+        return Ok(());
+    }
+    if bucket.find(Method::HEAD, "").await?.is_none()
+        && let Err(error) = bucket.request(Method::PUT, "", &[], Bytes::new()).await
+        && !error.has_code("BucketAlreadyOwnedByYou")
+    {
+        return Err(error);
+    }
+    let url = hub.upstream().map(|hub| hub.base.to_string()).unwrap_or_default();
+    bucket.request(Method::PUT, &marker, &[], url.into()).await.map(drop)
+}
+
+pub(super) fn failed(hub: &HubNode, repository: &Repository, error: HubError) -> HubError {
+    if error.is_miss() {
+        return error;
+    }
+    hub.config.counters.failed_lookups.fetch_add(1, Relaxed);
+    let what = format!("cannot fetch the repository {}", repository.url_path());
+    let error = error.context("Unavailable", what);
+    tracing::warn!("{error}");
+    error
+}
+
+/// Whether a revision is the ID of this commit, or the start of it.
+pub(super) fn names_commit(revision: &str, commit: &str) -> bool {
+    is_commit_prefix(revision) && commit.starts_with(&revision.to_lowercase())
+}

@@ -1,0 +1,294 @@
+//! Fetches many files of a commit, and then writes its tag. The repository's owner does that for
+//! `adminctl hub pull`, and before a tag follows upstream.
+//!
+//! A pull that is lost with its node is started again by the command or by the tag's next check,
+//! and finds the files that are stored.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use glob::Pattern;
+use holdfast_hub_format::{
+    CommitList, FetchState, HubTag, PullRequest, PullView, RepoOrigin, RepoStore, Repository,
+};
+use tokio::{sync::watch, time::sleep};
+
+use super::{
+    calls::{FileRequest, OwnerCall, SpaceClaim},
+    commits::{self, names_commit},
+    space,
+    state::HubNode,
+    tags::{self, StoredTag},
+    uses,
+};
+use crate::{
+    bucket::{is_lost_race, replacing},
+    response::{HubError, HubResult},
+};
+
+/// As many as one client loads at a time.
+const FILES_AT_ONCE: usize = 8;
+
+/// For each file after transient failures, and for a pull whose files are deleted meanwhile.
+const ATTEMPTS_MAX: u32 = 3;
+const RETRY_SECONDS: u64 = 2;
+
+/// For this long, the result of a pull can be read.
+const KEEP_MICROS: u64 = 600_000_000;
+
+struct CommitPull<'a> {
+    hub: &'a Arc<HubNode>,
+    repo: RepoStore<'a>,
+    request: &'a PullRequest,
+    view: &'a watch::Sender<PullView>,
+    commit: String,
+    /// The tag that has the revision's name, as it was at the start.
+    tag: Option<StoredTag>,
+    /// The paths that must be in the commit's own directory, for `s3://` readers.
+    selected: BTreeSet<String>,
+    /// The paths that the tag needs. They may be shared with other commits.
+    needed: BTreeSet<String>,
+}
+
+/// Fails if a pull needs upstream and this node gets no commit from there. Another node may.
+pub(super) async fn check_upstream(
+    hub: &Arc<HubNode>,
+    repository: &Repository,
+    request: &PullRequest,
+) -> HubResult<()> {
+    hub.upstream()?;
+    let tag = tags::read_tag(hub, repository, &request.revision).await?;
+    if request.pin || tag.is_none_or(|tag| tag.target.follows_upstream) {
+        commits::resolve(hub, repository, &request.revision).await?;
+    }
+    Ok(())
+}
+
+/// Starts a pull unless it is running. With `moved_to`, it only lets a tag follow upstream.
+pub(super) fn start_pull(
+    hub: &Arc<HubNode>,
+    repository: Repository,
+    request: PullRequest,
+    moved_to: Option<String>,
+) -> watch::Receiver<PullView> {
+    let mut pulls = hub.pulls.lock();
+    let now = hub.now_micros();
+    pulls.retain(|_, (view, at)| view.has_changed().is_ok() || now - *at < KEEP_MICROS);
+    if let Some((view, _)) = pulls.get(&request.id)
+        && (moved_to.is_none() || view.has_changed().is_ok())
+    {
+        return view.clone();
+    }
+    let (view, receiver) = watch::channel(PullView {
+        id: request.id.clone(),
+        repository: repository.url_path(),
+        revision: request.revision.clone(),
+        ..PullView::default()
+    });
+    pulls.insert(request.id.clone(), (receiver.clone(), now));
+    let hub = hub.clone();
+    tokio::spawn(async move {
+        let is_move = moved_to.is_some();
+        let outcome = Box::pin(pull(&hub, &repository, &request, moved_to, &view)).await;
+        let error = outcome.err();
+        if is_move || error.is_none() {
+            tags::note_tag(&hub, &repository, &request.revision, error.as_ref());
+        }
+        hub.pulls.lock().entry(request.id).and_modify(|(_, at)| *at = hub.now_micros());
+        view.send_modify(|view| {
+            view.state = if error.is_none() { FetchState::Stored } else { FetchState::Failed };
+            view.error = error.map(|error| error.to_string()).unwrap_or_default();
+        });
+    });
+    receiver
+}
+
+async fn pull(
+    hub: &Arc<HubNode>,
+    repository: &Repository,
+    request: &PullRequest,
+    moved_to: Option<String>,
+    view: &watch::Sender<PullView>,
+) -> HubResult<()> {
+    let is_move = moved_to.is_some();
+    let revision = &request.revision;
+    let mut tag = tags::read_tag(hub, repository, revision).await?;
+    let pinned = tag.as_ref().filter(|tag| !tag.target.follows_upstream && !request.pin);
+    let commit = match (pinned, moved_to) {
+        (Some(_), Some(_)) => return Ok(()),
+        (Some(pinned), None) => pinned.target.commit.clone(),
+        (None, Some(commit)) => commit,
+        (None, None) => store_for_pull(hub, repository, revision).await?,
+    };
+    tag.take_if(|_| names_commit(revision, &commit));
+    let repo = hub.bucket.repository(repository);
+    let list = read_stored(repo, &commit).await?;
+    let mut needed = BTreeSet::new();
+    if let Some(old) = tag.as_ref().map(|tag| &tag.served).filter(|old| **old != commit) {
+        let old = repo.read_with_fetched(old).await.map_err(HubError::unavailable)?;
+        needed = list.successors_of(&old.unwrap_or_default());
+    }
+    let selected = if is_move { BTreeSet::new() } else { select(request, &list)? };
+    view.send_modify(|view| {
+        view.commit.clone_from(&commit);
+        view.files = selected.union(&needed).count() as u64;
+        view.bytes = selected.union(&needed).map(|path| list.files[path].size).sum();
+        view.other_files = list.files.len() as u64 - view.files;
+    });
+    uses::note_use(hub, repository, &commit);
+    CommitPull { hub, repo, request, view, commit, tag, selected, needed }.run(list).await
+}
+
+/// Returns upstream's commit, whose list is then stored.
+async fn store_for_pull(
+    hub: &Arc<HubNode>,
+    repository: &Repository,
+    revision: &str,
+) -> HubResult<String> {
+    hub.check_writable().await?;
+    if hub.origin(repository).await? == RepoOrigin::Local {
+        let message = "the repository is local; update it with `adminctl hub import`";
+        return Err(HubError::bad_request(message));
+    }
+    let parent = tags::read_tag(hub, repository, revision).await?.map(|tag| tag.served);
+    let found = commits::resolve(hub, repository, revision).await?;
+    commits::store_commit(hub, repository, revision, &found, parent.as_deref()).await?;
+    Ok(found.source.commit.clone())
+}
+
+impl CommitPull<'_> {
+    async fn run(&self, mut list: CommitList) -> HubResult<()> {
+        for _ in 0..ATTEMPTS_MAX {
+            let missing = self.missing(&list);
+            let bytes = missing.iter().map(|path| list.files[path].size).sum();
+            self.view.send_modify(|view| view.fetched_bytes = view.bytes - bytes);
+            let claim = SpaceClaim {
+                name: self.request.id.clone(),
+                commit_prefix: self.repo.repository.files_prefix(&self.commit),
+                bytes,
+                is_pull: true,
+                is_for_pull: true,
+            };
+            let work = async {
+                let fetches = stream::iter(missing).map(|path| self.fetch(&list, path));
+                fetches.buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
+                self.finish().await
+            };
+            let waiting = || self.report("it waits for other fetches to make space");
+            if space::with_space(self.hub, claim, &waiting, Box::pin(work)).await? {
+                return Ok(());
+            }
+            list = read_stored(self.repo, &self.commit).await?;
+        }
+        let cause = "its files do not stay stored; check the bucket's lifecycle rules, and run \
+                     `adminctl hub verify --repair` and `hub materialize`";
+        Err(HubError::bad_request(cause))
+    }
+
+    fn missing(&self, list: &CommitList) -> Vec<String> {
+        let lacks = |path: &&String| {
+            list.files.get(*path).is_some_and(|file| {
+                !file.is_stored() || (file.directory.is_some() && self.selected.contains(*path))
+            })
+        };
+        self.selected.union(&self.needed).filter(lacks).cloned().collect()
+    }
+
+    async fn fetch(&self, list: &CommitList, path: String) -> HubResult<()> {
+        let file = list.files[&path].clone();
+        let size = file.size;
+        let repository = self.repo.repository.clone();
+        let commit = self.commit.clone();
+        let user = "model-hub".to_owned();
+        let request = FileRequest { repository, commit, path, file, user, is_for_pull: true };
+        let mut failures = 0;
+        while let Err(error) = self.hub.call(OwnerCall::File(request.clone(), None)).await {
+            failures += u32::from(error.wait_seconds.is_none());
+            if failures == ATTEMPTS_MAX || !error.is_transient() {
+                return Err(error);
+            }
+            self.report(&format!("it will try again: {error}"));
+            sleep(Duration::from_secs(error.wait_seconds.unwrap_or(0) + RETRY_SECONDS)).await;
+        }
+        self.view.send_modify(|view| {
+            view.fetched_bytes += size;
+            view.error.clear();
+        });
+        Ok(())
+    }
+
+    /// Writes the tag if all files are still there. For a pin, and for a tag that leaves a working
+    /// commit, a hold keeps deletions away until then.
+    async fn finish(&self) -> HubResult<bool> {
+        let mut hold = None;
+        if self.request.pin || self.tag.as_ref().is_some_and(|tag| tag.served != self.commit) {
+            let mut nothing = CommitList::default();
+            let holding = self.repo.hold_commit(&self.commit, &mut nothing, false);
+            hold = Some(holding.await.map_err(HubError::of_store)?);
+        }
+        let tagging = async {
+            let is_whole = self.missing(&read_stored(self.repo, &self.commit).await?).is_empty();
+            if is_whole {
+                self.write_tag().await?;
+            }
+            Ok(is_whole)
+        };
+        let outcome = tagging.await;
+        if let Some(hold) = hold {
+            hold.release().await;
+        }
+        uses::note_use(self.hub, self.repo.repository, &self.commit);
+        outcome
+    }
+
+    async fn write_tag(&self) -> HubResult<()> {
+        let Self { request, commit, .. } = self;
+        let is_id = names_commit(&request.revision, commit);
+        let name =
+            if is_id { format!("pinned-{}", &commit[..12]) } else { request.revision.clone() };
+        let was_pinned = self.tag.as_ref().is_some_and(|tag| !tag.target.follows_upstream);
+        let tag = HubTag { commit: commit.clone(), follows_upstream: !(request.pin || was_pinned) };
+        let pin = (!tag.follows_upstream).then(|| name.clone());
+        self.view.send_modify(|view| view.pin = pin);
+        let is_current = |it: &StoredTag| it.target == tag && it.served == *commit;
+        if (is_id && !request.pin) || self.tag.as_ref().is_some_and(is_current) {
+            return Ok(());
+        }
+        // Only a pin replaces a tag that somebody else has written meanwhile.
+        let etag = self.tag.as_ref().map(|tag| tag.etag.as_str());
+        match self.repo.write_tag(&name, &tag, (!request.pin).then(|| replacing(etag))).await {
+            Err(error) if !is_lost_race(&error) => Err(HubError::of_store(error)),
+            _ => Ok(()),
+        }
+    }
+
+    fn report(&self, wait: &str) {
+        self.view.send_modify(|view| wait.clone_into(&mut view.error));
+    }
+}
+
+async fn read_stored(repo: RepoStore<'_>, commit: &str) -> HubResult<CommitList> {
+    let removed = || HubError::no_revision(format!("commit {commit} has been removed"));
+    let mut list =
+        repo.read_list(commit).await.map_err(HubError::unavailable)?.ok_or_else(removed)?;
+    repo.locate(commit, &mut list).await.map_err(HubError::unavailable)?;
+    Ok(list)
+}
+
+fn select(request: &PullRequest, list: &CommitList) -> HubResult<BTreeSet<String>> {
+    let parse = |texts: &[String]| {
+        let patterns = texts.iter().map(|text| Pattern::new(text)).collect::<Result<Vec<_>, _>>();
+        patterns.map_err(|error| HubError::bad_request(error.to_string()))
+    };
+    let include = parse(&request.include)?;
+    let exclude = parse(&request.exclude)?;
+    if let Some(unused) = include.iter().find(|it| !list.files.keys().any(|path| it.matches(path)))
+    {
+        return Err(HubError::bad_request(format!("--include '{unused}' selects no file")));
+    }
+    let selects = |path: &&String| {
+        (include.is_empty() || include.iter().any(|it| it.matches(path)))
+            && !exclude.iter().any(|it| it.matches(path))
+    };
+    Ok(list.files.keys().filter(selects).cloned().collect())
+}

@@ -1,0 +1,105 @@
+//! The model hub's pulls, size limit and status.
+
+use std::sync::Arc;
+
+use holdfast_engine_api::StoreError;
+use holdfast_hub::{HubError, HubNode};
+use holdfast_hub_format::{CommitUses, HubStatus, PullRequest, PullView, Repository, is_revision};
+use holdfast_macros::dyn_async;
+use holdfast_s3_gateway::admin::{
+    AdminRequest,
+    error::{AdminError, AdminResult, coded, denied, invalid, not_implemented},
+};
+use holdfast_types::amount::show_bytes;
+
+use super::number;
+use crate::operations::Admin;
+
+#[dyn_async]
+pub(crate) async fn status(admin: &Admin) -> AdminResult<HubStatus> {
+    let Some(hub) = &admin.hub else { return Ok(HubStatus::default()) };
+    hub.status().await.map_err(failure)
+}
+
+/// A prune needs these, and its user may have only S3 permissions for one repository.
+#[dyn_async]
+pub(crate) async fn uses(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<CommitUses> {
+    let hub = hub_of(admin)?;
+    let repository = parse_repository(request.required("repository")?)?;
+    let bucket = hub.bucket_name();
+    let prefix = repository.prefix();
+    let settings = admin.store.settings(bucket).await?;
+    if !request.permissions.may_list((bucket, &prefix), &settings).await? {
+        return Err(deny(request, "s3:ListBucket", &format!("{bucket}/{prefix}")));
+    }
+    hub.uses(&repository).await.map_err(failure)
+}
+
+#[dyn_async]
+pub(crate) async fn pull(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    pull: PullRequest,
+) -> AdminResult<PullView> {
+    let hub = hub_of(admin)?;
+    let name = parse_repository(&pull.repository)?;
+    if !is_revision(&pull.revision) || !is_revision(&pull.id) {
+        return Err(invalid("InvalidArgument", "the revision or the ID is not valid"));
+    }
+    let repository = hub.find_name(&name, &pull.revision).await.map_err(failure)?;
+    let bucket = hub.bucket_name();
+    let settings = match admin.store.settings(bucket).await {
+        Err(StoreError::NoSuchBucket { .. }) => Arc::default(),
+        settings => settings?,
+    };
+    let keys = repository.prefix() + "*";
+    let pinning = pull.pin.then_some("s3:PutObject");
+    for action in ["s3:FetchModel", "s3:GetObject"].into_iter().chain(pinning) {
+        if !request.permissions.evaluate(action, (bucket, &keys), &settings).await?.is_allowed() {
+            return Err(deny(request, action, &format!("{bucket}/{keys}")));
+        }
+    }
+    hub.begin_pull(&name, &repository, pull).await.map_err(failure)
+}
+
+#[dyn_async]
+pub(crate) async fn disallow(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {
+    let name = request.required("repository")?;
+    if !hub_of(admin)?.disallow(&parse_repository(name)?).await.map_err(failure)? {
+        let why = format!("no pull has allowed {name}; see `adminctl hub status`");
+        return Err(invalid("InvalidArgument", why));
+    }
+    Ok(format!("{name} is now fetched only if HOLDFAST_HUB_ALLOW allows it; its files are kept"))
+}
+
+/// 0 bytes remove the limit.
+#[dyn_async]
+pub(crate) async fn set_limit(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {
+    let bytes = Some(number(request, "bytes")?).filter(|bytes| *bytes > 0);
+    hub_of(admin)?.set_limit(bytes).await?;
+    Ok(match bytes.map(show_bytes) {
+        Some(size) => {
+            format!("fetches now evict other fetched files to keep the hub within {size}")
+        }
+        None => "the hub has no size limit, and evicts nothing".to_owned(),
+    })
+}
+
+fn hub_of(admin: &Admin) -> AdminResult<&Arc<HubNode>> {
+    admin.hub.as_ref().ok_or_else(|| not_implemented("the model hub without HOLDFAST_HUB_BUCKET"))
+}
+
+fn parse_repository(text: &str) -> AdminResult<Repository> {
+    let wrong = || invalid("InvalidArgument", format!("{text} is not ORG/NAME"));
+    Repository::parse(text).ok_or_else(wrong)
+}
+
+fn deny(request: &AdminRequest<'_>, action: &'static str, resource: &str) -> AdminError {
+    let why = format!("this needs {action} for {resource}");
+    request.permissions.record(action, false, &why);
+    denied(&why)
+}
+
+fn failure(error: HubError) -> AdminError {
+    coded(&error.code, error.status(), error.to_string())
+}
