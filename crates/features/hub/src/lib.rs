@@ -3,8 +3,8 @@
 //! Never decides about access. Each request becomes S3 requests of the token's access key, which
 //! pass through the gateway with the client's address. Only pull-through writes, as the hub itself.
 //!
-//! Clients cache by commit for ever, so one commit must never show two contents. Every read of a file
-//! is therefore conditional on the S3 ETag of an object that was verified to have that content.
+//! Clients cache by commit for ever, so one commit must never show two contents. Every read of a
+//! file is therefore conditional on the ETag of an object that was verified to have that content.
 //!
 //! | module | holds |
 //! |---|---|

@@ -51,6 +51,13 @@ struct FetchedVersion {
     is_busy: bool,
 }
 
+impl FetchedVersion {
+    /// The lowest is evicted first.
+    const fn order(&self) -> (bool, u64) {
+        (self.is_latest, self.used_micros)
+    }
+}
+
 /// What a listing of the bucket has shown.
 #[derive(Default)]
 struct BucketScan {
@@ -144,11 +151,15 @@ async fn make_room(hub: &HubNode, claim: &SpaceClaim) -> HubResult<bool> {
     if claim.bytes == 0 || used_bytes(hub).await? + reserved(&others) + claim.bytes <= limit {
         return Ok(true);
     }
+    if claim.bytes <= limit && reserved(&others) + claim.bytes > limit {
+        return Ok(false);
+    }
     let mut scan = scan_bucket(hub).await?;
-    others.push(claim.clone());
-    let mut candidates = rank(hub, &mut scan, &others).await?;
-    others.pop();
+    let mut busy = others.clone();
+    busy.push(claim.clone());
     others.retain(|other| !scan.current.contains(&other.name));
+    let mut excess = (scan.bytes + reserved(&others) + claim.bytes).saturating_sub(limit);
+    let mut candidates = rank(hub, &mut scan, &busy, excess).await?;
     // A pull does not wait for the end of another pull, which might be waiting for this one.
     let is_kept = |it: &FetchedVersion| it.is_busy && claim.is_for_pull;
     candidates.retain(|it| !is_kept(it));
@@ -159,7 +170,6 @@ async fn make_room(hub: &HubNode, claim: &SpaceClaim) -> HubResult<bool> {
         return Err(no_space(claim, limit.saturating_sub(kept), "the hub's size limit", fix));
     }
     candidates.retain(|it| !it.is_busy);
-    let mut excess = (scan.bytes + reserved(&others) + claim.bytes).saturating_sub(limit);
     let Some(victims) = choose_victims(candidates, excess, limit / SLACK_DIVISOR) else {
         return Ok(false);
     };
@@ -201,18 +211,36 @@ async fn scan_bucket(hub: &HubNode) -> HubResult<BucketScan> {
     Ok(scan)
 }
 
-/// Takes the versions that may be evicted out of `scan`, and adds their uses.
+/// Takes the versions that may be evicted out of `scan`, and adds their uses. It reads the lists
+/// of only as many repositories as it takes to find the oldest `excess` bytes.
 async fn rank(
     hub: &HubNode,
     scan: &mut BucketScan,
     claims: &[SpaceClaim],
+    excess: u64,
 ) -> HubResult<Vec<FetchedVersion>> {
     let uses = uses::all_uses(hub).await?.used_at;
-    let mut candidates = Vec::new();
+    let mut repositories = Vec::new();
     for (repository, versions) in scan.fetched.values_mut() {
-        let versions = std::mem::take(versions);
+        let mut versions = std::mem::take(versions);
+        for version in &mut versions {
+            let own = Repository::split_key(&version.key).map(|it| repository.files_prefix(it.1));
+            let used_micros = own.and_then(|prefix| uses.get(&prefix).copied());
+            version.used_micros = version.used_micros.max(used_micros.unwrap_or(0));
+        }
+        // Commits that share a file can only make it younger.
+        let oldest = versions.iter().map(FetchedVersion::order).min().unwrap_or_default();
+        repositories.push((oldest, repository.clone(), versions));
+    }
+    repositories.sort_by_key(|it| it.0);
+    let mut candidates: Vec<FetchedVersion> = Vec::new();
+    for (oldest, repository, versions) in repositories {
+        let older = candidates.iter().filter(|it| !it.is_busy && it.order() <= oldest);
+        if older.map(|it| it.size).sum::<u64>() >= excess {
+            break;
+        }
         let keys = versions.iter().map(|it| it.key.clone()).collect();
-        let users = match fetched_files(hub, repository, keys).evictable().await {
+        let users = match fetched_files(hub, &repository, keys).evictable().await {
             Err(error) if !error.is_transient() => {
                 tracing::warn!("no file of {repository} is evicted: {error}");
                 continue;
@@ -288,7 +316,7 @@ fn choose_victims(
     excess: u64,
     slack: u64,
 ) -> Option<Vec<FetchedVersion>> {
-    candidates.sort_by_key(|it| (it.is_latest, it.used_micros));
+    candidates.sort_by_key(FetchedVersion::order);
     let mut victims: Vec<FetchedVersion> = Vec::new();
     let mut freed = 0;
     for next in candidates {

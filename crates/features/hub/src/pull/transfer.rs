@@ -131,7 +131,7 @@ impl FileTransfer<'_> {
             let upload = created.text_of("UploadId").parse().map_err(HubError::unavailable)?;
             self.fetch.progress.send_modify(|progress| progress.upload = Some(upload));
         }
-        // The hash is of the bytes that clients get, also of those that an earlier fetch has stored.
+        // The hash is of the bytes that clients get, also of parts from an earlier fetch.
         let chunks =
             reader::read_fetch(self.hub, self.fetch.clone(), 0..file.size, file.size, None);
         let hashing = self.hash(chunks.map_err(|it| CallError::Invalid(it.to_string())).boxed());
