@@ -118,3 +118,26 @@ fn released_lists_are_read_and_future_ones_are_named() {
     let refusal = CommitList::parse(br#"{"files": 7, "version": 3}"#).unwrap_err();
     assert!(refusal.contains("newer Holdfast"), "{refusal}");
 }
+
+/// A path that ends with `+` is stored.
+fn list_of(paths: &str) -> CommitList {
+    let entry = |path: &str| {
+        let etag = if path.ends_with('+') { "\"1\"" } else { "" }.to_owned();
+        (path.trim_end_matches('+').to_owned(), CommitFile { etag, ..CommitFile::default() })
+    };
+    CommitList::new(paths.split_whitespace().map(entry).collect())
+}
+
+#[test]
+fn a_tag_needs_the_stored_files_and_those_that_replace_them() {
+    for (old, new, needed) in [
+        ("a.json+ w.st", "a.json w.st b.st", "a.json"),
+        ("a.json+ w.st+", "a.json w.st onnx/w", "a.json onnx/w w.st"),
+        ("w.st+ x.bin", "1.st 2.st w.st.index.json x.bin", "1.st 2.st w.st.index.json"),
+        ("q4.gguf+ q8.gguf", "q2.gguf q4.gguf q8.gguf", "q4.gguf"),
+        ("", "w.st", ""),
+    ] {
+        let found = Vec::from_iter(list_of(new).successors_of(&list_of(old)));
+        assert_eq!(found.join(" "), needed, "from {old} to {new}");
+    }
+}
