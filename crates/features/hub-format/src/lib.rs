@@ -40,7 +40,7 @@ pub use self::{
     locks::{CommitHold, is_full},
     metadata::ModelMetadata,
     names::{RepoKind, Repository, TAG_RULE, is_commit, is_file_path, is_hex, is_revision, is_tag},
-    reader::{HubListing, HubObject, HubReader, HubTag, STORED_HEADER, TAG_RANGE, read_tag},
+    reader::{HISTORY_HEADER, HubListing, HubObject, HubReader, HubTag, TAG_RANGE, read_tag},
     removal::{PruneRules, RemovalReport, delete_unused, plan_prune, prune, remove_revisions},
     store::{HubStore, RepoIndex, RepoOrigin, RepoStore},
     token::HubToken,

@@ -5,8 +5,11 @@ use holdfast_remote::s3::CallError;
 use http::Method;
 
 use crate::{
-    CommitFile, CommitHold, CommitList, HubTag, RepoStore, STORED_HEADER, store::contended,
+    CommitFile, CommitHold, CommitList, HISTORY_HEADER, HubTag, RepoStore, store::contended,
 };
+
+/// How many moves of a tag a replica can be behind, and still find a complete commit.
+const EARLIER_COMMITS_MAX: usize = 15;
 
 impl<'a> RepoStore<'a> {
     /// Holds a commit that is about to be written. With `share`, its files that are not stored yet
@@ -72,9 +75,20 @@ impl RepoStore<'_> {
     ) -> Result<(), CallError> {
         let list = self.read_with_fetched(&tag.commit).await?.unwrap_or_default();
         let (files, bytes) = list.stored_totals();
-        let stored = format!("{files} {bytes}");
-        let headers = [&[(STORED_HEADER, stored.as_str())], condition.as_slice()].concat();
         let key = self.repository.tag_key(name);
+        let old = self.list_by_key(&key).await?.remove(&key);
+        let mut earlier = old.map(|object| object.history).unwrap_or_default();
+        // An earlier release has recorded no history.
+        if earlier.is_empty()
+            && let Some(old) = self.read(&key).await?.and_then(|(_, body)| HubTag::parse(&body))
+        {
+            earlier = format!("{}:0:0", old.commit);
+        }
+        let mut entries = vec![format!("{}:{files}:{bytes}", tag.commit)];
+        let others = earlier.split_whitespace().filter(|it| !it.starts_with(&tag.commit));
+        entries.extend(others.take(EARLIER_COMMITS_MAX).map(str::to_owned));
+        let history = entries.join(" ");
+        let headers = [&[(HISTORY_HEADER, history.as_str())], condition.as_slice()].concat();
         self.store.request(Method::PUT, &key, &headers, tag.to_string().into()).await.map(drop)
     }
 

@@ -14,9 +14,10 @@ use crate::{Repository, VERIFIED_HEADER, is_commit};
 /// What nodes read of a tag, so that a large object in its place is not loaded into memory.
 pub const TAG_RANGE: &str = "bytes=0-99";
 
-/// The number of files that a tag's commit had stored when the tag was written, a space, and their
-/// size. It tells a replica when they have all arrived.
-pub const STORED_HEADER: &str = "x-amz-meta-hub-stored";
+/// A tag's last commits, the newest first, as `COMMIT:FILES:BYTES` with spaces between them. The
+/// numbers are of the files that were stored when the tag moved there. They tell a replica when
+/// those files have arrived.
+pub const HISTORY_HEADER: &str = "x-amz-meta-hub-history";
 
 /// Sends one user's GET requests to the hub's bucket.
 #[dyn_async]
@@ -82,6 +83,8 @@ pub struct HubObject {
     pub modified: String,
     /// The value of [`VERIFIED_HEADER`], if the listing has metadata.
     pub(crate) verified: String,
+    /// The same for [`HISTORY_HEADER`].
+    pub(crate) history: String,
 }
 
 impl HubObject {
@@ -151,10 +154,14 @@ impl PagedLister for HubLister<'_> {
         let root = expect_root(&self.reader.get("", &query).await?, "ListBucketResult")?;
         let entries = root.children.iter().filter_map(|entry| {
             let key = decode_query(&entry.child("Key").or(entry.child("Prefix"))?.text);
-            let mut metadata = entry.child("UserMetadata").into_iter().flat_map(|it| &it.children);
-            let verified = metadata.find(|it| it.name.eq_ignore_ascii_case(VERIFIED_HEADER));
+            let metadata = |name: &str| {
+                let mut all = entry.child("UserMetadata").into_iter().flat_map(|it| &it.children);
+                let found = all.find(|it| it.name.eq_ignore_ascii_case(name));
+                found.map(|it| it.text.clone()).unwrap_or_default()
+            };
             Some(HubObject {
-                verified: verified.map(|it| it.text.clone()).unwrap_or_default(),
+                verified: metadata(VERIFIED_HEADER),
+                history: metadata(HISTORY_HEADER),
                 path: str::from_utf8(&key).ok()?.strip_prefix(prefix)?.to_owned(),
                 size: entry.text_of("Size").parse().unwrap_or(0),
                 etag: entry.text_of("ETag").to_owned(),

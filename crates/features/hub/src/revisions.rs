@@ -178,7 +178,7 @@ impl RepoAccess<'_> {
         let key = self.repository.tag_key(name);
         match self.client.send(Method::GET, &key, &[], &[("range", TAG_RANGE)]).await {
             Err(error) if is_hidden(&error) || error.has_code("InvalidRange") => Ok(None),
-            response => tags::parse_tag(self.node, self.repository, name, response?).await,
+            response => tags::parse_tag(self.node, self.repository, response?).await,
         }
     }
 

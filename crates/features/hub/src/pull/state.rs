@@ -129,7 +129,7 @@ pub struct HubNode {
     pub(super) peer_client: Mutex<Option<HttpClient>>,
     pub(super) lookups: SharedCalls<Option<Repository>>,
     pub(super) rechecks: SharedCalls<()>,
-    /// By a version of a tag: the commit to serve, and whether that is the tag's own.
+    /// By a tag's history: the commit to serve, and whether that is the tag's own.
     pub(super) replica_tags: SharedCalls<(String, bool)>,
     /// The uses that the keeper has not heard of; `None` while no task sends them.
     pub(super) unsent_uses: Mutex<Option<BTreeMap<String, u64>>>,

@@ -1,23 +1,19 @@
 //! Which commit a tag stands for, and the tags that fail to follow upstream.
 //!
 //! Replication delivers writes in any order, so a tag can arrive before its files. A tag that is a
-//! replica therefore stands for the newest of its versions whose files are all here.
+//! replica therefore stands for the newest commit in its history whose files are all here.
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use bytes::Bytes;
-use holdfast_engine_api::api::ListedVersion;
-use holdfast_hub_format::{HubTag, Repository, STORED_HEADER, StaleTagView, TAG_RANGE};
+use holdfast_hub_format::{HISTORY_HEADER, HubTag, Repository, StaleTagView, TAG_RANGE, is_commit};
 use http::Method;
 
 use super::state::{HubNode, StaleTag};
 use crate::{
-    bucket::{ObjectResponse, etag_of, has_status, header_of, metadata, read_document},
+    bucket::{ObjectResponse, etag_of, has_status, header_of, read_document},
     response::{HubError, HubResult},
 };
-
-/// The most versions of a tag that a replica goes back.
-const VERSIONS_MAX: usize = 16;
 
 pub(crate) struct StoredTag {
     pub(crate) target: HubTag,
@@ -36,7 +32,7 @@ pub(super) async fn read_tag(
     match hub.bucket.send(Method::GET, &key, &[], &[("range", TAG_RANGE)], Bytes::new()).await {
         Err(error) if has_status(&error, 404) || has_status(&error, 416) => Ok(None),
         Err(error) => Err(HubError::unavailable(error)),
-        Ok(response) => parse_tag(hub, repository, name, response).await,
+        Ok(response) => parse_tag(hub, repository, response).await,
     }
 }
 
@@ -44,25 +40,23 @@ pub(super) async fn read_tag(
 pub(crate) async fn parse_tag(
     hub: &Arc<HubNode>,
     repository: &Repository,
-    name: &str,
     response: ObjectResponse,
 ) -> HubResult<Option<StoredTag>> {
     let etag = etag_of(&response);
     let is_replica = header_of(&response, "x-amz-replication-status") == Some("REPLICA");
-    let version = header_of(&response, "x-amz-version-id").filter(|_| is_replica);
-    let cache_key = version.map(|version| format!("{} {version}", repository.tag_key(name)));
+    let history = header_of(&response, HISTORY_HEADER).filter(|_| is_replica).map(str::to_owned);
     let Some(target) = HubTag::parse(&read_document(response).await?) else { return Ok(None) };
     let mut served = target.commit.clone();
-    if let Some(cache_key) = cache_key {
+    if let Some(history) = history.filter(|it| it.starts_with(&served) && it.contains(' ')) {
+        let key = format!("{} {history}", repository.prefix());
         let reader = hub.clone();
         let repository = repository.clone();
-        let key = repository.tag_key(name);
         let work = async move {
-            let found = newest_complete(&reader, &repository, &key).await?;
+            let found = newest_complete(&reader, &repository, &history).await?;
             let is_own = found.as_ref() == Some(&served);
             Ok((found.unwrap_or(served), is_own))
         };
-        served = hub.replica_tags.run(cache_key, Box::pin(work)).await?.0;
+        served = hub.replica_tags.run(key, Box::pin(work)).await?.0;
     }
     Ok(Some(StoredTag { target, served, etag }))
 }
@@ -70,37 +64,30 @@ pub(crate) async fn parse_tag(
 async fn newest_complete(
     hub: &HubNode,
     repository: &Repository,
-    key: &str,
+    history: &str,
 ) -> HubResult<Option<String>> {
-    let mut versions = Vec::new();
-    let keep = |it: ListedVersion| versions.extend((it.object.key == key).then_some(it));
-    hub.bucket.scan(key, keep).await?;
-    versions.truncate(VERSIONS_MAX);
     let repo = hub.bucket.repository(repository);
-    for version in versions {
-        if version.is_delete_marker {
-            break;
-        }
-        let query = [("versionId", &*version.object.version.to_string())];
-        let range = [("range", TAG_RANGE)];
-        let body = match hub.bucket.send(Method::GET, key, &query, &range, Bytes::new()).await {
-            Err(error) if !error.is_transient() => continue,
-            response => read_document(response?).await?,
-        };
-        let Some(HubTag { commit, .. }) = HubTag::parse(&body) else { continue };
+    let entries: Vec<_> = history.split(' ').map_while(parse_entry).collect();
+    for (age, (commit, files_min, bytes_min)) in entries.into_iter().enumerate() {
         let Some(mut list) = repo.read_valid_list(&commit).await? else { continue };
-        let listed = list.stored_totals();
-        let user = version.object.attributes.unwrap_or_default().user;
-        let parse = |(files, bytes): (&str, &str)| files.parse().ok().zip(bytes.parse().ok());
-        let recorded = metadata(&user, STORED_HEADER).split_once(' ').and_then(parse);
-        let (files_min, bytes_min) = recorded.unwrap_or(listed);
         repo.locate(&commit, &mut list).await?;
         let (files, bytes) = list.stored_totals();
-        if files >= files_min && bytes >= bytes_min && (files > 0 || version.is_latest) {
+        let is_complete = if list.on_demand {
+            files >= files_min && bytes >= bytes_min && (files > 0 || age == 0)
+        } else {
+            files == list.files.len() as u64
+        };
+        if is_complete {
             return Ok(Some(commit));
         }
     }
     Ok(None)
+}
+
+fn parse_entry(entry: &str) -> Option<(String, u64, u64)> {
+    let (commit, totals) = entry.split_once(':').filter(|(commit, _)| is_commit(commit))?;
+    let (files, bytes) = totals.split_once(':')?;
+    Some((commit.to_owned(), files.parse().ok()?, bytes.parse().ok()?))
 }
 
 /// Records why a tag cannot follow upstream, or with `None` that it need not any more.
