@@ -265,6 +265,7 @@ def test_nodes_call_each_other_over_tls(upstream):
         assert status["silent_nodes"] == [] and len({it["node"] for it in status["fetches"]}) == 2
 
 
+@pytest.mark.long("it waits for the retries of replication")
 def test_main_is_complete_at_a_standby(upstream, folder):
     with two_clusters(env=upstream.settings()) as clusters:
         sites = Sites(*clusters)
