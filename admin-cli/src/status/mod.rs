@@ -6,14 +6,15 @@ mod versions;
 mod workers;
 
 use clap::Subcommand;
-use holdfast_diagnosis::{self as problems, BackgroundReports, Problem, fullest};
+use futures::TryFutureExt as _;
+use holdfast_diagnosis::{self as problems, BackgroundReports, Problem, ReportError, fullest};
 use holdfast_types::{
     ClusterLevel, ErrorCause,
     amount::show_bytes,
     node_url::is_named,
     view::{self, ClusterView, NodeConditionView, SizesView},
 };
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 
 use crate::{
     client::{Client, ClientError, documents},
@@ -212,31 +213,13 @@ async fn conditions(client: &Client) -> Result<Vec<NodeConditionView>, ClientErr
     documents(&client.get("/_admin/v1/nodes", &[]).await?)
 }
 
-/// Requests the state of moves, scrubs, jobs, caches and the site, unless there is an outage.
 async fn background(client: &Client, cluster: &ClusterView) -> BackgroundReports {
-    if problems::has_outage(cluster) {
-        return BackgroundReports::default();
-    }
-    let (pools, scrub, jobs, caches, omitted_grants, site) = tokio::join!(
-        permitted_view(client, "/_admin/v1/pools"),
-        permitted_view(client, "/_admin/v1/scrub"),
-        permitted_view(client, "/_admin/v1/jobs"),
-        permitted_view(client, "/_admin/v1/cache"),
-        permitted_view(client, "/_admin/v1/omitted-grants"),
-        permitted_view(client, "/_admin/v1/site")
-    );
-    BackgroundReports { pools, scrub, jobs, caches, omitted_grants, site }
-}
-
-/// A view that is empty if the caller may not read it, or the node does not have it.
-async fn permitted_view<T>(client: &Client, path: &str) -> Result<T, String>
-where
-    T: DeserializeOwned + Default,
-{
-    match client.view(path).await {
-        Err(ClientError::Refused { code, .. }) if problems::is_withheld(&code) => Ok(T::default()),
-        view => view.map_err(|error| error.to_string()),
-    }
+    let failed = |error: ClientError| {
+        let message = error.to_string();
+        let code = if let ClientError::Refused { code, .. } = error { code } else { String::new() };
+        ReportError { code, message }
+    };
+    BackgroundReports::read(cluster, |path| client.get(path, &[]).map_err(failed)).await
 }
 
 fn capacity(cluster: &ClusterView) -> CapacityReport {

@@ -114,7 +114,7 @@ impl MetricFamily {
 
     /// A family of gauges.
     #[must_use]
-    pub fn gauge(name: &'static str, help: &'static str) -> Self {
+    pub(crate) fn gauge(name: &'static str, help: &'static str) -> Self {
         Self::new(name, MetricKind::Gauge, help)
     }
 

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use holdfast_diagnosis::{BackgroundReports, has_outage, is_withheld};
+use futures::TryFutureExt as _;
+use holdfast_diagnosis::{BackgroundReports, ReportError};
 use holdfast_types::view::{ClusterView, NodeConditionView};
 use http::Method;
 use serde::de::DeserializeOwned;
@@ -22,17 +23,8 @@ pub(crate) async fn describe(client: &UserClient, history: &TrafficHistory) -> C
     let cluster: ClusterView = parse(&cluster)?;
     let lines = nodes.lines().filter(|line| !line.is_empty());
     let nodes = lines.map(parse).collect::<ConsoleResult<Vec<NodeConditionView>>>()?;
-    let mut work = BackgroundReports::default();
-    if !has_outage(&cluster) {
-        (work.pools, work.scrub, work.jobs, work.caches, work.omitted_grants, work.site) = tokio::join!(
-            permitted_view(client, "/_admin/v1/pools"),
-            permitted_view(client, "/_admin/v1/scrub"),
-            permitted_view(client, "/_admin/v1/jobs"),
-            permitted_view(client, "/_admin/v1/cache"),
-            permitted_view(client, "/_admin/v1/omitted-grants"),
-            permitted_view(client, "/_admin/v1/site")
-        );
-    }
+    let failed = |error: ConsoleError| ReportError { code: error.code, message: error.message };
+    let work = BackgroundReports::read(&cluster, |path| get(path).map_err(failed)).await;
     let releases = nodes.iter().map(|node| &node.release).filter(|release| !release.is_empty());
     Ok(json_response(&json!({
         "cluster": cluster,
@@ -48,17 +40,6 @@ pub(crate) async fn headline(client: &UserClient) -> ConsoleResult {
     let request = StoreRequest::new(Method::GET, "/_admin/v1/cluster", &[]);
     let cluster: ClusterView = parse(&client.fetch(request, Bytes::new()).await?)?;
     Ok(json_response(&json!(holdfast_diagnosis::headline(&cluster))))
-}
-
-/// A view that is empty if the user may not read it, or the node does not have it.
-async fn permitted_view<T>(client: &UserClient, path: &str) -> Result<T, String>
-where
-    T: DeserializeOwned + Default,
-{
-    match client.fetch(StoreRequest::new(Method::GET, path, &[]), Bytes::new()).await {
-        Err(error) if is_withheld(&error.code) => Ok(T::default()),
-        text => text.and_then(|text| parse(&text)).map_err(|error| error.message),
-    }
 }
 
 fn parse<T: DeserializeOwned>(document: &str) -> ConsoleResult<T> {

@@ -3,10 +3,14 @@
 
 use std::collections::BTreeSet;
 
+use futures::FutureExt as _;
 use holdfast_hub_format::HubStatus;
 use holdfast_types::view::{ClusterView, JobsView, PoolPhase, PoolsView, ScrubView};
+use serde::de::DeserializeOwned;
 
-use crate::{Area, CacheView, DestinationWaitView, Fix, Problem, Severity, SiteStatusView, problem};
+use crate::{
+    Area, CacheView, DestinationWaitView, Fix, Problem, Severity, SiteStatusView, problem,
+};
 
 /// The reports on the background work that belongs to the whole cluster. Each is an error if it
 /// could not be read.
@@ -45,11 +49,48 @@ impl Default for BackgroundReports {
     }
 }
 
-/// Whether an error code means that the caller may not read one of these reports, or that the node
-/// has none. The report then counts as empty: work that is held up also shows in the workers.
-#[must_use]
-pub fn is_withheld(code: &str) -> bool {
-    matches!(code, "AccessDenied" | "NotImplemented")
+/// A request for a report that did not succeed.
+pub struct ReportError {
+    /// The node's error code; empty without a response.
+    pub code: String,
+    /// The description.
+    pub message: String,
+}
+
+impl BackgroundReports {
+    /// Gets each report from `get`, which takes a path of the admin API. During an outage, which
+    /// holds up all work, none is requested.
+    pub async fn read<B: AsRef<[u8]>, F: Future<Output = Result<B, ReportError>>>(
+        cluster: &ClusterView,
+        get: impl Fn(&'static str) -> F,
+    ) -> Self {
+        if crate::has_outage(cluster) {
+            return Self::default();
+        }
+        let (pools, scrub, jobs, caches, omitted_grants, site, replication, hub) = futures::join!(
+            get("/_admin/v1/pools").map(parse),
+            get("/_admin/v1/scrub").map(parse),
+            get("/_admin/v1/jobs").map(parse),
+            get("/_admin/v1/cache").map(parse),
+            get("/_admin/v1/omitted-grants").map(parse),
+            get("/_admin/v1/site").map(parse),
+            get("/_admin/v1/replication/waits").map(parse),
+            get("/_admin/v1/hub").map(parse),
+        );
+        Self { pools, scrub, jobs, caches, omitted_grants, site, replication, hub }
+    }
+}
+
+/// A report counts as empty if the caller may not read it, or the node has none. Work that is held
+/// up also shows in the workers.
+fn parse<T: DeserializeOwned + Default>(
+    response: Result<impl AsRef<[u8]>, ReportError>,
+) -> Result<T, String> {
+    match response {
+        Ok(body) => serde_json::from_slice(body.as_ref()).map_err(|error| error.to_string()),
+        Err(error) if matches!(&*error.code, "AccessDenied" | "NotImplemented") => Ok(T::default()),
+        Err(error) => Err(error.message),
+    }
 }
 
 pub(crate) fn find(cluster: &ClusterView, reports: &BackgroundReports) -> Vec<Problem> {

@@ -23,12 +23,12 @@ use serde::Serialize;
 
 use crate::fix::{Fix, Remedy};
 pub use crate::{
-    background::{BackgroundReports, is_withheld},
+    background::{BackgroundReports, ReportError},
     backup::find_backup,
     cache::{CacheView, GatewayCacheView, WarmProgress, WarmRequestView, WarmState},
     outage::{has_outage, headline},
-    site::{SiteStatusView, UnconfirmedRevocationView, find_unconfirmed_revocations},
     replication::{DestinationWaitCause, DestinationWaitView, HeldVersionView},
+    site::{SiteStatusView, UnconfirmedRevocationView, find_unconfirmed_revocations},
 };
 
 /// From this usage on, a set is reported as nearly full, because a full set accepts no writes.
