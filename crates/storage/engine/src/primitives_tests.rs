@@ -1,4 +1,4 @@
-//! The set primitives on the memory double.
+//! Reads, writes, scans and updates of a set, on in-memory drives.
 
 use bytes::Bytes;
 use holdfast_engine_api::StoreError;
@@ -14,7 +14,6 @@ fn key(name: &str) -> RegisterKey {
     RegisterKey::object(bucket_stamp().id, name.as_bytes().to_vec())
 }
 
-/// Goal: a write is read back, scanned, deleted. Method: one set of 4 x 4.
 #[tokio::test(start_paused = true)]
 async fn what_is_written_is_read_scanned_and_gone_after_a_tombstone() {
     let (engine, _nodes) = cluster(4, 4);
@@ -38,7 +37,6 @@ async fn what_is_written_is_read_scanned_and_gone_after_a_tombstone() {
     assert!(page.entries.is_empty());
 }
 
-/// Goal: of many conditional creations exactly one wins. Method: twenty updates at once.
 #[tokio::test(start_paused = true)]
 async fn of_concurrent_conditional_writes_exactly_one_wins() {
     let (engine, _nodes) = cluster(4, 1);

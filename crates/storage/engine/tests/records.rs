@@ -1,8 +1,11 @@
-//! Goal: a record behind a right checksum that means harm never makes a reader panic, and what is read of it can be used and
-//! written again. Method: right ones are changed at random, by a seed, and read. `HOLDFAST_FUZZ_ROUNDS=1000000` goes on for
-//! long, `HOLDFAST_FUZZ_ONLY=bucket` with one of them.
+//! Fuzzes the decoders of stored records. A malformed record with a valid checksum must never cause
+//! a panic, and any record that decodes must be usable and survive being encoded again.
 //!
-//! The engine shows nobody how it stores buckets and uploads: their sources are a part of this test.
+//! The inputs are seeded mutations of valid records. `HOLDFAST_FUZZ_ROUNDS=1000000` runs for
+//! longer, and `HOLDFAST_FUZZ_ONLY=bucket` selects one kind of record.
+//!
+//! The records of buckets and uploads are private to the engine, so this test includes their
+//! sources.
 
 use std::{collections::BTreeMap, fmt::Debug};
 
@@ -34,7 +37,8 @@ use multipart::{
 
 const ROUNDS: usize = 10_000;
 
-/// Feeds `read` with what comes of `samples`. What it takes for right must come back from what `write` makes of it.
+/// Passes mutations of `samples` to `read`. Each one that decodes must survive a round trip through
+/// `write`.
 fn torment<T: PartialEq + Debug>(
     name: &str,
     samples: &[Bytes],
@@ -77,7 +81,7 @@ fn object() -> ObjectMeta {
 fn objects_and_parts() {
     let samples = [object().to_bytes(), ObjectMeta::default().to_bytes()];
     torment("object", &samples, |bytes| ObjectMeta::from_bytes(bytes).ok(), ObjectMeta::to_bytes);
-    // A list reads the same bytes, and writes none.
+    // A listing decodes the same bytes, and never encodes them.
     let listed = |bytes: &[u8]| ListedMeta::from_bytes(bytes).ok().map(drop);
     torment("listed object", &samples, listed, |_| object().to_bytes());
     let record = PartRecord { part: part(), modified_micros: 5, encryption: None };
@@ -106,7 +110,7 @@ fn buckets() {
     let set = BucketRecord { settings: policy, ..plain.clone() };
     let read = |bytes: &[u8]| {
         let record = BucketRecord::from_bytes(bytes).ok()?;
-        // Whatever was read can be asked for everything.
+        // No accessor may panic on a record that was decoded.
         let _ = (record.settings(), record.info("bucket"), record.is_visible(), record.ownership());
         Some(record)
     };

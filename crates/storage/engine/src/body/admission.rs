@@ -345,8 +345,7 @@ mod tests {
         }
     }
 
-    /// Goal: the limit is enforced, a wait times out, and released memory can be taken again.
-    /// Method: take all memory, and request more before and after releasing it.
+    /// The limit is enforced, a wait times out, and released memory can be taken again.
     #[tokio::test(start_paused = true)]
     async fn what_finds_no_room_in_time_is_refused() {
         let admission = Admission::new(&Knobs { body_bytes_max: 100 << 10, ..Knobs::default() });
@@ -358,9 +357,8 @@ mod tests {
         assert!(admission.ask(MemoryUse::StreamedRead, 1).await.is_ok());
     }
 
-    /// Goal: a short body does not wait behind long ones, and the queue of long ones is limited.
-    /// Method: long bodies take all their memory and fill their queue. Then a short body and one
-    /// more long body arrive.
+    /// Long bodies take all their memory and fill their queue. A short body still gets memory at
+    /// once, and one more long body is refused.
     #[tokio::test(start_paused = true)]
     async fn short_bodies_do_not_wait_for_long_ones() {
         let knobs = Knobs { body_bytes_max: 8 << 20, streams_waiting_max: 3, ..Knobs::default() };
@@ -383,7 +381,7 @@ mod tests {
         assert!(waited.iter().all(Result::is_err), "nobody gave room back");
     }
 
-    /// Goal: short bodies use the shared pool too, but leave the other pools alone.
+    /// Short bodies use the shared pool too, but leave the other pools alone.
     #[tokio::test(start_paused = true)]
     async fn short_bodies_have_what_is_free() {
         let admission = Admission::new(&Knobs { body_bytes_max: 16 << 20, ..Knobs::default() });
@@ -413,8 +411,8 @@ mod tests {
         assert!(waited.is_err() && all.is_ok(), "nobody gave room back");
     }
 
-    /// Goal: while no repair runs, a large adoption does not make a small one wait. Method: run
-    /// both at once, with the large one larger than the share of adoptions.
+    /// While no repair runs, an adoption that exceeds the share of adoptions does not make a small
+    /// one wait.
     #[tokio::test(start_paused = true)]
     async fn a_large_adoption_takes_the_room_of_repairs() {
         let admission = Admission::new(&Knobs { restored_bytes_max: 16 << 20, ..Knobs::default() });
@@ -425,8 +423,8 @@ mod tests {
         assert_eq!(began.elapsed(), Duration::ZERO);
     }
 
-    /// Goal: a node with much memory can use it, and is not limited to the 4 GiB of a semaphore
-    /// that counts bytes. Method: 1,500 bodies of 48 MiB each, with a limit of 128 GiB.
+    /// A node with much memory can use it, and is not limited to the 4 GiB of a semaphore that
+    /// counts bytes.
     #[tokio::test(start_paused = true)]
     async fn large_machines_have_large_rooms() {
         let admission = Admission::new(&Knobs { body_bytes_max: 128 << 30, ..Knobs::default() });

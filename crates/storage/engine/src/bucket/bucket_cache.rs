@@ -161,8 +161,7 @@ mod tests {
         LiveBucket { settings, ..BucketStamp { id, epoch, phase: BucketPhase::Live }.into() }
     }
 
-    /// Goal: the cache keeps the newest state of a bucket, and limits the bytes of settings.
-    /// Method: put an older state after a newer one, and then more settings than fit.
+    /// The cache keeps the newest state of a bucket, and limits the bytes of settings.
     #[test]
     fn the_newest_within_a_bound() {
         let remembered = BucketCache::default();

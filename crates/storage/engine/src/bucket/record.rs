@@ -229,8 +229,7 @@ pub(super) fn damaged(name: &str, error: CodecError) -> StoreError {
 mod tests {
     use super::*;
 
-    /// Goal: a corrupt record is an error, never a panic. Method: records with an ID that is too
-    /// short, or a phase that is out of range.
+    /// A record with a short ID or an unknown phase is an error, never a panic.
     #[test]
     fn damaged_records_are_errors() {
         let record = BucketRecord::creating(BucketId(7), "eu", 10);
@@ -255,9 +254,9 @@ mod tests {
         assert!(BucketRecord::from_bytes(&without_map.to_bytes()).is_err());
     }
 
-    /// Goal: a release that does not know settings never serves a bucket that has some. Method:
-    /// check that the stored phase of such a bucket is outside 1 to 4, the only phases that the
-    /// first release accepts.
+    /// A release that does not know settings never serves a bucket that has some, because the
+    /// stored phase of such a bucket is outside 1 to 4, the only phases that the first release
+    /// accepts.
     #[test]
     fn settings_are_not_for_releases_that_know_none() {
         let plain = BucketRecord::creating(BucketId(7), "eu", 10);

@@ -86,8 +86,7 @@ fn quantile(micros: &[u32]) -> u32 {
 mod tests {
     use super::*;
 
-    /// Goal: the threshold is a quantile of the samples, and follows changes in them. Method: known
-    /// distributions.
+    /// The threshold is a quantile of the samples, and follows changes in them.
     #[test]
     fn late_is_the_observed_quantile() {
         let latencies = SharedLatencies::default();

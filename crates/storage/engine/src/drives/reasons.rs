@@ -55,8 +55,7 @@ mod tests {
 
     use super::*;
 
-    /// Goal: contention is reported only if no drive is absent or full. Method: combinations of
-    /// drive errors.
+    /// Contention is reported only if no drive is absent or full.
     #[test]
     fn who_answers_is_there() {
         let drive = DriveId(1);

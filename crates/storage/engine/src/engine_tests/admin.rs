@@ -1,4 +1,4 @@
-//! What operators see.
+//! The status that operators see.
 
 use holdfast_engine_api::ObjectStore;
 use holdfast_types::{DriveState, view::ShardState};
@@ -9,8 +9,8 @@ use crate::{
     testing::{body, pattern},
 };
 
-/// Goal: the view of a cluster counts what is away, and an object's shards are found where they lie.
-/// Method: 4 x 1, one node away, one shard lost.
+/// With one node offline, the cluster view counts one drive less and tolerates fewer failures, and
+/// the state of an object's shard on that node is unknown.
 #[tokio::test(start_paused = true)]
 async fn the_view_says_what_is_away_and_where_an_object_lies() {
     let world = World::new(4, 1);
@@ -49,8 +49,8 @@ async fn the_view_says_what_is_away_and_where_an_object_lies() {
     assert_eq!(left(&world.engine.overview.cluster().await), (None, None, 1));
 }
 
-/// Goal: drives that hang do not count, though they tell their facts, and no other is given up while they do. Method: 4 x 1, two
-/// hang; a write finds out.
+/// After a write has found that two drives hang, they no longer count towards the failures that the
+/// set tolerates, although they still report their facts. No other drive may be replaced.
 #[tokio::test(start_paused = true)]
 async fn drives_that_hang_do_not_count() {
     let world = World::new(4, 1);
@@ -69,8 +69,8 @@ async fn drives_that_hang_do_not_count() {
     );
 }
 
-/// Goal: a set that takes no writes says why, and what can be done. Method: 4 x 1: one drive is full, then two; two
-/// nodes are gone.
+/// The status of a set that cannot be written gives the cause and the fix, both for full drives and
+/// for offline nodes.
 #[tokio::test(start_paused = true)]
 async fn a_set_without_writes_names_the_cure() {
     let world = World::new(4, 1);

@@ -1,4 +1,4 @@
-//! Clocks that were wrong once.
+//! Writes after a wrong clock has been corrected.
 
 use bytes::Bytes;
 use holdfast_engine_api::api::{Conditions, EtagCondition, PutObject};
@@ -7,10 +7,11 @@ use holdfast_types::{Ballot, HybridTime};
 use super::World;
 use crate::testing::{body, bucket_stamp};
 
-/// Goal: drives that promised hours ahead of time, each another hour, go on taking writes once the clocks are
-/// right again. Until this test the ballot that outbid the highest of them was too far ahead for all others:
-/// 503 until real time had caught up. Method: such floors on all drives but one; each kind of write and read,
-/// several times for one key, also after another restart.
+/// Three drives have promised ballots that are one, two and three hours ahead of the clock. Reads
+/// and all kinds of writes still succeed, also after restarts.
+///
+/// Regression: the ballot that exceeded the highest promise was too far ahead for the other drives,
+/// so writes got 503 until real time had caught up.
 #[tokio::test(start_paused = true)]
 async fn drives_that_were_ahead_take_writes() {
     const HOUR: u64 = 3_600_000_000;

@@ -34,8 +34,7 @@ fn if_match(etag: &str) -> Conditions {
     Conditions { if_match: tags, ..Conditions::default() }
 }
 
-/// Goal: of concurrent creations exactly one wins, from several engines at once. Method: three engines
-/// with 8 puts each, `If-None-Match: *`.
+/// Three engines each send 8 concurrent PUTs with `If-None-Match: *`, and exactly one succeeds.
 #[tokio::test(start_paused = true)]
 async fn of_concurrent_creations_exactly_one_wins() {
     let cluster = Cluster::new(4, 1);
@@ -60,9 +59,8 @@ async fn of_concurrent_creations_exactly_one_wins() {
     assert_eq!(read.len() as u64, won[0].meta.size);
 }
 
-/// Goal: of many writers at many nodes one is told that it won, and all others that they did not: nobody is left without an
-/// answer while every drive is there. Method: four engines with 16 puts each of one key, `If-None-Match: *`, drives that take
-/// their time, each another one; ten keys.
+/// Four engines each send 16 concurrent PUTs of one key with `If-None-Match: *`, to drives with
+/// different delays. One succeeds, and all others get `PreconditionFailed` and no other error.
 #[tokio::test(start_paused = true)]
 async fn a_crowd_of_creators_hears_who_won() {
     let cluster = Cluster::new(4, 1);
@@ -90,8 +88,7 @@ async fn a_crowd_of_creators_hears_who_won() {
     }
 }
 
-/// Goal: a chain of compare-and-swaps loses no update. Method: ten writers each add one byte until
-/// they succeed; the length counts them.
+/// Ten writers each retry a compare-and-swap that adds one byte, so the length counts the updates.
 #[tokio::test(start_paused = true)]
 async fn compare_and_swap_loses_no_update() {
     let world = World::new(4, 1);
@@ -99,7 +96,7 @@ async fn compare_and_swap_loses_no_update() {
     let add = || async {
         for _ in 0..200 {
             let current = world.get("k").await.unwrap();
-            // The double's entity tag is the length.
+            // In these tests, the ETag is the length of the body.
             let etag = format!("{:032x}", current.len());
             let grown = Bytes::from(vec![7; current.len() + 1]);
             match put_if(&world.engine, "k", grown, if_match(&etag)).await {
@@ -114,7 +111,7 @@ async fn compare_and_swap_loses_no_update() {
     assert_eq!(world.get("k").await.unwrap().len(), 11);
 }
 
-/// Goal: conditions see what is there, and a delete frees the name. Method: in turn.
+/// Conditions are evaluated against the current object, and a deleted key can be created again.
 #[tokio::test(start_paused = true)]
 async fn conditions_see_what_is_there() {
     let world = World::new(4, 1);
@@ -129,12 +126,12 @@ async fn conditions_see_what_is_there() {
     put_if(&world.engine, "k", bytes, none_match()).await.unwrap();
 }
 
-/// The story: every rank of a training job writes the same file. Writers outbid each other; a drive that had accepted a body and
-/// dropped it for a newer one did not have it any more when its writer came back, and a drive that was restarted lately could not
-/// tell whose write took effect: some were answered 503, and told that drives are missing.
+/// 32 writers overwrite one key at once, as the ranks of a training job do, with inline and with
+/// streamed bodies. The drives have different delays and have just restarted. Every write succeeds,
+/// and the object is one of the bodies.
 ///
-/// Method: 32 writers of one key at one node, bodies that ride along and bodies that are streamed, drives that take their time,
-/// each another one, and have just been restarted; the object is one of theirs.
+/// Regression: some writers got a 503 about missing drives. A drive had dropped their body for a
+/// newer one before they retried, or had restarted and could not report which write took effect.
 #[tokio::test(start_paused = true)]
 async fn a_crowd_of_writers_is_told_that_it_wrote() {
     let cluster = Cluster::new(4, 1);

@@ -1,4 +1,4 @@
-//! Writes when drives are away, refuse, hang or forget.
+//! Writes while drives are offline, full, hung or restarting.
 
 use std::time::Duration;
 
@@ -17,14 +17,14 @@ use crate::{
 
 const SIZES: [usize; 3] = [10_240, 200_000, 2 << 20];
 
-/// Goal: below quorum the answer is an error that names the set, what is needed, what there is, and
-/// the drives. Method: one drive more than f goes away.
+/// Below quorum, the error names the set, the required and available counts, and the offline
+/// drives.
 #[tokio::test(start_paused = true)]
 async fn below_quorum_the_error_names_set_and_drives() {
     let world = World::new(4, 1);
     world.nodes[1].set_all_down(true);
     world.nodes[2].set_all_down(true);
-    // The first write finds out; what it did is then unknown.
+    // The first write discovers the offline drives, and its outcome is unknown.
     let _ = world.put("k", &pattern(1, 100)).await;
     let error = world.put("k", &pattern(1, 100)).await.unwrap_err();
     let StoreError::BelowQuorum { set, need, have, detail } = error else { panic!("{error}") };
@@ -33,8 +33,8 @@ async fn below_quorum_the_error_names_set_and_drives() {
     assert!(detail.contains("http://node3:9000/mnt/drive1"), "{detail}");
 }
 
-/// Goal: with any one node of 4 x 4 away, writes go on after the first, narrower, and everything that
-/// was acknowledged is read. Method: take down each node in turn.
+/// With any one node of 4 x 4 offline, the writes after the first succeed with narrow bodies, and
+/// every acknowledged object can be read.
 #[tokio::test(start_paused = true)]
 async fn writes_go_on_without_any_one_node() {
     for away in 0..4 {
@@ -52,8 +52,8 @@ async fn writes_go_on_without_any_one_node() {
     }
 }
 
-/// Goal: the loss of any single drive, before or during a write, loses nothing acknowledged and hangs
-/// nothing. Method: each drive of 4 x 1 goes down, hangs, or loses its answers, once a size.
+/// Each drive of 4 x 1 in turn is offline, hangs or loses its replies. The write ends in time,
+/// succeeds at the latest on its first retry, and can be read back.
 #[tokio::test(start_paused = true)]
 async fn any_single_drive_may_be_lost_during_a_write() {
     for size in SIZES {
@@ -79,7 +79,7 @@ async fn any_single_drive_may_be_lost_during_a_write() {
                         "{error}"
                     );
                 }
-                // A client repeats a 503; then it holds.
+                // A client retries after a 503, and the retry succeeds.
                 if put.is_err() {
                     world.put("k", &bytes).await.unwrap();
                 }
@@ -89,14 +89,14 @@ async fn any_single_drive_may_be_lost_during_a_write() {
     }
 }
 
-/// How a node goes in the midst of writes.
+/// The ways in which a node fails during writes.
 #[derive(Clone, Copy, Debug)]
 enum Vanishing {
-    /// It refuses connections.
+    /// The node refuses connections.
     Refuses,
-    /// It carries out what it was sent, and its answers are lost.
+    /// The node executes its requests, but the replies are lost.
     LosesAnswers,
-    /// It takes everything and says nothing.
+    /// The node receives requests and never replies.
     Hangs,
 }
 
@@ -113,12 +113,11 @@ impl Vanishing {
     }
 }
 
-/// Goal: a node that vanishes in the midst of writes costs no client a 503 as long as the bodies are in
-/// memory: a body between 16 KiB and 12 shards of 64 KiB is chosen by the 12 drives left, but
-/// in a code that needs a 13th holder.
+/// One node of 4 x 4 fails unnoticed before 32 concurrent PUTs, and none of them gets a 503,
+/// because their bodies are still in memory.
 ///
-/// Method: 32 PUTs at once while node 4 of 4 x 4 goes, each way; everything is read back, and is at full
-/// width after the node is back.
+/// A body between 16 KiB and 12 shards of 64 KiB is chosen by the 12 remaining drives, but needs a
+/// 13th holder to be acknowledged, so it must be encoded again.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_vanishes_costs_no_write_its_answer() {
     let mut refusals = 0;
@@ -145,9 +144,9 @@ async fn a_node_that_vanishes_costs_no_write_its_answer() {
     assert_eq!(refusals, 0);
 }
 
-/// Goal: the same for conditional writes: answered, and decided once, though the first shape of the write would
-/// make its own condition fail. Method: a create of a body for 12 + 4 of 4 x 4; node 4 goes, each way, between the
-/// decision and the Accepts; the object is read back, in another shape, and a second create fails.
+/// A node fails between the evaluation of a condition and the Accepts. The write is encoded again
+/// with fewer data shards, without evaluating the condition again, which its own first attempt
+/// would now fail. A second create does fail.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_vanishes_costs_no_conditional_write_its_answer() {
     for vanishing in [Vanishing::Refuses, Vanishing::LosesAnswers, Vanishing::Hangs] {
@@ -182,9 +181,8 @@ async fn a_node_that_vanishes_costs_no_conditional_write_its_answer() {
     }
 }
 
-/// Goal: what was written in two shapes is one object, whichever drives saw which: the old shape is gone
-/// when the new one has settled. Method: a write of which 12 of 16 drives took the first shape; then all
-/// drives are asked.
+/// A write that 12 of 16 drives accepted is encoded again. Once the new entry is settled, the
+/// drives have freed the shards of the first encoding.
 #[tokio::test(start_paused = true)]
 async fn the_first_shape_of_a_write_is_dropped_with_its_bytes() {
     let world = World::new(4, 4);
@@ -200,8 +198,7 @@ async fn the_first_shape_of_a_write_is_dropped_with_its_bytes() {
     }
 }
 
-/// Goal: a drive that comes back without its volatile memory changes no outcome. Method: drives
-/// restart, one after the other, between writes and reads.
+/// Drives restart one after another between a write and a read, which returns the written bytes.
 #[tokio::test(start_paused = true)]
 async fn restarts_lose_nothing() {
     let world = World::new(4, 1);
@@ -214,8 +211,7 @@ async fn restarts_lose_nothing() {
     }
 }
 
-/// Goal: a 503 never hangs: with every node hanging, requests end by their deadlines. Method: virtual
-/// time.
+/// When every drive hangs, requests fail by their deadlines.
 #[tokio::test(start_paused = true)]
 async fn requests_end_by_their_deadlines_when_everything_hangs() {
     let world = World::new(4, 1);
@@ -229,8 +225,7 @@ async fn requests_end_by_their_deadlines_when_everything_hangs() {
     assert!(begun.elapsed() < Duration::from_secs(90), "{:?}", begun.elapsed());
 }
 
-/// Goal: a full drive does not stop writes as long as enough others take them; when too many are full
-/// the error says so. Method: fill one, then three of four.
+/// A write succeeds beside one full drive, and fails with `Full` when all drives are full.
 #[tokio::test(start_paused = true)]
 async fn full_drives_are_named() {
     let world = World::new(4, 4);
@@ -246,9 +241,8 @@ async fn full_drives_are_named() {
     }
 }
 
-/// Goal: what answered writes still hold for a node that hangs is bounded, whatever the load: beyond the
-/// bound they are cut off, no client waits for it, and the room is given back. Method: 2,000 PUTs of 10
-/// KiB beside a node that hangs, under small bounds; the gauge is looked at all along.
+/// Acknowledged writes that still wait for a hung node stay within the limits on their number and
+/// bytes. During 2,000 PUTs no client waits for that node, and the memory is released in the end.
 #[tokio::test(start_paused = true)]
 async fn a_hung_node_holds_bounded_room() {
     let knobs = crate::Knobs {
@@ -280,11 +274,12 @@ async fn a_hung_node_holds_bounded_room() {
     assert_eq!(world.engine.stragglers(), crate::body::admission::Stragglers::default());
 }
 
-/// Goal: a body is read the way it was written, whatever drives come back while it comes in. It happened
-/// when a node was started again under writers: bodies of 600 KiB were too large to ride inline in a set
-/// without four drives, were streamed to extents at the width of the whole set, looked as if they rode
-/// inline, and could not be read by anybody though every drive had its shard. Method: four drives are
-/// down when the body begins and up before it ends, with its length announced and not.
+/// Four drives are offline when a body begins and return before it ends. The object can be read,
+/// whether or not its length was announced.
+///
+/// Regression: a body of 600 KiB was too large for inline shards without those drives, so it was
+/// streamed, but at the width of the whole set. Its geometry then looked inline, and it could not
+/// be read although every drive had its shard.
 #[tokio::test(start_paused = true)]
 async fn what_is_streamed_is_not_taken_for_inline() {
     use holdfast_drive_api::{DriveError, DriveReply};

@@ -42,7 +42,8 @@ async fn filled_world(nodes: usize) -> World {
     world
 }
 
-/// A drive below level 5 gives up the whole range, so every key has to come from the others.
+/// Hides a range on a drive below level 5, which drops the whole range, so that every key has to
+/// come from the other drives.
 fn hide(at: &At, first: usize, end: usize) {
     at.0.with_drive(at.1, |d| d.is_old_release = true);
     hide_intact(at, first, end);
@@ -57,7 +58,7 @@ fn unfilled((node, drive): &At) -> usize {
     node.with_drive(*drive, |d| d.ranges().len())
 }
 
-/// Everything is as it was written, from whoever is up.
+/// Checks that the deleted keys are absent, and that all others have their last content.
 async fn check(world: &World) {
     for at in 0..30 {
         let read = world.get(&name(at)).await;
@@ -68,11 +69,9 @@ async fn check(world: &World) {
     }
 }
 
-/// Goal: INV-FILL-1: a drive is whole again in a range that corruption hid, without a drive being
-/// replaced: it holds what was chosen, of what was deleted nothing comes back, and what only it
-/// holds no more is found at the others; under a newer epoch that the others have adopted, and
-/// above a floor. Method: sets of 2 to 5 drives; a range of deleted, overwritten and other keys;
-/// the count of index entries; then as many others down as a set can do without.
+/// INV-FILL-1: a drive gets a hidden range back without being replaced, and no deleted key returns.
+/// The drives adopt a new set epoch, and the filled drive's floor covers their ballots. All keys
+/// can then be read with as many other drives offline as the set tolerates.
 #[tokio::test(start_paused = true)]
 async fn a_range_is_filled_from_the_others() {
     for nodes in [2, 3, 4, 5] {
@@ -108,9 +107,9 @@ async fn a_range_is_filled_from_the_others() {
     }
 }
 
-/// Goal: drives with different ranges are filled side by side, for neither gives up anything; where their ranges
-/// meet so that fewer than R others show it, filling waits and says so, and neither ever takes silence for
-/// absence. Method: 4 drives (R = 2): two ranges that meet on two, a third on a third drive that meets both.
+/// Two of four drives (R = 2) are filled concurrently, although their ranges overlap. If a third
+/// drive has lost the same key, fewer than R others have it. Filling then fails with an error about
+/// corruption, and does not treat the key as absent.
 #[tokio::test(start_paused = true)]
 async fn ranges_on_several_drives() {
     let world = filled_world(4).await;
@@ -119,7 +118,7 @@ async fn ranges_on_several_drives() {
     hide(&drives[1], 8, 20);
     let fill = |at: usize| world.engine.rebuilds.fill_drive(SET, drives[at].1);
     let (first, second) = tokio::join!(fill(0), fill(1));
-    // Whoever met the other's change of the epoch on the way tries again, as it does by itself.
+    // A fill that ran into the other's change of epoch is retried, as the background job would do.
     for (at, outcome) in [first, second].into_iter().enumerate() {
         if outcome.is_err() {
             fill(at).await.unwrap();
@@ -136,7 +135,7 @@ async fn ranges_on_several_drives() {
     check_but(&world, 10).await;
 }
 
-/// Everything else is as it was; of `lost` too few say anything, so nothing is.
+/// Checks that the live keys are intact, except for `lost`, whose read must fail.
 async fn check_but(world: &World, lost: usize) {
     for at in (0..30).filter(|at| *at != lost) {
         let read = world.get(&name(at)).await;
@@ -149,10 +148,8 @@ async fn check_but(world: &World, lost: usize) {
     );
 }
 
-/// Goal: what is begun is taken up by whoever comes next: no second epoch, no second opening. A drive that is
-/// away keeps it from being done, for enough others have to adopt the epoch; nothing is opened before. Method:
-/// one of 4 down; the membership is renewed; it comes back; the drive is told to open its range by a process that
-/// dies; another one fills it.
+/// No range is opened until enough other drives have adopted the new epoch. If a process dies after
+/// it has opened the range, another one completes the fill without raising the epoch again.
 #[tokio::test(start_paused = true)]
 async fn what_is_begun_is_taken_up() {
     let cluster = Cluster::new(4, 1);
@@ -191,8 +188,7 @@ async fn what_is_begun_is_taken_up() {
     }
 }
 
-/// Goal: operators are told of corruption, and not of more than there is. Method: what the
-/// cluster's view says of each drive before a range is hidden, meanwhile, and when it is filled.
+/// The cluster view reports corruption only for the affected drive, and only until it is repaired.
 #[tokio::test(start_paused = true)]
 async fn operators_are_told_of_corruption() {
     let world = filled_world(4).await;
@@ -215,8 +211,8 @@ async fn operators_are_told_of_corruption() {
     assert_eq!(reported().await, []);
 }
 
-/// Goal: a drive that keeps its intact keys still gets the writes that it missed while the range
-/// was hidden. Method: a write and a delete in the range; then another drive is down.
+/// A drive that keeps its intact keys still gets the write and the delete that it missed while the
+/// range was hidden.
 #[tokio::test(start_paused = true)]
 async fn a_drive_that_keeps_its_keys_gets_the_writes_that_it_missed() {
     let world = filled_world(4).await;
@@ -245,7 +241,7 @@ async fn a_drive_that_keeps_its_keys_gets_the_writes_that_it_missed() {
     check(&world).await;
 }
 
-/// Goal: the node of the drive does it unasked. Method: an engine with its background at work.
+/// The background work of the drive's node fills the range without a command.
 #[tokio::test(start_paused = true)]
 async fn it_is_done_unasked() {
     let cluster = Cluster::new(4, 1);

@@ -23,7 +23,7 @@ async fn view(world: &World) -> SetView {
     world.engine.overview.cluster().await.sets.remove(0)
 }
 
-/// The drives and nodes that reads survive.
+/// The numbers of drive failures and of node failures that reads survive.
 async fn survived(world: &World) -> (Option<u32>, Option<u32>) {
     let set = view(world).await;
     (set.read_failures_left, set.read_node_failures_left)
@@ -43,7 +43,7 @@ async fn put_while_filling(world: &World, put: PutObject, bytes: &Bytes, at: (us
     world.engine.store.objects.put_under(bucket_stamp(), put, body).await.unwrap();
 }
 
-/// The story: beside a full drive, uploads got 15 of 16 shards and no extra parity, so the loss of
+/// Regression: beside a full drive, uploads got 15 of 16 shards and no extra parity, so the loss of
 /// another node destroyed them. Here the writer does not even know yet that the drive is full.
 #[tokio::test(start_paused = true)]
 async fn a_write_beside_full_drives_survives_the_loss_of_a_node() {
@@ -92,7 +92,7 @@ async fn a_set_survives_no_more_than_a_version_that_waits_for_healing() {
     assert_eq!((set.write_failures_left, set.write_node_failures_left), (Some(3), Some(0)));
     assert_eq!((set.redundancy.full_drives.len(), set.redundancy.is_estimate), (1, false));
 
-    // The weak version is now behind the records that a view reads.
+    // These keys sort first, so the view no longer reads the repair record of the weak version.
     for number in 0..70 {
         world.put(&format!("a{number}"), &pattern(1, 10)).await.unwrap();
     }

@@ -1,4 +1,4 @@
-//! The way back to full width: settling, rolling forward, healing, purging.
+//! Returning to full width: settling, resolving, healing and purging.
 
 use std::time::Duration;
 
@@ -35,8 +35,8 @@ pub(super) async fn is_whole(world: &World, key: &str) -> bool {
     })
 }
 
-/// Goal: what was written while a node was away is brought to full width when it is back, and no
-/// repair record is left; operators see when that was. Method: write, let the node back, one pass of the workers.
+/// When a node returns, the objects that it missed are healed to full width, no work is left, and
+/// the overview shows the time of the healing.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_comes_back_is_healed_to_full_width() {
     for (nodes, drives) in [(4, 1), (4, 4)] {
@@ -59,8 +59,8 @@ async fn a_node_that_comes_back_is_healed_to_full_width() {
         for size in SIZES {
             assert!(is_whole(&world, &format!("k/{size}")).await, "{nodes}x{drives} {size}");
         }
-        // The write that found the node away left its entry unsettled: rolled forward in the first
-        // pass, it was healed in the second.
+        // The write that discovered the offline node may have left its entry unsettled. One pass
+        // resolves such an entry, and the next heals it.
         world.settle().await;
         world.engine.workers.work_off(NodeIndex(0)).await;
         let again = world.engine.workers.work_off(NodeIndex(0)).await;
@@ -68,8 +68,7 @@ async fn a_node_that_comes_back_is_healed_to_full_width() {
     }
 }
 
-/// Goal: healed shards are real: they serve alone. Method: after healing, all other drives but one of
-/// the old ones go away.
+/// After healing, two other nodes go offline, so that the read needs the healed shard.
 #[tokio::test(start_paused = true)]
 async fn healed_shards_serve() {
     for size in SIZES {
@@ -87,10 +86,8 @@ async fn healed_shards_serve() {
     }
 }
 
-/// Goal: corruption is found by a reader, recorded by the drive that has it, healed from the
-/// others, and the client never notices. Method: the shard that a GET reads first is corrupted, or
-/// is lost, time after time, on 4 x 1 and 4 x 4; a GET, a moment, one pass of the workers of that
-/// drive's node, and all is whole.
+/// The shard that a GET reads first is corrupt or lost. The GET succeeds, the drive records the
+/// corruption, and one pass of its node's workers heals the shard.
 #[tokio::test(start_paused = true)]
 async fn corruption_is_recorded_and_healed() {
     for (nodes, drives) in [(4, 1), (4, 4)] {
@@ -136,8 +133,8 @@ async fn corruption_is_recorded_and_healed() {
     }
 }
 
-/// Goal: a drive is not believed ill because a reader says so. Method: a block is damaged on its way
-/// (a reader's report about a shard that is right).
+/// A reader reports intact shards as unreadable, as it would after damage on the network. The
+/// drives keep them, and there is nothing to heal.
 #[tokio::test(start_paused = true)]
 async fn a_false_report_costs_no_shard() {
     let world = World::new(4, 1);
@@ -156,8 +153,8 @@ async fn a_false_report_costs_no_shard() {
     assert_eq!((pass.done, pass.left), (0, 0));
 }
 
-/// Goal: a write whose coordinator died after some Accepts is concluded by the resolver, either way.
-/// Method: a write reaches one, two or three of four drives, all answers are lost.
+/// A write reaches one, two or three of four drives, and all replies are lost. The resolver settles
+/// on the old or the new value, at full width.
 #[tokio::test(start_paused = true)]
 async fn what_a_dead_writer_left_is_concluded() {
     for reached in 1..=3 {
@@ -188,9 +185,11 @@ async fn what_a_dead_writer_left_is_concluded() {
     }
 }
 
-/// Goal: a read that finishes somebody's write does not wait behind repairs. The story: on nodes with 1 GiB a rebuild had all
-/// room for shards that are made anew, and such reads waited for it. Method: a writer dies when three of four drives have its
-/// entry; one of them goes away, so that a read has to bring the fourth its shard; repairs hold all the room they can have.
+/// A read that must give a drive its shard to resolve an interrupted write does not wait for the
+/// memory that repairs hold.
+///
+/// Regression: on nodes with 1 GiB, a rebuild took all memory for restored shards and blocked such
+/// reads.
 #[tokio::test(start_paused = true)]
 async fn a_read_that_finishes_a_write_does_not_wait_for_repairs() {
     let world = World::new(4, 1);
@@ -209,8 +208,7 @@ async fn a_read_that_finishes_a_write_does_not_wait_for_repairs() {
     drop(repairs);
 }
 
-/// Goal: tombstones go once every drive holds them and they are old; before that they stay. Method: a
-/// delete while a drive is away, then time, then the drive is back.
+/// A tombstone is kept while a drive is offline, and purged once it is old and on every drive.
 #[tokio::test(start_paused = true)]
 async fn tombstones_go_when_every_drive_holds_them() {
     let world = World::new(4, 1);
@@ -235,8 +233,10 @@ async fn tombstones_go_when_every_drive_holds_them() {
     assert!(world.get("k").await.is_err());
 }
 
-/// Goal: drives that missed a Settle are told by the resolver, once (INV-REG-8): they listed the entry as unsettled for ever, each second it
-/// was "resolved" again, and a tombstone could never be purged. Method: a node of 4 x 4 is away while the Settle goes round.
+/// INV-REG-8: the resolver sends a Settle once more to the drives that missed it.
+///
+/// Regression: they listed the entry as unsettled for ever, it was resolved again every second, and
+/// a tombstone could never be purged.
 #[tokio::test(start_paused = true)]
 async fn who_missed_a_settle_is_told() {
     let world = World::new(4, 4);
@@ -254,8 +254,7 @@ async fn who_missed_a_settle_is_told() {
     assert_eq!((again.done, again.left), (0, 0), "nothing is left to do");
 }
 
-/// Goal: what many deletes leave is worked off as fast as it comes: registers share messages. Method: 300 keys are deleted on
-/// 4 x 4; the calls that one pass makes when the tombstones are old.
+/// The purger batches registers, so it needs fewer than 150 messages for 300 tombstones on 4 x 4.
 #[tokio::test(start_paused = true)]
 async fn tombstones_go_by_hundreds() {
     let world = World::new(4, 4);
@@ -277,8 +276,7 @@ async fn tombstones_go_by_hundreds() {
     assert_eq!(world.drives().iter().map(held).sum::<usize>(), 0);
 }
 
-/// Goal: the workers do all that by themselves. Method: three engines with workers, one node away and
-/// back, time passes.
+/// The background workers of four engines heal a node that returns, without any command.
 #[tokio::test(start_paused = true)]
 async fn a_cluster_catches_up_by_itself() {
     let cluster = Cluster::new(4, 1);
@@ -304,10 +302,8 @@ async fn a_cluster_catches_up_by_itself() {
     assert!(status.iter().all(|worker| worker.error.is_empty()), "{status:?}");
 }
 
-/// Goal: corruption that nobody reads is found by the scrub of every drive of every node, told of
-/// by one of them, and healed; a node that is away is named, and the others are told. Method:
-/// objects of every kind, one shard of each is corrupted on another node; a scrub; one pass of the
-/// workers of each node.
+/// A scrub finds corrupt shards that no client reads, one node reports the results of all drives,
+/// and the workers heal the shards. The drives of an offline node are listed with an error.
 #[tokio::test(start_paused = true)]
 async fn what_nobody_reads_is_scrubbed_and_healed() {
     let world = World::new(4, 2);
@@ -344,10 +340,10 @@ async fn what_nobody_reads_is_scrubbed_and_healed() {
     assert!(silent.len() == 2 && silent.iter().all(|row| row.node == "http://node2:9000"));
 }
 
-/// Goal: a drive that was asked before its node was up counts as up once it is, though nobody sends anything.
-/// The story: nodes ask for memberships while they start. One that started first took the drives of the others
-/// to be down, nobody probed them, and its healer found too few drives to restore from, until a client came by. Method:
-/// ask while a node is away; let it back; no traffic.
+/// A drive that was queried before its node started counts as online once it is, without traffic.
+///
+/// Regression: the node that started first marked the other nodes' drives as down when it queried
+/// their membership, and never probed them. Its healer lacked drives until a client sent a request.
 #[tokio::test(start_paused = true)]
 async fn drives_that_were_asked_too_early_are_probed() {
     let world = World::new(4, 1);

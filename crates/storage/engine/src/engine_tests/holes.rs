@@ -1,4 +1,4 @@
-//! Drives that cannot reply about some keys because of corruption: other drives reply for them.
+//! Listing while corruption hides key ranges on some drives.
 
 use std::sync::Arc;
 
@@ -32,10 +32,8 @@ async fn scanned(world: &World, limit: usize) -> Result<Vec<String>, StoreError>
     }
 }
 
-/// Goal: what a drive does not show in a gap is no proof that nothing is there (INV-LIST-1): lists are whole
-/// while R drives show each name, and fail, not shorten, when fewer do. Method: 4 drives (R = 2), keys
-/// deleted and overwritten; different gaps on two drives, then the same on two, then a third; pages of
-/// every size.
+/// INV-LIST-1: a key that a drive omits in a hidden range does not count as absent. With any page
+/// size, a listing is complete while R = 2 drives cover each key, and fails when fewer do.
 #[tokio::test(start_paused = true)]
 async fn lists_are_whole_beside_gaps() {
     let world = World::new(4, 1);

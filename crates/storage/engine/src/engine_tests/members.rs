@@ -1,4 +1,4 @@
-//! Drives that come and go: replaced, taken in, rebuilt; coordinators that know an older membership.
+//! Replacing, admitting and rebuilding drives, and coordinators that know an older membership.
 
 use std::time::Duration;
 
@@ -42,10 +42,9 @@ async fn fill(world: &World) -> Vec<(String, Bytes)> {
     kept
 }
 
-/// Goal: a wiped drive comes back under a new identity and with all it should hold: full width, proven,
-/// and its shards serve. Method: sets of 2, 4, 5 and 16 drives, keys of all sizes overwritten and deleted
-/// before and while the drive is joining; replace, take in, rebuild; then as many others go away as the
-/// set survives.
+/// A wiped drive joins under a new identity and is rebuilt to full width, including the objects
+/// written meanwhile. All objects can then be read with as many other drives offline as the set
+/// tolerates.
 #[tokio::test(start_paused = true)]
 async fn a_wiped_drive_is_taken_in_and_rebuilt() {
     for (nodes, drives) in [(2, 1), (4, 1), (5, 1), (4, 4)] {
@@ -87,9 +86,8 @@ async fn a_wiped_drive_is_taken_in_and_rebuilt() {
     }
 }
 
-/// Goal: who knows an older membership learns the newer one from the drives that refuse, and nothing it
-/// does fails for it. Method: an engine that saw nothing of a replacement reads, writes, writes on a
-/// condition and lists.
+/// Engines that missed a drive replacement learn the new membership from the drives' refusals, so
+/// their reads, writes, conditional writes and lists succeed.
 #[tokio::test(start_paused = true)]
 async fn coordinators_of_an_older_epoch_start_again() {
     let cluster = Cluster::new(4, 1);
@@ -130,9 +128,8 @@ async fn coordinators_of_an_older_epoch_start_again() {
     assert_eq!(page.entries.len(), 1);
 }
 
-/// Goal: drives of a set are replaced one after the other, and a drive that died while it was rebuilt
-/// may be replaced again. Method: a second replacement while the first is rebuilding; then the first one
-/// again, and both to the end.
+/// A second drive of a set cannot be replaced until the first is rebuilt, but a drive that dies
+/// before its rebuild has finished can be replaced again.
 #[tokio::test(start_paused = true)]
 async fn one_after_the_other() {
     let world = World::new(5, 1);
@@ -160,8 +157,8 @@ async fn one_after_the_other() {
     }
 }
 
-/// Goal: a drive that does not open is kept while another lacks a version, which may be on it alone. Method: a write that one
-/// drive misses, before and after it is restored there.
+/// A drive that does not open cannot be replaced while another drive lacks a version, because it
+/// may have a shard that is needed to heal that version.
 #[tokio::test(start_paused = true)]
 async fn a_drive_may_have_what_another_lacks() {
     let world = World::new(4, 1);
@@ -182,8 +179,8 @@ async fn a_drive_may_have_what_another_lacks() {
     assert!(can().await.is_ok());
 }
 
-/// Goal: a drive is given up only when the set can do without it, and what hinders is named. Method: the only drive of a set;
-/// a drive that serves while another is away, while another is rebuilt, when all are there; one that is dead already.
+/// A drive may be replaced only if the set can do without it, and a refusal names the obstacle: it
+/// is the only drive, or another drive is offline, being rebuilt or corrupt.
 #[tokio::test(start_paused = true)]
 async fn a_drive_is_given_up_when_the_set_can_do_without() {
     let alone = World::new(1, 1);
@@ -227,8 +224,8 @@ async fn a_drive_is_given_up_when_the_set_can_do_without() {
     let gone = can(1, ReplacedDriveData::Lost).await.unwrap_err().to_string();
     assert!(gone.contains("longer a member"), "{gone}");
 
-    // Two that failed do not wait for each other; data that one lost to corruption may be stored
-    // only on the other.
+    // Data that one drive lost to corruption may be stored only on the drive to be replaced. Two
+    // failed drives do not block each other's replacement.
     let world = World::new(6, 1);
     fill(&world).await;
     let drives = world.drives();
@@ -246,9 +243,8 @@ async fn a_drive_is_given_up_when_the_set_can_do_without() {
     assert!(can(0).await.is_ok() && can(1).await.is_ok());
 }
 
-/// Goal: INV-MEMBER-1: before the new drive accepts, enough others refuse the older epoch, and its floor
-/// is at or above all they promised or accepted. Method: look at the drives after the steps; requests of
-/// the old epoch to each.
+/// INV-MEMBER-1: before a new drive accepts anything, enough other drives refuse the older epoch,
+/// and its floor is at or above every ballot that they promised or accepted.
 #[tokio::test(start_paused = true)]
 async fn the_others_adopt_the_epoch_before_the_drive_accepts() {
     let world = World::new(5, 1);
@@ -289,11 +285,9 @@ async fn the_others_adopt_the_epoch_before_the_drive_accepts() {
     assert!(node.call(Duration::from_secs(1), ask).await[0].is_ok());
 }
 
-/// Goal: with more than f drives gone for good a set goes on by an operator's word: what has enough shards
-/// left comes back to full width, and what has not is listed. Method: a set of 5 (f = 2, parity 2) that
-/// loses 2 keeps everything by itself; one that loses 3 after R = 3 is refused, so a set of 8 (f = 3,
-/// parity 4, R = 4) loses 4: tiny and full-width objects come back. Before, nothing may be given up that
-/// serves, and no survivor may be missing.
+/// A set of 8 (parity 4, R = 4) loses 4 drives, one more than it tolerates. An operator's command
+/// recovers it, and all objects can be read after the rebuilds. The command is refused if it names
+/// an online drive or omits an offline one.
 #[tokio::test(start_paused = true)]
 async fn a_set_is_recovered_by_an_operators_word() {
     let world = World::new(4, 2);

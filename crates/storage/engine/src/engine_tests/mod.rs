@@ -1,4 +1,4 @@
-//! Objects on the memory double: through the engine's own methods, with faults.
+//! Tests of the engine's own methods on in-memory drives, with injected faults.
 
 mod admin;
 mod clocks;
@@ -41,7 +41,7 @@ use crate::{
     testing::{MemoryNode, body, bucket_stamp, cluster},
 };
 
-/// Nodes, engine, and the bucket that tests below the registry use.
+/// An engine and its nodes. The methods use a fixed bucket stamp and bypass the registry.
 struct World {
     engine: Arc<Engine>,
     nodes: Vec<Arc<MemoryNode>>,
@@ -77,7 +77,7 @@ impl World {
         objects.delete_under(&bucket_stamp().into(), &delete, &client).await.map(|_| ())
     }
 
-    /// The operation a key's current entry was written by.
+    /// The operation that wrote a key's current entry.
     async fn operation(&self, key: &str) -> OperationId {
         let key = register(key);
         let set = self.engine.sets().of(&key);
@@ -85,7 +85,7 @@ impl World {
         read.expect("the key is there").entry.operation
     }
 
-    /// Lets settle batches and stragglers through.
+    /// Waits until batched settles and the remaining requests of acknowledged writes have arrived.
     async fn settle(&self) {
         tokio::time::sleep(std::time::Duration::from_millis(500)).await;
     }

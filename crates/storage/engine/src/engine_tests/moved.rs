@@ -1,4 +1,4 @@
-//! Drives that were carried to other nodes: found where they are.
+//! Drives that were physically moved to other nodes.
 
 use std::sync::Arc;
 
@@ -7,9 +7,9 @@ use holdfast_types::{DriveId, DriveState, NodeIndex};
 use super::{World, healing::is_whole};
 use crate::{DriveLocations, testing::pattern};
 
-/// Goal: once it is told where drives are, everything goes there: reads, writes, healing and what operators see; no
-/// membership changes, for nothing of it rests on places. Method: every drive of two nodes changes places, which leaves no
-/// quorum to decide anything; before anybody tells, writes fail; then also a drive that moves alone.
+/// Two nodes swap all their drives, and writes fail. Once the engine is given the new locations,
+/// reads, writes and the status use them. The membership does not change, because it does not
+/// depend on locations.
 #[tokio::test(start_paused = true)]
 async fn drives_are_found_where_they_are() {
     let world = World::new(2, 2);
@@ -45,7 +45,7 @@ async fn drives_are_found_where_they_are() {
         assert_ne!(drive.node, drive.moved_from[..drive.node.len()], "{drive:?}");
     }
 
-    // One goes home, into a directory whose drive is gone.
+    // One drive returns to its original directory, and the drive that was there is offline.
     other.carry(mine[0], one);
     one.set_down(theirs[0], true);
     world.engine.membership.locate_drives([location(0, &mine[0], 0)].into()).await;

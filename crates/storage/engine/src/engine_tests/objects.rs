@@ -1,4 +1,4 @@
-//! What is put is got, whole and in ranges, at every size class and set size.
+//! PUT and GET of whole objects and of ranges, for every size class and set size.
 
 use bytes::Bytes;
 use futures::stream;
@@ -10,12 +10,12 @@ use holdfast_engine_api::{
 use super::{World, get, open, register};
 use crate::testing::{body_from, bucket_stamp, pattern};
 
-/// Bytes of each size class: none, tiny, around the tiny bound, inline, streamed, several stripes.
+/// Sizes of each class: empty, tiny, around the limit for tiny bodies, inline, streamed, and
+/// several stripes.
 const SIZES: [usize; 9] =
     [0, 1, 10_240, 16_384, 16_385, 200_000, 1 << 20, 5 << 20, (3 << 20) + 12_345];
 
-/// Goal: bodies of every size class come back as they went, from sets of every shape. Method: put and
-/// get on 1, 2, 4, 6 and 16 drives.
+/// Bodies of every size class are read back unchanged from sets of 1, 2, 4, 6 and 16 drives.
 #[tokio::test]
 async fn bodies_come_back_as_they_went() {
     for (nodes, drives) in [(1, 1), (1, 2), (1, 4), (2, 3), (4, 4)] {
@@ -29,7 +29,7 @@ async fn bodies_come_back_as_they_went() {
     }
 }
 
-/// Goal: ranges give their bytes, around every stripe boundary. Method: compare with slices.
+/// Ranges around stripe boundaries return the right bytes.
 #[tokio::test]
 async fn ranges_give_their_bytes() {
     let world = World::new(4, 1);
@@ -47,7 +47,6 @@ async fn ranges_give_their_bytes() {
     assert_eq!(get(&world.engine, "k", Wanted::Suffix(10)).await.unwrap(), bytes.slice(999_990..));
 }
 
-/// Goal: a range touches only the blocks it needs. Method: count the blocks sent.
 #[tokio::test]
 async fn a_range_touches_only_its_blocks() {
     let world = World::new(4, 1);
@@ -59,7 +58,7 @@ async fn a_range_touches_only_its_blocks() {
     assert_eq!(after - before, 1, "one block of one of two data shards");
 }
 
-/// Goal: an overwrite replaces, a delete removes, a delete of nothing succeeds. Method: in turn.
+/// A delete of a key that does not exist succeeds too.
 #[tokio::test(start_paused = true)]
 async fn overwrites_replace_and_deletes_remove() {
     let world = World::new(4, 4);
@@ -80,8 +79,8 @@ async fn overwrites_replace_and_deletes_remove() {
     }
 }
 
-/// Goal: a small PUT is one message a node, a GET of a tiny object asks one remote node besides its
-/// own. Method: count messages on 4 x 4.
+/// On 4 x 4, a small PUT sends one message to each node, and a GET of a tiny object queries one
+/// remote node besides its own.
 #[tokio::test(start_paused = true)]
 async fn small_requests_cost_one_message_a_node() {
     let world = World::new(4, 4);
@@ -95,8 +94,7 @@ async fn small_requests_cost_one_message_a_node() {
     assert_eq!(calls() - before, 2, "four local drives and one more are a read quorum");
 }
 
-/// Goal: a body that fails on its way leaves nothing. Method: a stream that ends with an error, small
-/// and large.
+/// A small or large body whose stream ends with an error leaves no key on any drive.
 #[tokio::test(start_paused = true)]
 async fn a_body_that_fails_leaves_nothing() {
     let world = World::new(4, 1);
@@ -116,8 +114,7 @@ async fn a_body_that_fails_leaves_nothing() {
     );
 }
 
-/// Goal: memory stays bounded however long the body is. Method: 256 MiB through an engine that may hold
-/// 24 MiB; more than a stripe's share would be refused.
+/// An engine with 4 MiB for bodies stores an object of 32 MiB, and limits its read-ahead.
 #[tokio::test]
 async fn a_long_stream_needs_little_memory() {
     let knobs = crate::Knobs { body_bytes_max: 4 << 20, background: false, ..Default::default() };
@@ -133,7 +130,7 @@ async fn a_long_stream_needs_little_memory() {
         .unwrap();
     assert_eq!(info.meta.size, 32 << 20);
     let read = open(&engine, "k", Wanted::Whole).await.unwrap();
-    // A reader that takes one chunk and waits: the engine reads ahead no further than its bound.
+    // The reader takes nothing, and the engine reads ahead no further than its limit.
     tokio::time::sleep(std::time::Duration::from_millis(200)).await;
     let ahead: u64 = nodes.iter().map(|node| node.blocks_read()).sum();
     assert!(ahead <= 2 * 4, "{ahead} blocks read for a reader that took none");

@@ -50,8 +50,8 @@ impl World {
     }
 }
 
-/// Goal: an idle healer lists as many records with 3,000 missed changes as with 600, still reports
-/// that work is left, and starts at once when the drive returns. It used to list all every second.
+/// An idle healer lists no more records with 3,000 missed changes than with 600, still reports that
+/// work is left, and starts at once when the drive returns. It used to list all every second.
 #[tokio::test(start_paused = true)]
 async fn idle_work_does_not_grow_with_missed_changes() {
     let world = with_workers(4);
@@ -71,8 +71,8 @@ async fn idle_work_does_not_grow_with_missed_changes() {
     assert_eq!(world.sum(|drive| drive.key_count() as u64), 4 * 3_000);
 }
 
-/// Goal: repairs that are possible do not wait behind those that are not. Method: behind 3,000
-/// records for an offline drive, another drive misses a write because it is full for a moment.
+/// Behind 3,000 repair records for an offline drive, another drive misses a write because it is
+/// full for a moment. That repair is done at once.
 #[tokio::test(start_paused = true)]
 async fn a_new_repair_does_not_wait_behind_the_backlog() {
     let world = with_workers(6);
@@ -89,8 +89,8 @@ async fn a_new_repair_does_not_wait_behind_the_backlog() {
     assert!(holds());
 }
 
-/// Goal: drives send no tombstones for a list, and a drive that returns with deleted objects brings
-/// none back, whichever drives are asked and whichever of them skip (INV-LIST-3).
+/// INV-LIST-3: drives send no tombstones for a list, and a drive that returns with deleted objects
+/// brings none back, whichever drives are queried and whichever of them skip tombstones.
 #[tokio::test(start_paused = true)]
 async fn deleted_objects_stay_out_of_lists_when_a_stale_drive_returns() {
     let world = World::new(1, 4);
@@ -116,8 +116,8 @@ async fn deleted_objects_stay_out_of_lists_when_a_stale_drive_returns() {
     }
 }
 
-/// Goal: after a purge, a rebuild writes nothing to the healthy drives. It used to rewrite every
-/// entry below the purge floor, and still does for a drive of an older release (INV-PURGE-2).
+/// After a purge, a rebuild writes nothing to the healthy drives. It used to rewrite every entry
+/// below the purge floor, and still does for a drive of an older release (INV-PURGE-2).
 #[tokio::test(start_paused = true)]
 async fn a_rebuild_after_a_purge_leaves_healthy_drives_alone() {
     for is_old_release in [false, true] {

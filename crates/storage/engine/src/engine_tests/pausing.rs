@@ -27,7 +27,7 @@ fn blocks_read(world: &World) -> u64 {
     world.nodes.iter().map(|node| node.blocks_read()).sum()
 }
 
-/// Begins to read; returns what came first and the rest.
+/// Starts a GET, and returns its first chunk and the rest of the read.
 async fn begin(world: &World, key: &str) -> (Vec<u8>, ObjectRead) {
     let mut read = open(&world.engine, key, Wanted::Whole).await.unwrap();
     let first = read.body.next().await.unwrap().unwrap();
@@ -40,9 +40,8 @@ async fn go_on(got: &mut Vec<u8>, read: &mut ObjectRead) {
     }
 }
 
-/// Goal: who pauses goes on where he was, with the bytes he began with, and holds nothing meanwhile that others need.
-/// Method: a client stops for five minutes, the object is overwritten, all room for bodies is asked for; a node that
-/// was there when it stopped is away when it reads on.
+/// A client pauses for five minutes and holds no body memory meanwhile. It then gets the rest of
+/// the original bytes, although the object was overwritten and a node went offline.
 #[tokio::test(start_paused = true)]
 async fn who_pauses_goes_on_and_holds_nothing_meanwhile() {
     let world = World::new(4, 4);
@@ -60,13 +59,13 @@ async fn who_pauses_goes_on_and_holds_nothing_meanwhile() {
     go_on(&mut got, &mut read).await;
     assert!(got == old);
     tokio::time::sleep(MINUTE).await;
-    // The node that is away lets go when the lease is over, which the double does not know.
+    // A real offline node drops its pins when the lease ends. Test drives need a restart for that.
     world.nodes[3].drives().into_iter().for_each(|drive| world.nodes[3].restart(drive));
     assert_eq!(pins(&world), 0);
 }
 
-/// Goal: clients that pause shut nobody out, however many they are. Method: room for the bodies of three; thirty begin
-/// and stop; others read and write, and the thirty have their bytes in the end.
+/// Thirty clients pause their GETs, with body memory for only three. Other clients can still read
+/// and write, and the thirty get their bytes in the end.
 #[tokio::test(start_paused = true)]
 async fn many_who_pause_shut_nobody_out() {
     let bytes = pattern(1, 8 << 20);
@@ -110,8 +109,7 @@ async fn many_readers_share_one_budget_for_reading_ahead() {
     assert!(got == bytes);
 }
 
-/// Goal: a client that takes nothing any more has its body ended, and what was kept for it is let go. Method: one stops
-/// for longer than is borne.
+/// A client that pauses for too long gets an error, and its pins are released.
 #[tokio::test(start_paused = true)]
 async fn who_never_goes_on_is_given_up() {
     let world = World::new(4, 4);
@@ -126,8 +124,8 @@ async fn who_never_goes_on_is_given_up() {
     assert!(read.body.next().await.is_none());
 }
 
-/// Goal: a slow client has all its bytes, and costs the drives little more than they are. Method: chunk by chunk, with
-/// pauses shorter and longer than what counts as slow; the blocks that were read are counted.
+/// A client that pauses after each chunk, for more or less than the time that counts as slow, gets
+/// all its bytes. The drives read less than twice the object's blocks.
 #[tokio::test(start_paused = true)]
 async fn slow_clients_are_read_for_as_they_ask() {
     for pause in [50, 300, 900, 5_000] {
@@ -149,8 +147,8 @@ async fn slow_clients_are_read_for_as_they_ask() {
     }
 }
 
-/// Goal: clients that pause while they send keep nobody from writing, and have their objects stored when they go on. Method:
-/// room for ten bodies; twelve begin, send nothing for 25 s and go on; others write and read meanwhile.
+/// Twelve clients pause their uploads for 25 s, with body memory for only ten. Other clients can
+/// read and write meanwhile, and the twelve objects are stored in the end.
 #[tokio::test(start_paused = true)]
 async fn who_pauses_while_sending_makes_way() {
     let bytes = pattern(1, 8 << 20);

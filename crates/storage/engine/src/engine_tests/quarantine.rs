@@ -1,4 +1,4 @@
-//! What no drives together can restore is on record, and leaves it by itself.
+//! The quarantine lists versions that cannot be restored, and drops them when that changes.
 
 use holdfast_types::{
     Keyspace, NodeIndex, OperationId, RegisterKey, VersionId, view::QuarantineRow,
@@ -29,7 +29,7 @@ async fn heal(world: &World) {
     world.settle().await;
 }
 
-/// A reader that goes over all the shards, so that each drive hears of the shard it lost.
+/// Reports every shard as unreadable, as a reader would, so that each drive checks its own.
 async fn read(world: &World, key: &str) {
     let (key, operation) = (register(key), world.operation(key).await);
     let set = world.engine.sets().of(&key).drives.clone();
@@ -43,9 +43,8 @@ async fn read(world: &World, key: &str) {
     world.settle().await;
 }
 
-/// Goal: a version with fewer than k good shards everywhere is entered with what it has, needs and why, and stays until it is
-/// gone; one that can be restored never is. Method: 4 x 1, k = 2: two of four shards of one object are lost, three of others;
-/// a pass of the workers; one is overwritten, one deleted, one stays.
+/// A version with fewer than k = 2 intact shards is quarantined, with its shard counts and the
+/// cause, until it is overwritten or deleted. A version that can be restored is not.
 #[tokio::test(start_paused = true)]
 async fn what_nobody_can_restore_is_on_record_until_it_is_gone() {
     let world = World::new(4, 1);
@@ -79,8 +78,8 @@ async fn what_nobody_can_restore_is_on_record_until_it_is_gone() {
     assert!(world.engine.quarantine.restore(&rows[0].register).await.is_err(), "not on record");
 }
 
-/// Goal: while a drive is silent nobody is given up, for it may have its shard. Method: three of four shards are lost, one drive
-/// is away; then it is back.
+/// Two of four shards are lost and a third drive is offline. The version is not quarantined,
+/// because that drive may have its shard.
 #[tokio::test(start_paused = true)]
 async fn nothing_is_given_up_while_a_drive_is_silent() {
     let world = World::new(4, 1);
@@ -98,8 +97,8 @@ async fn nothing_is_given_up_while_a_drive_is_silent() {
     assert!(world.get("k").await.unwrap() == pattern(3, 200_000));
 }
 
-/// Goal: what was written down is taken in again, damaged rows are left out, and what is whole by then leaves. Method: the rows
-/// of one engine are loaded by it again after the object was made whole in another way: under the operation that is there now.
+/// Loading a saved quarantine skips damaged rows, and restoring removes the row of an intact
+/// version.
 #[tokio::test(start_paused = true)]
 async fn what_is_whole_again_leaves_the_record() {
     let world = World::new(4, 1);
@@ -115,7 +114,7 @@ async fn what_is_whole_again_leaves_the_record() {
         ..QuarantineRow::default()
     };
     let broken = |register: String| QuarantineRow { register, ..row.clone() };
-    // A part without upload and number: no set has such a register.
+    // A part key without an upload ID and a part number, which no set can have.
     let nameless = RegisterKey { space: Keyspace::Part, ..register("k") };
     let nameless = hex::encode(nameless.encode_register(VersionId::NULL));
     let broken = vec![broken("no register".to_owned()), broken(nameless)];

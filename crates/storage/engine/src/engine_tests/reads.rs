@@ -11,8 +11,8 @@ use crate::testing::{MemoryNode, pattern};
 
 const SIZES: [usize; 3] = [10_240, 200_000, 3 << 20];
 
-/// Goal: up to m corrupt or lost shards cost nothing but time; more are an error, never wrong
-/// bytes. Method: corrupt shards one by one on 4 x 1 (k = 2, m = 2).
+/// Up to m corrupt or lost shards only cost time. More cause an error, and never wrong bytes. Here
+/// k = 2 and m = 2.
 #[tokio::test(start_paused = true)]
 async fn corrupt_shards_are_read_around() {
     for size in SIZES {
@@ -40,8 +40,7 @@ async fn corrupt_shards_are_read_around() {
     }
 }
 
-/// Goal: a node that vanishes in the middle of a stream is replaced by spares. Method: read half, take
-/// a node away, read on.
+/// When a node fails during a GET, the rest of the body comes from spare shards.
 #[tokio::test(start_paused = true)]
 async fn a_node_lost_in_midstream_is_replaced() {
     let world = World::new(4, 4);
@@ -56,7 +55,7 @@ async fn a_node_lost_in_midstream_is_replaced() {
     assert!(got == bytes);
 }
 
-/// Goal: a late shard is hedged. Method: one drive takes 10 s a block; the read takes far less.
+/// Two drives take 10 s for each block, and hedged reads finish the GET in under 2 s.
 #[tokio::test(start_paused = true)]
 async fn a_late_shard_is_hedged() {
     let world = World::new(4, 1);
@@ -70,8 +69,10 @@ async fn a_late_shard_is_hedged() {
     assert!(begun.elapsed() < Duration::from_secs(2), "{:?}", begun.elapsed());
 }
 
-/// Goal: whoever was late once can be read from later. Each spare was asked once in a body, so that after a few late blocks a drive
-/// that failed ended it, though all others were well. Method: on 4 x 1 (k = 2, m = 2) each drive is late for a while; then two are gone.
+/// Each drive of 4 x 1 is slow for a while during one GET, and then two go offline.
+///
+/// Regression: each spare was used only once for a body, so after a few late blocks one failed
+/// drive ended the GET, although all other drives were healthy.
 #[tokio::test(start_paused = true)]
 async fn who_was_late_is_a_spare_again() {
     let world = World::new(4, 1);
@@ -94,8 +95,9 @@ async fn who_was_late_is_a_spare_again() {
     assert!(got == bytes);
 }
 
-/// Goal: a drive that is late block after block does not hold up the whole body: it was taken back each time it had answered, and
-/// soon waited for anew. Method: one of 4 x 1 (k = 2, m = 2) takes five times as long as the others.
+/// One drive of 4 x 1 is always five times slower than the others, and delays a GET only a little.
+///
+/// Regression: the drive was used again after each reply, and the GET waited for it each time.
 #[tokio::test(start_paused = true)]
 async fn who_is_late_again_rests_longer() {
     let world = World::new(4, 1);
@@ -118,8 +120,8 @@ async fn who_is_late_again_rests_longer() {
     }
 }
 
-/// Goal: when a drive hangs and no spare is left, who was late before is asked, and not only the one that hangs. Method: on 3 x 1
-/// (k = 2, m = 1) one is late for a while, then another hangs.
+/// When a drive hangs and no unused spare is left, the GET returns to a drive that was slow
+/// earlier.
 #[tokio::test(start_paused = true)]
 async fn who_was_late_stands_in_for_one_that_hangs() {
     let world = World::new(3, 1);
@@ -149,7 +151,7 @@ async fn who_was_late_stands_in_for_one_that_hangs() {
     }
 }
 
-/// Goal: a node whose own drive is slow still asks others soon. Method: on 4 x 1 the drive of the node that reads takes 400 ms.
+/// A node whose own drive takes 400 ms still sends hedged reads to other drives early.
 #[tokio::test(start_paused = true)]
 async fn a_slow_drive_of_its_own_makes_no_node_patient() {
     let world = World::new(4, 1);
@@ -167,8 +169,7 @@ async fn a_slow_drive_of_its_own_makes_no_node_patient() {
     }
 }
 
-/// Goal: a GET that began before an overwrite ends with the old bytes: its pins hold them. Method: read
-/// the first chunk, overwrite and settle, read on; then the pins are gone and so are the bytes.
+/// A GET that began before an overwrite returns the old bytes, which its pins keep until it ends.
 #[tokio::test(start_paused = true)]
 async fn a_get_keeps_its_entry_while_it_is_overwritten() {
     let world = World::new(4, 1);
@@ -192,8 +193,8 @@ async fn a_get_keeps_its_entry_while_it_is_overwritten() {
     assert_eq!(world.drives().iter().map(pins).sum::<usize>(), 0);
 }
 
-/// Goal: reads never go back while writes, restarts and lost answers go on. Method: a writer counts up
-/// by the body's length, readers on two engines see it only grow.
+/// Three readers never see an older value after a newer one, while drives restart, slow down and
+/// lose replies. The writer counts up in the length of the body.
 #[tokio::test(start_paused = true)]
 async fn reads_never_go_back() {
     let world = World::new(4, 1);
@@ -229,9 +230,8 @@ async fn reads_never_go_back() {
     tokio::join!(writer, join_all([reader(), reader(), reader()]));
 }
 
-/// Goal: a healthy GET costs one round and its streams, and moves what it serves: of a stripe wanted in
-/// part only the blocks with wanted bytes. Method: messages, streams and blocks are counted at the
-/// nodes of 4 x 4 (k = 12, blocks of 128 KiB) for bodies and ranges.
+/// A GET on a healthy 4 x 4 (k = 12, blocks of 128 KiB) takes one round of messages plus its
+/// streams, and transfers only the blocks that contain requested bytes.
 #[tokio::test(start_paused = true)]
 async fn a_healthy_get_costs_one_round_and_the_blocks_it_wants() {
     let world = World::new(4, 4);
@@ -246,7 +246,7 @@ async fn a_healthy_get_costs_one_round_and_the_blocks_it_wants() {
         (of(MemoryNode::calls), of(MemoryNode::streams), of(MemoryNode::blocks_read))
     };
     let range = |first, len| Wanted::Range { first, last: Some(first + len - 1) };
-    // What is wanted, the streams and the blocks it may cost.
+    // The requested range, and the numbers of streams and blocks that it should need.
     let rows = [
         (Wanted::Whole, 12, 6 * 12),
         (range(100, 4096), 1, 1),
@@ -271,8 +271,7 @@ async fn a_healthy_get_costs_one_round_and_the_blocks_it_wants() {
     }
 }
 
-/// Goal: a range is read around what is corrupt, gone or late, as a whole body is. Method: the same
-/// ranges with each data shard of 4 x 1 harmed in turn.
+/// Ranges return the right bytes while any one shard of 4 x 1 is corrupt, lost or slow.
 #[tokio::test(start_paused = true)]
 async fn ranges_are_read_around_harm() {
     for harm in 0..3 {
@@ -298,10 +297,9 @@ async fn ranges_are_read_around_harm() {
     }
 }
 
-/// Goal: a corrupt block costs its shard that block alone: a body of whose every stripe k blocks
-/// are good is read, in whole and in ranges, and the healer restores every shard of it, from the
-/// one it restores, too (INV-ROT-1). Method: 4 x 1 (k = 2): two blocks of each stripe are
-/// corrupted, in rising order of drives, so that no drive keeps a whole shard.
+/// INV-ROT-1: a corrupt block invalidates only itself, not the rest of its shard. On 4 x 1 (k = 2),
+/// two blocks of each stripe are corrupt, and no drive has an intact shard. The object can still be
+/// read, whole and in ranges, and the healer restores every shard.
 #[tokio::test(start_paused = true)]
 async fn shards_corrupt_in_different_stripes_are_read_and_heal() {
     let world = World::new(4, 1);

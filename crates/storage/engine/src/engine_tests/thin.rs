@@ -32,7 +32,7 @@ enum Observer {
 
 const OBSERVERS: [Observer; 3] = [Observer::Get, Observer::List, Observer::Condition];
 
-/// Leaves the key `k` as a writer does that dies after it has reached the first `nodes` nodes.
+/// Leaves the key `k` as if its writer had died after reaching the first `nodes` nodes.
 pub(super) async fn interrupt_put(world: &World, bytes: &Bytes, nodes: usize) {
     world.put("twin", bytes).await.unwrap();
     let scope = bucket_stamp();
@@ -83,7 +83,7 @@ async fn observe(world: &World, observer: Observer, bytes: &Bytes) {
     }
 }
 
-/// The story: twelve of sixteen drives had a version when a client read it, and one was then wiped.
+/// Regression: 12 of 16 drives had a version when a client read it, and one was then wiped.
 #[tokio::test(start_paused = true)]
 async fn a_version_that_was_seen_survives_the_loss_of_a_drive() {
     for size in SIZES {
@@ -140,8 +140,8 @@ async fn a_hung_node_delays_a_thin_version_only_until_it_counts_as_down() {
     }
 }
 
-/// The story: with one of three nodes down, a delete got 503 because a concurrent write had reached
-/// only two drives so far. That is too few to adopt it, and too many to ignore it.
+/// Regression: with one of three nodes down, a delete got 503 because a concurrent write had
+/// reached only two drives so far. That is too few to adopt it, and too many to ignore it.
 #[tokio::test(start_paused = true)]
 async fn a_condition_waits_for_a_writer_whose_entry_cannot_be_adopted() {
     let cluster = Cluster::new(3, 2);

@@ -316,8 +316,7 @@ mod tests {
         assemble(&UploadRecord::default(), frozen, named, &AnnouncedObject::default())
     }
 
-    /// Goal: the object consists of the named parts, in order, each with its own geometry. Method:
-    /// three parts with gaps between their numbers, of which two are named.
+    /// The object consists of the named parts, in order, each with its own geometry.
     #[test]
     fn an_object_is_made_of_the_parts_named() {
         let all = parts(&[(1, 5 * MIB), (4, 6 * MIB), (9, 1)], None);
@@ -329,7 +328,7 @@ mod tests {
         assert_eq!(numbers, [(1, 5 * MIB), (9, 1)]);
     }
 
-    /// Goal: each mismatch returns S3's error. Method: one wrong request for each error.
+    /// Each mismatch returns the error that S3 returns.
     #[test]
     fn mismatches_are_told_apart() {
         let all = parts(&[(1, 5 * MIB), (2, 4 * MIB), (3, 1)], None);
@@ -352,9 +351,8 @@ mod tests {
         assert_ne!(request_digest(&right), request_digest(&order));
     }
 
-    /// Goal: if a part number is listed twice in a row, the last mention counts (ceph/s3-tests:
-    /// `test_multipart_resend_first_finishes_last`). Method: list the ETag of an overwritten part
-    /// first.
+    /// If a part number is listed twice in a row, the last mention counts (ceph/s3-tests:
+    /// `test_multipart_resend_first_finishes_last`).
     #[test]
     fn the_last_mention_of_a_number_counts() {
         let all = parts(&[(1, 8)], None);
@@ -363,8 +361,8 @@ mod tests {
         assert_eq!(judge(&all, &twice).map(|made| made.parts.len()), Ok(1));
     }
 
-    /// Goal: the object's checksum is computed and compared with the declared one. Method: a
-    /// full-object CRC32 and a composite SHA-256, each declared with the right and a wrong value.
+    /// The object's checksum, full-object or composite, is computed and compared with the declared
+    /// one.
     #[test]
     fn announced_checksums_are_verified() {
         for (algorithm, composite) in [(Algorithm::Crc32, false), (Algorithm::Sha256, true)] {
@@ -388,8 +386,8 @@ mod tests {
         }
     }
 
-    /// Goal: nothing that the client declares is ignored. Method: declare a checksum or checksum
-    /// type that the upload does not have, or a wrong size.
+    /// A wrong declared size is refused, and so is a checksum or checksum type that the upload
+    /// lacks.
     #[test]
     fn what_cannot_be_compared_is_refused() {
         let sum = crc32("AAAAAA==");
@@ -426,8 +424,7 @@ mod tests {
         assert!(assemble(&upload, &all, &named(&all), &right).is_ok());
     }
 
-    /// Goal: the ETags of multipart objects match those of S3. Method: three parts of 5 MiB filled
-    /// with A, B and C, for which ceph/s3-tests gives the ETag.
+    /// The expected ETag is from ceph/s3-tests.
     #[test]
     fn multipart_tags_are_those_of_s3() {
         let tag = |byte: u8| {

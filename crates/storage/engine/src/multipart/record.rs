@@ -225,8 +225,8 @@ pub(crate) fn guard(key: RegisterKey, phase: UploadPhase) -> Guard {
 mod tests {
     use super::*;
 
-    /// Goal: every status survives encoding and decoding, and freezing and reopening leave the
-    /// upload unchanged. Method: a round trip in each status; then malformed bytes.
+    /// Every status survives encoding and decoding, and freezing and reopening leave the upload
+    /// unchanged. Malformed bytes are an error.
     #[test]
     fn every_status_is_stored() {
         let open = UploadState::open(UploadRecord {

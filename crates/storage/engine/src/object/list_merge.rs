@@ -449,9 +449,8 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(600))]
 
-        /// Goal: each merged page equals that of `naive_page`, and consecutive pages make up the
-        /// whole list. Method: random keys with shared prefixes, spread over sets and mixed with
-        /// deleted keys, under random prefixes, delimiters, markers and limits.
+        /// Each merged page equals that of `naive_page`, and consecutive pages make up the whole
+        /// list. The keys are random, spread over sets and mixed with deleted ones.
         #[test]
         fn pages_are_what_a_naive_reader_cuts(
             keys in prop::collection::btree_set(key(), 0..60),
@@ -513,8 +512,8 @@ mod tests {
             prop_assert_eq!(listed, whole);
         }
 
-        /// Goal: positions of uploads keep the order of their keys, so that seeking by key works on
-        /// encoded names. Method: compare every pair of random keys.
+        /// Positions of uploads keep the order of their keys, so that seeking by key works on
+        /// encoded names.
         #[test]
         fn upload_positions_keep_the_order_of_keys(a in key(), b in key()) {
             let lowest = RegisterKey::upload_name(&a, OperationId(0));
@@ -589,7 +588,7 @@ mod tests {
         assert_eq!((page.items, page.truncated), (vec![("a".into(), ())], true));
     }
 
-    /// Goal: a rolled-up prefix costs one fetch, however many keys it has. Method: count fetches.
+    /// A rolled-up prefix costs one fetch, however many keys it has.
     #[test]
     fn a_prefix_is_sought_past_after_one_live_key() {
         let mut keys: BTreeSet<Bytes> =
@@ -610,8 +609,7 @@ mod tests {
         assert_eq!(fetches, 2);
     }
 
-    /// Goal: the upload ID marker continues a listing within one key. Method: two uploads of a key,
-    /// with the first one as the marker.
+    /// The upload ID marker continues a listing within one key.
     #[test]
     fn uploads_of_one_key_continue_behind_the_upload_marker() {
         let name = |key: &[u8], id| RegisterKey::upload_name(key, OperationId(id));

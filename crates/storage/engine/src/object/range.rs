@@ -37,7 +37,7 @@ mod tests {
 
     use super::*;
 
-    /// Goal: ranges and part numbers resolve as RFC 9110 and S3 specify. Method: a table of cases.
+    /// Ranges and part numbers resolve as RFC 9110 and S3 specify.
     #[test]
     fn the_table_of_ranges() {
         let meta = ObjectMeta { size: 10, ..ObjectMeta::default() };

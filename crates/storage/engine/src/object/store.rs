@@ -421,8 +421,8 @@ fn conflict_as_overload(error: StoreError) -> StoreError {
 mod tests {
     use super::*;
 
-    /// Goal: many concurrent requests for a bucket cause a retryable error, not 409
-    /// `ConditionalRequestConflict`. Method: convert a conflict, and an unrelated error.
+    /// Many concurrent requests for a bucket cause a retryable error, not 409
+    /// `ConditionalRequestConflict`.
     #[test]
     fn an_overtaken_request_may_repeat() {
         let busy = conflict_as_overload(StoreError::ConditionalConflict);

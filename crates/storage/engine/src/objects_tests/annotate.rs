@@ -1,4 +1,4 @@
-//! Headers that change while their objects stay what they are.
+//! Revisions, which change an object's metadata and keep its bytes.
 
 use std::time::Duration;
 
@@ -47,13 +47,13 @@ fn shards(nodes: &[std::sync::Arc<MemoryNode>]) -> usize {
     nodes.iter().map(|node| of(node)).sum()
 }
 
-/// Lets drives hear what was chosen.
+/// Waits until the drives have received the Settles.
 async fn settled() {
     tokio::time::sleep(Duration::from_secs(1)).await;
 }
 
-/// Goal: a header changes, and nothing else of an object; large bodies are not copied, however often that happens. Method:
-/// sizes that ride inline and that do not; the record before and after, the operations that wrote the bytes, the shards.
+/// Repeated tagging changes only the tags and their time. It rewrites inline shards, but does not
+/// copy a streamed body or leave shards behind.
 #[tokio::test(start_paused = true)]
 async fn nothing_but_the_header_changes() {
     let (engine, nodes) = with_bucket().await;
@@ -79,8 +79,8 @@ async fn nothing_but_the_header_changes() {
     assert_eq!(tag(&engine, "none", "x").await, Err(StoreError::NoSuchVersion));
 }
 
-/// Goal: the parts of an annotated object outlast the registers that they were uploaded to, and go with the object. Method: an
-/// annotation before the sweep of the upload and one after it; a read while a node is down; a deletion.
+/// The parts of a tagged object outlive the cleanup of its upload, are not copied, and are freed
+/// when the object is deleted.
 #[tokio::test(start_paused = true)]
 async fn parts_go_with_the_last_who_names_them() {
     let (engine, nodes) = with_bucket().await;
@@ -153,7 +153,7 @@ async fn bytes_that_a_drive_lacks_are_written_anew() {
     assert_eq!(read.range, 5 << 20..(5 << 20) + 10, "its parts are those it was sent in");
 }
 
-/// Goal: an annotation hides no write that came in between, and undoes none. Method: race it against puts of other bytes.
+/// Tagging that races with a PUT never hides or undoes that PUT.
 #[tokio::test(start_paused = true)]
 async fn no_write_is_lost_to_an_annotation() {
     let (engine, nodes) = with_bucket().await;
@@ -175,8 +175,9 @@ async fn no_write_is_lost_to_an_annotation() {
     }
 }
 
-/// Goal: an upload that is opened again takes nothing from the object. Method: a completion that died when its object was
-/// there; the object is annotated, so that whoever settles the upload does not find the completion's; the part is sent anew.
+/// A completion dies after it has written the object, which is then tagged and so no longer has the
+/// completion's operation ID. Uploading the part again reopens the upload, and must not free the
+/// object's bytes.
 #[tokio::test(start_paused = true)]
 async fn an_upload_that_is_opened_again_takes_no_bytes() {
     let (engine, nodes) = with_bucket().await;

@@ -1,4 +1,4 @@
-//! Objects made of parts that drives lost shards of: each part is counted, and restored, by itself.
+//! Multipart objects with lost shards. Each part is counted and restored separately.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,7 +20,7 @@ use crate::{
 
 const PART: usize = 5 << 20;
 
-/// An object of three parts: its register, its operation, those of its parts.
+/// Stores an object of three parts. Returns its register, its operation and the parts' operations.
 async fn object_of_parts(engine: &Engine) -> (RegisterKey, OperationId, Vec<OperationId>) {
     let upload = create(engine, "big").await;
     let mut named = Vec::new();
@@ -73,16 +73,17 @@ fn row(key: &RegisterKey, operation: OperationId) -> QuarantineRow {
     }
 }
 
-/// Goal: an object of which one part is beyond repair keeps no rebuild from its end: it is on record with that part's shards,
-/// and the parts that can be restored are brought; so is the part's own register, until it is swept. Method: 4 x 1, k = 2; part 2 is lost on two drives, a third is wiped.
+/// On 4 x 1 (k = 2), part 2 is lost on two drives and a third drive is wiped. The rebuild finishes
+/// and restores the other parts. It quarantines the object and the part's own register, which has
+/// not been cleaned up yet.
 #[tokio::test(start_paused = true)]
 async fn a_part_beyond_repair_keeps_no_rebuild_from_its_end() {
     // Without any latency the rebuild would end before its reports of corrupt shards are sent.
     rebuilt_without_a_part(4, 1, Duration::from_millis(1)).await;
 }
 
-/// Goal: "beyond repair" is concluded from the word of every drive, a late one's too, whose siblings answer before it.
-/// Method: the same on 2 x 2, where a drive is late with every answer.
+/// The same on 2 x 2 with a slow drive. A part counts as unrecoverable only once every drive has
+/// replied, including one that replies later than the other drive of its node.
 #[tokio::test(start_paused = true)]
 async fn a_late_drive_is_heard_before_a_part_is_given_up() {
     rebuilt_without_a_part(2, 2, Duration::from_millis(200)).await;
@@ -126,9 +127,8 @@ async fn rebuilt_without_a_part(nodes: usize, drives: usize, late: Duration) {
     assert!(reported.starts_with("still incomplete: 1 good shards of the 2"), "{reported}");
 }
 
-/// Goal: drives that lack different parts restore them for each other, and "restored" is said when
-/// every drive has every part. Method: each part is lost on two of four drives, so that no drive
-/// has all; the object is put on record by hand.
+/// Each part is lost on two of four drives, so that no drive has all of them. Restoring the
+/// quarantined object gives every drive every part.
 #[tokio::test(start_paused = true)]
 async fn parts_lost_here_and_there_are_restored() {
     let (engine, nodes): (Arc<Engine>, Vec<Arc<MemoryNode>>) = with_bucket().await;

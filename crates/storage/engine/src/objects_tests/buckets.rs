@@ -1,4 +1,4 @@
-//! The life of buckets.
+//! Creating, listing and deleting buckets.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ fn marked(live: BucketRecord, now_micros: u64) -> BucketRecord {
     live.with(marked.expect("a live bucket may be marked"))
 }
 
-/// Writes a registry record as a process would that then died.
+/// Writes a registry record and does nothing else, like a process that dies after that step.
 async fn leave_record(engine: &Engine, record: &BucketRecord) {
     let draft = Draft::record(engine.sets().draw_operation(), record.to_bytes());
     let decide = |_: Option<&_>| Ok(DraftDecision::Write(draft.clone(), ()));
@@ -35,8 +35,7 @@ async fn leave_record(engine: &Engine, record: &BucketRecord) {
     engine.sets().first().update(scope, key, VersionId::NULL, decide).await.expect("all drives up");
 }
 
-/// Goal: a bucket is created once, seen by every node, and gone once deleted. Method: its whole life
-/// through two engines.
+/// Two engines see the same bucket through its creation, its deletion and its recreation.
 #[tokio::test(start_paused = true)]
 async fn a_bucket_lives_once_and_every_node_sees_it() {
     let cluster = Cluster::new(4, 1);
@@ -53,13 +52,12 @@ async fn a_bucket_lives_once_and_every_node_sees_it() {
     remove(&one, "b", "k").await.unwrap();
     assert_eq!(two.store.buckets.delete("b").await, Ok(()));
     assert_eq!(one.store.buckets.delete("b").await, no_such_bucket());
-    // The other engine still remembers the stamp; the drives do not let it through.
+    // This engine still has the stamp in its cache, but the drives refuse it.
     assert_eq!(put(&one, "b", "k", b"x").await, no_such_bucket());
     one.store.buckets.create("b", "").await.unwrap();
     assert!(!exists(&two, "b", "k").await);
 }
 
-/// Goal: of many creations at once exactly one succeeds. Method: two engines, ten each.
 #[tokio::test(start_paused = true)]
 async fn of_concurrent_creations_one_wins() {
     let cluster = Cluster::new(4, 1);
@@ -70,9 +68,8 @@ async fn of_concurrent_creations_one_wins() {
     assert_eq!(won, 1, "{outcomes:?}");
 }
 
-/// Goal: a stamp is on W drives of the set before the creation is answered. Method: look into the
-/// drives; with more than f nodes down there is no answer but an error, and a later creation is
-/// not in its way.
+/// A creation succeeds only once W drives of the set have the stamp, so it fails with two of four
+/// nodes offline. The failed attempt does not block a later one.
 #[tokio::test(start_paused = true)]
 async fn creation_needs_a_write_quorum_of_every_set() {
     let cluster = Cluster::new(4, 1);
@@ -94,8 +91,8 @@ async fn creation_needs_a_write_quorum_of_every_set() {
     put(&engine, "b", "k", b"x").await.expect("the bucket is live");
 }
 
-/// Goal: what a dead process left half-way is completed by whoever meets it once it is overdue, and
-/// not before. Method: plant records as a process leaves them that dies between its steps.
+/// A request completes or reverts a creation or deletion that a dead process left unfinished, but
+/// only once it is overdue.
 #[tokio::test(start_paused = true)]
 async fn overdue_transitions_are_completed_by_whoever_meets_them() {
     let cluster = Cluster::new(4, 1);
@@ -124,9 +121,11 @@ async fn overdue_transitions_are_completed_by_whoever_meets_them() {
     assert_eq!(put(&engine, "b", "k", b"x").await, no_such_bucket());
 }
 
-/// The story: a request looked at a bucket twice, met the mark of a deletion the second time, and said that there is no bucket; the
-/// deletion failed. Method: the mark comes and goes all the time, over drives that take theirs, while nodes that remember nothing ask
-/// for the bucket at every offset.
+/// The record keeps changing between `Live` and `Deleting` while engines with empty caches look the
+/// bucket up, and all of them find it.
+///
+/// Regression: a request read the record twice, saw `Deleting` the second time and reported
+/// `NoSuchBucket`, although the deletion then failed.
 #[tokio::test(start_paused = true)]
 async fn a_deletion_that_fails_hides_the_bucket_from_nobody() {
     let cluster = Cluster::new(4, 1);
@@ -160,8 +159,8 @@ async fn a_deletion_that_fails_hides_the_bucket_from_nobody() {
     assert!(found.iter().all(Result::is_ok), "{found:?}");
 }
 
-/// Goal: a deletion never loses an acknowledged put, and a put never lands in a bucket that is gone.
-/// Method: both at once, many times, at every offset; then look.
+/// A bucket deletion races with a PUT at many offsets. Either the deletion succeeds and the PUT
+/// fails, or the PUT succeeds and its object stays.
 #[tokio::test(start_paused = true)]
 async fn a_deletion_against_puts_loses_nothing() {
     for round in 0..40_u64 {
@@ -189,7 +188,7 @@ async fn a_deletion_against_puts_loses_nothing() {
     }
 }
 
-/// Goal: buckets are listed by name in pages, half-made ones left out. Method: small pages.
+/// The pages are sorted by name, and leave out buckets that are deleted or still being created.
 #[tokio::test(start_paused = true)]
 async fn buckets_are_listed_in_pages() {
     let (engine, _nodes) = with_bucket().await;
@@ -215,10 +214,9 @@ async fn buckets_are_listed_in_pages() {
     assert_eq!((page.buckets.len(), page.next), (1, None));
 }
 
-/// Goal: of a deleted bucket no register and no byte stays on any drive, also on one that was away when
-/// it was deleted, or when the deleter died after the mark (INV-BUCKET-4). A bucket of the same name, and
-/// one that the registry has lost, keep everything. Method: objects, an open upload with its part, and
-/// an aborted one's remains; a node goes; the bucket is emptied and deleted; the node is back.
+/// INV-BUCKET-4: no register or shard of a deleted bucket stays on any drive, even on one that was
+/// offline during the deletion. A new bucket of the same name keeps its data, and so does a bucket
+/// whose registry record was lost.
 #[tokio::test(start_paused = true)]
 async fn nothing_of_a_deleted_bucket_stays_on_a_drive_that_was_away() {
     use holdfast_engine_api::api::{CreateUpload, PutPart};
@@ -264,7 +262,7 @@ async fn nothing_of_a_deleted_bucket_stays_on_a_drive_that_was_away() {
     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     assert_eq!(held(3), (0, 2));
     assert!(exists(&engine, "b", "k").await && exists(&engine, "other", "k").await);
-    // A registry that is lost deletes nothing.
+    // The loss of a registry record does not delete the bucket's data.
     let gone = Draft::tombstone(engine.sets().draw_operation());
     let key = RegisterKey::bucket("other");
     let set = engine.sets().first();
@@ -276,9 +274,9 @@ async fn nothing_of_a_deleted_bucket_stays_on_a_drive_that_was_away() {
     assert_eq!(held(3).1, 2);
 }
 
-/// Goal: under a deletion's mark, what cannot be told is not called an object: an acknowledged removal of
-/// which too few holders are there is no reason to say that the bucket is not empty. Method: a removal
-/// that one drive missed, one of its holders away.
+/// One drive missed an acknowledged delete, and one of its holders is offline. The check for a
+/// bucket deletion cannot decide whether the object is gone, so it fails instead of reporting an
+/// object.
 #[tokio::test(start_paused = true)]
 async fn what_cannot_be_told_is_not_called_an_object() {
     let (cluster, engine) = {

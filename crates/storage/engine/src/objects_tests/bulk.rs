@@ -1,4 +1,4 @@
-//! Deletes in bulk.
+//! Bulk deletes.
 
 use bytes::Bytes;
 use holdfast_engine_api::{
@@ -13,8 +13,8 @@ fn key(name: &str) -> DeleteKey {
     DeleteKey { key: Bytes::copy_from_slice(name.as_bytes()), ..DeleteKey::default() }
 }
 
-/// Goal: a bulk delete is one message a node, whatever the number of keys, with one result a key in
-/// order, repeated and absent keys included. Method: count the calls; also with a node down.
+/// A bulk delete sends one message to each node, even with a node offline, and returns one result
+/// for each key, including repeated and absent keys.
 #[tokio::test(start_paused = true)]
 async fn a_bulk_delete_is_one_message_a_node() {
     let (engine, nodes) = with_bucket().await;
@@ -22,11 +22,11 @@ async fn a_bulk_delete_is_one_message_a_node() {
         for at in 0..40 {
             put(&engine, "b", &format!("k{at}"), b"x").await.unwrap();
         }
-        // Settles and stragglers of the puts leave first.
+        // Wait for the Settles and the remaining requests of the PUTs.
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
         down(&nodes[3], node_down);
         if node_down {
-            // The set learns that it is down.
+            // These writes let the set notice that the node is offline.
             for _ in 0..8 {
                 put(&engine, "b", "other", b"x").await.unwrap();
             }
@@ -46,7 +46,7 @@ async fn a_bulk_delete_is_one_message_a_node() {
     }
 }
 
-/// Goal: conditions, versions and bounds hold for each key on its own. Method: one of each.
+/// Conditions, version IDs and the limit on key length apply to each key separately.
 #[tokio::test(start_paused = true)]
 async fn each_key_has_its_own_outcome() {
     let (engine, _nodes) = with_bucket().await;
@@ -75,8 +75,8 @@ async fn each_key_has_its_own_outcome() {
     assert!(matches!(no_bucket, Err(StoreError::NoSuchBucket { .. })));
 }
 
-/// Goal: a key that is being deleted takes little memory. Each request has up to a thousand under way, and with 7.5 KB
-/// each, memory that the system had to supply anew slowed bulk deletes down. Method: the size of one's future.
+/// The future that deletes one key stays small, because a request has up to a thousand in flight.
+/// At 7.5 KB each, getting fresh memory from the system slowed bulk deletes down.
 #[tokio::test(start_paused = true)]
 async fn a_delete_under_way_is_small() {
     let (engine, _nodes) = with_bucket().await;

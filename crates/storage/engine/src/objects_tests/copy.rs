@@ -1,4 +1,4 @@
-//! Copies on drives.
+//! Copying objects and parts.
 
 use bytes::Bytes;
 use holdfast_engine_api::{
@@ -47,8 +47,8 @@ async fn user_name(engine: &Engine, key: &str) -> Option<String> {
     read.info.meta.user.get("name").cloned()
 }
 
-/// Goal: a copy has the source's bytes and metadata, or other metadata when asked, of every size, and
-/// outlives its source. Method: inline and streamed sizes, and none; delete the source, read the copy.
+/// A copy of any size has the source's bytes and metadata, or the metadata of the request, and
+/// outlives its source.
 #[tokio::test(start_paused = true)]
 async fn copies_are_objects_of_their_own() {
     let (engine, _nodes) = with_bucket().await;
@@ -79,8 +79,8 @@ async fn copies_are_objects_of_their_own() {
     assert_eq!(missing, Err(StoreError::NoSuchKey { delete_marker: None }));
 }
 
-/// Goal: whoever writes to a full store is told that there is no space. Method: puts, copies, parts, parts that are copied,
-/// and a new upload, of bytes that ride inline and that are streamed, while every drive is full.
+/// While every drive is full, PUTs, copies, part uploads, part copies and new multipart uploads
+/// fail with `Full`, for inline and for streamed bodies.
 #[tokio::test(start_paused = true)]
 async fn every_way_to_write_says_that_there_is_no_space() {
     let (engine, nodes) = with_bucket().await;
@@ -120,7 +120,6 @@ async fn every_way_to_write_says_that_there_is_no_space() {
     }
 }
 
-/// Goal: conditions on source and target hold. Method: each failing once.
 #[tokio::test(start_paused = true)]
 async fn conditions_on_both_ends_hold() {
     let (engine, _nodes) = with_bucket().await;
@@ -142,9 +141,8 @@ async fn conditions_on_both_ends_hold() {
     assert!(matches!(failed, Err(StoreError::PreconditionFailed { .. })), "{failed:?}");
 }
 
-/// Goal: a copy onto itself changes the metadata and nothing else, by reference when all drives have
-/// the bytes, and never hides a write that came in between. Method: sizes that do and do not go by
-/// reference; count shards; race it against puts.
+/// A copy onto itself replaces only the metadata, leaves no extra shards, and never hides a
+/// concurrent PUT.
 #[tokio::test(start_paused = true)]
 async fn a_copy_onto_itself_changes_the_metadata_alone() {
     let (engine, nodes) = with_bucket().await;
@@ -185,8 +183,8 @@ async fn a_copy_onto_itself_changes_the_metadata_alone() {
     }
 }
 
-/// Goal: parts are copied whole and in ranges; a range beyond the source is refused. Method: build an
-/// object of ranges of another one.
+/// Parts are copied from a whole object or from a range of it. A range beyond the source is
+/// refused.
 #[tokio::test(start_paused = true)]
 async fn parts_are_copied_in_ranges() {
     let (engine, _nodes) = with_bucket().await;

@@ -1,4 +1,4 @@
-//! Completions whose drives vanish in their midst, at every message.
+//! Completions of multipart uploads that lose drives after each possible number of messages.
 
 use std::time::Duration;
 
@@ -11,14 +11,15 @@ use super::{
 };
 use crate::testing::{Cluster, Fuse};
 
-/// A client asks again after this long, so often: past the deadline after which anybody settles a completion.
+/// The interval and the number of a client's retries. They last beyond the deadline after which any
+/// node may settle an interrupted completion.
 const ASKS_AGAIN: (Duration, u32) = (Duration::from_secs(20), 4);
 
-/// Long enough for the first looks of the sweep.
+/// Long enough for the first attempts to clean up the upload.
 const SWEPT: Duration = Duration::from_secs(10);
 
-/// What goes wrong with the nodes `lost`: they answer so many requests, then do some whose answers are lost, and are
-/// gone, or as before.
+/// A fault of the nodes `lost`. They reply to `answered` requests, and execute `unheard` more
+/// without a reply. They then stay offline, or recover if `mends` is set.
 #[derive(Clone, Copy, Debug)]
 struct Trouble {
     lost: &'static [usize],
@@ -27,10 +28,11 @@ struct Trouble {
     mends: bool,
 }
 
-/// Completes an upload of one part in such trouble; whether it came to that, and what the client was told.
+/// Completes an upload of one part under a fault. Returns whether the fault occurred, and the
+/// result.
 ///
-/// Then their power is back, and the client asks another process for the same until it is told something
-/// definite: that must be the object.
+/// The drives then restart, and the client retries at another node until it gets a definite result,
+/// which must be the object.
 async fn complete_in(trouble: Trouble) -> (bool, Result<ObjectInfo, StoreError>) {
     let cluster = Cluster::new(4, 1);
     let engine = cluster.engine(Some(NodeIndex(0)), 1, quiet());
@@ -65,7 +67,7 @@ async fn complete_in(trouble: Trouble) -> (bool, Result<ObjectInfo, StoreError>)
     (was_met, reported)
 }
 
-/// Whether a client knows as much as before, and is to ask again.
+/// Whether the result leaves the outcome open, so that the client should retry.
 fn is_undecided(reported: &Result<ObjectInfo, StoreError>) -> bool {
     let class = reported.as_ref().err().map(StoreError::class);
     let asks_again = [ErrorClass::Unavailable, ErrorClass::TimedOut, ErrorClass::Overloaded];
@@ -73,15 +75,13 @@ fn is_undecided(reported: &Result<ObjectInfo, StoreError>) -> bool {
         || *reported == Err(StoreError::ConditionalConflict)
 }
 
-/// Goal: a completion that loses its drives tells no lie, and nothing of the upload is lost (INV-UPLOAD-5).
+/// INV-UPLOAD-5: a completion that loses its drives succeeds or returns a retryable error, and
+/// nothing of the upload is lost. Four, three or two of four drives fail after each possible number
+/// of requests, with and without a lost reply.
 ///
-/// The story: the power of a whole cluster went between the freezing of an upload and the look at who had
-/// frozen it. That no drive answered was taken for "the upload is gone", the outcome could not be settled
-/// either, and the client was answered 404 NoSuchUpload for parts that had been acknowledged.
-///
-/// Method: all drives, or all but the coordinator's own, or one more than may be away, vanish for good after
-/// the n-th request of the completion and of the sweep behind it, for every n, with and without a request
-/// that is carried out unheard.
+/// Regression: the whole cluster lost power between freezing an upload and reading which completion
+/// had frozen it. The lack of replies was taken to mean that the upload was gone, and the client
+/// got 404 `NoSuchUpload` for acknowledged parts.
 #[tokio::test(start_paused = true)]
 async fn a_completion_cut_short_tells_no_lie() {
     for lost in [&[0, 1, 2, 3][..], &[1, 2, 3], &[2, 3]] {
@@ -100,10 +100,9 @@ async fn a_completion_cut_short_tells_no_lie() {
     }
 }
 
-/// Goal: a completion survives the loss of a drive at any moment; when answers are lost for a moment its effect does not
-/// stay unknown: its freezing, its object and its mark are begun again. Method: of four drives one is lost
-/// for good, or two in a row do as they are told and are not heard, after the n-th request, for every n. Where it only
-/// looks, that may be told, for nothing was written.
+/// A completion succeeds if one of four drives fails at any moment. It also retries each of its
+/// writes when two replies in a row are lost. Only a read may then fail, with `BelowQuorum`,
+/// because it has written nothing.
 #[tokio::test(start_paused = true)]
 async fn a_completion_outlives_what_may_go_wrong() {
     for (lost, unheard, mends) in [(&[3][..], 0, false), (&[0, 1, 2, 3], 2, true)] {

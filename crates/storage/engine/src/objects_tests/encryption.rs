@@ -70,7 +70,7 @@ async fn put(engine: &Engine, key: &str, bytes: &Bytes, sse: &Option<Sse>) -> Ob
     let put = PutObject {
         bucket: "b".to_owned(),
         key: key.to_owned().into(),
-        // Forms do not announce a length.
+        // POST forms do not announce a length, so only even lengths are announced here.
         length: Some(bytes.len() as u64).filter(|length| length.is_multiple_of(2)),
         encryption: sse.clone(),
         ..PutObject::default()

@@ -1,4 +1,4 @@
-//! Objects that go for their age, as lifecycle rules ask it.
+//! Expiring objects, as lifecycle rules do.
 
 use std::sync::Arc;
 
@@ -11,8 +11,8 @@ use holdfast_macros::dyn_async;
 
 use super::{pattern, put_object, read_whole, two_engines};
 
-/// Goal: what is deleted is what was judged, not what has taken its place: a key that was written anew stays, and one that is empty is
-/// no fault. Method: the judgement is asked at one node after another one has written; what it sees is looked at.
+/// Expiration evaluates the current object, so one that another node has just overwritten stays. An
+/// absent key is not an error.
 #[tokio::test(start_paused = true)]
 async fn what_was_written_anew_stays() {
     let (one, two, _cluster) = two_engines().await;
@@ -44,8 +44,8 @@ impl AuthorizationHook for Settled {
     }
 }
 
-/// Goal: no object goes by rules that were taken away. Method: a node that knows the old settings deletes after another one has
-/// changed them.
+/// A node with outdated settings cannot expire an object after another node has changed the
+/// lifecycle rules.
 #[tokio::test(start_paused = true)]
 async fn rules_that_have_changed_delete_nothing() {
     let (one, two, _cluster) = two_engines().await;

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::testing::Fuse;
 
-/// Every node of four has had its turn at a backlog after this time.
+/// Within this time, each of four nodes has had its turn to deliver a backlog.
 const SWEPT: Duration = Duration::from_secs(150);
 
 /// Sends every change to the targets that the setting names.

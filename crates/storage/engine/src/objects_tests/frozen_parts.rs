@@ -24,8 +24,8 @@ use super::{
     pattern, quiet, read_whole,
 };
 
-/// An upload of one part that a completion has frozen on drives 1 to 3 of five, while drives 0 and 4
-/// were away and took an empty part of the same number afterwards, with the word of nobody else.
+/// An upload of one part that a completion has frozen on drives 1 to 3 of five. Drives 0 and 4 were
+/// offline, and then accepted an empty part of the same number, which the others refused.
 struct Frozen {
     cluster: Cluster,
     engine: std::sync::Arc<Engine>,
@@ -62,7 +62,7 @@ impl Frozen {
         frozen
     }
 
-    /// The engine has heard from all drives, so that it believes none to be down.
+    /// Lets the engine reach all drives, so that it counts none as down.
     async fn heard(&self) {
         for _ in 0..3 {
             tokio::time::sleep(std::time::Duration::from_secs(5)).await;
@@ -70,7 +70,7 @@ impl Frozen {
         }
     }
 
-    /// An empty part needs no shards: anybody could adopt it.
+    /// Sends an empty part, which needs no shards, so that any reader could adopt it.
     async fn send_empty_part(&self, number: u16) {
         let set = self.engine.sets().of(&self.at.register());
         let empty = Draft::record(LATE, Bytes::from_static(b"another part 1"));
@@ -89,7 +89,7 @@ impl Frozen {
         (0..5).filter(|node| holds(&self.cluster.nodes[*node])).collect()
     }
 
-    /// What the part's register holds by the word of all drives.
+    /// The value of the part's register, evaluated from the replies of all drives.
     async fn value(&self) -> Judgement {
         let set = self.engine.sets().of(&self.at.register());
         set.evaluate_on_all_drives(self.at.stamp, &self.at.part(1)).await.unwrap()
@@ -100,16 +100,13 @@ impl Frozen {
     }
 }
 
-/// Goal: a part that a completion has judged is changed by nobody, and the object made of it keeps its
-/// bytes (INV-UPLOAD-1).
+/// INV-UPLOAD-1: no reader or worker changes a part of a frozen upload, so the object keeps its
+/// bytes.
 ///
-/// The story, as the model told it: a part was sent again while its upload was being completed, and two
-/// drives that had missed the freeze took it. A reader that heard them and one other found it open, and
-/// adopted it; its Settle dropped the part that the completion had judged. The object was acknowledged
-/// with two shards of three.
-///
-/// Method: readers and workers hear the two drives while two others are away; then
-/// the completion goes on, and the object is read.
+/// The model checker found this case. Two drives that had missed the freeze accepted a part that
+/// was sent again. A reader that reached them and one other drive found it open and adopted it. Its
+/// Settle dropped the part that the completion had checked, and the object was acknowledged with
+/// two of its three shards.
 #[tokio::test(start_paused = true)]
 async fn a_frozen_part_is_changed_by_nobody() {
     let frozen = Frozen::new().await;
@@ -136,15 +133,12 @@ async fn a_frozen_part_is_changed_by_nobody() {
     assert!(read_whole(engine, "k").await == frozen.bytes, "three drives have its shards");
 }
 
-/// Goal: a part that the object names is kept by its number, whatever heads its register, until every
-/// drive holds the object and it (INV-UPLOAD-4).
+/// INV-UPLOAD-4: the register of a part number that the object uses is kept, whatever its head,
+/// until every drive holds the object and the part.
 ///
-/// The story: a sweep kept a part's register by the operation that it saw there. The remains of another
-/// operation headed it, named by no object; so it was freed, and the tombstone took the named part along
-/// on drives that had not heard of the object yet.
-///
-/// Method: the two drives with the remains have not got the object; one of them is heard first by the
-/// sweep. Then the workers bring it to them, and the register goes.
+/// Regression: cleanup decided by the operation at the head. That was the leftover of another
+/// write, so the register was freed, and the tombstone removed the used part from drives that did
+/// not have the object yet.
 #[tokio::test(start_paused = true)]
 async fn a_named_part_is_kept_by_its_number() {
     let frozen = Frozen::new().await;
@@ -179,14 +173,13 @@ async fn a_named_part_is_kept_by_its_number() {
     assert_eq!(late, Err(StoreError::NoSuchUpload));
 }
 
-/// Goal: a completion hears only drives that have frozen its upload.
+/// A completion reads parts only from drives on which it has frozen the upload, even if the nearest
+/// drive missed the freeze.
 ///
-/// The story, as the model told it: two of four drives took a part before the freeze, the fourth missed
-/// the freeze. The completion heard the other two, judged the part absent, and wrote the object; then the
-/// fourth took the part as well: chosen, acknowledged, and not in the object. Of a part sent again it
-/// would have been worse: its Settle drops the one that was judged.
-///
-/// Method: the engine is nearest to a drive that missed the freeze, and asks it nothing.
+/// The model checker found this case. Two of four drives accepted a part before the freeze, and the
+/// fourth missed the freeze. The completion read the third and fourth, found no part and wrote the
+/// object. The fourth then accepted the part, which was acknowledged but not in the object. Had it
+/// replaced an earlier part, its Settle would have dropped the one in the object.
 #[tokio::test(start_paused = true)]
 async fn a_completion_hears_only_drives_it_has_frozen() {
     let test = Frozen::new().await;
@@ -206,11 +199,10 @@ async fn a_completion_hears_only_drives_it_has_frozen() {
     assert!(other.is_err(), "another completion has frozen nothing");
 }
 
-/// Goal: what nobody may finish any more of a part keeps no rebuild from its end. It happened that a drive was "rebuilding" for as
-/// long as clients came: the upload was completed without that part, or its completion was left half-way.
+/// Two drives hold an unacknowledged part that can no longer be resolved, because its upload is
+/// frozen or has just been completed without it. A rebuild still finishes.
 ///
-/// Method: two drives hold a part that was never acknowledged; another drive is replaced while the upload is frozen by nobody who
-/// goes on, and right after it was completed, before anything is swept.
+/// Regression: the drive stayed in the state "rebuilding" for as long as clients sent requests.
 #[tokio::test(start_paused = true)]
 async fn remains_of_a_part_keep_no_drive_from_being_rebuilt() {
     for is_completed in [false, true] {
@@ -240,11 +232,11 @@ async fn remains_of_a_part_keep_no_drive_from_being_rebuilt() {
     }
 }
 
-/// Goal: that a part is gone comes to a new drive also when it must be written anew for it, though the upload takes no changes any
-/// more. It happened that a drive was "rebuilding" for as long as objects were deleted: each purge raises the ballot below
-/// which drives take nothing over.
+/// A new drive gets the tombstone of a freed part although it is below the drive's purge floor and
+/// the upload accepts no more changes.
 ///
-/// Method: the parts of a completed upload are given back; a drive is replaced; it purges something newer; it is rebuilt.
+/// Regression: the drive stayed in the state "rebuilding" for as long as objects were deleted,
+/// because each purge raises the ballot below which a drive installs nothing.
 #[tokio::test(start_paused = true)]
 async fn that_a_part_is_gone_is_said_again() {
     // A drive of an older release has no rechecks, so the tombstone is written again for it.

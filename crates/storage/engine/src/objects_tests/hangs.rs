@@ -1,4 +1,4 @@
-//! One drive that hangs, from its first moment on, before anybody knows of it: what everybody else feels.
+//! How a drive or node that hangs affects requests, even before the engine has noticed it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,10 +16,11 @@ use crate::{
 /// Longer than any test.
 const FOR_EVER: Duration = Duration::from_secs(1 << 20);
 
-/// The same for a node that is paused: its drives do not even tell their facts.
+/// The same for a paused node, whose drives do not even report their facts.
 const PAUSED: Duration = Duration::from_secs(1800);
 
-/// What a request may take beside it: a few times the wait for a sibling (25 ms) and for a spare (50 ms).
+/// The longest that a request may take beside a hung drive: a few times the wait for the other
+/// drives of a node (25 ms) and for a spare (50 ms).
 const FELT_MAX: Duration = Duration::from_millis(250);
 
 fn hang(node: &MemoryNode) -> DriveId {
@@ -29,7 +30,7 @@ fn hang(node: &MemoryNode) -> DriveId {
     drive
 }
 
-/// Every drive of these nodes takes so long for whatever it is asked.
+/// Delays every request to the drives of these nodes.
 fn all_take(nodes: &[Arc<MemoryNode>], delay: Duration) {
     for node in nodes {
         node.drives().into_iter().for_each(|drive| node.set_delay(drive, delay));
@@ -42,11 +43,10 @@ async fn four_by_four() -> (Arc<Engine>, Vec<Arc<MemoryNode>>) {
     (engine, nodes)
 }
 
-/// Goal: a drive that hangs costs nobody more than a moment, from the first request on: PUTs of every size class, GETs, lists,
-/// deletes, uploads' and buckets' registers; and what is held for it is given back. It happened that its node answered for none of
-/// its four drives until it did: reads of nine seconds.
+/// One hung drive of 4 x 4 delays PUTs of every size class, GETs, lists, deletes and bucket
+/// creation only briefly, from the first request on. The memory held for it is released.
 ///
-/// Method: 4 x 4, each drive of node 2 hangs in turn in a cluster of its own; each kind of request is timed on the virtual clock.
+/// Regression: its node held back the replies of all four drives, so reads took nine seconds.
 #[tokio::test(start_paused = true)]
 async fn a_hung_drive_costs_others_a_moment() {
     const SIZES: [usize; 4] = [100, 10_240, 200_000, 3 << 20];
@@ -82,8 +82,8 @@ async fn a_hung_drive_costs_others_a_moment() {
     assert_eq!(engine.stragglers(), Stragglers::default(), "nothing is held for it");
 }
 
-/// Goal: what was chosen is settled though a drive hangs, soon, so that its readers need not ask everybody; the drive gets repair
-/// records, or is heard after all. Method: a write beside a hung drive; two seconds later every other drive holds it settled.
+/// Two seconds after a write beside a hung drive, every other drive holds it settled, so that
+/// readers need not query all drives.
 #[tokio::test(start_paused = true)]
 async fn a_write_is_settled_without_a_hung_drive() {
     let (engine, nodes) = four_by_four().await;
@@ -100,10 +100,9 @@ async fn a_write_is_settled_without_a_hung_drive() {
     }
 }
 
-/// Goal: many writers of one key beside a node that is paused are all answered: whoever is overtaken by a write that its drives cannot
-/// give all its holders waits until that one is begun again in another shape, instead of beginning again in vain.
-///
-/// Method: node 4 of 4 x 4 takes everything and says nothing; writers at two gateways write the same key at once.
+/// Writers at two gateways overwrite one key while a node of 4 x 4 is paused, and all succeed. A
+/// writer that is overtaken by a write with too few holders waits until that write has been encoded
+/// again, instead of retrying in vain.
 #[tokio::test(start_paused = true)]
 async fn writers_of_one_key_beside_a_paused_node_are_all_answered() {
     for seed in 0..20 {
@@ -127,9 +126,8 @@ async fn writers_of_one_key_beside_a_paused_node_are_all_answered() {
     }
 }
 
-/// Goal: a node that is paused costs a write of any size in memory a second at most, though its body was cut for that node, too, and
-/// later ones nothing; it was three seconds. Once it goes on, it is written to again. Method: node 4 of 4 x 4 takes everything and says
-/// nothing, not even its facts; writes are timed on the virtual clock.
+/// A paused node delays the first write by about a second, although the body was encoded for that
+/// node too, and later writes not at all. The node gets shards again once it resumes.
 #[tokio::test(start_paused = true)]
 async fn a_paused_node_costs_writes_a_second_once() {
     let (engine, nodes) = four_by_four().await;
@@ -141,7 +139,7 @@ async fn a_paused_node_costs_writes_a_second_once() {
         assert!(took < Duration::from_millis(most), "{size} bytes took {took:?}");
     }
     all_take(&nodes[3..], Duration::ZERO);
-    // What it was asked while it was paused stays unanswered here, and tells against it for three seconds.
+    // Requests from the pause stay unanswered in this test, and count against the node for 3 s.
     tokio::time::sleep(Duration::from_secs(5)).await;
     put_object(&engine, "after", pattern(1, 200_000), None).await.unwrap();
     let key = RegisterKey::object(engine.store.buckets.scope("b").await.unwrap().id, &b"after"[..]);
@@ -152,9 +150,10 @@ async fn a_paused_node_costs_writes_a_second_once() {
     assert_eq!(held.count(), 4, "it takes shards again");
 }
 
-/// Goal: a node that is only busy is not taken for paused, however late its answers are, as long as anything comes from it. The story: 32
-/// large uploads to four nodes on two processors; each took the others' drives for stuck every few seconds, refused uploads and healed
-/// what had missed shards. Method: node 4 of 4 x 4 takes two seconds for everything; a write that needs it is stored whole.
+/// A node that takes 2 s for each request does not count as paused while any data arrives from it.
+///
+/// Regression: during 32 large uploads to four nodes on two processors, each node marked the
+/// others' drives as stuck every few seconds, refused uploads and had to heal the missed shards.
 #[tokio::test(start_paused = true)]
 async fn a_busy_node_is_not_taken_for_paused() {
     let (engine, nodes) = four_by_four().await;
@@ -167,8 +166,8 @@ async fn a_busy_node_is_not_taken_for_paused() {
     }
 }
 
-/// Goal: a body that is being streamed when a node is paused is stored without it, once the others have waited as long as for a stuck
-/// drive; it was fifteen seconds. Method: node 3 of 8 x 2 takes a body and says nothing; 14 of 16 drives are enough.
+/// A streamed upload to 8 x 2 drops a paused node after the time that marks a drive as stuck, and
+/// is stored on the other 14 drives. It used to wait for 15 s.
 #[tokio::test(start_paused = true)]
 async fn an_upload_leaves_a_paused_node() {
     let (engine, nodes) = cluster_with(8, 2, quiet());
@@ -180,9 +179,10 @@ async fn an_upload_leaves_a_paused_node() {
     assert!(read_whole(&engine, "k").await == pattern(1, 3 << 20));
 }
 
-/// Goal: when everything stands still for some seconds, as on a machine whose disk is busy, nothing is refused afterwards. The
-/// story: a bucket could not be created, for eleven of sixteen drives were taken for stuck until they were probed. Method: all
-/// drives take four seconds; just before a write is answered they are quick again, and others write.
+/// All drives stall for 4 s, as on a machine with a busy disk, and the next write succeeds.
+///
+/// Regression: a bucket could not be created, because 11 of 16 drives counted as stuck until they
+/// were probed.
 #[tokio::test(start_paused = true)]
 async fn a_moment_in_which_all_stand_still_refuses_nothing() {
     let (engine, nodes) = four_by_four().await;
@@ -198,10 +198,11 @@ async fn a_moment_in_which_all_stand_still_refuses_nothing() {
     slow.expect("it only took long");
 }
 
-/// Goal: when everything stood still for longer than anybody waits for an answer, the next writes wait until the drives are found
-/// to be back, a moment later, and are not refused; but nobody waits for drives that are known to be away. The story: 5 of 16 drives
-/// of a busy machine counted as down, and a write was refused though all of them served. Method: two writes time out; then all drives
-/// are quick again, and each kind of write is tried; at last two of four nodes are stopped.
+/// After all drives have timed out, the next write waits until probes find them back, instead of
+/// failing. Writes do not wait for drives that are known to be offline.
+///
+/// Regression: 5 of 16 drives of a busy machine counted as down, and a write was refused although
+/// all of them worked.
 #[tokio::test(start_paused = true)]
 async fn writes_wait_for_drives_that_may_only_have_been_busy() {
     let (engine, nodes) = four_by_four().await;

@@ -1,4 +1,4 @@
-//! LIST on drives.
+//! Listing objects.
 
 use std::collections::BTreeSet;
 
@@ -22,8 +22,8 @@ async fn keys(engine: &Engine, list: ListObjects) -> Result<Vec<String>, StoreEr
     Ok(names)
 }
 
-/// Goal: LIST shows what is there in order, rolled up, with its metadata, one node down or not.
-/// Method: keys of ceph/s3-tests, pages of every size.
+/// With pages of any size, and with a node offline, a listing has all keys in order, with their
+/// common prefixes and metadata. The keys are from ceph/s3-tests.
 #[tokio::test(start_paused = true)]
 async fn lists_are_whole_in_pages_of_every_size() {
     let (engine, nodes) = with_bucket().await;
@@ -50,8 +50,7 @@ async fn lists_are_whole_in_pages_of_every_size() {
     assert_eq!(page.objects[0].meta.size, 4);
 }
 
-/// Goal: LIST reflects every acknowledged write, while others go on. Method: writers put and remove
-/// keys of their own and list after each; what they acknowledged must show, what they removed not.
+/// Concurrent writers put and delete their own keys, and each listing shows the acknowledged state.
 #[tokio::test(start_paused = true)]
 async fn every_acknowledged_write_is_listed_at_once() {
     let (engine, nodes) = with_bucket().await;

@@ -1,4 +1,4 @@
-//! Buckets, lists, bulk deletes, uploads and copies on the memory double.
+//! Tests of buckets, lists, bulk deletes, uploads and copies on in-memory drives.
 
 mod annotate;
 mod beyond_repair;
@@ -77,7 +77,7 @@ async fn with_bucket() -> (Arc<Engine>, Vec<Arc<MemoryNode>>) {
     (engine, nodes)
 }
 
-/// Two engines over one cluster of 4 x 1 with a bucket `b`, which both have in their memory.
+/// Two engines over one cluster of 4 x 1 with a bucket `b`, which both have cached.
 async fn two_engines() -> (Arc<Engine>, Arc<Engine>, Cluster) {
     let cluster = Cluster::new(4, 1);
     let one = cluster.engine(Some(holdfast_types::NodeIndex(0)), 1, quiet());
@@ -89,7 +89,7 @@ async fn two_engines() -> (Arc<Engine>, Arc<Engine>, Cluster) {
     (one, two, cluster)
 }
 
-/// Puts a small object below the streaming path.
+/// Writes a small object directly to its set, without receiving a body.
 async fn put(engine: &Engine, bucket: &str, key: &str, body: &[u8]) -> Result<(), StoreError> {
     let meta = ObjectMeta {
         size: body.len() as u64,
@@ -133,7 +133,7 @@ fn down(node: &MemoryNode, down: bool) {
     node.set_all_down(down);
 }
 
-/// Bytes on their way in, with a digest as the gateway computes it.
+/// A request body, with a digest as the gateway computes it.
 struct Sent {
     bytes: Option<Bytes>,
     digester: Option<Digester>,

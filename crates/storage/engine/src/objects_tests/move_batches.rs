@@ -25,7 +25,7 @@ fn key() -> RegisterKey {
     RegisterKey::object(bucket_stamp().id, "k")
 }
 
-/// Writes `text` to a version, under a ballot that is so far ahead of the clock.
+/// Writes `text` to a version, under a ballot that is `ahead_micros` ahead of the clock.
 async fn write(
     engine: &Engine,
     version: u128,

@@ -96,7 +96,7 @@ async fn a_get_and_a_put_send_as_many_messages_with_eight_pools_in_a_move_as_wit
     assert_eq!(messages().await, with_one);
 }
 
-/// The body once followed its key with every attempt, and each took longer than an epoch.
+/// Regression: each attempt copied the body to the key's new set, which took longer than an epoch.
 #[tokio::test(start_paused = true)]
 async fn a_large_body_follows_its_key_while_the_epoch_keeps_rising() {
     let pools = Pools::new(4).await;
@@ -163,8 +163,8 @@ async fn uploads_are_completed_and_their_parts_freed_while_the_epoch_keeps_risin
     }
 }
 
-/// The mover locked its ledger twice, and blocked its thread for good, when the frozen pass found a
-/// part that had changed since the previous pass.
+/// Regression: the mover locked its ledger twice, and blocked its thread for good, when the frozen
+/// pass found a part that had changed since the previous pass.
 #[tokio::test(start_paused = true)]
 async fn a_part_that_is_uploaded_just_before_the_freeze_is_moved() {
     let pools = Pools::new(4).await;

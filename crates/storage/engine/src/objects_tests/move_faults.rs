@@ -176,7 +176,7 @@ async fn half_a_copy_does_not_bring_a_deleted_object_back() {
     let holds = |node: &MemoryNode| {
         node.with_drive(node.drives()[0], |drive| !drive.state(&key).registers.is_empty())
     };
-    // Three drives answer the window stamp and the Prepare, and two of them a scan, but none the
+    // Three drives reply to the window stamp and the Prepare, and two of them a scan, but none the
     // Accept.
     for answers in 1.. {
         cluster.nodes[5..].iter().for_each(|it| it.set_fuse(Some(Fuse::new(answers, 0, false))));

@@ -29,7 +29,7 @@ async fn assist(engine: &Engine) {
     }
 }
 
-/// The time in which so many nodes finish the move, with one register at a time each.
+/// The time in which `count` nodes finish the move, with one register at a time each.
 async fn move_with(pools: &Pools, count: u16) -> Duration {
     let nodes = join_all((0..count).map(|index| node(pools, index, 1))).await;
     let began = Instant::now();
@@ -242,8 +242,8 @@ async fn the_first_write_to_an_empty_bucket_is_kept_at_any_step_of_its_move() {
     }
 }
 
-/// The time in which a node that copies `at_once` registers moves 96 objects, as so many keys or
-/// as the versions of one. Each message takes 1 ms, and each read of a shard `read_millis`.
+/// The time in which a node that copies `at_once` registers moves 96 objects, as 96 keys or as the
+/// versions of one. Each message takes 1 ms, and each read of a shard `read_millis`.
 async fn time_to_move(is_one_key: bool, at_once: usize, read_millis: u64) -> Duration {
     let mut pools = Pools::new(4).await;
     pools.cluster.level = ClusterLevel::POOLS;

@@ -23,9 +23,9 @@ use crate::testing::body_from;
 pub(super) struct Pools {
     pub(super) cluster: Cluster,
     added: (Vec<NodeSpec>, Pool),
-    /// It changes the layout and moves the data.
+    /// The engine that changes the layout and moves the data.
     pub(super) mover: Arc<Engine>,
-    /// It learns of changes only from drives.
+    /// An engine that learns of changes only from drives.
     pub(super) gateway: Arc<Engine>,
 }
 

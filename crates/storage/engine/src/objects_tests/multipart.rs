@@ -1,4 +1,4 @@
-//! Multipart uploads on drives.
+//! Multipart uploads.
 
 use std::time::Duration;
 
@@ -67,9 +67,8 @@ pub(super) async fn at(engine: &Engine, upload: &UploadInfo) -> UploadLocator {
     UploadLocator::new(stamp, &upload.key, upload.upload)
 }
 
-/// Goal: an object made of parts is their bytes behind each other, whole, in ranges and by part, and
-/// the same completion answers the same again. Method: parts of three sizes, a node down while
-/// reading.
+/// A multipart object is the concatenation of its parts, read whole, by range or by part, even with
+/// a node offline. Repeating the completion returns the same result.
 #[tokio::test(start_paused = true)]
 async fn parts_make_an_object() {
     let (engine, nodes) = with_bucket().await;
@@ -145,8 +144,8 @@ async fn collect(mut body: holdfast_engine_api::api::ByteStream) -> Vec<u8> {
     bytes
 }
 
-/// Goal: a completion that fails changes nothing and may be repeated (ceph/s3-tests
-/// `test_multipart_put_object_if_match`). Method: wrong parts and failed conditions, then right ones.
+/// A completion with a wrong part or a failed condition changes nothing and can be retried
+/// (ceph/s3-tests `test_multipart_put_object_if_match`).
 #[tokio::test(start_paused = true)]
 async fn a_failed_completion_leaves_the_upload_open() {
     let (engine, _nodes) = with_bucket().await;
@@ -180,8 +179,8 @@ async fn a_failed_completion_leaves_the_upload_open() {
     assert!(waited < Duration::from_secs(1), "nobody had to settle anything: {waited:?}");
 }
 
-/// Goal: of completions, aborts and parts at once exactly one end comes out, and it is consistent.
-/// Method: two engines, drives of different speed, many offsets.
+/// Two completions, an abort and a part upload race at many offsets, and their results agree with a
+/// single outcome of the upload.
 #[tokio::test(start_paused = true)]
 async fn completion_abort_and_parts_at_once() {
     for round in 0..24_u64 {
@@ -228,7 +227,8 @@ async fn completion_abort_and_parts_at_once() {
                 assert!(read_whole(&one, "k").await == pattern(round, 64), "round {round}");
             }
             other => {
-                // A part sent again made the parts named stale, and nobody aborted: still open.
+                // The part was replaced and the abort did not succeed, so both completions name a
+                // stale ETag.
                 let stale = Err(StoreError::InvalidPart { number: 1 });
                 assert!(a == stale && b == stale, "round {round}: {other:?} {resent:?}");
             }
@@ -236,9 +236,8 @@ async fn completion_abort_and_parts_at_once() {
     }
 }
 
-/// Goal: a completion that died is brought to its end by whoever meets the upload once it is overdue:
-/// reopened when the object was not written, completed when it was. Method: freeze as a dead process
-/// leaves it; write the object below the engine's feet in the second case.
+/// A request that finds an overdue completion of a dead process settles it. The upload is reopened
+/// if the object was not written, and completed if it was.
 #[tokio::test(start_paused = true)]
 async fn an_overdue_completion_is_settled_by_whoever_meets_it() {
     let (engine, _nodes) = with_bucket().await;
@@ -272,8 +271,8 @@ async fn an_overdue_completion_is_settled_by_whoever_meets_it() {
     }
 }
 
-/// Goal: what aborted and completed uploads leave behind is freed, once every drive has what it
-/// needs, and reads are not disturbed. Method: count the shards on the drives.
+/// The parts of aborted uploads and the unused parts of completed ones are freed, and the object
+/// stays readable. The result of a completion is kept for a day.
 #[tokio::test(start_paused = true)]
 async fn finished_uploads_give_their_parts_back() {
     let (engine, nodes) = with_bucket().await;
@@ -327,8 +326,7 @@ async fn finished_uploads_give_their_parts_back() {
     assert!(page.entries.is_empty(), "kept answers are forgotten after a day");
 }
 
-/// Goal: the register of a part stays while a drive lacks the object or its shard (INV-UPLOAD-4).
-/// Method: a node down while the part is sent, or while the object is written, back afterwards.
+/// INV-UPLOAD-4: a part's register stays while a drive lacks the object or its shard of the part.
 #[tokio::test(start_paused = true)]
 async fn parts_are_kept_while_a_drive_lacks_them() {
     for down_for_part in [true, false] {
@@ -349,8 +347,8 @@ async fn parts_are_kept_while_a_drive_lacks_them() {
     }
 }
 
-/// Goal: uploads are listed by key, then in the order of their creation, rolled up, continued behind
-/// both markers, completed ones left out. Method: several keys, several uploads each.
+/// Uploads are listed by key and then by creation, with common prefixes and both markers. Completed
+/// and aborted ones are left out.
 #[tokio::test(start_paused = true)]
 async fn uploads_are_listed() {
     let (engine, _nodes) = with_bucket().await;
@@ -389,10 +387,8 @@ async fn uploads_are_listed() {
     assert_eq!((page.uploads.len(), page.prefixes.len()), (4, 1));
 }
 
-/// Goal: corruption in a part of a completed object is served around, recorded at the object, and
-/// healed by the workers, though the part's own register is gone; an Install alone does not make it
-/// whole. Method: the shard of a part that a GET reads is corrupted, or is lost, part after part;
-/// one pass of the drive's node.
+/// A corrupt or lost shard of a part does not fail a GET. It is recorded under the object and
+/// healed by the workers, although the part's own register is gone.
 #[tokio::test(start_paused = true)]
 async fn corruption_in_a_part_of_an_object_heals() {
     let (engine, nodes) = with_bucket().await;
@@ -435,9 +431,7 @@ async fn corruption_in_a_part_of_an_object_heals() {
     assert!(read_whole(&engine, "big").await == bytes.concat());
 }
 
-/// Goal: an operator who is shown a part's missing shard has had it healed, though no GET reads that shard.
-/// Method: the drive that a GET would ask last loses its shard; GETs do not see it, a look at the object
-/// does; one pass of the drive's node.
+/// A lost shard that no GET reads is recorded and healed once an operator locates the object.
 #[tokio::test(start_paused = true)]
 async fn looking_at_an_object_heals_what_it_shows() {
     let (engine, nodes) = with_bucket().await;
@@ -470,9 +464,8 @@ async fn looking_at_an_object_heals_what_it_shows() {
     assert!(missing(&healed).is_empty(), "{healed:?}");
 }
 
-/// Goal: what a client announces and what comes must not contradict, and a completion refused for that
-/// leaves the upload as it was. Method: a part and a completion of another checksum, a wrong size, then
-/// the right one.
+/// A part with the wrong checksum algorithm is refused, and so is a completion that declares a
+/// wrong size or checksum. The upload stays open.
 #[tokio::test(start_paused = true)]
 async fn contradictions_are_refused_and_the_upload_stays_open() {
     let (engine, _nodes) = with_bucket().await;

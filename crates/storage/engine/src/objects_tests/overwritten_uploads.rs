@@ -23,8 +23,8 @@ fn shards(nodes: &[Arc<MemoryNode>]) -> usize {
     nodes[0].with_drive(nodes[0].drives()[0], |drive| drive.shard_count())
 }
 
-/// Parts were matched with the object by their number alone, so that an upload which was replaced
-/// before its parts were released kept them for ever.
+/// Regression: parts were matched with the object by their number alone, so that an upload which
+/// was replaced before its parts were released kept them for ever.
 #[tokio::test(start_paused = true)]
 async fn uploads_in_quick_succession_leave_one_object() {
     let (engine, nodes) = with_bucket().await;

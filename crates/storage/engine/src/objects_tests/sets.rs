@@ -1,4 +1,4 @@
-//! Everything that goes over several sets.
+//! Operations that span several sets.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +12,8 @@ use holdfast_types::RegisterKey;
 use super::{put, quiet};
 use crate::testing::Cluster;
 
-/// Goal: a bucket over several sets is one list, is emptied with one message a node, and is deleted
-/// only when every set is empty. Method: 4 nodes, 3 sets, keys on each of them.
+/// A bucket on three sets has one listing, is emptied with one message to each node, and can be
+/// deleted only when every set is empty.
 #[tokio::test(start_paused = true)]
 async fn a_bucket_goes_over_all_sets() {
     let cluster = Cluster::with_sets(4, 3, 3);

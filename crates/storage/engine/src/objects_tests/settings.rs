@@ -1,4 +1,4 @@
-//! Settings of buckets, and requests that go by them.
+//! Bucket settings, and the requests that depend on them.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,7 +17,7 @@ use holdfast_types::{SetIndex, limits};
 use super::{body, pattern, put, quiet, with_bucket};
 use crate::{Engine, testing::Cluster};
 
-/// The hook of somebody who may do everything in a bucket that is not closed.
+/// The hook of a user who may do everything in a bucket without the setting `closed`.
 pub(super) struct OpenOnly;
 
 #[dyn_async]
@@ -42,13 +42,13 @@ async fn set(engine: &Engine, name: &str, value: &str) -> Result<(), StoreError>
     engine.store.configure("b", &edit).await
 }
 
-/// A new upload to the key that [`outcomes`] asks for.
+/// Creates an upload for the key that [`outcomes`] uses.
 async fn upload(engine: &Engine) -> holdfast_types::OperationId {
     let create = CreateUpload { bucket: "b".to_owned(), key: "k".into(), ..Default::default() };
     engine.store.create_upload(create).await.unwrap().upload
 }
 
-/// Every way to get at a bucket's objects.
+/// The result of each kind of request to the bucket.
 async fn outcomes(store: &dyn ObjectStore, upload: holdfast_types::OperationId) -> Vec<String> {
     let (bucket, key) = (|| "b".to_owned(), Bytes::from_static(b"k"));
     let put = PutObject { bucket: bucket(), key: key.clone(), ..PutObject::default() };
@@ -80,8 +80,8 @@ async fn outcomes(store: &dyn ObjectStore, upload: holdfast_types::OperationId) 
     ]
 }
 
-/// Goal: once a setting is answered, every node goes by it, whatever it remembers (INV-BUCKET-5). Method: an engine that
-/// has served the bucket; the other one closes it; every way in is tried at the first.
+/// INV-BUCKET-5: once a change of settings is acknowledged, it applies to every kind of request at
+/// every node, even at one that has cached the old settings.
 #[tokio::test(start_paused = true)]
 async fn all_nodes_go_by_new_settings_at_once() {
     let cluster = Cluster::new(4, 1);
@@ -99,8 +99,8 @@ async fn all_nodes_go_by_new_settings_at_once() {
     put(&one, "b", "k", b"y").await.expect("upkeep has no terms");
 }
 
-/// Goal: what a setting allows is allowed at every node from the answer on, also at one that has refused it and asks no drives
-/// because of what it remembers. Method: the other engine closes the bucket and opens it again.
+/// A new permission takes effect at once, even at a node whose cached settings would refuse the
+/// request without querying any drive.
 #[tokio::test(start_paused = true)]
 async fn all_nodes_go_by_new_rights_at_once() {
     let cluster = Cluster::new(4, 1);
@@ -120,7 +120,7 @@ async fn all_nodes_go_by_new_rights_at_once() {
     assert_eq!(one.store.newest_settings("b").await.unwrap().get("closed"), Some("yes"));
 }
 
-/// Goal: what whoever lists buckets sees of each is decided by its settings as they are. Method: a bucket that another engine closes.
+/// Listing buckets refreshes their cached settings, which decide what the caller may see of each.
 #[tokio::test(start_paused = true)]
 async fn a_list_of_buckets_brings_their_settings() {
     let cluster = Cluster::new(4, 1);
@@ -134,11 +134,11 @@ async fn a_list_of_buckets_brings_their_settings() {
     assert!(closed().await);
 }
 
-/// Goal: whoever takes a right away learns soon that it may not be gone everywhere, from which drives, and what to do; and what he
-/// is told to do helps. Method: two drives of the second set that are down, or hang; the same change again once they are back.
+/// If new settings reach too few drives of a set, the change fails promptly with an error that
+/// names the drives and the fix. Repeating the change once they are back makes it take effect.
 #[tokio::test(start_paused = true)]
 async fn settings_that_reach_too_few_drives_are_told_to() {
-    /// One call that nobody answers, and no second one.
+    /// Enough for one call that times out, but not for two.
     const SOON_MICROS: u64 = limits::CALL_MICROS * 3 / 2;
     for hangs in [false, true] {
         let cluster = Cluster::with_sets(4, 2, 2);
@@ -176,8 +176,8 @@ async fn settings_that_reach_too_few_drives_are_told_to() {
     }
 }
 
-/// Goal: a bucket has its first settings from its first moment, and whoever remembers settings by their id never takes those of
-/// another bucket for them. Method: two buckets made with settings; a change; a bucket that is there.
+/// A bucket has its initial settings from its creation on. Their ID, which caches use as a key,
+/// differs between buckets and changes with the settings.
 #[tokio::test(start_paused = true)]
 async fn buckets_begin_with_settings() {
     let (engine, _) = with_bucket().await;
@@ -204,7 +204,7 @@ async fn buckets_begin_with_settings() {
     assert_ne!(changed.id, one.id);
 }
 
-/// Goal: changes of several settings at once do not undo each other. Method: two engines, ten settings each.
+/// Concurrent changes of different settings at two engines do not undo each other.
 #[tokio::test(start_paused = true)]
 async fn settings_that_are_set_side_by_side_all_stand() {
     let cluster = Cluster::new(4, 1);
@@ -225,8 +225,10 @@ async fn settings_that_are_set_side_by_side_all_stand() {
     assert_eq!(engines[0].store.known_settings("b").await.unwrap().texts.len(), 20);
 }
 
-/// The story: of fifty changes at once every other was refused after five seconds, for each began again whenever another was
-/// through. Goal: at one node they have their turns. Method: none may be refused.
+/// Concurrent changes at one node are queued, so none is refused.
+///
+/// Regression: half of fifty concurrent changes were refused after five seconds, because each was
+/// retried whenever another succeeded.
 #[tokio::test(start_paused = true)]
 async fn changes_at_one_node_wait_their_turn() {
     let engine = Cluster::new(4, 1).engine(None, 1, quiet());
@@ -237,8 +239,7 @@ async fn changes_at_one_node_wait_their_turn() {
     assert_eq!(engine.store.settings("b").await.unwrap().texts.len(), names.len());
 }
 
-/// Goal: writes that are under way while a bucket is set go on, if they still may. Method: writers at one engine that
-/// never pause, and changes by another.
+/// Writes in flight succeed while another engine keeps changing settings that still allow them.
 #[tokio::test(start_paused = true)]
 async fn writes_go_on_while_settings_change() {
     let cluster = Cluster::new(4, 1);
@@ -264,7 +265,7 @@ async fn writes_go_on_while_settings_change() {
     tokio::join!(futures::future::join_all(writers), setter);
 }
 
-/// Goal: settings have a bound, and what is refused changes nothing. Method: one byte too many; an edit that fails.
+/// Settings above the size limit are refused. Neither they nor a failed edit change anything.
 #[tokio::test(start_paused = true)]
 async fn refused_settings_change_nothing() {
     let (engine, _) = with_bucket().await;
@@ -279,8 +280,8 @@ async fn refused_settings_change_nothing() {
     assert_eq!(none, Err(StoreError::NoSuchBucket { bucket: "none".to_owned() }));
 }
 
-/// Goal: of two that change a document one is told to look again, and everybody reads what stands. Method: two engines,
-/// documents from nothing to more than rides in a drive's log.
+/// Of two replacements of the same version of a document, the second fails, and both engines read
+/// the first. The documents range from empty to too large for inline shards.
 #[tokio::test(start_paused = true)]
 async fn documents_are_replaced_one_after_the_other() {
     let cluster = Cluster::new(4, 1);

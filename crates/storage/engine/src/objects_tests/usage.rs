@@ -33,8 +33,7 @@ fn assert_refused<T: std::fmt::Debug>(outcome: Result<T, StoreError>) {
     assert!(matches!(outcome, Err(StoreError::QuotaExceeded { .. })), "{outcome:?}");
 }
 
-/// Goal: every kind of write stops at the quota and changes nothing, and a delete frees space at
-/// once.
+/// A refused write changes nothing, and a delete frees space at once.
 #[tokio::test(start_paused = true)]
 async fn every_kind_of_write_stops_at_the_quota() {
     let (engine, _) = with_bucket().await;
@@ -73,7 +72,7 @@ async fn every_kind_of_write_stops_at_the_quota() {
     assert_refused(put(&engine, "more", 1).await);
 }
 
-/// Goal: concurrent writes at one node never exceed the quota, and another node learns of them.
+/// Concurrent writes at one node never exceed the quota, and another node learns of them.
 #[tokio::test(start_paused = true)]
 async fn concurrent_writes_share_the_quota() {
     let (one, two, _cluster) = two_engines().await;
@@ -89,7 +88,7 @@ async fn concurrent_writes_share_the_quota() {
     put(&two, "late", 1).await.unwrap();
 }
 
-/// Goal: the usage is known during an upgrade as long as one drive of the set counts it.
+/// The usage is known during an upgrade as long as one drive of the set counts it.
 #[tokio::test(start_paused = true)]
 async fn usage_needs_one_drive_of_this_release() {
     let (engine, nodes) = with_bucket().await;
@@ -101,7 +100,7 @@ async fn usage_needs_one_drive_of_this_release() {
     assert!(engine.store.usage().await.is_err());
 }
 
-/// Goal: a node that has never seen a bucket's usage does not take it for 0.
+/// A node that has never seen a bucket's usage does not assume that it is 0.
 #[tokio::test(start_paused = true)]
 async fn writes_under_a_quota_are_refused_until_the_usage_is_known() {
     let (engine, nodes) = with_bucket().await;

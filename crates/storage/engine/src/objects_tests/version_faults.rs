@@ -85,7 +85,7 @@ async fn a_later_write_is_the_latest_whatever_its_clock() {
             _ => put(engine, bytes.clone()).await,
         };
         written.insert(0, version);
-        // The next write has the slowest clock, and meets drives that have only their disks.
+        // The next write has the slowest clock, and the drives have lost their in-memory state.
         if turn % 4 == 2 {
             sleep(Duration::from_secs(1)).await;
             cluster.nodes.iter().for_each(|node| node.restart(node.drives()[0]));

@@ -152,8 +152,8 @@ async fn check(engine: &Engine, naive: &Naive, random: &SeededRandom) {
     }
 }
 
-/// Goal: chained pages of both listings are the naive list, and usage is its sum. Method: seeded
-/// writes to two sets while versioning is enabled and suspended; a node misses some and returns.
+/// The pages of both listings add up to the naive list, and the usage is its sum. Seeded writes go
+/// to two sets while versioning is enabled and suspended, and a node misses some of them.
 #[tokio::test(start_paused = true)]
 async fn chained_pages_equal_a_naive_list() {
     for seed in 0..6 {
@@ -192,7 +192,7 @@ async fn chained_pages_equal_a_naive_list() {
     }
 }
 
-/// Goal: a client may pass `null` as the version marker. Method: `null` between two versions.
+/// A client may pass `null` as the version marker. Here that version ranks between two others.
 #[tokio::test(start_paused = true)]
 async fn null_as_a_marker_continues_behind_its_place() {
     let (engine, _) = super::with_bucket().await;

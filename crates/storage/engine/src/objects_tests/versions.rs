@@ -286,7 +286,7 @@ async fn a_bucket_is_empty_only_without_versions_and_markers() {
     let marker = versions.remove(0);
     let not_empty = Err(StoreError::BucketNotEmpty { bucket: "b".to_owned() });
     assert_eq!(engine.store.delete_bucket("b").await, not_empty);
-    // In turn, these take longer than a write waits for its key.
+    // One after another, these deletes take longer than a write waits for its key.
     for node in &nodes {
         node.set_delay(node.drives()[0], Duration::from_millis(30));
     }

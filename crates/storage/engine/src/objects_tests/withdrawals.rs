@@ -61,7 +61,7 @@ fn inform(nodes: &[Arc<MemoryNode>], admin: &Engine, stamp: BucketStamp) {
     }
 }
 
-/// Returns once the writer has noticed it.
+/// Takes nodes offline, and returns once the writer has noticed that.
 async fn take_offline(nodes: &[Arc<MemoryNode>], writer: &Engine) {
     nodes.iter().for_each(|node| node.set_all_down(true));
     multipart::create(writer, "other").await;

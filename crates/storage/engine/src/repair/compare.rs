@@ -292,8 +292,7 @@ mod tests {
         ComparedRegister { key: RegisterKey::bucket("b"), version: VersionId::NULL, held }
     }
 
-    /// Goal: `is_lacking` is true exactly for the drives that lack a possible value. Method:
-    /// different combinations of entries on three drives.
+    /// `is_lacking` is true exactly for the drives that lack a possible value.
     #[test]
     fn what_a_drive_lacks() {
         use ShardStatus::{Missing, Present};

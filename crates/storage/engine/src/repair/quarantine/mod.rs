@@ -449,8 +449,8 @@ mod tests {
         QuarantinedVersion { set, operation, since_micros, good: 3, need: 12, why: why.to_owned() }
     }
 
-    /// Goal: an update keeps the time of the first report, another write of the key resets it, and
-    /// the list is bounded. Method: add the same operation twice, then another one, then too many.
+    /// An update keeps the time of the first report, another write of the key resets it, and the
+    /// length of the list is limited.
     #[test]
     fn the_record_is_bounded_and_remembers_since_when() {
         let mut records = QuarantineRecords::default();
