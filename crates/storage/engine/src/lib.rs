@@ -1,20 +1,21 @@
 //! Objects across drives: sets, writing, reading, listing, multipart, buckets, healing.
 //!
-//! Owns the exchange with drives; decides by pure functions of `holdfast-register` and its own.
-//! Never touches a disk and knows nothing of HTTP or S3's XML. It implements the `ObjectStore`
-//! trait of `holdfast-engine-api`, which is all that most callers need.
+//! This crate exchanges messages with the drives. Its decisions are made by pure functions, here
+//! and in `holdfast-register`. It never touches a disk and knows nothing of HTTP or S3's XML. It
+//! implements the `ObjectStore` trait of `holdfast-engine-api`, which is all that most callers
+//! need.
 //!
-//! [`engine`] builds the components. Each module below uses those above it alone:
+//! [`engine`] builds the components. Each module in this table uses only those above it:
 //!
 //! | module | holds |
 //! |---|---|
 //! | `knobs` | what can be tuned |
 //! | `latest` | values that are rarely replaced |
 //! | `live_meta` | an object's metadata from its entry |
-//! | `seams`, `task` | time, chance and nodes; where tasks are started |
+//! | `seams`, `task` | the interfaces to time, randomness and nodes; starting tasks |
 //! | `background`, `key_refresh` | reporting to the worker runner; the worker of the key ring |
-//! | `drives` | the drives of one set: who they are, how they fare, and the way to them |
-//! | `body` | bodies on their way to the drives of a set, and back |
+//! | `drives` | the membership and health of one set's drives, and messages to them |
+//! | `body` | writing bodies to a set's drives, and reading them |
 //! | `set` | the registers on a set: reading, writing, scanning, membership |
 //! | `feed` | events that are stored until their target has them |
 //! | `encryption` | encrypting and decrypting bodies and checksums |
@@ -22,13 +23,14 @@
 //! | `replica` | versions that are stored as another store had them, and their foreign IDs |
 //! | `multipart` | uploads, their completion, clean-up |
 //! | `object` | put, get, copy, delete, list |
-//! | `repair` | healer, rebuild, quarantine, scrub orders |
+//! | `repair` | healer, rebuild, quarantine, scrub commands |
 //! | `moves` | moving data between pools |
 //! | `overview` | what operators see |
 //! | [`offline`] | decoding records and encrypted bodies without a running engine |
 //!
-//! A PUT goes through `object/store`, `object/put`, `body/receive`, `set/write`, `set/coordinator`, `drives/messages`; a GET
-//! through `object/store`, `object/get`, `set/read`, `set/coordinator`, `body/read_ahead`, `body/stripes`, `body/stored`.
+//! A PUT goes through `object/store`, `object/put`, `body/receive`, `set/write`, `set/coordinator`
+//! and `drives/messages`. A GET goes through `object/store`, `object/get`, `set/read`,
+//! `set/coordinator`, `body/read_ahead`, `body/stripes` and `body/stored`.
 
 mod background;
 mod body;
@@ -58,7 +60,8 @@ mod engine_tests;
 mod objects_tests;
 #[cfg(test)]
 mod primitives_tests;
-// As a dependency, that package would bring a second copy of the engine, with other types.
+// `testbed/memory-cluster` is included by path. As a dependency, it would bring a second copy of
+// the engine, with other types.
 #[cfg(test)]
 #[path = "../../../../testbed/memory-cluster/src/lib.rs"]
 #[allow(dead_code, reason = "the tests of other crates use the rest")]

@@ -88,7 +88,7 @@ pub struct ReadCacheStats {
 pub(crate) struct ReadCache {
     capacity_bytes: u64,
     state: Mutex<CacheState>,
-    /// The cache that is asked after this one, if there is one.
+    /// The disk cache that is consulted after a miss, if there is one.
     pub(crate) disk: OnceLock<Arc<DiskCache>>,
 }
 

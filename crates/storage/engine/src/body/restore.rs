@@ -48,7 +48,8 @@ impl Bodies {
     /// uploaded to their drives.
     ///
     /// # Errors
-    /// [`StoreError::BelowQuorum`] when fewer than k shards can be read; [`StoreError::Overloaded`].
+    /// [`StoreError::BelowQuorum`] when fewer than k shards can be read;
+    /// [`StoreError::Overloaded`].
     pub(crate) async fn restore(
         &self,
         body: &StoredBody,

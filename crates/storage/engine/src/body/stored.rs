@@ -54,7 +54,7 @@ impl RegisterLocator {
 }
 
 impl StoredBody {
-    /// The drives that hold its shards.
+    /// The drives that hold the body's shards.
     pub(crate) fn drives(&self) -> &Arc<SetDrives> {
         &self.register.drives
     }

@@ -27,8 +27,8 @@ pub struct StoredObject {
 
 #[dyn_async]
 impl StoredObject {
-    /// Its own data or its parts. A small object has none, because its bytes arrive with the
-    /// quorum's replies, and are never cached.
+    /// The object's own body, or its parts. Empty for an inline object, whose bytes arrive with the
+    /// quorum's replies and are never cached.
     #[must_use]
     pub fn cacheable_bodies(&self) -> Vec<CachedBody> {
         let entry = &self.candidate.entry;
@@ -40,8 +40,8 @@ impl StoredObject {
         all.map(|Piece { operation, geometry, .. }| CachedBody { operation, geometry }).collect()
     }
 
-    /// The verified data blocks of each of these stripes of one of its bodies. While clients are
-    /// reading, it takes twice as long as it has to.
+    /// Returns the verified data blocks of each of the `stripes` of `body`. If clients are reading,
+    /// this then sleeps for as long as the read took.
     ///
     /// # Errors
     /// If too few shards can be read, as after an overwrite.

@@ -302,7 +302,8 @@ impl StripeReader {
             CacheLookup::Miss(ticket) => {
                 let mut stored = None;
                 if let Some(disk) = disk() {
-                    // The body may be overwritten while the disk takes its time.
+                    // Pin first, because the body may be overwritten during the read from the disk
+                    // cache.
                     self.pin_later_stripes(stripe, buffer);
                     stored = disk.read(&on_disk).await;
                 }

@@ -43,7 +43,8 @@ async fn survey_node(drives: Arc<SetDrives>, slots: Vec<usize>) {
     }
 }
 
-/// Checks whether the drives that are down are back. The view shows the result on return.
+/// Checks whether the drives that are down are back. The view includes the result when this
+/// returns.
 pub(crate) async fn probe(drives: &SetDrives) {
     let timeout = drives.knobs.probe_every;
     let down = (0..usize::from(drives.n())).filter(|slot| drives.health.is_down(*slot));

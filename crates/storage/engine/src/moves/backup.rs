@@ -178,7 +178,8 @@ impl Moves {
         let view = match self.backup().await {
             Ok(view) => view,
             Err(error) => {
-                // Writers continue, and record that they did.
+                // Lift the hold. Its end stays above 0, so writers know that there was one, and
+                // record their next change.
                 let release = |record: &mut BackupRecord| {
                     record.hold_until_micros = record.hold_until_micros.min(1);
                 };

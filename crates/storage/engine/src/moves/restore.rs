@@ -1,6 +1,9 @@
 //! Keeps a restored cluster from replicating until an operator says that it has replaced its
 //! original (INV-BACKUP-4). A restore drill would otherwise send old objects and its own deletes to
 //! the original's destinations.
+//!
+//! The layout counts *separations*: the times that the cluster was separated from a possible
+//! original, by a restore or by a change of all its addresses.
 
 use holdfast_engine_api::StoreError;
 use holdfast_macros::dyn_async;
@@ -47,7 +50,8 @@ pub struct RestoreState<'a>(pub(crate) &'a Moves);
 
 impl RestoreState<'_> {
     /// Ends the backup that the copies were taken in, and pauses replication if there was one. The
-    /// caller then separates the layout once more, which alone pauses nothing.
+    /// caller then adds a separation to the layout. The stored document already allows for that
+    /// one, so it does not pause replication.
     ///
     /// # Errors
     /// When a set has no write quorum.
@@ -89,12 +93,14 @@ impl RestoreState<'_> {
         &self,
         is_accepting: bool,
     ) -> Result<Option<ReplicationPause>, StoreError> {
-        // Read in the opposite order of `note_restore`, so that one of its two marks is seen.
+        // Read the backup's state before the restore document. `note_restore` writes them in the
+        // opposite order, so at least one of them shows the restore.
         let mut may_be_copy = false;
         if read_progress(&self.0.buckets).await?.backup_until_micros > 0 {
             let record = BackupRecord::read(self.0.sets.at(self.0.sets.registry_index())?).await?;
-            // Copies that were taken node by node have no quorum until they are accepted. The
-            // others just start, like a node that has restarted.
+            // Copies that were taken node by node have no quorum until they are accepted. The copy
+            // of a single node, or copies taken under a hold, start normally and look like a
+            // restart.
             let just_starts = self.0.sets.layout().nodes.len() == 1 || record.hold_until_micros > 0;
             may_be_copy =
                 is_accepting || (just_starts && record.started_micros < self.0.started_micros);

@@ -31,7 +31,7 @@ pub(crate) struct PartRecord {
     /// The number, size, ETag and checksum.
     #[prost(message, required, tag = "1")]
     pub(crate) part: PartMeta,
-    /// When it was sent, microseconds since the Unix epoch.
+    /// When the part was sent, in microseconds since the Unix epoch.
     #[prost(uint64, tag = "2")]
     pub(crate) modified_micros: u64,
     /// Set if the part is encrypted. The stored form then lacks the value of its checksum.

@@ -118,7 +118,7 @@ impl UploadParts<'_> {
         }
     }
 
-    /// As [`Self::clean_up`], for staged parts of any age (INV-ENCODE-2).
+    /// As [`Self::clean_up`], for staged parts (see `staging`) of any age (INV-ENCODE-2).
     pub(crate) async fn free_staged(self) -> Result<bool, StoreError> {
         match seal_staged(self).await? {
             Some(version) => self.free_unused(version).await,

@@ -98,8 +98,8 @@ impl DriveShares {
     }
 }
 
-/// Divides a volume's share between its two drives so that both are about as full as the disk.
-/// Before, each has the whole share.
+/// Divides a volume's share between its two drives, so that both are about as full as the disk. In
+/// the input, each drive has the whole share.
 fn split_disk([one, other]: [DriveSpace; 2]) -> [DriveSpace; 2] {
     let part = |bytes: u64, own: u64, all: u64| {
         (u128::from(bytes) * u128::from(own) / u128::from(all.max(1))) as u64
@@ -123,7 +123,7 @@ fn split_disk([one, other]: [DriveSpace; 2]) -> [DriveSpace; 2] {
 }
 
 /// The share of each drive by its ID. The volumes on one file system divide it equally. `seconds`
-/// are the drives whose volume has another drive too.
+/// has the second drive of each volume that two drives share.
 fn divide_file_systems<'a>(
     reports: &'a BTreeMap<String, SpaceReport>,
     seconds: &BTreeSet<String>,

@@ -210,8 +210,8 @@ impl Throttle {
         self.bodies.acquire_many(cost as u32).await.expect("the semaphore is never closed")
     }
 
-    /// Leaves congested links and drives to clients after a restore of `size` bytes that `took` so
-    /// long. The caller keeps its permit meanwhile.
+    /// Rests after a slow restore, to leave congested links and drives to clients. The restore of
+    /// `size` bytes lasted for `took`. The caller keeps its permit meanwhile.
     pub(super) async fn yield_to_clients(&self, size: u64, took: Duration) {
         let rest = rest_after(size, took);
         if !rest.is_zero() && self.has_clients() {

@@ -98,8 +98,8 @@ impl BackupRecord {
         found.and_then(|it| serde_json::from_slice(&it.entry.metadata).ok()).unwrap_or_default()
     }
 
-    /// How much longer writes are held. A clock that was set back cannot prolong a hold by more
-    /// than [`HOLD_MAX`].
+    /// How much longer writes are held. More than twice [`HOLD_MAX`] counts as no hold, so that a
+    /// clock that was set back cannot hold writes for long.
     pub(crate) fn hold_left(&self, now_micros: u64) -> Option<Duration> {
         let left = Duration::from_micros(self.hold_until_micros.checked_sub(now_micros)?);
         (left <= 2 * HOLD_MAX).then_some(left)
@@ -191,7 +191,7 @@ impl BackupGate<'_> {
     pub(super) async fn wait_before_write(&self, key: &RegisterKey) {
         let epoch = self.0.drives.members.epoch();
         if self.applies(key, epoch) && self.0.drives.is_writable() {
-            // `pass` reports a failure.
+            // Ignore a failure here, because `pass` reports it.
             let _ = self.wait_out_hold(epoch).await;
         }
     }
@@ -217,7 +217,8 @@ impl BackupGate<'_> {
         let gate = &self.0.coordination.backup;
         let _alone = gate.recording.lock().await;
         if self.backup_at(write.epoch).await?.is_some() {
-            // If another writer has won, it has most likely recorded its own change.
+            // Ignore a failed update if the backup is over afterwards. Another writer has then most
+            // likely recorded its own change.
             let noted = BackupRecord::update(self.0, &note).await;
             *gate.last_read.lock().await = None;
             if self.backup_at(write.epoch).await?.is_some() {
@@ -295,7 +296,8 @@ impl BackupGate<'_> {
             Err(_) if self.0.drives.is_writable() => return Ok(true),
             Err(error) => return Err(error),
         };
-        // Replication stores the status of each new version with a revision.
+        // A revision of a version that is newer than the backup does not count, because replication
+        // stores the status of each new version with a revision.
         let certainly_new = record.started_micros + limits::CLOCK_SKEW_MICROS_MAX;
         let is_new = |it: &Candidate| it.entry.order.time.micros() > certainly_new;
         Ok(found.is_some_and(|it| !(draft.is_revision && is_new(&it))))

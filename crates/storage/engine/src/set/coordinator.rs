@@ -131,7 +131,7 @@ impl<M: Machine> QuorumCoordinator<M> {
         Self { staged: Some(staged), ..self }
     }
 
-    /// For another attempt at the write that `earlier` has begun.
+    /// Carries over the state of `earlier`, which ran the previous attempt at the same write.
     pub(super) fn after(self, earlier: &Self) -> Self {
         Self { replaces: earlier.replaces, ..self }
     }

@@ -111,7 +111,7 @@ impl WriteClient for FixedStamp {
 pub(crate) struct Original {
     /// The copy's ballot is above this time, so that later writes rank above its order.
     pub(crate) ballot_time: HybridTime,
-    /// The rank of an object's version among those of its key.
+    /// The order of the original, which ranks the version among those of its key.
     pub(crate) order: Option<Ballot>,
 }
 

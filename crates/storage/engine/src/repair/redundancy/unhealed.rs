@@ -15,10 +15,11 @@ use crate::{
     set::{Set, sets::DriveResults},
 };
 
-/// The records that are read from each drive. Health checks cause these reads, so they are few.
+/// The most records that are read from each drive. The limit is low because health checks cause
+/// these reads.
 const RECORDS_MAX: u32 = 64;
 
-/// How long a view of the cluster waits for them. Health checks wait 1 s for the whole view.
+/// How long a view of the cluster waits for the records. Health checks wait 1 s for the whole view.
 const RECORDS_WAIT: Duration = Duration::from_millis(500);
 
 /// The versions of one set that wait for healing on online drives.

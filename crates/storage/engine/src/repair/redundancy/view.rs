@@ -44,7 +44,8 @@ pub(super) fn describe(set: &mut SetView, drives: &[&DriveView], record: &Compar
     };
 }
 
-/// Lowers the failures that a set survives to those of the versions that wait for healing.
+/// Lowers the number of failures that the set is reported to survive, if versions that wait for
+/// healing survive fewer.
 pub(super) fn describe_unhealed(set: &mut SetView, drives: &[&DriveView], unhealed: &Unhealed) {
     let online = online_without(drives, None);
     let usual = i32::from(online.count()) - i32::from(set.quorum().data());
@@ -65,7 +66,7 @@ pub(super) fn describe_unhealed(set: &mut SetView, drives: &[&DriveView], unheal
     }
 }
 
-/// Lowers the drives and nodes that reads survive to those that one entry survives.
+/// Caps the drive and node failures that reads survive at what the entry of `shortfall` survives.
 fn limit_reads(set: &mut SetView, drives: &[&DriveView], shortfall: Shortfall) {
     let online = online_without(drives, None);
     let spare = shortfall.spare_in(online).max(0) as u32;
