@@ -114,7 +114,8 @@ mod tests {
         Layout::plan(ClusterId(7), &pools, "http://me:1", &SeededRandom::new(1)).expect("planned")
     }
 
-    /// The incarnations that all nodes would report when each drive is on the disk that `disk` names.
+    /// The incarnations that the nodes would report if each drive were on the disk that `disk`
+    /// returns.
     fn incarnations(layout: &Layout, disk: impl Fn(&str) -> String) -> Incarnations {
         let incarnations = Incarnations::default();
         for slot in layout.sets().flat_map(|set| &set.drives) {
@@ -164,7 +165,8 @@ mod tests {
         assert!(warnings[0].contains("has 1, the first at http://me:1/d3"), "{warnings:?}");
     }
 
-    /// Goal: hosts that are pools of their own are reported. Method: a pool on each host, and pools over several hosts.
+    /// Hosts that each form a separate pool cause a warning. A pool that spans hosts does not, and
+    /// neither do several pools on a single node.
     #[test]
     fn a_pool_for_each_host_is_told() {
         let lone = planned(&["http://n1/d{1...4}", "http://n2/d{1...4}"]);

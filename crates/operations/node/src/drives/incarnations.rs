@@ -484,7 +484,7 @@ mod tests {
 
     use super::*;
 
-    /// It serves all tests of this crate.
+    /// The allocator for all tests of this crate.
     #[global_allocator]
     static ALLOCATOR: CountingAllocator = CountingAllocator;
     use crate::drives::local_storage::LocalStorage;

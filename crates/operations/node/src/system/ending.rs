@@ -69,7 +69,7 @@ mod tests {
 
     const UNIT: &str = include_str!("../../../../../packaging/systemd/holdfast.service");
 
-    /// The systemd unit neither restarts a node that was told to stop, nor counts it as failed.
+    /// The systemd unit neither restarts a node that an operator stopped, nor counts it as failed.
     #[test]
     fn the_unit_leaves_alone_who_was_told_to_stop() {
         for setting in ["RestartPreventExitStatus", "SuccessExitStatus"] {

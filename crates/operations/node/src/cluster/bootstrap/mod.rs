@@ -420,7 +420,8 @@ mod tests {
         assert!(failure.cause.contains(what), "{failure}");
     }
 
-    /// Goal: a fresh cluster is formatted by its first node, and only when every drive was seen blank.
+    /// Only the first node formats a new cluster, and only after it has seen that every drive is
+    /// blank.
     #[test]
     fn the_first_node_forms_when_every_drive_is_seen_blank() {
         let all = [node(1, BLANK), node(2, BLANK)];

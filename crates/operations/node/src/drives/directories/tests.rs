@@ -32,8 +32,8 @@ fn found(directories: &DriveDirectories) -> Vec<DirectoryContents> {
     directories.survey().into_iter().map(|surveyed| surveyed.found).collect()
 }
 
-/// Goal: the two steps make drives with the layout's identities, and format nothing else. Method: commit before
-/// propose, propose, commit, both again.
+/// Proposing and then committing a layout creates drives with the layout's identities. A commit
+/// without a proposal formats nothing, and neither does repeating the two steps.
 #[test]
 fn formatting_takes_two_steps_and_happens_once() {
     let (_dir, directories, document) = rig();
@@ -58,8 +58,8 @@ fn formatting_takes_two_steps_and_happens_once() {
     assert_eq!(found(&directories), formatted);
 }
 
-/// The story: disks were mounted late, over the drives of another cluster, and what these remember was written over what
-/// the disks did. Method: a drive of one cluster, in a node that serves another.
+/// A node does not write its state files to a drive of another cluster. Regression test: when disks
+/// were mounted late over the drives of another cluster, that cluster's state overwrote their own.
 #[test]
 fn a_drive_of_another_cluster_is_not_written_to() {
     for (ours, kept) in [(ClusterId(7), 2), (ClusterId(8), 0)] {
@@ -72,8 +72,8 @@ fn a_drive_of_another_cluster_is_not_written_to() {
     }
 }
 
-/// Goal: a peer's call and this node's own start may complete a formatting at the same time. Method: many threads
-/// commit at once; one of them formats each drive, and none fails.
+/// A peer's call and this node's own startup may commit the same layout at once. With eight
+/// concurrent commits, none fails and every drive ends up formatted.
 #[test]
 fn concurrent_commits_format_once() {
     let (_dir, directories, document) = rig();
@@ -92,8 +92,8 @@ fn concurrent_commits_format_once() {
     );
 }
 
-/// Goal: a crash between the steps of one drive is completed. Method: its layout named as the crash
-/// leaves it; a wiped drive beside it stays blank.
+/// A commit completes a drive whose formatting was interrupted before its proposal was renamed. A
+/// wiped drive beside it stays blank.
 #[test]
 fn a_crash_within_step_two_is_completed_and_a_wiped_drive_stays_blank() {
     let (dir, directories, document) = rig();
@@ -112,8 +112,7 @@ fn a_crash_within_step_two_is_completed_and_a_wiped_drive_stays_blank() {
     assert_eq!(found(&directories)[1], DirectoryContents::Blank);
 }
 
-/// Goal: directories with other files are not used. Method: a stray file; a file in the directory's
-/// place.
+/// A directory that contains an unrelated file is unusable, and so is a path that is a file.
 #[test]
 fn directories_with_other_files_are_not_touched() {
     let (dir, directories, document) = rig();
@@ -147,9 +146,9 @@ fn the_root_file_system_is_refused_unless_allowed() {
     assert!(!Path::new(&path).exists(), "nothing is left behind");
 }
 
-/// Goal: an empty directory asks for a bucket only where settings of MinIO are in use and MinIO has
-/// no data, and a second start changes nothing. Method: blank directories, one with data of MinIO,
-/// and a drive, each started on twice.
+/// An empty subdirectory requests a bucket only if MinIO's settings are in use and MinIO has no
+/// data there. The node starts twice on each kind of directory, and the second start changes
+/// nothing.
 #[test]
 fn directories_ask_for_buckets_where_minio_would_have_them() {
     let (dir, drives, document) = rig();

@@ -2,8 +2,8 @@ use std::path::PathBuf;
 
 use super::*;
 
-/// Goal: one directory is one drive, by whatever name. Method: directories, one of them also by a
-/// link and by a detour, and one that is missing.
+/// Two paths that reach one directory, through a symlink or `..`, are refused. Paths that do not
+/// exist are accepted.
 #[test]
 fn two_names_of_one_directory_are_refused() {
     let dir = tempfile::tempdir().expect("a folder");
@@ -65,8 +65,8 @@ fn vacancy(ground: &DirectoryLocation, past: PreviousDrive) -> DrivePath<'_> {
     }
 }
 
-/// Goal: the table in the module's drawing. Method: each kind of location with each kind of previous drive, with
-/// the system's disk allowed and not.
+/// Checks the table in the module's documentation: each kind of location with each kind of previous
+/// drive, with and without permission to use the system disk.
 #[test]
 fn a_missing_disk_is_no_new_drive() {
     let own = ground("/srv/d1", "/", DATA);
@@ -75,8 +75,8 @@ fn a_missing_disk_is_no_new_drive() {
     let volume = ground("/srv", "/d1", LENT_BY);
     let lay = |within: &str| PreviousDrive::LastPath(within.to_owned());
     let reported = MachineEnvironment { rules: EVENTS_SHOWN, ..host() };
-    // Location, previous drive, and whether the disk is missing on this machine: by default, and when the system's
-    // disk is allowed.
+    // Each row has the location, the previous drive, and whether the disk counts as missing: first
+    // by default, then when the system disk is allowed.
     let table = [
         (&own, PreviousDrive::NoCluster, false, false),
         (&own, PreviousDrive::Unknown, false, false),
@@ -118,10 +118,10 @@ fn expected(line: Option<usize>, has_note: bool) -> ExpectedMount {
     ExpectedMount { point: PathBuf::from("/srv/d1"), line, note }
 }
 
-/// The story: no disk of a node was mounted, and an empty cluster was served from their mount points on a data partition.
-/// Method: a directory of a partition, as the only drive, among others, and beside directories that
-/// have drives; then in a container, where an engine mounts the volume, for a single node and for
-/// one of several.
+/// Several empty directories on one file system look like mount points without their disks, so they
+/// do not form a cluster by default. Regression test: a node with no disk mounted served an empty
+/// cluster from its mount points on a data partition. Containers are covered too, for a single node
+/// and for one of several.
 #[test]
 fn drives_that_share_a_file_system_form_no_cluster_unasked() {
     let directory = ground("/srv", "/d1", DATA);
@@ -129,7 +129,7 @@ fn drives_that_share_a_file_system_form_no_cluster_unasked() {
     let others = DrivePath { has_others_around: true, ..only.clone() };
     let formed = DrivePath { has_neighbour: true, ..others.clone() };
     let reported = MachineEnvironment { rules: EVENTS_SHOWN, ..host() };
-    // The system of a machine may have been made from an image of a container.
+    // A machine may look like a container because it was installed from a container image.
     let looks_so = MachineEnvironment {
         is_container: true,
         has_systemd: false,
@@ -154,8 +154,8 @@ fn drives_that_share_a_file_system_form_no_cluster_unasked() {
     }
 }
 
-/// Goal: who misses a disk is told its line in fstab, or that there is none. Method: a mount point with a line, with a
-/// note, with both, and with neither; the last in a container, whose disks stand in no fstab.
+/// The error for a missing disk names its line in fstab, or says that there is none. In a
+/// container, whose disks are not in fstab, the error does not mention that file.
 #[test]
 fn the_line_of_a_missing_disk_is_named() {
     let directory = ground("/srv", "/d1", DATA);
@@ -179,8 +179,7 @@ fn the_line_of_a_missing_disk_is_named() {
     }
 }
 
-/// Goal: files in the place of a missing disk are not taken for the drive on it. Method: the same locations with
-/// files, one of them waiting for its disk.
+/// Files in the mount point of a missing disk are not mistaken for the drive on that disk.
 #[test]
 fn what_lies_below_a_missing_disk_is_not_its_drive() {
     let reported = MachineEnvironment { rules: EVENTS_SHOWN, ..host() };
@@ -206,16 +205,17 @@ fn what_lies_below_a_missing_disk_is_not_its_drive() {
     }
 }
 
-/// The story: a container whose host had not mounted the disks formed an empty cluster on the host's system disk.
-/// Method: binds of directories and of a whole file system, of one drive and of several, on the
-/// disk of the container's own files and on another, which may be the system's as well.
+/// In a container, a bind-mounted host directory that may be an empty mount point does not get a
+/// new drive. Regression test: a container whose host had not mounted the disks formed an empty
+/// cluster on the host's system disk.
 #[test]
 fn a_directory_of_the_host_is_no_disk() {
     let container = MachineEnvironment { is_container: true, has_systemd: false, ..host() };
     let reported = MachineEnvironment { rules: EVENTS_SHOWN, ..container.clone() };
     let disk = ground("/srv/d1", "/", DATA);
     assert_eq!(vacancy(&disk, PreviousDrive::NoCluster).missing(&container), None);
-    // The directory, and whether a new drive may be there: as one of several, and as the only one.
+    // Each row has the host directory, and whether it may get a new drive: first as one of several,
+    // then as the only one.
     let table = [
         ("/var/lib/docker/volumes/a/_data", true, true),
         ("/docker/volumes/a/_data/d1", true, true),
@@ -261,9 +261,8 @@ fn a_directory_of_the_host_is_no_disk() {
     assert!(was_disk.missing(&container).is_some(), "the host did not mount it");
 }
 
-/// The story: machines that systemd runs in containers were told to start with `-v`. Method: a
-/// directory of the root, on a machine, on one that looks like a container, and in a container of
-/// an engine.
+/// Only a container without systemd gets the advice to start with `-v`. Other machines, including
+/// containers that run systemd, mount their own disks and are pointed to `adminctl drive prepare`.
 #[test]
 fn who_mounts_its_own_disks_is_told_how() {
     let layer = ground("/", "/srv/d1", SYSTEM);
@@ -278,9 +277,8 @@ fn who_mounts_its_own_disks_is_told_how() {
     }
 }
 
-/// Goal: a single node in a container starts on the directories that compose files have, and not
-/// where a disk is missing. Method: directories of the host, of one drive and of several, on one
-/// file system and on more; one that took the place of another.
+/// A single node in a container starts on the host directories that Compose files typically use,
+/// but not on those that suggest a missing disk.
 #[test]
 fn a_single_node_takes_directories_of_the_host() {
     let rules = DirectoryRules { is_single: true, ..DirectoryRules::default() };
@@ -319,8 +317,8 @@ fn a_single_node_takes_directories_of_the_host() {
     assert_eq!(full.missing(&container), None, "the drive came along");
 }
 
-/// Goal: directories that a node makes are told from mount points without their disks. Method:
-/// drives in new directories of one directory, in directories of their own, and below these.
+/// Drive directories that the node would create side by side are distinguished from existing
+/// directories, which may be mount points without their disks, and from paths below those.
 #[test]
 fn new_directories_are_no_mount_points() {
     let dir = tempfile::tempdir().expect("a folder");

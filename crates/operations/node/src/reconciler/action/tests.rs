@@ -16,14 +16,14 @@ const ME: NodeIndex = NodeIndex(0);
 struct World {
     layout: Layout,
     incarnations: Incarnations,
-    /// What is in the directories, by node; `None`: it is silent.
+    /// The contents of each node's directories, or `None` if the node does not respond.
     nodes: Vec<Option<[DirectoryContents; 2]>>,
     is_timed_out: bool,
     is_covered: bool,
 }
 
 impl World {
-    /// Every drive is where the layout has it.
+    /// Every drive starts at its location in the layout.
     fn new() -> Self {
         let pools = parse_volumes(&["http://n{1...3}/d{1...2}".to_owned()]).expect("valid");
         let layout = Layout::plan(ClusterId(7), &pools, "", &SeededRandom::new(1));
@@ -120,8 +120,8 @@ fn explains(action: &SeatAction, part: &str) -> bool {
     matches!(action, SeatAction::Explain(reason) if reason.contains(part))
 }
 
-/// Goal: the table of the module's drawing, for drives that stay at their node. Method: every kind
-/// of directory under a seat that serves and one that does not.
+/// Checks the table in the module's documentation for drives that stay on their node: every kind of
+/// directory contents, for a seat that is serving and for one that is not.
 #[test]
 fn what_is_done_about_a_seat() {
     let mut world = World::new();
@@ -164,14 +164,14 @@ fn what_is_done_about_a_seat() {
     let wanted =
         |seat: &SeatReport, desired| world.act_with(seat, Some(Standing::Counting), Some(desired));
     assert!(fails(wanted(&up, DesiredState::Offline)));
-    // It serves until that is decided.
+    // The drive keeps serving until that is decided.
     assert_eq!(wanted(&up, DesiredState::Replace), replace(true));
     assert_eq!(wanted(&up, DesiredState::Online), SeatAction::Nothing);
     assert_eq!(wanted(&down, DesiredState::Offline), SeatAction::Nothing);
     assert_eq!(wanted(&down, DesiredState::Online), SeatAction::Reseat(mine));
     assert_eq!(wanted(&down, DesiredState::Replace), replace(true));
-    // The decision was made, and the node died before it moved the files: another drive, which is nowhere, has the
-    // slot.
+    // The node crashed after the decision and before it moved the files. The slot now belongs to a
+    // drive that does not exist anywhere.
     let given_up = seat(Some(DriveId(9)), false, SeatProblem::Other);
     let observed = world.put(0, 1, formatted(DriveId(9)));
     let action =
@@ -212,9 +212,9 @@ fn a_snapshot_from_before_a_rebuild_is_replaced_unless_the_new_drive_is_beside_i
     assert!(explains(&beside, "replaced while it was offline"), "{beside:?}");
 }
 
-/// The story: the disks of a node were mounted late, and the cure was to set their files aside. Method: a drive of another
-/// cluster in a directory that was mounted over and in one that was not, while the drive below
-/// serves and after.
+/// If a disk of another cluster is mounted over a drive's directory, the advice is to restart the
+/// node, not to replace the drive. Regression test: operators whose disks were mounted late were
+/// advised to set the files on them aside.
 #[test]
 fn a_disk_that_was_mounted_late_is_never_set_aside() {
     let mut world = World::new();
@@ -235,9 +235,9 @@ fn a_disk_that_was_mounted_late_is_never_set_aside() {
     }
 }
 
-/// Goal: INV-MEMBER-4. Method: a drive of the second node in a directory of this one: while its
-/// node answers, is silent, is silent for long; with a copy left behind; moved on, as a third node
-/// reports; back home after it was elsewhere.
+/// INV-MEMBER-4: another node's drive is taken over only if it is not also present elsewhere. The
+/// cases are an owner that responds, is unreachable or has timed out, a copy left behind, a drive
+/// that moved on to a third node, and one that came back.
 #[test]
 fn a_drive_of_another_node_is_served_here_unless_it_is_there_too() {
     let mut world = World::new();
@@ -266,9 +266,8 @@ fn a_drive_of_another_node_is_served_here_unless_it_is_there_too() {
     assert!(explains(&world.act(&older), "later opened at http://n3:9000"), "nothing is wiped");
 }
 
-/// Goal: a new drive takes the slot of a missing drive, never of one that is elsewhere. Method: a
-/// directory is free while its drive is in another one; while another drive is missing for it;
-/// while nodes are silent.
+/// A new drive takes the slot of a missing drive, never that of a drive that has moved to another
+/// directory. While a node is unreachable, the replacement waits for the timeout.
 #[test]
 fn a_free_directory_goes_to_the_drive_that_is_missing() {
     let mut world = World::new();
@@ -304,9 +303,8 @@ fn a_free_directory_goes_to_the_drive_that_is_missing() {
     assert_eq!(world.first(), replace(&world, world.planned(2, 1)));
 }
 
-/// Goal: after the directories of a node were renamed, each free one gets another of the missing
-/// drives. Method: a node with other paths than the layout has, with one and both of its
-/// directories free; a drive of another node is missing.
+/// After a node's directories were renamed, each empty one is assigned a different missing drive of
+/// that node. A missing drive of another node is not assigned to them.
 #[test]
 fn free_directories_that_the_layout_does_not_know_get_the_missing_drives_of_their_node() {
     let mut world = World::new();
