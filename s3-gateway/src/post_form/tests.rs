@@ -1,4 +1,4 @@
-//! Whole forms.
+//! Tests that read and verify complete POST forms.
 
 use std::{
     io,
@@ -22,14 +22,14 @@ use crate::error::s3_error;
 const BOUNDARY: &str = "----b0d1ce";
 const SECRET: &str = "secret";
 
-/// 2029-12-31T23:59:59Z, a second before the policies end.
+/// 2029-12-31T23:59:59Z, a second before the policies expire.
 const NOW: i64 = 1_893_455_999;
 
-/// What most forms here are allowed.
+/// The policy conditions of most forms in these tests.
 const CONDITIONS: &str = r#"{"bucket": "bkt"}, ["starts-with", "$key", "foo"], {"acl": "private"},
     ["starts-with", "$Content-Type", "text/plain"], ["content-length-range", 3, 2000]"#;
 
-/// A form as Python's requests sends it: every field has the name of a file.
+/// A form as Python's `requests` sends it: every field has a `filename`.
 fn form(fields: &[(&str, &str)], file: &[u8]) -> Vec<u8> {
     let mut body = Vec::new();
     for (name, value) in fields {
@@ -45,8 +45,8 @@ fn form(fields: &[(&str, &str)], file: &[u8]) -> Vec<u8> {
     body
 }
 
-/// The same with a policy, signed by version 2. A field that is given again takes the place of the usual one; without a value there
-/// is none.
+/// A form with a policy and a Version 2 signature. A field in `changed` replaces the default one,
+/// or removes it if its value is empty.
 fn signed(conditions: &str, changed: &[(&str, &str)], file: &[u8]) -> Vec<u8> {
     let policy =
         format!(r#"{{"expiration": "2030-01-01T00:00:00Z", "conditions": [{conditions}]}}"#);
@@ -73,7 +73,7 @@ fn headers() -> HeaderMap {
     HeaderMap::from_iter([(CONTENT_TYPE, kind.parse().expect("a value"))])
 }
 
-/// A body of these pieces, which counts what was taken of it.
+/// A body made of `pieces`, and a counter of the bytes that were read from it.
 fn body(pieces: Vec<Bytes>) -> (s3s::Body, Arc<AtomicUsize>) {
     let taken = Arc::new(AtomicUsize::new(0));
     let counted = taken.clone();
@@ -83,7 +83,7 @@ fn body(pieces: Vec<Bytes>) -> (s3s::Body, Arc<AtomicUsize>) {
     (StreamingBlob::wrap(pieces.map(Ok::<_, io::Error>)).into(), taken)
 }
 
-/// What would be stored.
+/// The upload that a form results in.
 #[derive(Debug, PartialEq, Eq)]
 struct Stored {
     signed: Option<SignedForm>,
@@ -104,7 +104,8 @@ async fn store_whole(form: Vec<u8>) -> S3Result<Stored> {
     store(vec![form.into()], "bkt").await
 }
 
-/// Goal: a signed form becomes the PUT that its fields describe. Method: one with everything that changes on the way.
+/// A signed form becomes the PUT that its fields describe: `${filename}` is substituted, fields
+/// become headers, and `x-ignore-` fields are dropped.
 #[tokio::test]
 async fn a_form_becomes_a_put() {
     let conditions = format!("{CONDITIONS}, [\"eq\", \"$x-amz-meta-name\", \"foo.txt\"]");
@@ -125,8 +126,7 @@ async fn a_form_becomes_a_put() {
     assert_eq!((anonymous.signed, &anonymous.key[..], &anonymous.file[..]), (None, "k", &b""[..]));
 }
 
-/// Goal: a form that is not allowed stores nothing, and its sender learns why as from S3. Method: a form that is allowed, changed in one
-/// way each.
+/// Each case changes one thing in a valid form, and is refused with S3's error code.
 #[tokio::test]
 async fn forms_that_are_refused() {
     let file = &[b'x'; 3][..];
@@ -168,7 +168,7 @@ async fn forms_that_are_refused() {
     assert_eq!(error.code().as_str(), "AccessDenied");
 }
 
-/// `body` in pieces of up to `longest` bytes.
+/// Splits `body` into random pieces of up to `longest` bytes.
 fn cut(random: &Mutants, body: &[u8], longest: usize) -> Vec<Bytes> {
     let (mut pieces, mut rest) = (Vec::new(), body);
     while !rest.is_empty() {
@@ -179,15 +179,15 @@ fn cut(random: &Mutants, body: &[u8], longest: usize) -> Vec<Bytes> {
     pieces
 }
 
-/// Goal: the network does not change what is stored, and half a file is never taken for a whole one. Method: one form in random
-/// pieces, whole and up to each byte.
+/// The result does not depend on how the network splits a form, and a form that is truncated at any
+/// byte is never stored as a shorter file.
 #[tokio::test]
 async fn pieces_do_not_matter_and_ends_do() {
     let file = b"\r\n--\r\n------b0d1\r\r\n------b0d1c\n".repeat(9);
     let (form, random) = (signed(CONDITIONS, &[], &file), Mutants::new(3));
     let whole = store_whole(form.clone()).await.expect("stored");
     assert_eq!(whole.file, file);
-    // The boundary and the two bytes behind it end the file. The line's end after them means nothing.
+    // The file ends with the boundary and the two bytes after it. The final CRLF is optional.
     let complete = form.len() - 2;
     for end in (0..=form.len()).chain([form.len(); 300]) {
         let longest = 1 + random.below(80);
@@ -202,8 +202,8 @@ async fn pieces_do_not_matter_and_ends_do() {
     }
 }
 
-/// Goal: whatever an anonymous client sends, the gateway neither panics nor holds more than it
-/// reserved, and stores only what the policy allows. Method: a signed form, changed at random.
+/// Randomly mutated forms cause no panic and are not buffered beyond the limit, and only uploads
+/// that the policy allows are stored.
 #[tokio::test]
 async fn harmful_forms() {
     const PIECE: usize = 500;
@@ -250,7 +250,7 @@ async fn harmful_forms() {
     );
 }
 
-/// Goal: fields without an end are not read without end. Method: a body that goes on for 64 MiB.
+/// Reading stops at the size limit for fields, long before the end of a 64 MiB field.
 #[tokio::test]
 async fn endless_fields() {
     let piece = Bytes::from(vec![b'x'; 1 << 20]);
@@ -262,7 +262,7 @@ async fn endless_fields() {
     assert!(taken.load(Relaxed) < 2 << 20);
 }
 
-/// Goal: forms are told from other requests. Method: kinds of bodies.
+/// Only a POST of `multipart/form-data` is a form, and it needs a valid boundary.
 #[test]
 fn which_requests_are_forms() {
     for (method, kind, expected) in [

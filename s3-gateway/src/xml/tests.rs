@@ -1,5 +1,5 @@
-//! Goal: no XML makes a reader panic, or grows without bound on its way to s3s. Method: bodies of requests, changed at
-//! random. `HOLDFAST_FUZZ_ROUNDS=10000000` goes on for long.
+//! Randomly mutated request bodies must not make an XML reader panic, or grow without limit before
+//! they reach s3s. Set `HOLDFAST_FUZZ_ROUNDS=10000000` for a long run.
 
 use bytes::Bytes;
 use holdfast_types::mutant::{Mutants, rounds};

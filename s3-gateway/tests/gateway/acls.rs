@@ -1,23 +1,23 @@
-//! Access control lists and the ownership of objects. Method: the whole service over HTTP.
+//! ACLs and object ownership, tested through the whole service over HTTP.
 
 use crate::support::{Answer, Call, Harness, begun_in_parts, get, put, put_in_parts};
 
 const ALL: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
 const AUTHENTICATED_USERS_URI: &str = "http://acs.amazonaws.com/groups/global/AuthenticatedUsers";
 
-/// Sets a list by its name.
+/// Sets a canned ACL.
 async fn set(harness: &Harness, path: &str, acl: &str) -> Answer {
     Call::new("PUT", &format!("{path}?acl")).header("x-amz-acl", acl).send(harness).await
 }
 
-/// What a list grants: permissions, and the groups.
+/// The permissions and the group URIs in the ACL of `path`.
 async fn grants(harness: &Harness, path: &str) -> (String, Vec<String>) {
     let answer = get(harness, &format!("{path}?acl")).await;
     (answer.ok().tags("Permission").join(" "), answer.tags("URI"))
 }
 
-/// Goal: lists of buckets and objects show what their names mean, and let in whom they name. Method: each canned list, on a bucket
-/// and on an object, tried by a user without rights and by nobody.
+/// Each canned ACL, on a bucket and on an object, is shown as the right grants and gives the right
+/// access to a user without permissions and to an anonymous client.
 #[tokio::test]
 async fn canned_lists_let_in_whom_they_name() {
     let harness = Harness::with_bucket().await;
@@ -66,8 +66,8 @@ async fn canned_lists_let_in_whom_they_name() {
         .refused(403, "AccessDenied");
 }
 
-/// Goal: an object has the list that its own upload named, and no other. Method: lists named by PUT, by the creation of a multipart
-/// upload and by a copy; then the same without a name.
+/// An object gets the ACL that its PUT, multipart upload or copy specified. It inherits none from
+/// the source of a copy or from the object that it replaces.
 #[tokio::test]
 async fn objects_have_the_list_that_their_upload_named() {
     let harness = Harness::with_bucket().await;
@@ -87,8 +87,8 @@ async fn objects_have_the_list_that_their_upload_named() {
     }
 }
 
-/// Goal: a list changes, and its object does not; grants that say what a canned list says are taken as that one, and all others
-/// are refused. Method: the XML that a list was shown as, sent back; headers; what nobody can keep.
+/// Grants in XML or headers are accepted if they equal a canned ACL, and refused otherwise.
+/// Changing an ACL leaves the object's ETag unchanged.
 #[tokio::test]
 async fn grants_are_canned_lists_or_refused() {
     let harness = Harness::with_bucket().await;
@@ -114,8 +114,8 @@ async fn grants_are_canned_lists_or_refused() {
     set(&harness, "/bkt/none", "private").await.refused(404, "NoSuchKey");
 }
 
-/// Goal: where public lists are blocked nobody can set one, by any way, and those that are there do not count. Method: both
-/// switches.
+/// `BlockPublicAcls` refuses every way of setting a public ACL, and `IgnorePublicAcls` disables the
+/// existing ones.
 #[tokio::test]
 async fn public_lists_can_be_blocked() {
     let harness = Harness::with_bucket().await;
@@ -142,8 +142,9 @@ async fn public_lists_can_be_blocked() {
     read().await.refused(403, "AccessDenied");
 }
 
-/// Goal: whoever writes by a policy of his own reads by one; whom the bucket alone lets in reads what he wrote, and nobody does who
-/// comes to have his name. Method: users without a right to read, let in by each of these; one who left and came again.
+/// A user who can write only through the bucket's policy or ACL can read the objects they uploaded.
+/// A user who writes through their own policy cannot, and neither can a new user with the same
+/// name.
 #[tokio::test]
 async fn guests_alone_own_what_they_write() {
     let harness = Harness::with_bucket().await;
@@ -170,8 +171,9 @@ async fn guests_alone_own_what_they_write() {
     call("GET", "bert").send(&harness).await.refused(403, "AccessDenied");
 }
 
-/// Goal: what an upload in parts was begun with must still be allowed when its object comes to be. Method: uploads with a public list
-/// and with tags, whose end is refused by a block and to a user who lost the rights, and goes through when he has them again.
+/// The ACL and tags of a multipart upload are authorized again at completion. Completion fails if
+/// public ACLs were blocked or the user lost the permission meanwhile, and succeeds once that is
+/// undone.
 #[tokio::test]
 async fn uploads_end_by_the_rights_of_their_end() {
     let harness = Harness::with_bucket().await;
@@ -203,8 +205,7 @@ async fn uploads_end_by_the_rights_of_their_end() {
     Call::new("GET", "/bkt/public").send_unsigned(&harness).await.ok();
 }
 
-/// Goal: where the bucket's owner owns all, lists are off: none is set, and none counts. Method: each way to name one; the controls
-/// themselves.
+/// With `BucketOwnerEnforced`, ACLs cannot be set and existing ones have no effect.
 #[tokio::test]
 async fn ownership_turns_lists_off() {
     let harness = Harness::with_bucket().await;
@@ -247,8 +248,8 @@ async fn ownership_turns_lists_off() {
     get(&harness, controls).await.refused(404, "OwnershipControlsNotFoundError");
 }
 
-/// Goal: a bucket begins with what its creation names, or is not made; made again it changes nothing. Method: lists and ownership
-/// in the headers of CreateBucket.
+/// `CreateBucket` applies the ACL and ownership in its headers, or creates no bucket. Creating the
+/// bucket again changes nothing.
 #[tokio::test]
 async fn new_buckets_have_what_was_asked_for() {
     let harness = Harness::new();

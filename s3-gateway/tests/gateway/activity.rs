@@ -1,5 +1,5 @@
-//! Every request is counted once by its operation, and told with what operators want to know. Method: the whole
-//! service, a listener, and requests that end in all ways.
+//! Every request is counted once under its operation, and reported with the details that operators
+//! need. The tests listen to the activity of the whole service.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -34,7 +34,7 @@ async fn requests_are_counted_and_told_however_they_end() {
     let unsigned = unsigned.extension(ClientAddress(IpAddr::from([10, 0, 0, 7])));
     let answer = harness.service.handle(unsigned.body(s3s::Body::empty()).unwrap()).await;
     drop(answer);
-    // A client that leaves in the middle of an object.
+    // A client that disconnects in the middle of an object.
     let (parts, _) = sign::signed(Call::new("GET", "/bkt/a%20key")).request.into_parts();
     let answer = harness.service.handle(Request::from_parts(parts, s3s::Body::empty())).await;
     drop(answer.into_body());
@@ -86,7 +86,7 @@ async fn requests_are_counted_and_told_however_they_end() {
     assert_eq!((counted("GetObject"), counted("NotImplemented")), ((2, 2, 0), (0, 0, 1)));
 }
 
-/// Goal: a request that its client gives up is no longer under way. Method: the future of the answer is dropped.
+/// A request whose response future is dropped is reported as incomplete, with status 499.
 #[tokio::test]
 async fn clients_that_leave_early_are_counted_as_such() {
     let (harness, activity) = harness();
@@ -102,8 +102,8 @@ async fn clients_that_leave_early_are_counted_as_such() {
     assert_eq!((request.status, request.is_complete), (499, false));
 }
 
-/// Goal: an anonymous client takes little of the node's memory by what is told and remembered.
-/// Method: a request with long texts.
+/// Long texts in a request are truncated in its report and in the history, so that an anonymous
+/// client cannot use much of the node's memory.
 #[tokio::test]
 async fn long_texts_are_cut() {
     let (harness, activity) = harness();
@@ -117,7 +117,8 @@ async fn long_texts_are_cut() {
     assert_eq!(activity.memory.all()[0].path.len(), 4096);
 }
 
-/// Sends a request, and returns what is told of it: who sent it, whether he might, what was decided about, and why.
+/// Sends a request, and returns its report as text: the caller, whether it was allowed, the action
+/// and resource, and the reason.
 async fn reports_of(
     harness: &Harness,
     reported: &mut Receiver<Arc<RequestView>>,
@@ -135,8 +136,8 @@ async fn reports_of(
     format!("{identity} {user} {decision}, {action} {resource}: {why}")
 }
 
-/// Goal: of each request it is told who sent it, whether he might, and what decided that: of several decisions the refusal, or
-/// the one about what the request is for. Method: requests that are allowed and refused in every way.
+/// Each report names the caller, whether the request was allowed, and why. Of several authorization
+/// decisions, it shows the denial, or else the one for the request's main action.
 #[tokio::test]
 async fn requests_are_told_with_what_decided_them() {
     let (harness, activity) = harness();
@@ -201,8 +202,8 @@ async fn requests_are_told_with_what_decided_them() {
     }
 }
 
-/// Goal: the log names everything that a request read or took away, and what it was kept from. Method: a bulk delete of which one key
-/// is refused, a copy, and a request for one thing; what is remembered has no such list.
+/// The report of a copy or a bulk delete lists the decision for each object, including denials. A
+/// request for one object has no such list, and neither has the history.
 #[tokio::test]
 async fn every_part_of_a_request_is_told() {
     let (harness, activity) = harness();
@@ -233,8 +234,8 @@ async fn every_part_of_a_request_is_told() {
     assert!(activity.memory.all().iter().all(|request| request.parts.is_empty()));
 }
 
-/// Goal: the log says which user, group, key or policy an order was about. Method: an order as adminctl and as MinIO's client send
-/// it, by root and by a user who may not.
+/// The report of an admin request describes the change and the users or groups that it affects, for
+/// both `adminctl` and MinIO's clients, and also if it is denied.
 #[tokio::test]
 async fn orders_are_told_with_whom_they_are_about() {
     let (harness, activity) = harness();
@@ -255,8 +256,7 @@ async fn orders_are_told_with_whom_they_are_about() {
     }
 }
 
-/// Goal: an upload by a form is found by its key. Method: an anonymous client's form to a bucket
-/// that takes it.
+/// The report of a POST form upload has the key from the form.
 #[tokio::test]
 async fn uploads_by_forms_are_told_with_their_keys() {
     let (harness, activity) = harness();
@@ -272,8 +272,8 @@ async fn uploads_by_forms_are_told_with_their_keys() {
     assert_eq!((request.bucket.as_str(), request.key.as_str()), ("bkt", "photos/a"));
 }
 
-/// Goal: of who asks for temporary keys it is told why he got them, or not. Method: a user, one of
-/// his temporary keys, and an anonymous client.
+/// The report of `AssumeRole` says why it was allowed or denied, for a user, for temporary
+/// credentials and for an anonymous client.
 #[tokio::test]
 async fn temporary_keys_are_told_with_why() {
     let (harness, activity) = harness();
@@ -304,7 +304,7 @@ async fn temporary_keys_are_told_with_why() {
     }
 }
 
-/// Vouches for eve, whatever comes.
+/// An identity provider that accepts every token as eve's.
 struct Vouching;
 
 #[dyn_async]
@@ -316,8 +316,8 @@ impl WebIdentity for Vouching {
     }
 }
 
-/// Goal: temporary keys lead to somebody, from the request that opened them. Method: keys for a token of an identity provider,
-/// and a request with them.
+/// Reports name the identity provider's user, both for the request that obtains temporary
+/// credentials and for a request that uses them.
 #[tokio::test]
 async fn temporary_keys_are_told_with_whose_they_are() {
     let activity = Activity::new(Arc::new(ManualClock::at(1)), String::new());

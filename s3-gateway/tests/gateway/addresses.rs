@@ -1,5 +1,5 @@
-//! What a request is about, however it is written. Method: the whole service over HTTP; beside what is asked for lies what
-//! another reading would hit.
+//! Which bucket and key a request addresses, however it is written. The tests also create the
+//! buckets and objects that a misreading would hit.
 
 use crate::support::{Answer, Call, Harness, get, put};
 use holdfast_engine_api::checksum::{Algorithm, Digester};
@@ -13,9 +13,10 @@ async fn harness(domain: &str) -> Harness {
     harness
 }
 
-/// Goal: the default of the SDKs of JavaScript, Go, Java and Rust is served. The story: the bucket in the host was dropped, so that a PUT
-/// wrote into another bucket, a DELETE of an object deleted a bucket, and an empty list emptied copies. Method: such
-/// requests, signed in headers and in URLs, below a domain and below localhost.
+/// Virtual-hosted-style requests, the default of the JavaScript, Go, Java and Rust SDKs, are served
+/// below a configured domain and below `localhost`. Regression test: the bucket in the host was
+/// ignored, so a PUT wrote to another bucket, deleting an object deleted a bucket, and an empty
+/// listing made sync tools empty their copies.
 #[tokio::test]
 async fn buckets_in_the_host() {
     let harness = harness("store.example").await;
@@ -50,8 +51,8 @@ async fn buckets_in_the_host() {
     get(&harness, "/new").await.ok();
 }
 
-/// Goal: a host that may be meant otherwise is never read as another request, and stores go on to be called what they
-/// are called. Method: both, without a domain that fits.
+/// Without a matching domain, a host that may begin with a bucket name is refused instead of being
+/// read as path-style. Ordinary host names of a store keep working.
 #[tokio::test]
 async fn hosts_that_nobody_named() {
     let harness = harness("other.example").await;
@@ -77,7 +78,8 @@ async fn hosts_that_nobody_named() {
         let read = Call::new("GET", "/logs/app.log").host(host).send(&harness).await;
         assert_eq!(read.ok().text(), "precious", "{host}");
     }
-    // A bucket that would take the host away, and one that is made elsewhere while the host is in use.
+    // Creates a bucket whose name would make the host ambiguous: through that host, and through
+    // another one while the host is in use.
     let taking = Call::new("PUT", "/holdfast").host("holdfast.default.svc.cluster.local");
     taking.send(&harness).await.refused(400, "InvalidHostHeader");
     put(&harness, "/holdfast", b"").await.ok();
@@ -85,8 +87,8 @@ async fn hosts_that_nobody_named() {
     read.send(&harness).await.refused(400, "InvalidHostHeader");
 }
 
-/// Goal: a slash behind the bucket changes nothing. The story: it switched the verification of XML off, and a DeleteObjects with a wrong
-/// checksum was carried out. Method: the same requests with and without.
+/// A trailing slash after the bucket changes nothing. Regression test: it disabled the verification
+/// of XML bodies, so a `DeleteObjects` with a wrong checksum was carried out.
 #[tokio::test]
 async fn a_slash_behind_the_bucket() {
     let harness = harness("store.example").await;
@@ -106,8 +108,8 @@ async fn a_slash_behind_the_bucket() {
     assert_eq!(get(&harness, "/logs/?list-type=2").await.ok().tags("Key"), ["app.log"]);
 }
 
-/// Goal: texts in URLs and headers are decoded as AWS does. The story: s5cmd writes spaces in the source of a copy as pluses; it moved another
-/// object and deleted the right one. Method: names that differ in that alone, in every place that names them.
+/// `+` and spaces in URLs and headers are decoded as at AWS. Regression test: s5cmd encodes spaces
+/// in a copy source as `+`, so a move copied the wrong object and deleted the right one.
 #[tokio::test]
 async fn pluses_and_spaces() {
     let harness = harness("store.example").await;
@@ -123,7 +125,7 @@ async fn pluses_and_spaces() {
         copy.send(&harness).await.ok();
         assert_eq!(get(&harness, "/data/best").await.text(), expected, "{source}");
     }
-    // The signer escapes what it is given; here it is to be sent as it stands.
+    // The signer escapes spaces as `%20`, but this request must be sent with `+`.
     let send = async |query: &str| {
         let request =
             crate::support::sign::signed(Call::new("GET", &format!("/data{query}"))).request;
@@ -137,8 +139,8 @@ async fn pluses_and_spaces() {
     assert_eq!(named.ok().header("content-disposition"), "a b");
 }
 
-/// Goal: names in other scripts pass through headers. The story: the names of macOS's screenshots hold U+202F, and a signature over it was
-/// refused. Method: such spaces, folded by the signer as Go and as Python do.
+/// Signed headers may contain non-ASCII spaces. Regression test: the names of macOS screenshots
+/// contain U+202F, and signatures over them were refused.
 #[tokio::test]
 async fn spaces_of_other_scripts() {
     let harness = harness("store.example").await;

@@ -1,14 +1,13 @@
-//! A request that asks for more than its operation does is refused. Method: the whole service over HTTP; after each
-//! request the object and the bucket must be unchanged.
+//! A request for a feature that its operation does not implement is refused, and leaves the object
+//! and the bucket unchanged. The tests use the whole service over HTTP.
 
 use holdfast_types::ClusterLevel;
 
 use crate::support::{Call, Harness, begun_in_parts, get, put};
 
-/// Goal: no subresource is carried out on the object or the bucket itself. The story: S3 got annotations
-/// after our s3s was written, so that `put_object_annotation` of a stock boto3 was routed as PutObject and
-/// put the note in the place of the object. Method: names that nobody knows, S3's names with the wrong
-/// method, and parts of which the client forgot half.
+/// A request with an unknown, misplaced or incomplete subresource is never applied to the object
+/// itself. Regression test: s3s predates S3's annotations, so boto3's `put_object_annotation` was
+/// routed as `PutObject` and replaced the object with the annotation.
 #[tokio::test]
 async fn subresources_are_not_the_object() {
     let harness = Harness::with_bucket().await;
@@ -63,7 +62,7 @@ async fn subresources_are_not_the_object() {
     assert_eq!(listed.ok().tags("UploadId").len(), 0);
 }
 
-/// Goal: an empty bucket outlives requests to delete something of it. Method: as above.
+/// A DELETE with a subresource never deletes the bucket itself, even if the bucket is empty.
 #[tokio::test]
 async fn subresources_are_not_the_bucket() {
     let harness = Harness::with_bucket().await;
@@ -89,8 +88,8 @@ async fn subresources_are_not_the_bucket() {
     Call::new("DELETE", "/bkt?policy").send(&harness).await.refused(404, "NoSuchBucket");
 }
 
-/// Goal: parameters that change nothing are let through. Method: cache busters, SDKs' notes, by every way
-/// in; among them the way round s3s that ignored ranges take, which must judge, too.
+/// Harmless parameters, such as cache busters and the SDKs' `x-id`, are accepted. A request with an
+/// invalid `Range`, which is hidden from s3s, is checked like any other.
 #[tokio::test]
 async fn parameters_that_change_nothing_pass() {
     let harness = Harness::with_bucket().await;
@@ -107,8 +106,8 @@ async fn parameters_that_change_nothing_pass() {
     odd("/bkt/k?annotation").send(&harness).await.refused(501, "NotImplemented");
 }
 
-/// Goal: a header that asks for what is not done is refused, and a condition that is not looked at is not
-/// taken for fulfilled. Method: headers of today that nobody here reads, and of no S3 yet.
+/// Headers that request an unsupported feature or a condition that the operation does not evaluate
+/// are refused, including invented ones that S3 may add later.
 #[tokio::test]
 async fn headers_are_not_passed_over() {
     let harness = Harness::with_bucket().await;
@@ -137,8 +136,7 @@ async fn headers_are_not_passed_over() {
     usual.header("x-amz-request-payer", "requester").send(&harness).await.ok();
 }
 
-/// Goal: an element that asks for something is not passed over either. Method: one unknown to s3s in each
-/// operation's XML; nothing is deleted, completed or created.
+/// An XML element that s3s does not know is refused, and nothing is created, deleted or completed.
 #[tokio::test]
 async fn elements_are_not_passed_over() {
     let harness = Harness::with_bucket().await;

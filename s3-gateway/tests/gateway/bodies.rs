@@ -1,5 +1,5 @@
-//! The gateway stores only what the client announced. Method: every way to announce a digest, right and wrong, through
-//! the whole service; a refused body must leave no object.
+//! The gateway stores a body only if it matches the digests that the client sent. The tests send
+//! each kind of digest, right and wrong, and a refused body must leave no object.
 
 use crate::support::{Answer, Call, Harness, get};
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
@@ -57,7 +57,8 @@ fn trailing(algorithm: Algorithm, value: Option<String>, length: usize) -> Call 
         .body(body)
 }
 
-/// Goal: what is held of XML is bounded over all requests. Method: a gateway with room for little; a short list of keys, and a long one.
+/// XML bodies share a memory budget. With a small budget, a short `DeleteObjects` succeeds and a
+/// long one gets `SlowDown`.
 #[tokio::test]
 async fn xml_has_a_budget() {
     let harness = Harness::with(|config| config.held_bytes_max = 1_000);
@@ -112,8 +113,8 @@ async fn other_digests_are_verified() {
     put().payload("UNSIGNED-PAYLOAD").send(&harness).await.ok();
 }
 
-/// Goal: whoever may administer cannot fill the memory with one call. Method: calls of MinIO's clients whose bodies are as long as
-/// they may be, and a byte longer; nothing in them was sealed.
+/// The body of a MinIO admin request is limited to 256 KiB, so that one call cannot fill the
+/// memory. A body at the limit is read, and fails only because it cannot be decrypted.
 #[tokio::test]
 async fn sealed_bodies_are_bounded() {
     let harness = Harness::new();
@@ -127,7 +128,7 @@ async fn sealed_bodies_are_bounded() {
     }
 }
 
-/// Goal: a large body takes the way over the hashing thread and is the same.
+/// A large body, which is hashed on another thread, is verified and stored intact.
 #[tokio::test]
 async fn large_bodies_are_verified_too() {
     let harness = Harness::with_bucket().await;
@@ -153,7 +154,7 @@ fn delete_xml(keys: &[&str]) -> String {
     format!("<Delete>{objects}</Delete>")
 }
 
-/// Goal: XML bodies, which s3s reads by itself, are compared with their digests as well.
+/// XML bodies, which s3s reads itself, are also checked against their digests.
 #[tokio::test]
 async fn xml_bodies_are_verified() {
     let harness = Harness::with_bucket().await;
@@ -201,8 +202,8 @@ async fn user_metadata_is_bounded_and_kept() {
     assert_eq!(read.header("content-type"), "binary/octet-stream");
 }
 
-/// Goal: a checksum that the client says it sends and that does not come is missed. The story: one was
-/// computed for it instead, over whatever had come. Method: with and without Content-MD5, which stands in.
+/// A request that announces a checksum but sends none is refused, unless it has `Content-MD5`.
+/// Regression test: the gateway computed a checksum over whatever had arrived.
 #[tokio::test]
 async fn checksums_that_got_lost_are_missed() {
     let harness = Harness::with_bucket().await;
@@ -215,8 +216,8 @@ async fn checksums_that_got_lost_are_missed() {
     assert!(!asked.send(&harness).await.header("x-amz-checksum-crc32").is_empty());
 }
 
-/// Goal: no XML is carried out whose checksum was not compared, however it comes. Method: keys to delete in chunks, with a wrong
-/// trailer and with the right one.
+/// An XML body in `aws-chunked` encoding is checked against its trailing checksum before the
+/// request is carried out.
 #[tokio::test]
 async fn framed_xml_is_verified() {
     let harness = Harness::with_bucket().await;
@@ -237,7 +238,8 @@ async fn framed_xml_is_verified() {
     nothing_is_there(&harness).await;
 }
 
-/// Goal: what is sent without a checksum has one all the same, in one piece and in parts. Method: both, read back.
+/// An object that is uploaded without a checksum gets a CRC64NVME, from a PUT and from a multipart
+/// upload.
 #[tokio::test]
 async fn a_checksum_is_computed_for_who_sends_none() {
     let harness = Harness::with_bucket().await;
@@ -262,8 +264,8 @@ async fn a_checksum_is_computed_for_who_sends_none() {
     read().await;
 }
 
-/// Goal: parts are verified by every kind of checksum, also by those that s3s does not know. Method: an upload of each kind, completed
-/// with the wrong checksum of a part, and with the right one; what is said of it afterwards.
+/// Completion verifies the parts' checksums with every algorithm, including those that s3s does not
+/// know.
 #[tokio::test]
 async fn parts_with_every_kind_of_checksum() {
     let harness = Harness::with_bucket().await;

@@ -1,5 +1,5 @@
-//! Goal: a gateway knows whose a request is, also when that changes under it: keys that end, temporary keys, a new cluster secret,
-//! proxies. Method: the whole service over HTTP.
+//! The gateway identifies a request's caller correctly with revoked keys, temporary credentials, a
+//! new cluster secret and proxies.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -34,8 +34,8 @@ async fn enable(harness: &Harness, user: &str, is_enabled: bool) {
     harness.service.users().change(change).await.expect("the store answers");
 }
 
-/// Goal: whoever loses his key while he uploads stores nothing. Method: an upload that waits in its middle until its user is disabled;
-/// the same one while he stays.
+/// An upload stores nothing if its user is disabled while the body is in flight. The same upload
+/// succeeds if the user stays enabled.
 #[tokio::test(start_paused = true)]
 async fn who_is_disabled_while_he_uploads_stores_nothing() {
     for (stays, expected) in [(true, (200, 200)), (false, (403, 404))] {
@@ -65,8 +65,8 @@ async fn who_is_disabled_while_he_uploads_stores_nothing() {
     }
 }
 
-/// Goal: chunks of temporary keys are verified with the session's secret. Method: an upload in signed chunks; the same with a byte
-/// changed, with the chunks signed by the user's own secret, and without the token.
+/// Signed chunks from temporary credentials are verified with the session's secret. The upload
+/// fails if a byte is changed, the user's own secret signs the chunks, or the token is missing.
 #[tokio::test]
 async fn temporary_keys_sign_chunks() {
     let harness = Harness::with_bucket().await;
@@ -108,8 +108,8 @@ async fn temporary_keys_sign_chunks() {
     assert_eq!(get(&harness, "/bkt/k").await.body, chunks.concat());
 }
 
-/// Goal: users outlive a change of the cluster secret. Method: a store whose gateways are started with a new secret, first alone, then
-/// with the old one beside it; after a change the new one is enough, and the old one is not.
+/// Users survive a rotation of the cluster secret. Reading them needs the old secret beside the new
+/// one until the next change, after which only the new one works.
 #[tokio::test(start_paused = true)]
 async fn users_outlive_a_new_cluster_secret() {
     let (clock, random) = (ManualClock::at(now() * 1_000_000), Arc::new(SeededRandom::new(1)));
@@ -144,15 +144,15 @@ async fn users_outlive_a_new_cluster_secret() {
     put(&both, "bob").await;
     assert_eq!(knows_ann(&started(Some(second), None)).await, Ok(true));
     assert!(knows_ann(&started(Some(first), None)).await.is_err());
-    // Back to a single node, which makes a key of its own.
+    // Back to a single node, which generates its own key.
     let alone = started(None, Some(second));
     assert_eq!(knows_ann(&alone).await, Ok(true));
     put(&alone, "bob").await;
     assert_eq!(knows_ann(&started(None, None)).await, Ok(true));
 }
 
-/// Goal: behind a trusted proxy policies and listeners see the client, and nobody else can say who he is. Method: an object for one network,
-/// asked for through a proxy, by somebody who sends the same header, and through a proxy that nobody named.
+/// Behind a trusted proxy, policies and activity reports see the client's address. The forwarding
+/// header is ignored if it comes from any other address.
 #[tokio::test]
 async fn clients_are_known_behind_proxies() {
     for trusted in ["10.0.0.0/24", ""] {

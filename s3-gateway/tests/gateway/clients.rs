@@ -1,6 +1,7 @@
-//! Goal: what SDKs and tools send by default is served. The story: aws-cli 2.35.6 began to send a header with every copy, which was
-//! refused as unknown, so that no `cp`, `mv` and `sync` between buckets worked. Method: their requests as recorded, each
-//! signed anew; what is asked for may lack, but nothing of the request may be refused.
+//! Replays the recorded default requests of SDKs and tools, with new signatures. The resource may
+//! be missing, but no header or parameter may be refused. Regression test: aws-cli 2.35.6 added a
+//! header to every copy, which was refused as unknown and broke `cp`, `mv` and `sync` between
+//! buckets.
 
 use crate::support::{Call, Harness, put};
 
@@ -20,7 +21,7 @@ async fn default_requests_are_served() {
         let request = fields.next().unwrap_or_default();
         let (method, target) = request.split_once(' ').expect("a request line");
         let mut call = Call::new(method, target);
-        // Encoded already; the signer does it again.
+        // The recording is already percent-encoded, and the signer encodes again.
         for (_, value) in &mut call.query {
             *value = value.replace("%2F", "/");
         }

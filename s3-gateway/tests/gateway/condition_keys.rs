@@ -1,6 +1,6 @@
-//! Goal: every condition key has its true value through every entrance, and none has an invented
-//! one. Method: for each entrance and each key, a Deny that applies only if the key has the
-//! expected value, or is absent where it should be. Requests come through a trusted proxy with TLS.
+//! Every condition key has the right value for every way of authenticating, and is absent where it
+//! should be. Each check uses a Deny that applies only if the key has the expected value, or is
+//! absent. Requests come through a trusted proxy with TLS.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -41,7 +41,7 @@ struct Entrance {
     action: &'static str,
     way: Way,
     call: Call,
-    /// Keys beyond those that follow from the way.
+    /// Keys beyond those that `values_of` returns for the `Way`.
     own: &'static [(&'static str, &'static str)],
 }
 
@@ -75,7 +75,7 @@ fn web_token() -> Call {
     sts("AssumeRoleWithWebIdentity&WebIdentityToken=t")
 }
 
-/// The keys of every request that comes this way.
+/// The keys of every request that is authenticated in this way.
 fn values_of(way: Way) -> Values {
     let mut values = Values::from([
         ("aws:CurrentTime", RECENT),

@@ -1,4 +1,4 @@
-//! What browsers are told. Method: the whole service over HTTP, asked as a browser asks.
+//! CORS, tested by sending the requests of a browser to the whole service over HTTP.
 
 use crate::support::{Answer, Call, Harness, get, put};
 
@@ -17,7 +17,7 @@ fn allowed(answer: &Answer) -> &str {
     answer.header("access-control-allow-origin")
 }
 
-/// Goal: rules are kept and taken away as S3 does. Method: there and back; XML that S3 refuses.
+/// CORS rules are stored, returned and deleted as in S3. Invalid rules leave the old ones in place.
 #[tokio::test]
 async fn rules_are_kept() {
     let harness = harness().await;
@@ -36,8 +36,8 @@ async fn rules_are_kept() {
     get(&harness, "/bkt?cors").await.refused(404, "NoSuchCORSConfiguration");
 }
 
-/// Goal: the question that a browser asks beforehand is answered without a signature, by the rules alone. Method: questions about
-/// sites, methods and headers, also with the URL of a presigned request; buckets without rules and without being.
+/// A preflight request needs no signature and is evaluated only against the CORS rules, also for a
+/// presigned URL, a bucket without rules and a bucket that does not exist.
 #[tokio::test]
 async fn browsers_ask_beforehand() {
     let harness = harness().await;
@@ -55,7 +55,8 @@ async fn browsers_ask_beforehand() {
     assert_eq!((answer.header("access-control-max-age"), answer.body.len()), ("60", 0));
     let presigned = "/bkt/k?X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential=c&X-Amz-Signature=s";
     assert_eq!(ask(presigned, &[origin, method]).await.status, 200);
-    // Scripts of all sites may ask for temporary keys, and for nothing else of the service.
+    // Scripts from any origin may request temporary credentials, but nothing else at the service
+    // level.
     let post = ("access-control-request-method", "POST");
     let header = ("access-control-request-headers", "amz-sdk-request,content-type");
     let answer = ask("/", &[origin, post, header]).await;
@@ -93,9 +94,8 @@ async fn browsers_ask_beforehand() {
     }
 }
 
-/// Goal: a script sees the answers, errors included, that the rules let it see, and caches keep them apart. The hole of others:
-/// whatever origin asks is told that it may. Method: requests of a site that is named and of one that is not; signed, refused, by
-/// nobody.
+/// Responses, including errors, allow only the origins that the rules name, instead of echoing any
+/// origin. They have `Vary: Origin`, so that caches keep them apart.
 #[tokio::test]
 async fn scripts_see_what_the_rules_let_them_see() {
     let harness = harness().await;

@@ -1,5 +1,4 @@
-//! Uploads by HTML forms that a site has signed for its visitors. Method: the whole service over HTTP; a form that is allowed, and the
-//! same with one thing wrong.
+//! Browser uploads with signed POST forms, tested through the whole service over HTTP.
 
 use crate::support::{Answer, Call, Harness, get, now, sign::PolicySigner};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -7,21 +6,21 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 const BOUNDARY: &str = "----b0d1ce";
 
-/// What visitors may upload.
+/// The default conditions of the policy.
 const CONDITIONS: &str = r#"{"bucket": "bkt"}, ["starts-with", "$key", "photos/"],
     ["starts-with", "$Content-Type", "image/"], {"x-amz-meta-album": "summer"}, ["content-length-range", 4, 8]"#;
 
 /// A form as a browser sends it.
 #[derive(Clone)]
 struct Form {
-    /// Says who signs, and when.
+    /// The credentials and time of the signature.
     signer: Call,
     conditions: &'static str,
     /// Seconds since the epoch.
     expires: u64,
-    /// What the visitor says.
+    /// The fields that the visitor submits.
     fields: Vec<(&'static str, &'static str)>,
-    /// What is said in place of fields that prove the policy. An empty text: there is no such field.
+    /// Replacements for the policy and signature fields. An empty value removes the field.
     forged: Vec<(&'static str, String)>,
     /// Headers of the request itself.
     headers: Vec<(&'static str, &'static str)>,
@@ -29,7 +28,7 @@ struct Form {
 }
 
 impl Form {
-    /// One that is allowed.
+    /// A valid form.
     fn new() -> Self {
         let fields = [
             ("key", "photos/${filename}"),
@@ -47,7 +46,7 @@ impl Form {
         }
     }
 
-    /// Says something else in a field, or in a further one.
+    /// Replaces a field, or adds it.
     fn say(&mut self, name: &'static str, value: &'static str) {
         self.fields.retain(|(known, _)| *known != name);
         self.fields.push((name, value));
@@ -96,8 +95,7 @@ impl Form {
     }
 }
 
-/// Goal: a visitor's file is stored as the form says, and the site learns of it. Method: the form that is allowed; the answer as
-/// XML, and the object.
+/// The file is stored with the form's key and metadata, and the XML response names the object.
 #[tokio::test]
 async fn a_signed_form_stores_its_file() {
     let harness = Harness::with_bucket().await;
@@ -116,7 +114,7 @@ async fn a_signed_form_stores_its_file() {
     );
 }
 
-/// Goal: visitors upload what the site has allowed, and nothing else. Method: the form that is allowed, with one thing wrong at a time.
+/// Each case changes one thing in a valid form, and is refused with an error that names the cause.
 #[tokio::test]
 async fn every_condition_of_a_form_is_kept() {
     type Change = fn(&mut Form);
@@ -183,7 +181,8 @@ async fn every_condition_of_a_form_is_kept() {
     assert_eq!(Form::new().send(&harness).await.status, 204, "nothing else was wrong");
 }
 
-/// Goal: nobody gives visitors more than he has. Method: a user with a right to one folder, who signs a form for all.
+/// A form cannot allow more than its signer's permissions. Here, a user who may write to one prefix
+/// signs a form for all keys.
 #[tokio::test]
 async fn a_form_does_no_more_than_its_signer_may() {
     let harness = Harness::with_bucket().await;
@@ -200,8 +199,8 @@ async fn a_form_does_no_more_than_its_signer_may() {
     assert_eq!(get(&harness, "/bkt").await.tags("Key"), ["photos/a.png"]);
 }
 
-/// Goal: the headers of the request that brings a form count as those of a PUT, for policies and as conditions. Method: a bucket that
-/// takes nothing from one page and one program; conditions that do not hold.
+/// The HTTP headers of a form upload count as they do for a PUT, both as condition keys in policies
+/// and as preconditions.
 #[tokio::test]
 async fn headers_beside_a_form_count() {
     let harness = Harness::with_bucket().await;

@@ -1,6 +1,6 @@
-//! Goal: whatever a client sends, gateway and s3s read the same in it. Method: right requests are changed at random, by a seed; what is
-//! let in has to be what was signed. `HOLDFAST_FUZZ_ROUNDS=1000000` goes on for long, and `HOLDFAST_FUZZ_ONLY=chunks` with these
-//! alone.
+//! The gateway and s3s must interpret every request alike. Valid requests are mutated with a fixed
+//! seed, and whatever is accepted must be what was signed. Set `HOLDFAST_FUZZ_ROUNDS=1000000` for a
+//! long run, and `HOLDFAST_FUZZ_ONLY=chunks` to limit that to one test.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -23,7 +23,8 @@ use http::{HeaderValue, Request, Uri};
 use http_body_util::{BodyExt as _, Full};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-/// A gateway with bucket `bkt` whose clock runs: a test may go on for longer than a signature holds.
+/// A gateway with bucket `bkt` and a running clock, because a test may last longer than a signature
+/// is valid.
 async fn gateway() -> Harness {
     let harness = Harness::with(|config| config.clock = Arc::new(Running::default()));
     let made = Call::new("PUT", "/bkt").send(&harness).await;
@@ -31,7 +32,7 @@ async fn gateway() -> Harness {
     harness
 }
 
-/// Status and text of the answer, without a connection.
+/// Calls the service directly, and returns the response's status and body.
 async fn ask(harness: &Harness, request: Request<s3s::Body>) -> (u16, String) {
     let answer = harness.service.handle(request).await;
     let status = answer.status().as_u16();
@@ -39,9 +40,9 @@ async fn ask(harness: &Harness, request: Request<s3s::Body>) -> (u16, String) {
     (status, String::from_utf8_lossy(&body.unwrap_or_default()).into_owned())
 }
 
-/// The gateway looks for the names of signed headers by itself, and s3s verifies by those that it finds. Goal: no spelling has them
-/// find different ones. Method: a header that changes everything is added to a signed request, whose signature is then spelled in
-/// other ways: fields of it doubled, cut, moved.
+/// The gateway and s3s each parse the list of signed headers, and must always agree on it. The test
+/// adds an unsigned `x-amz-copy-source` to a request, and then duplicates, removes and swaps parts
+/// of its `Authorization` header.
 #[tokio::test]
 async fn no_spelling_of_a_signature_covers_what_was_not_signed() {
     let harness = gateway().await;
@@ -80,7 +81,8 @@ async fn no_spelling_of_a_signature_covers_what_was_not_signed() {
     assert_eq!(get(&harness, "/bkt/k").await.status, 404);
 }
 
-/// What chunks say, by the S3 API's page on them and nothing else: sizes in hex, data, an empty chunk at the end.
+/// A reference decoder for `aws-chunked`, written from the S3 documentation alone: sizes in hex,
+/// data, and a final empty chunk.
 fn data_of(mut body: &[u8]) -> Option<Vec<u8>> {
     let mut data = Vec::new();
     loop {
@@ -99,8 +101,8 @@ fn data_of(mut body: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-/// Goal: chunks are read alike by all who read them: what is stored is what they say, or nothing is. Method: bodies in signed chunks, short
-/// ones that s3s verifies and long ones that the gateway does, and in unsigned ones; each with its framing changed.
+/// A chunked body with mutated framing is either refused, or stored as `data_of` decodes it. The
+/// bodies are short and long, signed and unsigned.
 #[tokio::test]
 async fn chunks_say_one_thing() {
     let harness = gateway().await;
@@ -130,13 +132,13 @@ async fn chunks_say_one_thing() {
                 } else {
                     [format!("{:x}\r\n", chunk.len()).as_bytes(), chunk, b"\r\n"].concat()
                 };
-                // Only the framing is changed: of data any change is right where nothing is signed.
+                // Only the framing is mutated, because any data is valid in an unsigned body.
                 let line = whole.iter().position(|byte| *byte == b'\n').expect("a line") + 1;
                 pieces.push(whole[..line].to_vec());
                 pieces.push(whole[line..].to_vec());
             }
             if !is_signed {
-                // Behind the last chunk, which has no data, and no line for its end.
+                // The last chunk has no data, and the trailer replaces its closing line.
                 *pieces.last_mut().expect("there are chunks") = trailer.clone();
             }
             if round > 0 {
@@ -163,7 +165,7 @@ async fn chunks_say_one_thing() {
     }
 }
 
-/// A URL that is signed by version 2.
+/// A presigned URL with a Version 2 signature.
 fn old_url(path: &str) -> String {
     let ends = crate::support::now() + 600;
     let mut mac = Hmac::<sha1::Sha1>::new_from_slice(SECRET_KEY.as_bytes()).expect("a key");
@@ -173,8 +175,8 @@ fn old_url(path: &str) -> String {
     format!("{path}?AWSAccessKeyId={ACCESS_KEY}&Signature={signature}&Expires={ends}")
 }
 
-/// Goal: a signed URL opens what it was signed for and nothing else, however it is changed. Method: one of each version, changed
-/// at random, also by pieces of targets that nobody signed.
+/// A randomly mutated presigned URL, of either signature version, gives access to nothing but the
+/// object that it was signed for.
 #[tokio::test]
 async fn changed_urls_open_nothing_else() {
     let harness = gateway().await;
@@ -196,8 +198,8 @@ async fn changed_urls_open_nothing_else() {
     }
 }
 
-/// Goal: a client is who its connection or a trusted proxy says, whatever else stands there. Method: what proxies write, changed
-/// at random.
+/// With a randomly mutated `X-Forwarded-For`, the reported client is always the connection's
+/// address or one from the header.
 #[tokio::test]
 async fn proxies_name_clients_that_are_there() {
     const PROXY: &str = "10.0.0.1";
@@ -227,8 +229,8 @@ async fn proxies_name_clients_that_are_there() {
     }
 }
 
-/// Goal: whatever somebody with a key writes into headers and XML, he is obeyed or told what is wrong with it. Method: requests
-/// as they are right, with a value or the body changed at random before they are signed.
+/// A signed request with a randomly mutated header value or XML body gets no 5xx response other
+/// than `NotImplemented`.
 #[tokio::test]
 async fn odd_values_are_no_errors_of_ours() {
     let harness = gateway().await;

@@ -1,6 +1,5 @@
-//! Bodies that are read whole before their requests can be answered keep nobody else out, and take no more memory than there is
-//! for them. Method: the whole service, many clients that begin such bodies and fall silent, and others beside them; time that passes
-//! by itself.
+//! Bodies that must be buffered before their request is handled stay within a memory budget and do
+//! not block other clients. The tests start many such bodies that then stall, in virtual time.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -15,19 +14,19 @@ use tokio::{task::JoinHandle, time::Instant};
 const FORM: &str = "multipart/form-data; boundary=xx";
 const KEYS: &str = "application/x-www-form-urlencoded";
 
-/// Some bytes, then silence.
+/// A body that sends `begins` and then stalls.
 fn silent(begins: Vec<u8>) -> s3s::Body {
     let begins = stream::iter([Ok::<_, std::io::Error>(Bytes::from(begins))]);
     s3s::dto::StreamingBlob::wrap(begins.chain(stream::pending())).into()
 }
 
-/// Sends such a request. Its status comes when it is refused.
+/// Sends a request in the background. The task returns the status once the request is refused.
 fn hold(harness: &Harness, request: Request<s3s::Body>) -> JoinHandle<u16> {
     let service = harness.service.clone();
     tokio::spawn(async move { service.handle(request).await.status().as_u16() })
 }
 
-/// Lets all of them come as far as they do.
+/// Lets the requests run until they block, and returns how many are still pending.
 async fn settle(held: &[JoinHandle<u16>]) -> usize {
     for _ in 0..50 {
         tokio::task::yield_now().await;
@@ -35,7 +34,7 @@ async fn settle(held: &[JoinHandle<u16>]) -> usize {
     held.iter().filter(|request| !request.is_finished()).count()
 }
 
-/// A form that root has signed for a visitor.
+/// Uploads a POST form that root has signed.
 async fn post_form(harness: &Harness) -> Answer {
     let signer = sign::PolicySigner::new(&Call::new("POST", "/bkt"));
     let sign::PolicySigner { credential, date, .. } = &signer;
@@ -61,10 +60,9 @@ async fn post_form(harness: &Harness) -> Answer {
     Call::new("POST", "/bkt").header("content-type", FORM).body(body).send_unsigned(harness).await
 }
 
-/// The story: 64 connections without a key held half a form each, and nobody got temporary keys, no visitor of a site uploaded
-/// anything, and no order of an operator was carried out. Goal: who holds his form back makes room for others, also for those
-/// behind the same address. Method: more such forms than there are places, from a few addresses; then one request of each
-/// kind that needs such a place.
+/// Stalled forms are evicted to make room for new requests, even from the same address. Regression
+/// test: 64 unauthenticated connections with half a form each blocked all STS requests, form
+/// uploads and admin requests.
 #[tokio::test(start_paused = true)]
 async fn forms_that_do_not_come_keep_nobody_out() {
     let harness = Harness::with_bucket().await;
@@ -94,10 +92,10 @@ async fn forms_that_do_not_come_keep_nobody_out() {
     assert_eq!(crate::support::get(&harness, "/bkt/k").await.ok().text(), "in chunks");
 }
 
-/// The story: a user without any right sent the heads of 60 long lists of keys, and root could delete nothing; his calls of the
-/// administration took as much memory as he liked. Goal: only what came counts, nobody takes all there is, and what is
-/// beyond it is refused. Method: heads alone; then half bodies of each kind, until the first is refused; root deletes
-/// beside them.
+/// Only bytes that have arrived count towards the budget, one user cannot take all of it, and
+/// requests beyond the user's share are refused. Regression test: a user without permissions
+/// blocked root's deletes by sending only the headers of 60 large `DeleteObjects` requests, and
+/// could use unlimited memory with admin requests.
 #[tokio::test(start_paused = true)]
 async fn one_user_leaves_memory_for_the_others() {
     let harness = Harness::with(|config| config.held_bytes_max = 1 << 20);

@@ -1,5 +1,5 @@
-//! Clients that send nothing, or too much, keep nobody else out. Method: the whole service, bodies that stop, and time
-//! that passes by itself.
+//! Clients that stall or send too much do not block other clients. The tests run the whole service
+//! in virtual time.
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use futures::{StreamExt as _, stream};
 use http::Request;
 use http_body_util::BodyExt as _;
 
-/// Some bytes, then silence.
+/// A body that sends `begins` and then stalls.
 fn silent(begins: &'static [u8]) -> s3s::Body {
     let begins = stream::iter([Ok::<_, std::io::Error>(Bytes::from_static(begins))]);
     s3s::dto::StreamingBlob::wrap(begins.chain(stream::pending())).into()
 }
 
-/// Sends the head of a call with such a body behind it; status and text of the answer.
+/// Sends `call` with a body that stalls, and returns the response's status and body.
 async fn send(harness: &Harness, call: Call, begins: &'static [u8]) -> (u16, String) {
     let (parts, _) = sign::signed(call).request.into_parts();
     exchange(harness, Request::from_parts(parts, silent(begins))).await
@@ -55,12 +55,12 @@ async fn a_client_that_falls_silent_is_not_waited_for() {
 async fn who_has_no_key_keeps_nobody_out() {
     let harness = Harness::with(|config| config.requests_max = 1);
     Call::new("PUT", "/bkt").send(&harness).await.ok();
-    // Unsigned: refused, unread.
+    // An unsigned request is refused without reading its body.
     let unsigned = Request::put("/bkt/k").body(silent(b"x")).unwrap();
     let answer = tokio::time::timeout(Duration::from_secs(1), exchange(&harness, unsigned)).await;
     assert_eq!(answer.expect("at once").0, 403);
-    // Of unknown length: so many are waited for at a time, none of an anonymous client, and a
-    // request more is served beside them.
+    // Bodies of unknown length: only a limited number are awaited at once, and none from an
+    // anonymous client. Another request is still served meanwhile.
     for (secret, expected) in [("wrong", [0, 0, 200]), (crate::support::SECRET_KEY, [64, 136, 0])] {
         let service = harness.service.clone();
         let slow: Vec<_> = (0..200)
@@ -86,8 +86,8 @@ async fn who_has_no_key_keeps_nobody_out() {
     }
 }
 
-/// Goal: requests beyond the bound are served in their turn. Method: one place; a client takes ten seconds to send its byte, and
-/// five others come meanwhile.
+/// Requests beyond the limit wait in a queue. With one permit, five requests wait for an upload
+/// that takes ten seconds, and then succeed.
 #[tokio::test(start_paused = true)]
 async fn who_comes_later_waits_for_his_turn() {
     let harness = Harness::with(|config| config.requests_max = 1);
@@ -110,8 +110,7 @@ async fn who_comes_later_waits_for_his_turn() {
     others.iter().for_each(|answer| assert_eq!(answer.ok().text(), "x"));
 }
 
-/// Goal: clients that do not read their answers keep nobody out. Method: one place, an answer that lies there unread, and
-/// another request.
+/// An unread response does not keep its request's permit, so the next request is served at once.
 #[tokio::test(start_paused = true)]
 async fn who_reads_slowly_holds_no_place() {
     let harness = Harness::with(|config| config.requests_max = 1);
@@ -124,7 +123,7 @@ async fn who_reads_slowly_holds_no_place() {
     assert_eq!((unread.status().as_u16(), began.elapsed()), (200, Duration::ZERO));
 }
 
-/// What an anonymous client asks, with a body that may come late.
+/// An anonymous request with the given body.
 fn unsigned(method: &str, path: &str, body: s3s::Body) -> Request<s3s::Body> {
     let request = Request::builder().method(method).uri(path).header("host", "gateway.test");
     request.body(body).unwrap()
@@ -136,9 +135,8 @@ async fn publish(harness: &Harness) {
     public("/bkt/k", "public-read").body("x").send(harness).await.ok();
 }
 
-/// Goal: anonymous clients who do not read their answers keep nobody out who signs. The story: such
-/// answers counted as anybody's, so that slow public downloads took all there is. Method: room for
-/// 16 answers; more anonymous clients who do not read, and a user.
+/// Anonymous clients that do not read their responses get only 4 of the 16 response slots.
+/// Regression test: slow public downloads could take all slots and block signed requests.
 #[tokio::test(start_paused = true)]
 async fn slow_anonymous_readers_do_not_block_signed_requests() {
     let harness = Harness::with(|config| config.requests_max = 1);
@@ -156,9 +154,8 @@ async fn slow_anonymous_readers_do_not_block_signed_requests() {
     assert_eq!(read().await.status(), 200, "their places are free again");
 }
 
-/// Goal: anonymous clients wait for their turn, as others do, and nobody else waits for them.
-/// Method: one is served at a time; it takes ten seconds to send its byte, and another one and a
-/// user come meanwhile.
+/// Anonymous requests queue behind each other, and signed requests do not wait for them. Here, the
+/// only anonymous permit is held by an upload that takes ten seconds.
 #[tokio::test(start_paused = true)]
 async fn anonymous_clients_wait_for_each_other() {
     let harness = Harness::with(|config| config.requests_max = 4);

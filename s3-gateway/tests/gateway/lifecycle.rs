@@ -1,4 +1,5 @@
-//! Lifecycle rules. Method: the whole service over HTTP, and the walk over the same store by a clock that is set.
+//! Lifecycle rules, tested through the whole service over HTTP. Expiration runs on the same store
+//! with a manual clock.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -29,8 +30,8 @@ async fn set(harness: &Harness, xml: String) -> crate::support::Answer {
     Call::new("PUT", "/bkt?lifecycle").body(xml).send(harness).await
 }
 
-/// Goal: rules are kept and taken away as S3 does, and clients find in them what they sent. Method: there and back; rules that are
-/// refused leave the old ones.
+/// Rules are stored, returned as they were sent, and deleted as in S3. Invalid rules leave the old
+/// ones in place.
 #[tokio::test]
 async fn rules_are_kept() {
     let harness = Harness::with_bucket().await;
@@ -56,8 +57,8 @@ async fn rules_are_kept() {
     get(&harness, "/bkt?lifecycle").await.refused(404, "NoSuchLifecycleConfiguration");
 }
 
-/// Goal: what is old goes and what is not stays, with nobody asking for it. Method: objects and uploads, days of a clock that is set;
-/// one object is written anew in time, and in the end the rules are taken away.
+/// Expired objects and uploads are deleted in the background, and others stay. An object that is
+/// overwritten in time is kept, and deleting the rules stops expiration.
 #[tokio::test]
 async fn what_is_old_goes() {
     let harness = Harness::with_bucket().await;
@@ -89,7 +90,7 @@ async fn what_is_old_goes() {
         found.into_iter().map(|found| found.key).collect::<Vec<_>>()
     };
     let a_day_later = async || {
-        // The walk looks at the clock every minute.
+        // The scheduler checks the clock every minute.
         tokio::time::sleep(Duration::from_secs(100)).await;
         clock.advance_micros(DAY.as_micros() as u64);
         tokio::time::sleep(Duration::from_secs(100)).await;
@@ -117,8 +118,8 @@ async fn what_is_old_goes() {
     assert_eq!(keys().await, ["kept", "tmp/renewed"]);
 }
 
-/// Goal: who writes or reads an object learns when it goes, and by which rule. Method: each operation that says so, with two rules of
-/// which the sooner counts; objects that no rule names; a rule that is changed.
+/// Responses to reads and writes have `x-amz-expiration` with the earliest date and its rule. The
+/// test also covers objects that no rule selects, and a rule that is changed.
 #[tokio::test]
 async fn responses_say_when_an_object_goes() {
     let harness = Harness::with_bucket().await;
@@ -157,8 +158,8 @@ fn rule_for(prefix: &str, actions: &str) -> String {
     )
 }
 
-/// Starts the walk, moves the clock by whole days, and returns the keys and rules of the audit
-/// records. The harness's signatures are too old afterwards.
+/// Starts the scheduler, advances the clock by whole days, and returns the keys and rules of the
+/// audit records. The harness's signatures are too old afterwards.
 async fn run_for_days(harness: &Harness, days: u32) -> Vec<(String, String)> {
     let (_, clock) = harness.parts();
     let activity = Activity::new(Arc::new(clock.clone()), String::new());
@@ -169,7 +170,7 @@ async fn run_for_days(harness: &Harness, days: u32) -> Vec<(String, String)> {
     start_lifecycle_worker(&services.jobs, activity, DAY, turns, &services.notifier);
     for day in 0..=days {
         clock.advance_micros(if day == 0 { 0 } else { DAY.as_micros() as u64 });
-        // The walk looks at the clock every minute.
+        // The scheduler checks the clock every minute.
         tokio::time::sleep(Duration::from_secs(100)).await;
     }
     let records = std::iter::from_fn(|| records.try_recv().ok());

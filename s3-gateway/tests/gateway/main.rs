@@ -1,4 +1,4 @@
-//! The gateway as clients meet it: the whole service over HTTP, in front of a store in memory.
+//! Tests of the gateway as clients see it: the whole service over HTTP, with an in-memory store.
 
 mod acls;
 mod activity;

@@ -1,4 +1,4 @@
-//! Goal: what MinIO's clients ask of S3 beyond S3 is done, or refused. Method: their requests.
+//! MinIO's extensions to the S3 API are either implemented or refused.
 
 use crate::support::{Call, Harness, get, put};
 
@@ -9,8 +9,7 @@ async fn harness() -> Harness {
     harness
 }
 
-/// Goal: a bucket goes with its objects when that is signed for, and not otherwise. Method: the header in the signature,
-/// and beside it.
+/// `x-minio-force-delete` deletes a bucket with its objects, but only if the header is signed.
 #[tokio::test]
 async fn deletes_are_forced_by_those_who_sign_it() {
     let harness = harness().await;
@@ -22,7 +21,7 @@ async fn deletes_are_forced_by_those_who_sign_it() {
     assert_eq!(Call::new("HEAD", "/bkt").send(&harness).await.status, 404);
 }
 
-/// Goal: no more goes than what is below the key. Method: keys that differ by a slash.
+/// A forced delete of the prefix `a//` does not delete other keys under `a/`.
 #[tokio::test]
 async fn forced_deletes_keep_to_their_key() {
     let harness = harness().await;
@@ -34,8 +33,8 @@ async fn forced_deletes_keep_to_their_key() {
     get(&harness, "/bkt/a/b").await.ok();
 }
 
-/// Goal: nothing is answered with a list of objects, or as it is stored, that asked for something else. Method: such
-/// requests.
+/// Unsupported extensions get `NotImplemented`, instead of being served as an ordinary listing, GET
+/// or PUT.
 #[tokio::test]
 async fn other_preflight_requests_are_refused() {
     let harness = harness().await;
@@ -47,8 +46,8 @@ async fn other_preflight_requests_are_refused() {
     }
 }
 
-/// Goal: removing what is not configured is confirmed, for then it is not there; setting what cannot be had is refused in one
-/// sentence. Method: both for each configuration, and removing from what is not there.
+/// Deleting a configuration that is not set succeeds, unless the bucket or key does not exist.
+/// Setting an unsupported one gets `NotImplemented` with a short message.
 #[tokio::test]
 async fn what_is_not_configured_can_be_removed() {
     let harness = harness().await;
@@ -67,7 +66,8 @@ async fn what_is_not_configured_can_be_removed() {
     assert_eq!(get(&harness, "/bkt/a").await.text(), "1234");
 }
 
-/// Goal: MinIO's clients find objects by their metadata. Method: a list with and without it; names that no element has.
+/// Listings include user metadata only with `metadata=true`, and omit names that are not valid XML
+/// element names.
 #[tokio::test]
 async fn lists_show_metadata_when_asked() {
     let harness = harness().await;

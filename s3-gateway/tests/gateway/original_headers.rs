@@ -1,13 +1,13 @@
-//! Headers that s3s alone would refuse or misread: conditions in all their forms, ranges of an object that
-//! changed, values that S3 keeps as they are. Method: the whole service over HTTP.
+//! Headers that s3s alone would refuse or misread: all forms of conditions, `If-Range`, and values
+//! that S3 stores verbatim. The tests use the whole service over HTTP.
 
 use crate::support::{Call, Harness, get, put, put_in_parts};
 use holdfast_engine_api::checksum::{Algorithm, Digester};
 
 const GIF: &str = "Sun, 06 Nov 1994 08:49:37 GMT";
 
-/// Goal: dates in the three forms of RFC 9110 count, and what is no date is no condition. The story: all but
-/// one form were answered 400. Method: a long past date in each form, on GET and HEAD, by each way in.
+/// Conditions accept all three date formats of RFC 9110, and a read ignores an invalid date.
+/// Regression test: two of the formats got a 400.
 #[tokio::test]
 async fn dates_of_conditions() {
     let harness = Harness::with_bucket().await;
@@ -30,7 +30,7 @@ async fn dates_of_conditions() {
         let read = Call::new("GET", "/bkt/k").header(name, "soon").send(&harness).await;
         assert_eq!(read.ok().text(), "v");
     }
-    // A write that depends on what nobody can read is not made.
+    // A write whose condition has an invalid date is refused.
     let copied = Call::new("PUT", "/bkt/copy")
         .header("x-amz-copy-source", "/bkt/k")
         .header("x-amz-copy-source-if-unmodified-since", "soon");
@@ -38,8 +38,8 @@ async fn dates_of_conditions() {
     assert_eq!(get(&harness, "/bkt/copy").await.status, 404);
 }
 
-/// Goal: a list of entity tags is a list. The story: it was taken for one tag that no object has, so that
-/// `If-None-Match` of a PUT let it overwrite what it was to spare. Method: lists with and without the tag.
+/// `If-Match` and `If-None-Match` accept lists of ETags. Regression test: a list was treated as a
+/// single ETag that matched nothing, so a PUT with `If-None-Match` overwrote the object.
 #[tokio::test]
 async fn lists_of_entity_tags() {
     let harness = Harness::with_bucket().await;
@@ -58,7 +58,7 @@ async fn lists_of_entity_tags() {
     two("if-none-match", "\"a\", *").send(&harness).await.refused(400, "InvalidArgument");
     let create = Call::new("POST", "/bkt/k?uploads").header("if-none-match", &with);
     create.send(&harness).await.refused(412, "PreconditionFailed");
-    // A list where no condition is taken is refused as one tag is.
+    // Where a condition is not supported, a list is refused just like a single ETag.
     call("DELETE", "if-none-match", &with).send(&harness).await.refused(501, "NotImplemented");
     assert_eq!(get(&harness, "/bkt/k").await.text(), "one");
     let copy = |name: &str, value: &str| {
@@ -71,9 +71,8 @@ async fn lists_of_entity_tags() {
     assert_eq!(get(&harness, "/bkt/k").await.text(), "two");
 }
 
-/// Goal: a download that goes on gets the rest of the same object, or the whole of the new one. The story:
-/// `If-Range` was passed over, so that a client put the end of one object to the beginning of another.
-/// Method: validators that hold and that do not, of an object that shrank, too.
+/// With `If-Range`, a resumed download gets the rest of the same object, or the whole new one.
+/// Regression test: the header was ignored, so a client joined parts of two different objects.
 #[tokio::test]
 async fn ranges_of_a_changed_object() {
     let harness = Harness::with_bucket().await;
@@ -101,8 +100,8 @@ async fn ranges_of_a_changed_object() {
     assert_eq!((read.status, read.text().as_str()), (200, "new"));
 }
 
-/// Goal: headers that S3 keeps are kept as they are, whatever their text. The story: `Expires` had to be a
-/// date, and a file name ASCII. Method: PUT, multipart, copy with REPLACE; back by GET and HEAD.
+/// Stored headers keep any value verbatim through PUT, multipart upload and copy. Regression test:
+/// `Expires` had to be a date, and a file name had to be ASCII.
 #[tokio::test]
 async fn headers_are_kept_as_they_are() {
     let harness = Harness::with_bucket().await;
@@ -127,7 +126,8 @@ async fn headers_are_kept_as_they_are() {
     }
 }
 
-/// Goal: an answer has the headers that were asked for, whatever their text, and no others. Method: each of them with GET and HEAD, and a line's end.
+/// `response-*` parameters set response headers verbatim in GET and HEAD. A value with a line
+/// break, which would inject another header, is refused.
 #[tokio::test]
 async fn headers_that_are_asked_for() {
     let harness = Harness::with_bucket().await;
@@ -150,8 +150,8 @@ async fn headers_that_are_asked_for() {
     }
 }
 
-/// Goal: metadata comes back as it was sent. The story: s3s took text that looks encoded for it, and lost what stood between the words. Method: encoded
-/// words alone, among others, in other character sets, and broken; what comes twice is one value.
+/// User metadata is returned as it was sent, and repeated headers are joined into one value.
+/// Regression test: s3s decoded RFC 2047 encoded words, and lost the text between them.
 #[tokio::test]
 async fn metadata_is_kept_as_it_is() {
     let harness = Harness::with_bucket().await;
@@ -174,8 +174,8 @@ async fn metadata_is_kept_as_it_is() {
     assert_eq!(get(&harness, "/bkt/k").await.header("x-amz-meta-name"), "a,b");
 }
 
-/// Goal: what goes round s3s is verified like all else, trailers included, and opens nothing. Method: a body
-/// whose checksum comes behind it, right and wrong, beside a header that goes round.
+/// A request with a header that is hidden from s3s still has its signature and trailing checksum
+/// verified.
 #[tokio::test]
 async fn bodies_that_go_round_are_verified() {
     let harness = Harness::with_bucket().await;

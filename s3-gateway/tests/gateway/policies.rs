@@ -1,13 +1,14 @@
-//! Who may do what, by policies of users and buckets. Method: the whole service over HTTP, asked by root, by users and by nobody.
+//! Authorization by identity and bucket policies, tested over HTTP as root, as users and
+//! anonymously.
 
 use crate::support::{Answer, Call, Harness, get, put};
 
-/// A statement that allows actions on what lies below `arn:aws:s3:::`.
+/// A statement that allows `actions` on `resource`, which follows `arn:aws:s3:::`.
 fn allow(actions: &str, resource: &str) -> String {
     format!(r#"{{"Effect": "Allow", "Action": {actions}, "Resource": "arn:aws:s3:::{resource}"}}"#)
 }
 
-/// The same in a bucket's policy, for everybody.
+/// A bucket policy with one statement for all principals.
 fn public(effect: &str, actions: &str, resource: &str) -> String {
     format!(
         r#"{{"Version": "2012-10-17", "Statement": [{{"Effect": "{effect}", "Principal": "*", "Action": {actions},
@@ -19,8 +20,8 @@ async fn set_policy(harness: &Harness, policy: &str) -> Answer {
     Call::new("PUT", "/bkt?policy").body(policy.to_owned()).send(harness).await
 }
 
-/// Goal: a policy comes back as it was written, and S3's errors say what is wrong with one. Method: there and back with line ends
-/// that XML would change; each kind of fault.
+/// A bucket policy is returned byte for byte, including its line endings. An invalid one gets
+/// `MalformedPolicy` and changes nothing.
 #[tokio::test]
 async fn policies_are_kept_as_they_were_written() {
     let harness = Harness::with_bucket().await;
@@ -56,8 +57,8 @@ async fn policies_are_kept_as_they_were_written() {
     get(&harness, "/none?policy").await.refused(404, "NoSuchBucket");
 }
 
-/// Goal: blocked public access keeps new public policies out, and anonymous clients out of buckets
-/// that have one. Method: each switch; what the configuration answers.
+/// A public access block can refuse new public policies, and keep anonymous clients out of a bucket
+/// that already has one.
 #[tokio::test]
 async fn public_access_can_be_blocked() {
     let harness = Harness::with_bucket().await;
@@ -91,8 +92,8 @@ async fn public_access_can_be_blocked() {
     set_policy(&closed, &policy).await.refused(403, "AccessDenied");
 }
 
-/// Goal: whoever may write one bucket reads nothing by copying that he may not read, whole or in parts, however the source is
-/// written. Method: a user with all rights in his bucket and on `open/` of another.
+/// `CopyObject` and `UploadPartCopy` need permission to read the source, however the source is
+/// spelled.
 #[tokio::test]
 async fn copies_need_the_right_to_their_source() {
     let harness = Harness::with_bucket().await;
@@ -122,8 +123,8 @@ async fn copies_need_the_right_to_their_source() {
     Call::new("GET", "/bkt/secret").by("alice").send(&harness).await.refused(403, "AccessDenied");
 }
 
-/// Goal: a key that looks like a path is a key: rights to `open/` end there. Method: keys with dots and escaped slashes, read by a
-/// user and by nobody.
+/// Keys are not normalised like paths, so `..` and escaped slashes cannot extend a permission on
+/// `open/` to other keys.
 #[tokio::test]
 async fn keys_that_look_like_paths_lead_nowhere_else() {
     let harness = Harness::with_bucket().await;
@@ -147,11 +148,11 @@ async fn keys_that_look_like_paths_lead_nowhere_else() {
     }
 }
 
-/// A key, and the beginning of its value.
+/// A condition key, and the start of its value.
 const PRINCIPAL: &str = r#""aws:PrincipalArn": "arn:aws:iam::123456789012"#;
 
-/// Goal: a policy that keeps everybody out who comes from elsewhere does so. Method: the one of AWS's guide, which spares what AWS's
-/// own services do for somebody; and one that leaves users their own buckets alone.
+/// Deny statements from AWS's guides take effect, such as the one that restricts source addresses
+/// but exempts calls through AWS services, and the one that limits users to their own buckets.
 #[tokio::test]
 async fn conditions_of_awss_guides_hold() {
     let harness = Harness::with_bucket().await;
@@ -171,7 +172,7 @@ async fn conditions_of_awss_guides_hold() {
             r#"{"StringNotEquals": {"aws:ResourceAccount": "${aws:PrincipalAccount}"}}"#.into(),
             403,
         ),
-        // Names of users with the number of an account that is not here.
+        // ARNs of users with an AWS account ID, which Holdfast does not have.
         ("dora", format!(r#"{{"StringNotLike": {{{PRINCIPAL}:user/do*"}}}}"#), 200),
         ("emil", format!(r#"{{"StringEquals": {{{PRINCIPAL}:user/emil"}}}}"#), 403),
     ] {
@@ -183,7 +184,8 @@ async fn conditions_of_awss_guides_hold() {
     Call::new("GET", "/of-carl").by("carl").send(&harness).await.ok();
 }
 
-/// Goal: who may look into a bucket folder by folder finds it. Method: the rights of AWS's guide to home folders.
+/// `ListBuckets` shows a bucket to a user who may list only some prefixes with a delimiter, as in
+/// AWS's example policy for home directories.
 #[tokio::test]
 async fn buckets_are_shown_to_who_may_list_their_prefixes() {
     let harness = Harness::with_bucket().await;
@@ -200,8 +202,7 @@ async fn buckets_are_shown_to_who_may_list_their_prefixes() {
     }
 }
 
-/// Goal: the region that policies ask for is the cluster's, whatever a client signs for. Method: rights in the cluster's region and in
-/// another, tried with signatures for both.
+/// `aws:RequestedRegion` is the cluster's region, whichever region the client signs for.
 #[tokio::test]
 async fn regions_are_the_clusters() {
     let harness = Harness::with_bucket().await;
@@ -219,8 +220,7 @@ async fn regions_are_the_clusters() {
     }
 }
 
-/// Goal: who signs learns what to change when a policy refuses him, beside AWS's message; anonymous
-/// clients learn nothing. Method: a read by a user and by nobody.
+/// A denied request that is signed gets the reason beside AWS's message. An anonymous one does not.
 #[tokio::test]
 async fn refusals_say_why_to_who_signs() {
     let harness = Harness::with_bucket().await;
@@ -240,9 +240,8 @@ async fn refusals_say_why_to_who_signs() {
     assert_eq!(reported, ("Access Denied".to_owned(), String::new()));
 }
 
-/// Goal: anonymous clients get what is public as it is, and nothing that an operator did not mean.
-/// Method: headers of the answer asked for in the query; settings under a policy that allows
-/// everything; requests to the service.
+/// Even under a policy that allows everything, anonymous clients cannot override response headers,
+/// change bucket settings, or list or create buckets.
 #[tokio::test]
 async fn anonymous_clients_read_and_change_no_settings() {
     let harness = Harness::with_bucket().await;
@@ -265,9 +264,8 @@ async fn anonymous_clients_read_and_change_no_settings() {
     anonymous("PUT", "/new").await.refused(404, "NoSuchBucket");
 }
 
-/// Goal: anonymous clients read the versions of objects when they may, and not because they may
-/// read the objects (S3 API, GetObject, "Permissions"). Method: each rule that makes an object
-/// public, with and without a version.
+/// An anonymous read of a version needs `s3:GetObjectVersion`, and `s3:GetObject` is not enough (S3
+/// API, `GetObject`, "Permissions").
 #[tokio::test]
 async fn anonymous_clients_need_permission_to_read_versions() {
     let harness = Harness::with_bucket().await;
@@ -288,13 +286,13 @@ async fn anonymous_clients_need_permission_to_read_versions() {
     }
     Call::new("DELETE", "/bkt?policy").send(&harness).await.ok();
     assert_eq!(read().await, [403; 3]);
-    // READ in a list is a right to both (S3 user guide, "Mapping of ACL permissions").
+    // READ in an ACL grants both (S3 user guide, "Mapping of ACL permissions").
     Call::new("PUT", "/bkt/k?acl").header("x-amz-acl", "public-read").send(&harness).await.ok();
     assert_eq!(read().await, [200; 3]);
 }
 
-/// Goal: what a policy denies is refused, also where no policy need allow it. Method: temporary keys and the list of buckets, for
-/// users who may do everything but one of them, and for one to whom another address denies it.
+/// `AssumeRole` and `ListBuckets` need no Allow, but an explicit Deny still refuses them, with or
+/// without a condition.
 #[tokio::test]
 async fn what_needs_no_right_can_be_denied() {
     let harness = Harness::with_bucket().await;
@@ -327,8 +325,8 @@ async fn what_needs_no_right_can_be_denied() {
     list("carl").await.refused(403, "AccessDenied");
 }
 
-/// Goal: who holds a URL does with it what its signer meant, and no more. Method: a presigned PUT, sent with headers that make
-/// something else of it.
+/// The holder of a presigned PUT cannot add unsigned headers that set an ACL or tags, or that turn
+/// it into a copy.
 #[tokio::test]
 async fn presigned_urls_take_no_further_headers() {
     let harness = Harness::with_bucket().await;
@@ -345,8 +343,7 @@ async fn presigned_urls_take_no_further_headers() {
     get(&harness, "/bkt/k").await.refused(404, "NoSuchKey");
 }
 
-/// Goal: a bulk delete is as many deletes: each key for itself. Method: a user who may delete below `own/`; a key that a policy
-/// denies to everybody; the forced deletes of MinIO's clients.
+/// `DeleteObjects` authorizes each key separately. The test also covers MinIO's forced deletes.
 #[tokio::test]
 async fn every_key_of_a_bulk_delete_is_asked_for() {
     let harness = Harness::with_bucket().await;
@@ -378,8 +375,8 @@ async fn every_key_of_a_bulk_delete_is_asked_for() {
     assert_eq!(get(&harness, "/bkt/own/locked").await.text(), "v");
 }
 
-/// Goal: policies hear of the condition of each key that is deleted, and nobody learns by one what he may not read. Method: two users
-/// who may delete on condition alone, of whom one may read; one by one and in bulk.
+/// A conditional delete also needs permission to read, because its result reveals the ETag.
+/// Policies see `s3:if-match` for each key, in single and bulk deletes.
 #[tokio::test]
 async fn deletes_on_condition_are_reads() {
     let harness = Harness::with_bucket().await;
@@ -408,7 +405,7 @@ async fn deletes_on_condition_are_reads() {
     assert_eq!(get(&harness, "/bkt").await.tags("Key"), ["b"]);
 }
 
-/// Goal: whether a key is there learns who may list what begins as it does, and nobody else. Method: a right to list `open/` alone.
+/// A missing key returns 404 only to a user who may list a prefix of that key, and 403 otherwise.
 #[tokio::test]
 async fn absent_keys_are_told_to_who_may_list_them() {
     let harness = Harness::with_bucket().await;
@@ -427,8 +424,8 @@ async fn absent_keys_are_told_to_who_may_list_them() {
     );
 }
 
-/// Goal: users see their buckets, own what they make, and take nobody's name. Method: buckets of root and of two users, listed by
-/// all three, page by page.
+/// Users own the buckets that they create, and cannot create one that another user owns.
+/// `ListBuckets` shows each user only the buckets that they may use, also across pages.
 #[tokio::test]
 async fn buckets_have_owners_and_are_shown_to_whom_they_concern() {
     let harness = Harness::with_bucket().await;
@@ -472,7 +469,7 @@ async fn buckets_have_owners_and_are_shown_to_whom_they_concern() {
     }
 }
 
-/// Goal: who may list a bucket reads nothing of its objects by that. Method: the list with metadata that MinIO's clients ask for.
+/// A listing with MinIO's `metadata=true` omits the metadata of objects that the user may not read.
 #[tokio::test]
 async fn lists_show_no_metadata_of_what_may_not_be_read() {
     let harness = Harness::with_bucket().await;

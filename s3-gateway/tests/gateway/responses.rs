@@ -1,5 +1,5 @@
-//! How answers look: request ids, errors, HEAD, ranges, conditions, keys, lists, and the honesty about
-//! what is not there. Method: the whole service over HTTP and its XML as text.
+//! The form of responses: request IDs, errors, HEAD, ranges, conditions, keys, listings and
+//! unsupported features. The tests use the whole service over HTTP, and compare its XML as text.
 
 use crate::support::{Call, Harness, get, put};
 
@@ -16,7 +16,7 @@ async fn every_answer_has_a_request_id_and_errors_name_it() {
     assert_eq!(bad.tag("Key"), "no such&amp;key");
     assert_eq!(get(&harness, "/none").await.tag("BucketName"), "none");
     assert_eq!(bad.header("content-type"), "application/xml");
-    // Errors that s3s makes by itself have one too.
+    // Errors that s3s generates have a request ID too.
     let bad = get(&harness, "/UPPER/k").await;
     bad.refused(400, "InvalidBucketName");
     assert_eq!(bad.tag("RequestId"), bad.header("x-amz-request-id"));
@@ -58,8 +58,8 @@ async fn ranges() {
     assert_eq!(outside.header("content-range"), "bytes */10");
 }
 
-/// Goal: ranges that HTTP ignores answer the whole object, signed or presigned, and open nothing to the
-/// unsigned. Method: each kind of them, by each way in.
+/// A `Range` that is invalid or unsupported is ignored, and the whole object is returned. Such a
+/// request still needs authorization.
 #[tokio::test]
 async fn ranges_that_are_ignored() {
     let harness = Harness::with_bucket().await;
@@ -107,7 +107,7 @@ async fn conditions() {
     delete.refused(412, "PreconditionFailed");
 }
 
-/// Goal: nothing on the way takes a key for a path.
+/// Keys are never normalised like paths.
 #[tokio::test]
 async fn keys_are_opaque() {
     let harness = Harness::with_bucket().await;
@@ -161,9 +161,8 @@ async fn lists_encode_keys_when_asked() {
     bad.refused(400, "InvalidArgument");
 }
 
-/// Goal: no key makes a list unreadable, and none is read as another. The story: control characters went out
-/// as they are, so that no reader took the page, and of a carriage return it made a line feed. Method: such
-/// keys, as text; with an encoding they are as ever.
+/// Control characters in keys are escaped in listings. Regression test: they were sent raw, so XML
+/// parsers rejected the page or turned a carriage return into a line feed.
 #[tokio::test]
 async fn control_characters_in_lists() {
     let harness = Harness::with_bucket().await;
@@ -181,7 +180,7 @@ async fn control_characters_in_lists() {
     assert_eq!(deleted.ok().tags("Key"), ["a&#x1;"]);
 }
 
-/// Goal: values that S3 does not have are refused. Method: one each.
+/// Invalid version markers, directives, part numbers and bucket names are refused.
 #[tokio::test]
 async fn values_that_are_none_are_refused() {
     let harness = Harness::with_bucket().await;
@@ -210,8 +209,8 @@ async fn values_that_are_none_are_refused() {
     assert_eq!(get(&harness, "/?bucket-region=eu-west-1").await.ok().tags("Name").len(), 0);
 }
 
-/// Goal: buckets are where the settings say, and clients that sign for another region are served. Method: a store with a
-/// region of its own, one without, and a bucket that was made for a third one.
+/// A bucket reports the region that it was created for, or else the configured one. Clients that
+/// sign for another region are still served.
 #[tokio::test]
 async fn buckets_have_the_region_that_is_set() {
     let harness = Harness::with(|config| config.region = "eu-north-1".to_owned());
@@ -259,7 +258,7 @@ async fn lists_come_in_pages() {
     get(&harness, "/bkt?list-type=2&continuation-token=%21").await.refused(400, "InvalidArgument");
 }
 
-/// Goal: what is not there is never taken for something else, and never pretended.
+/// An unsupported operation or header gets `NotImplemented`, and leaves the object unchanged.
 #[tokio::test]
 async fn what_is_not_there_says_so() {
     let harness = Harness::with_bucket().await;
@@ -285,8 +284,8 @@ async fn what_is_not_there_says_so() {
     assert_eq!(get(&harness, "/bkt/k").await.text(), "v");
 }
 
-/// Goal: nothing is done in a bucket of another owner than the client expects, whether it is read, written or copied from. Method: both
-/// names of root and a wrong one; copies within one bucket, whole and as a part.
+/// A request is denied if the expected owner of its bucket or its copy source is wrong. Root
+/// matches both `root` and its access key.
 #[tokio::test]
 async fn expected_owners_are_compared() {
     let harness = Harness::with_bucket().await;
@@ -294,7 +293,7 @@ async fn expected_owners_are_compared() {
         ("x-amz-expected-bucket-owner", "x-amz-source-expected-bucket-owner");
     let expect = |owner| Call::new("GET", "/bkt").header(of_target, owner);
     expect("root").send(&harness).await.ok();
-    // It is the account that GetCallerIdentity tells.
+    // The access key is the account that `GetCallerIdentity` returns.
     expect(crate::support::ACCESS_KEY).send(&harness).await.ok();
     expect("123456789012").send(&harness).await.refused(403, "AccessDenied");
     put(&harness, "/bkt/k", b"v").await.ok();
@@ -323,8 +322,8 @@ async fn the_state_of_an_unconfigured_bucket_is_told() {
     assert_eq!(get(&harness, "/bkt?acl").await.tags("Permission"), ["FULL_CONTROL"]);
 }
 
-/// Goal: programs that look for what is configured, and take it away, find nothing and go on; nobody takes a configuration for set.
-/// Method: each kind of which a bucket may have several.
+/// Unsupported configurations that have IDs can be listed, as empty, and deleted. Setting one gets
+/// `NotImplemented`.
 #[tokio::test]
 async fn configurations_that_cannot_be_are_absent() {
     let harness = Harness::with_bucket().await;
@@ -340,8 +339,8 @@ async fn configurations_that_cannot_be_are_absent() {
     get(&harness, "/bkt").await.ok();
 }
 
-/// Goal: a request without a place waits for one for nearly as long as clients wait for a response, and is only then
-/// told to slow down. Method: a node that has none, on a clock that jumps.
+/// A request without a permit waits for almost as long as clients wait for a response, and only
+/// then gets `SlowDown`. The gateway here has no permits, and time is virtual.
 #[tokio::test(start_paused = true)]
 async fn too_many_requests_slow_down() {
     let harness = Harness::with(|config| config.requests_max = 0);
@@ -395,8 +394,8 @@ async fn an_upload_in_parts() {
     get(&harness, &format!("/bkt/k?uploadId={upload}")).await.refused(404, "NoSuchUpload");
 }
 
-/// Goal: of a copy everything is the source's but the redirect, and a copy onto itself has to name a change, though
-/// it may change a thing into itself (`aws s3 cp --storage-class STANDARD` does so). Method: each of them.
+/// A copy does not inherit the source's website redirect. A copy onto itself must specify a change,
+/// although the new value may equal the old one, as with `aws s3 cp --storage-class STANDARD`.
 #[tokio::test]
 async fn copies_onto_themselves_and_redirects() {
     const REDIRECT: &str = "x-amz-website-redirect-location";
@@ -419,8 +418,8 @@ async fn copies_onto_themselves_and_redirects() {
     assert_eq!(get(&harness, "/bkt/k").await.header(REDIRECT), "/newer");
 }
 
-/// Goal: botocore does not take the response to an empty upload for that to the next one (see `is_left_waiting`).
-/// Method: only that response ends its connection.
+/// An empty upload with `Expect: 100-continue` closes its connection, so that botocore does not
+/// mistake the response for that of its next request (see `is_left_waiting`).
 #[tokio::test]
 async fn who_waits_for_a_continue_that_does_not_come_gets_another_connection() {
     let harness = Harness::with_bucket().await;
@@ -429,8 +428,8 @@ async fn who_waits_for_a_continue_that_does_not_come_gets_another_connection() {
         let put = put.smuggle("content-length", &body.len().to_string());
         assert_eq!(put.send(&harness).await.ok().header("connection"), closes, "{body:?}");
     }
-    // The gateway refuses the request without reading its body. This client sends none, but could not be told from one
-    // that does.
+    // The gateway refuses this request without reading its body, and cannot know whether the client
+    // will still send it.
     let put = Call::new("PUT", "/bkt/k").smuggle("expect", "100-continue").body("v");
     let put = put.header("x-amz-write-offset-bytes", "1").smuggle("content-length", "1");
     let refused = put.send(&harness).await;
@@ -438,8 +437,8 @@ async fn who_waits_for_a_continue_that_does_not_come_gets_another_connection() {
     assert_eq!(refused.header("connection"), "close");
 }
 
-/// Goal: a region is only part of what is signed. The story: s3cmd signs for `US` by default, OpenStack's clients for `RegionOne`,
-/// and applications whose `AWS_REGION` is empty for none. Method: regions of any spelling, in headers and URLs.
+/// A signature may name any region. s3cmd signs for `US` by default, OpenStack's clients for
+/// `RegionOne`, and applications with an empty `AWS_REGION` for an empty one.
 #[tokio::test]
 async fn regions_of_any_spelling() {
     let harness = Harness::with_bucket().await;
@@ -452,8 +451,9 @@ async fn regions_of_any_spelling() {
     }
 }
 
-/// Goal: the prefix of a list of version 1 means the same to who decodes it and, but for two characters, to who does
-/// not. The story: the Java SDK asked for the pages under `a+b/` with `a b/`. Method: a prefix with all of it.
+/// With `encoding-type=url`, `ListObjects` escapes only `+` and `%` in the prefix, which suits both
+/// clients that decode it and those that do not. Regression test: the Java SDK requested further
+/// pages of `a+b/` as `a b/`.
 #[tokio::test]
 async fn a_prefix_can_be_decoded() {
     let harness = Harness::with_bucket().await;

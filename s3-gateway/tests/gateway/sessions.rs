@@ -1,5 +1,5 @@
-//! Goal: clients of STS get what they ask for, or an answer that they read. Method: the whole service over HTTP, asked as SDKs,
-//! MinIO's clients and browsers ask.
+//! STS, tested with the requests of SDKs, MinIO's clients and browsers, through the whole service
+//! over HTTP.
 
 use std::sync::Arc;
 
@@ -13,15 +13,15 @@ fn form(parameters: &str) -> Call {
     call.body(format!("{parameters}&Version=2011-06-15"))
 }
 
-/// The same call, signed by a temporary key.
+/// Signs `call` with the temporary credentials in `given`.
 fn by_session(call: Call, given: &Answer) -> Call {
     let mut call = call.header("x-amz-security-token", &given.tag("SessionToken"));
     (call.access_key, call.secret_key) = (given.tag("AccessKeyId"), given.tag("SecretAccessKey"));
     call
 }
 
-/// Goal: root and a user are never taken for each other: root's name is that of policies, and nobody else gets it. Method: who
-/// root, a user and their temporary keys are; a user who would be called so.
+/// `GetCallerIdentity` distinguishes root from users, also with temporary credentials, and no user
+/// can be named `root`.
 #[tokio::test]
 async fn root_is_told_from_users() {
     let harness = Harness::new();
@@ -47,8 +47,8 @@ async fn root_is_told_from_users() {
     assert!(refused.text().contains("the name is reserved for the root user"), "{refused:?}");
 }
 
-/// Goal: a session is what was asked for, or there is none. Method: parameters that would limit or label it, those without an
-/// effect, and actions that are not there.
+/// Unsupported actions, and unsupported parameters that would limit or tag a session, get an error
+/// that names them. Parameters without an effect are accepted.
 #[tokio::test]
 async fn parameters_that_are_not_there_are_refused_by_name() {
     let harness = Harness::new();
@@ -68,8 +68,8 @@ async fn parameters_that_are_not_there_are_refused_by_name() {
     form(&format!("Action={role}")).send(&harness).await.ok();
 }
 
-/// Goal: clients that write parameters into the URL are understood, and scripts of every site may read the answers. Method: the
-/// parameters in the URL, and a refusal; both from a script.
+/// STS parameters may be in the query string, and scripts from any origin may read the responses,
+/// including errors.
 #[tokio::test]
 async fn parameters_may_stand_in_the_url() {
     let harness = Harness::new();
@@ -82,8 +82,7 @@ async fn parameters_may_stand_in_the_url() {
     }
 }
 
-/// Goal: policies bound how long temporary keys last. Method: a user to whom more than an hour is denied, in the body and in the
-/// URL.
+/// A policy can limit the lifetime of temporary credentials with `sts:DurationSeconds`.
 #[tokio::test]
 async fn the_length_of_sessions_can_be_bounded() {
     let harness = Harness::new();
@@ -98,8 +97,8 @@ async fn the_length_of_sessions_can_be_bounded() {
     }
 }
 
-/// Goal: clients of STS read why they are refused, whatever refuses them. Method: a signature, a key and a token that are wrong, and no
-/// signature; each as a script's request.
+/// A wrong signature, access key or token, and a missing signature, get errors in the STS format
+/// with CORS headers.
 #[tokio::test]
 async fn refusals_are_in_the_form_of_sts() {
     let harness = Harness::new();
@@ -174,8 +173,8 @@ impl WebIdentity for Naming {
     }
 }
 
-/// Goal: a typo at the provider is seen where it can be mended. Method: tokens that name policies which are there, some of them, and
-/// none.
+/// A token is refused if none of the policies that it names exists. The error names them, so that a
+/// typo at the provider can be found.
 #[tokio::test]
 async fn tokens_name_policies_that_are_there() {
     let harness = Harness::with(|config| config.web_identity = Some(Arc::new(Naming)));

@@ -1,5 +1,5 @@
-//! Authentication: signatures in headers, in URLs and in chunks, and the gaps of s3s that the gateway closes. Method:
-//! the whole service over HTTP, against a signer of our own.
+//! Signatures in headers, URLs and chunks, and the checks that the gateway adds to those of s3s.
+//! The tests use the whole service over HTTP, with an independent signer.
 
 use crate::support::{ACCESS_KEY, Answer, Call, Harness, SECRET_KEY, get, now, put, sign};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -22,7 +22,7 @@ async fn signed_requests_pass_and_others_do_not() {
     forged.secret_key = "guessed-wrong".to_owned();
     let forged = forged.send(&harness).await;
     forged.refused(403, "SignatureDoesNotMatch");
-    // Operators of a proxy that changes host or path find them here.
+    // These details help operators whose proxy changes the host or the path.
     assert_eq!((forged.tag("Host"), forged.tag("Path")), ("gateway.test".into(), "/bkt/k".into()));
 
     let anonymous = http::Request::get("/bkt/k").header("host", "gateway.test");
@@ -30,9 +30,9 @@ async fn signed_requests_pass_and_others_do_not() {
     anonymous.refused(403, "AccessDenied");
 }
 
-/// The story: 15 KB of `&` in a header came back as 78 KB, which an anonymous client left untaken.
-/// Goal: a refusal is short, whatever it repeats of the request, and names the request. Method:
-/// long values where errors show them.
+/// An authentication error stays short even if it quotes long values from the request, and has the
+/// request ID. Regression test: 15 KB of `&` in a header produced a 78 KB response, which an
+/// anonymous client could leave unread.
 #[tokio::test]
 async fn refusals_of_unauthenticated_requests_are_short() {
     let harness = Harness::with_bucket().await;
@@ -84,8 +84,8 @@ async fn presigned_urls_live_as_long_as_they_say() {
     long.refused(403, "AuthorizationQueryParametersError");
 }
 
-/// Goal: a header that changes what a request means is refused when the signature does not cover it.
-/// The story: whoever holds a presigned PUT adds `x-amz-copy-source` and reads another bucket.
+/// A header that changes a request's meaning must be signed. Otherwise the holder of a presigned
+/// PUT could add `x-amz-copy-source` and read another bucket.
 #[tokio::test]
 async fn unsigned_headers_are_refused() {
     let harness = Harness::with_bucket().await;
@@ -105,7 +105,7 @@ async fn unsigned_headers_are_refused() {
     assert_eq!(get(&harness, "/bkt/k").await.body, "s");
 }
 
-/// Goal: metadata that an SDK moved into the presigned URL's query arrives.
+/// Metadata and tags that an SDK moved into a presigned URL's query are stored.
 #[tokio::test]
 async fn hoisted_headers_count() {
     let harness = Harness::with_bucket().await;
@@ -139,7 +139,7 @@ fn chunked(
     chunked_to(Call::new("PUT", "/bkt/k"), chunks, change)
 }
 
-/// The same for another request.
+/// Like `chunked`, for any request.
 fn chunked_to(
     call: Call,
     chunks: &[&[u8]],
@@ -171,7 +171,7 @@ async fn signed_chunks_are_verified() {
     assert_eq!(get(&harness, "/bkt/k").await.body, chunks.concat(), "the old object stays");
 }
 
-/// Chunks as SDKs cut a long body, with a short one at the end.
+/// Chunks of 64 KiB and a short last one, as SDKs split a long body.
 fn long_chunks() -> Vec<Vec<u8>> {
     let mut chunks: Vec<Vec<u8>> =
         (0..40_u32).map(|n| (0..65_536_u32).map(|at| (at * 7 + n) as u8).collect()).collect();
@@ -179,9 +179,9 @@ fn long_chunks() -> Vec<Vec<u8>> {
     chunks
 }
 
-/// Goal: the chunks of long bodies, which are hashed together, are verified as those of short ones, also when the request has a
-/// header that s3s would misread. Method: a whole one; one with a byte changed at its beginning, in its midst and at its end; one with
-/// two chunks in each other's place; one signed with another secret.
+/// The chunks of long bodies, which are hashed in batches, are verified like those of short ones,
+/// also if the request has a header that s3s would misread. The cases are changed bytes, swapped
+/// chunks and a wrong secret.
 #[tokio::test]
 async fn chunks_of_long_bodies_are_verified() {
     let harness = Harness::with_bucket().await;
@@ -213,7 +213,7 @@ async fn chunks_of_long_bodies_are_verified() {
     }
 }
 
-/// Goal: a chunk may be as long as a client likes, and is verified all the same. Method: 17 MiB in one; a byte changed.
+/// A single chunk of 17 MiB is accepted, and refused if one of its bytes is changed.
 #[tokio::test]
 async fn one_long_chunk_is_verified() {
     let harness = Harness::with_bucket().await;
@@ -225,8 +225,8 @@ async fn one_long_chunk_is_verified() {
     assert!(get(&harness, "/bkt/k").await.body == long);
 }
 
-/// Goal: a signed chunked body ends with its last chunk, whose signature says that this was all. The story:
-/// the end of the connection was taken for it. Method: all data, without that chunk, and cut within it.
+/// A signed chunked body is incomplete without its whole final chunk, even if all data has arrived.
+/// Regression test: the end of the connection was accepted instead.
 #[tokio::test]
 async fn signed_chunks_end_with_the_last_one() {
     let harness = Harness::with_bucket().await;
@@ -243,8 +243,8 @@ async fn signed_chunks_end_with_the_last_one() {
     assert_eq!(get(&harness, "/bkt/k").await.status, 404);
 }
 
-/// Goal: a checksum that an SDK moved into the presigned URL is compared with the body; that of no body,
-/// which SDKs put there because there is none yet, means nothing. Method: each of them.
+/// A checksum that an SDK moved into a presigned URL is verified. The checksum of an empty body is
+/// ignored, because SDKs add it when they sign without knowing the body.
 #[tokio::test]
 async fn hoisted_checksums_count() {
     let harness = Harness::with_bucket().await;
@@ -265,8 +265,8 @@ async fn hoisted_checksums_count() {
     assert_eq!(right.ok().header("x-amz-checksum-crc32"), of(b"v"));
 }
 
-/// Goal: a URL says what its signer meant, though the headers that were signed stand in its query (JavaScript's SDK 2). Method: such a URL, used as a
-/// browser does, and with another value.
+/// A signed header may be in a presigned URL's query instead, as with version 2 of the JavaScript
+/// SDK. Changing its value there invalidates the signature.
 #[tokio::test]
 async fn headers_that_moved_into_the_url() {
     let harness = Harness::with_bucket().await;
@@ -282,7 +282,8 @@ async fn headers_that_moved_into_the_url() {
     harness.exchange(url("public-read")).await.refused(403, "SignatureDoesNotMatch");
 }
 
-/// Goal: what lacks in a presigned URL is named. Method: one without its date, one of another algorithm.
+/// A presigned URL without a date or with another algorithm gets
+/// `AuthorizationQueryParametersError`.
 #[tokio::test]
 async fn presigned_urls_that_lack_something() {
     let harness = Harness::with_bucket().await;
@@ -299,8 +300,8 @@ async fn presigned_urls_that_lack_something() {
     other.refused(400, "AuthorizationQueryParametersError");
 }
 
-/// A URL that is signed by version 2, with the headers that were signed moved into it, as boto3 makes it. `signed` names the
-/// bucket and the key.
+/// A Version 2 presigned URL with the signed headers in its query, as boto3 creates it. `signed` is
+/// the path with the bucket and the key.
 fn old_url(method: &str, signed: &str, headers: &[(&str, &str)], ends: u64) -> String {
     let named = |wanted: &str| {
         let found = headers.iter().find(|(name, _)| *name == wanted);
@@ -335,8 +336,8 @@ async fn ask(
     harness.exchange(request.body(bytes::Bytes::from(body).into()).unwrap()).await
 }
 
-/// Goal: URLs of version 2 do what they were signed for, until they end. Method: as boto3 makes them, with headers and
-/// parameters; the bucket in the path and in the host.
+/// Version 2 URLs work until they expire, with headers and parameters, and with the bucket in the
+/// path or in the host.
 #[tokio::test]
 async fn urls_of_version_2() {
     let harness = Harness::with_bucket().await;
@@ -360,8 +361,7 @@ async fn urls_of_version_2() {
     assert_eq!(old.tag("Message"), "Request has expired");
 }
 
-/// Goal: whoever has a URL of version 2 does nothing else by it. Method: one thing added or changed at a time, by a user of
-/// a URL for one object.
+/// A Version 2 URL cannot be used for another request. Each case adds or changes one thing.
 #[tokio::test]
 async fn urls_of_version_2_are_for_one_thing() {
     let harness = Harness::with_bucket().await;
@@ -404,7 +404,7 @@ async fn urls_of_version_2_are_for_one_thing() {
             "{method} {url} {more:?}"
         );
     }
-    // The host is not signed. It must not make a bucket of a folder's name.
+    // The host is not signed, so it must not be able to turn a key's prefix into a bucket name.
     let prefixed_url = old_url("GET", "/open/bkt/secret", &[], ends);
     ask(&harness, "GET", "store", &prefixed_url, &[]).await.ok();
     let moved = prefixed_url.replace("/open/", "/");

@@ -1,4 +1,4 @@
-//! Tags of buckets and objects. Method: the whole service over HTTP.
+//! Bucket and object tags, tested through the whole service over HTTP.
 
 use crate::support::{Answer, Call, Harness, get, put, put_in_parts};
 
@@ -14,7 +14,8 @@ async fn tags(harness: &Harness, path: &str) -> String {
     pairs.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ")
 }
 
-/// Goal: tags of a bucket are kept within S3's limits. Method: there and back; one too many; a name that is there twice.
+/// Bucket tags are stored, returned and deleted. More than 50 tags, a duplicate key or an invalid
+/// character is refused.
 #[tokio::test]
 async fn buckets_have_tags() {
     let harness = Harness::with_bucket().await;
@@ -33,8 +34,8 @@ async fn buckets_have_tags() {
     get(&harness, "/bkt?tagging").await.refused(404, "NoSuchTagSet");
 }
 
-/// Goal: tags come with an object or later, go with copies as S3 says, and change nothing else of it. Method: every way to set
-/// them; entity tag and time before and after.
+/// Object tags can be set at upload or later, and are copied as in S3. Changing them leaves the
+/// ETag and modification time unchanged.
 #[tokio::test]
 async fn objects_have_tags() {
     let harness = Harness::with_bucket().await;
@@ -81,8 +82,8 @@ async fn objects_have_tags() {
     get(&harness, "/bkt/none?tagging").await.refused(404, "NoSuchKey");
 }
 
-/// Goal: a copy brings no tags that a policy keeps from whoever copies because of the object's tags. Method: such a policy, an object that
-/// it is about, and another; the copy without their tags.
+/// A copy that would inherit tags is denied if a condition on those tags denies
+/// `s3:GetObjectTagging`. The same copy succeeds if it replaces the tags.
 #[tokio::test]
 async fn copies_go_by_the_tags_that_are_there() {
     let harness = Harness::with_bucket().await;
@@ -103,8 +104,8 @@ async fn copies_go_by_the_tags_that_are_there() {
     }
 }
 
-/// Goal: policies go by the tags that are there and by those that come, however they come; and nobody takes tags along, or learns
-/// of them, without the right. Method: a user whose rights depend on tags.
+/// Policy conditions see an object's existing tags and those in the request. A user without the
+/// tagging permissions can neither copy tags nor see them.
 #[tokio::test]
 async fn policies_go_by_tags() {
     let harness = Harness::with_bucket().await;

@@ -1,5 +1,5 @@
-//! Uploads in parts: what a client says of them is compared, or refused. Method: the whole service over
-//! HTTP.
+//! Everything that a client states about a multipart upload is verified or refused. The tests use
+//! the whole service over HTTP.
 
 use crate::support::{Answer, Call, Harness, get, put_in_parts};
 use holdfast_engine_api::checksum::{Algorithm, Digester};
@@ -12,7 +12,7 @@ fn checksum(algorithm: Algorithm, body: &[u8]) -> String {
     digester.finish().checksum.unwrap().value
 }
 
-/// An upload of one part, and that part as Complete names it.
+/// An upload with one part, and that part as `CompleteMultipartUpload` lists it.
 struct Upload {
     id: String,
     etag: String,
@@ -56,9 +56,9 @@ impl Upload {
     }
 }
 
-/// Goal: Complete confirms nothing that was not compared. The story: a checksum of the whole, of a part or a
-/// type of checksum that the upload did not have, and every size, were taken and passed over. Method: each
-/// of them, wrong; then the upload, still there, completed rightly.
+/// Completion refuses checksums, checksum types and sizes that are wrong or cannot be verified, and
+/// the upload can still be completed afterwards. Regression test: sizes, and checksums that the
+/// upload did not have, were accepted and ignored.
 #[tokio::test]
 async fn what_complete_announces_is_compared() {
     let harness = Harness::with_bucket().await;
@@ -98,8 +98,8 @@ async fn what_complete_announces_is_compared() {
     upload.complete(&harness, &both, &named).await.ok();
 }
 
-/// Goal: a part whose checksum cannot become part of the whole's is refused at once. Method: another kind,
-/// the right kind, and any kind where the upload has none.
+/// A part with another checksum algorithm than its upload's is refused at once. An upload without
+/// an algorithm accepts any.
 #[tokio::test]
 async fn parts_have_checksums_of_the_uploads_kind() {
     let harness = Harness::with_bucket().await;
@@ -115,8 +115,8 @@ async fn parts_have_checksums_of_the_uploads_kind() {
     Upload::part(&harness, &id, &sha1).await.ok();
 }
 
-/// Goal: whoever began an upload sees its parts and ends it, though his policies do not mention that; nobody else does, and a
-/// denial counts. Method: two users who may write and no more, a bucket's policy, and a new user of the same name.
+/// An upload's initiator may list its parts and abort it without an explicit Allow, unless a policy
+/// denies that. Other users may not, including a new user with the same name.
 #[tokio::test]
 async fn uploads_are_ended_by_who_began_them() {
     let harness = Harness::with_bucket().await;

@@ -1,4 +1,4 @@
-//! Versioning as clients see it. Method: the whole service over HTTP, on the real engine.
+//! Versioning as clients see it, tested through the whole service over HTTP on the real engine.
 
 use holdfast_types::ClusterLevel;
 

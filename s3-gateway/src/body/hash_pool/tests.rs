@@ -19,9 +19,9 @@ async fn upload(pool: &'static HashPool, body: Bytes) -> Box<Digester> {
     poll_fn(|context| pooled.poll_finish(context)).await.expect("hashed")
 }
 
-/// Goal: bodies that share lanes are hashed as alone, each upload ends, and no worker is left over
-/// or missing. Method: 40 bodies around every threshold at once, in a pool of one worker and one
-/// of three, one of them given up midway; then one alone.
+/// Bodies that are hashed together get the same hashes as when hashed alone. Every upload finishes
+/// although one body is dropped midway, and no worker is left running. The sizes cover every
+/// threshold, in pools of one and three workers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_body_comes_home_with_its_own_hash() {
     for workers in [1, 3] {
@@ -47,8 +47,8 @@ async fn every_body_comes_home_with_its_own_hash() {
     }
 }
 
-/// Goal: a worker goes on while its lanes are full or a body is pressed; bytes that are left return to their bodies.
-/// Method: a worker driven by hand; five, then six of eight bodies are ripe; then one goes on alone, and is pressed.
+/// A worker continues only while enough of its lanes are filled or an upload is waiting for it.
+/// When it stops, unhashed bytes return to their bodies. The test drives the worker by hand.
 #[tokio::test]
 async fn a_worker_goes_on_in_company_or_for_who_is_pressed() {
     let pool: &'static HashPool = Box::leak(Box::new(HashPool::new(0, 8)));
@@ -84,8 +84,8 @@ async fn a_worker_goes_on_in_company_or_for_who_is_pressed() {
     assert!(!begin().fill(&mut lanes), "half of it is done");
 }
 
-/// Goal: an upload that has sent its last bytes has its turn, however many bytes of others wait. Method: two lanes; it
-/// came second of five, all pressed.
+/// An upload that has sent its last bytes gets a lane in its turn, however many bytes other uploads
+/// have queued. Here it is the second of five waiting uploads, and there are two lanes.
 #[tokio::test]
 async fn who_has_ended_is_not_passed_over() {
     let pool: &'static HashPool = Box::leak(Box::new(HashPool::new(0, 2)));
@@ -106,8 +106,8 @@ async fn who_has_ended_is_not_passed_over() {
     assert_eq!(ended.inner.lock().waiting_bytes, 0, "a worker has them");
 }
 
-/// Goal: the bytes that many bodies hold are bounded together, and each body can still fill a lane. Method: push to
-/// bodies as long as there is room, and hash nothing.
+/// The backlog allowed for each body shrinks as the number of bodies grows, but not below
+/// `BACKLOG_BYTES_MIN`. The test pushes until the body is full, and hashes nothing.
 #[tokio::test]
 async fn many_bodies_let_less_wait() {
     let pool: &'static HashPool = Box::leak(Box::new(HashPool::new(0, 8)));
@@ -135,8 +135,8 @@ async fn a_lane_that_is_lost_says_so() {
     assert!(poll_fn(|context| pooled.poll_finish(context)).await.is_err());
 }
 
-/// Goal: bodies take turns when there are more than lanes: a body that goes on does not keep its lane to the end.
-/// Method: one lane, a body in it that is ripe again, and another one.
+/// With more bodies than lanes, a body that keeps receiving data gives up its lane to a waiting
+/// one.
 #[tokio::test]
 async fn lanes_are_given_up_when_others_wait() {
     let pool: &'static HashPool = Box::leak(Box::new(HashPool::new(0, 1)));
@@ -159,8 +159,8 @@ async fn lanes_are_given_up_when_others_wait() {
     assert!(Arc::ptr_eq(&lanes[0].body, &other.inner));
 }
 
-/// The story: giving up an upload made the worker that had its bytes panic, and failed every body in its lanes. Method:
-/// the same again.
+/// Regression test: dropping an upload made the worker that was hashing it panic, which failed
+/// every other body in that worker's lanes.
 #[tokio::test]
 async fn a_body_may_be_given_up_while_it_is_hashed() {
     let pool: &'static HashPool = Box::leak(Box::new(HashPool::new(0, 8)));
@@ -171,8 +171,7 @@ async fn a_body_may_be_given_up_while_it_is_hashed() {
     while lane.advance(lane.next_slice_len(), pool.backlog_bytes(), false) {}
 }
 
-/// Goal: machines of one size hash as much, whatever a worker takes at once. Method: 64 processors with wide, narrower and
-/// no vectors, and small machines.
+/// The fewer lanes a worker has, the more workers a machine gets. A small machine gets one.
 #[test]
 fn narrow_workers_are_more() {
     let of = |processors: usize| [16, 8, 1].map(|lanes| workers(processors, lanes));

@@ -1,5 +1,5 @@
-//! A client for the gateway's tests: HTTP/1 over a pipe in memory, signed by a small SigV4 signer of its
-//! own (written from S3's "Authenticating Requests", not from s3s), so that the two check each other.
+//! A client for the gateway's tests, which speaks HTTP/1 over an in-memory pipe. Its signer is
+//! written from S3's "Authenticating Requests", not from s3s, so that the two check each other.
 
 pub mod sign;
 
@@ -31,7 +31,8 @@ pub fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
 }
 
-/// A clock that runs. The directory of users is known for a moment only: by a clock that stands still it would never change.
+/// A running clock. The gateway caches users for a short time, and with a stopped clock that cache
+/// would never expire.
 pub struct Running(Instant);
 
 impl Default for Running {
@@ -51,7 +52,8 @@ impl Clock for Running {
     }
 }
 
-/// Between two requests: what a gateway knows of users is older than the next one then.
+/// The clock advances this much before each request, so that the cached users are older than the
+/// request.
 const STEP_MICROS: u64 = 60_000;
 
 /// A gateway over the real engine, with empty in-memory drives.
@@ -115,7 +117,7 @@ impl Harness {
         Self { service, clock: manual, store }
     }
 
-    /// Another gateway over the same store, which has this name for root.
+    /// Another gateway over the same store, with `name` as root's access key.
     pub fn with_root(&self, name: &str) -> Self {
         Self::build(name, self.store.clone(), self.clock.clone(), |_| {}, |_| {})
     }
@@ -128,7 +130,7 @@ impl Harness {
         harness
     }
 
-    /// Makes a user who may do what these statements say. He signs with [`Call::by`].
+    /// Creates a user with a policy of these statements. Sign as that user with [`Call::by`].
     pub async fn user(&self, name: &str, statements: &str) {
         let text = format!(r#"{{"Version": "2012-10-17", "Statement": [{statements}]}}"#);
         let (user, policy) = (name.to_owned(), format!("of-{name}"));
@@ -147,17 +149,17 @@ impl Harness {
         self.service.users().change(change).await.unwrap();
     }
 
-    /// What it serves, and the time that both go by.
+    /// The gateway's store, and the clock that both use.
     pub fn parts(&self) -> (Arc<dyn ObjectStore>, ManualClock) {
         (self.store.clone(), self.clock.clone())
     }
 
-    /// Lets the time pass after which nobody has rights any more that were taken away.
+    /// Advances the clock until revoked permissions are no longer cached.
     pub fn pass_time(&self) {
         self.clock.advance_micros(3_100_000);
     }
 
-    /// Removes a user. Somebody else may then be made under his name.
+    /// Removes a user, so that the name can be reused.
     pub async fn remove_user(&self, name: &str) {
         let change = |directory: &mut Directory, now| {
             directory.change(Change::RemoveUser { user: name.to_owned() }, now)?;
@@ -166,7 +168,7 @@ impl Harness {
         self.service.users().change(change).await.unwrap();
     }
 
-    /// Sends over a connection of its own.
+    /// Sends a request over a new connection.
     pub async fn exchange(&self, request: Request<Full<Bytes>>) -> Answer {
         self.clock.advance_micros(STEP_MICROS);
         let (ours, theirs) = tokio::io::duplex(256 << 10);
@@ -188,7 +190,7 @@ impl Harness {
     }
 }
 
-/// What came back.
+/// A complete response.
 #[derive(Debug, Clone)]
 pub struct Answer {
     pub status: u16,
@@ -231,7 +233,7 @@ impl Answer {
     }
 }
 
-/// What `x-amz-content-sha256` says.
+/// The value of `x-amz-content-sha256`.
 #[derive(Clone)]
 pub enum Payload {
     Hash,
@@ -249,7 +251,7 @@ pub struct Call {
     pub query: Vec<(String, String)>,
     /// Signed.
     pub headers: Vec<(String, String)>,
-    /// Added behind the signer's back.
+    /// Headers that are added after signing.
     pub smuggled: Vec<(String, String)>,
     pub body: Bytes,
     pub payload: Payload,
@@ -317,7 +319,7 @@ impl Call {
         self
     }
 
-    /// Signed by nobody.
+    /// Sends the request without a signature.
     pub async fn send_unsigned(self, harness: &Harness) -> Answer {
         harness.exchange(sign::unsigned(self)).await
     }
@@ -335,7 +337,7 @@ fn secret_of(user: &str) -> String {
     format!("secret-of-{user}")
 }
 
-/// Sends a signed call and returns the answer.
+/// Sends a signed GET.
 pub async fn get(harness: &Harness, path: &str) -> Answer {
     Call::new("GET", path).send(harness).await
 }
@@ -349,7 +351,7 @@ pub async fn put_in_parts(harness: &Harness, create: Call) {
     begun_in_parts(harness, create).await.send(harness).await.ok();
 }
 
-/// The same but for its end, which is the call that comes back.
+/// Like `put_in_parts`, but returns the call that completes the upload instead of sending it.
 pub async fn begun_in_parts(harness: &Harness, create: Call) -> Call {
     let path = create.path.clone();
     let upload = create.send(harness).await.ok().tag("UploadId");

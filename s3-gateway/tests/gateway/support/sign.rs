@@ -13,7 +13,7 @@ use super::{Call, Payload};
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 const PATH: &AsciiSet = &QUERY.remove(b'/');
 
-/// A signed request, and what signs its chunks.
+/// A signed request, and the state for signing its chunks.
 pub struct Signed {
     pub request: Request<Full<Bytes>>,
     pub chunks: ChunkSigner,
@@ -163,7 +163,7 @@ pub struct PolicySigner {
 }
 
 impl PolicySigner {
-    /// Whoever would sign `call`.
+    /// A signer with the credentials and time of `call`.
     pub fn new(call: &Call) -> Self {
         let (date, day) = dates(call.at);
         let credential = format!("{}/{day}/{}/s3/aws4_request", call.access_key, call.region);
