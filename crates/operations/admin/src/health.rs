@@ -173,8 +173,8 @@ mod tests {
         ClusterView { sets: vec![set], drives: (1..=4).map(drive).collect(), ..Default::default() }
     }
 
-    /// Goal: 200 when every set goes on, 503 when one does not, 412 when one would not go on without the node. Method: a set
-    /// with drives to spare, with none, and below its quorum; asked at a node with a drive and at a gateway.
+    /// The status is 200 while every set has its quorum, 503 if one does not, and 412 if one would
+    /// lose it without this node. A gateway has no drives, so it may always stop.
     #[test]
     fn statuses_follow_the_sets() {
         let status = |left, node: &str, is_read, stops| {

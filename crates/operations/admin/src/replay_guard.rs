@@ -257,7 +257,7 @@ mod tests {
     /// 2023-11-14T22:13:20Z.
     const NOW_MICROS: u64 = 1_700_000_000_000_000;
 
-    /// The orders that another node knows.
+    /// The admin requests that another node has seen.
     struct Other(Arc<SeenAdminRequests>);
 
     #[dyn_async]
@@ -306,12 +306,13 @@ mod tests {
         assert_eq!(send(&there, "balancer", "20231114T221321Z", None), Ok(()));
         let again = send(&here, "balancer", "20231114T221321Z", None);
         assert!(again.expect_err("it asked").contains("already received"));
-        // The same second, the same action, to each node by its name: two orders.
+        // The same action in the same second, addressed to each node by name, is two different
+        // requests.
         assert_eq!(send(&here, "node1:9000", "20231114T221322Z", None), Ok(()));
         assert_eq!(send(&there, "node3:9000", "20231114T221322Z", None), Ok(()));
     }
 
-    /// Goal: an order with a ticket is worth nothing twice, elsewhere, later, or after a restart. Method: each of them.
+    /// A ticket is valid once, only at the node that issued it, and only until it expires.
     #[test]
     fn a_ticket_is_for_one_order_at_one_node() {
         let clock = ManualClock::at(NOW_MICROS);
@@ -326,8 +327,8 @@ mod tests {
         assert!(send(&here, "balancer", date, Some(&late)).is_err());
     }
 
-    /// Goal: without a ticket an order is carried out once, too. Method: the same again, at another node, and
-    /// after a restart.
+    /// A request without a ticket is also carried out only once. It is refused if it is repeated,
+    /// addressed to another node, dated too far ahead, or signed before the node started.
     #[test]
     fn an_order_is_remembered_while_its_signature_holds() {
         let clock = ManualClock::at(NOW_MICROS);
@@ -351,7 +352,7 @@ mod tests {
         );
     }
 
-    /// Goal: users who send orders without end keep nobody but each other from it. Method: one user fills the room.
+    /// Users who request tickets without end cannot use up the slots that are reserved for root.
     #[test]
     fn root_has_room() {
         let user = Caller::Key("ann".into());

@@ -241,8 +241,8 @@ mod tests {
         seal(kind, PASSWORD, salt(), [0, 1, 2, 3, 4, 5, 6, 7], plain)
     }
 
-    /// Goal: bodies are what MinIO's clients read. Method: bodies that they read and wrote, of each kind, and lengths of
-    /// several pieces.
+    /// Encryption and decryption match test vectors from MinIO's clients, for each algorithm and
+    /// for bodies of several pieces.
     #[test]
     fn bodies_are_those_of_minios_clients() {
         let key = "3f9d4613de23c8155f6a4ff74372dfb743492dd24e2131aa2a2ab879f3161a06";
@@ -276,8 +276,8 @@ mod tests {
         }
     }
 
-    /// Goal: nothing is read that was not sealed so. Method: another password, and a body of three pieces with a bit
-    /// flipped, a piece dropped, and two exchanged.
+    /// Decryption fails with a wrong password, a flipped bit, swapped or missing pieces, or an
+    /// unknown algorithm.
     #[test]
     fn changed_bodies_are_refused() {
         let body = sealed(SealKind::Pbkdf2Aes, &vec![b'a'; 40_000]);

@@ -139,7 +139,7 @@ fn trace(request: &RequestView) -> Value {
 mod tests {
     use super::*;
 
-    /// Goal: a request is told in MinIO's words, and nothing else is. Method: documents of a node.
+    /// Requests are translated into MinIO's trace format, and a node's other documents are dropped.
     #[test]
     fn requests_are_translated() {
         for (is_complete, status) in [(true, 200), (false, 499)] {

@@ -77,8 +77,8 @@ impl Secrets {
 mod tests {
     use super::*;
 
-    /// Goal: no secret leaves in a report, however JSON writes it. Method: secrets with quotes, one within another, in
-    /// nested values and in an error.
+    /// Secrets are redacted in nested values and in errors, even if JSON escapes them or one secret
+    /// contains another.
     #[tokio::test]
     async fn secrets_stay_here() {
         let secrets = Secrets::new(vec!["pass".into(), "pass\"word\\".into(), String::new()]);

@@ -147,8 +147,8 @@ mod tests {
         Arc::new(RequestView { path, status, is_complete: true, ..RequestView::default() })
     }
 
-    /// Goal: a slow reader misses what there is no room for, is told how many that were, and is not told of others. Method:
-    /// more errors than may wait among many successes, and a reader that comes late.
+    /// A slow reader misses the requests that do not fit its queue, and gets their number. Requests
+    /// that its filter excludes are not counted.
     #[tokio::test]
     async fn a_slow_reader_is_told_what_it_missed() {
         let all = broadcast::Sender::new(4 * WAITING_MAX);

@@ -297,7 +297,7 @@ mod tests {
 
     use super::*;
 
-    /// Goal: each change needs an action that policies can name. Method: one change of each kind of holder.
+    /// The action that each kind of change requires is one that policies can name.
     #[test]
     fn changes_need_known_actions() {
         let (access_key, user, policies) = ("k".to_owned(), "u".to_owned(), Vec::new());

@@ -1,10 +1,10 @@
-//! Settings of buckets as MinIO's clients save them and bring them back. Method: its calls over HTTP, with archives of this
-//! store and of MinIO.
+//! Export and import of bucket settings through MinIO's admin API, with archives from Holdfast and
+//! from MinIO.
 
 use crate::support::{Answer, Call, Harness, get};
 use serde_json::{Value, json};
 
-/// As MinIO's clients sign: for no region.
+/// A call that is signed for an empty region, as MinIO's clients do.
 fn admin(method: &str, call: &str) -> Call {
     let mut call = Call::new(method, &format!("/minio/admin/v3/{call}"));
     call.region = String::new();
@@ -16,7 +16,7 @@ fn report(answer: &Answer) -> Value {
     report["buckets"].take()
 }
 
-/// An archive as from MinIO.
+/// An archive that looks as if MinIO had written it.
 fn packed(files: &[(&str, &str)]) -> Vec<u8> {
     let files = files.iter().map(|(path, text)| ((*path).to_owned(), (*text).to_owned()));
     holdfast_archive::write_foreign(&files.collect::<Vec<_>>())
@@ -32,8 +32,8 @@ const BLOCK: &str = "<PublicAccessBlockConfiguration><BlockPublicAcls>true</Bloc
                      </PublicAccessBlockConfiguration>";
 const OWNERSHIP: &str = "<OwnershipControls><Rule><ObjectOwnership>ObjectWriter</ObjectOwnership></Rule></OwnershipControls>";
 
-/// Goal: settings come back as they were, in a store that does not have the buckets yet. Method: one of each kind, exported
-/// and imported elsewhere; a bucket without any.
+/// Each kind of setting survives an export and an import into a cluster that does not have the
+/// buckets yet. A bucket without settings is created too.
 #[tokio::test]
 async fn settings_go_there_and_back() {
     let (old, new) = (Harness::with_bucket().await, Harness::new());
@@ -65,7 +65,7 @@ async fn settings_go_there_and_back() {
     }
     assert_eq!(get(&new, "/listed?acl").await.text(), get(&old, "/listed?acl").await.text());
     get(&new, "/plain?tagging").await.refused(404, "NoSuchTagSet");
-    // It is an order: whoever captures it does not repeat it.
+    // An import changes state, so a captured request cannot be replayed.
     assert_eq!(import.send(&new).await.status, 403);
     let one = admin("GET", "export-bucket-metadata?bucket=plain").send(&old).await;
     assert!(one.ok().body.len() < 400, "one bucket alone");
@@ -73,7 +73,7 @@ async fn settings_go_there_and_back() {
     assert_eq!(none.status, 404);
 }
 
-/// Goal: nothing of an archive is passed over. Method: one as MinIO makes it, with settings that are not kept here, or wrong.
+/// The import's report names every setting in a MinIO archive that is unsupported or invalid.
 #[tokio::test]
 async fn what_is_not_kept_is_named() {
     let harness = Harness::with_bucket().await;
@@ -120,7 +120,7 @@ async fn what_is_not_kept_is_named() {
     assert_eq!(outside.send(&harness).await.status, 400);
 }
 
-/// Goal: an archive is no way round the rights to settings. Method: users who may import and export, with and without them.
+/// Export and import need the S3 permissions for the settings, in addition to the admin action.
 #[tokio::test]
 async fn archives_need_the_rights_to_their_settings() {
     let harness = Harness::with_bucket().await;

@@ -1,5 +1,5 @@
-//! Goal: programs made for MinIO get what they ask for, or one sentence on why not. Method: their requests, in the forms
-//! that they have, against a small cluster that is known.
+//! Clients of MinIO's admin API get the response that they expect, or a one-sentence reason why
+//! not. The tests use a small mock cluster.
 
 use std::sync::Arc;
 
@@ -96,7 +96,7 @@ impl AdminView for FourDrives {
     }
 }
 
-/// The first node tells of its process and its log, the second is away.
+/// The first node reports its process and its log, and the second is offline.
 struct OneAnswers;
 
 #[dyn_async]
@@ -132,7 +132,7 @@ impl NodeReports for OneAnswers {
     }
 }
 
-/// Lines of a log in the forms that it has, and one that is none.
+/// Log lines in each format, and one in no known format.
 const LOG: [&str; 4] = [
     "2026-01-02T03:04:05.000001Z  INFO holdfast: ready",
     "2026-01-02T03:04:05.000002Z  WARN holdfast: slow path=/d1",
@@ -154,7 +154,7 @@ async fn harness() -> Harness {
     harness
 }
 
-/// As MinIO's clients sign: for no region.
+/// A call that is signed for an empty region, as MinIO's clients do.
 fn admin(method: &str, path: &str) -> Call {
     let mut call = Call::new(method, &format!("/minio/admin/{path}"));
     call.region = String::new();
@@ -190,8 +190,8 @@ async fn the_cluster_in_minios_words() {
     assert_eq!(pools[0]["decommissionInfo"]["complete"], false);
 }
 
-/// Goal: an order is carried out once; looking is free. Method: an order twice, one that only looks twice, and what they
-/// find.
+/// A heal request cannot be replayed, but a dry run can. Polling returns the state of each object's
+/// shards.
 #[tokio::test]
 async fn heals_are_orders() {
     let harness = harness().await;
@@ -215,7 +215,7 @@ async fn heals_are_orders() {
     for _ in 0..2 {
         order(r#"{"recursive":true,"dryRun":true}"#).send(&harness).await.ok();
     }
-    // The one that is under way ends by it, so that it is an order, too.
+    // This request stops the heal in progress, so it cannot be replayed either.
     let at = crate::support::now();
     let restart = || admin("POST", "v3/heal/bkt?forceStart=true").body(r#"{"dryRun":true}"#).at(at);
     restart().send(&harness).await.ok();
@@ -225,8 +225,8 @@ async fn heals_are_orders() {
     assert_eq!(json(&unknown)["Code"], "XMinioHealNoSuchProcess");
 }
 
-/// The story: a trace went on for as long as its client did, and a node that was to stop waited for it. Goal: it ends with
-/// what the nodes tell. Method: nodes that have nothing more to tell.
+/// A trace ends when the nodes' streams end. Regression test: it lasted as long as its client
+/// stayed connected, which kept a node from stopping.
 #[tokio::test]
 async fn traces_end_with_their_nodes() {
     let harness = harness().await;
@@ -234,8 +234,8 @@ async fn traces_end_with_their_nodes() {
     assert_eq!(trace.ok().text(), "");
 }
 
-/// Goal: `mc admin logs` shows the last lines that it asks for, and all that come. Method: a log with lines of each form,
-/// the last two of which come later; a node that nobody knows.
+/// `mc admin logs` gets the requested number of past lines, followed by new ones. An unknown node
+/// is an error.
 #[tokio::test]
 async fn logs_are_told_line_by_line() {
     let harness = harness().await;
@@ -291,8 +291,8 @@ async fn quota_is_set_shown_and_enforced() {
     put(&harness, "/bkt/b", b"6").await.ok();
 }
 
-/// Goal: every refusal is JSON, and its message alone says what to do. Method: calls that are not there, a wrong key, a
-/// body that nobody sealed.
+/// Every error is JSON whose message alone says what to do, for example for unsupported calls and
+/// for a body that is not encrypted.
 #[tokio::test]
 async fn refusals_are_one_sentence() {
     let harness = harness().await;

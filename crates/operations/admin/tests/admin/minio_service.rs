@@ -1,5 +1,5 @@
-//! Goal: `mc admin service` restarts and stops nodes, and writes go on where they can. Method: its calls to a cluster of three
-//! that notes what happens.
+//! `mc admin service` restarts and stops nodes, and keeps the cluster writable where possible. The
+//! tests use a mock cluster of three nodes that records what happens.
 
 use std::sync::{Arc, Mutex};
 
@@ -24,9 +24,9 @@ const NODES: [&str; 3] = ["http://n1:9000", "http://n2:9000", "http://n3:9000"];
 struct Three {
     /// How many of the drives may fail.
     failures_left: u32,
-    /// Does not come back.
+    /// The node that does not come back after its restart.
     lost: Option<usize>,
-    /// The starts of each node, and how often it is asked before it is ready.
+    /// For each node, its number of starts and the number of polls until it is ready.
     nodes: Mutex<[(u64, u32); 3]>,
     happened: Mutex<Vec<String>>,
     /// The nodes that objects with reduced redundancy need.
@@ -160,8 +160,8 @@ fn happened(three: &Three) -> String {
     three.happened.lock().unwrap().join(", ")
 }
 
-/// Goal: writes go on while nodes restart, and stop for as short as can be where they cannot. Method: a set that can do
-/// without a drive, and one that cannot.
+/// If the set can lose a drive, each node is ready before the next one restarts. Otherwise all
+/// restart at once, to keep the outage short.
 #[tokio::test(start_paused = true)]
 async fn nodes_restart_one_after_the_other() {
     let (harness, three) = cluster(1, None);
@@ -174,7 +174,7 @@ async fn nodes_restart_one_after_the_other() {
     assert_eq!(happened(&three), "restart n2, restart n3, restart n1");
 }
 
-/// Goal: a node that is lost by its restart is the only one. Method: the first does not come back.
+/// If a node does not come back, the remaining nodes are not restarted.
 #[tokio::test(start_paused = true)]
 async fn the_others_stay_when_one_is_lost() {
     let (harness, three) = cluster(1, Some(1));
@@ -194,8 +194,8 @@ async fn a_node_that_reduced_redundancy_needs_is_not_restarted() {
     assert!(results(&answer)[0].1.contains("reduced redundancy"), "{answer:?}");
 }
 
-/// Goal: an order is carried out once, by who may give it; looking changes nothing. Method: `stop` twice, a dry run, and a
-/// user who may only restart.
+/// Restart and stop need separate permissions, a dry run changes nothing, and a stop cannot be
+/// replayed.
 #[tokio::test(start_paused = true)]
 async fn orders_need_their_rights() {
     let (harness, three) = cluster(1, None);

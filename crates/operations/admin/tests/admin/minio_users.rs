@@ -1,5 +1,5 @@
-//! Goal: MinIO's clients administer users with the shapes and codes that they know. Method: their calls, sealed as they
-//! seal them, each checked by what it changes or answers.
+//! User administration through MinIO's admin API, with the encrypted bodies, response formats and
+//! error codes that its clients expect.
 
 use std::sync::{
     Arc,
@@ -18,7 +18,7 @@ use holdfast_types::view::NodeQuery;
 use serde_json::{Value, json};
 use sha2::Sha256;
 
-/// What seals a short body: one piece after an empty one, which is not sent.
+/// Encrypts a short body as a single piece. The format starts with an empty piece that is not sent.
 struct Piece {
     cipher: Aes256Gcm,
     nonce: [u8; 12],
@@ -35,7 +35,8 @@ impl Piece {
     }
 }
 
-/// A body as clients on small machines seal it, each with a salt of its own: equal orders of one second are not the same.
+/// Encrypts a body with PBKDF2, as clients on small machines do. Each body has its own salt, so
+/// that equal requests within one second do not count as replays.
 fn sealed(secret: &str, body: &Value) -> Vec<u8> {
     static SEALED: AtomicU8 = AtomicU8::new(0);
     let (salt, nonce) = ([SEALED.fetch_add(1, Ordering::Relaxed); 32], [9; 8]);
@@ -60,7 +61,7 @@ fn opened(secret: &str, answer: &Answer) -> Value {
     serde_json::from_slice(&body).expect("JSON")
 }
 
-/// A client of MinIO with somebody's keys.
+/// A MinIO admin client with one user's credentials.
 struct Client {
     on: Harness,
     keys: (String, String),
@@ -104,7 +105,7 @@ impl Client {
     }
 }
 
-/// Goal: users, groups and policies. Method: each call, then what the lists say.
+/// Each call that changes users, groups or policies is reflected in the listings.
 #[tokio::test(start_paused = true)]
 async fn users_groups_and_policies() {
     let mc = Client::new();
@@ -158,7 +159,7 @@ async fn users_groups_and_policies() {
     assert_eq!(mc.secret("list-users").await, json!({}));
 }
 
-/// Goal: programs know why something was refused. Method: a mistake for each code that they compare.
+/// Each error code that clients compare is returned for the corresponding mistake.
 #[tokio::test(start_paused = true)]
 async fn refusals_have_minios_codes() {
     let mc = Client::new();
@@ -199,8 +200,8 @@ async fn refusals_have_minios_codes() {
     }
 }
 
-/// Goal: a user looks after his own access keys. Method: each call by a user without any rights, and the account as he
-/// sees it.
+/// A user without admin permissions can manage their own service accounts and see their account
+/// information.
 #[tokio::test(start_paused = true)]
 async fn users_have_service_accounts() {
     let mut mc = Client::new();
@@ -256,8 +257,8 @@ async fn users_have_service_accounts() {
     assert_eq!(mc.secret("list-service-accounts").await["accounts"], json!([]));
 }
 
-/// Goal: a user looks after himself, and by a key that may leak nobody takes him over. Method: his entry and his password, changed
-/// by himself, by a further key of his, and by somebody else.
+/// A user can change their own password, but their service account cannot, because it may leak.
+/// Other users cannot either.
 #[tokio::test(start_paused = true)]
 async fn users_change_their_own_passwords() {
     let mut mc = Client::new();
@@ -287,8 +288,8 @@ async fn users_change_their_own_passwords() {
     assert_eq!(mc.call("GET", "user-info?accessKey=eve").await.status, 403);
 }
 
-/// Goal: whoever had root's name first gets none of root's buckets by it. Method: a further key of a user who may use what is his, before
-/// and after root takes his name.
+/// If root is renamed to an existing user's name, that user's service account does not gain access
+/// to root's buckets.
 #[tokio::test(start_paused = true)]
 async fn roots_name_opens_no_buckets() {
     let mut mc = Client::new();
@@ -311,7 +312,7 @@ async fn roots_name_opens_no_buckets() {
     }
 }
 
-/// A node that was given an identity provider.
+/// A node with a configured identity provider.
 struct Trusting;
 
 #[dyn_async]
@@ -336,7 +337,7 @@ impl NodeReports for Trusting {
     }
 }
 
-/// Goal: `mc idp openid` shows the provider that the node was started with. Method: with one, and without.
+/// `mc idp openid` shows the provider that the node was started with, if there is one.
 #[tokio::test(start_paused = true)]
 async fn identity_providers() {
     let mut mc = Client::new();

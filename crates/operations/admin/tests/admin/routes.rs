@@ -1,5 +1,5 @@
-//! Goal: `/_admin/v1/...` answers JSON to clients that sign like S3 clients, and to nobody else. Method: a view with
-//! known facts behind the whole service.
+//! `/_admin/v1/...` returns JSON to clients that sign like S3 clients, and refuses all others. The
+//! tests use the whole service with a mock cluster view.
 
 use std::sync::Arc;
 
@@ -93,8 +93,7 @@ async fn an_error_with_an_ambiguous_code_names_its_cause() {
     response.refused(503, "ServiceUnavailable");
 }
 
-/// Goal: what an operator asks for arrives as it was meant, or is refused. Method: every action; malformed
-/// ones.
+/// Each route is translated into the right `AdminAction`, and malformed requests are refused.
 #[tokio::test]
 async fn actions_arrive() {
     let harness = harness();
@@ -146,8 +145,8 @@ async fn actions_arrive() {
     assert!(healing.ok().text().contains("rebuilds"));
 }
 
-/// The story: a captured order could be sent again for a quarter of an hour. Goal: it is carried out once. Method: the
-/// same request twice, without a ticket and with one.
+/// An admin request is carried out only once, with or without a ticket. Regression test: a captured
+/// request could be replayed for 15 minutes.
 #[tokio::test]
 async fn orders_are_carried_out_once() {
     let harness = harness();
@@ -176,8 +175,8 @@ async fn anonymous_clients_and_writers_are_refused() {
     Call::new("PUT", "/_admin").send(&harness).await.refused(400, "InvalidBucketName");
 }
 
-/// Goal: administrators may do what their policies say on each path, and whoever may do all of it is refused nowhere. Method:
-/// every path and calls of MinIO's clients, by users with all rights and with few.
+/// Each route, including those of MinIO's API, requires its own policy action, and `admin:*` allows
+/// all of them.
 #[tokio::test]
 async fn every_path_has_its_right() {
     let harness = harness();
@@ -190,7 +189,8 @@ async fn every_path_has_its_right() {
         let call = Call::new(method, path).by(user);
         async { call.send(&harness).await.status }
     };
-    // Refused, and nothing else: who may learns that a parameter is missing, or that there is nobody to ask.
+    // Only 403 counts as denied. An authorized call may still fail because a parameter is missing
+    // or the mock cannot serve it.
     let may = async |user: &str, method: &str, path: &str| call(user, method, path).await != 403;
     let (all, viewer, healer) = ([true, false, false], [true, true, false], [true, false, true]);
     for (method, path, expected) in [
@@ -235,7 +235,7 @@ async fn every_path_has_its_right() {
         assert_eq!(call("all", method, &path).await, status, "{path}");
         assert_eq!(call("healer", method, &path).await, 403, "{path}");
     }
-    // What has no right of its own is not there, for root neither.
+    // A path without a policy action does not exist, even for root.
     for path in ["/_admin/v1/nodes/new", "/minio/admin/v3/new"] {
         assert_eq!(get(&harness, path).await.status, 501, "{path}");
     }

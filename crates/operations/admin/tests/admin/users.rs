@@ -1,5 +1,5 @@
-//! Goal: users, groups, policies and access keys are changed by those who may, and by nobody else. Method: adminctl's calls,
-//! signed by keys of every kind, against a gateway whose clock runs.
+//! Only authorized callers can change users, groups, policies and access keys. The tests send
+//! `adminctl`'s requests, signed with every kind of key, to a gateway with a running clock.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use holdfast_types::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-/// What adminctl's calls begin with.
+/// The path prefix of `adminctl`'s requests.
 const CALLS: &str = "/minio/admin/holdfast/v1";
 
 const FORM: &str = "application/x-www-form-urlencoded";
@@ -30,7 +30,7 @@ const ALL: &str = r#"{"Version": "2012-10-17", "Statement": [
     {"Effect": "Allow", "Action": "admin:*"},
     {"Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::*"}]}"#;
 
-/// Tickets are given where there is a cluster to administer.
+/// A minimal cluster, because tickets are issued only if there is one.
 struct Bare;
 
 #[dyn_async]
@@ -75,7 +75,7 @@ async fn post<T: Serialize>(on: &Harness, keys: &Keys, path: &str, body: &T) -> 
     call(keys, "POST", &format!("{CALLS}/{path}")).body(body).send(on).await
 }
 
-/// With a ticket, as adminctl sends orders: two of them may be the same.
+/// Sends a command with a ticket, as `adminctl` does, so that identical commands are not replays.
 async fn order(on: &Harness, keys: &Keys, order: &UserAdminCommand) -> Answer {
     let given: TicketView = view(&call(keys, "GET", "/_admin/v1/ticket").send(on).await);
     post(on, keys, &format!("users?ticket={}", given.ticket), order).await
@@ -85,7 +85,7 @@ fn view<T: DeserializeOwned>(answer: &Answer) -> T {
     serde_json::from_slice(&answer.ok().body).expect("a view")
 }
 
-/// Makes a user whose secret key is chosen here.
+/// Creates a user with a known secret key.
 async fn add_user(on: &Harness, name: &str, policies: &[&str]) -> Keys {
     let secret = format!("secret-of-{name}");
     let added = UserAdminCommand::AddUser {
@@ -108,8 +108,8 @@ async fn add_key(on: &Harness, user: &str, policy: &str) -> Keys {
     Keys(made.access_key, made.secret_key.0)
 }
 
-/// Goal: nobody gets further than he is. Method: what each kind of key may do about its own user's keys, about Alice's,
-/// about root's, and about users.
+/// No key can escalate its privileges. The table shows what each kind of key may do with its own
+/// user's keys, with Alice's, with root's, and with users.
 #[tokio::test(start_paused = true)]
 async fn keys_are_changed_by_those_whose_they_are() {
     let on = gateway();
@@ -148,7 +148,7 @@ async fn keys_are_changed_by_those_whose_they_are() {
     }
 }
 
-/// Temporary keys of a user: what he sends with them.
+/// Obtains temporary credentials for a user, and returns a function that builds calls with them.
 async fn session(on: &Harness, keys: &Keys) -> impl Fn(&str, &str) -> Call + use<> {
     let asked = call(keys, "POST", "/").header("content-type", FORM);
     let given = asked.body("Action=AssumeRole&Version=2011-06-15").send(on).await;
@@ -160,8 +160,7 @@ async fn session(on: &Harness, keys: &Keys) -> impl Fn(&str, &str) -> Call + use
     }
 }
 
-/// Goal: a refusal does not tell whether an object is there. Method: a key that may do other things asks for one that is, and
-/// for one that is not.
+/// A denial is the same whether or not the object exists.
 #[tokio::test]
 async fn refusals_tell_nothing_of_objects() {
     let on = gateway();
@@ -180,8 +179,8 @@ async fn refusals_tell_nothing_of_objects() {
     assert!(reported[0].contains("s3:GetObject on") && reported[0] == reported[1], "{reported:?}");
 }
 
-/// Goal: who has a limited or temporary key of an administrator does not get further by making others more than they are. Method:
-/// each order about others, the export of all secrets and their import, by such keys and by the administrator himself.
+/// An administrator's limited key or temporary credentials cannot grant anything to others, nor
+/// export or import secrets. The administrator's own key can.
 #[tokio::test(start_paused = true)]
 async fn limited_keys_give_nobody_anything() {
     let on = gateway();
@@ -226,7 +225,7 @@ async fn limited_keys_give_nobody_anything() {
         let exported = call("GET", "/minio/admin/v3/export-iam").send(&on).await;
         let imported = call("POST", &format!("{CALLS}/users/import")).body("PK").send(&on).await;
         assert_eq!([exported.status, imported.status], if may { [200, 400] } else { [403; 2] });
-        // What only takes away helps nobody.
+        // Commands that only remove permissions cannot escalate privileges.
         for order in [
             UserAdminCommand::RemoveAccessKey { access_key },
             UserAdminCommand::EnableUser { user: user.clone(), is_enabled: false },
@@ -237,7 +236,7 @@ async fn limited_keys_give_nobody_anything() {
     }
 }
 
-/// Goal: what a policy denies holds for one's own keys, too. Method: a user with such a policy.
+/// An explicit Deny also applies to creating one's own access keys.
 #[tokio::test(start_paused = true)]
 async fn a_policy_can_keep_users_from_making_keys() {
     let on = gateway();
@@ -250,7 +249,7 @@ async fn a_policy_can_keep_users_from_making_keys() {
     assert_eq!(refused.status, 403, "{}", refused.text());
 }
 
-/// Goal: rights hold when the order is answered, and end so. Method: a bucket as a user sees it after each order.
+/// A change of permissions has taken effect by the time its command returns.
 #[tokio::test(start_paused = true)]
 async fn rights_begin_and_end_with_the_answer() {
     let on = gateway();
@@ -275,7 +274,7 @@ async fn rights_begin_and_end_with_the_answer() {
     }
 }
 
-/// A machine that can be suspended. Of its clocks, boot time alone goes on then.
+/// A machine that can be suspended. Only its boot-time clock advances during a suspension.
 #[derive(Clone, Default)]
 struct Machine {
     awake: ManualClock,
@@ -296,8 +295,8 @@ impl Clock for Machine {
     }
 }
 
-/// Goal: a node that was suspended does not go by rights that were taken away meanwhile. Method: two nodes and one store; a user is
-/// disabled at one node while the other one's machine sleeps.
+/// A node that resumes from suspension does not use cached permissions. The user is disabled at
+/// another node while this one is suspended.
 #[tokio::test(start_paused = true)]
 async fn a_suspended_node_forgets_who_may_sign() {
     let (machine, random) = (Machine::default(), Arc::new(SeededRandom::new(1)));
@@ -324,13 +323,13 @@ async fn a_suspended_node_forgets_who_may_sign() {
     assert!(signs().await);
     is_enabled(false).await;
     assert!(signs().await, "for this machine no time has passed yet");
-    // The answer came no sooner.
+    // The command would not have returned before this much time had passed.
     machine.suspended.advance_micros(3_100_000);
     assert!(!signs().await);
 }
 
-/// Goal: temporary keys see what their user sees, change no keys, and end when an operator says so. Method: one that is
-/// given out before the order, and one after it.
+/// Temporary credentials have their user's access but cannot change keys. `EndSessions` revokes the
+/// existing ones, and later ones work.
 #[tokio::test(start_paused = true)]
 async fn temporary_keys_end_with_an_order() {
     let on = gateway();
@@ -348,8 +347,8 @@ async fn temporary_keys_end_with_an_order() {
     assert_eq!(session(&on, &alice).await("GET", "/photos").send(&on).await.status, 200);
 }
 
-/// Goal: a captured order is worth nothing, and neither makes nor changes anybody by mistake. Method: the same order
-/// twice; a user made who is there, and one changed who is not.
+/// A command cannot be replayed, adding an existing user fails, and changing an unknown user does
+/// not create one.
 #[tokio::test(start_paused = true)]
 async fn orders_do_what_they_say_once() {
     let on = gateway();
@@ -375,8 +374,8 @@ async fn orders_do_what_they_say_once() {
     assert_eq!((users[0].user.as_str(), users[0].access_keys), ("alice", 1));
 }
 
-/// Goal: people learn what decides about a request. Method: questions about users, anonymous
-/// clients and root.
+/// A decision query explains what allows or denies a request, for users, anonymous clients and
+/// root.
 #[tokio::test(start_paused = true)]
 async fn decisions_are_explained() {
     let on = gateway();
@@ -411,13 +410,13 @@ async fn decisions_are_explained() {
         assert_eq!(decision.is_allowed, is_allowed, "{decision:?}");
         assert!(decision.why.contains(why) && decision.note.contains(note), "{decision:?}");
     }
-    // Everybody may ask about himself, and about nobody else.
+    // Users may query their own permissions, but not those of others.
     assert_eq!(post(&on, &alice, "decision", &get("", "photos/a.jpg", "")).await.status, 200);
     assert_eq!(post(&on, &alice, "decision", &get("bob", "photos/a.jpg", "")).await.status, 403);
     assert_eq!(post(&on, &root(), "decision", &get("", "photos", "")).await.status, 400);
     let nobody = post(&on, &root(), "decision", &get("alcie", "photos/a.jpg", "")).await;
     assert!(nobody.status == 404 && nobody.text().contains("does not exist"), "{}", nobody.text());
-    // As GET does, it tells those who may list an object that there is none.
+    // Like GET, the query reveals that an object is missing to callers who may list it.
     let document = r#"{"Version": "2012-10-17", "Statement": {"Effect": "Allow",
         "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::photos"}}"#;
     let (policy, document) = ("lists".to_owned(), document.to_owned());
@@ -434,8 +433,8 @@ async fn decisions_are_explained() {
     assert_eq!(view::<DecisionView>(&reported).why, "the user is disabled");
 }
 
-/// Goal: users move from one cluster to another with their keys. Method: an export that is imported elsewhere, by root
-/// and by an administrator, who must not get root's keys by it.
+/// Users and their keys survive an export and an import into another cluster. An administrator
+/// other than root cannot import root's keys.
 #[tokio::test(start_paused = true)]
 async fn users_move_with_their_keys() {
     let (there, here) = (gateway(), gateway());
