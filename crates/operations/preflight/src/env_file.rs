@@ -161,7 +161,7 @@ mod tests {
 
     const DEFAULTS: &str = include_str!("../../../../packaging/systemd/holdfast.default");
 
-    /// A text as it stands within double quotes.
+    /// Escapes `text` for use within double quotes.
     fn escaped(text: &str) -> String {
         text.chars().fold(String::new(), |mut all, c| {
             all.extend(ESCAPABLE.contains(&c).then_some('\\'));
@@ -170,7 +170,7 @@ mod tests {
         })
     }
 
-    /// Goal: a file is read as people write it. Method: a file saved on Windows, with each kind of line.
+    /// Both parsers read a file that was saved on Windows and has each kind of line.
     #[test]
     fn a_file_as_people_write_it() {
         let text = "\u{feff}# root\r\nMINIO_ROOT_USER=admin\r\nexport MINIO_ROOT_PASSWORD='p#a $s\"s'\r\n\r\n\
@@ -191,8 +191,8 @@ mod tests {
         assert_eq!(of_systemd(text), expected);
     }
 
-    /// Goal: a password is the one that MinIO had, and that systemd gives. Method: lines with signs that mean something
-    /// to a shell; the line behind them is read in any case.
+    /// Shell metacharacters in a value are read as MinIO and systemd read them, and do not affect
+    /// the next line.
     #[test]
     fn signs_are_no_orders() {
         let rows = [
@@ -207,7 +207,7 @@ mod tests {
             ("~a;b&c|d<e>(f)", "~a;b&c|d<e>(f)", "~a;b&c|d<e>(f)"),
             ("it's", "it's", "it's"),
             ("", "", ""),
-            // What systemd takes a backslash out of, MinIO does not.
+            // systemd removes this backslash, and MinIO does not.
             ("a\\b", "a\\b", "ab"),
         ];
         for (written, minio, systemd) in rows {
@@ -223,8 +223,8 @@ mod tests {
         }
     }
 
-    /// Goal: whatever a value is, there is a way to write it for both readers. Method: random texts of odd characters in
-    /// single quotes, and in double ones with backslashes.
+    /// Random values with special characters survive both parsers, in single quotes or escaped in
+    /// double quotes.
     #[test]
     fn quotes_protect_everything() {
         const ODD: &[u8] = b"ab1 \t#$\\\"'`{}()~:;=&|<>*?!-%\xc3\xa9\n";
@@ -244,8 +244,8 @@ mod tests {
         }
     }
 
-    /// Goal: what is no name has a value, too: the lines that this goes on over assign nothing. Method: values that systemd reads so, and
-    /// comments, which have none.
+    /// As in systemd, an invalid name still has a value, so the lines that continue this value
+    /// assign nothing. A comment has no value.
     #[test]
     fn values_of_what_is_no_name_are_passed_over() {
         for (text, line) in [
@@ -261,8 +261,9 @@ mod tests {
         }
     }
 
-    /// Goal: whatever a file holds, its variables stand where they are said to, and can be written so that both readers find them again.
-    /// Method: files that are right are changed at random, by a seed. `HOLDFAST_FUZZ_ROUNDS=1000000` goes on for long.
+    /// In randomly mutated files, each variable is on its reported line, and its value can be
+    /// quoted so that it is parsed back unchanged. Set `HOLDFAST_FUZZ_ROUNDS=1000000` for a long
+    /// run.
     #[test]
     fn whatever_is_read_can_be_written() {
         let odd = "export A='p#a $s'\r\nB=\"/d1 \\\n/d2\\$\" ; c\n\tC = d\\ e ' f\n";
@@ -274,7 +275,7 @@ mod tests {
                     let stands_there = text.split('\n').nth(line - 1);
                     assert!(stands_there.is_some_and(|line| line.contains(&name)), "line {line}");
                     let again = format!("{name}=\"{}\"", escaped(&value));
-                    // Ends of lines as Windows has them are ends of lines.
+                    // A `\r` may be parsed as part of a Windows line ending.
                     assert!(value.contains('\r') || read(&again)[0].value == value, "{again}");
                 }
             }
@@ -282,7 +283,7 @@ mod tests {
         });
     }
 
-    /// Goal: a long file costs no more time than it is long. Method: a quarter of a million lines, by a clock.
+    /// Parsing takes linear time, so a quarter of a million lines finish within seconds.
     #[test]
     fn long_files_are_read_soon() {
         let (text, begin) = ("A=1\n\n".repeat(1 << 17), Instant::now());

@@ -91,7 +91,8 @@ impl Report {
 mod tests {
     use super::*;
 
-    /// Goal: what people need stands below what did not pass, and nothing of it moves their cursor.
+    /// The explanation and the fix are printed below each check that did not pass, without terminal
+    /// control characters.
     #[test]
     fn cures_stand_below_faults() {
         let check = |verdict, found: &str, cure: &str| Check {

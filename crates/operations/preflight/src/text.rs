@@ -107,8 +107,8 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
 mod tests {
     use super::*;
 
-    /// Goal: a label cannot write on the terminal or leave its place in a command. Method: escapes, turned writing,
-    /// quotes.
+    /// Untrusted text, such as a label, cannot send escape sequences or bidirectional overrides to
+    /// the terminal, or break out of its quotes in a command.
     #[test]
     fn texts_of_others_stay_where_they_are() {
         assert_eq!(printable("HOLDFAST1 ä\n2"), "HOLDFAST1 ä\n2");

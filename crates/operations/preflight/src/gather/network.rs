@@ -277,8 +277,8 @@ fn route_v6(line: &str) -> Option<(IpAddr, u32, u64, String)> {
 mod tests {
     use super::*;
 
-    /// Goal: data is traced to its interface, and torn tables do no harm. Method: a network within another, a default
-    /// route, both families.
+    /// The route with the longest prefix selects the interface, for IPv4 and IPv6. Malformed lines
+    /// are skipped.
     #[test]
     fn the_longest_prefix_leads() {
         let four = [

@@ -149,8 +149,8 @@ mod tests {
         }
     }
 
-    /// Goal: no configuration space hangs or panics the reader. Method: a sound one, a list in a circle, and all short
-    /// ones of a single byte value.
+    /// A valid configuration space is parsed. A circular capability list, or a short space that is
+    /// filled with any one byte, causes no hang or panic.
     #[test]
     fn capabilities_are_followed_with_care() {
         let mut config = vec![0_u8; 256];

@@ -77,7 +77,7 @@ impl Scene {
         Plan::new(request, &found)
     }
 
-    /// What the machine is after a plan was carried out.
+    /// Changes the machine as running `plan` would.
     fn carry_out(&mut self, plan: &Plan) {
         for job in &plan.jobs {
             let (disk, contents) =
@@ -114,7 +114,7 @@ fn places(plan: &Plan) -> Vec<(&str, &str, bool)> {
     plan.jobs.iter().map(|job| (&*job.disk, &*job.label, job.formats)).collect()
 }
 
-/// Goal: empty drives get places in their order, and a second plan has nothing to do. Method: plan, carry out, plan.
+/// Empty drives get mount points in numerical order, and a second plan has nothing to do.
 #[test]
 fn a_plan_is_made_once() {
     let names = ["nvme10n1", "nvme2n1", "nvme1n1"];
@@ -134,7 +134,7 @@ fn a_plan_is_made_once() {
     let again = scene.plan(&request(&[], &[])).expect("a plan");
     assert!(again.jobs.len() == 3 && again.jobs.iter().all(DrivePlan::is_done), "{again:?}");
 
-    // The second drive dies, and another one takes its place; its line in fstab is there.
+    // The second drive fails and is replaced. Its line is still in fstab.
     scene.disks.retain(|(disk, _)| disk.name != "nvme2n1");
     scene.mounts.mounted.retain(|mount| mount.point != "/mnt/holdfast2");
     scene.points.retain(|(path, _)| path != "/mnt/holdfast2");
@@ -148,7 +148,8 @@ fn a_plan_is_made_once() {
     );
 }
 
-/// Goal: a plan that was broken off goes on where it was. Method: a labelled drive that is not mounted.
+/// An interrupted plan is resumed: a drive that is labelled but not mounted keeps its mount point
+/// and is not formatted again.
 #[test]
 fn a_labelled_drive_keeps_its_place() {
     let drives =
@@ -158,8 +159,8 @@ fn a_labelled_drive_keeps_its_place() {
     assert!(plan.jobs[0].mounts && plan.jobs[0].fstab.is_some());
 }
 
-/// Goal: no disk that is in use or holds anything is taken by itself; one that holds data is taken when it is named
-/// twice, one in use never. Method: each kind of disk, unnamed, named, and with `--erase`.
+/// A disk that is in use or has data is never selected automatically. One with data is erased only
+/// if it is named both as a device and with `--erase`, and one in use never is.
 #[test]
 fn data_is_lost_only_on_a_double_order() {
     let with = |change: &dyn Fn(&mut DiskFacts)| {
@@ -201,8 +202,7 @@ fn data_is_lost_only_on_a_double_order() {
     scene.plan(&request(&["nvme0n1p1"], &[])).expect_err("no whole disk");
 }
 
-/// Goal: disks erase themselves when that is asked, and only those that may be lost and can. Method: an empty one, one with
-/// data, ones of other kinds, two on one drive, and one that is prepared already.
+/// A secure erase applies only to disks that are about to be formatted and that support it.
 #[test]
 fn only_what_gets_a_file_system_erases_itself() {
     let plan = |disks: Vec<(DiskFacts, Known<DiskContents>)>, devices: &[&str], erase: &[&str]| {
@@ -229,8 +229,8 @@ fn only_what_gets_a_file_system_erases_itself() {
     }
 }
 
-/// Goal: nothing that is there is covered or confused. Method: files below a mount point, a line of fstab for another
-/// device, two drives of one label, a size that does not fit, a label that is too long.
+/// A plan is refused if a mount point has files or an fstab line for another device, two drives
+/// have the same label, the size does not fit, or the label is too long.
 #[test]
 fn places_that_are_taken_are_refused() {
     let empty = || vec![disk("nvme1n1", DiskContents::Nothing)];

@@ -1,4 +1,4 @@
-//! Several machines side by side, and the ways between them.
+//! Comparisons of several machines, and checks of the links between them.
 
 use holdfast_preflight::{Check, CheckVerdict, NodeFacts, NodeLink, judge_nodes};
 
@@ -7,10 +7,10 @@ use crate::{
     unpacked::{OWNER, but, gathered, nodes},
 };
 
-/// Makes nodes or the ways between them differ.
+/// Introduces a difference between nodes or their links.
 type Fault = fn(&mut [NodeFacts; 3], &mut [NodeLink; 6]);
 
-/// What differs, and how it is told.
+/// Each difference, and how it is reported.
 const DIFFERENCES: [(Fault, &str, CheckVerdict, &str); 13] = [
     (|nodes, _| nodes[1].release.push('1'), "same-release", CheckVerdict::Warn, "node2: 1.0.01"),
     (
@@ -52,7 +52,7 @@ const DIFFERENCES: [(Fault, &str, CheckVerdict, &str); 13] = [
         "a different order on storage-node1, storage-node3 than on storage-node2\n",
     ),
     (
-        // The first has another password: it says so of all others, and they of it.
+        // The first node has a different password, so it and the others reject each other.
         |nodes, _| {
             for (node, others) in [(0, &[2, 3][..]), (1, &[1]), (2, &[1])] {
                 let text = |other| format!("storage-node{other} has another key than this node");
@@ -101,8 +101,8 @@ fn set_volumes(nodes: &mut [NodeFacts; 3], volumes: [&str; 3]) {
     }
 }
 
-/// Goal: what differs between nodes is told by the check that it belongs to, and with the node's name. Method: three sound
-/// machines that are alike, of either architecture, and one difference after the other.
+/// Each difference between three otherwise identical machines is reported by the right check, with
+/// the node's name, on both architectures.
 #[test]
 fn nodes_are_compared() {
     SOUND.into_iter().for_each(compare);
@@ -146,8 +146,8 @@ fn compare(text: &str) {
     }
 }
 
-/// Goal: whether full packets arrive is known without `ping`, which needs rights that a node lacks. Method: two machines
-/// without it, of either architecture, and what the ways between them tell.
+/// The links show whether full-size packets arrive even without `ping`, which needs privileges that
+/// a node lacks.
 #[test]
 fn links_tell_of_full_packets() {
     for (at, addresses) in
@@ -160,7 +160,7 @@ fn links_tell_of_full_packets() {
     }
 }
 
-/// `one` is the first node, and knows both by these addresses.
+/// `one` describes the first node. The addresses are those of both nodes.
 fn tell_of_packets(one: &str, [first, second]: [&str; 2]) {
     use CheckVerdict::{Fail, Pass, Unknown};
     let one = one.to_owned();

@@ -1,4 +1,4 @@
-//! The commands that are printed: each can be typed as it stands, and mends what was found.
+//! Each printed command can be run verbatim, and fixes the problem that was found.
 
 use holdfast_preflight::{Check, CheckVerdict, judge_nodes};
 
@@ -12,7 +12,7 @@ fn check_of(text: &str, name: &str) -> Check {
     report.checks.into_iter().find(|check| check.name == name).expect("it is there")
 }
 
-/// What `blkid` says of a drive.
+/// The output of `blkid` for a drive.
 fn reported(disk: &str, label: &str) -> String {
     format!(
         "run blkid --probe --output export /dev/{disk} <<\nDEVNAME=/dev/{disk}\n{label}\nTYPE=xfs\n>>"
@@ -22,8 +22,8 @@ fn reported(disk: &str, label: &str) -> String {
 const LABEL_IT: &str = "umount /mnt/holdfast2 && { xfs_admin -L HOLDFAST2 /dev/DISK2; mount -o noatime /dev/DISK2 /mnt/holdfast2; }";
 const WRITE_IT: &str = "findfs LABEL=HOLDFAST2 && printf '\\n%s\\n' 'LABEL=HOLDFAST2 /mnt/holdfast2 xfs defaults,noatime,nofail 0 0' >> /etc/fstab";
 
-/// Goal: a drive is back after a restart when what is printed was typed. Method: the second drive of sound machines, with
-/// other beginnings of its line in fstab, or none, and other labels; what is printed for each.
+/// The printed commands make a drive mount after a reboot, for each combination of its label and
+/// its fstab line.
 #[test]
 fn a_drive_is_back_after_a_restart() {
     let table: [(Option<&str>, &str, &[&str]); 6] = [
@@ -59,8 +59,8 @@ fn a_drive_is_back_after_a_restart() {
     }
 }
 
-/// Goal: no two drives get one label. Method: a drive without a label whose number another one has; fstab waits for a
-/// second, and a third is on a disk that is not mounted.
+/// A proposed label is not one that another drive has, that fstab refers to, or that an unmounted
+/// disk has.
 #[test]
 fn a_new_label_is_nobody_elses() {
     let lines = ALTRA.lines().filter(|line| !line.starts_with("LABEL=HOLDFAST2"));
@@ -71,8 +71,8 @@ fn a_new_label_is_nobody_elses() {
     assert!(cure.contains("xfs_admin -L HOLDFAST4 /dev/nvme2n1"), "{cure}");
 }
 
-/// Goal: a route that is missing here is not looked for in another node's firewall. Method: a port that does not answer,
-/// with a route to it and without any.
+/// For an unreachable port, the advice is about the firewall if there is a route, and about routing
+/// if there is none.
 #[test]
 fn a_missing_route_is_told() {
     let silent = but(ALTRA, "port 10.0.2.2:9000", "");
@@ -85,8 +85,8 @@ fn a_missing_route_is_told() {
     assert!(cure.ends_with("\nip route get 10.0.2.2") && !cure.contains("ufw"), "{cure}");
 }
 
-/// Goal: nobody is told to name what was named. Method: directories on a machine that shows no data
-/// drives.
+/// If the volumes were given but the machine shows no data drives, the checks do not ask for
+/// `--volumes`.
 #[test]
 fn volumes_that_were_named_are_not_asked_for() {
     for name in ["drives-alike", "drive-health"] {
@@ -96,7 +96,7 @@ fn volumes_that_were_named_are_not_asked_for() {
     }
 }
 
-/// Goal: what was not compared does not pass. Method: a cluster of which no node answers.
+/// If no node responds, every comparison is unknown instead of passing.
 #[test]
 fn nobody_is_like_nobody() {
     for check in judge_nodes(&[], &[]).checks {

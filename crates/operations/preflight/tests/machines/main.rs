@@ -1,6 +1,7 @@
-//! Goal: every check tells good machines from bad ones, on both architectures. Method: texts in `tests/machines` say
-//! which files a machine has below `/proc`, `/sys` and `/etc`, and what its programs and its network answer. They are
-//! written out into a directory, which is gathered and judged like a machine.
+//! Every check distinguishes good machines from bad ones, on both architectures. Text files in
+//! `tests/machines` describe each machine's files in `/proc`, `/sys` and `/etc`, and the responses
+//! of its programs and network. The tests unpack them into a directory, and check that like a real
+//! machine.
 
 use std::fs;
 
@@ -27,7 +28,7 @@ fn good_machines_pass_every_check() {
     }
 }
 
-/// A node as it comes from its maker, with Ubuntu's installer run: nothing of it is right yet.
+/// A new server with a default Ubuntu installation, on which nothing has been tuned yet.
 #[test]
 fn a_bare_machine_is_told_what_to_do() {
     use CheckVerdict::{Fail, Unknown, Warn};
@@ -73,7 +74,7 @@ fn a_bare_machine_is_told_what_to_do() {
     }
 }
 
-/// Goal: what cannot be told neither passes nor fails, and says why.
+/// A check that lacks its facts neither passes nor fails, and says why.
 #[test]
 fn a_virtual_machine_is_not_blamed() {
     let report = judged(VIRTUAL, &[]);
@@ -87,10 +88,10 @@ fn a_virtual_machine_is_not_blamed() {
     assert!(!report.has_failed());
 }
 
-/// Sound machines, one of each architecture.
+/// Correctly configured machines, one of each architecture.
 const SOUND: [&str; 2] = [ALTRA, EPYC];
 
-/// Words of the faults below, and what each of the sound machines has for them.
+/// Placeholders in the faults below, and their values on each machine in `SOUND`.
 const WORDS: [(&str, [&str; 2]); 15] = [
     ("GOVERNOR", ["cpu1/cpufreq/scaling_governor", "cpu0/cpufreq/scaling_governor"]),
     ("CLOCK", ["run chronyc -c tracking", "run timedatectl timesync-status"]),
@@ -115,7 +116,7 @@ const WORDS: [(&str, [&str; 2]); 15] = [
     ("PING", ["8972 10.0.2.2", "8952 fd00::2"]),
 ];
 
-/// A text with its words as the sound machine of this number has them.
+/// Replaces the placeholders in `text` with their values for `SOUND[machine]`.
 fn on(machine: usize, text: &str) -> String {
     WORDS.iter().fold(text.to_owned(), |text, (word, each)| text.replace(word, each[machine]))
 }
@@ -123,7 +124,7 @@ fn on(machine: usize, text: &str) -> String {
 const PAGES: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
 const ROOM: &str = "room /mnt/holdfast2";
 
-/// A file or answer, what it says instead, and the check that sees it.
+/// A file or query, its faulty value, and the verdict and check that report it.
 const FAULTS: [(&str, &str, CheckVerdict, &str); 20] = [
     ("/sys/devices/system/cpu/GOVERNOR", "powersave", CheckVerdict::Warn, "cpu-governor"),
     (PAGES, "[always] never", CheckVerdict::Warn, "huge-pages"),
@@ -163,7 +164,7 @@ const FAULTS: [(&str, &str, CheckVerdict, &str); 20] = [
     ("run ping -c 1 -W 1 -M do -s PING", "! lost", CheckVerdict::Unknown, "mtu"),
 ];
 
-/// Goal: each fault shows in its own check and in no other. Method: sound machines with one answer changed.
+/// Each fault is reported by its own check and by no other.
 #[test]
 fn one_fault_is_one_verdict() {
     for (at, text) in SOUND.into_iter().enumerate() {
@@ -171,14 +172,15 @@ fn one_fault_is_one_verdict() {
             let (path, value) = (on(at, path), on(at, value));
             let report = judged(&but(text, &path, &value), &nodes(2));
             let mut odd = odd(&report);
-            // Who has no address cannot be asked, so that other checks do not know.
+            // A node without an address cannot be contacted, so other checks become unknown.
             odd.retain(|(_, found)| *found != CheckVerdict::Unknown || *found == verdict);
             assert_eq!(odd, [(check, verdict)], "{path} = {value}");
         }
     }
 }
 
-/// Faults that take several files or answers, for each of the sound machines, and the check that sees them.
+/// Faults that span several files or queries, for each machine in `SOUND`, and the verdict and
+/// check that report them.
 const LARGER_FAULTS: [([&str; 2], CheckVerdict, &str); 3] = [
     (
         ["/proc/cmdline = ro quiet\n/sys/kernel/iommu_groups/0/type = DMA-FQ"; 2],
@@ -191,7 +193,7 @@ const LARGER_FAULTS: [([&str; 2], CheckVerdict, &str); 3] = [
         CheckVerdict::Warn,
         "swappiness",
     ),
-    // The other node's name leads over the card for maintenance.
+    // The route to the other node uses the management NIC.
     (
         [
             "host storage-node2 = 192.168.7.2
@@ -214,7 +216,8 @@ fd070000000000000000000000000000 40 0 00 0 00000100 00000001 00000000 00000001 e
     ),
 ];
 
-/// The same for faults that are in several places. Method: sound machines with more lines, the last of which count.
+/// A fault that spans several files is also reported by only one check. Its lines are appended to
+/// the machine's description, where they override earlier ones.
 #[test]
 fn larger_faults_are_one_verdict_too() {
     for (at, text) in SOUND.into_iter().enumerate() {
@@ -225,15 +228,15 @@ fn larger_faults_are_one_verdict_too() {
     }
 }
 
-/// Goal: a card on a link that is slower than itself does not pass, and one that does not tell its link is not blamed.
-/// Method: sound machines whose card has 16 lanes, of which it uses some, in slots with some.
+/// A NIC with 16 lanes does not pass on a narrower PCIe link. It passes if it does not report its
+/// link.
 #[test]
 fn cards_are_held_up_by_narrow_slots() {
     use CheckVerdict::{Fail, Pass, Warn};
     for (at, text) in SOUND.into_iter().enumerate() {
         let card = on(at, "/sys/devices/CARD");
         let slot = card.rsplit_once('/').expect("a slot").0;
-        // Another card is as fast, and no data goes over it.
+        // Another NIC is equally fast, but carries no data.
         let idle = "/sys/devices/pci0000:00/0000:00:04.0/0000:04:00.0/net/eno1/speed = 200000";
         for (used, lanes, verdict) in [(16, 16, Pass), (8, 8, Warn), (8, 16, Fail), (0, 8, Pass)] {
             let ends = [(&*card, "current", used), (&*card, "max", 16), (slot, "max", lanes)];
@@ -248,7 +251,7 @@ fn cards_are_held_up_by_narrow_slots() {
     }
 }
 
-/// The same for what is mounted, and how. Method: sound machines with other tables.
+/// Each fault in the mount table or in fstab is reported by its own check.
 #[test]
 fn mounts_are_judged_by_their_lines() {
     use CheckVerdict::{Fail, Warn};
@@ -258,7 +261,7 @@ fn mounts_are_judged_by_their_lines() {
         let with = |old: &str, new: &str| text.replace(&on(at, old), &on(at, new));
         let on_one_disk = with("NUMBER2 / /mnt/holdfast2", "NUMBER1 /d2 /mnt/holdfast2")
             .replace(&on(at, "/dev/DISK2 rw"), &on(at, "/dev/DISK1 rw"));
-        // Nothing but the mounts' numbers tells that the kernel's own disk carries both.
+        // Only the mounts' device numbers show that both are on the same zram device.
         let in_memory = with("NUMBER1 / /mnt/holdfast1", "251:0 /d1 /mnt/holdfast1")
             .replace(&on(at, "NUMBER2 / /mnt/holdfast2"), "251:0 /d2 /mnt/holdfast2")
             .replace(&on(at, "/dev/DISK1 rw"), "/dev/zram0 rw")
@@ -282,8 +285,7 @@ fn mounts_are_judged_by_their_lines() {
     }
 }
 
-/// Goal: who forgets a drive, or mistypes its directory, learns it before the cluster begins.
-/// Method: sound machines with such volumes.
+/// A prepared drive that the volumes omit or misspell is reported before the cluster is formed.
 #[test]
 fn volumes_name_what_is_prepared() {
     for text in SOUND {
@@ -298,8 +300,8 @@ fn volumes_name_what_is_prepared() {
     }
 }
 
-/// Goal: no file of a machine, however odd, makes the gatherer panic or hang. Method: every file in turn is torn, and
-/// one very long line or not text.
+/// No truncated, binary or very long file causes a panic or a hang, or puts an escape sequence into
+/// the report. Each file is damaged in turn.
 #[test]
 fn odd_files_do_no_harm() {
     let root = tempfile::tempdir().expect("a folder");

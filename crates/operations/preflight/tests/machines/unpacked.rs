@@ -1,4 +1,4 @@
-//! Machines of text, written out into a directory and gathered from there.
+//! Unpacks the text description of a machine into a directory, from which its facts are gathered.
 
 use std::{
     collections::BTreeMap,
@@ -15,7 +15,7 @@ use holdfast_preflight::{
 
 pub const OWNER: &str = "holdfast";
 
-/// What a machine's programs and network answer, by what they are asked.
+/// The responses of a machine's programs and network, by query.
 pub struct Answers(pub BTreeMap<String, String>);
 
 impl Answers {
@@ -57,8 +57,9 @@ impl LiveProbes for Answers {
     }
 }
 
-/// Writes a machine out. Lines are `path = content`, `path -> target of a link`, `path <<` with lines up to `>>`,
-/// `path hex = bytes at places`; paths without a slash in front are questions.
+/// Writes a machine's files below `root`. Lines are `path = content`, `path -> link target`,
+/// `path <<` followed by lines up to `>>`, or `path hex = offset:byte ...`. A path without a
+/// leading slash is a query.
 pub fn unpack(text: &str, root: &Path) -> Answers {
     let mut answers = BTreeMap::new();
     let mut lines = text.lines();
@@ -97,7 +98,7 @@ pub fn unpack(text: &str, root: &Path) -> Answers {
     Answers(answers)
 }
 
-/// 256 bytes, of which `34:40 60:10` names some.
+/// 256 zero bytes, except for those that `text` sets, as in `34:40 60:10`.
 fn config_space(text: &str) -> Vec<u8> {
     let mut bytes = vec![0; 256];
     for pair in text.split_whitespace() {
@@ -131,12 +132,12 @@ pub fn verdicts(report: &Report) -> Vec<(&'static str, CheckVerdict)> {
     report.checks.iter().map(|check| (check.name, check.verdict)).collect()
 }
 
-/// What did not pass.
+/// The checks that did not pass.
 pub fn odd(report: &Report) -> Vec<(&'static str, CheckVerdict)> {
     verdicts(report).into_iter().filter(|(_, verdict)| *verdict != CheckVerdict::Pass).collect()
 }
 
-/// A machine with another line for one path or question; without a value, with none.
+/// Replaces the line for one path or query in a machine's description. An empty `value` removes it.
 pub fn but(text: &str, path: &str, value: &str) -> String {
     let begins = format!("{path} = ");
     let kept = text.lines().filter(|line| !line.starts_with(&begins)).map(str::to_owned);

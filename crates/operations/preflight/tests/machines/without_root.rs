@@ -1,5 +1,6 @@
-//! Goal: a node runs without root, and knows of drives and cards what root read for it. Method: sound machines, looked at by
-//! root first, and then by a process that sees 64 bytes of each PCI device and whose questions no drive answers.
+//! A node without root privileges uses the facts about drives and NICs that root saved for it. Each
+//! machine is read first as root, and then as a process that sees only 64 bytes of each PCI device
+//! and cannot query drives.
 
 use std::fs;
 
@@ -13,7 +14,7 @@ use crate::{
     unpacked::{ALTRA, OWNER, but, nodes, odd, unpack},
 };
 
-/// What root leaves in the file 1,000 seconds after the machine was started.
+/// The file that root writes 1,000 seconds after boot.
 fn read_by_root(text: &str) -> String {
     let root = tempfile::tempdir().expect("a folder");
     let answers = unpack(&but(text, "/proc/uptime", "1000.25 900.00"), root.path());
@@ -21,7 +22,7 @@ fn read_by_root(text: &str) -> String {
     serde_json::to_string(&hardware).expect("texts are JSON")
 }
 
-/// What a node finds `uptime` seconds after the start, with this file.
+/// A node's report `uptime` seconds after boot, given root's `file`.
 fn judged_by_node(text: &str, uptime: u64, file: Option<&str>) -> Report {
     let root = tempfile::tempdir().expect("a folder");
     let text = but(text, "/proc/uptime", &format!("{uptime}.50 900.00"));
@@ -49,7 +50,7 @@ fn judged_by_node(text: &str, uptime: u64, file: Option<&str>) -> Report {
     judge(&MachineFacts::gather(&machine, &nodes(2), OWNER), OWNER)
 }
 
-/// What was found by the checks that need root, with their cures.
+/// The findings and fixes of the checks that need root.
 fn reported(report: &Report) -> [String; 2] {
     ["drive-health", "network-card"].map(|name| {
         let check = report.checks.iter().find(|check| check.name == name).expect("it is there");
@@ -92,8 +93,8 @@ fn a_node_knows_what_root_read() {
     }
 }
 
-/// Goal: what root found wrong is told, and how it is read again once it is cured. Method: a drive that fails, and a card that
-/// reads little at a time.
+/// Problems in root's file are reported, with the command that refreshes the file after a fix.
+/// Here, they are a failing drive and a NIC with a small read request size.
 #[test]
 fn what_root_found_is_judged() {
     let smart = r#"{"critical_warning":1,"percent_used":3,"smart_status":{"passed":false}}"#;
@@ -112,7 +113,7 @@ fn what_root_found_is_judged() {
     }
 }
 
-/// Goal: a drive is not judged by the one that was in its slot before. Method: the same name with another number.
+/// A new drive with the same name but another `diskseq` does not inherit the old drive's health.
 #[test]
 fn a_new_drive_is_not_taken_for_the_old_one() {
     let number = "/sys/devices/pci0000:00/0000:00:01.0/0000:01:00.0/nvme/nvme1/nvme1n1/diskseq";
@@ -122,7 +123,8 @@ fn a_new_drive_is_not_taken_for_the_old_one() {
     assert!(reported.starts_with("nvme1n1 was added after the last hardware scan"), "{reported}");
 }
 
-/// Goal: no content of the file does harm. Method: torn, other JSON, more than anybody reads; then text that moves a cursor.
+/// A truncated, invalid or oversized file is ignored and reported, and escape sequences in a valid
+/// one are not printed raw.
 #[test]
 fn an_odd_file_is_as_none() {
     let file = read_by_root(ALTRA);

@@ -55,8 +55,8 @@ mod tests {
         }
     }
 
-    /// Goal: two nodes, each with drives that are alike, are told apart by what differs and by nothing else. Method: a
-    /// node beside others that differ in one trait, in all, in the number of drives, and in having none.
+    /// Differences in model, size and firmware between two nodes' drives are reported. A different
+    /// number of drives is not.
     #[test]
     fn drives_of_two_nodes_are_compared() {
         let usual = disk("A 1", 15_360_950_534_144, "0107");
