@@ -221,8 +221,8 @@ mod tests {
         (evaluate(&ask, &policies, &meter).expect("nothing denies it"), meter.used())
     }
 
-    /// Goal: honest policies take few steps. Method: ten policies of usual size, and the largest
-    /// one full of patterns that nearly fit. `examples/cost` measures the time.
+    /// Realistic policies take few steps: ten of typical size, and one of the maximum size that is
+    /// full of patterns that almost match. `examples/cost` measures the time.
     #[test]
     fn decisions_take_little_work() {
         let ten: Vec<Policy> = (0..10).map(usual).collect();

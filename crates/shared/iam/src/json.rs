@@ -125,8 +125,7 @@ impl<'de> Visitor<'de> for JsonVisitor {
 mod tests {
     use super::*;
 
-    /// Goal: nothing in a document is passed over. Method: a member that is there twice at the top, deep inside, and
-    /// written in another way; and its faultless twin.
+    /// A duplicate key is refused at any depth, even if it is spelled with an escape.
     #[test]
     fn members_are_there_once() {
         let read = |text: &str| serde_json::from_str::<Json>(text).map_err(|e| e.to_string());

@@ -297,7 +297,8 @@ mod tests {
         Pattern::new(text, PatternSyntax { wild: true, variables: false })
     }
 
-    /// What wildcards mean, and no more: a table of all beginnings of the pattern by all beginnings of the text.
+    /// A reference matcher, which uses dynamic programming over all prefixes of the pattern and the
+    /// text.
     fn covers(pattern: &str, text: &str) -> bool {
         let text: Vec<char> = text.chars().collect();
         let mut row = vec![false; text.len() + 1];
@@ -317,8 +318,8 @@ mod tests {
         row[text.len()]
     }
 
-    /// Goal: wildcards mean what they should. Method: 30,000 small patterns and texts of few signs, so that most nearly
-    /// fit, judged by another way of thinking too.
+    /// The matcher agrees with `covers` on 30,000 short patterns and texts. The alphabet is small,
+    /// so that most of them almost match.
     #[test]
     fn wildcards_stand_for_what_a_table_says() {
         let mut random = StdRng::seed_from_u64(7);
@@ -337,8 +338,8 @@ mod tests {
         assert!((3_000..27_000).contains(&fitting), "{fitting} fit: the texts test nothing");
     }
 
-    /// Goal: no pattern takes more work than its length times the text's. Method: patterns that are tried again and
-    /// again when one goes back to earlier stars.
+    /// Matching takes at most the pattern's length times the text's in steps, even for patterns
+    /// that make a backtracking matcher exponential.
     #[test]
     fn nothing_is_tried_again() {
         let text = "a".repeat(1_000);

@@ -1,5 +1,6 @@
-//! Goal: what decisions cost does not creep up. Method: those of a usual request beside plain work of the same kind, so that neither a
-//! slow machine nor a build without optimisation matters. `examples/cost` judges the time itself.
+//! Guards against regressions in the cost of policy decisions. The time is compared with that of a
+//! similar baseline, so that a slow machine or an unoptimised build does not matter.
+//! `examples/cost` checks the absolute time.
 
 #[allow(dead_code, reason = "the example uses all of it")]
 #[path = "../examples/cost/load.rs"]
@@ -9,10 +10,11 @@ use std::hint::black_box;
 
 use load::{HOME, directory, quickest, request, usual};
 
-/// Decisions may take this many times as long as the plain work. They take four fifths of its time.
+/// Decisions may take this many times as long as the baseline. They typically take 0.8 times as
+/// long.
 const TIMES_MAX: u32 = 4;
 
-/// Searches the texts of ten policies for what is asked for, a word at a time.
+/// The baseline: searches the texts of ten policies for the resource, word by word.
 fn plain_work(texts: &[String]) -> usize {
     let found = |text: &String| text.split('"').filter(|word| HOME.starts_with(*word)).count();
     texts.iter().map(found).sum()

@@ -1,6 +1,7 @@
-//! Goal: bytes behind a right checksum, tokens and archives that mean harm never make a reader panic, nor take much more
-//! memory than they are long. Method: right ones are changed at random, by a seed, and read. `HOLDFAST_FUZZ_ROUNDS=1000000`
-//! goes on for long, and `HOLDFAST_FUZZ_ONLY=token` with these alone.
+//! Malformed stored bytes with a valid checksum, tokens and archives must not make a parser panic
+//! or allocate much more than their length. Valid inputs are mutated with a fixed seed. Set
+//! `HOLDFAST_FUZZ_ROUNDS=1000000` for a long run, and `HOLDFAST_FUZZ_ONLY=token` to limit that to
+//! one parser.
 
 use std::collections::BTreeMap;
 

@@ -272,8 +272,8 @@ fn is_arn(values: &[&str], fields: &[Pattern; ARN_FIELDS], context: PolicyContex
 mod tests {
     use super::*;
 
-    /// Goal: one moment however it is written, and nothing that is no date. Method: the forms of W3C's note, each beside
-    /// the seconds since 1970 that it means.
+    /// Each format of the W3C's date note, and seconds since 1970, is parsed to the right time.
+    /// Other text is refused.
     #[test]
     fn dates_are_read_in_each_form() {
         let rows = [
@@ -297,7 +297,8 @@ mod tests {
         }
     }
 
-    /// Goal: networks hold what they should. Method: addresses at both sides of each border.
+    /// A network contains the address just inside its boundary, and not the one just outside.
+    /// Malformed networks are refused.
     #[test]
     fn networks_end_where_they_should() {
         let has = |network: &str, address: &str| {

@@ -109,8 +109,8 @@ pub(super) fn check_labels(name: &str, description: &str) -> Result<(), &'static
 mod tests {
     use super::*;
 
-    /// Goal: names that clients, signatures or paths read otherwise are refused. Method: the last good and the first bad
-    /// one of each rule.
+    /// Names that clients, signatures or paths would misread are refused. Each rule is tested on
+    /// both sides of its limit.
     #[test]
     fn names_at_their_bounds() {
         for good in ["bob", "AKIAIOSFODNN7EXAMPLE", "jörg@example.org", &"x".repeat(128), "ASIAH"]

@@ -1,4 +1,4 @@
-//! Each change and each refusal once.
+//! One test case for each change and each error.
 
 use holdfast_iam::directory::{
     Change, ChangeError, Directory, KeyUpdate, NewKey, Parent, Secret, UserOrGroup,
@@ -8,10 +8,12 @@ use holdfast_iam::directory::{
 
 use crate::support::*;
 
-/// What must come of a change of the small cluster: the policies that changed hands, or the refusal's message.
+/// A change to `cluster()` and its expected result: the policies that it attached or detached, or
+/// the error message.
 type Row = (Change, Result<&'static str, &'static str>);
 
-/// Carries each change out on a cluster of its own. `Ok("-...")` says that it takes rights from somebody.
+/// Applies each change to a new directory. A leading `-` in an `Ok` means that the change removes
+/// permissions.
 fn check(rows: Vec<Row>) {
     for (change, expected) in rows {
         let mut directory = cluster();
@@ -229,7 +231,7 @@ fn access_keys() {
     ]);
 }
 
-/// Goal: an update changes what it names, and keeps the rest. Method: one field after the other, then all at once.
+/// An update changes only the fields that it specifies.
 #[test]
 fn updates_of_access_keys() {
     let mut directory = cluster();
@@ -260,7 +262,7 @@ fn updates_of_access_keys() {
     assert_eq!(unknown, Err(ChangeError::NoSuchKey { access_key: "alice".into() }));
 }
 
-/// Goal: rights end where they must. Method: the small cluster, before and after one thing is taken away.
+/// Checks which keys can sign, and with which policies, before and after each kind of revocation.
 #[test]
 fn who_may_sign() {
     let directory = cluster();
@@ -294,15 +296,15 @@ fn who_may_sign() {
     let again = after(put_user("bob", None, Some(true)));
     is(&again, "bob-key", Some("bob: readonly"));
 
-    // Somebody had the name that root takes later.
+    // Root is later renamed to an existing user's name.
     let bytes = to_bytes(&directory);
     let renamed = Directory::read(&bytes, &keys(), &["alice", ROOT]).expect("read");
     is(&renamed, "alice", None);
     is(&renamed, "root-key", Some("alice*!: "));
 }
 
-/// Goal: nobody fills the directory for all others, and none is made that could not be stored. Method: a user and root
-/// make keys with long policies until they are refused.
+/// One user's keys cannot fill the directory, and root's cannot make it too large to store. Both
+/// add keys with long policies until they are refused.
 #[test]
 fn bounds() {
     let blank = " ".repeat(200_000);
@@ -340,7 +342,7 @@ fn a_key_takes_as_much_room_as_in_earlier_releases() {
     directory.change(put_user("dave", None, Some(false)), NOW).expect("it takes no room");
 }
 
-/// Goal: no secret is printed. Method: what has one, as text for developers.
+/// The `Debug` output of types that contain a secret does not show it.
 #[test]
 fn nothing_prints_secrets() {
     let directory = cluster();

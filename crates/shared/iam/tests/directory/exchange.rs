@@ -1,4 +1,4 @@
-//! Archives of MinIO, taken in and written.
+//! Import and export of MinIO's IAM archives.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use holdfast_iam::{
 
 use crate::support::*;
 
-/// What a cluster exports whose root was called `old-root`.
+/// The export of a cluster whose root user was `old-root`.
 const ARCHIVE: [(&str, &str); 8] = [
     (
         "iam-assets/policies.json",
@@ -97,8 +97,8 @@ fn taken_in(directory: &mut Directory) -> BTreeMap<(ImportedKind, String), Vec<E
     report
 }
 
-/// Goal: whoever comes from MinIO has his keys and rights, and nobody has more than there. Method: an archive with each
-/// thing that can be in the way, into a cluster that has other users, groups and policies of the same names.
+/// Imported users keep their keys and permissions, and gain none. The archive has every kind of
+/// problem, and some of its names are already taken in the cluster.
 #[test]
 fn an_archive_of_minio() {
     let mut directory = cluster();
@@ -168,7 +168,7 @@ fn an_archive_of_minio() {
     assert!(limited.policy.is_some());
 }
 
-/// Goal: a file that is not MinIO's is refused without its secrets. Method: a text where a user should be.
+/// A file that is not in MinIO's format is refused, and the error does not quote its secrets.
 #[test]
 fn files_of_others() {
     let error = ExportFiles::default().read("iam-assets/users.json", br#"{"anna": "her secret"}"#);
@@ -177,7 +177,7 @@ fn files_of_others() {
     assert!(error.starts_with(expected) && !error.contains("her secret"), "{error}");
 }
 
-/// Goal: whoever mends an archive can take it in again. Method: the same one twice.
+/// Importing the same archive again changes nothing, so an import can be retried after a fix.
 #[test]
 fn the_same_archive_again() {
     let mut directory = cluster();
@@ -217,8 +217,8 @@ fn a_repeated_import_follows_the_source_and_spares_older_entries() {
     assert!(export(&directory) == export(&cluster()));
 }
 
-/// Goal: an export holds everything. Method: out of one cluster, as text, and into an empty one, whose root has another
-/// name; both export the same, but for root's name.
+/// An export is complete: after it is imported into an empty cluster with another root name, both
+/// clusters export the same data except for that name.
 #[test]
 fn out_and_in_again() {
     let mut directory = cluster();

@@ -1,5 +1,6 @@
-//! Goal: whoever may sign has the policies that he was given, and nobody else signs. Method: each change and each refusal
-//! once; random changes beside a model of loops; stored bytes, tokens and archives written, changed and read again.
+//! Only valid credentials can sign, and each has exactly the policies that it was given. The tests
+//! cover each change and error, random changes against a model, and the round trips and corruption
+//! of stored bytes, tokens and archives.
 
 mod changes;
 mod exchange;

@@ -1,4 +1,4 @@
-//! Random changes beside a model that is too simple to be wrong.
+//! Compares random changes with a simple model.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +27,7 @@ struct Person {
 
 #[derive(Clone, Default, PartialEq, Debug)]
 struct Key {
-    /// `None`: root's.
+    /// `None` for a key of root.
     parent: Option<String>,
     secret: String,
     is_enabled: bool,
@@ -35,12 +35,12 @@ struct Key {
     limit: String,
 }
 
-/// The whole directory as maps. A method answers whether the change is allowed.
+/// The whole directory as maps. Its methods return whether a change is allowed.
 #[derive(Clone, Default, PartialEq, Debug)]
 struct Model {
     people: BTreeMap<String, Person>,
     keys: BTreeMap<String, Key>,
-    /// Of each group: whether it is enabled, members, policies.
+    /// For each group: whether it is enabled, its members and its policies.
     groups: BTreeMap<String, (bool, Set, Set)>,
     policies: BTreeMap<String, String>,
 }
@@ -181,7 +181,8 @@ impl Model {
         }
     }
 
-    /// Who signs by an access key: his name, secret, policies with their texts, and the key's limit.
+    /// The caller behind an access key: the name, the secret, the policies with their texts, and
+    /// the key's own policy.
     fn caller(&self, access_key: &str, now: u64) -> Option<(String, String, Set, String)> {
         let key = self.keys.get(access_key);
         if key.is_some_and(|key| !key.is_enabled || (key.ends != 0 && key.ends <= now)) {
@@ -208,7 +209,7 @@ impl Model {
     }
 }
 
-/// The same as [`Model::caller`], of the directory.
+/// The equivalent of [`Model::caller`] for the real directory.
 fn caller_of(
     directory: &Directory,
     access_key: &str,
@@ -223,7 +224,7 @@ fn caller_of(
     Some((caller.user.to_owned(), caller.secret.to_owned(), policies.collect(), limit))
 }
 
-/// Draws changes from few names, so that they meet.
+/// Generates random changes from a few names, so that they often collide.
 struct Draw(SeededRandom);
 
 impl Draw {
@@ -306,8 +307,8 @@ impl Draw {
     }
 }
 
-/// Goal: at each moment, whoever may sign has his policies, and no change is done by half. Method: random changes of a few
-/// names beside the model; after each one all names are compared, and now and then the directory is stored and read.
+/// After each random change, every caller has the same policies as in the model, and a refused
+/// change has no effect. The directory is regularly stored and read back.
 #[test]
 fn random_changes_beside_the_model() {
     let (mut accepted, mut refused) = (0, 0);

@@ -1,4 +1,4 @@
-//! Temporary keys: issued, used, forged, ended.
+//! Issuing, using, forging and revoking temporary credentials.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,8 @@ fn opened(session: &SessionKeys) -> Session {
     open(&keys(), session.token.reveal(), &session.access_key, NOW).expect("opened")
 }
 
-/// Who signs by a session: his name, `*` for root, `!` for a limit, and policies.
+/// Describes a session's caller: the name, `*` for root, `!` for a session policy, and the
+/// policies.
 fn signs(directory: &Directory, session: &Session, now: u64) -> Option<String> {
     let caller = directory.session(session, now)?;
     let is_sign_in = matches!(session.parent, Parent::Federated(_)) && session.policy.is_none();
@@ -43,8 +44,8 @@ fn signs(directory: &Directory, session: &Session, now: u64) -> Option<String> {
     Some(format!("{}{root}{limit}: {}", caller.user, policies.join(" ")))
 }
 
-/// Goal: a session may do what its parent may at the moment, within its own policy. Method: one of a user, one of root,
-/// and one of somebody whom an identity provider knows.
+/// A session has its parent's current permissions, limited by its own policy. The parents here are
+/// a user, root and a federated user.
 #[test]
 fn whose_they_are() {
     let directory = cluster();
@@ -73,15 +74,15 @@ fn whose_they_are() {
     assert_eq!(signs(&directory, &eve, NOW).as_deref(), Some("sso/eve: spare"));
     assert_eq!(eve.claims, claims);
 
-    // A user cannot name himself policies that he does not have.
+    // A user cannot request policies that they do not have.
     let more =
         SessionRequest { policies: strings(&["readwrite"]), ..request(Parent::user("carol")) };
     let carol = opened(&begin(&directory, &more).expect("issued"));
     assert_eq!(signs(&directory, &carol, NOW).as_deref(), Some("carol: "));
 }
 
-/// Goal: a token is good as it was issued, for its access key. Method: each bit flipped, characters cut off and added,
-/// another access key, another cluster secret, one that is known beside the new one.
+/// A token is valid only unmodified, with its own access key, and under the current or an earlier
+/// cluster secret.
 #[test]
 fn forged_tokens() {
     let directory = cluster();
@@ -107,8 +108,8 @@ fn forged_tokens() {
     assert!(!invalid(token, access_key, &replaced));
 }
 
-/// Goal: sessions end when they must, each at its own time. Method: times around the end; a parent who is disabled,
-/// removed, and there again by the same name; a mark before which sessions have ended.
+/// A session ends when it expires, when its user is disabled or removed, and when earlier sessions
+/// are revoked. Recreating the user does not revive it.
 #[test]
 fn ends() {
     let mut directory = cluster();
@@ -131,7 +132,7 @@ fn ends() {
     after(end(NOW), true);
     after(end(NOW + 20), false);
     after(end(NOW), false);
-    // The clock of this node is behind the mark, and a new session holds all the same.
+    // This node's clock is behind the time of the revocation, but a new session is still valid.
     let new = opened(&begin(&directory, &request(Parent::user("alice"))).expect("issued"));
     assert!(directory.session(&new, NOW + 3).is_some());
 
@@ -148,13 +149,13 @@ fn ends() {
     assert!(directory.session(&root, NOW).is_none());
 }
 
-/// Goal: no session is issued that should not be, and the longest policy fits into a header. Method: bounds and their
-/// neighbours.
+/// Invalid session requests are refused, with values on both sides of each limit. A token with the
+/// longest policy still fits into a header.
 #[test]
 fn refusals() {
     let directory = cluster();
     let refused = |request: SessionRequest| begin(&directory, &request).err();
-    // Policies of buckets could take him for the user.
+    // Bucket policies could mistake this federated user for the local one.
     let alice = refused(request(Parent::Federated("alice".into())));
     assert_eq!(alice, Some(SessionError::AmbiguousName { name: "alice".into() }));
     for user in ["bob", "dave", "alice-free"] {

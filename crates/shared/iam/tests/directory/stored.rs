@@ -1,4 +1,4 @@
-//! The stored form: written, damaged, read under other keys, and as large as it may get.
+//! The stored format: round trips, corruption, key rotation and large directories.
 
 use std::time::Instant;
 
@@ -16,7 +16,7 @@ fn read(bytes: &[u8], keys: &SealingKeys) -> Result<Directory, DirectoryError> {
     Directory::read(bytes, keys, &[ROOT])
 }
 
-/// Bytes whose checksum is right again.
+/// Recomputes the checksum at the end of `bytes`.
 fn summed(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes.truncate(bytes.len() - 16);
     let sum = xxh3_128(&bytes);
@@ -24,8 +24,8 @@ fn summed(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// Goal: what is read is what was written, and a change seals no other secret again. Method: a directory goes through its
-/// stored form; one user's secret changes, and the bytes of the others' are looked for.
+/// A directory survives a round trip, and its secrets are not stored in plain text. Changing one
+/// secret does not encrypt the others again.
 #[test]
 fn written_and_read() {
     let directory = cluster();
@@ -46,7 +46,7 @@ fn written_and_read() {
     }
 }
 
-/// Goal: damage is told, wherever it is. Method: each bit of the stored form is flipped, and each length cut off.
+/// Every flipped bit and every truncation is detected.
 #[test]
 fn damaged_bytes() {
     let bytes = to_bytes(&cluster());
@@ -63,7 +63,7 @@ fn damaged_bytes() {
     }
 }
 
-/// Goal: a release does not read what it does not know. Method: the version that comes next.
+/// A newer format version is refused with the advice to upgrade.
 #[test]
 fn newer_forms() {
     let mut bytes = to_bytes(&cluster());
@@ -73,8 +73,8 @@ fn newer_forms() {
     assert!(error.to_string().contains("upgrade this node"), "{error}");
 }
 
-/// Goal: a cluster secret can be replaced while all nodes run, and a wrong one is told from damage. Method: the steps of a
-/// replacement, in which each node reads what any other wrote.
+/// The cluster secret can be rotated in steps, with nodes one step apart reading each other's
+/// writes. A wrong secret is distinguished from corruption.
 #[test]
 fn other_cluster_secrets() {
     let [old, new] = [b"old secret", b"new secret"].map(|secret| SealingKey::of_secret(secret));
@@ -93,12 +93,13 @@ fn other_cluster_secrets() {
         let error = read(&written[writer], &steps[reader]).expect_err("another secret");
         assert_eq!(error, DirectoryError::OtherSecret);
     }
-    // Whoever reads with the new key beside the old one writes all with the new one.
+    // A node that has both keys encrypts everything with the new one when it writes.
     let again = read(&written[0], &steps[2]).expect("read").to_bytes(&steps[2], &mut random(2));
     assert!(export(&read(&again, &steps[3]).expect("read")) == export(&directory));
 }
 
-/// Goal: a secret is good for its own user alone. Method: two users exchange their sealed secrets, under a right checksum.
+/// An encrypted secret is bound to its user. Swapping two users' secrets is detected even with a
+/// valid checksum.
 #[test]
 fn exchanged_secrets() {
     let mut directory = Directory::new(&[ROOT]);
@@ -108,7 +109,7 @@ fn exchanged_secrets() {
     let mut bytes = to_bytes(&directory);
     let at = |name: &str| {
         let found = bytes.windows(4).position(|at| at == name.as_bytes());
-        // Behind the name and the length of the secret.
+        // The secret follows the name and a length byte.
         found.expect("the name is there") + 5
     };
     let (anna, emma, length) = (at("anna"), at("emma"), 12 + 11 + 16);
@@ -120,8 +121,9 @@ fn exchanged_secrets() {
     assert_eq!(error.to_string(), "read users: cannot decrypt the secret key of `anna`");
 }
 
-/// Goal: large clusters are stored, read and changed at once. Method: 10,000 users, each with a policy, a group and a key.
-/// Times count in optimised builds alone, by the best of a few, and ten times over: machines do other things as well.
+/// Storing, reading and changing a directory is fast with 10,000 users, each with a policy, a group
+/// and a key. Times are checked only in optimised builds, as the best of several runs and with a
+/// tenfold margin for busy machines.
 #[test]
 fn ten_thousand_users() {
     let times = if cfg!(debug_assertions) { 1 } else { 9 };
@@ -162,7 +164,7 @@ fn ten_thousand_users() {
     });
 }
 
-/// What another cluster with so many users exports.
+/// The export of a cluster with `count` users.
 fn many(count: usize) -> ExportFiles {
     let mut files = ExportFiles::default();
     let team = ExportedGroup { members: numbered(count, "user-").collect(), ..Default::default() };

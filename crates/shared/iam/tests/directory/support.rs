@@ -1,4 +1,4 @@
-//! A small cluster, and short ways to change it.
+//! A small example directory, and helpers that build changes to it.
 
 use holdfast_iam::directory::{
     Change, Directory, KeyUpdate, NewKey, Parent, SealingKeys, Secret, UserOrGroup,
@@ -13,7 +13,7 @@ pub const ROOT: &str = "admin";
 pub const PICTURES: &str = r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow",
     "Action":"s3:GetObject","Resource":"arn:aws:s3:::pictures/*"}]}"#;
 
-/// Refuses another one.
+/// Denies another bucket.
 pub const NO_BOOKS: &str = r#"{"Version":"2012-10-17","Statement":[{"Effect":"Deny",
     "Action":"s3:*","Resource":"arn:aws:s3:::books/*"}]}"#;
 
@@ -75,7 +75,8 @@ pub fn strings(texts: &[&str]) -> Vec<String> {
     texts.iter().map(|&text| text.to_owned()).collect()
 }
 
-/// Alice reads pictures and, in the team, all; Bob is disabled. Both have keys, and so has root.
+/// Alice can read pictures, and everything through her group. Bob is disabled. Both have access
+/// keys, and so has root.
 pub fn cluster() -> Directory {
     let mut directory = Directory::new(&[ROOT]);
     let ending = NewKey { expires_micros: NOW + SECOND, ..key(Parent::Root, "ending", None) };
@@ -102,7 +103,8 @@ pub fn cluster() -> Directory {
     directory
 }
 
-/// Who signs by an access key, and with what: `alice: pictures readonly`. A child of root has `*`, and a limited key `!`.
+/// Describes an access key's caller and policies, as in `alice: pictures readonly`. A key of root
+/// has `*`, and a key with its own policy has `!`.
 pub fn caller(directory: &Directory, access_key: &str, now: u64) -> Option<String> {
     let caller = directory.caller(access_key, now)?;
     let mut policies: Vec<&str> = caller.policies.iter().map(|named| named.name).collect();

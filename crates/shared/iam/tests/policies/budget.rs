@@ -1,5 +1,5 @@
-//! Goal: no policy and no request can make decisions expensive, and large honest policies still
-//! work. Method: steps and copied bytes are counted, so the machine's speed does not matter.
+//! No policy or request can make decisions expensive, and large realistic policies still work. The
+//! tests count steps and copied bytes, so the machine's speed does not matter.
 
 use std::cell::Cell;
 

@@ -1,5 +1,5 @@
-//! Goal: no document means something else than its author thinks. Method: faultless documents with one fault each, what
-//! other releases and MinIO stored, and documents that were broken by chance.
+//! A policy document is either refused or means what its author intended. The tests use documents
+//! with one fault each, documents that other releases and MinIO stored, and random mutations.
 
 use crate::support::{Known, rows};
 use holdfast_iam::{
@@ -9,7 +9,8 @@ use holdfast_iam::{
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde_json::{Value, json};
 
-/// Elements put into a statement of a bucket's policy, where `-` takes one out, with the flaw and a part of what is said.
+/// Elements to set in a bucket policy's statement (`-` removes one), with the expected flaw and
+/// part of the error message.
 const BUCKETS: &str = r#"
     element | value | flaw | said
     Sid | "Others" | - |
@@ -78,7 +79,7 @@ const BUCKETS: &str = r#"
     Conditions | {} | Syntax | unknown element "Conditions"
 "#;
 
-/// The same for an identity's policy.
+/// The same for an identity policy.
 const IDENTITIES: &str = r#"
     element | value | flaw | said
     Principal | "*" | Syntax | cannot have a Principal
@@ -120,7 +121,8 @@ const DOCUMENTS: &str = r#"
     Statement | Syntax | expected value
 "#;
 
-/// Statements that were stored, and what a user's request for `b/k` comes to when another policy allows all.
+/// Stored statements, and the outcome of a user's request for `b/k` when another policy allows
+/// everything.
 const STORED: &str = r#"
     element   | value                                  | Allow alone | Deny beside
     Resource  | "arn:aws:s3:::b/*"                     | Allowed     | Denied
@@ -159,7 +161,7 @@ fn put(into: &mut Value, element: &str, value: &str) {
     }
 }
 
-/// Checks what is said of a document; `-` is no flaw.
+/// Checks a document's flaw and error message. A `flaw` of `-` means that the document is valid.
 fn expect(text: &str, kind: PolicyKind<'_>, flaw: &str, said: &str) {
     match Policy::parse(text, kind) {
         Ok(policy) => assert_eq!((policy.text(), flaw), (text, "-")),
@@ -198,7 +200,8 @@ fn faults_are_named() {
     }
 }
 
-/// As AWS's guide lets its servers write logs. What no request has here is refused of everybody else.
+/// A statement only for AWS services, as in AWS's guide to access logging, may use condition keys
+/// that Holdfast lacks. Statements for other principals may not.
 #[test]
 fn statements_for_services_alone_may_ask_for_anything() {
     for (principal, flaw) in [
@@ -255,8 +258,8 @@ fn doubts_about_stored_statements_never_open_a_door() {
     }
 }
 
-/// Goal: policies that people bring from AWS are taken, mean of S3 what they mean there, and make nobody an administrator who was
-/// none. Method: policies of AWS's own and from its guides, as they are published.
+/// AWS's managed policies and documented examples are accepted, have the same meaning for S3, and
+/// grant no admin permissions by accident.
 #[test]
 fn policies_of_aws_are_taken() {
     let full = r#"{"Version": "2012-10-17", "Statement": [
@@ -284,7 +287,7 @@ fn policies_of_aws_are_taken() {
     }
 }
 
-/// MinIO writes its documents in its own way: `ID` for `Id`, an empty version, `null` for no statements.
+/// MinIO writes `ID` for `Id`, an empty version, and `null` for no statements.
 #[test]
 fn documents_of_minio_mean_the_same() {
     let text = r#"{"ID": "", "Version": "", "Statement": [{"Effect": "Allow", "Action": ["s3:GetObject"],
@@ -314,8 +317,8 @@ fn policies_from_the_start_allow_what_their_names_say() {
     }
 }
 
-/// Goal: a document that a client sent or a disk returned never stops a server, and what was accepted means the same
-/// when it is read again. Method: 2,000 documents with pieces cut out, doubled or moved.
+/// Parsing never panics, and an accepted document means the same when it is read again. The test
+/// uses 2,000 documents with pieces removed, duplicated or moved.
 #[test]
 fn broken_documents_are_refused_or_read() {
     let condition = json!({

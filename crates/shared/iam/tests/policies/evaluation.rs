@@ -1,15 +1,15 @@
-//! Goal: policies mean here what the IAM User Guide says of them. Method: tables of its rules, one case a line.
+//! Policies are evaluated as the IAM User Guide specifies. The tables have one case on each line.
 //!
-//! Sources: "Policy evaluation logic", "Condition operators", "Multivalued context keys", "Variables and tags",
-//! "Principal", and the S3 User Guide's "The meaning of public".
+//! Sources: "Policy evaluation logic", "Condition operators", "Multivalued context keys",
+//! "Variables and tags", "Principal", and the S3 User Guide's "The meaning of public".
 
 use crate::support::{Known, rows};
 use holdfast_iam::{
     Effect, ExplainedPolicy, PermissionQuery, Policies, Policy, PolicyKind, Principal, decide,
 };
 
-/// An Allow under this condition, by what the request says: values separated by commas, `-` for none, `""` for an empty
-/// one.
+/// The outcome of an Allow with a condition, for the request's values of the key: a comma-separated
+/// list, `-` for none, or `""` for an empty value.
 const CONDITIONS: &str = r#"
     operator                        | policy                   | request          | met
     StringEquals                    | "home/"                  | home/            | yes
@@ -139,8 +139,8 @@ const CONDITIONS: &str = r#"
     ArnLike                         | "arn:aws:sns:*:1:t*"     | arn:aws:sns:eu:1:topic | yes
 "#;
 
-/// Whole requests. A statement reads `EFFECT ACTION RESOURCE`, in a bucket's policy also `PRINCIPAL`, and `!` stands for
-/// `Not...`. Each limit is a policy of its own.
+/// Whole requests. A statement is `EFFECT ACTION RESOURCE`, followed by `PRINCIPAL` in a bucket
+/// policy, and `!` stands for `Not...`. Each limit is a separate policy.
 const REQUESTS: &str = "
     who   | action and resource     | policies                                                 | effect
     alice | s3:GetObject b/k        |                                                          | Unmentioned
@@ -229,7 +229,7 @@ const REQUESTS: &str = "
     root  | s3:GetObject b/k        | limit Allow s3:* *; limit Deny s3:* b/k                  | Denied
 ";
 
-/// Buckets' policies that allow something to this principal under this condition.
+/// Bucket policies with an Allow for this principal under this condition.
 const PUBLIC: &str = r#"
     principal | condition                                                        | public
     *         |                                                                  | yes
@@ -320,7 +320,8 @@ fn policies_are_public_as_s3_says() {
                 {{"Effect": "Allow", "Principal": {{"AWS": "{principal}"}}, "Action": "s3:GetObject",
                   "Resource": "arn:aws:s3:::b/*", "Condition": {condition}}}]}}"#
         );
-        // Some ask for what requests have at AWS alone. New policies cannot, and stored ones mean the same.
+        // Some conditions use keys that only AWS has. New policies cannot use them, but stored ones
+        // keep their meaning.
         let policy = Policy::stored(&text).unwrap_or_else(|error| panic!("{error}: {text}"));
         assert_eq!(policy.is_public(), public == "yes", "{principal} {condition}");
     }

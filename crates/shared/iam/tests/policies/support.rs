@@ -1,4 +1,4 @@
-//! What tests of policies need: facts that are written down, and tables that people can read.
+//! Helpers for policy tests: fixed condition values, and a parser for tables of cases.
 
 use std::collections::BTreeMap;
 

@@ -427,8 +427,8 @@ fn list(value: &Value) -> &[Value] {
 mod tests {
     use super::*;
 
-    /// Goal: one policy is taken for another only when they say the same. Method: documents beside one that is spelt
-    /// otherwise, and beside others that differ in one thing each.
+    /// Policies are equivalent if they differ only in spelling, and not if a resource, effect,
+    /// action or condition differs.
     #[test]
     fn policies_that_say_the_same() {
         let document = |version: &str, statements: &str| {
