@@ -37,8 +37,8 @@ impl<T> SettingsCache<T> {
 mod tests {
     use super::*;
 
-    /// Goal: settings are read once for each change, and memory is bounded. Method: the same change twice, settings that are of none,
-    /// and more buckets than are kept.
+    /// Settings are parsed once for each change ID, and every time if they have none. The cache
+    /// evicts entries beyond `BUCKETS_MAX`.
     #[test]
     fn each_change_is_read_once() {
         let (cache, mut reads) = (SettingsCache::default(), 0);

@@ -212,7 +212,7 @@ mod tests {
 
     const NOW: u64 = 1_800_000_000;
 
-    /// Judges a good token with some claims changed; `null` takes one out.
+    /// Validates a good token's claims after applying `changes`, in which `null` removes a claim.
     fn judged(changes: Value) -> Result<WebClaims, WebIdentityError> {
         let mut claims = json!({
             "iss": "https://idp.example/", "aud": "store", "sub": "ann", "exp": NOW + 300, "policy": "readonly",
@@ -230,8 +230,8 @@ mod tests {
         )
     }
 
-    /// Goal: a token counts for this store, at its time and for somebody, by whatever form its claims have. Method: each
-    /// claim at its bounds, the last value that does and the first that does not.
+    /// A token needs the right issuer and audience, a subject, and valid times. Each claim is
+    /// tested in its different forms and on both sides of its limits.
     #[test]
     fn tokens_are_for_this_store_and_for_now() {
         for good in [
@@ -281,8 +281,8 @@ mod tests {
         }
     }
 
-    /// Goal: policies see what the provider says, and no user can make one value look like several. Method: a list, a
-    /// text with a line end, a claim that no policy can name.
+    /// Claims become condition keys, and a line break cannot make one value look like several. A
+    /// claim that no policy can name is dropped.
     #[test]
     fn claims_become_conditions() {
         let said = json!({"groups": ["dev", "ops"], "name": "Ann\nadmins", "shoe": "38"});

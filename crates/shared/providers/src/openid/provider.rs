@@ -284,8 +284,8 @@ mod tests {
 
     use super::*;
 
-    /// Goal: who trusts a provider by its certificate gets no keys without one. Method: documents that come with and
-    /// without TLS, and places of keys of each kind.
+    /// If the discovery document came over HTTPS, the keys must too. Key URLs that are not HTTP or
+    /// HTTPS are refused.
     #[test]
     fn keys_come_as_safely_as_the_document() {
         let takes = |document: &str, keys: &str| {

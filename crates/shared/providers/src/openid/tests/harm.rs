@@ -1,8 +1,7 @@
-//! Goal: tokens of unauthenticated clients, and keys and claims of providers that mean harm, never
-//! make a reader panic, nor take much more memory than they are long; nothing is believed that no
-//! key signed. Method: right ones are changed at random, by a seed, and read.
-//! `HOLDFAST_FUZZ_ROUNDS=1000000` goes on for long, and `HOLDFAST_FUZZ_ONLY=claims` with these
-//! alone.
+//! Malformed tokens, keys and claims must not make a parser panic or allocate much more than their
+//! length, and nothing unsigned may be accepted. Valid inputs are mutated with a fixed seed. Set
+//! `HOLDFAST_FUZZ_ROUNDS=1000000` for a long run, and `HOLDFAST_FUZZ_ONLY=claims` to limit that to
+//! one parser.
 
 use holdfast_types::mutant::{CountingAllocator, fuzz_parser};
 use serde_json::json;
@@ -17,7 +16,7 @@ use crate::openid::{
     token::{IdToken, SignatureCheck},
 };
 
-/// Of all tests of this crate.
+/// The allocator for all tests of this crate.
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
@@ -54,7 +53,7 @@ fn sets_of_keys() {
     let signed: Vec<String> = all.iter().map(|signer| signer.token(&json!({}))).collect();
     fuzz_parser("keys", 2_000, &each, |bytes| {
         let Ok(keys) = key::read_set(bytes) else { return false };
-        // Whatever was read is compared with tokens of each algorithm.
+        // Every key that was parsed is tried with tokens of each algorithm.
         let tokens = signed.iter().map(|token| IdToken::read(token).expect("a token"));
         tokens.filter(|token| token.check(&keys) == SignatureCheck::Right).count() == 1
     });
@@ -76,7 +75,7 @@ fn what_tokens_say() {
         let Ok(judged) = claims::judge(&said, &expected) else { return false };
         assert!(judged.expires + 60 > NOW && !judged.subject.is_empty());
         assert!(!judged.policies.is_empty() && judged.policies.iter().all(|name| !name.is_empty()));
-        // Lists have a line for each value, and no value has two.
+        // A list has one line for each value, and no value spans two lines.
         let is_one_line = |name: &str| !judged.claims.get(name).is_some_and(|it| it.contains('\n'));
         assert!(is_one_line("jwt:sub") && is_one_line("jwt:iss"));
         true

@@ -1,5 +1,4 @@
-//! Tokens of a provider that the tests run, and what unauthenticated clients and broken providers
-//! try.
+//! Token verification against a test provider, including forged tokens and broken providers.
 
 mod harm;
 mod provider;
@@ -17,7 +16,7 @@ use super::*;
 const NOW: u64 = 1_800_000_000;
 const SECOND: u64 = 1_000_000;
 
-/// Longer than any answer takes that comes at all.
+/// A timeout that no working provider reaches.
 const LONG: Duration = Duration::from_secs(60);
 
 /// A provider, and a node that trusts it.
@@ -51,7 +50,7 @@ impl Setting {
         Self { provider, clock, openid }
     }
 
-    /// What a good token says.
+    /// The claims of a valid token.
     fn claims(&self) -> Value {
         let (issuer, later) = (self.provider.issuer(), NOW + 10 * 86_400);
         json!({"iss": issuer, "aud": "store", "sub": "ann", "exp": later, "policy": "readonly"})
@@ -61,19 +60,19 @@ impl Setting {
         self.openid.verify(token, None).await
     }
 
-    /// Whether a good token of this key is believed.
+    /// Verifies a token with valid claims that `signer` has signed.
     async fn trusts(&self, signer: &Signer) -> Result<(), WebIdentityError> {
         self.verify(&signer.token(&self.claims())).await.map(drop)
     }
 
-    /// Lets time pass until the provider may be asked again.
+    /// Advances the clock until the provider may be queried again.
     fn pause(&self) {
         self.clock.advance_micros(10 * SECOND);
     }
 }
 
-/// Goal: tokens of each algorithm are believed, and not when a letter of them was changed. Method: a key of each; the
-/// same token with another user in it, and with the signature of another key.
+/// A token of each algorithm is accepted, and is refused if its subject is changed. The keys are
+/// fetched only once.
 #[tokio::test]
 async fn each_algorithm_is_verified() {
     let all = signers();
@@ -112,8 +111,8 @@ async fn role_policy_replaces_the_claim() {
     }
 }
 
-/// Goal: a token cannot choose how it is verified. Method: no signature; the public key as a shared secret; the
-/// algorithm of another key; extensions; what is no token.
+/// A token cannot choose how it is verified. The cases are no signature, the public key as an HMAC
+/// secret, another key's algorithm, critical extensions and malformed tokens.
 #[tokio::test]
 async fn tokens_do_not_choose_their_rules() {
     let all = signers();
@@ -150,8 +149,8 @@ async fn tokens_do_not_choose_their_rules() {
     }
 }
 
-/// Goal: the claims of a token with a good signature are judged, by the issuer that the provider's own document names.
-/// Method: one fault of each kind.
+/// A correctly signed token is still refused if one of its claims is wrong. The expected issuer
+/// comes from the provider's discovery document.
 #[tokio::test]
 async fn good_signatures_are_not_enough() {
     let signer = es256();
@@ -169,9 +168,8 @@ async fn good_signatures_are_not_enough() {
     }
 }
 
-/// Goal: unauthenticated clients cannot have the provider asked more than once in ten seconds, and
-/// keep nobody else from his keys. Method: many tokens of unknown keys at once, some from callers
-/// who hang up, and one after the other; a token of a known key among them.
+/// Tokens with unknown keys cause at most one query to the provider in ten seconds, even if callers
+/// disconnect. They do not block tokens with known keys.
 #[tokio::test]
 async fn storms_of_unknown_keys_end_here() {
     let known = es256();
@@ -195,8 +193,8 @@ async fn storms_of_unknown_keys_end_here() {
     }
 }
 
-/// Goal: a new key counts when the first token of it comes, also when whoever brought that hung up, and a withdrawn one
-/// ends. Method: a provider that changes its key; ten minutes.
+/// A new key is fetched for the first token that uses it, even if that caller disconnects. A
+/// withdrawn key stops working after ten minutes.
 #[tokio::test]
 async fn keys_are_rotated() {
     let (old, new) = (es256().called("old"), es256().called("new"));
@@ -217,7 +215,7 @@ async fn keys_are_rotated() {
     assert_eq!(setting.provider.asked(), 3);
 }
 
-/// Goal: users come in for a day while the provider is away, and no longer. Method: a provider that hangs up; its return.
+/// While the provider is unreachable, cached keys stay valid for one day.
 #[tokio::test]
 async fn a_provider_may_be_away_for_a_day() {
     let (known, new) = (es256(), es256().called("new"));
@@ -239,8 +237,8 @@ async fn a_provider_may_be_away_for_a_day() {
     setting.trusts(&known).await.expect("it is back");
 }
 
-/// Goal: a broken provider costs a bounded time and memory, and brings no keys. Method: each manner of being broken.
-/// Answers without an end are cut off by their time when they come slowly, and by their length when not.
+/// A broken provider takes limited time and memory, and supplies no keys. An endless response ends
+/// at the timeout if it is slow, and at the size limit if it is fast.
 #[tokio::test]
 async fn broken_answers_are_not_believed() {
     let (signer, short) = (es256(), Duration::from_millis(200));

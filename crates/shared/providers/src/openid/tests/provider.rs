@@ -1,4 +1,4 @@
-//! An identity provider on loopback, good or not.
+//! An identity provider on the loopback interface, which can be made to misbehave.
 
 use std::{
     sync::{
@@ -18,26 +18,26 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::signers::Signer;
 
-/// How a provider answers.
+/// How the provider responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Manner {
-    /// As it should.
+    /// Responds correctly.
     Good,
-    /// After a moment.
+    /// Responds after a short delay.
     Slow,
-    /// It hangs up.
+    /// Closes the connection.
     Away,
-    /// It takes a request and never answers.
+    /// Accepts the request and never responds.
     Silent,
-    /// The answer goes on for as long as somebody listens, quickly.
+    /// Sends an endless response quickly.
     Endless,
-    /// The same, a byte now and then.
+    /// Sends an endless response, one byte at a time.
     Trickling,
-    /// It sends whoever asks to another place, with a good answer.
+    /// Sends a redirect with a valid body.
     Elsewhere,
-    /// An error, with a good answer in it.
+    /// Sends an error status with a valid body.
     Failing,
-    /// Its keys are where anybody could have put them: in a place that is no web server.
+    /// Names a file as the location of its keys.
     KeysInFile,
 }
 
@@ -51,7 +51,7 @@ struct State {
     issuer: String,
     keys: Mutex<Vec<Value>>,
     manner: Mutex<Manner>,
-    /// How often its discovery document was asked for.
+    /// The number of requests for the discovery document.
     asked: AtomicUsize,
 }
 
@@ -74,12 +74,12 @@ impl TestProvider {
         Self { state, _serving: AbortOnDropHandle::new(serving) }
     }
 
-    /// Where it is: the issuer of its tokens.
+    /// The provider's URL, which is the issuer of its tokens.
     pub fn issuer(&self) -> &str {
         &self.state.issuer
     }
 
-    /// Publishes these keys, and none else.
+    /// Replaces the published keys.
     pub fn publish<'s>(&self, signers: impl IntoIterator<Item = &'s Signer>) {
         let keys = signers.into_iter().map(|signer| signer.published.clone());
         *self.state.keys.lock() = keys.collect();
@@ -89,7 +89,7 @@ impl TestProvider {
         *self.state.manner.lock() = manner;
     }
 
-    /// How often it was asked for its discovery document.
+    /// The number of requests for the discovery document.
     pub fn asked(&self) -> usize {
         self.state.asked.load(Ordering::SeqCst)
     }
@@ -131,7 +131,7 @@ impl State {
     }
 }
 
-/// Sends the beginning of an answer that has no end.
+/// Sends an endless response.
 async fn flood(mut stream: TcpStream, piece: &[u8], pause: Duration) -> Option<()> {
     stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.ok()?;
     loop {

@@ -1,4 +1,4 @@
-//! Keys of a provider that the tests run: what it publishes of them, and what they sign.
+//! The test provider's keys, in their published form and as signers of tokens.
 
 use base64::{
     Engine as _,
@@ -15,7 +15,7 @@ use ring::{
 };
 use serde_json::{Value, json};
 
-/// A key that signs by one algorithm.
+/// A signing key for one algorithm.
 pub struct Signer {
     pub id: &'static str,
     pub algorithm: &'static str,
@@ -30,12 +30,12 @@ impl Signer {
         self.token_as(self.algorithm, claims)
     }
 
-    /// The same, which names another algorithm than it was signed by.
+    /// A token whose header names `algorithm`, regardless of how it is signed.
     pub fn token_as(&self, algorithm: &str, claims: &Value) -> String {
         token(&json!({"alg": algorithm, "kid": self.id}), claims, &self.sign)
     }
 
-    /// The key under another name.
+    /// Changes the key's ID.
     pub fn called(mut self, id: &'static str) -> Self {
         self.id = id;
         self.published["kid"] = id.into();
@@ -43,7 +43,7 @@ impl Signer {
     }
 }
 
-/// One of each algorithm, called as these are.
+/// One key for each algorithm, with the algorithm's name as its ID.
 pub fn signers() -> Vec<Signer> {
     vec![
         rsa("RS256", &RSA_PKCS1_SHA256),
@@ -58,12 +58,12 @@ pub fn signers() -> Vec<Signer> {
     ]
 }
 
-/// A new key: the quickest one to make.
+/// A new ES256 key, which is the fastest kind to generate.
 pub fn es256() -> Signer {
     ecdsa("ES256", "P-256", &ECDSA_P256_SHA256_FIXED_SIGNING)
 }
 
-/// A token with any header, signed by anything.
+/// A token with an arbitrary header and signing function.
 pub fn token(header: &Value, claims: &Value, sign: impl Fn(&[u8]) -> Vec<u8>) -> String {
     let signed = format!("{}.{}", encode(header.to_string()), encode(claims.to_string()));
     let signature = encode(sign(signed.as_bytes()));
@@ -85,7 +85,7 @@ fn rsa(algorithm: &'static str, encoding: &'static dyn RsaEncoding) -> Signer {
         signed.expect("signed");
         signature
     };
-    // Without `alg`, as some providers publish them: such a key is for all three.
+    // Some providers publish keys without `alg`. Such a key is valid for all three RSA algorithms.
     let published = json!({"kty": "RSA", "use": "sig", "kid": algorithm, "n": n, "e": e});
     Signer { id: algorithm, algorithm, published, sign: Box::new(sign) }
 }
@@ -116,7 +116,8 @@ fn ed25519() -> Signer {
     Signer { id: "EdDSA", algorithm: "EdDSA", published, sign: Box::new(sign) }
 }
 
-/// Made for these tests by `openssl genpkey -algorithm RSA`, for ring makes none. It opens nothing.
+/// Generated for these tests with `openssl genpkey -algorithm RSA`, because ring cannot generate
+/// RSA keys. It protects nothing.
 const RSA_KEY: &str = "\
     MIIEvAIBADANBgkqhkiG9w0BAQEFAASCBKYwggSiAgEAAoIBAQCiRfkDgpMEl0SNcxG+0ZY5aigI9i/Yinv/pbNBh3fKig\
     dvrUiIq68o3eih8t7FSz/zvqdgwadp9TmGs9Nr7WqAIqFpMEqVe8YOFzvdnvrGMa1vF4ZzsqaiqZYOWdCx08s3c63ngHq3\
