@@ -155,8 +155,8 @@ mod tests {
         texts.iter().map(|(path, text)| ((*path).to_owned(), (*text).to_owned())).collect()
     }
 
-    /// Goal: archives come back as they were, and those of other programs are read. Method: our own, and one of each
-    /// kind of file that was written elsewhere.
+    /// An archive survives a round trip, and stored and deflated files from another program are
+    /// read.
     #[test]
     fn archives_are_read() {
         let long = "ab".repeat(100_000);
@@ -183,7 +183,7 @@ mod tests {
             assert!(read(&archive[..at]).is_err(), "cut at {at}");
             let mut changed = archive.clone();
             changed[at] ^= 0x40;
-            // Names, times and versions mean nothing here.
+            // Changes to names, times and versions do not matter here.
             let bodies = |files: &Vec<(String, Vec<u8>)>| {
                 files.iter().map(|(_, body)| body.clone()).collect::<Vec<_>>()
             };
@@ -204,8 +204,8 @@ mod tests {
         assert_eq!(read(&archive.repeat(ENDS_MAX + 1)), Err("it contains other archives"));
     }
 
-    /// Goal: an archive counts with what it unpacks to. Method: one that is far shorter than its
-    /// files, and a cut one.
+    /// An archive's size counts as that of its unpacked files, also if it is highly compressed or
+    /// truncated.
     #[test]
     fn archives_count_with_their_files() {
         let archive = write(&files(&[("a", &"0".repeat(1 << 20)), ("b", "00000")]));

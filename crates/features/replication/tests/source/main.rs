@@ -1,4 +1,5 @@
-//! What a source gives its sender, with real engines in virtual time and a scripted destination.
+//! The changes that a source passes to its sender, tested with real engines in virtual time and a
+//! scripted destination.
 
 mod delivery;
 mod notes;
