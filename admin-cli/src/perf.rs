@@ -293,7 +293,8 @@ mod tests {
         DriveSpeedView { path, write_rate: rate, read_rate: 1 << 30, error, ..Default::default() }
     }
 
-    /// Goal: a slow drive is named, usual differences are not, and one that was not tested is no slow one.
+    /// A slow drive is named, but normal variation is not, and an untested drive does not count as
+    /// slow.
     #[test]
     fn what_is_slow_is_named() {
         let mut drives = vec![drive("/a", 1000 << 20, ""), drive("/b", 900 << 20, "")];
@@ -334,7 +335,7 @@ mod tests {
         assert!(text.contains("25.00 / 0.12"), "{text}");
         links[0].error = "cut".to_owned();
         assert!(matrix(&links).contains("http://a:9000 to http://b:9000: cut"));
-        // A node that nobody reaches has one line.
+        // An unreachable node has one line.
         links.iter_mut().for_each(|link| link.error = String::new());
         for (from, to) in [("a", "d"), ("d", "a"), ("d", "b")] {
             let [from, to] = [from, to].map(|name| format!("http://{name}:9000"));

@@ -171,8 +171,8 @@ mod tests {
         QuarantineView { node: node.to_owned(), entries, ..QuarantineView::default() }
     }
 
-    /// Goal: the table shows every version on record, silent nodes, and that there is more. Method: two nodes with
-    /// rows, one silent, one full.
+    /// The table shows every quarantined version, the nodes that did not respond, and the nodes
+    /// whose list is full.
     #[test]
     fn what_cannot_be_restored_is_told() {
         let silent = QuarantineView { error: "hung".to_owned(), ..view("http://c", &[]) };

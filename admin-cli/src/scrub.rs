@@ -97,7 +97,8 @@ fn describe_drive_problem(row: &ScrubRow) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// Goal: a pass that did not read everything is not shown as one that did, and a silent drive is named.
+    /// A pass that missed shards is not shown as complete, and a drive that did not respond is
+    /// named.
     #[test]
     fn what_was_not_read_is_told() {
         let passed = ScrubPassView { pass: 3, shards_missed: 2, ..ScrubPassView::default() };

@@ -98,7 +98,7 @@ mod tests {
 
     use super::*;
 
-    /// Goal: every node and drive has its line, and a silent node is named.
+    /// Every node and drive has a line, and a node that did not respond is named.
     #[test]
     fn nodes_tell_their_sizes() {
         let drive = DriveSizesView {

@@ -249,8 +249,8 @@ mod tests {
         text(document.to_string().as_bytes()).expect("a document")
     }
 
-    /// Goal: a request is a line whatever its key holds, and says how it ended. Method: keys with line breaks and escapes, a request
-    /// that failed, one that was broken off, one without a bucket.
+    /// A request is printed on one line even if its key has control characters, and the line shows
+    /// an error or an interruption.
     #[test]
     fn requests_are_a_line_each() {
         let mut request = serde_json::json!({
@@ -285,7 +285,7 @@ mod tests {
         );
     }
 
-    /// Goal: lines are whole, however the bytes come. Method: a line in pieces, between empty ones.
+    /// Lines are reassembled from arbitrary pieces, and empty lines are skipped.
     #[test]
     fn lines_are_whole() {
         let mut lines = Lines::default();

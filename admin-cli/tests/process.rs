@@ -1,5 +1,5 @@
-//! `adminctl` as operators start it. That the binary is built with the tests is also what the end-to-end suite
-//! rests on.
+//! Runs `adminctl` as a process. These tests also make Cargo build the binary, which the end-to-end
+//! suite relies on.
 
 use std::{
     io::{Read as _, Write as _},
@@ -18,8 +18,7 @@ fn adminctl(arguments: &[&str]) -> Output {
     command.args(arguments).output().expect("adminctl starts")
 }
 
-/// Goal: who asks a node that is not there learns what failed and what to do, and a program gets JSON. Method: a
-/// port that nobody listens at.
+/// If nothing listens at the endpoint, the error names the endpoint and a fix, as text or as JSON.
 #[test]
 fn a_node_that_is_not_there_is_named_with_a_cure() {
     let port =
@@ -39,8 +38,8 @@ fn a_node_that_is_not_there_is_named_with_a_cure() {
     assert!(!json.status.success() && answer["cure"].is_string(), "{answer}");
 }
 
-/// Goal: scripts learn from the exit code whether a machine is fit, and from JSON what it lacks; nothing needs a node or
-/// keys. Method: a directory that is nobody's drive, and volumes that are none.
+/// `preflight` needs no node or credentials. It exits with 1 and explains each failed check in JSON
+/// for an unsuitable directory, and exits with 2 for invalid volumes.
 #[test]
 fn preflight_tells_by_its_code() {
     let directory = tempfile::tempdir().expect("a folder");
@@ -56,8 +55,8 @@ fn preflight_tells_by_its_code() {
     assert_eq!(wrong.status.code(), Some(2), "{wrong:?}");
 }
 
-/// Goal: the unit that has root read drives and cards leaves them where nodes look. Method: its own command, with a file of
-/// ours, and one in a directory that is not there.
+/// The command in `holdfast-hardware.service` writes facts about drives and NICs to the file that
+/// nodes read. The test runs it with a temporary file, and with one in a missing directory.
 #[test]
 fn the_unit_reads_drives_and_cards() {
     let unit = include_str!("../../packaging/systemd/holdfast-hardware.service");
@@ -79,8 +78,8 @@ fn the_unit_reads_drives_and_cards() {
     assert!(code == Some(2) && written.is_none());
 }
 
-/// Goal: a container's health check needs neither keys nor a shell. Method: a port that answers as a node does that
-/// takes writes, then as one that does not.
+/// `adminctl health` reports readiness as its exit code, so a container's health check needs
+/// neither credentials nor a shell.
 #[test]
 fn health_is_an_exit_code() {
     for (answer, is_healthy) in [("200 OK", true), ("503 Service Unavailable", false)] {

@@ -137,8 +137,8 @@ mod tests {
 
     use super::*;
 
-    /// Goal: a disk with a single byte of anybody's at its edges is not empty. Method: a file of zeros, and of ones, with
-    /// and without it.
+    /// A disk is empty only if it reads as all zeros or all ones. A single other byte near either
+    /// end, or in a sampled block, counts as data.
     #[test]
     fn a_byte_is_data() {
         let size = 3 * EDGE;

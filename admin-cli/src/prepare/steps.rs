@@ -198,7 +198,8 @@ fn rewrite(table: &Path, change: &str, edit: impl FnOnce(&[u8]) -> Vec<u8>) -> i
 mod tests {
     use super::*;
 
-    /// Goal: the table keeps all that it had, its mode, and a copy. Method: twice, with a file that is no text.
+    /// Adding lines to fstab keeps its contents and mode, and leaves a backup, even if the file is
+    /// not valid UTF-8.
     #[test]
     fn the_table_of_file_systems_is_kept() {
         let directory = tempfile::tempdir().expect("a folder");

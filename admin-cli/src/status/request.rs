@@ -98,7 +98,7 @@ mod tests {
 
     use super::*;
 
-    /// Goal: the longest part comes first, and all parts make the whole. Method: a request that waited for drives.
+    /// The parts of a request's time are listed longest first, and add up to its duration.
     #[test]
     fn time_is_explained() {
         let times = RequestTimes {

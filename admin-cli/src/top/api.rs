@@ -156,8 +156,8 @@ mod tests {
         }
     }
 
-    /// Goal: the nodes' requests are one sum, and times are those of this span alone. Method: two nodes, one of which was asked for
-    /// something slow before, and requests that are longer than the last bound.
+    /// Rates are summed over all nodes, and percentiles ignore requests from before the interval. A
+    /// time beyond the last histogram bucket is shown as over that bound.
     #[test]
     fn requests_of_all_nodes_are_one_sum() {
         let before =

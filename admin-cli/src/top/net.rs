@@ -75,7 +75,7 @@ pub(super) fn text(flows: &Flows) -> String {
 mod tests {
     use super::*;
 
-    /// Goal: a way between nodes has what both of them counted. Method: two nodes with connections of their own, for two seconds.
+    /// The traffic from one node to another is the sum of what both count on their own connections.
     #[test]
     fn both_ends_count() {
         let node = |node: &str, other: &str, at: u64, received_bytes: u64, sent_bytes: u64| {

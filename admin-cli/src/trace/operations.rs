@@ -144,7 +144,8 @@ fn pattern(text: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// Goal: who follows requests sees some, or is told why not. Method: names as people write them, and slips.
+    /// Operations can be named in several spellings. A name that matches none is refused, with a
+    /// suggestion if it is a typo.
     #[test]
     fn operations_are_named_as_people_do() {
         for (text, expected) in [
@@ -165,7 +166,7 @@ mod tests {
         assert!(read("").is_err() && read("*nothing").is_err());
     }
 
-    /// Goal: no operation is refused that a node tells of. Method: the list by which nodes serve them.
+    /// `OPERATIONS` has every operation in the gateway's table.
     #[test]
     fn every_operation_is_known() {
         let served = include_str!("../../../s3-gateway/src/ops/mod.rs");

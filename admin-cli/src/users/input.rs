@@ -96,7 +96,7 @@ pub(super) fn end(text: &str) -> Result<u64, ClientError> {
 mod tests {
     use super::*;
 
-    /// Goal: a key ends when people think. Method: each way to say it, and texts that say nothing.
+    /// Each way of writing an expiry gives the expected time, and other text is refused.
     #[test]
     fn times() {
         assert_eq!(end("2030-12-31").expect("a day"), 1_924_905_600);

@@ -156,7 +156,7 @@ const fn state_of(key: &AccessKeyView, now: u64) -> &'static str {
 mod tests {
     use super::*;
 
-    /// Goal: nobody takes a key for one that signs when it does not. Method: keys at both sides of their end.
+    /// A key is shown as expired from its expiry time on, whether or not it is enabled.
     #[test]
     fn keys_that_have_ended_are_shown_so() {
         for (expires_at, is_enabled, expected) in [

@@ -242,7 +242,7 @@ mod tests {
         let lists = NAMES.split(" fn ").next().expect("the head of the file");
         let names: Vec<&str> = lists.split('"').skip(1).step_by(2).collect();
         assert!(names.len() >= 12, "{names:?}");
-        // File systems make this one, and people those with a dot.
+        // File systems create this name, and operators create those that start with a dot.
         let is_made_by_others = |name: &str| name == "lost+found" || name.starts_with('.');
         for name in names.into_iter().filter(|name| !is_made_by_others(name)) {
             let path: Vec<&str> = name.split('/').collect();
