@@ -34,8 +34,9 @@ pub struct NodeSizes {
     /// The node's URL.
     node: String,
     storage: Arc<dyn Storage>,
-    /// The volumes, in the order of the machine's drives. The list only grows. Two drives in one
-    /// volume each get the sizes of the whole disk, because one of them takes it over.
+    /// The volumes, in the order of the machine's drives. The list only grows. During a widening,
+    /// both drives in a volume get the sizes of the whole disk, because one of them will have it to
+    /// itself.
     volumes: Mutex<Vec<String>>,
     allow_root_disk: bool,
     /// See [`DriveOptions::shares_disk`].

@@ -6,7 +6,8 @@
 //!
 //! If the volumes name none of the layout's addresses, the drives may be copies whose originals
 //! still run there. The node never contacts those addresses, and forgets them once most nodes run
-//! at the new ones (INV-BACKUP-3).
+//! at the new ones (INV-BACKUP-3). That counts as a *separation* in the layout, as does a restore.
+//! Nodes with different numbers of separations refuse each other.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -120,9 +121,10 @@ async fn wait_for_most_nodes(named: &[String], own: &str, peers: &Peers, clock: 
     }
 }
 
-/// The separations that a starting node shows its peers, according to its `own` drives. `None` if
-/// the node takes them from its peers: it has no layout, or it is about to leave the addresses of a
-/// cluster that was never separated, and the others may have left them one by one.
+/// The number of separations that a starting node reports to its peers, according to its `own`
+/// drives. `None` means that the node adopts its peers' number. It does so if it has no layout, or
+/// if it is about to leave the addresses of a cluster that was never separated, because the other
+/// nodes may have left those addresses one at a time.
 #[must_use]
 pub fn separations_at_start(own: NodeSurvey, named: &[String]) -> Option<u32> {
     let layout = current_layout_on_drives(&[own]).ok()??.layout;

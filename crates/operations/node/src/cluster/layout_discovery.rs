@@ -218,7 +218,7 @@ impl Startup for LocalStartup {
     }
 
     fn report(&self, query: &str) -> Result<ReportParts, DriveError> {
-        // A new node has to answer this one while it still waits for its drives.
+        // A new node must answer this query while it still waits for its drives.
         if let Ok(query) = serde_json::from_str::<WideningQuery>(query) {
             return Ok(query.reply(self.directories.clone(), self.sizes.clone()));
         }

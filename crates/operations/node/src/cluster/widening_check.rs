@@ -17,7 +17,7 @@ use crate::{
     node_sizes::NodeSizes,
 };
 
-/// The log segments that a drive has once it serves: its tail, the current one and the spare ones.
+/// The number of log segments that a drive has once it serves, including the spare ones.
 const FIRST_SEGMENTS: u64 = 7;
 
 /// Asks a node whether it can create drives. The reply is a [`WideningReply`].

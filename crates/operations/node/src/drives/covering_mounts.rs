@@ -28,8 +28,9 @@ pub struct KnownLocations {
     pub(crate) last: BTreeMap<String, DiskLocation>,
     /// The directories whose drives this process has served.
     pub served: BTreeSet<String>,
-    /// The volumes in which the drives of active pools belong. Any other one is for a new pool.
-    /// `None` if the node's volumes leave one out, because another may then stand for it.
+    /// The volumes in which the drives of active pools belong. Any other volume is for a new pool.
+    /// `None` if the node was started without one of these volumes, because an unknown volume may
+    /// then be the same one under a new name.
     pub(crate) in_use: Option<BTreeSet<String>>,
     /// Whether any drive of the cluster is in memory.
     pub has_drive_in_memory: bool,

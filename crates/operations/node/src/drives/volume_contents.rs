@@ -42,8 +42,8 @@ pub(crate) fn survey_volume(storage: &dyn Storage, volume: &str) -> Vec<Surveyed
     paths.map(|path| SurveyedDirectory { found: survey_directory(storage, &path), path }).collect()
 }
 
-/// Whether a directory has, or may have, a drive's files. Beside the pools' subdirectories, other
-/// files in the volume itself are ignored.
+/// Whether a directory has, or may have, a drive's files. A missing or unusable directory counts
+/// only if it is a pool's subdirectory, so unrelated files in the volume itself are ignored.
 pub(crate) fn has_drive_files(directory: &SurveyedDirectory) -> bool {
     match directory.found {
         DirectoryContents::Formatted { .. } | DirectoryContents::Remains => true,
@@ -127,7 +127,8 @@ impl DirectoryPlan {
         };
         let widened = layout.pools.iter().enumerate().filter(|(_, pool)| pool.widens.is_some());
         for (index, pool) in widened {
-            // The volumes may be copies, whose originals are at the paths in the layout.
+            // Skip a pool that uses none of this node's volumes. Those volumes may be copies, and
+            // the paths in the layout would then lead to the originals.
             if !pool.slots().any(|slot| volumes.iter().any(|it| it == volume_of(&slot.path))) {
                 continue;
             }
@@ -138,7 +139,8 @@ impl DirectoryPlan {
                 }
                 let is_in_use = match pool.state {
                     PoolState::Joining => true,
-                    // An unknown volume may be a new name of this one, and gets any new drive.
+                    // If the node has a volume that the layout does not know, it may be this disk
+                    // under a new name. A new drive is then created there, not at this path.
                     PoolState::Active => volumes.iter().all(is_home) || storage.has_drive(path),
                     PoolState::Retired => false,
                 };

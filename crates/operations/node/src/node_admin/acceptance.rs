@@ -139,7 +139,8 @@ impl DriveAcceptance {
         let _ = tokio::time::timeout(BUSY_WAIT, idle).await;
         let layout = self.engine.membership.current_layout();
         let seats = self.drives.seats();
-        // A directory at a new path expects no drive, and stands in for one that is in none.
+        // A seat at a path that the layout does not know has no drive assigned. It is paired with
+        // one of this node's drives that no seat has.
         let slots = layout.active_sets().flat_map(|set| &set.drives);
         let mut missing = slots.filter(|slot| {
             slot.node == self.me && seats.iter().all(|seat| seat.drive != Some(slot.drive))

@@ -54,8 +54,8 @@ pub(super) async fn note_restore(manager: &PoolManager) -> Result<String, StoreE
     Ok("the cluster is separated from its original".to_owned())
 }
 
-/// Waits until a node has the separation on its drives. The others would refuse it if it restarted
-/// before that.
+/// Waits until a node has stored the layout with the new number of separations on its drives. The
+/// other nodes would refuse it if it restarted before that.
 async fn wait_until_stored(
     manager: &PoolManager,
     layout: &Layout,

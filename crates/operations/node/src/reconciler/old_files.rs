@@ -36,7 +36,7 @@ pub struct OldFiles {
     took: Duration,
 }
 
-/// The files of a former member of a set.
+/// The files of a replaced drive, which were set aside on its disk.
 struct OldCopy {
     directory: String,
     /// The drive that serves on the same disk.
@@ -86,8 +86,8 @@ impl OldFiles {
         found
     }
 
-    /// An old copy that takes too much space, and whose successor went with a widening. No set
-    /// can tell any more whether it is needed.
+    /// An old copy that takes too much space, and whose successor was itself retired by a widening.
+    /// Its set no longer exists, so nothing can check whether the copy is still needed.
     async fn find_orphan(&self) -> Option<String> {
         let seats = self.drives.seats();
         let directories = self.directories.clone();

@@ -53,8 +53,9 @@ impl Reconciler {
         if deletable.is_empty() {
             return;
         }
-        // If only some disks were rolled back to snapshots, the layout on the others is of a time
-        // whose data is gone, and the old drives have the only copy.
+        // Keep the files unless all sets work. If only some disks were rolled back to snapshots,
+        // the layout on the other disks may describe a move whose result is lost. The old drives
+        // then have the only copy.
         if let Some(why) = self.engine.membership.set_below_quorum().await {
             self.history.undeleted = Some(format!(
                 "the files of the retired drive {} are kept until all sets work: {why}",
@@ -78,8 +79,9 @@ impl Reconciler {
         }
     }
 
-    /// Whether a loss is being accepted, or was since the retired drive at `path` last served. The
-    /// drives that took its objects may then have been rolled back.
+    /// Whether `adminctl drive accept` is in progress, or has accepted a loss since the retired
+    /// drive at `path` last served. If so, the drives that its objects moved to may have been
+    /// rolled back.
     async fn may_have_lost_objects(&self, path: &str) -> bool {
         // The markers are read first, because they are removed after the epoch has been raised.
         let is_marked =

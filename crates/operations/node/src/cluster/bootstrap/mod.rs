@@ -81,7 +81,8 @@ pub(crate) fn next_step(me: usize, nodes: &[NodeSurvey], fresh: &Layout) -> Boot
         ));
     }
     if let Some(away) = away(nodes) {
-        // The other nodes may have an existing cluster, which an invalid parity must not stop.
+        // An invalid parity setting is not fatal yet, because the unreachable nodes may have an
+        // existing cluster that this node can join.
         return match parity::agreed(fresh, &nodes[me..=me]) {
             Ok(_) => BootstrapStep::Wait(format!("to form the cluster, this node needs {away}")),
             Err(failure) => BootstrapStep::WaitForOperator(format!(

@@ -12,8 +12,8 @@ pub(super) fn agreed(fresh: &Layout, nodes: &[NodeSurvey]) -> Result<Layout, Fat
         .map_err(|error| FatalError::new(error.to_string(), error.cure()))
 }
 
-/// Checks a new cluster's proposed layout against this node's settings. The first node does that
-/// too, unless its release ignores them.
+/// Checks a new cluster's proposed layout against this node's parity settings. The first node has
+/// normally done so already, but an older release ignores those settings.
 pub(crate) fn check_proposal(layout: &Layout, own: &ParitySettings) -> Result<(), String> {
     match find_difference(layout, own) {
         Ok(None) => Ok(()),
