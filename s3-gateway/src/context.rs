@@ -18,7 +18,7 @@ pub(crate) const ADMIN_BUCKET: &str = "_admin";
 /// The path prefixes of MinIO's admin API and KMS API.
 const MINIO_APIS: [&str; 2] = ["/minio/admin/", "/minio/kms/"];
 
-/// Whether a path belongs to MinIO's own APIs. No bucket can be called `minio`.
+/// Whether a path belongs to MinIO's own APIs. No new bucket can be called `minio`.
 pub(crate) fn is_minio_api(path: &str) -> bool {
     MINIO_APIS.iter().any(|begins| path.starts_with(begins))
 }

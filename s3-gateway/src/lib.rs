@@ -1,8 +1,9 @@
 //! S3 over HTTP in front of [`holdfast_engine_api::ObjectStore`].
 //!
-//! Owns signatures, S3's names, headers and XML, the verification of bodies against what clients announce, and admission. Keeps no
-//! state: any number of gateways may serve the same store. Never decides anything about drives, and nothing else in the tree imports
-//! s3s, which routes requests and reads and writes most of their XML.
+//! Owns signatures, S3's names, headers and XML, the verification of bodies against their declared
+//! digests, and admission control. It stores nothing itself, so any number of gateways may serve
+//! the same store, and it makes no decisions about drives. No other crate imports s3s, the library
+//! that routes requests and reads and writes most of their XML.
 //!
 //! ```text
 //! service: request id, admission
@@ -17,27 +18,27 @@
 //! |---|---|
 //! | [`config`] | [`GatewayConfig`] and its limits |
 //! | `service` | [`GatewayService`], the hyper and tower service |
-//! | `request` | what a request asks for, verified and checked |
-//! | `context`, `query`, `headers` | what is known of a request, for every layer |
-//! | `admission` | who is let in, and when |
-//! | [`identity`] | who sends requests, and what they may do |
+//! | `request` | authenticating, parsing and validating requests |
+//! | `context`, `query`, `headers` | the details of a request that all layers use |
+//! | `admission` | admission control: queues, permits and memory budgets |
+//! | [`identity`] | authorization by policies and ACLs |
 //! | `body` | bodies of requests: framing, hashes, timeouts |
-//! | `idle_timeout` | the end of bodies whose clients send nothing |
+//! | `idle_timeout` | the timeout for bodies that stall |
 //! | `xml` | XML that s3s alone would not verify, or would write slowly |
 //! | `sse` | the headers and defaults of server-side encryption |
-//! | [`sts`] | temporary keys |
-//! | `ops` | the operations, one module a family |
-//! | `response` | responses on their way out |
-//! | `inventory` | the uploads of a bucket, for work in the background |
-//! | [`lifecycle`] | what buckets' rules delete once it is old |
-//! | [`cors`] | what a bucket's rules tell browsers |
+//! | [`sts`] | temporary credentials (STS) |
+//! | `ops` | the handlers of S3 operations |
+//! | `response` | request IDs, error bodies and corrections to responses |
+//! | `inventory` | listing a bucket's multipart uploads for background jobs |
+//! | [`lifecycle`] | lifecycle rules, and the expiration of objects and uploads |
+//! | [`cors`] | CORS rules and their evaluation |
 //! | [`post_form`] | uploads by HTML forms, which become PUTs |
 //! | `error` | S3's error codes and messages, and the log of refusals |
-//! | [`activity`] | every request counted, and told to listeners |
-//! | [`admin`] | the hand-over of verified admin requests |
+//! | [`activity`] | request statistics, and reports for traces and the audit log |
+//! | [`admin`] | the interface to the admin APIs |
 //! | `cached_count` | counts over the whole store, run on demand and cached |
-//! | `proxies` | whose requests they are that come through proxies |
-//! | `convert`, `dates`, `extra_checksums` | values between s3s and the store |
+//! | `proxies` | the client's address and scheme behind trusted proxies |
+//! | `convert`, `dates`, `extra_checksums` | conversions between s3s and the store |
 
 pub mod activity;
 pub mod admin;

@@ -1,7 +1,8 @@
 //! Request bodies: decoding, verification (INV-GATE-1), hashing and memory limits.
 //!
 //! ```text
-//! connection --> lingering_close, idle_timeout --> request_body (aws_chunked) --> upload_body (hashes) --> store
+//! connection --> lingering_close, idle_timeout --> request_body (aws_chunked)
+//!            --> upload_body (hashes) --> store
 //! ```
 //!
 //! | Module | Responsibility |

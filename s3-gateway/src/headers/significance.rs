@@ -13,7 +13,7 @@ const STEMS: [&[&str]; 8] = [
     &["hold", "immutab", "legal", "lock", "mfa", "protect", "retain", "retention", "worm"],
     // A condition would look fulfilled.
     &["condition", "dry", "expected", "forbid", "if", "match", "overwrite", "precond", "unless"],
-    // Other users would have access than the client believes.
+    // Access would differ from what the client intended.
     &["acl", "allow", "deny", "grant", "owner", "permission", "policy", "private", "public"],
     // The body is not the whole object, and would replace it.
     &["annotation", "append", "copy", "move", "offset", "patch", "position", "range", "rename"],

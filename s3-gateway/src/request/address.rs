@@ -51,7 +51,7 @@ impl HostNames {
         domains.push(LOCALHOST.to_owned());
         // If one domain is below another, the longest match wins.
         domains.sort_by_key(|domain| std::cmp::Reverse(domain.len()));
-        // No bucket can have these names.
+        // `s3` is too short for a bucket name, and `minio` is reserved.
         let usual = |domain: &String| [format!("s3.{domain}"), format!("minio.{domain}")];
         let endpoints =
             domains.iter().flat_map(usual).chain(public_host.map(without_port)).collect();
@@ -69,8 +69,8 @@ impl HostNames {
 pub(crate) enum AddressingStyle {
     Path,
     Host,
-    /// From the host, in front of an endpoint. The request must be refused if a bucket has this
-    /// name, which is all of the host in front of the domain.
+    /// From the part of the host before an endpoint. The string is the longer part before the
+    /// domain, and the request must be refused if a bucket has that name.
     BelowEndpoint(String),
     /// From the path, but the host begins with these names, so the request must be refused if a
     /// bucket has one of them.

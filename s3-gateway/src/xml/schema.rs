@@ -51,7 +51,8 @@ const LENIENT: &[&str] = &[
     "VersioningConfiguration MfaDelete Status",
 ];
 
-/// Lenient documents that remove a setting if they have no value. Then no element is harmless.
+/// Lenient documents that remove a setting when they are empty. An unknown element is refused in
+/// such a document if nothing else has a value, because ignoring it would remove the setting.
 const CLEARING: &str = "NotificationConfiguration Tagging";
 
 /// Elements that select objects. Every child narrows the selection, so none is harmless.
@@ -93,8 +94,9 @@ impl Schema {
         Self { root, elements: elements.collect(), is_strict }
     }
 
-    /// Whether an unknown element, or one inside it, can be ignored. A known name in another case
-    /// or at such a place is the client's mistake. A `*Configuration` asks for a feature.
+    /// Whether an unknown element, or one inside it, can be ignored. A name that matches a known
+    /// one, in any letter case, cannot: the client has misspelled or misplaced it. Neither can a
+    /// `*Configuration`, which requests a feature.
     fn is_harmless(&self, name: &str) -> bool {
         !self.is_strict
             && !is_significant(name)
