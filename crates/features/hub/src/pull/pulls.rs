@@ -123,11 +123,7 @@ async fn pull(
     tag.take_if(|_| names_commit(revision, &commit));
     let repo = hub.bucket.repository(repository);
     let list = read_stored(repo, &commit).await?;
-    let mut needed = BTreeSet::new();
-    if let Some(old) = tag.as_ref().map(|tag| &tag.served).filter(|old| **old != commit) {
-        let old = repo.read_with_fetched(old).await.map_err(HubError::unavailable)?;
-        needed = list.successors_of(&old.unwrap_or_default());
-    }
+    let needed = read_needed(repo, tag.as_ref(), &commit, &list).await?;
     let selected = if is_move { BTreeSet::new() } else { select(request, &list)? };
     view.send_modify(|view| {
         view.commit.clone_from(&commit);
@@ -157,8 +153,9 @@ async fn store_for_pull(
 }
 
 impl CommitPull<'_> {
-    async fn run(&self, mut list: CommitList) -> HubResult<()> {
-        for _ in 0..ATTEMPTS_MAX {
+    async fn run(mut self, mut list: CommitList) -> HubResult<()> {
+        let mut attempts = 0;
+        while attempts < ATTEMPTS_MAX {
             let missing = self.missing(&list);
             let bytes = missing.iter().map(|path| list.files[path].size).sum();
             self.view.send_modify(|view| view.fetched_bytes = view.bytes - bytes);
@@ -179,6 +176,16 @@ impl CommitPull<'_> {
                 return Ok(());
             }
             list = read_stored(self.repo, &self.commit).await?;
+            // Clients may have fetched more files of the tag's old commit meanwhile.
+            let mut added = read_needed(self.repo, self.tag.as_ref(), &self.commit, &list).await?;
+            added.retain(|path| !self.needed.contains(path) && !self.selected.contains(path));
+            attempts += u32::from(added.is_empty());
+            self.view.send_modify(|view| {
+                view.files += added.len() as u64;
+                view.other_files = view.other_files.saturating_sub(added.len() as u64);
+                view.bytes += added.iter().map(|path| list.files[path].size).sum::<u64>();
+            });
+            self.needed.extend(added);
         }
         let cause = "its files do not stay stored; check the bucket's lifecycle rules, and run \
                      `adminctl hub verify --repair` and `hub materialize`";
@@ -227,7 +234,10 @@ impl CommitPull<'_> {
             hold = Some(holding.await.map_err(HubError::of_store)?);
         }
         let tagging = async {
-            let is_whole = self.missing(&read_stored(self.repo, &self.commit).await?).is_empty();
+            let list = read_stored(self.repo, &self.commit).await?;
+            let needed = read_needed(self.repo, self.tag.as_ref(), &self.commit, &list).await?;
+            let is_whole = self.missing(&list).is_empty()
+                && needed.iter().all(|path| list.files[path].is_stored());
             if is_whole {
                 self.write_tag().await?;
             }
@@ -273,6 +283,18 @@ async fn read_stored(repo: RepoStore<'_>, commit: &str) -> HubResult<CommitList>
         repo.read_list(commit).await.map_err(HubError::unavailable)?.ok_or_else(removed)?;
     repo.locate(commit, &mut list).await.map_err(HubError::unavailable)?;
     Ok(list)
+}
+
+/// The paths of `list` that must be stored before `tag` points to `commit`.
+async fn read_needed(
+    repo: RepoStore<'_>,
+    tag: Option<&StoredTag>,
+    commit: &str,
+    list: &CommitList,
+) -> HubResult<BTreeSet<String>> {
+    let Some(tag) = tag.filter(|tag| tag.served != commit) else { return Ok(BTreeSet::new()) };
+    let old = repo.read_with_fetched(&tag.served).await.map_err(HubError::unavailable)?;
+    Ok(list.successors_of(&old.unwrap_or_default()))
 }
 
 fn select(request: &PullRequest, list: &CommitList) -> HubResult<BTreeSet<String>> {
