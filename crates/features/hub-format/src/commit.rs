@@ -236,6 +236,8 @@ impl CommitList {
     ///
     /// These are the paths that `old` has stored. New paths are added if `old` has all files of
     /// their directory and extension, or all files, because weights get split in other ways.
+    /// If all Git LFS files of a stored extension are gone, the new extensions of that directory
+    /// are added, because weights get converted to other formats.
     #[must_use]
     pub fn successors_of(&self, old: &Self) -> BTreeSet<String> {
         let mut is_whole = BTreeMap::new();
@@ -243,9 +245,21 @@ impl CommitList {
             *is_whole.entry(family_of(path)).or_insert(true) &= file.is_stored();
         }
         let has_all = !is_whole.is_empty() && is_whole.values().all(|is_whole| *is_whole);
-        let is_needed = |path: &&String| match old.files.get(*path) {
-            Some(file) => file.is_stored(),
-            None => has_all || is_whole.get(&family_of(path)) == Some(&true),
+        let families: BTreeSet<_> = self.files.keys().map(|path| family_of(path)).collect();
+        let mut converted = BTreeSet::new();
+        for (path, file) in &old.files {
+            let family = family_of(path);
+            if file.sha256.is_some() && is_whole[&family] && !families.contains(&family) {
+                converted.insert(family.0);
+            }
+        }
+        let is_needed = |path: &&String| {
+            let family = family_of(path);
+            match (old.files.get(*path), is_whole.get(&family)) {
+                (Some(file), _) => file.is_stored(),
+                (None, Some(is_whole)) => *is_whole,
+                (None, None) => has_all || converted.contains(family.0),
+            }
         };
         self.files.keys().filter(is_needed).cloned().collect()
     }
