@@ -87,6 +87,7 @@ def test_a_pull_allows_a_repository_and_its_pin_loads_without_upstream(cluster, 
     upstream.add("Else/Net", {"config.json": b"3"}).statuses += DEAD
     assert hubs[1].files("Else/Net") == reader.files("Else/Net") == second.files
     assert cluster.ask("hub", "pull", "Else/Net")["commit"] == second.commit
+    assert cluster.ask("hub", "pull", f"Else/Net@{second.commit}", "--pin")["pin"] == f"pinned-{second.commit[:12]}"
 
     assert "else/net" in cluster.adminctl("hub", "status").stdout
     cluster.adminctl("hub", "disallow", "Else/Net")

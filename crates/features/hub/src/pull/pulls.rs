@@ -10,6 +10,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use glob::Pattern;
 use holdfast_hub_format::{
     CommitList, FetchState, HubTag, PullRequest, PullView, RepoOrigin, RepoStore, Repository,
+    is_commit,
 };
 use tokio::{sync::watch, time::sleep};
 
@@ -57,11 +58,20 @@ pub(super) async fn check_upstream(
     request: &PullRequest,
 ) -> HubResult<()> {
     hub.upstream()?;
+    if has_commit(hub, repository, &request.revision).await? {
+        return Ok(());
+    }
     let tag = tags::read_tag(hub, repository, &request.revision).await?;
     if request.pin || tag.is_none_or(|tag| tag.target.follows_upstream) {
         commits::resolve(hub, repository, &request.revision).await?;
     }
     Ok(())
+}
+
+/// Whether a revision is the ID of a commit whose list is stored. Upstream may have deleted it.
+async fn has_commit(hub: &HubNode, repository: &Repository, revision: &str) -> HubResult<bool> {
+    let key = repository.commit_key(revision);
+    Ok(is_commit(revision) && hub.bucket.describe(&key).await?.is_some())
 }
 
 /// Starts a pull unless it is running. With `moved_to`, it only lets a tag follow upstream.
@@ -145,6 +155,9 @@ async fn store_for_pull(
     if hub.origin(repository).await? == RepoOrigin::Local {
         let message = "the repository is local; update it with `adminctl hub import`";
         return Err(HubError::bad_request(message));
+    }
+    if has_commit(hub, repository, revision).await? {
+        return Ok(revision.to_owned());
     }
     let parent = tags::read_tag(hub, repository, revision).await?.map(|tag| tag.served);
     let found = commits::resolve(hub, repository, revision).await?;
