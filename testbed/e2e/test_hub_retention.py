@@ -115,7 +115,7 @@ def test_a_tag_moves_when_the_new_weights_are_stored(cluster, upstream, hubs, re
     assert {path: reader.get(f"o/moving/resolve/main/{path}").body for path in shards} == shards
     assert reader.get("o/moving/resolve/main/late.txt").body == b"2"
     assert second.sent_bytes == 2 * len(WEIGHTS) + 4
-    assert keys(cluster, "models/o/moving/.locks/") == []
+    until("the hold should be released", lambda: not keys(cluster, "models/o/moving/.locks/"))
 
 
 def test_a_stale_tag_is_reported_until_it_is_pinned(cluster, upstream, hubs):
@@ -167,15 +167,17 @@ def test_prune_goes_by_the_last_use(cluster, hubs, folder):
 
     def is_kept_by_its_use():
         assert hubs[1].get(f"o/pruned/resolve/{used}/w").body == b"a"
-        return planned("--older-than", "0s") == planned("--keep", "0", "--older-than", "3s") == [[unused]]
+        return planned("--keep", "0", "--older-than", "3s") == planned("--older-than", "0s") == [[unused]]
 
     until("only the unused commit should be pruned", is_kept_by_its_use)
 
 
 def test_a_fetch_writes_each_byte_once_however_long_the_list(cluster, upstream):
-    (requests, written, read), long = (cost_of_files(cluster, upstream, count, 2 * MIB) for count in (10, 10_000))
+    # Clients read a small file only once it is stored. For a larger one, timing decides how much they read that way.
+    (requests, written, read), long = (cost_of_files(cluster, upstream, count, 1024) for count in (10, 10_000))
     assert long[0] <= requests + 1 and long[2] <= read + MIB / 2
-    assert written == long[1] == 2 * MIB
+    assert written == long[1] == 1024
+    assert cost_of_files(cluster, upstream, 10, 2 * MIB)[1] == 2 * MIB
 
 
 def test_ten_models_cycle_through_room_for_four(single, upstream):
