@@ -3,8 +3,8 @@
 use clap::{ValueEnum, builder::PossibleValuesParser};
 use holdfast_types::sabotage::BUGS;
 
-const ALL_REPLICATION: &str =
-    "one-way,two-way,mirror,site,switch,promote,restore,abandon,rename,expire,full,unreadable";
+const ALL_REPLICATION: &str = "one-way,two-way,mirror,site,switch,promote,restore,abandon,rename,\
+                               expire,full,unreadable,mistake";
 
 const ALL_DISASTERS: &str = "bad-sector,full-drive,rollback";
 
