@@ -83,6 +83,10 @@ pub(crate) struct AddStandbyArgs {
     /// Accept SSE-C writes without replicating them. By default they are refused.
     #[arg(long)]
     exclude_sse_c: bool,
+    /// Give up the state of a former partner that has left the pair. It becomes read-only and
+    /// serves only root, until `site rejoin` there has replaced its data and users.
+    #[arg(long)]
+    give_up_other: bool,
 }
 
 pub(crate) async fn run(
@@ -107,7 +111,7 @@ pub(crate) async fn run(
                 eprintln!("warning: the {destination} stops while this cluster is the standby");
             }
             for difference in &view.differences {
-                eprintln!("warning: the sites are not equal: {difference}");
+                eprintln!("warning: {difference}");
             }
             let differences = view.differences.clone();
             SiteStatusView { differences, ..wait_until_standby(client, view).await? }
@@ -138,6 +142,9 @@ async fn promote(
 ) -> Result<String, ClientError> {
     let mut losses = LossList::new(LossOptions::confirmed(dry_run), json);
     losses.add_unnamed(&describe_unreceived(before))?;
+    if matches!(before.role, ClusterRole::Demoted | ClusterRole::Primary) {
+        losses.add(client, "site", &[("promote", "true")]).await?;
+    }
     let effect = "This cluster becomes the primary, without the changes that it has not received.";
     let send = async {
         let view = post(client, "promote", &[]).await?;
@@ -210,7 +217,9 @@ async fn add(client: &Client, args: &AddStandbyArgs) -> Result<SiteStatusView, C
         bandwidth: args.bandwidth.unwrap_or_default(),
         exclude_sse_c: args.exclude_sse_c,
     })?;
-    let view = client.post_with_body("/minio/admin/holdfast/v1/site/add", &[], body.into()).await?;
+    let query = args.give_up_other.then_some(("give-up-other", "true"));
+    let path = "/minio/admin/holdfast/v1/site/add";
+    let view = client.post_with_body(path, query.as_slice(), body.into()).await?;
     Ok(serde_json::from_slice(&view)?)
 }
 

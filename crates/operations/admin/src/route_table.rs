@@ -306,7 +306,7 @@ pub(crate) static ROUTES: &[AdminRoute] = routes! {
     POST "replication/add", Action("admin:SetBucketTarget"), Once =>
         routes::replication::add(admin, body).await?;
     POST "site/add", Action("admin:SiteReplicationAdd"), Once =>
-        site::run(admin, pairing::add(admin.local_site()?, json_body(body)?)).await?;
+        site::add(admin, request, json_body(body)?).await?;
     POST "site/pair", Action("admin:SiteReplicationAdd"), Once =>
         json(&pairing::accept(admin.local_site()?, json_body(body)?).await?);
     POST "site/link", SiteLink, Repeatable, BodyLimit::SITE_MESSAGE =>

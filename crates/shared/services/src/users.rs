@@ -35,7 +35,7 @@ use crate::{
     caller::Caller,
     credentials::{ClusterSecrets, CredentialSource, RootCredentials},
     log_slots::SignInLog,
-    site::{SiteDocument, SiteRevocation, SiteState, parse_link_key},
+    site::{RevocationAction, SiteDocument, SiteRevocation, SiteState, parse_link_key},
     token_order::TokenOrder,
 };
 
@@ -198,7 +198,10 @@ impl Users {
     ) -> Result<(T, Vec<String>), UsersError> {
         let site = match self.site.begin_change().await {
             Ok(site) => {
-                revocation.action = None;
+                let action = revocation.action.take();
+                revocation.ends_sessions =
+                    matches!(action, Some(RevocationAction::EndSessions(..)));
+                revocation.credential = None;
                 site
             }
             Err(StoreError::InvalidRequest { .. }) if revocation.action.is_some() => {

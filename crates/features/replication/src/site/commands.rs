@@ -75,9 +75,9 @@ pub async fn cancel_switch(site: &LocalSite) -> Result<(), StoreError> {
     worker::apply_role(site).await.map(drop)
 }
 
-/// Makes this site the primary of a new term, even if the other site is unreachable. That site then
-/// becomes read-only, and rejoins. So this also takes the other's promotion back, or accepts a loss
-/// of data here. At a site that left its pair unpromoted, it lets the health check pass.
+/// Makes this site the primary, even if the other site is unreachable. That site becomes read-only
+/// and rejoins, unless it is promoted later. So this also takes its promotion back, or accepts a
+/// loss of data here. At a site that left its pair unpromoted, it lets the health check pass.
 ///
 /// # Errors
 /// When the role does not allow it, or the other site would stay a primary too.
@@ -91,12 +91,16 @@ pub async fn promote(site: &LocalSite) -> Result<(), StoreError> {
     let has_loss = history.loss.is_some();
     let promote = |state: &mut SiteState| {
         let is_unchanged = state.revision == found.revision;
+        state.promoted_micros =
+            site.clock.wall_micros().max(state.promoted_micros.saturating_add(1));
         // The term rises by two if it is this site's own, and otherwise by one (INV-SITE-1).
         let step = match state.role {
             ClusterRole::Primary if is_unchanged && has_loss => 2,
-            // The other site may have been promoted without this one's knowledge.
-            ClusterRole::Primary if is_unchanged && other.is_none() && !state.is_unconfirmed => 2,
-            ClusterRole::Primary => return Ok(()),
+            // If the other site turns out to have been promoted earlier, the term rises then.
+            ClusterRole::Primary => {
+                state.is_unconfirmed |= other.is_none();
+                return Ok(());
+            }
             ClusterRole::Demoted if !is_unchanged || (has_loss && other.is_none()) => {
                 return Err(refused(
                     "nothing was changed: cannot find out the other site's role; run the command \

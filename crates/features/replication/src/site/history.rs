@@ -57,6 +57,8 @@ pub(super) struct SiteReport {
     /// What only the sender has, in words; only before a switch.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) differences: Vec<String>,
+    /// Whether the sender's release adopts the revocations of a standby.
+    pub(super) adopts_revocations: bool,
 }
 
 /// Outlasts terms and `site remove`, because a restore can cross both.
@@ -116,6 +118,7 @@ impl SiteHistory {
             resynced,
             loss,
             destinations,
+            adopts_revocations: true,
             ..SiteReport::default()
         }
     }

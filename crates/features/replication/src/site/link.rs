@@ -47,6 +47,8 @@ pub(super) enum LinkRequest {
     CallBack,
     /// Returns a digest of each user and setting.
     Describe,
+    /// Returns the log of revocations, and whether every node of the site keeps that log.
+    Revocations,
     /// Returns the shared settings of a bucket, if it exists.
     Settings(String),
     /// Returns a [`FingerprintPage`] of a bucket.
@@ -127,6 +129,9 @@ pub(super) struct LinkMessage {
     pub(super) role: ClusterRole,
     #[serde(deserialize_with = "read_term")]
     pub(super) term: u64,
+    /// See [`SiteState::promoted_micros`].
+    #[serde(default)]
+    pub(super) promoted_micros: u64,
     pub(super) content: Value,
     /// A reply has one if its request had.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -174,6 +179,7 @@ impl SitePeer {
         let mut last = SiteState::clone(&self.state);
         if !last.role.sends() {
             last.enter(ClusterRole::Primary, last.term + 1);
+            last.promoted_micros = 0;
         }
         hex::encode(encrypt(site, &self.keys, LEAVING_CONTEXT, &last, Value::Null, None))
     }
@@ -300,7 +306,7 @@ pub(super) async fn observe(
     message: &LinkMessage,
 ) -> Result<Arc<SiteState>, StoreError> {
     let mut next = paired.clone();
-    next.observe(message.role, message.term);
+    next.observe(message.role, message.term, message.promoted_micros);
     if next.role.sends() && !paired.role.sends() {
         Box::pin(destination::take_over(site, &next)).await?;
     }
@@ -308,7 +314,7 @@ pub(super) async fn observe(
         if state.peer_cluster != paired.peer_cluster {
             return Err(refused("the sites are no longer paired"));
         }
-        state.observe(message.role, message.term);
+        state.observe(message.role, message.term, message.promoted_micros);
         Ok(())
     };
     let state = site.state().change(&follow).await?;
@@ -361,7 +367,8 @@ pub(super) fn encrypt(
     content: Value,
     report: Option<SiteReport>,
 ) -> Vec<u8> {
-    let message = LinkMessage { role: state.role, term: state.term, content, report };
+    let SiteState { role, term, promoted_micros, .. } = *state;
+    let message = LinkMessage { role, term, promoted_micros, content, report };
     let json = serde_json::to_vec(&message).expect("plain values");
     keys.seal_value(context, &json, &mut |nonce| fill(&*site.random, nonce))
 }

@@ -13,6 +13,7 @@ use holdfast_types::{
     seam::{Clock, Random},
     view::{NodeQuery, SiteView},
 };
+use parking_lot::Mutex;
 
 use super::{history::SiteHistory, term_status::ProgressDocument};
 use crate::verify::Verifier;
@@ -55,6 +56,8 @@ pub struct LocalSite {
     pub(super) config: SiteConfig,
     pub(super) progress: ProgressDocument,
     pub(super) history: JsonDocument<SiteHistory>,
+    /// The digest of the buckets' settings that the standby last reported to this node.
+    pub(super) standby_buckets: Mutex<String>,
 }
 
 impl LocalSite {
@@ -71,6 +74,15 @@ impl LocalSite {
             history.refresh(&state.peer_cluster, self.drive_losses());
         }
         Box::pin(self.progress.view(&state, &history, &self.bucket_destinations())).await
+    }
+
+    /// Whether the other site runs a release that adopts a standby's revocations.
+    ///
+    /// # Errors
+    /// When the store does not respond.
+    #[dyn_async]
+    pub async fn peer_adopts_revocations(&self) -> Result<bool, StoreError> {
+        Ok(Box::pin(self.history.read()).await?.peer.adopts_revocations)
     }
 
     /// How often the cluster has given up data with its drives.

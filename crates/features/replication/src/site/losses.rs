@@ -68,7 +68,9 @@ pub(super) async fn observe(
         if history.went_back() && role == ClusterRole::Standby && was_primary {
             state.enter(ClusterRole::Demoted, term);
         }
-        state.is_exact_copy &= history.loss.is_none();
+        if history.loss.is_some() && !state.role.sends() {
+            state.is_exact_copy = Some(false);
+        }
         state.refuses_primary = state.role == ClusterRole::Standby
             && (state.needs_rejoin || history.peer.loss.is_some());
         Ok(())

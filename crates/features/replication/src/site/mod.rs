@@ -60,6 +60,7 @@ pub use self::{
     local::{LocalSite, SealedDocument, SiteConfig},
     lost_buckets::recreate_lost_buckets,
     rescue::rejoin_losses,
+    revocations::promotion_losses,
     startup::start,
     worker::SITE_WORKER,
 };

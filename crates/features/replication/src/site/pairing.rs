@@ -37,6 +37,11 @@ pub struct PairRequest {
     standby: Option<String>,
     #[serde(deserialize_with = "link::read_term")]
     term: u64,
+    #[serde(default)]
+    promoted_micros: u64,
+    /// Whether the operator has agreed that a former partner gives up its state.
+    #[serde(default)]
+    gives_up_other: bool,
     secret: String,
     link: SiteLink,
     /// Distinguishes a repeated command from a replayed request.
@@ -61,11 +66,16 @@ pub struct PairReply {
 const FIRST_SEND_MAX: Duration = Duration::from_secs(3);
 
 /// Pairs this cluster with an empty one or its former standby, or changes the settings of its pair.
+/// `gives_up_other` lets it demote a former partner that has become independent.
 ///
 /// # Errors
 /// When the other cluster is unreachable or refuses.
 #[dyn_async]
-pub async fn add(site: &LocalSite, asked: NewStandby) -> Result<(), StoreError> {
+pub async fn add(
+    site: &LocalSite,
+    asked: NewStandby,
+    gives_up_other: bool,
+) -> Result<(), StoreError> {
     site.store.require_level(ClusterLevel::RECOVERY, "a standby site").await?;
     let before = site.state().read().await?;
     if !matches!(before.role, ClusterRole::None | ClusterRole::Primary) {
@@ -82,6 +92,8 @@ pub async fn add(site: &LocalSite, asked: NewStandby) -> Result<(), StoreError> 
         cluster: site.config.cluster.clone(),
         standby: before.is_paired().then(|| before.peer_cluster.clone()),
         term: before.term,
+        promoted_micros: before.promoted_micros,
+        gives_up_other,
         secret,
         link: link_to(&asked.own_endpoints),
         nonce: site.random.next_u64(),
@@ -196,6 +208,13 @@ pub async fn accept(site: &LocalSite, asked: PairRequest) -> Result<PairReply, S
     let is_new = is_unpaired && content.is_none();
     if let Some(name) = content.as_ref().filter(|_| !before.was_paired_with(&asked.cluster)) {
         return Err(refused(format!("a new standby must be empty, but it has {name}")));
+    } else if content.is_some() && !asked.gives_up_other {
+        return Err(refused(
+            "nothing was changed: it has left this pair, and may have newer data and users. As the \
+             standby it would at once become read-only and serve only root, and its state would be \
+             given up. To confirm that, pass --give-up-other. To keep its state, run `adminctl \
+             site add` there instead",
+        ));
     } else if is_new {
         losses::update(site, &before, &SiteHistory::forget_peer).await?;
     } else if !is_known && !is_unpaired {
@@ -216,7 +235,7 @@ pub async fn accept(site: &LocalSite, asked: PairRequest) -> Result<PairReply, S
         let mut role = if content.is_some() { ClusterRole::Demoted } else { ClusterRole::Standby };
         let mut term = state.term.max(asked.term).saturating_add(1);
         if asked.standby.is_some() || state.role == ClusterRole::Standby {
-            state.observe(ClusterRole::Primary, asked.term);
+            state.observe(ClusterRole::Primary, asked.term, asked.promoted_micros);
         }
         if asked.standby.is_some() {
             term = asked.term;
@@ -228,7 +247,9 @@ pub async fn accept(site: &LocalSite, asked: PairRequest) -> Result<PairReply, S
             return Err(refused("it is the primary; run `adminctl site status` at both sites"));
         }
         state.enter(role, term);
-        state.is_exact_copy |= is_new;
+        if is_new {
+            state.is_exact_copy = Some(true);
+        }
         state.needs_rejoin |= may_have_more && role == ClusterRole::Standby;
         state.refuses_primary |= state.needs_rejoin;
         state.peer_cluster.clone_from(&asked.cluster);

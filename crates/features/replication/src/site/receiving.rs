@@ -13,7 +13,7 @@ use holdfast_services::{
     site::{SiteRevocation, SiteState},
     users,
 };
-use holdfast_types::{limits::CLOCK_SKEW_MICROS_MAX, view::ClusterRole};
+use holdfast_types::{ClusterLevel, limits::CLOCK_SKEW_MICROS_MAX, view::ClusterRole};
 use serde_json::Value;
 
 use super::{
@@ -57,6 +57,10 @@ pub async fn handle_link_request(site: &LocalSite, body: &[u8]) -> Result<Vec<u8
             to_json(&peer.hello(site).await.err().map(message_of))
         }
         LinkRequest::Describe => to_json(&compare::describe(site).await?),
+        LinkRequest::Revocations => {
+            let entries = site.state().revocations.entries().await?;
+            to_json(&(entries, site.store.level() >= ClusterLevel::GROWTH))
+        }
         LinkRequest::Settings(bucket) => {
             let settings = buckets::unless_deleted(site.store.newest_settings(&bucket).await)?;
             to_json(&settings.map(|settings| shared_settings(&settings.texts)))
@@ -195,10 +199,11 @@ async fn put_document(
     };
     let mut outcomes = Vec::new();
     let mut keep = |directory: &mut Directory| {
+        let primary = directory.clone();
         if let Some(local) = &local {
             directory.keep_local_sign_ins(local);
         }
-        outcomes = SiteRevocation::apply_all(&kept, directory, site.clock.wall_micros());
+        outcomes = SiteRevocation::apply_all(&kept, &primary, directory, site.clock.wall_micros());
     };
     let content = documents::reencrypt(site, &name, Some(&sent), keys, own_keys, &mut keep)?;
     if !site.store.replace_document(&name, expected, content.into()).await? {

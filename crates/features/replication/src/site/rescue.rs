@@ -140,13 +140,6 @@ async fn rescue(
     let target = RescueBucket::new(site, term);
     let mover = VersionMover { site, peer, store: &*store, target, bucket };
     let has_leftovers = mover.move_all(theirs.is_some()).await?;
-    if has_leftovers {
-        let record = |state: &mut SiteState| {
-            state.is_exact_copy = false;
-            Ok(())
-        };
-        site.state().change(&record).await?;
-    }
     // If the versions that remain need settings that the primary's bucket lacks, treat the whole
     // bucket as one that the primary does not have.
     let own = shared_settings(&settings.texts);
@@ -184,6 +177,8 @@ struct VersionMover<'a> {
 struct MoveOutcome {
     /// What the operator should know about the version.
     note: Option<String>,
+    /// Whether it stays in place.
+    stays: bool,
     /// Whether it stays in place, and needs versioning or object lock.
     is_leftover: bool,
 }
@@ -210,6 +205,13 @@ impl VersionMover<'_> {
             // A retry does not see the moved versions again, so their notes come before any error.
             let notes = outcomes.iter().flatten().filter_map(|it| it.note.clone()).collect();
             site.progress.add_notes(peer.state.term, notes).await?;
+            if outcomes.iter().flatten().any(|it| it.stays) {
+                let record = |state: &mut SiteState| {
+                    state.is_exact_copy = Some(false);
+                    Ok(())
+                };
+                site.state().change(&record).await?;
+            }
             for outcome in outcomes {
                 has_leftovers |= outcome?.is_leftover;
             }
@@ -229,7 +231,7 @@ impl VersionMover<'_> {
         let subject = format!("version {} of {bucket}/{key}", object.version);
         let is_locked = object.attributes.as_ref().is_some_and(|it| it.lock.protects());
         let is_leftover = is_locked || !object.version.is_null();
-        let stays = |note| Ok(MoveOutcome { note: Some(note), is_leftover });
+        let stays = |note| Ok(MoveOutcome { note: Some(note), stays: true, is_leftover });
         if object.has_customer_key() {
             return stays(format!(
                 "bucket {bucket} keeps its SSE-C objects, which cannot be copied"
@@ -258,7 +260,7 @@ impl VersionMover<'_> {
             Err(StoreError::ObjectLocked { .. }) => {
                 stays(format!("{subject} is saved, and also stays in place because it is locked"))
             }
-            outcome => outcome.map(|_| MoveOutcome { note, is_leftover: false }),
+            outcome => outcome.map(|_| MoveOutcome { note, stays: false, is_leftover: false }),
         }
     }
 

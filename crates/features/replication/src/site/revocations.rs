@@ -2,9 +2,51 @@
 //! primary loses (INV-SITE-10).
 
 use holdfast_engine_api::StoreError;
+use holdfast_macros::dyn_async;
 use holdfast_services::site::{RevocationOutcome, SiteRevocation, SiteState};
+use holdfast_types::view::{LossKind, LossPage, LossView};
+use tokio::time::timeout;
 
-use super::{local::LocalSite, refused};
+use super::{
+    link::{LinkRequest, SitePeer},
+    local::LocalSite,
+    refused,
+    rival::REPLY_TIMEOUT,
+};
+
+/// The other site's revocations, which are not in effect here after a promotion of this site.
+///
+/// # Errors
+/// When the store does not respond.
+#[dyn_async]
+pub async fn promotion_losses(site: &LocalSite) -> Result<LossPage, StoreError> {
+    let state = site.state().read().await?;
+    let mut page = LossPage::default();
+    if !state.is_paired() {
+        return Ok(page);
+    }
+    let ask = Box::pin(async {
+        let peer = SitePeer::new(site, state).await?;
+        peer.call::<(Vec<SiteRevocation>, bool)>(site, LinkRequest::Revocations).await
+    });
+    let reply = timeout(REPLY_TIMEOUT, ask).await.ok().and_then(Result::ok);
+    let (entries, is_complete) = reply.unwrap_or_default();
+    for entry in entries {
+        let period = if entry.is_lost_in_rejoin() { "" } else { ", until that site has rejoined" };
+        page.keys.push(LossView {
+            bucket: String::new(),
+            key: format!("revocation at the other site{period}: {}", entry.what),
+            version: String::new(),
+            outcome: LossKind::Reverted,
+        });
+    }
+    if !is_complete {
+        let text = "the other site's revocations are unknown, because it does not reply or has not \
+                    finished its upgrade; users and sessions that were revoked there work here";
+        page.unnamed.push(text.to_owned());
+    }
+    Ok(page)
+}
 
 /// At a site that takes the primary's users: returns the revocations that the primary must adopt.
 /// Those that this site made as a primary belong to the state that it gave up, and become notes.
@@ -14,8 +56,8 @@ pub(super) async fn sort_out(
 ) -> Result<Vec<SiteRevocation>, StoreError> {
     let entries = site.state().revocations.entries().await?;
     let (kept, lost): (Vec<_>, Vec<_>) = entries.into_iter().partition(|it| it.action.is_some());
-    let notes =
-        lost.iter().map(|it| format!("lost revocation, to repeat at the primary: {}", it.what));
+    let notes = lost.iter().filter(|it| it.is_lost_in_rejoin());
+    let notes = notes.map(|it| format!("lost revocation, to repeat at the primary: {}", it.what));
     site.progress.add_notes(state.term, notes.collect()).await?;
     site.state().revocations.remove(&lost).await?;
     Ok(kept)
@@ -28,7 +70,8 @@ pub(super) async fn adopt(
     entries: &[SiteRevocation],
 ) -> Result<(), StoreError> {
     let adopted = site.services.users.change_at_any_site(|directory, now| {
-        Ok((SiteRevocation::apply_all(entries, directory, now), false))
+        let primary = directory.clone();
+        Ok((SiteRevocation::apply_all(entries, &primary, directory, now), false))
     });
     let outcomes = Box::pin(adopted).await.map_err(|error| refused(error.to_string()))?;
     let note = |(entry, outcome): (&SiteRevocation, RevocationOutcome)| match outcome {
@@ -67,7 +110,9 @@ pub(super) async fn settle(
 }
 
 fn describe_unauthorized(SiteRevocation { what, author, .. }: &SiteRevocation) -> String {
+    let author = if author.is_empty() { "root" } else { author.as_str() };
     format!(
-        "lost revocation, because the primary has removed or disabled its author {author}: {what}"
+        "lost revocation, because the primary does not confirm the credentials or the permission \
+         of its author {author}: {what}"
     )
 }

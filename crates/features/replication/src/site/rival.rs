@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::{link::SitePeer, local::LocalSite, refused};
 
 /// The commands for an emergency wait this long for a site that may be lost.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Fails if the other site takes clients and could not learn of this site's promotion.
 pub(super) async fn check_promotion(

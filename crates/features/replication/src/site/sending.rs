@@ -3,13 +3,16 @@
 //! The primary asks for the standby's revision first, then reads its own state, and replaces only
 //! that revision. So a late request never brings back an older state (INV-SITE-5).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use holdfast_engine_api::{
     StoreError,
     shared_settings::{SITE_BUCKET, SITE_LOCAL, shared_settings},
 };
-use holdfast_services::users;
+use holdfast_services::{site::SiteState, users};
 use holdfast_types::OperationId;
 
 use super::{
@@ -52,6 +55,25 @@ async fn send_users(
     site.state().revocations.remove(&unconfirmed).await
 }
 
+/// Removes the logged revocations if the standby has the current users. The worker of the previous
+/// release sends the users, but does not know the log.
+pub(super) async fn confirm_revocations(
+    site: &LocalSite,
+    state: Arc<SiteState>,
+) -> Result<(), StoreError> {
+    let unconfirmed = site.state().revocations.entries().await?;
+    if unconfirmed.is_empty() {
+        return Ok(());
+    }
+    let (revision, _) = documents::read(site, users::DOCUMENT).await?;
+    let peer = SitePeer::new(site, state).await?;
+    let summary: StandbySummary = peer.call(site, Standby(StandbyRequest::Summary)).await?;
+    if summary.documents.get(users::DOCUMENT) == Some(&revision) {
+        site.state().revocations.remove(&unconfirmed).await?;
+    }
+    Ok(())
+}
+
 async fn send_document(
     site: &LocalSite,
     peer: &SitePeer,
@@ -88,10 +110,16 @@ async fn send_kms_keys(
     outcome
 }
 
-async fn send_buckets(site: &LocalSite, peer: &SitePeer, digest: &str) -> Result<(), StoreError> {
+/// Whether the buckets and their settings are those that the standby last reported.
+pub(super) async fn have_buckets_arrived(site: &LocalSite) -> Result<bool, StoreError> {
     let here = buckets::list(site).await?;
     let revisions: Vec<_> = here.iter().map(|(name, it)| (name, it.id.to_string())).collect();
-    if link::revisions_digest(&revisions) == digest {
+    Ok(link::revisions_digest(&revisions) == *site.standby_buckets.lock())
+}
+
+async fn send_buckets(site: &LocalSite, peer: &SitePeer, digest: &str) -> Result<(), StoreError> {
+    digest.clone_into(&mut site.standby_buckets.lock());
+    if have_buckets_arrived(site).await? {
         return Ok(());
     }
     let there: BTreeMap<String, StandbyBucket> =

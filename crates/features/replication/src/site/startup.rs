@@ -45,6 +45,7 @@ pub fn start(
         config,
         progress: ProgressDocument::new(store.clone(), clock.clone()),
         history: JsonDocument::new(history::DOCUMENT, store.clone(), clock.clone()),
+        standby_buckets: parking_lot::Mutex::default(),
     });
     site.verifier.keep_repairing();
     wakeup::start(&site);

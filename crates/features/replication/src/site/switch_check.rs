@@ -60,17 +60,25 @@ pub(super) async fn list_differences(
     state: &SiteState,
 ) -> Result<Vec<String>, StoreError> {
     let mut found = Vec::new();
-    if state.role == ClusterRole::Standby && !state.is_exact_copy {
-        let text = "the standby may have versions that the primary lacks, such as locked ones that \
-                    a rejoin left in place; clients see them after the switch, and there is no \
-                    recovery point until they have been copied";
+    if state.role == ClusterRole::Standby && state.is_exact_copy != Some(true) {
+        let text = if state.is_exact_copy.is_some() {
+            "the sites are not equal: the standby may have versions that the primary lacks, such \
+             as locked ones that a rejoin left in place; clients see them after the switch, and \
+             there is no recovery point until they have been copied"
+        } else {
+            "it is not known yet whether the standby has versions that the primary lacks, because \
+             an older release kept no record of that; a repair after the switch finds and copies \
+             any, and there is no recovery point until it has finished"
+        };
         found.push(text.to_owned());
     }
     for name in bucket_names(&*site.store).await? {
         let settings = unless_deleted(site.store.known_settings(&name).await)?;
         if settings.is_some_and(|it| it.get(SITE_LOCAL).is_some()) {
             let role = state.role.description();
-            found.push(format!("bucket {name} is not replicated, and only {role} has it"));
+            found.push(format!(
+                "the sites are not equal: bucket {name} is not replicated, and only {role} has it"
+            ));
         }
     }
     Ok(found)

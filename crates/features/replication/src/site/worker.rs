@@ -28,6 +28,9 @@ const ROUND_EVERY: Duration = Duration::from_secs(1);
 /// rounds, because a slow request may have given a bucket a role since.
 const ROUNDS_PER_CLEANUP: u64 = 60;
 
+const UNSENT_SETTINGS: &str =
+    "bucket settings, such as a removed policy or ACL, may not have reached the standby: ";
+
 /// The worker's name.
 pub const SITE_WORKER: &str = "site";
 
@@ -72,7 +75,14 @@ impl Worker for SiteWorker {
         if state.role == ClusterRole::None && !(is_cleanup_due && state.term > 0) {
             return Ok(());
         }
-        let problem = Box::pin(self.work(&state)).await.err().map(message_of).unwrap_or_default();
+        let outcome = Box::pin(self.work(&state)).await;
+        let mut problem = outcome.err().map(message_of).unwrap_or_default();
+        if !problem.is_empty()
+            && state.role.sends()
+            && !Box::pin(sending::have_buckets_arrived(&self.site)).await.unwrap_or(false)
+        {
+            problem.insert_str(0, UNSENT_SETTINGS);
+        }
         let view = self.site.status().await?;
         if view.role == ClusterRole::None || (view.role != state.role && !problem.is_empty()) {
             return Ok(());

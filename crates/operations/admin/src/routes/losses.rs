@@ -9,12 +9,12 @@ use holdfast_engine_api::{
     keys::key_name,
     meta::{Envelope, Mode},
 };
-use holdfast_replication::site::rejoin_losses;
+use holdfast_replication::site::{promotion_losses, rejoin_losses};
 use holdfast_s3_gateway::admin::{
     AdminRequest,
     error::{AdminResult, invalid, not_implemented},
 };
-use holdfast_services::destinations::DestinationKind;
+use holdfast_services::{destinations::DestinationKind, site::SiteRevocation};
 use holdfast_types::{
     SetIndex, VersionId,
     limits::PAGE_KEYS_MAX,
@@ -69,21 +69,25 @@ pub(crate) async fn of_replica(admin: &Admin, request: &AdminRequest<'_>) -> Adm
 }
 
 /// The changes that wait for the other site. With `rejoin=true`, a site that no longer sends any
-/// returns the versions and revocations that only it has.
+/// returns the versions and revocations that only it has. With `promote=true`, it returns the
+/// revocations that only the other site has.
 pub(crate) async fn of_site(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<LossPage> {
+    if request.is_true("promote") {
+        return Ok(promotion_losses(admin.local_site()?).await?);
+    }
     if request.is_true("rejoin")
         && let Some(mut page) = rejoin_losses(admin.local_site()?, request.value("marker")).await?
     {
         if request.value("marker").is_empty() {
             let entries = admin.site().revocations.entries().await?;
-            page.keys.extend(entries.into_iter().filter(|it| it.action.is_none()).map(|it| {
-                LossView {
+            page.keys.extend(entries.into_iter().filter(SiteRevocation::is_lost_in_rejoin).map(
+                |it| LossView {
                     bucket: String::new(),
                     key: format!("revocation: {}", it.what),
                     version: String::new(),
                     outcome: LossKind::Reverted,
-                }
-            }));
+                },
+            ));
         }
         return Ok(page);
     }

@@ -2,9 +2,9 @@
 
 use holdfast_diagnosis::{SiteStatusView, UnconfirmedRevocationView};
 use holdfast_engine_api::StoreError;
-use holdfast_replication::site::commands;
+use holdfast_replication::site::{commands, pairing};
 use holdfast_s3_gateway::admin::{AdminBody, AdminRequest, error::AdminResult};
-use holdfast_types::view::ClusterRole;
+use holdfast_types::view::{ClusterRole, NewStandby};
 use http::Response;
 
 use crate::{operations::Admin, response::json};
@@ -16,6 +16,14 @@ pub(crate) async fn run(
 ) -> AdminResult<Response<AdminBody>> {
     command.await?;
     status(admin).await
+}
+
+pub(crate) async fn add(
+    admin: &Admin,
+    request: &AdminRequest<'_>,
+    asked: NewStandby,
+) -> AdminResult<Response<AdminBody>> {
+    run(admin, pairing::add(admin.local_site()?, asked, request.is_true("give-up-other"))).await
 }
 
 pub(crate) async fn switch(
@@ -44,12 +52,18 @@ async fn describe(admin: &Admin) -> AdminResult<SiteStatusView> {
         return Ok(SiteStatusView { site: view, ..SiteStatusView::default() });
     }
     let state = admin.site().recent().await?;
-    let revocations = admin.site().revocations.entries().await?.into_iter();
+    let revocations = admin.site().revocations.entries().await?;
+    let is_primary_outdated = !revocations.is_empty()
+        && state.is_paired()
+        && !state.role.sends()
+        && !admin.local_site()?.peer_adopts_revocations().await?;
     Ok(SiteStatusView {
         site: view,
+        is_primary_outdated,
         is_unconfirmed: state.is_unconfirmed,
         former_peer: state.former.endpoints.clone(),
         unconfirmed_revocations: revocations
+            .into_iter()
             .map(|it| UnconfirmedRevocationView { what: it.what, time_micros: it.micros })
             .collect(),
         differences: Vec::new(),

@@ -43,7 +43,7 @@ use holdfast_s3_gateway::{
     identity::{Caller, LdapDirectory, Users},
 };
 use holdfast_services::{
-    site::{RevocationAction, SiteRevocation},
+    site::{RevocationAction, RevocationCredential, SiteRevocation},
     users::UsersError,
 };
 use holdfast_types::{
@@ -117,7 +117,9 @@ impl UserAdmin {
         self.replay_guard.admit_request(request).await?;
         let users = &self.users;
         let author = permissions.caller().kind_and_user(&directory).map(|(_, user)| user);
+        let now = permissions.now_micros();
         let revocation = SiteRevocation {
+            credential: RevocationCredential::of(permissions.caller(), &directory, now),
             what: order.to_string(),
             author: author.filter(|user| *user != users.root()).unwrap_or_default().to_owned(),
             action: match order.changes.as_slice() {

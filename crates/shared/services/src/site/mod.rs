@@ -5,6 +5,7 @@
 //! of the roles. The sites sign their requests to each other with a shared *link key*. The *sender*
 //! is the part of a node that sends changes to the other site.
 
+mod credential;
 mod revocations;
 mod state;
 
@@ -36,6 +37,7 @@ use holdfast_types::{
 
 pub(super) use self::state::parse_link_key;
 pub use self::{
+    credential::RevocationCredential,
     revocations::{RevocationAction, RevocationLog, RevocationOutcome, SiteRevocation},
     state::{FormerSite, SiteLink, SiteState, link_access_key},
 };

@@ -21,7 +21,10 @@ use holdfast_macros::dyn_async;
 use holdfast_types::seam::{Clock, Random};
 use serde::{Deserialize, Serialize};
 
-use super::state::SiteState;
+use super::{
+    credential::{RevocationCredential, owner_name, owner_named},
+    state::SiteState,
+};
 
 const DOCUMENT: &str = "site-revocations";
 
@@ -56,6 +59,10 @@ pub struct SiteRevocation {
     pub what: String,
     /// The user who made it; empty for root.
     pub author: String,
+    /// What the author signed with; `None` for root's own key.
+    pub credential: Option<Box<RevocationCredential>>,
+    /// Whether it only ended sessions at the primary. A rejoin keeps those.
+    pub ends_sessions: bool,
     /// How to repeat it at the primary. `None` if it was made there.
     pub action: Option<RevocationAction>,
     /// When it was logged.
@@ -71,7 +78,7 @@ pub enum RevocationOutcome {
     InEffect,
     /// They have it now.
     Applied,
-    /// Its author has been removed or disabled, and used a site that did not know that.
+    /// Its author had lost the credentials or the permission, at a site that did not know that.
     Unauthorized,
     /// They are too large for it.
     Failed,
@@ -128,6 +135,7 @@ impl RevocationLog {
         if entry.action.is_none() {
             let is_full = stored.entries.len() >= ENTRIES_MAX;
             let what = if is_full { FURTHER_ENTRIES } else { &revocation.what };
+            entry.ends_sessions &= !is_full;
             entry.what = what.chars().take(DESCRIPTION_CHARS_MAX).collect();
         }
         self.insert(std::slice::from_ref(&entry)).await?;
@@ -200,10 +208,10 @@ impl RevocationLog {
     }
 
     async fn insert(&self, new: &[SiteRevocation]) -> Result<(), StoreError> {
-        // The primary refuses the action of an author whom it has removed, so that action must not
-        // replace the same one of another author.
+        // The primary refuses an action whose credentials it has revoked, so that action must not
+        // replace the same one with other credentials.
         let replaces = |entry: &SiteRevocation, old: &SiteRevocation| {
-            entry.what == old.what && (old.action.is_none() || entry.author == old.author)
+            entry.what == old.what && (old.action.is_none() || entry.credential == old.credential)
         };
         let insert = |log: &mut StoredRevocations| {
             log.entries.retain(|old| !new.iter().any(|it| replaces(it, old)));
@@ -214,18 +222,23 @@ impl RevocationLog {
 }
 
 impl SiteRevocation {
-    /// Applies a read-only site's entries to the primary's users. Both sites do that, and get the
-    /// same outcome for each entry.
+    /// Whether a rejoin of the site that logged it gives it up.
+    #[must_use]
+    pub const fn is_lost_in_rejoin(&self) -> bool {
+        self.action.is_none() && !self.ends_sessions
+    }
+
+    /// Applies a read-only site's entries to `directory`. Both sites judge them by `primary`, the
+    /// primary's users without any of these entries, and so get the same outcome for each.
     pub fn apply_all(
         entries: &[Self],
+        primary: &Directory,
         directory: &mut Directory,
         now_micros: u64,
     ) -> Vec<RevocationOutcome> {
-        // An author may have disabled themselves last, so authors are looked up in the old users.
-        let before = directory.clone();
         let apply = |entry: &Self| match &entry.action {
-            Some(action) if action.is_in_effect(&before) => RevocationOutcome::InEffect,
-            Some(_) if !entry.author.is_empty() && is_locked_out(&before, &entry.author) => {
+            Some(action) if action.is_in_effect(primary) => RevocationOutcome::InEffect,
+            Some(action) if !entry.is_authorized(action, primary) => {
                 RevocationOutcome::Unauthorized
             }
             Some(action) if action.apply(directory, now_micros).is_ok() => {
@@ -234,6 +247,21 @@ impl SiteRevocation {
             _ => RevocationOutcome::Failed,
         };
         entries.iter().map(apply).collect()
+    }
+
+    fn is_authorized(&self, action: &RevocationAction, directory: &Directory) -> bool {
+        let Some(credential) = &self.credential else { return self.author.is_empty() };
+        let (needed, target) = match action {
+            RevocationAction::DisableUser(_) => (("admin:EnableUser", "DisableUser"), None),
+            RevocationAction::DisableKey(name) => {
+                let owner = directory.key(name).map(|key| key.parent.clone());
+                (("admin:UpdateServiceAccount", ""), owner)
+            }
+            RevocationAction::EndSessions(name, _) => {
+                (("admin:EnableUser", ""), Some(owner_named(directory, name)))
+            }
+        };
+        credential.allows(directory, self.micros, needed, target.as_ref())
     }
 }
 
@@ -263,11 +291,7 @@ impl RevocationAction {
     }
 
     fn end_sessions(parent: &Parent, before_micros: u64) -> Self {
-        let name = match parent {
-            Parent::Root => String::new(),
-            Parent::User(name) | Parent::Federated(name) => name.to_string(),
-        };
-        Self::EndSessions(name, before_micros)
+        Self::EndSessions(owner_name(parent), before_micros)
     }
 
     fn is_in_effect(&self, directory: &Directory) -> bool {
@@ -318,10 +342,6 @@ impl fmt::Display for RevocationAction {
     }
 }
 
-fn owner_named(directory: &Directory, name: &str) -> Parent {
-    if name.is_empty() { Parent::Root } else { directory.parent(name) }
-}
-
 /// Whether a user is disabled or removed. An LDAP or OpenID user needs no record to sign in.
 fn is_locked_out(directory: &Directory, name: &str) -> bool {
     match directory.parent(name) {
@@ -340,6 +360,12 @@ mod tests {
     };
 
     use super::{RevocationAction::*, RevocationOutcome::*, *};
+    use crate::Caller;
+
+    fn credential_of(author: &str, directory: &Directory) -> Option<Box<RevocationCredential>> {
+        let caller = if author.is_empty() { Caller::Root } else { Caller::Key(author.into()) };
+        RevocationCredential::of(&caller, directory, 1)
+    }
 
     /// INV-SITE-10.
     #[tokio::test]
@@ -350,6 +376,7 @@ mod tests {
         for author in ["", "removed", "removed"] {
             let entry = log.stamp(SiteRevocation {
                 author: author.into(),
+                credential: credential_of(author, &Directory::new(&[])),
                 action: Some(DisableUser("ann".into())),
                 ..SiteRevocation::default()
             });
@@ -382,12 +409,15 @@ mod tests {
         ]
         .map(|(author, action)| SiteRevocation {
             author: author.into(),
+            credential: credential_of(author, &directory),
             action: Some(action),
             ..SiteRevocation::default()
         });
-        let first = SiteRevocation::apply_all(&entries, &mut directory, 2);
+        let primary = directory.clone();
+        let first = SiteRevocation::apply_all(&entries, &primary, &mut directory, 2);
         assert_eq!(first, [[Applied; 6].as_slice(), &[InEffect, Unauthorized]].concat());
-        let second = SiteRevocation::apply_all(&entries, &mut directory, 3);
+        let primary = directory.clone();
+        let second = SiteRevocation::apply_all(&entries, &primary, &mut directory, 3);
         assert_eq!(second, [[InEffect; 7].as_slice(), &[Unauthorized]].concat());
         assert!(directory.caller("ann", 3).is_none() && directory.caller("bob", 3).is_some());
     }

@@ -12,7 +12,8 @@
 //! it after a loss of data. The two clusters therefore own alternate terms, and no term has two
 //! primaries (INV-SITE-1).
 //!
-//! A promotion also makes a demoted site the primary again, which demotes the other one.
+//! A promotion also makes a demoted site the primary again, which demotes the other one. If both
+//! sites were promoted without each other's knowledge, the later promotion takes the higher term.
 //!
 //! A site that *rejoins* first saves the versions that only it has, and then becomes the standby. A
 //! standby that has missed a term rejoins too, because it may have versions that the primary lacks.
@@ -50,6 +51,9 @@ pub struct SiteState {
     pub needs_resync: bool,
     /// The recovery point at the promotion that began this term.
     pub promoted_from_micros: Option<u64>,
+    /// The time of the latest promotion that this site knows of; 0 if it is unknown. A promotion is
+    /// later than all that its site knew of, whatever the clocks say.
+    pub promoted_micros: u64,
     /// At the primary, the ID of the job that compares the sites for a switch.
     pub switch_job: Option<String>,
     /// Whether this standby accepts no changes, because the primary may have lost data or because
@@ -59,9 +63,9 @@ pub struct SiteState {
     pub needs_rejoin: bool,
     /// Whether this standby still has its users from before a rejoin.
     pub awaits_users: bool,
-    /// Whether this standby is known to have no version that the primary lacks. A rejoin leaves
-    /// locked ones in place, and a restore brings deleted ones back.
-    pub is_exact_copy: bool,
+    /// Whether this standby has no version that the primary lacks. A rejoin leaves some in place,
+    /// and a restore brings deleted ones back. `None` if an older release has kept no record.
+    pub is_exact_copy: Option<bool>,
     /// Whether this cluster left its pair as a read-only site, so the other may still be primary.
     pub left_unpromoted: bool,
     /// Whether this cluster was promoted, and has not seen the other site step down since.
@@ -129,8 +133,11 @@ impl SiteState {
         self.refuses_primary &= role == ClusterRole::Standby;
         self.needs_rejoin &= role == ClusterRole::Standby;
         // A rejoin clears the flag when it has to leave a version in place.
-        self.is_exact_copy =
-            role == ClusterRole::Rejoining || (role == ClusterRole::Standby && self.is_exact_copy);
+        self.is_exact_copy = match role {
+            ClusterRole::Rejoining => Some(true),
+            ClusterRole::Standby => self.is_exact_copy,
+            _ => None,
+        };
         self.switch_job = None;
         if term != self.term {
             self.needs_resync = false;
@@ -168,13 +175,23 @@ impl SiteState {
         self.last_messages.extend(self.former.promotion.take());
     }
 
-    /// Updates this site's role from a role and term that the other site reported. The report may
-    /// be outdated.
-    pub fn observe(&mut self, peer: ClusterRole, term: u64) {
+    /// Updates this site's role from the role, term and [`Self::promoted_micros`] that the other
+    /// site reported. The report may be outdated.
+    pub fn observe(&mut self, peer: ClusterRole, term: u64, promoted_micros: u64) {
         use ClusterRole::{Demoted, Draining, HandingOver, Primary, Rejoining, Standby};
         self.is_unconfirmed &= peer.sends() || term < self.term;
+        let is_replaced = self.role.sends() && peer.sends() && term > self.term;
+        if is_replaced && (1..self.promoted_micros).contains(&promoted_micros) {
+            self.enter(Primary, term + 1);
+            self.needs_resync = true;
+            self.is_unconfirmed = true;
+            return;
+        }
+        if is_replaced || !self.role.sends() {
+            self.promoted_micros = self.promoted_micros.max(promoted_micros);
+        }
         let role = match (self.role, peer) {
-            (Primary | Draining, Primary | Draining) if term > self.term => Demoted,
+            _ if is_replaced => Demoted,
             (Standby, Primary | Draining) if term > self.term => Rejoining,
             (Demoted | Rejoining, Primary | Draining) if term > self.term => self.role,
             (HandingOver, Primary | Draining) if term >= self.term => Standby,
@@ -183,9 +200,11 @@ impl SiteState {
         };
         let has_handed_over = role == Standby && term == self.term;
         // A switch has only sent this site what it lacked (INV-SITE-3).
-        let may_have_more = role == Primary && !self.is_exact_copy;
+        let may_have_more = role == Primary && self.is_exact_copy != Some(true);
         self.enter(role, term);
-        self.is_exact_copy |= has_handed_over;
+        if has_handed_over {
+            self.is_exact_copy = Some(true);
+        }
         self.needs_resync |= may_have_more;
     }
 
