@@ -505,6 +505,7 @@ def test_former_primary_keeps_the_only_copy_of_excluded_sse_c_objects():
         for bucket in ("kept", "deleted"):
             assert s3.get_object(Bucket=bucket, **encrypted)["Body"].read() == b"only copy"
         b.adminctl("replicate", "verify")
+        assert "the standby may have versions" in b.adminctl("site", "switch").stderr
 
 
 @pytest.mark.long

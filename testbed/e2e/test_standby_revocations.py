@@ -7,8 +7,9 @@ import boto3
 import pytest
 from botocore.exceptions import ClientError
 from harness import client, free_port, is_ready, until, wait_ready
-from replication import root_keys, versions, with_keys
+from replication import root_keys, two_clusters, versions, with_keys
 from test_standby import add_user, keys_in, read, refusal, status, two_sites, wait_caught_up, wait_for, wait_role
+from test_upgrade import NEW, old, restart  # noqa: F401
 
 
 @pytest.fixture
@@ -64,12 +65,16 @@ def test_a_promotion_is_taken_back_with_the_commands_that_status_names(sites):
         put(a, "later")
     wait_role(a, "demoted")
     keep_here = until("status should offer the choice", lambda: problem_with(a, "stays the primary"))
-    a.adminctl(*keep_here["remedy"]["alternative"][1:])
+    with sites.partition():
+        assert "revocations are unknown" in a.adminctl("site", "promote", "--dry-run").stdout
+    undone = a.adminctl(*keep_here["remedy"]["alternative"][1:]).stderr
+    assert "`tester`" in undone and "until that site is the standby" in undone and "are unknown" not in undone
     assert can_read(a, app)
     follow = until("status should offer the rejoin", lambda: problem_with(b, "stays the primary"))
-    assert "user `tester`" in b.adminctl("site", "rejoin", "--dry-run").stdout
+    plan = b.adminctl("site", "rejoin", "--dry-run").stdout
+    assert "user `tester`" in plan and "`app`" not in plan
     report = b.ask(*follow["remedy"]["command"][1:])
-    assert any("lost revocation" in note and "`tester`" in note for note in report["notes"])
+    assert ["`tester`" in note for note in report["notes"] if "lost revocation" in note] == [True]
     wait_caught_up(a)
     for site in (a, b):
         assert (keys_in(site, "data"), read(site.s3(), "data", "key")) == ({"key", "later"}, b"first")
@@ -106,9 +111,12 @@ def test_the_primary_keeps_its_role_if_it_is_chosen_before_the_link_returns(site
             for site in (a, b):
                 site.adminctl("site", "remove", "--yes")
         else:
-            assert [a.ask("site", "promote", "--force")["term"] for _ in range(2)] == [3, 3]
+            assert [a.ask("site", "promote", "--force")["term"] for _ in range(2)] == [1, 1]
     if has_left:
-        with_keys(a, root_keys(b), "site", "add", b.endpoints[0])
+        add = (a, root_keys(b), "site", "add", b.endpoints[0])
+        assert "--give-up-other" in refusal(with_keys(*add, check=False))
+        put(b, "key", b"still writable")
+        with_keys(*add, "--give-up-other")
     wait_for(a, "the primary should ask for a rejoin", lambda it: "`adminctl site rejoin` there" in it["problem"])
     assert keys_in(b, b.ask("site", "rejoin")["rescue_bucket"]) == {"data/null/key"}
     wait_caught_up(a)
@@ -116,11 +124,38 @@ def test_the_primary_keeps_its_role_if_it_is_chosen_before_the_link_returns(site
     assert versions(a.s3(), "data") == versions(b.s3(), "data")
 
 
+def test_the_later_of_two_promotions_wins_whatever_the_terms(sites):
+    """INV-SITE-1."""
+    a, b = sites.a, sites.b
+    sites.add()
+    with sites.partition():
+        assert a.ask("site", "promote", "--force")["term"] == 1
+        b.adminctl("site", "promote", "--force")
+    wait_role(a, "demoted")
+    with sites.partition():
+        assert [site.ask("site", "promote", "--force")["term"] for site in (a, b)] == [3, 2]
+    wait_role(a, "demoted")
+    assert [status(site)["term"] for site in (a, b)] == [4, 4]
+    put(b, "later")
+    with sites.partition():
+        assert [site.ask("site", "promote", "--force")["term"] for site in (a, b)] == [5, 4]
+        b.adminctl("site", "remove", "--yes")
+    wait_role(a, "demoted")
+
+
 def test_revocations_name_the_site_that_lacks_them_and_reach_it_later(sites):
     """INV-SITE-10."""
     a, b = sites.a, sites.b
     users = {name: add_user(a, name) for name in ("removed", "disabled", "owner", "victim")}
     admin = "admin", a.ask("user", "add", "admin", "--policy", "consoleAdmin")["secret_key"]
+    authors = {
+        name: (name, a.ask("user", "add", name, "--policy", "consoleAdmin")["secret_key"])
+        for name in ("detached", "rotated", "widened")
+    }
+    of_root = a.ask("accesskey", "create", root_keys(a)[0])
+    authors["root"] = of_root["access_key"], of_root["secret_key"]
+    signed = {name: f"--user {keys[0]} --password={keys[1]}" for name, keys in authors.items()}
+    users["leaver"] = add_user(a, "leaver")
     created = a.ask("accesskey", "create", "owner")
     key = created["access_key"], created["secret_key"]
     sites.add()
@@ -141,14 +176,25 @@ def test_revocations_name_the_site_that_lacks_them_and_reach_it_later(sites):
         assert can_read(b, users["removed"]) and can_read(a, sessions[0])
         assert [len(status(site)["unconfirmed_revocations"]) for site in (a, b)] == [2, 4]
         assert all(problem_with(site, "have not arrived") for site in (a, b))
+        at_once(
+            (a, "policy detach consoleAdmin --from detached"),
+            (a, "user set-password rotated"),
+            (a, "policy attach readonly --to widened"),
+            (a, f"accesskey remove {authors['root'][0]}"),
+            (b, f"{signed['widened']} user disable leaver"),
+            *((b, f"{signed[name]} user disable victim") for name in ("detached", "rotated", "root")),
+        )
+        a.s3().put_bucket_tagging(Bucket="data", Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
+        until("status should name the settings", lambda: problem_with(a, "may not have reached the standby"))
         assert "disable users" in refusal(b.adminctl("user", "enable", "disabled", check=False))
         assert "does not exist" in refusal(b.adminctl("user", "disable", "nobody", check=False))
     for site, session in zip((a, b), sessions, strict=True):
         until("the problem should end", lambda site=site: not problem_with(site, "have not arrived"))
-        revoked = (users["removed"], users["disabled"], key, session)
+        revoked = (users["removed"], users["disabled"], users["leaver"], key, session)
         until("all should be revoked", lambda site=site, keys=revoked: not any(can_read(site, it) for it in keys))
         until("a removed administrator should change nothing", lambda site=site: can_read(site, users["victim"]))
-        assert any("author admin" in note for note in status(site)["notes"])
+        notes = "\n".join(status(site)["notes"])
+        assert all(f"author {name}:" in notes for name in ("admin", "detached", "rotated", "root"))
     a.adminctl("replicate", "verify")
     a.adminctl("user", "enable", "disabled")
     until("the primary should have the last word", lambda: can_read(b, users["disabled"]))
@@ -157,6 +203,30 @@ def test_revocations_name_the_site_that_lacks_them_and_reach_it_later(sites):
     assert "not arrived" in a.adminctl("user", "remove", "owner").stdout
     a.adminctl(*problem_with(a, "have not arrived")["remedy"]["command"][1:], "--yes")
     assert not problem_with(a, "have not arrived")
+
+
+@pytest.mark.long("it needs the previous release")
+def test_revocations_and_a_switch_beside_the_previous_release(old):  # noqa: F811
+    with two_clusters(3, holdfastd=old) as (a, b):
+        for name in ("ann", "bob"):
+            add_user(a, name)
+        with_keys(a, root_keys(b), "site", "add", *b.endpoints, *(f"--primary-url={url}" for url in a.endpoints))
+        for node in (1, 2, 3):
+            restart(b, node, NEW)
+        b.adminctl("level", "raise", "--yes")
+        wait_caught_up(a)
+        b.adminctl("user", "disable", "bob")
+        assert "older release" in problem_with(b, "have not arrived")["cure"]
+
+        restart(a, 3, NEW)
+        with_keys(a, root_keys(b), "user", "remove", "ann", node=3)
+        until(
+            "the revocation should be confirmed although an old node runs the worker",
+            lambda: "not arrived" not in with_keys(a, root_keys(b), "site", "status", node=3).stdout,
+        )
+        wait_caught_up(a)
+        warnings = with_keys(a, root_keys(b), "site", "switch", node=3).stderr
+        assert "not known yet" in warnings and "not equal" not in warnings
 
 
 def test_a_gateway_that_outlives_its_nodes_serves_no_client_of_a_replaced_primary(sites, start):

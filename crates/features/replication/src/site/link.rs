@@ -288,6 +288,12 @@ impl SitePeer {
                 "`adminctl site remove` was run there, and it still passes /_health/primary"
             }
             Some(last) if is_hello && last.term > self.state.term => return Ok(last),
+            // It was promoted later, and can no longer take the next term itself.
+            Some(last)
+                if is_hello && (1..last.promoted_micros).contains(&self.state.promoted_micros) =>
+            {
+                return Ok(LinkMessage { term: self.state.term + 1, ..last });
+            }
             Some(_) => {
                 "`adminctl site remove` was run there, so both sites accept writes and pass \
                  /_health/primary; take one of them out of the load balancer"

@@ -32,7 +32,8 @@ pub async fn promotion_losses(site: &LocalSite) -> Result<LossPage, StoreError> 
     let reply = timeout(REPLY_TIMEOUT, ask).await.ok().and_then(Result::ok);
     let (entries, is_complete) = reply.unwrap_or_default();
     for entry in entries {
-        let period = if entry.is_lost_in_rejoin() { "" } else { ", until that site has rejoined" };
+        let period =
+            if entry.is_lost_in_rejoin() { "" } else { ", until that site is the standby" };
         page.keys.push(LossView {
             bucket: String::new(),
             key: format!("revocation at the other site{period}: {}", entry.what),
