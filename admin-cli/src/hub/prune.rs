@@ -1,7 +1,7 @@
 //! `adminctl hub prune`: plans the deletions in every repository, asks once, and then deletes.
 
 use comfy_table::Cell;
-use holdfast_hub_format::{PruneRules, RemovalReport, Repository, plan_prune, prune};
+use holdfast_hub_format::{CommitUses, PruneRules, RemovalReport, Repository, plan_prune, prune};
 use holdfast_remote::s3::CallError;
 use serde::Serialize;
 
@@ -41,10 +41,21 @@ pub(super) async fn run(
 ) -> Result<String, ClientError> {
     let repositories = bucket.repositories(args.repository.as_deref()).await.map_err(failure)?;
     let mut rows = Vec::new();
+    let mut is_too_early = false;
     for (name, _) in &repositories {
-        let planning =
-            async { plan_prune(bucket.repo(name), &read_rules(client, name, args).await?).await };
+        let planning = async {
+            let rules = read_rules(client, name, args).await?;
+            let known_seconds = rules.now_seconds.saturating_sub(rules.uses.known_since);
+            is_too_early |= known_seconds < rules.age_seconds;
+            plan_prune(bucket.repo(name), &rules).await
+        };
         rows.push(PrunedRepository::new(name, planning.await));
+    }
+    if is_too_early {
+        note(
+            "all commits are kept, because their use has been recorded for less than \
+             --older-than; recording needs cluster level 6, see `adminctl level`",
+        );
     }
     rows.retain(|row| row.has_work() || row.error.is_some());
     if !args.dry_run && !args.yes && rows.iter().any(PrunedRepository::has_work) {
@@ -74,9 +85,9 @@ async fn read_rules(
 ) -> Result<PruneRules, CallError> {
     let uses =
         match client.get("/_admin/v1/hub/uses", &[("repository", &repository.url_path())]).await {
-            // A node of an earlier release records no use.
+            // A node of an earlier release knows no use, so any commit may be in use now.
             Err(ClientError::Refused { code, .. }) if code == "NotImplemented" => {
-                Ok(Default::default())
+                Ok(CommitUses { known_since: now_seconds(), ..CommitUses::default() })
             }
             reply => reply.and_then(|json| Ok(serde_json::from_slice(&json)?)),
         };

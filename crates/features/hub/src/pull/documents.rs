@@ -33,7 +33,7 @@ pub(super) struct UseRecord {
     pub(super) used_at: BTreeMap<String, u64>,
     /// Earlier uses may be missing.
     pub(super) known_since: u64,
-    /// The term of the pair of sites when `known_since` was checked.
+    /// The term of the pair of sites when `known_since` was set; 0 until all nodes record uses.
     pub(super) term: u64,
 }
 

@@ -65,6 +65,9 @@ async fn send_uses(hub: Arc<HubNode>) {
 /// Serves [`OwnerCall::Used`].
 pub(super) async fn record_uses(hub: &HubNode, uses: BTreeMap<String, u64>) -> HubResult<()> {
     merge(&mut hub.uses.lock(), &uses);
+    if hub.use_record.read().await?.term == 0 {
+        begin_record(hub).await?;
+    }
     let stored = &hub.use_record.read().await?.used_at;
     let lag = LAG_MICROS + LAG_MICROS_PER_ENTRY * stored.len() as u64;
     if uses.iter().all(|(name, at)| stored.get(name).is_some_and(|stored| *at < stored + lag)) {
@@ -92,10 +95,14 @@ pub(super) async fn all_uses(hub: &HubNode) -> HubResult<UseRecord> {
     Ok(record)
 }
 
-/// Serves [`OwnerCall::Uses`]. After a switch of sites, the uses at the other one are unknown.
-pub(super) async fn uses_of(hub: &HubNode, repository: &Repository) -> HubResult<CommitUses> {
-    let term = SiteSetting::of(&hub.bucket.settings().await?.texts).map_or(0, |it| it.term);
-    if term > hub.use_record.read().await?.term.max(1) {
+/// Notes since when no use is missed: once all nodes record uses, and again after a switch of
+/// sites. Returns false while there may be a node that records none.
+async fn begin_record(hub: &HubNode) -> HubResult<bool> {
+    if hub.bucket.has_older_nodes().await {
+        return Ok(false);
+    }
+    let term = SiteSetting::of(&hub.bucket.settings().await?.texts).map_or(1, |it| it.term.max(1));
+    if term > hub.use_record.read().await?.term {
         let now = hub.bucket.clock.wall_micros();
         let restart = |record: &mut UseRecord| {
             record.term = term;
@@ -103,7 +110,16 @@ pub(super) async fn uses_of(hub: &HubNode, repository: &Repository) -> HubResult
         };
         hub.use_record.change(restart).await?;
     }
-    let record = all_uses(hub).await?;
+    Ok(true)
+}
+
+/// Serves [`OwnerCall::Uses`].
+pub(super) async fn uses_of(hub: &HubNode, repository: &Repository) -> HubResult<CommitUses> {
+    let has_begun = begin_record(hub).await?;
+    let mut record = all_uses(hub).await?;
+    if !has_begun {
+        record.known_since = hub.bucket.clock.wall_micros();
+    }
     let prefix = repository.prefix();
     let used_at = record.used_at.iter().filter_map(|(name, at)| {
         Some((name.strip_prefix(&prefix)?.trim_end_matches('/').to_owned(), at / 1_000_000))
