@@ -236,8 +236,9 @@ impl CommitList {
     ///
     /// These are the paths that `old` has stored. New paths are added if `old` has all files of
     /// their directory and extension, or all files, because weights get split in other ways.
-    /// If all Git LFS files of a stored extension are gone, the new extensions of that directory
-    /// are added, because weights get converted to other formats.
+    /// They are also added if stored files of their directory and extension are gone. If Git LFS
+    /// files are gone without such a successor, the new extensions of that directory are added,
+    /// because weights get converted to other formats.
     #[must_use]
     pub fn successors_of(&self, old: &Self) -> BTreeSet<String> {
         let mut is_whole = BTreeMap::new();
@@ -245,11 +246,17 @@ impl CommitList {
             *is_whole.entry(family_of(path)).or_insert(true) &= file.is_stored();
         }
         let has_all = !is_whole.is_empty() && is_whole.values().all(|is_whole| *is_whole);
-        let families: BTreeSet<_> = self.files.keys().map(|path| family_of(path)).collect();
+        let added = self.files.keys().filter(|path| !old.files.contains_key(*path));
+        let added: BTreeSet<_> = added.map(|path| family_of(path)).collect();
+        let unfinished = old.unfinished_splits();
         let mut converted = BTreeSet::new();
-        for (path, file) in &old.files {
+        for (path, file) in old.files.iter().filter(|(path, _)| !self.files.contains_key(*path)) {
+            if unfinished.contains(&split_of(path)) {
+                continue;
+            }
             let family = family_of(path);
-            if file.sha256.is_some() && is_whole[&family] && !families.contains(&family) {
+            is_whole.insert(family, true);
+            if file.sha256.is_some() && !added.contains(&family) {
                 converted.insert(family.0);
             }
         }
@@ -262,6 +269,11 @@ impl CommitList {
             }
         };
         self.files.keys().filter(is_needed).cloned().collect()
+    }
+
+    /// The [`split_of`] of each file that is not stored.
+    fn unfinished_splits(&self) -> BTreeSet<(&str, &str)> {
+        self.files.iter().filter(|it| !it.1.is_stored()).map(|it| split_of(it.0)).collect()
     }
 
     /// A hash of the paths and their contents, in the form of a commit ID.
@@ -277,6 +289,15 @@ fn family_of(path: &str) -> (&str, &str) {
     let (directory, name) = path.rsplit_once('/').unwrap_or(("", path));
     let name = name.strip_suffix(".index.json").unwrap_or(name);
     (directory, name.rsplit_once('.').map_or("", |(_, extension)| extension))
+}
+
+/// What the pieces of a split file, such as `model-00001-of-00003.safetensors`, have in common.
+fn split_of(path: &str) -> (&str, &str) {
+    let is_digit = |character: char| character.is_ascii_digit();
+    match path.rsplit_once("-of-").filter(|(_, count)| count.starts_with(is_digit)) {
+        Some((start, count)) => (start.trim_end_matches(is_digit), count),
+        None => (path, ""),
+    }
 }
 
 /// `If-Match` also accepts a list or `*`, which would match more than one content.

@@ -135,6 +135,8 @@ fn a_tag_needs_the_stored_files_and_those_that_replace_them() {
         ("a.json+ w.st+", "a.json w.st onnx/w", "a.json onnx/w w.st"),
         ("w.st+ x.bin", "1.st 2.st w.st.index.json x.bin", "1.st 2.st w.st.index.json"),
         ("q4.gguf+ q8.gguf", "q2.gguf q4.gguf q8.gguf", "q4.gguf"),
+        ("w-1-of-2.st+ w-2-of-2.st+ all.st", "w-1-of-1.st all.st", "w-1-of-1.st"),
+        ("d-1-of-2.pq+ d-2-of-2.pq", "d-1-of-3.pq d-2-of-3.pq d-3-of-3.pq", ""),
         ("", "w.st", ""),
     ] {
         let found = Vec::from_iter(list_of(new).successors_of(&list_of(old)));
