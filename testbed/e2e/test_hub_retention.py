@@ -296,6 +296,18 @@ def test_main_is_complete_at_a_standby(upstream, folder):
             until("main should move", lambda: standby.files(name) == second.files)  # noqa: B023
         assert second.sent_bytes == len(WEIGHTS) + 1
 
+        loaded = upstream.add("o/loaded", first.files)
+        with sites.partition(b"/w.bin"):
+            assert hub_client(sites.a).files("o/loaded") == first.files
+            commits = {"o/loaded": loaded.commit, "o/first": push(sites.a, folder / "3", "o/first", first.files)}
+            for name, commit in commits.items():
+                early = {f"models/{name}/{it}" for it in (".refs/main", f".commits/{commit}", f"{commit}/config.json")}
+                until("all but the weights should arrive", lambda: early <= set(keys(sites.b, "models/")))  # noqa: B023
+                assert standby.get(f"api/models/{name}").status == 503
+        for name in commits:
+            until("main should appear", lambda: standby.get(f"api/models/{name}").status == 200)  # noqa: B023
+            assert standby.files(name) == first.files
+
 
 @pytest.mark.long("it needs the previous release")
 def test_nodes_of_both_releases_serve_what_the_other_has_fetched(upstream, old, folder):  # noqa: F811

@@ -271,6 +271,20 @@ impl CommitList {
         self.files.keys().filter(is_needed).cloned().collect()
     }
 
+    /// Whether the stored files look like a model or dataset that loads: no split file is stored in
+    /// part, and if there are weights or data, some are stored. Tokenizers are not weights.
+    #[must_use]
+    pub fn looks_loadable(&self) -> bool {
+        let is_weights = |(path, file): &(&String, &CommitFile)| {
+            file.sha256.is_some() && !matches!(family_of(path).1, "json" | "model")
+        };
+        let unfinished = self.unfinished_splits();
+        let stored = || self.files.iter().filter(|(_, file)| file.is_stored());
+        let has_weights = self.files.iter().any(|it| is_weights(&it));
+        stored().all(|(path, _)| !unfinished.contains(&split_of(path)))
+            && stored().any(|it| !has_weights || is_weights(&it))
+    }
+
     /// The [`split_of`] of each file that is not stored.
     fn unfinished_splits(&self) -> BTreeSet<(&str, &str)> {
         self.files.iter().filter(|it| !it.1.is_stored()).map(|it| split_of(it.0)).collect()

@@ -152,7 +152,7 @@ impl RepoAccess<'_> {
             commits.extend(snapshot.map(|snapshot| (name.clone(), snapshot.commit.clone())));
         }
         for tag in self.stored_names().await?.tags {
-            commits.extend(self.tagged_commit(&tag).await?.map(|commit| (tag, commit)));
+            commits.extend(self.current_tag(&tag).await?.map(|it| (tag, it.served)));
         }
         match directories {
             Err(error) if commits.is_empty() || !error.is_no_repository() => Err(error),
@@ -165,13 +165,13 @@ impl RepoAccess<'_> {
         Ok(self.client.bucket.repository(self.repository).list_names().await?)
     }
 
-    async fn tagged_commit(&self, name: &str) -> HubResult<Option<String>> {
+    async fn current_tag(&self, name: &str) -> HubResult<Option<StoredTag>> {
         let mut tag = self.read_tag(name).await?;
         if tag.as_ref().is_some_and(|tag| tag.target.follows_upstream) {
             Box::pin(lookup::recheck_tag(self.node, self.client, self.repository, name)).await?;
             tag = self.read_tag(name).await?;
         }
-        Ok(tag.map(|tag| tag.served))
+        Ok(tag)
     }
 
     async fn read_tag(&self, name: &str) -> HubResult<Option<StoredTag>> {
@@ -192,8 +192,16 @@ impl RepoAccess<'_> {
         name: &str,
         only_path: Option<&str>,
     ) -> HubResult<Option<Arc<RepoSnapshot>>> {
-        match self.tagged_commit(name).await? {
-            Some(commit) => return self.find_commit(&commit).await,
+        match self.current_tag(name).await? {
+            // A site that accepts writes may get no more replicas, but can fetch what is missing.
+            Some(tag) if !tag.has_arrived && self.node.check_writable().await.is_err() => {
+                return Err(HubError::unavailable(format!(
+                    "this standby does not have all files of {name} (commit {}); try again, or run \
+                     `adminctl hub pull` at the primary",
+                    tag.served
+                )));
+            }
+            Some(tag) => return self.find_commit(&tag.served).await,
             _ if name.contains('/') => return Ok(None),
             _ => {}
         }

@@ -273,8 +273,8 @@ impl CommitPull<'_> {
         let tag = HubTag { commit: commit.clone(), follows_upstream: !(request.pin || was_pinned) };
         let pin = (!tag.follows_upstream).then(|| name.clone());
         self.view.send_modify(|view| view.pin = pin);
-        let is_current = |it: &StoredTag| it.target == tag && it.served == *commit;
-        if (is_id && !request.pin) || self.tag.as_ref().is_some_and(is_current) {
+        // An unchanged tag is written too, so that it tells replicas of the new files.
+        if is_id && !request.pin {
             return Ok(());
         }
         // Only a pin replaces a tag that somebody else has written meanwhile.

@@ -129,8 +129,8 @@ pub struct HubNode {
     pub(super) peer_client: Mutex<Option<HttpClient>>,
     pub(super) lookups: SharedCalls<Option<Repository>>,
     pub(super) rechecks: SharedCalls<()>,
-    /// By a tag's history: the commit to serve, and whether that is the tag's own.
-    pub(super) replica_tags: SharedCalls<(String, bool)>,
+    /// By a tag's history: the newest complete commit, and whether that is the tag's own.
+    pub(super) replica_tags: SharedCalls<(Option<String>, bool)>,
     /// The uses that the keeper has not heard of; `None` while no task sends them.
     pub(super) unsent_uses: Mutex<Option<BTreeMap<String, u64>>>,
 
@@ -257,7 +257,7 @@ impl HubNode {
             || self.rules.read().await?.allowed.contains(&name.to_lowercase().url_path()))
     }
 
-    pub(super) async fn check_writable(&self) -> HubResult<()> {
+    pub(crate) async fn check_writable(&self) -> HubResult<()> {
         self.bucket.require_level().await.map_err(HubError::unavailable)?;
         let site = SiteSetting::of(&self.bucket.settings().await?.texts);
         if site.is_some_and(|site| !site.accepts_writes()) {

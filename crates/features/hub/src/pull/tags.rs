@@ -19,6 +19,8 @@ pub(crate) struct StoredTag {
     pub(crate) target: HubTag,
     /// The commit that clients get.
     pub(crate) served: String,
+    /// False for a replica none of whose commits has all its files here.
+    pub(crate) has_arrived: bool,
     pub(super) etag: String,
 }
 
@@ -46,19 +48,26 @@ pub(crate) async fn parse_tag(
     let is_replica = header_of(&response, "x-amz-replication-status") == Some("REPLICA");
     let history = header_of(&response, HISTORY_HEADER).filter(|_| is_replica).map(str::to_owned);
     let Some(target) = HubTag::parse(&read_document(response).await?) else { return Ok(None) };
-    let mut served = target.commit.clone();
-    if let Some(history) = history.filter(|it| it.starts_with(&served) && it.contains(' ')) {
+    let own = target.commit.clone();
+    let complete = if is_replica {
+        // An earlier release records no history.
+        let history = history.filter(|it| it.starts_with(&own));
+        let history = history.unwrap_or_else(|| format!("{own}:0:0"));
         let key = format!("{} {history}", repository.prefix());
         let reader = hub.clone();
         let repository = repository.clone();
         let work = async move {
             let found = newest_complete(&reader, &repository, &history).await?;
-            let is_own = found.as_ref() == Some(&served);
-            Ok((found.unwrap_or(served), is_own))
+            let is_own = found.as_ref() == Some(&own);
+            Ok((found, is_own))
         };
-        served = hub.replica_tags.run(key, Box::pin(work)).await?.0;
-    }
-    Ok(Some(StoredTag { target, served, etag }))
+        hub.replica_tags.run(key, Box::pin(work)).await?.0
+    } else {
+        Some(own)
+    };
+    let has_arrived = complete.is_some();
+    let served = complete.unwrap_or_else(|| target.commit.clone());
+    Ok(Some(StoredTag { target, served, has_arrived, etag }))
 }
 
 async fn newest_complete(
@@ -68,12 +77,13 @@ async fn newest_complete(
 ) -> HubResult<Option<String>> {
     let repo = hub.bucket.repository(repository);
     let entries: Vec<_> = history.split(' ').map_while(parse_entry).collect();
-    for (age, (commit, files_min, bytes_min)) in entries.into_iter().enumerate() {
+    for (commit, files_min, bytes_min) in entries {
         let Some(mut list) = repo.read_valid_list(&commit).await? else { continue };
         repo.locate(&commit, &mut list).await?;
         let (files, bytes) = list.stored_totals();
         let is_complete = if list.on_demand {
-            files >= files_min && bytes >= bytes_min && (files > 0 || age == 0)
+            // The totals lack what clients have fetched since the tag was written.
+            files >= files_min && bytes >= bytes_min && list.looks_loadable()
         } else {
             files == list.files.len() as u64
         };
