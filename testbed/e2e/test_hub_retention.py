@@ -139,6 +139,16 @@ def test_a_stale_tag_is_reported_until_it_is_pinned(cluster, upstream, hubs):
     assert (problems(), stale_seconds()) == ([], 0)
 
 
+def test_a_lasting_rate_limit_makes_a_tag_stale_and_ends_a_pull(cluster, upstream, hubs):
+    first = upstream.add("o/throttled", {"w": b"1"})
+    assert hubs[0].files(first.name) == first.files
+    upstream.add(first.name, {"w": b"2"}).refusal = 429, {"Retry-After": "0"}
+    assert hubs[1].files(first.name) == first.files
+    until("the tag should be stale", lambda: "o/throttled@main is stale" in cluster.adminctl("hub", "status").stdout)
+    assert "429" in refused(cluster, "hub", "pull", first.name)
+    cluster.adminctl("hub", "tag", f"{first.name}@{first.commit}", "main")
+
+
 def test_files_that_are_gone_or_edited_are_fetched_again(cluster, upstream, hubs):
     model = upstream.add("o/gone", {"config.json": b"{}", "w.bin": WEIGHTS})
     assert hubs[0].files("o/gone") == model.files

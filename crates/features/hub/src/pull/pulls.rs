@@ -18,7 +18,7 @@ use super::{
     calls::{FileRequest, OwnerCall, SpaceClaim},
     commits::{self, names_commit},
     space,
-    state::HubNode,
+    state::{HubNode, RATE_LIMITS_MAX},
     tags::{self, StoredTag},
     uses,
 };
@@ -223,9 +223,19 @@ impl CommitPull<'_> {
         let request = FileRequest { repository, commit, path, file, user, is_for_pull: true };
         let mut failures = 0;
         while let Err(error) = self.hub.call(OwnerCall::File(request.clone(), None)).await {
-            failures += u32::from(error.wait_seconds.is_none());
-            if failures == ATTEMPTS_MAX || !error.is_transient() {
+            failures += 1;
+            let limit = if error.wait_seconds.is_some() { RATE_LIMITS_MAX } else { ATTEMPTS_MAX };
+            if failures >= limit || !error.is_transient() {
                 return Err(error);
+            }
+            // Nothing is selected when a tag follows upstream.
+            if self.selected.is_empty() {
+                tags::note_tag(
+                    self.hub,
+                    self.repo.repository,
+                    &self.request.revision,
+                    Some(&error),
+                );
             }
             self.report(&format!("it will try again: {error}"));
             sleep(Duration::from_secs(error.wait_seconds.unwrap_or(0) + RETRY_SECONDS)).await;

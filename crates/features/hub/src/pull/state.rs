@@ -49,6 +49,9 @@ const OFFLINE_MICROS: u64 = 120_000_000;
 /// For this long after a wrong hash, a client may come back with a partial file of wrong bytes.
 pub(super) const NO_RESUMING_MICROS: u64 = 86_400_000_000;
 
+/// A download fails at this many rate limits in a row, as it does in `huggingface_hub`.
+pub(super) const RATE_LIMITS_MAX: u32 = 6;
+
 /// The code of the error for a call that needs upstream, at a node without it.
 pub(crate) const OFF: &str = "PullThroughOff";
 

@@ -22,7 +22,7 @@ use super::{
     calls::{FileRequest, SpaceClaim},
     parts::{FileFetch, FilePart},
     reader, space,
-    state::{HubNode, NO_RESUMING_MICROS},
+    state::{HubNode, NO_RESUMING_MICROS, RATE_LIMITS_MAX},
 };
 use crate::{
     bucket::{ServedBucket, chunks_of, etag_of, is_lost_race, metadata, read_document, replacing},
@@ -268,10 +268,12 @@ impl FileTransfer<'_> {
         permit: SemaphorePermit<'p>,
     ) -> HubResult<Option<SemaphorePermit<'p>>> {
         let progress = &self.fetch.progress;
+        let mut failures = 0;
         while let Err(error) = self.receive(index, &mut left).await {
+            failures += 1;
             // Clients that have bytes stay connected. Others are told to wait.
-            let has_begun = progress.borrow().fetched_bytes > 0;
-            let seconds = error.wait_seconds.filter(|_| has_begun).ok_or(error)?;
+            let may_wait = progress.borrow().fetched_bytes > 0 && failures < RATE_LIMITS_MAX;
+            let seconds = error.wait_seconds.filter(|_| may_wait).ok_or(error)?;
             self.admit("it waits for upstream's rate limit");
             tokio::time::sleep(Duration::from_secs(seconds + 1)).await;
             self.admit("");
