@@ -239,6 +239,24 @@ def test_the_least_recently_used_fetched_files_make_room(single, upstream, folde
     assert sorted(it["Key"].split("/")[2] for it in versions if it["Size"] > MIB) == sorted([*kept, "a", "b"])
 
 
+def test_a_pin_keeps_the_shared_file_when_its_own_copy_is_an_old_version(single, upstream):
+    s3 = single.s3()
+    s3.create_bucket(Bucket="hub")
+    s3.put_bucket_versioning(**VERSIONED)
+    hub = hub_client(single)
+    first = upstream.add("o/sharing", {"w.bin": WEIGHTS})
+    assert hub.files(first.name) == first.files
+    second = upstream.add(first.name, first.files | {"README.md": b"new"})
+    single.adminctl("hub", "pull", first.name, "--pin")
+    s3.delete_object(Bucket="hub", Key=f"models/o/sharing/{second.commit}/w.bin")
+    single.adminctl("hub", "limit", "7MiB")
+    for seed in (1, 2):
+        other = upstream.add(f"o/other-{seed}", {"w.bin": weights(seed)})
+        assert hub.files(other.name) == other.files
+    assert stored_weights(single).count("other-1") == 0
+    assert (hub.files(first.name), second.sent_bytes) == (second.files, 3)
+
+
 def test_a_client_finishes_a_file_that_is_evicted_meanwhile(single, upstream):
     hub = hub_client(single)
     single.adminctl("hub", "limit", "80MiB")

@@ -20,8 +20,10 @@ type DeleteFile<'a> = dyn Fn(String) -> BoxFuture<'a, Result<(), CallError>> + S
 pub struct FetchedFiles<'a> {
     /// The repository.
     pub repo: RepoStore<'a>,
-    /// The keys of the objects that have [`crate::VERIFIED_HEADER`].
+    /// The keys to decide on. Each has a version with [`crate::VERIFIED_HEADER`].
     pub keys: BTreeSet<String>,
+    /// All keys whose current version has that header.
+    pub current: &'a BTreeSet<String>,
     /// Since 1970.
     pub now_seconds: u64,
 }
@@ -57,7 +59,7 @@ impl FetchedFiles<'_> {
         for commit in names.commits {
             let Some(list) = repo.read_list(&commit).await? else { continue };
             for (path, file) in list.files.iter().filter(|(_, file)| file.directory.is_some()) {
-                let has_own = self.keys.contains(&(repository.files_prefix(&commit) + path));
+                let has_own = self.current.contains(&(repository.files_prefix(&commit) + path));
                 if !(has_own && list.on_demand)
                     && let Some(commits) = users.get_mut(&repository.file_key(&commit, path, file))
                 {

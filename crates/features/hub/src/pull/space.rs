@@ -240,7 +240,7 @@ async fn rank(
             break;
         }
         let keys = versions.iter().map(|it| it.key.clone()).collect();
-        let users = match fetched_files(hub, &repository, keys).evictable().await {
+        let users = match fetched_files(hub, &repository, keys, scan).evictable().await {
             Err(error) if !error.is_transient() => {
                 tracing::warn!("no file of {repository} is evicted: {error}");
                 continue;
@@ -268,9 +268,15 @@ fn fetched_files<'a>(
     hub: &'a HubNode,
     repository: &'a Repository,
     keys: BTreeSet<String>,
+    scan: &'a BucketScan,
 ) -> FetchedFiles<'a> {
     let now_seconds = hub.bucket.now_seconds();
-    FetchedFiles { repo: hub.bucket.repository(repository), keys, now_seconds }
+    FetchedFiles {
+        repo: hub.bucket.repository(repository),
+        keys,
+        current: &scan.current,
+        now_seconds,
+    }
 }
 
 /// Deletes the victims that are in one repository, and returns their size.
@@ -304,8 +310,7 @@ async fn evict(
             Ok(())
         })
     };
-    let current = scan.current.iter().filter(|key| key.starts_with(&prefix));
-    let files = fetched_files(hub, repository, current.chain(by_key.keys()).cloned().collect());
+    let files = fetched_files(hub, repository, by_key.keys().cloned().collect(), scan);
     files.evict(by_key.keys().cloned().collect(), &delete).await.map_err(HubError::of_store)?;
     Ok(evicted.load(Relaxed) - before)
 }
