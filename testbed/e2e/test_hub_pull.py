@@ -154,6 +154,7 @@ def test_late_ranges_wait_for_no_earlier_bytes_and_share_the_download(upstream, 
         ranges = [pool.submit(read, start, start + 2 * MIB + 5 * (start == starts[-1])) for start in starts]
         assert ranges[6].result() == LARGE[12 * MIB : 14 * MIB]
         assert read(len(LARGE) - 8, len(LARGE)) == LARGE[-8:]
+        assert open_weights(hubs[0], "o/ranges", Range=f"bytes={len(LARGE) - 8}-").read() == LARGE[-8:]
         assert read(5 * MIB, 5 * MIB + 8) == LARGE[5 * MIB :][:8]
         assert not ranges[-1].done()
         model.stall_at = sys.maxsize

@@ -19,8 +19,8 @@ pub(super) enum OwnerCall {
     /// Fetches a file. The reply has the bytes of the range, and ends early once the file is
     /// stored. Without a range it only waits for that.
     File(FileRequest, Option<Range<u64>>),
-    /// A small range, which starts no fetch.
-    Peek(FileRequest, Range<u64>),
+    /// A small range, which starts no fetch. With the flag, it may be the end of a download.
+    Peek(FileRequest, Range<u64>, bool),
     /// Asks for space. The reply is false if the caller must wait for other fetches.
     Reserve(SpaceClaim),
     /// Extends a granted claim, or tells a new keeper of it.
@@ -69,7 +69,7 @@ impl OwnerCall {
             | Self::Revision { repository, .. }
             | Self::Refs(repository)
             | Self::Pull(repository, _) => repository.prefix(),
-            Self::File(request, _) | Self::Peek(request, _) => request.key(),
+            Self::File(request, _) | Self::Peek(request, ..) => request.key(),
             _ => "keeper".to_owned(),
         }
     }

@@ -50,7 +50,12 @@ pub(super) async fn peek(
     hub: &Arc<HubNode>,
     request: FileRequest,
     range: Range<u64>,
+    may_resume: bool,
 ) -> HubResult<HubChunks> {
+    // A client may have the rest of the file from that fetch, so its end waits for the hash.
+    if may_resume && has_unverified(hub, &request.key(), range.start) {
+        return serve_file(hub, request, Some(range)).await;
+    }
     let size = request.file.size;
     let running = hub.fetches.lock().running.get(&request.key()).cloned();
     let Some(fetch) = running else {
@@ -70,6 +75,16 @@ pub(super) async fn peek(
         _ => fetch.upstream.clone(),
     };
     started(reader::read_upstream(hub, &file, range)).await
+}
+
+/// Whether a running or failed fetch has got this many bytes of a file.
+fn has_unverified(hub: &HubNode, key: &str, bytes: u64) -> bool {
+    let fetches = hub.fetches.lock();
+    let ended = || fetches.ended.iter().find(|it| it.request.key() == key);
+    fetches.running.get(key).or_else(ended).is_some_and(|fetch| {
+        let progress = fetch.progress.borrow();
+        progress.fetched_bytes >= bytes && !matches!(progress.outcome, Some(Ok(())))
+    })
 }
 
 async fn open_upstream(hub: &Arc<HubNode>, request: &FileRequest) -> HubResult<Arc<UpstreamFile>> {

@@ -35,7 +35,7 @@ fn execute(
 ) -> BoxFuture<'_, HubResult<HubChunks>> {
     Box::pin(async move {
         let is_new_work = match &call {
-            OwnerCall::File(request, _) | OwnerCall::Peek(request, _) => {
+            OwnerCall::File(request, _) | OwnerCall::Peek(request, ..) => {
                 !hub.fetches.lock().running.contains_key(&request.key())
             }
             OwnerCall::Name { .. }
@@ -62,7 +62,9 @@ fn execute(
                 reply(&*pulls::start_pull(hub, repository, request, None).borrow())
             }
             OwnerCall::File(request, range) => fetch::serve_file(hub, request, range).await,
-            OwnerCall::Peek(request, range) => fetch::peek(hub, request, range).await,
+            OwnerCall::Peek(request, range, may_resume) => {
+                fetch::peek(hub, request, range, may_resume).await
+            }
             OwnerCall::Reserve(claim) => reply(&space::grant(hub, claim).await?),
             OwnerCall::Renew(claim) => {
                 space::keep_claim(hub, claim);

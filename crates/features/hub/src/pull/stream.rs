@@ -78,11 +78,10 @@ impl WantedFile<'_> {
         }
         let mut left = self.range.clone().unwrap_or(0..file.size);
         let is_resumption = client.range().is_some_and(range::is_resumption);
-        let is_peek =
-            !is_resumption && left.end - left.start <= PEEK_BYTES && file.size > PEEK_BYTES;
+        let is_peek = left.end - left.start <= PEEK_BYTES && file.size > PEEK_BYTES;
         let rejected_at = hub.rejected_at(&key).await?;
         let call = match is_peek {
-            true => OwnerCall::Peek(request.clone(), left.clone()),
+            true => OwnerCall::Peek(request.clone(), left.clone(), is_resumption),
             false => OwnerCall::File(request.clone(), Some(left.clone())),
         };
         // A client that leaves must not end the call, because it may be the start of the fetch.
