@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
 use holdfast_engine_api::{
     ObjectMeta, ObjectStore, StoreError,
-    api::{GetObject, ListObjects, ListUploads, ListVersions, ListedVersion, UploadInfo},
+    api::{GetObject, ListObjects, ListUploads, ListVersions, ListedVersion, PartInfo, UploadInfo},
     settings::BucketSettings,
 };
 use holdfast_hub_format::{
@@ -18,7 +18,7 @@ use holdfast_macros::dyn_async;
 use holdfast_remote::s3::{CallError, ErrorDocument, ServerRole, XmlElement, retrying};
 use holdfast_s3_gateway::{GatewayBody, GatewayService, InternalCaller};
 use holdfast_sigv4::text;
-use holdfast_types::{VersionId, level::ClusterLevel, seam::Clock};
+use holdfast_types::{OperationId, VersionId, level::ClusterLevel, seam::Clock};
 use http::{Method, Request, Response, header, request};
 use http_body_util::BodyExt as _;
 
@@ -210,6 +210,28 @@ impl ServedBucket {
         };
         uploads.retain(|it| !metadata(&it.attributes.user, VERIFIED_HEADER).is_empty());
         Ok(uploads)
+    }
+
+    /// The parts of an upload; none if it has ended.
+    pub(crate) async fn parts_of(
+        &self,
+        key: &str,
+        upload: OperationId,
+    ) -> Result<Vec<PartInfo>, StoreError> {
+        let mut parts: Vec<PartInfo> = Vec::new();
+        loop {
+            let after = parts.last().map_or(0, |it| it.part.number as u16);
+            let listing =
+                self.store().list_parts(&self.name, key.as_bytes(), upload, after, 1_000, None);
+            let page = match listing.await {
+                Err(StoreError::NoSuchUpload { .. }) => return Ok(Vec::new()),
+                page => page?,
+            };
+            parts.extend(page.parts);
+            if !page.truncated {
+                return Ok(parts);
+            }
+        }
     }
 
     /// The bucket's settings, which are the defaults until it exists.

@@ -21,7 +21,7 @@ use crate::{
 /// Five minutes.
 const ROUNDS_PER_DAY: u32 = 288;
 
-/// An hour, for which an interrupted fetch can be continued.
+/// An interrupted fetch can be continued for an hour after its last part.
 const UPLOAD_LIVES_PER_DAY: u32 = 24;
 
 /// Where earlier releases kept the status of their fetches, which they rewrote every few seconds.
@@ -95,7 +95,8 @@ impl FetchCleanup {
         let bucket = &self.0.bucket;
         let life_micros = (self.0.config.day / UPLOAD_LIVES_PER_DAY).as_micros() as u64;
         let mut uploads = bucket.open_uploads("").await?;
-        uploads.retain(|it| it.created_micros + life_micros < bucket.clock.wall_micros());
+        let oldest = bucket.clock.wall_micros().saturating_sub(life_micros);
+        uploads.retain(|it| it.created_micros < oldest);
         if uploads.is_empty() {
             return Ok(());
         }
@@ -107,7 +108,11 @@ impl FetchCleanup {
                 it.state != FetchState::Stored
                     && key.ends_with(&format!("{}/{}", it.commit, it.path))
             });
-            if !is_wanted {
+            if is_wanted {
+                continue;
+            }
+            let parts = bucket.parts_of(&key, upload.upload).await?;
+            if parts.iter().all(|part| part.modified_micros < oldest) {
                 let aborted = bucket.abort_upload(&key, &upload.upload.to_string()).await;
                 aborted.map_err(HubError::unavailable)?;
             }

@@ -193,24 +193,17 @@ impl FileTransfer<'_> {
             return Ok(false);
         };
         self.fetch.progress.send_modify(|progress| progress.upload = Some(upload));
-        let mut after = Some(0);
-        while let Some(number) = after {
-            let key = self.key.as_bytes();
-            let listing =
-                self.bucket.store().list_parts(&self.bucket.name, key, upload, number, 1_000, None);
-            let page = listing.await?;
-            after = page.parts.last().filter(|_| page.truncated).map(|it| it.part.number as u16);
-            self.fetch.progress.send_modify(|progress| {
-                for part in page.parts.into_iter().map(|it| it.part) {
-                    let index = part.number as usize - 1;
-                    let range = self.fetch.range_of(index);
-                    if index < progress.parts.len() && part.size == range.end - range.start {
-                        progress.fetched_bytes += part.size;
-                        progress.set(index, FilePart::Stored(part.etag));
-                    }
+        let parts = self.bucket.parts_of(&self.key, upload).await?;
+        self.fetch.progress.send_modify(|progress| {
+            for part in parts.into_iter().map(|it| it.part) {
+                let index = part.number as usize - 1;
+                let range = self.fetch.range_of(index);
+                if index < progress.parts.len() && part.size == range.end - range.start {
+                    progress.fetched_bytes += part.size;
+                    progress.set(index, FilePart::Stored(part.etag));
                 }
-            });
-        }
+            }
+        });
         Ok(true)
     }
 
