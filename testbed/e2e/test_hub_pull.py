@@ -8,6 +8,7 @@ from http.client import IncompleteRead
 from urllib.request import Request, urlopen
 
 import pytest
+from botocore.exceptions import ClientError
 from console import add_user, allow
 from harness import free_port, shared, until, wait_ready
 from hub_upstream import TOKEN, pull_upstream
@@ -373,10 +374,20 @@ def test_a_full_cluster_publishes_nothing_and_keeps_serving(upstream, node):
     node.mount_memory(1, 64)
     node.serve("1...1", env=SCALED | upstream.settings())
     hub = HubClient(f"http://127.0.0.1:{node.port}", node.adminctl("hub", "token").split()[0])
-    upstream.add("o/huge", {"config.json": b"{}", "w.bin": LARGE * 4})
+    model = upstream.add("o/huge", {"config.json": b"{}", "w.bin": LARGE * 4})
     assert hub.get("o/huge/resolve/main/config.json").body == b"{}"
-    with pytest.raises((IncompleteRead, OSError)):
-        open_weights(hub, "o/huge").read()
+    refused = hub.get("o/huge/resolve/main/w.bin")
+    assert (refused.error, model.sent_bytes) == ((507, "NoSpace"), 2) and b"drives" in refused.body
+
+    # The drive fills up during a fetch that had space at its start.
+    upstream.add("o/late", {"w.bin": LARGE}).stall_at = MIB
+    with open_weights(hub, "o/late") as reading:
+        with pytest.raises(ClientError):
+            for number in range(64):
+                node.s3.put_object(Bucket="hub", Key=f"filler/{number}", Body=WEIGHTS)
+        upstream.models["o/late"].stall_at = sys.maxsize
+        with pytest.raises((IncompleteRead, OSError)):
+            reading.read()
 
     def leftovers():
         objects = node.s3.list_objects_v2(Bucket="hub")["Contents"]
@@ -384,7 +395,7 @@ def test_a_full_cluster_publishes_nothing_and_keeps_serving(upstream, node):
         return [it["Key"] for it in objects + uploads if it["Key"].endswith("w.bin")]
 
     until("the space should be freed", lambda: not leftovers(), details=leftovers)
-    refused = hub.get("o/huge/resolve/main/w.bin")
+    refused = hub.get("o/late/resolve/main/w.bin")
     assert refused.error == (507, "FetchFailed") and b"space" in refused.body
     assert hub.get("o/huge/resolve/main/config.json").body == b"{}"
 

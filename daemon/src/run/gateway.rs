@@ -348,7 +348,12 @@ impl Process {
             token: upstream.token.map(|token| token.0),
             connector: self.config.connector().with_guard(self.config.outbound.clone()),
         });
+        let engine = sources.engine.clone();
         let config = HubConfig {
+            view_cluster: Box::new(move || {
+                let engine = engine.clone();
+                Box::pin(async move { engine.overview.cluster().await })
+            }),
             bucket: self.config.hub_bucket.clone(),
             pull,
             node: sources.sizes.view().node,

@@ -11,7 +11,11 @@ use futures::future::BoxFuture;
 use holdfast_engine_api::api::ListedVersion;
 use holdfast_hub_format::{FetchedFiles, Repository, VERIFIED_HEADER, is_commit};
 use holdfast_remote::s3::CallError;
-use holdfast_types::{VersionId, amount::show_bytes};
+use holdfast_types::{
+    VersionId,
+    amount::show_bytes,
+    view::{ClusterView, SetView},
+};
 use tokio::time::sleep;
 
 use super::{
@@ -83,7 +87,7 @@ pub(super) async fn with_space<T>(
         let free = quota.saturating_sub(used_bytes(hub).await?);
         if claim.bytes > free {
             let fix = "raise it with `adminctl bucket quota set`";
-            return Err(no_space(&claim, free, "the bucket's quota", fix));
+            return Err(no_space(claim.bytes, free, "the bucket's quota", fix));
         }
     }
     if limit.is_none() {
@@ -112,6 +116,29 @@ pub(super) async fn with_space<T>(
     };
     let _ = hub.ask::<bool>(OwnerCall::Release(claim.name)).await;
     outcome
+}
+
+/// Fails if no erasure set has space for this many bytes of one file.
+pub(super) async fn check_drives(hub: &HubNode, bytes: u64) -> HubResult<()> {
+    let viewing = (hub.config.view_cluster)();
+    let work = async move { Ok(most_free_bytes(&viewing.await)) };
+    match hub.drive_space.run(String::new(), Box::pin(work)).await {
+        Ok(free) if free < bytes => {
+            Err(no_space(bytes, free, "the drives' free space", "delete objects or add drives"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// An upper bound, so that no file that fits is refused. A set whose size is unknown has none.
+fn most_free_bytes(view: &ClusterView) -> u64 {
+    let free = |set: &SetView| {
+        let raw = view.capacity_of(|it| it.set == set.set);
+        let of_drive = raw.free_bytes / u64::from(set.drives.max(1));
+        let usable = of_drive.saturating_mul(set.quorum().data().into());
+        if raw.capacity_bytes == 0 { u64::MAX } else { usable.max(raw.usable_free_bytes) }
+    };
+    view.sets.iter().map(free).max().unwrap_or(u64::MAX)
 }
 
 /// Includes old versions, but not the parts of open uploads.
@@ -167,7 +194,7 @@ async fn make_room(hub: &HubNode, claim: &SpaceClaim) -> HubResult<bool> {
     if kept + claim.bytes > limit {
         let fix = "raise it with `adminctl hub limit`, or remove pinned, imported or pushed \
                    models, old versions or Object Lock";
-        return Err(no_space(claim, limit.saturating_sub(kept), "the hub's size limit", fix));
+        return Err(no_space(claim.bytes, limit.saturating_sub(kept), "the hub's size limit", fix));
     }
     candidates.retain(|it| !it.is_busy);
     let Some(victims) = choose_victims(candidates, excess, limit / SLACK_DIVISOR) else {
@@ -335,7 +362,7 @@ fn choose_victims(
     (freed >= excess).then_some(victims)
 }
 
-fn no_space(claim: &SpaceClaim, free: u64, limit: &str, fix: &str) -> HubError {
-    let needed = show_bytes(claim.bytes);
+fn no_space(bytes: u64, free: u64, limit: &str, fix: &str) -> HubError {
+    let needed = show_bytes(bytes);
     HubError::no_space(format!("it needs {needed}, but {limit} leaves {}; {fix}", show_bytes(free)))
 }

@@ -14,6 +14,7 @@ use holdfast_engine_api::replication::SiteSetting;
 use holdfast_hub_format::{PullView, RepoOrigin, Repository};
 use holdfast_hub_source::{UpstreamHub, UpstreamRevision};
 use holdfast_remote::{Connector, HttpClient};
+use holdfast_types::view::ClusterView;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
@@ -34,6 +35,9 @@ const LOOKUP_WAIT: Duration = Duration::from_secs(50);
 
 /// A stored tag is served after this long, well within the 10 seconds that clients wait.
 const RECHECK_WAIT: Duration = Duration::from_secs(3);
+
+/// If a drive is slower to report its free space, a fetch begins without knowing that.
+const DRIVE_SPACE_WAIT: Duration = Duration::from_secs(2);
 
 const RECHECK_SECONDS: u64 = 600;
 const MISS_SECONDS: u64 = 60;
@@ -58,6 +62,9 @@ pub(crate) const OFF: &str = "PullThroughOff";
 /// Carries out a call as its owner. With the flag, it does so even if upstream has timed out.
 type CallHandler = fn(&Arc<HubNode>, OwnerCall, bool) -> BoxFuture<'_, HubResult<HubChunks>>;
 
+/// Asks all drives for their state.
+type ViewCluster = Box<dyn Fn() -> BoxFuture<'static, ClusterView> + Send + Sync>;
+
 /// What the hub needs to know about its process.
 pub struct HubConfig {
     /// The bucket that it serves; `None` if the hub is off.
@@ -70,6 +77,8 @@ pub struct HubConfig {
     pub is_gateway: bool,
     /// The storage nodes.
     pub peers: Box<dyn HubPeers>,
+    /// For the free space of the drives.
+    pub view_cluster: ViewCluster,
     /// A secret of the whole cluster, which signs the calls between processes.
     pub secret: Vec<u8>,
     /// The process's memory, of which fetches take an eighth.
@@ -145,6 +154,8 @@ pub struct HubNode {
     /// Reused for long, because every file needs one and upstream limits their rate.
     pub(super) commit_lookups: SharedCalls<Arc<UpstreamRevision>>,
     pub(super) updates: SharedCalls<Option<Repository>>,
+    /// The size above which a file cannot fit the drives.
+    pub(super) drive_space: SharedCalls<u64>,
     pub(super) fetches: Mutex<OwnedFetches>,
     /// In KiB.
     pub(super) memory: Semaphore,
@@ -224,6 +235,7 @@ impl HubNode {
                 if result.is_ok() { RECHECK_SECONDS } else { 0 }
             }),
             updates: SharedCalls::new(clock.clone(), LOOKUP_WAIT, |_| 0),
+            drive_space: SharedCalls::new(clock.clone(), DRIVE_SPACE_WAIT, |_| 0),
             fetches: Mutex::default(),
             memory: Semaphore::new(config.budget_kib()),
             pulls: Mutex::default(),

@@ -125,7 +125,13 @@ impl FileTransfer<'_> {
     async fn store(&self, replaced: Option<&str>) -> HubResult<String> {
         let file = &self.request.file;
         let headers = [(HASH_HEADER, file.content_hash()), (VERIFIED_HEADER, file.content_hash())];
-        if self.fetch.progress.borrow().parts.len() > 1 && !self.continue_upload().await? {
+        let has_parts = self.fetch.progress.borrow().parts.len() > 1;
+        let is_continued = has_parts && self.continue_upload().await?;
+        if has_parts {
+            let left = file.size - self.fetch.progress.borrow().fetched_bytes;
+            space::check_drives(self.hub, left).await?;
+        }
+        if has_parts && !is_continued {
             let created = self.post(("uploads", ""), &headers, Bytes::new()).await?;
             let created = expect_root(&created, "InitiateMultipartUploadResult")?;
             let upload = created.text_of("UploadId").parse().map_err(HubError::unavailable)?;
