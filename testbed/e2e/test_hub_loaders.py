@@ -2,7 +2,6 @@
 
 import io
 import os
-import shutil
 import sys
 
 import pyarrow
@@ -10,6 +9,7 @@ import pyarrow.parquet
 import pytest
 from harness import run, shared
 from hub_upstream import pull_upstream
+from minio_server import find_program
 from model_hub import hub_client
 from test_hub_pull import DEAD, FILES, LARGE
 
@@ -67,7 +67,7 @@ def test_the_oldest_client_loads(upstream, env, folder):
 
 def test_llama_cpp_downloads_also_without_upstream(cluster, upstream, env, folder):
     """The file is not a model, so llama.cpp fails after its download."""
-    program = shutil.which("llama-completion") or pytest.skip("llama.cpp is not installed")
+    program = find_program("llama-completion", "ci-llama") or pytest.skip("run .ci/install-tools --long")
     model = upstream.add("o/net-GGUF", {"net-Q4_K_M.gguf": LARGE, "net-Q8_0.gguf": b"other"})
     for cache in (folder / "first", folder / "second"):
         done = run(program, "-hf", model.name, env=env | {"LLAMA_CACHE": str(cache)}, input="", check=False)
