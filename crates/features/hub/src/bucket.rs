@@ -224,7 +224,7 @@ impl ServedBucket {
             let listing =
                 self.store().list_parts(&self.name, key.as_bytes(), upload, after, 1_000, None);
             let page = match listing.await {
-                Err(StoreError::NoSuchUpload { .. }) => return Ok(Vec::new()),
+                Err(StoreError::NoSuchUpload) => return Ok(Vec::new()),
                 page => page?,
             };
             parts.extend(page.parts);
