@@ -34,6 +34,8 @@ class Model:
     # Downloads wait at this offset, unless they start at `stall_end` or later.
     stall_at: int = sys.maxsize
     stall_end: int = sys.maxsize
+    # An earlier commit that is still served by its ID.
+    earlier: "Model | None" = None
     has_ranges: bool = True
     bytes_per_second: float = float("inf")
     sent_bytes: int = 0
@@ -76,6 +78,8 @@ class PullHandler(BaseHTTPRequestHandler):
         skipped = {"api": 2, "datasets": 1, "kernels": 1}.get(parts[0], 0)
         owner, name, operation, *rest = parts[skipped:]
         model = self.hub.models.get(f"{owner}/{name}".lower())
+        if model and model.earlier and model.earlier.commit in self.path:
+            model = model.earlier
         with suppress(ConnectionError):
             if not model:
                 self.begin(404, {"X-Error-Code": "RepoNotFound"})
@@ -99,7 +103,7 @@ class PullHandler(BaseHTTPRequestHandler):
     def redirect(self, model: Model, path: str) -> None:
         (entry,) = (it for it in model.entries if it["path"] == path)
         facts = {"X-Linked-Size": str(entry["size"]), "X-Linked-ETag": entry["oid"]}
-        location = f"{self.hub.cdn_url}/{model.name}/blobs/{quote(path)}"
+        location = f"{self.hub.cdn_url}/{model.name}/blobs/{quote(path)}?commit={model.commit}"
         self.begin(302, facts | {"X-Repo-Commit": model.commit, "Location": location})
 
     def describe(self, model: Model, operation: str) -> None:

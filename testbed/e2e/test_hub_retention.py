@@ -108,6 +108,7 @@ def test_a_tag_moves_when_the_new_weights_are_stored(cluster, upstream, hubs, re
     shards = {"w-1.bin": weights(1), "w-2.bin": weights(2), "w.bin.index.json": b"[]"}
     changed = {"config.json": b"2", "onnx/w.bin": b"changed", "late.txt": b"2"}
     second = upstream.add("o/moving", changed | shards | sibling)
+    second.earlier = first
     second.stall_at = MIB
     assert hubs[1].get("o/moving/resolve/main/config.json").body == b"1"
     until("the new weights should be fetched", lambda: second.sent_bytes >= 2 * MIB)
