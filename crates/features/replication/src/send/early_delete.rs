@@ -44,7 +44,8 @@ pub(super) async fn prepare(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
     let scan =
         scans.scan_for(&feed, &*context.clock, &destination.id, change, change.order).await?;
     let copies = find_copies(transfer, &scan, &found).await?;
-    if link.kept_deletes.keeps((change.time_micros, key_hash(change), change.version), &copies) {
+    let removed = (!hides_current).then_some(change.version);
+    if link.kept_deletes.keeps((change.time_micros, key_hash(change), removed), &copies) {
         return Err(SendError::KeyReused);
     }
     // A standby deletes a whole bucket only after all earlier writes, which may need its space.
