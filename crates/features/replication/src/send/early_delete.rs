@@ -43,6 +43,10 @@ pub(super) async fn prepare(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
     let scans = &link.reused_keys;
     let scan =
         scans.scan_for(&feed, &*context.clock, &destination.id, change, change.order).await?;
+    // A scan that has found no delete has not read the writes.
+    if change.is_delete() && scan.delete_after(key_hash(change), 0).is_none() {
+        return Err(SendError::KeyReused);
+    }
     let copies = find_copies(transfer, &scan, &found).await?;
     let removed = (!hides_current).then_some(change.version);
     if link.kept_deletes.keeps((change.time_micros, key_hash(change), removed), &copies) {
