@@ -93,9 +93,9 @@ impl SendError {
             Self::CustomerKey
             | Self::UnstorableKey
             | Self::Source(AccessDenied { .. } | NoSuchKmsKey { .. }) => true,
-            Self::Source(BelowQuorum { .. } | Internal { .. } | KeyUnavailable { .. }) => {
-                has_lasted
-            }
+            // The latter is a streamed body that the source could not read to its end.
+            Self::Source(BelowQuorum { .. } | Internal { .. } | KeyUnavailable { .. })
+            | Self::Call(CallError::Unreachable { role: ServerRole::Source, .. }) => has_lasted,
             _ => false,
         };
         is_full
