@@ -104,6 +104,12 @@ impl Verifier {
             return Ok(progress);
         }
         progress.is_compared = compared.is_some_and(|end| end < scanned);
+        // Without a mark, the repair may have followed a loss, and the scan has missed some of it.
+        let has_mark =
+            record.and_then(|it| it.arrived.as_ref()).is_some_and(|it| it.before_micros > 0);
+        if compared.is_some() && !progress.is_compared && !has_mark {
+            return Ok(progress);
+        }
         let now = context.clock.wall_micros();
         let marked = record
             .and_then(|it| it.arrived.as_ref())
