@@ -20,8 +20,8 @@ def sites():
     with two_clusters(env=SHORT_DAYS) as (primary, standby), proxy_to(standby.endpoints[0]) as proxy:
         primary.s3().create_bucket(Bucket="data")
         with_keys(primary, root_keys(standby), "site", "add", proxy.url)
-        assert listed(standby.s3(), "data") == []
         wait_caught_up(primary)
+        assert listed(standby.s3(), "data") == []
         yield primary, standby, proxy
 
 
