@@ -96,6 +96,11 @@ pub(crate) async fn run(
 ) -> Result<String, ClientError> {
     let before: SiteStatusView = client.view(STATUS_PATH).await?;
     let client = &client.at(client.endpoint())?.with_timeout(COMMAND_TIMEOUT);
+    if matches!(command, SiteCommand::Promote { .. }) {
+        for note in &before.notes {
+            eprintln!("note: {note}");
+        }
+    }
     let view = match command {
         SiteCommand::Status => before,
         SiteCommand::Add(args) => add(client, args).await?,

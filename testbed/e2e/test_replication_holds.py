@@ -1,6 +1,7 @@
 """INV-FEED-6 and INV-FEED-9: lifecycle rules and deletes wait only for what a destination lacks, and status says so."""
 
 import json
+import time
 
 import pytest
 from destination_proxy import proxy_to
@@ -71,6 +72,8 @@ def test_an_unreadable_object_holds_back_only_itself(sites):
     wait_caught_up(primary)
     assert listed(standby.s3(), "data") == []
     assert "lacks version null of data/due/unreadable" in primary.adminctl("site", "switch", check=False).stderr
+    assert problems(primary, "it lacks unblocked versions such as data/due/unreadable")
+    assert "version null of data/due/unreadable" in standby.adminctl("site", "promote", check=False).stderr
     release = wait_for_command(primary, "lifecycle rules keep expired versions such as data/due/unreadable")
     assert listed(s3, "data") == ["due/unreadable"]
     primary.adminctl(*release)
@@ -96,11 +99,43 @@ def test_deletes_reach_a_full_standby_and_a_renamed_object_keeps_a_name(sites):
     s3.delete_object(Bucket="dropped", Key="key")
     s3.delete_bucket(Bucket="dropped")
     # One of the equal objects may have been renamed to `new`.
-    wait_for_keys(standby, "data", ["old/0", "renamed"])
+    wait_for_keys(standby, "data", ["old/3", "renamed"])
     wait_for_keys(standby, "dropped", [])
     refuse(proxy)
     wait_caught_up(primary)
     assert listed(standby.s3(), "data") == ["new", "new-name"]
+
+
+def test_a_full_standby_keeps_every_renamed_object_of_one_size(sites):
+    primary, standby, proxy = sites
+    s3 = primary.s3()
+    old = [f"old/{number:02}" for number in range(40)]
+    for key in [*old, "unused"]:
+        s3.put_object(Bucket="data", Key=key, Body=key.encode())
+    wait_caught_up(primary)
+    proxy.intercept = lambda it: it.method == "PUT" and setattr(it, "refusal", (507, "XMinioStorageFull"))
+    for key in old:
+        s3.copy_object(Bucket="data", Key=f"new/{key}", CopySource=f"data/{key}")
+    wait_for_command(primary, "the destination is full")
+    proxy.requests.clear()
+    for key in [*old, "unused"]:
+        s3.delete_object(Bucket="data", Key=key)
+    until("each delete should be tried twice", lambda: all(len(proxy.requests_for(key)) > 1 for key in old))
+    wait_for_keys(standby, "data", old)
+
+
+def test_the_recovery_point_waits_for_an_unblocked_write_that_the_standby_refuses(sites):
+    primary, standby, proxy = sites
+    refuse(proxy, "refused")
+    primary.s3().put_object(Bucket="data", Key="refused", Body=b"body")
+    written_micros = time.time() * 1e6
+    primary.adminctl(*wait_for_command(primary, "the recovery point waits for data/refused; "))
+    assert wait_for_command(primary, "deletes pass data/refused, but") == ["site", "remove"]
+    [view] = json.loads(primary.adminctl("--json", "replicate", "status", check=False).stdout)
+    assert (view["recovery_point_micros"] or 0) < written_micros
+    refuse(proxy)
+    wait_caught_up(primary)
+    assert listed(standby.s3(), "data") == ["refused"]
 
 
 def test_a_promoted_site_expires_what_the_former_primary_has(sites):

@@ -220,7 +220,6 @@ def test_status_names_the_write_that_holds_back_deletes_and_both_ways_out_work(p
             source.delete_object(**bad)
         until("the delete should arrive", lambda: not listed(copy, bucket))
         refuse(proxy)
-        # The recovery point does not wait for an unblocked write.
         until("the backlog should be sent", lambda: not status(pair.source, bucket)["waiting"])
         assert listed(copy, bucket) == listed(source, bucket)
 

@@ -237,8 +237,5 @@ def test_a_delete_waits_for_a_new_name_that_was_written_while_the_rule_was_disab
         wait_retried(proxy, "new")
         assert names() == ([] if unblocks else ["old"])
         refuse(proxy)
-        if unblocks:
-            # The recovery point does not wait for an unblocked write.
-            until("the backlog should be sent", lambda: not status(source, bucket)["waiting"])
         wait_replicated(source, bucket)
         assert names() == ["new"]

@@ -62,7 +62,7 @@ pub(crate) enum ReplicateCommand {
         /// The destination's ID, ARN or URL. Defaults to all of the bucket's destinations.
         destination: Option<String>,
     },
-    /// Let deletes and the recovery point pass versions that keep failing.
+    /// Let deletes pass versions that keep failing, and the recovery point unreadable ones.
     ///
     /// If such a version came from a rename, the destination loses the object's old name too.
     Unblock {

@@ -21,8 +21,12 @@ pub struct DestinationWaitView {
     pub bucket: String,
     /// What holds back the recovery point, if that is known.
     pub cause: Option<DestinationWaitCause>,
-    /// The failing writes as `BUCKET/PREFIX`, if the cause is about writes.
+    /// The oldest failing write as `BUCKET/KEY`, if that is the cause.
     pub path: String,
+    /// A version that it lacks in spite of its recovery point, in the same form; empty if none.
+    pub left_out: String,
+    /// Whether the cluster level is too low for `replicate unblock --expire`.
+    pub needs_level: bool,
     /// An example of the expired versions that lifecycle rules keep.
     pub held: Option<HeldVersionView>,
 }
@@ -35,7 +39,9 @@ pub enum DestinationWaitCause {
     Full,
     /// Some writes keep failing.
     FailingWrite,
-    /// Some writes keep failing, but an operator has unblocked them.
+    /// Deletes pass a failing write, but the recovery point does not.
+    UnblockedWrite,
+    /// The recovery point passes writes that cannot be sent, because an operator unblocked them.
     LeftOut,
     /// One side has deleted or lost versions that the other still has.
     Undecided,
@@ -67,6 +73,7 @@ pub(crate) fn find(view: &DestinationView, waits: &[DestinationWaitView]) -> Opt
     let source = if bucket.is_empty() { "all buckets" } else { bucket };
     let wait = waits.iter().find(|wait| wait.id == view.id);
     let fix = wait.and_then(fix_for_cause);
+    let left_out = wait.map_or("", |it| it.left_out.as_str());
     let mut severity = Severity::Warning;
     let what = match (view.failing_keys.first(), view.lag_seconds) {
         _ if wait.is_some_and(|it| it.cause == Some(DestinationWaitCause::Full)) => {
@@ -81,7 +88,12 @@ pub(crate) fn find(view: &DestinationView, waits: &[DestinationWaitView]) -> Opt
             severity = if fix.is_some() { severity } else { Severity::Risk };
             format!("has no recovery point ({unknown_reason})")
         }
+        _ if !left_out.is_empty() => "is incomplete".to_owned(),
         _ => return None,
+    };
+    let what = match left_out {
+        "" => what,
+        path => format!("{what}; it lacks unblocked versions such as {path}"),
     };
     let details = "`adminctl replicate status` shows the details";
     let fix = fix.unwrap_or_else(|| match view.blocking_write.as_str() {
@@ -94,9 +106,13 @@ pub(crate) fn find(view: &DestinationView, waits: &[DestinationWaitView]) -> Opt
 
 /// The problem of the expired versions that lifecycle rules keep for a destination.
 pub(crate) fn find_held(wait: &DestinationWaitView) -> Option<Problem> {
-    use DestinationWaitCause::{Comparing, FailingWrite, LeftOut};
+    use DestinationWaitCause::{Comparing, FailingWrite, LeftOut, UnblockedWrite};
     let HeldVersionView { bucket, key, has_disabled_rule, is_queued } = wait.held.as_ref()?;
     let release = |explanation: &str, path: &str| {
+        if wait.needs_level {
+            let level = "`adminctl replicate unblock --expire` needs `adminctl level raise` first";
+            return or_remove(Fix::external(format!("{explanation} ({level})")), wait);
+        }
         let fix = Fix::external(explanation).or_run("replicate unblock --expire");
         fix.with_operands(&[&wait.id, path]).losing_data()
     };
@@ -105,11 +121,14 @@ pub(crate) fn find_held(wait: &DestinationWaitView) -> Option<Problem> {
         _ if *has_disabled_rule => {
             release("enable or delete the disabled replication rule", &format!("{bucket}/"))
         }
-        Some(FailingWrite | LeftOut) if *is_queued => {
-            let all = if path.starts_with(&wait.path) { &wait.path } else { &path };
-            release("fix the error that `adminctl replicate status` shows", all)
+        Some(FailingWrite | UnblockedWrite | LeftOut) if *is_queued => {
+            release("fix the error that `adminctl replicate status` shows", &path)
         }
-        Some(Comparing) => Fix::automatic("a repair job is comparing both sides"),
+        Some(Comparing) => {
+            let explanation = "let the repair job finish; if `adminctl jobs list` shows that it \
+                               fails, bring the destination back";
+            or_remove(Fix::hardware(explanation), wait)
+        }
         _ => fix_for_cause(wait).unwrap_or_else(|| {
             or_remove(Fix::hardware("bring the destination back, and let it catch up"), wait)
         }),
@@ -123,7 +142,7 @@ pub(crate) fn find_held(wait: &DestinationWaitView) -> Option<Problem> {
 }
 
 fn fix_for_cause(wait: &DestinationWaitView) -> Option<Fix> {
-    let DestinationWaitView { id, bucket, path, .. } = wait;
+    let DestinationWaitView { id, bucket, path, left_out, .. } = wait;
     let repair = |options: &str| {
         Fix::command(&format!("replicate verify {bucket} --destination {id} --repair {options}"))
     };
@@ -139,9 +158,15 @@ fn fix_for_cause(wait: &DestinationWaitView) -> Option<Fix> {
             let fix = Fix::external(explanation).or_run("replicate unblock");
             fix.with_operands(&[id, path]).losing_data()
         }
+        DestinationWaitCause::UnblockedWrite => {
+            let explanation = format!(
+                "deletes pass {path}, but the recovery point waits for it; fix the cause or delete \
+                 that version"
+            );
+            or_remove(Fix::external(explanation), wait)
+        }
         DestinationWaitCause::LeftOut => Fix::external(format!(
-            "the recovery point leaves out {path}, which was unblocked; fix the cause or delete \
-             that version"
+            "the recovery point leaves out {left_out}; fix the cause or delete that version"
         )),
         DestinationWaitCause::Undecided => repair("--unmatched keep")
             .explained("restore or remove those versions, or accept the difference"),
@@ -201,12 +226,12 @@ mod tests {
         assert_eq!(command("b", None, true), "adminctl replicate unblock --expire 7 b/");
         assert_eq!(
             command("", Some(LeftOut), false),
-            "adminctl replicate unblock --expire 7 b/dir/"
+            "adminctl replicate unblock --expire 7 b/dir/k"
         );
         assert_eq!(
             command("", Some(Lost), false),
             "adminctl replicate verify --destination 7 --repair"
         );
-        assert_eq!(command("", Some(Comparing), false), "");
+        assert_eq!(command("", Some(Comparing), false), "adminctl site remove");
     }
 }

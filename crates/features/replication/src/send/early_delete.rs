@@ -1,20 +1,20 @@
 //! Decides whether a delete may pass the earlier writes that an obstacle stops (INV-FEED-9).
 //!
 //! A delete waits for earlier writes only because one of them may be its object under a new name.
-//! Such a write has the object's content, which is recognized as in `reused_keys`. One write is the
-//! new name of only one object. So if `n` writes match, `n` of the matching deletes wait, and the
-//! others make space even if all objects look alike.
+//! The object is compared with every unsent write of its size. If `n` writes match, the delete
+//! waits unless `n` other objects with the same bytes stay (`kept_deletes`).
 
 use holdfast_engine_api::{StoreError, replication::ChangeKind};
 use holdfast_services::destinations::DestinationKind;
-use http::{HeaderMap, Method};
+use holdfast_types::limits::CLOCK_SKEW_MICROS_MAX;
+use http::Method;
 
 use super::{
     error::{SendError, SendResult},
     headers::text,
     holdfast,
-    reuse_scan::{ReuseScan, WriteRank, key_hash},
-    reused_keys::{COMPARED_MAX, hides_content},
+    reuse_scan::{ReuseScan, UnsentWrite, key_hash},
+    reused_keys::{hides_copy, hides_original},
     transfer::{ChangeTransfer, SourceState},
 };
 
@@ -31,6 +31,11 @@ pub(super) async fn prepare(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
         true => transfer.key_call(Method::HEAD),
         false => transfer.version_call(Method::HEAD),
     };
+    // The scan comes first, so that the HEAD sees the effect of each delete that the scan lacks.
+    let feed = context.feed.upgrade().ok_or(SendError::KeyReused)?;
+    let scans = &link.reused_keys;
+    let scan =
+        scans.scan_for(&feed, &*context.clock, &destination.id, change, change.order).await?;
     let found = match transfer.head(call).await {
         // It is a delete marker.
         Err(error) if error.status() == Some(405) => None,
@@ -39,17 +44,21 @@ pub(super) async fn prepare(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
         found => found?,
     };
     let Some(found) = found else { return Ok(()) };
-    let feed = context.feed.upgrade().ok_or(SendError::KeyReused)?;
-    let scans = &link.reused_keys;
-    let scan =
-        scans.scan_for(&feed, &*context.clock, &destination.id, change, change.order).await?;
     // A scan that has found no delete has not read the writes.
     if change.is_delete() && scan.delete_after(key_hash(change), 0).is_none() {
         return Err(SendError::KeyReused);
     }
-    let copies = find_copies(transfer, &scan, &found).await?;
-    let removed = (!hides_current).then_some(change.version);
-    if link.kept_deletes.keeps((change.time_micros, key_hash(change), removed), &copies) {
+    let size = text(&found, "content-length").parse::<u64>().ok();
+    let size = size.filter(|size| scan.has_all_writes_of(*size)).ok_or(SendError::KeyReused)?;
+    let etag = text(&found, "etag").trim_matches('"');
+    let mut copies = 0;
+    for (_, write) in scan.writes.range((size, 0, 0, 0)..(size.saturating_add(1), 0, 0, 0)) {
+        let known = write.etag.get_or_try_init(|| read_etag(transfer, &scan, write, size)).await?;
+        copies += usize::from(hides_copy(&found) || known.as_ref().is_none_or(|it| it == etag));
+    }
+    let rank = (change.deleted_micros().unwrap_or(u64::MAX), key_hash(change));
+    let is_next = |(micros, key)| scan.delete_after(key, 0) == Some(micros);
+    if link.kept_deletes.keeps((size, etag.to_owned()), rank, copies, is_next) {
         return Err(SendError::KeyReused);
     }
     // A standby deletes a whole bucket only after all earlier writes, which may need its space.
@@ -62,36 +71,23 @@ pub(super) async fn prepare(transfer: &ChangeTransfer<'_>) -> SendResult<()> {
     Ok(())
 }
 
-/// The unsent writes that may have the content of the object that a HEAD has `found`.
-async fn find_copies(
+/// The ETag of an unsent write; `None` if it may have any content of this size.
+async fn read_etag(
     transfer: &ChangeTransfer<'_>,
     scan: &ReuseScan,
-    found: &HeaderMap,
-) -> SendResult<Vec<WriteRank>> {
-    let size = text(found, "content-length").parse::<u64>().ok();
-    let size = size.filter(|_| scan.has_all_writes()).ok_or(SendError::KeyReused)?;
-    let middle = (size, transfer.change.time_micros, 0);
-    let mut nearest: Vec<_> =
-        scan.writes.range((size, 0, 0)..middle).rev().take(COMPARED_MAX).collect();
-    nearest.extend(scan.writes.range(middle..(size, u64::MAX, 0)).take(COMPARED_MAX));
-    let etag = text(found, "etag").trim_matches('"');
-    let mut copies = Vec::new();
-    for (rank, write) in nearest {
-        let write = write.to_change();
-        if transfer.destination.is_unblocked(&write) {
-            continue;
-        }
-        let store = &transfer.context.store;
-        let state = match store.version_state(&write.bucket, &write.key, Some(write.version)).await
-        {
-            Err(StoreError::NoSuchBucket { .. }) => None,
-            read => read?.1,
-        };
-        // The content of a version that is gone may have moved on to a write after the scan.
-        let meta = state.map(|it| it.meta).filter(|meta| meta.size == size);
-        if meta.is_none_or(|meta| meta.etag == etag || hides_content(found, &meta)) {
-            copies.push(*rank);
-        }
-    }
-    Ok(copies)
+    write: &UnsentWrite,
+    size: u64,
+) -> SendResult<Option<String>> {
+    let write = write.to_change();
+    let store = &transfer.context.store;
+    let state = match store.version_state(&write.bucket, &write.key, Some(write.version)).await {
+        Err(StoreError::NoSuchBucket { .. }) => None,
+        read => read?.1,
+    };
+    // The content of a version that is gone or replaced may be in a write after the scan.
+    let state = state.filter(|it| {
+        it.order <= write.order || it.order.micros() + CLOCK_SKEW_MICROS_MAX < scan.began_micros
+    });
+    let meta = state.map(|it| it.meta).filter(|meta| meta.size == size && !hides_original(meta));
+    Ok(meta.map(|meta| meta.etag))
 }

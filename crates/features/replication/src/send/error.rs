@@ -83,9 +83,20 @@ impl SendError {
             || self.has_code(replica::STALE)
     }
 
-    /// What stops a write whatever the sender does. Missing drives count if that `has_lasted`.
+    /// Whether the source cannot read the version now, but may do so later.
+    pub(super) const fn is_unreadable(&self) -> bool {
+        use StoreError::{BelowQuorum, Internal, KeyUnavailable};
+        // The latter is a streamed body that the source could not read to its end.
+        matches!(
+            self,
+            Self::Source(BelowQuorum { .. } | Internal { .. } | KeyUnavailable { .. })
+                | Self::Call(CallError::Unreachable { role: ServerRole::Source, .. })
+        )
+    }
+
+    /// What stops a write whatever the sender does. A failed read counts if that `has_lasted`.
     pub(super) fn obstacle(&self, has_lasted: bool) -> Option<SendObstacle> {
-        use StoreError::{AccessDenied, BelowQuorum, Internal, KeyUnavailable, NoSuchKmsKey};
+        use StoreError::{AccessDenied, NoSuchKmsKey};
         let is_full = matches!(self, Self::Call(error) if error.has_cause(ErrorCause::NoSpace))
             || self.status() == Some(507)
             || self.has_code("XMinioAdminBucketQuotaExceeded");
@@ -93,10 +104,7 @@ impl SendError {
             Self::CustomerKey
             | Self::UnstorableKey
             | Self::Source(AccessDenied { .. } | NoSuchKmsKey { .. }) => true,
-            // The latter is a streamed body that the source could not read to its end.
-            Self::Source(BelowQuorum { .. } | Internal { .. } | KeyUnavailable { .. })
-            | Self::Call(CallError::Unreachable { role: ServerRole::Source, .. }) => has_lasted,
-            _ => false,
+            _ => has_lasted && self.is_unreadable(),
         };
         is_full
             .then_some(SendObstacle::NoSpace)

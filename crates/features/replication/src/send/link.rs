@@ -25,6 +25,7 @@ use super::{
     error::{SendError, SendResult},
     kept_deletes::KeptDeletes,
     reuse_scan::ReusedKeys,
+    source_failures::SourceFailures,
 };
 
 /// Bytes of small bodies in flight to one server.
@@ -68,6 +69,7 @@ impl ServerBudget {
 pub(super) struct DestinationLink {
     pub(super) reused_keys: Arc<ReusedKeys>,
     pub(super) kept_deletes: KeptDeletes,
+    pub(super) source_failures: SourceFailures,
     /// The destination's object lock configuration, and the monotonic time at which it expires.
     pub(super) remote_lock: tokio::sync::Mutex<(BucketLock, u64)>,
     pub(super) server: Arc<ServerBudget>,
@@ -88,6 +90,7 @@ impl DestinationLink {
             counters: Mutex::default(),
             reused_keys: Arc::default(),
             kept_deletes: KeptDeletes::default(),
+            source_failures: SourceFailures::default(),
             remote_lock: tokio::sync::Mutex::default(),
             client: Mutex::default(),
             clock,

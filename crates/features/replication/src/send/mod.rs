@@ -13,7 +13,7 @@
 //! | `body`, `headers` | bodies with their MD5, and the description of a version |
 //! | `transfer` | the reads and requests that all kinds use |
 //! | `link`, `bandwidth`, `counters` | the limits and statistics of a destination |
-//! | `error` | why a change was not sent |
+//! | `error`, `source_failures` | why a change was not sent, and for how long |
 
 mod attempts;
 mod bandwidth;
@@ -34,6 +34,7 @@ mod parts;
 mod reuse_scan;
 mod reused_keys;
 mod saved_uploads;
+mod source_failures;
 mod spare_copy;
 mod transfer;
 mod upload;
@@ -44,7 +45,7 @@ use futures::FutureExt as _;
 use holdfast_engine::ChangeFeed;
 use holdfast_engine_api::{
     ObjectStore,
-    replication::{ChangeQueue, ChangeSink, SendOutcome, VersionChange},
+    replication::{ChangeQueue, ChangeSink, SendObstacle, SendOutcome, VersionChange},
 };
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::PooledClient;
@@ -175,6 +176,7 @@ impl Replicator {
         match self.deliver(&destination, &link, change, queue, is_early).await {
             Ok(outcome) => {
                 link.counters.lock().count_success(change);
+                link.source_failures.end(change);
                 outcome
             }
             Err(error) => self.report(&destination, change, &error),
@@ -232,10 +234,22 @@ impl Replicator {
     ) -> SendOutcome {
         let now = self.context.clock.wall_micros();
         let is_recent = now < change.time_micros + RACE_MICROS_MAX;
-        let as_delete = || {
-            SendOutcome::Replaced(Box::new(VersionChange { gone_micros: now, ..change.clone() }))
+        let link = self.link(destination);
+        let has_lasted = if error.is_unreadable() {
+            // Another node may have seen the failure last.
+            change.obstacle == SendObstacle::Unsendable
+                || link.source_failures.note(change, self.context.clock.monotonic_micros())
+        } else {
+            link.source_failures.end(change);
+            false
         };
-        let obstacle = error.obstacle(!is_recent).map(SendOutcome::Obstructed);
+        let obstacle = error.obstacle(has_lasted);
+        let as_delete = || {
+            let obstacle = obstacle.unwrap_or(SendObstacle::Unknown);
+            let marked = VersionChange { gone_micros: now, obstacle, ..change.clone() };
+            SendOutcome::Replaced(Box::new(marked))
+        };
+        let obstacle = obstacle.map(SendOutcome::Obstructed);
         let outcome = match error {
             SendError::TooLarge => return SendOutcome::TooLarge,
             SendError::Gone => return as_delete(),
@@ -249,7 +263,6 @@ impl Replicator {
             }
             _ => obstacle.unwrap_or(SendOutcome::Failed),
         };
-        let link = self.link(destination);
         let mut counters = link.counters.lock();
         let is_dropped = outcome == SendOutcome::Done;
         if is_dropped || now / LOG_EVERY_MICROS != counters.error_micros / LOG_EVERY_MICROS {
@@ -267,7 +280,7 @@ impl Replicator {
         counters.count_failure(failing, error.to_string(), now);
         // Deletes pass an unblocked write, which is then retried together with them.
         let is_unblocked = change.gone_micros == 0 && destination.is_unblocked(change);
-        if is_unblocked && !is_dropped { as_delete() } else { outcome }
+        if is_unblocked && !is_dropped && failing.is_some() { as_delete() } else { outcome }
     }
 }
 

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use holdfast_engine::ChangeFeed;
 use holdfast_engine_api::replication::{SendObstacle, VersionChange};
 use holdfast_types::{HybridTime, VersionId, limits::CLOCK_SKEW_MICROS_MAX, seam::Clock};
+use tokio::sync::OnceCell;
 
 use super::error::{SendError, SendResult};
 
@@ -55,8 +56,8 @@ struct DeleteSearch {
     keys: BTreeSet<u64>,
 }
 
-/// The size and time of an unsent write, and the hash of its key.
-pub(super) type WriteRank = (u64, u64, u64);
+/// The size and time of an unsent write, the hash of its key, and its version.
+pub(super) type WriteRank = (u64, u64, u64, u128);
 
 /// The parts of an unsent write that a scan keeps.
 pub(super) struct UnsentWrite {
@@ -66,6 +67,8 @@ pub(super) struct UnsentWrite {
     order: HybridTime,
     /// Whether its key has a later delete.
     pub(super) is_deleted: bool,
+    /// Read once for all deletes that are compared with it (`early_delete`).
+    pub(super) etag: OnceCell<Option<String>>,
 }
 
 impl UnsentWrite {
@@ -83,7 +86,7 @@ impl UnsentWrite {
 #[derive(Default)]
 pub(super) struct ReuseScan {
     number: u64,
-    began_micros: u64,
+    pub(super) began_micros: u64,
     /// On the monotonic clock.
     pause_ends_micros: u64,
     /// The key's hash and the time of each unsent delete.
@@ -93,6 +96,8 @@ pub(super) struct ReuseScan {
     pub(super) writes: BTreeMap<WriteRank, UnsentWrite>,
     /// By size, the times of each write that was deleted before it was sent, and of that delete.
     gaps: BTreeMap<u64, Vec<(u64, u64)>>,
+    /// The sizes of the writes that were found gone during the scan. It may lack their new names.
+    moved_sizes: BTreeSet<u64>,
 }
 
 impl ReusedKeys {
@@ -206,19 +211,22 @@ impl ReuseScan {
             self.gaps.entry(size).or_default().push((time, deleted));
         }
         if change.gone_micros > 0 {
+            self.moved_sizes.extend((change.gone_micros >= self.began_micros).then_some(size));
             return;
         }
         if self.delete_after(hash, 0).is_none() && change.obstacle != SendObstacle::Unsendable {
             self.oldest_write_micros = Some(self.oldest_write_micros.unwrap_or(time).min(time));
         }
-        if size > 0 && self.has_all_writes() {
-            let write = UnsentWrite { bucket, key, version, order, is_deleted: deleted.is_some() };
-            self.writes.insert((size, time, hash), write);
+        if self.writes.len() < WRITES_MAX {
+            let is_deleted = deleted.is_some();
+            let write =
+                UnsentWrite { bucket, key, version, order, is_deleted, etag: OnceCell::new() };
+            self.writes.insert((size, time, hash, version.0), write);
         }
     }
 
-    pub(super) fn has_all_writes(&self) -> bool {
-        self.writes.len() < WRITES_MAX
+    pub(super) fn has_all_writes_of(&self, size: u64) -> bool {
+        self.writes.len() < WRITES_MAX && !self.moved_sizes.contains(&size)
     }
 
     /// The latest time at which an object that was renamed by `micros` may have been renamed again.

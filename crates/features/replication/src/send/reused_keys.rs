@@ -50,7 +50,7 @@ use super::{
 };
 
 /// The most writes of the same size that are compared on each side of the delete's time.
-pub(super) const COMPARED_MAX: usize = 16;
+const COMPARED_MAX: usize = 16;
 
 /// Whether a quick search shows that the key of the change is not reused.
 pub(super) async fn rules_out_reuse(transfer: &ChangeTransfer<'_>) -> bool {
@@ -192,17 +192,22 @@ async fn find_copies(
     deleted_micros: u64,
 ) -> SendResult<Vec<(VersionChange, LocalVersion)>> {
     let mut copies = Vec::new();
-    let Ok(size) = text(replaced, "content-length").parse::<u64>() else { return Ok(copies) };
+    let Ok(size @ 1..) = text(replaced, "content-length").parse::<u64>() else { return Ok(copies) };
     let etag = text(replaced, "etag").trim_matches('"');
     let end = scan.last_rename(size, deleted_micros) + CLOCK_SKEW_MICROS_MAX;
-    let middle = (size, deleted_micros, 0);
+    let middle = (size, deleted_micros, 0, 0);
     let exists = |(_, write): &(&WriteRank, &UnsentWrite)| !write.is_deleted;
-    let mut nearest: Vec<_> =
-        scan.writes.range((size, 0, 0)..middle).rev().filter(exists).take(COMPARED_MAX).collect();
-    nearest.extend(scan.writes.range(middle..(size, end, 0)).filter(exists).take(COMPARED_MAX));
+    let mut nearest: Vec<_> = scan
+        .writes
+        .range((size, 0, 0, 0)..middle)
+        .rev()
+        .filter(exists)
+        .take(COMPARED_MAX)
+        .collect();
+    nearest.extend(scan.writes.range(middle..(size, end, 0, 0)).filter(exists).take(COMPARED_MAX));
     let is_rare_size = nearest.len() < COMPARED_MAX;
     let own_hash = key_hash(transfer.change);
-    nearest.retain(|((_, _, hash), _)| *hash != own_hash);
+    nearest.retain(|((_, _, hash, _), _)| *hash != own_hash);
     for (_, write) in nearest {
         let VersionChange { bucket, key, .. } = write.to_change();
         let found = match transfer.context.store.version_state(&bucket, &key, None).await {
@@ -211,7 +216,8 @@ async fn find_copies(
         };
         let (bucket_id, Some(other)) = found else { continue };
         let meta = &other.meta;
-        let is_match = meta.etag == etag || (hides_content(replaced, meta) && is_rare_size);
+        let is_hidden = hides_copy(replaced) || hides_original(meta);
+        let is_match = meta.etag == etag || (is_hidden && is_rare_size);
         // An object with SSE-C is never sent.
         if is_match && meta.size == size && !has_customer_key(meta) {
             let write = VersionChange { bucket, bucket_id, key, ..VersionChange::default() };
@@ -221,11 +227,13 @@ async fn find_copies(
     Ok(copies)
 }
 
-/// Whether an object that a HEAD has `found` and a version may have the same bytes although their
-/// ETags differ, because of a multipart upload or encryption.
-pub(super) fn hides_content(found: &HeaderMap, meta: &ObjectMeta) -> bool {
-    text(found, SSE).starts_with("aws:kms")
-        || text(found, "etag").contains('-')
-        || meta.etag.contains('-')
-        || meta.envelope().is_some()
+/// Whether the ETag that a HEAD has `found` may differ from that of the same bytes elsewhere,
+/// because of a multipart upload or encryption.
+pub(super) fn hides_copy(found: &HeaderMap) -> bool {
+    text(found, SSE).starts_with("aws:kms") || text(found, "etag").contains('-')
+}
+
+/// As [`hides_copy`], for a version at the source.
+pub(super) fn hides_original(meta: &ObjectMeta) -> bool {
+    meta.etag.contains('-') || meta.envelope().is_some()
 }

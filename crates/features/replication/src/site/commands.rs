@@ -89,6 +89,7 @@ pub async fn promote(site: &LocalSite) -> Result<(), StoreError> {
     Box::pin(rival::check_promotion(site, &found)).await?;
     let history = losses::current(site, &found).await?;
     let has_loss = history.loss.is_some();
+    let left_out = site.progress.read(found.term).await?.left_out_note();
     let promote = |state: &mut SiteState| {
         let is_unchanged = state.revision == found.revision;
         state.promoted_micros =
@@ -134,6 +135,8 @@ pub async fn promote(site: &LocalSite) -> Result<(), StoreError> {
         Ok(())
     };
     let state = site.state().change(&promote).await?;
+    let left_out = left_out.filter(|_| found.role == ClusterRole::Standby);
+    site.progress.add_notes(state.term, Vec::from_iter(left_out)).await?;
     if let Some(loss) = history.loss.as_ref().filter(|_| state.term > found.term) {
         losses::update(site, &state, &|history| history.clear_loss(loss.position)).await?;
     }

@@ -54,8 +54,10 @@ pub(super) async fn secret(site: &LocalSite, state: &SiteState) -> Result<String
 pub(super) async fn store(site: &LocalSite, state: &SiteState) -> Result<(), StoreError> {
     let old = site.services.destinations.find(&state.destination_id()).await?;
     let created_micros = old.as_ref().map_or(site.clock.wall_micros(), |old| old.created_micros);
-    let RemoteDestination { unblocked, released, .. } = old.as_deref().cloned().unwrap_or_default();
-    let new = RemoteDestination { created_micros, unblocked, released, ..of(site, state).await? };
+    let RemoteDestination { unblocked, waived, released, .. } =
+        old.as_deref().cloned().unwrap_or_default();
+    let new =
+        RemoteDestination { created_micros, unblocked, waived, released, ..of(site, state).await? };
     if old.is_none() && state.term > 1 {
         // The destinations of buckets have missed what this cluster received as a standby.
         for other in site.services.destinations.all() {

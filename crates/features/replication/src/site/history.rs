@@ -59,6 +59,9 @@ pub(super) struct SiteReport {
     pub(super) differences: Vec<String>,
     /// Whether the sender's release adopts the revocations of a standby.
     pub(super) adopts_revocations: bool,
+    /// A version that the standby lacks in spite of the recovery point; only with such a point.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) left_out: Option<String>,
 }
 
 /// Outlasts terms and `site remove`, because a restore can cross both.

@@ -76,8 +76,8 @@ pub async fn handle_link_request(site: &LocalSite, body: &[u8]) -> Result<Vec<u8
                      there",
                 ));
             }
-            let resynced = message.report.as_ref().map_or(0, |report| report.resynced);
-            Box::pin(apply(site, &state, &keys, request, resynced)).await?
+            let report = message.report.clone().unwrap_or_default();
+            Box::pin(apply(site, &state, &keys, request, report)).await?
         }
         LinkRequest::Standby(_) => {
             let role = state.role.description();
@@ -98,7 +98,7 @@ async fn apply(
     state: &SiteState,
     keys: &SealingKeys,
     request: StandbyRequest,
-    resynced: u64,
+    report: SiteReport,
 ) -> Result<Value, StoreError> {
     match request {
         StandbyRequest::Summary => return Ok(to_json(&summary(site, state).await?)),
@@ -116,7 +116,7 @@ async fn apply(
         }
         StandbyRequest::RecoveryPoint(point) => {
             note_users_arrived(site, state).await?;
-            store_point(site, state, point, resynced).await?;
+            store_point(site, state, point, report).await?;
         }
     }
     Ok(Value::Null)
@@ -127,7 +127,7 @@ async fn store_point(
     site: &LocalSite,
     state: &SiteState,
     point: Option<u64>,
-    resynced: u64,
+    SiteReport { resynced, left_out, .. }: SiteReport,
 ) -> Result<(), StoreError> {
     let now = site.clock.wall_micros();
     let ahead = point.unwrap_or_default().saturating_sub(now);
@@ -138,7 +138,7 @@ async fn store_point(
         )));
     }
     let point = point.map(|at| at.min(now));
-    site.progress.update(state.term, &|it| it.recovery_point_micros = point).await?;
+    site.progress.store_point(state.term, point, left_out).await?;
     if point.is_some() {
         // The status shows no recovery point while there is a loss.
         losses::update(site, state, &|history| history.clear_loss(resynced)).await?;

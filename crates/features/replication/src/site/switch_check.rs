@@ -27,13 +27,10 @@ pub(super) async fn check_standby(
     site: &LocalSite,
     peer: &SitePeer,
 ) -> Result<Vec<String>, StoreError> {
-    if let Some(write) = waits::left_out(&site.verifier, &peer.state.destination_id()).await? {
+    if let Some(missing) = describe_left_out(site, &peer.state).await? {
         return Err(refused(format!(
-            "the standby lacks version {} of {}/{}, which was unblocked; delete that version, or \
-             fix the error that `adminctl replicate status` shows",
-            write.version,
-            write.bucket,
-            String::from_utf8_lossy(&write.key)
+            "the standby lacks {missing}, which was unblocked; delete that version, or fix the \
+             error that `adminctl replicate status` shows"
         )));
     }
     let report = losses::report(site, &peer.state).await?;
@@ -82,6 +79,17 @@ pub(super) async fn list_differences(
         }
     }
     Ok(found)
+}
+
+/// Names a version that the recovery point has passed although the standby lacks it.
+pub(super) async fn describe_left_out(
+    site: &LocalSite,
+    state: &SiteState,
+) -> Result<Option<String>, StoreError> {
+    Ok(waits::left_out(&site.verifier, &state.destination_id()).await?.map(|write| {
+        let key = String::from_utf8_lossy(&write.key);
+        format!("version {} of {}/{key}", write.version, write.bucket)
+    }))
 }
 
 /// The bucket, key and ID of the versions that this cluster's nodes have quarantined.

@@ -29,12 +29,27 @@ const NOTES_MAX: usize = 500;
 pub(super) struct SiteProgress {
     term: u64,
     pub(super) recovery_point_micros: Option<u64>,
+    /// A version that the standby lacks in spite of that point.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    left_out: Option<String>,
     /// At the standby: the primary's revision of each document that has arrived.
     pub(super) documents: BTreeMap<String, OperationId>,
     /// Why the worker's last round failed.
     pub(super) problem: String,
     pub(super) notes: BTreeSet<String>,
     pub(super) rescue_bucket: String,
+}
+
+impl SiteProgress {
+    /// Says so if the recovery point has passed versions that did not arrive.
+    pub(super) fn left_out_note(&self) -> Option<String> {
+        self.left_out.as_ref().map(|version| {
+            format!(
+                "the recovery point leaves out unblocked versions that could not be sent, such as \
+                 {version}"
+            )
+        })
+    }
 }
 
 pub(super) struct ProgressDocument {
@@ -58,7 +73,8 @@ impl ProgressDocument {
             ClusterRole::None => SiteProgress::default(),
             _ => self.read(state.term).await?,
         };
-        progress.notes.extend(health_check_note(state));
+        let left_out = progress.left_out_note();
+        progress.notes.extend(health_check_note(state).into_iter().chain(left_out));
         let has_gaps = state.needs_resync
             || history.loss.is_some()
             || (state.role.sends() && history.peer.loss.is_some());
@@ -107,6 +123,20 @@ impl ProgressDocument {
             }
         };
         Box::pin(self.document.change(&edit_term)).await.map(drop)
+    }
+
+    /// Stores a recovery point, and a version that it leaves out.
+    pub(super) async fn store_point(
+        &self,
+        term: u64,
+        point: Option<u64>,
+        left_out: Option<String>,
+    ) -> Result<(), StoreError> {
+        let store = |progress: &mut SiteProgress| {
+            progress.recovery_point_micros = point;
+            progress.left_out.clone_from(&left_out);
+        };
+        self.update(term, &store).await
     }
 
     /// Logs notes for the operator, and keeps them for `adminctl site status`.

@@ -224,13 +224,15 @@ impl SiteWorker {
         let request = LinkRequest::Standby(StandbyRequest::RecoveryPoint(point));
         // The request carries the newest positions, so a standby that was restored during this
         // round notices its loss before it stores the recovery point.
-        let report = SiteReport { resynced, ..history.report(site.bucket_destinations()) };
+        let mut report = SiteReport { resynced, ..history.report(site.bucket_destinations()) };
+        let left_out = Box::pin(switch_check::describe_left_out(site, state)).await?;
+        report.left_out.clone_from(&left_out);
         let reply = Box::pin(peer.exchange(site, request, Some(report))).await?;
         if lost_at > 0 {
             // The reply may say that the loss has ended.
             Box::pin(link::observe(site, state, &reply)).await?;
         }
-        site.progress.update(state.term, &|it| it.recovery_point_micros = point).await?;
+        site.progress.store_point(state.term, point, left_out).await?;
         if state.needs_resync || lost_at > history.resynced {
             // A restore can bring deleted versions back at the standby, so the repair after its
             // loss removes extra versions. It must not if the primary has lost data with its

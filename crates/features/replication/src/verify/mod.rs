@@ -86,7 +86,7 @@ const ORPHAN_MICROS_MAX: u64 = 3_600_000_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RecoveryPoint {
     /// Every write that was acknowledged before this time has arrived, or a later state of it has,
-    /// or an operator has unblocked it. Microseconds since the Unix epoch.
+    /// or it cannot be sent and an operator has unblocked it. In Unix microseconds.
     At(u64),
     /// It is unknown for this reason.
     Unknown(String),
@@ -314,7 +314,7 @@ impl Verifier {
         // The repair must have ended before the scan, and its scope must still apply after it.
         let ledger = self.context.ledger.read().await?;
         let is_left_out = |change: &VersionChange| destination.is_left_out(change);
-        let delivered = match destination.unblocked.is_empty() {
+        let delivered = match destination.waived.is_empty() {
             true => self.context.feed.delivered_before(id).await?,
             false => self.context.feed.delivered_before_except(id, Some(&is_left_out)).await?,
         };

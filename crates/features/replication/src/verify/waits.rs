@@ -4,7 +4,7 @@
 //! A lifecycle job stores one kept version of its bucket as an example. A status request checks the
 //! example again, so the wait is no longer shown as soon as its cause has ended.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::OnceLock, time::Duration};
 
 use bytes::Bytes;
 use holdfast_engine_api::{
@@ -29,7 +29,7 @@ const EXAMPLES_MAX: usize = 8;
 /// of a day renews it.
 const KEPT_MIN: Duration = Duration::from_secs(60);
 
-/// The changes that are searched for one that was left out. Those are among the oldest.
+/// The changes that are searched for an unblocked one. Those are among the oldest.
 const SEARCHED_MAX: usize = 10_000;
 
 /// An expired version that stays because a destination may lack it.
@@ -199,16 +199,43 @@ pub async fn repair_need(verifier: &Verifier, id: &str) -> Result<Option<RepairN
     }))
 }
 
-/// A failing write that an operator has unblocked, so that the recovery point leaves it out.
+/// A write that the recovery point has passed although the destination lacks it.
 ///
 /// # Errors
 /// When the feed cannot be read.
 #[dyn_async]
 pub async fn left_out(verifier: &Verifier, id: &str) -> Result<Option<VersionChange>, StoreError> {
     let destination = verifier.context.registry.find(id).await?;
-    let Some(destination) = destination.filter(|it| !it.unblocked.is_empty()) else {
+    let Some(destination) = destination.filter(|it| !it.waived.is_empty()) else {
         return Ok(None);
     };
-    let waiting = verifier.context.feed.waiting(id, SEARCHED_MAX).await?;
-    Ok(waiting.into_iter().find(|change| destination.is_left_out(change)))
+    let first = OnceLock::new();
+    let is_left_out = |change: &VersionChange| {
+        let is_left_out = destination.is_left_out(change);
+        if is_left_out {
+            first.get_or_init(|| change.clone());
+        }
+        is_left_out
+    };
+    verifier.context.feed.delivered_before_except(id, Some(&is_left_out)).await?;
+    Ok(first.into_inner())
+}
+
+/// The unblocked writes that have failed, and for which the recovery point still waits.
+///
+/// # Errors
+/// When the feed cannot be read.
+#[dyn_async]
+pub async fn unblocked_writes(
+    verifier: &Verifier,
+    destination: &RemoteDestination,
+) -> Result<Vec<VersionChange>, StoreError> {
+    if destination.unblocked.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut waiting = verifier.context.feed.waiting(&destination.id, SEARCHED_MAX).await?;
+    waiting.retain(|it| {
+        it.gone_micros > 0 && destination.is_unblocked(it) && !destination.is_left_out(it)
+    });
+    Ok(waiting)
 }

@@ -111,3 +111,13 @@ async fn a_delete_is_sent_early_only_if_obstacles_stop_all_earlier_writes() {
         assert_eq!(source.sent_keys(60).await, expected, "after {writes:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_delete_passes_a_stuck_write_in_its_own_record() {
+    let source = SourceCluster::new(ONE_RULE).await;
+    let write = VersionChange { key: "unreadable".into(), ..VersionChange::default() };
+    let gone_micros = source.cluster.clock.wall_micros();
+    let gone = VersionChange { key: "old".into(), gone_micros, ..VersionChange::default() };
+    source.feed().enqueue("rule", vec![write, gone]).await.expect("the cluster is healthy");
+    assert_eq!(source.sent_keys(100).await, ["early old"]);
+}

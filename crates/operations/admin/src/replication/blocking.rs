@@ -59,8 +59,8 @@ async fn waits_for_repair(admin: &Admin, view: &DestinationView) -> bool {
     view.recovery_point_micros.is_none() && feed.repair_horizon(&view.id).await == Ok(u64::MAX)
 }
 
-/// Stops deletes and the recovery point from waiting for the existing versions under `path` that
-/// fail to be sent. With `expire`, lifecycle rules do not wait for any version there either.
+/// Stops deletes from waiting for the existing versions under `path` that fail, and the recovery
+/// point for those that cannot be sent. With `expire`, lifecycle rules wait for no version there.
 pub(crate) async fn unblock(
     admin: &Admin,
     id: &str,
@@ -85,7 +85,10 @@ pub(crate) async fn unblock(
     admin.require_bucket(bucket).await?;
     let mut destination = RemoteDestination::clone(&stored);
     let released = expire.then_some(&mut destination.released);
-    for paths in released.into_iter().chain([&mut destination.unblocked]) {
+    // A node of an older release would show the recovery point without the missing versions.
+    let waives = admin.store.level() >= ClusterLevel::GROWTH;
+    let waived = waives.then_some(&mut destination.waived);
+    for paths in released.into_iter().chain(waived).chain([&mut destination.unblocked]) {
         paths.retain(|other, _| !other.starts_with(path));
         paths.insert(path.to_owned(), admin.clock.wall_micros());
     }
@@ -94,8 +97,9 @@ pub(crate) async fn unblock(
     admin.query_all_nodes(&NodeQuery::SendRepairs).await;
     tracing::warn!(%url, path, expire, "deletes no longer wait for failing writes");
     let lifecycle = if expire { "may delete them unsent" } else { "keep them" };
+    let point = if waives { "passes only those that cannot be sent" } else { "waits for them" };
     Ok(format!(
-        "deletes and the recovery point of {url} no longer wait for the present versions under \
-         {path} that fail; these are still retried, and lifecycle rules {lifecycle}"
+        "deletes for {url} no longer wait for the present versions under {path} that fail; these \
+         are still retried, the recovery point {point}, and lifecycle rules {lifecycle}"
     ))
 }

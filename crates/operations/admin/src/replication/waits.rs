@@ -1,11 +1,11 @@
 //! What waits for each destination and why, from which `adminctl status` derives the remedy.
 
 use holdfast_diagnosis::{DestinationWaitCause, DestinationWaitView, HeldVersionView};
-use holdfast_engine_api::replication::SendObstacle;
+use holdfast_engine_api::replication::{SendObstacle, VersionChange};
 use holdfast_replication::verify::waits::{self, HeldVersion, RepairNeed};
 use holdfast_s3_gateway::admin::error::AdminResult;
 use holdfast_services::destinations::RemoteDestination;
-use holdfast_types::view::FailingKeyView;
+use holdfast_types::{ClusterLevel, view::FailingKeyView};
 
 use super::{
     blocking::path_of,
@@ -44,11 +44,9 @@ async fn describe(
         RepairNeed::Repair => DestinationWaitCause::Lost,
         RepairNeed::ContentRepair => DestinationWaitCause::Corrupt,
     });
-    let (of_writes, path) = find_failing(admin, &destination.id, failing).await?.unzip();
-    let cause = match of_writes {
-        None | Some(DestinationWaitCause::LeftOut) => need.or(of_writes),
-        _ => of_writes,
-    };
+    let (of_writes, path) = find_failing(admin, destination, failing).await?.unzip();
+    let left_out = waits::left_out(verifier, &destination.id).await?.as_ref().map(path_of);
+    let cause = of_writes.or(need).or(left_out.as_ref().map(|_| DestinationWaitCause::LeftOut));
     let held = waits::held_version(verifier, destination).await?.map(|held| {
         let HeldVersion { bucket, key, has_disabled_rule, is_queued } = held;
         HeldVersionView { bucket, key, has_disabled_rule, is_queued }
@@ -59,37 +57,40 @@ async fn describe(
         bucket: destination.bucket.clone(),
         cause,
         path: path.unwrap_or_default(),
+        left_out: left_out.unwrap_or_default(),
+        needs_level: admin.store.level() < ClusterLevel::GROWTH,
         held,
     })
 }
 
-/// Why writes do not arrive, and their path. `failing` has the failures that the nodes remember.
+/// Why writes do not arrive, and the path of one. `failing` has the failures that nodes remember.
 async fn find_failing(
     admin: &Admin,
-    id: &str,
+    destination: &RemoteDestination,
     failing: &[FailingKeyView],
 ) -> AdminResult<Option<(DestinationWaitCause, String)>> {
     if failing.is_empty() {
         return Ok(None);
     }
-    if let Some(oldest) = changes(admin)?.oldest_write(id).await? {
-        let path = path_of(&oldest);
-        let paths = failing.iter().filter(|it| it.bucket == oldest.bucket);
-        let paths: Vec<_> = paths.map(|it| format!("{}/{}", it.bucket, it.key)).collect();
-        if oldest.obstacle == SendObstacle::NoSpace {
-            return Ok(Some((DestinationWaitCause::Full, path)));
-        }
-        // A full list of failures need not include the oldest write.
-        if paths.contains(&path) || paths.len() >= FAILING_KEYS_MAX {
-            let all = paths.iter().fold(path.as_str(), |all, other| common_prefix(all, other));
-            return Ok(Some((DestinationWaitCause::FailingWrite, all.to_owned())));
-        }
+    // A full list of failures need not include the write.
+    let fails = |write: &VersionChange| {
+        let mut own = failing.iter().filter(|it| it.bucket == write.bucket);
+        own.clone().count() >= FAILING_KEYS_MAX || own.any(|it| write.key == it.key)
+    };
+    let is_full = |write: &VersionChange| write.obstacle == SendObstacle::NoSpace;
+    let oldest = changes(admin)?.oldest_write(&destination.id).await?;
+    let mut found = oldest.filter(|it| (is_full(it) || fails(it)) && !destination.is_left_out(it));
+    if found.is_none() {
+        let unblocked = waits::unblocked_writes(admin.verifier()?, destination).await?;
+        found = unblocked.into_iter().find(fails);
     }
-    let left_out = waits::left_out(admin.verifier()?, id).await?;
-    Ok(left_out.map(|write| (DestinationWaitCause::LeftOut, path_of(&write))))
-}
-
-fn common_prefix<'a>(one: &'a str, other: &str) -> &'a str {
-    let equal = one.chars().zip(other.chars()).take_while(|(a, b)| a == b);
-    &one[..equal.map(|(character, _)| character.len_utf8()).sum::<usize>()]
+    let Some(write) = found else { return Ok(None) };
+    let can_waive = admin.store.level() >= ClusterLevel::GROWTH;
+    let cause = match write.obstacle {
+        SendObstacle::NoSpace => DestinationWaitCause::Full,
+        SendObstacle::Unsendable if can_waive => DestinationWaitCause::FailingWrite,
+        _ if write.gone_micros == 0 => DestinationWaitCause::FailingWrite,
+        _ => DestinationWaitCause::UnblockedWrite,
+    };
+    Ok(Some((cause, path_of(&write))))
 }

@@ -5,7 +5,7 @@ mod registry;
 
 use std::collections::BTreeMap;
 
-use holdfast_engine_api::replication::VersionChange;
+use holdfast_engine_api::replication::{SendObstacle, VersionChange};
 use serde::{Deserialize, Serialize};
 
 pub use self::registry::DestinationRegistry;
@@ -80,9 +80,12 @@ pub struct RemoteDestination {
     /// this source's own if their originals are older than this time.
     pub taken_over_micros: u64,
     /// The paths (`BUCKET/PREFIX`) that an operator has unblocked, each with the time of the
-    /// command. Neither deletes nor the recovery point wait for an older write under that path that
-    /// fails (INV-FEED-5).
+    /// command. Deletes do not wait for an older write under that path that fails (INV-FEED-5).
     pub unblocked: BTreeMap<String, u64>,
+    /// Those that were unblocked at cluster level 6, which also affects the recovery point. See
+    /// [`Self::is_left_out`].
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub waived: BTreeMap<String, u64>,
     /// The paths under which lifecycle rules may delete older versions that are unsent, in the same
     /// form (INV-FEED-6).
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -112,10 +115,19 @@ impl RemoteDestination {
                 .any(|(start, micros)| path.starts_with(start) && change.order.micros() < *micros)
     }
 
-    /// Whether this write is unblocked and has failed since, so that nothing waits for it.
+    /// Whether the recovery point passes this write, because it cannot be sent and an operator has
+    /// accepted that. A prefix covers only the writes that were waiting at the time. A whole key
+    /// also covers its versions of that time when a repair queues them again.
     #[must_use]
     pub fn is_left_out(&self, change: &VersionChange) -> bool {
-        change.gone_micros > 0 && self.is_unblocked(change)
+        let path = format!("{}/{}", change.bucket, String::from_utf8_lossy(&change.key));
+        let covers = |(start, micros): (&String, &u64)| {
+            let since = if path == *start { change.order.micros() } else { change.time_micros };
+            path.starts_with(start) && since < *micros
+        };
+        change.obstacle == SendObstacle::Unsendable
+            && !change.is_delete()
+            && self.waived.iter().any(covers)
     }
 
     /// Whether both are known to lead from the same bucket to the same remote bucket and prefix.

@@ -162,6 +162,14 @@ impl ChangeRecord {
         self.changes.iter().try_fold(0, |last, change| Some(change.deleted_micros()?.max(last)))
     }
 
+    /// The time of its last delete, unless it contains a write that no obstacle stops.
+    fn passable_micros(&self) -> Option<u64> {
+        let is_write = |it: &&VersionChange| it.deleted_micros().is_none();
+        let is_stopped = |it: &VersionChange| it.obstacle != SendObstacle::Unknown;
+        let last = self.changes.iter().filter_map(VersionChange::deleted_micros).max();
+        last.filter(|_| self.changes.iter().filter(is_write).all(is_stopped))
+    }
+
     /// Waits until the window has a slot for each change.
     pub(super) async fn permits(&self, window: &Arc<Semaphore>) -> OwnedSemaphorePermit {
         let permits = window.clone().acquire_many_owned(self.changes.len() as u32).await;
@@ -266,7 +274,7 @@ impl ChangeLane {
             // Free the slots, because the writes that the deletes wait for may need them.
             drop(permits);
         }
-        if let Some(micros) = record.deleted_micros()
+        if let Some(micros) = record.passable_micros()
             && let Ok(_waiting) = self.waiting_deletes.try_acquire_many(record.changes.len() as u32)
             && let Some(passage) = self.barrier.wait(&sets, micros).await
         {
@@ -290,7 +298,7 @@ impl ChangeLane {
             // Each change frees its slot once it is sent. The last slot is kept until the record is
             // deleted, so that the window also limits the number of delivery tasks.
             let permit = if permits.num_permits() > 1 { permits.split(1) } else { None };
-            let is_due = passage.is_some() || change.deleted_micros().is_none();
+            let is_due = passage.is_some() == change.deleted_micros().is_some();
             let sending = is_due.then(|| match passage {
                 Some(BarrierPassage::Early) => {
                     self.sink.send_early(&self.destination, change, queue)
@@ -336,6 +344,12 @@ impl ChangeLane {
                 Some(SendOutcome::Done) => {}
                 Some(SendOutcome::TooLarge) if self.queue != ChangeQueue::Large => {
                     large.push(change);
+                }
+                // A search for deletes skips the small queue, and changes only move forward.
+                Some(SendOutcome::Replaced(correction))
+                    if self.queue == ChangeQueue::Small && correction.is_delete() =>
+                {
+                    large.push((**correction).clone());
                 }
                 Some(SendOutcome::Replaced(correction)) => rest.push((**correction).clone()),
                 Some(SendOutcome::Obstructed(obstacle)) => {

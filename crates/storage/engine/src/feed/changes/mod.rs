@@ -79,7 +79,7 @@ pub struct ChangeFeed {
     pub(super) lanes: LanesSlot,
     pub(super) queued: Notify,
     pub(crate) expiry: Arc<ExpiryGuard>,
-    /// The destinations whose other queues have no delete left from a lower cluster level.
+    /// The destinations whose small queue has no delete left from a lower cluster level.
     pub(super) with_separate_deletes: Mutex<BTreeSet<String>>,
 }
 
@@ -296,8 +296,8 @@ impl ChangeFeed {
         self.visit_queues(destination, queues, u64::MAX, &mut |_, it| visit(it)).await.map(drop)
     }
 
-    /// As [`Self::visit_waiting`], but only for deletes. It normally reads only their queue, so its
-    /// cost does not depend on the rate of writes.
+    /// As [`Self::visit_waiting`], but only for deletes. It normally skips the small queue, so its
+    /// cost does not depend on the rate of small writes.
     ///
     /// # Errors
     /// When a set has no read quorum.
@@ -308,19 +308,20 @@ impl ChangeFeed {
         visit: &mut (dyn FnMut(VersionChange) + Send),
     ) -> Result<(), StoreError> {
         let mut are_separate = self.sets.level() >= ClusterLevel::GROWTH;
-        let (own, others): (Vec<_>, Vec<_>) =
-            scan_order(&self.sets).await?.into_iter().partition(|it| *it == ChangeQueue::Deletes);
-        self.visit_queues(destination, own, u64::MAX, &mut |_, it| visit(it)).await?;
-        if self.with_separate_deletes.lock().contains(destination) {
-            return Ok(());
-        }
-        let mut visit_delete = |_, change: VersionChange| {
-            if change.is_delete() {
-                are_separate = false;
-                visit(change);
+        let skips_small = self.with_separate_deletes.lock().contains(destination);
+        for queue in scan_order(&self.sets).await? {
+            let is_small = queue == ChangeQueue::Small;
+            if is_small && skips_small {
+                continue;
             }
-        };
-        self.visit_queues(destination, others, u64::MAX, &mut visit_delete).await?;
+            let mut visit_delete = |_, change: VersionChange| {
+                if change.is_delete() {
+                    are_separate &= !is_small;
+                    visit(change);
+                }
+            };
+            self.visit_queues(destination, vec![queue], u64::MAX, &mut visit_delete).await?;
+        }
         self.with_separate_deletes.lock().extend(are_separate.then(|| destination.to_owned()));
         Ok(())
     }
