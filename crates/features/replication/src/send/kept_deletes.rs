@@ -11,22 +11,22 @@ use parking_lot::Mutex;
 /// The deletes that a node remembers. Forgetting them only makes deletes wait longer.
 const DELETES_MAX: usize = 65_536;
 
-/// The size and ETag of an object.
-pub(super) type ObjectContent = (u64, String);
+/// Objects that agree in both have the same bytes.
+pub(super) type SizeAndEtag = (u64, String);
 
 /// The time of a delete, and the hash of its key.
 pub(super) type DeleteRank = (u64, u64);
 
 /// The deletes that this node has kept back, by the content of their objects at the destination.
 #[derive(Default)]
-pub(super) struct KeptDeletes(Mutex<BTreeSet<(ObjectContent, DeleteRank)>>);
+pub(super) struct KeptDeletes(Mutex<BTreeSet<(SizeAndEtag, DeleteRank)>>);
 
 impl KeptDeletes {
     /// Whether a delete must wait for this many unsent `copies` of its object. `is_next` tells
     /// whether a delete is the oldest unsent one of its key, so that no other precedes it.
     pub(super) fn keeps(
         &self,
-        content: ObjectContent,
+        content: SizeAndEtag,
         delete: DeleteRank,
         copies: usize,
         is_next: impl Fn(DeleteRank) -> bool,
@@ -49,7 +49,7 @@ impl KeptDeletes {
 mod tests {
     use super::*;
 
-    fn content(etag: &str) -> ObjectContent {
+    fn content(etag: &str) -> SizeAndEtag {
         (1, etag.to_owned())
     }
 
