@@ -97,7 +97,7 @@ pub(crate) async fn run(
     let before: SiteStatusView = client.view(STATUS_PATH).await?;
     let client = &client.at(client.endpoint())?.with_timeout(COMMAND_TIMEOUT);
     if matches!(command, SiteCommand::Promote { .. }) {
-        for note in &before.notes {
+        for note in &before.site.notes {
             eprintln!("note: {note}");
         }
     }

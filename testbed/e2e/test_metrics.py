@@ -14,7 +14,7 @@ import pytest
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-from harness import ROOT, TIMEOUT, shared, until
+from harness import ROOT, TIMEOUT, Cluster, shared, until
 
 # What MinIO's dashboards of cluster, nodes and buckets ask for, but for what docs/metrics.md leaves out.
 ASKED = """
@@ -63,7 +63,7 @@ def token(cluster, **claims):
     return b".".join([*parts, encode(seal)]).decode()
 
 
-def scrape(cluster, path="/_metrics", node=1, **headers):
+def scrape(cluster: Cluster, path: str = "/_metrics", node: int = 1, **headers: str) -> tuple[int, str]:
     """Status and text."""
     headers = headers or {"Authorization": f"Bearer {token(cluster)}"}
     request = urllib.request.Request(cluster.endpoints[node - 1] + path, headers=headers)
@@ -74,7 +74,7 @@ def scrape(cluster, path="/_metrics", node=1, **headers):
         return refused.code, refused.read().decode()
 
 
-def samples(text):
+def samples(text: str) -> dict[str, float]:
     """Values by name and labels, as they stand. A line that is no sample fails."""
     lines = [line for line in text.splitlines() if not line.startswith("#")]
     read = {line: SAMPLE.fullmatch(line) for line in lines}
