@@ -54,7 +54,7 @@ pub struct RevisionSummary {
     pub modified: String,
     /// The number of its files that are in the directories of other commits.
     pub shared_files: u64,
-    /// The number of further files that pull-through has not fetched.
+    /// The number of its files that pull-through has not fetched. `files` does not include them.
     pub unfetched_files: u64,
     /// Whether a prune keeps it without a tag.
     pub pinned: bool,

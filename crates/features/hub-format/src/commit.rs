@@ -20,7 +20,7 @@ pub const HASH_HEADER: &str = "x-amz-meta-hub-hash";
 /// clients' writes, so an edited object does not have it.
 pub const VERIFIED_HEADER: &str = "x-amz-meta-holdfast-verified";
 
-/// Above the size of any object. The sizes of a list can be added without overflow.
+/// Larger than any object, and small enough that the sizes in a list add up without overflow.
 const FILE_BYTES_MAX: u64 = 1 << 46;
 
 /// The end of the year 9999, after which RFC 3339 has no dates.
@@ -28,7 +28,7 @@ const CREATED_MAX: u64 = 253_402_300_799;
 
 const URL_BYTES_MAX: usize = 2_048;
 
-/// A node's cache counts a fixed size for each file's hashes and ETag.
+/// Limits an ETag, because a node's cache assumes a fixed size for each file's hashes and ETag.
 const ETAG_BYTES_MAX: usize = 80;
 
 /// One file of a commit. Its size and hashes are fixed, and its location can change.
@@ -41,8 +41,9 @@ pub struct CommitFile {
     /// The hash of the content of a Git LFS file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sha256: Option<String>,
-    /// The S3 ETag, with its quotes, of the object that was verified to have this content.
-    /// Empty if the file is not stored, or only [`VERIFIED_HEADER`] shows that it is.
+    /// The S3 ETag, with its quotes, of the object that was verified to have this content. Empty if
+    /// the file is not stored. In a stored list it can also be empty for a fetched file, whose
+    /// object has [`VERIFIED_HEADER`] instead.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub etag: String,
     /// The other commit in whose directory the object is, under the same path.
@@ -124,7 +125,8 @@ pub struct CommitList {
     /// Whether pull-through fetches the files that are not stored.
     #[serde(default)]
     pub on_demand: bool,
-    /// Whether it is kept without a tag, because it was imported by its ID.
+    /// Whether it is kept without a tag, because it was imported by its ID, or was fetched by its
+    /// ID below cluster level 6.
     #[serde(default)]
     pub pinned: bool,
     /// Whether an import has stored files of this `on_demand` commit, so that none is evicted.
@@ -234,11 +236,13 @@ impl CommitList {
 
     /// The paths that this commit must have stored before a tag moves to it from `old`.
     ///
-    /// These are the paths that `old` has stored. New paths are added if `old` has all files of
-    /// their directory and extension, or all files, because weights get split in other ways.
-    /// They are also added if stored files of their directory and extension are gone. If Git LFS
-    /// files are gone without such a successor, the new extensions of that directory are added,
-    /// because weights get converted to other formats.
+    /// A path that both commits have is needed if `old` has stored it. New paths are decided by
+    /// their *family*, which is their directory and extension. Weights are often split differently
+    /// in a new commit, so a new path is needed if `old` has stored its whole family, or if this
+    /// commit drops a stored file of that family. A path of a new family is needed if `old` has
+    /// stored all of its files. It is also needed if this commit drops a stored Git LFS file from
+    /// the same directory and adds none to that file's family, because the weights may have been
+    /// converted to another format.
     #[must_use]
     pub fn successors_of(&self, old: &Self) -> BTreeSet<String> {
         let mut is_whole = BTreeMap::new();
@@ -298,7 +302,8 @@ impl CommitList {
     }
 }
 
-/// The directory and the extension. The index of split weights goes with the weights.
+/// The directory and the extension of a path. The index file of split weights gets the extension of
+/// the weights.
 fn family_of(path: &str) -> (&str, &str) {
     let (directory, name) = path.rsplit_once('/').unwrap_or(("", path));
     let name = name.strip_suffix(".index.json").unwrap_or(name);

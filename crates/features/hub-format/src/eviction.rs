@@ -1,4 +1,4 @@
-//! Decides which fetched files may make room for others, and deletes them under a sweep's lock.
+//! Decides which fetched files may be evicted, and deletes them under a sweep's lock (see `locks`).
 //!
 //! Lists stay, so that an evicted file is fetched again instead of being reported as absent.
 
@@ -31,7 +31,8 @@ pub struct FetchedFiles<'a> {
 #[dyn_async]
 impl FetchedFiles<'_> {
     /// The keys that may be evicted, each with the commits that use it. Files of pinned, imported
-    /// and pushed commits are left out. Fails if a list is unreadable, because that may name any.
+    /// and pushed commits are left out. Fails if a list is unreadable, because that list may name
+    /// any file.
     pub async fn evictable(&self) -> Result<BTreeMap<String, Vec<String>>, CallError> {
         let repo = self.repo;
         let repository = repo.repository;

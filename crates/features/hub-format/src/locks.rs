@@ -1,4 +1,4 @@
-//! Keeps a deletion away from the files that a list is about to name.
+//! Prevents the deletion of files that a commit's list is about to name.
 //!
 //! A *hold* is an object that names the files that a writer needs. A *sweep* deletes unused files
 //! under a lock object.
@@ -23,7 +23,8 @@ use crate::{CommitList, RepoStore};
 /// A hold that was not renewed for this long belongs to a killed writer.
 pub(crate) const HOLD_SECONDS: u64 = 86_400;
 
-/// `2 * RENEWAL_TIMEOUT + clock skew between nodes + a DELETE in flight < SWEEP_SECONDS`
+/// A sweep's lock expires this long after its last renewal. This must exceed twice
+/// `RENEWAL_TIMEOUT`, plus the clock skew between nodes and the time of a DELETE in flight.
 const SWEEP_SECONDS: u64 = 120;
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(30);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
@@ -196,8 +197,9 @@ pub(crate) async fn read_holds(
     Ok(holds)
 }
 
-/// Deletes what killed commands have left, and the holds of `cancelled` commits. It runs in a
-/// sweep, whose own lock shows the cluster's time.
+/// Deletes the holds and locks that killed commands have left, and the holds of `cancelled`
+/// commits. It runs in a sweep, so the modification time of the newest lock is the cluster's
+/// current time.
 pub(crate) async fn clear_locks(
     repo: RepoStore<'_>,
     cancelled: &[String],

@@ -1,4 +1,4 @@
-//! Adds commits and tags, each under a hold.
+//! Adds commits and tags, under a hold (see `locks`) if they rely on files that are stored already.
 
 use holdfast_macros::dyn_async;
 use holdfast_remote::s3::CallError;
@@ -44,7 +44,7 @@ impl<'a> RepoStore<'a> {
 #[dyn_async]
 impl RepoStore<'_> {
     /// Publishes a commit whose files are fetched on demand, or shared with other commits. Returns
-    /// the stored list, which is another writer's if that was first.
+    /// the stored list, which is another writer's if that writer published the commit first.
     pub async fn create_commit(
         &self,
         commit: &str,
@@ -78,7 +78,7 @@ impl RepoStore<'_> {
         let key = self.repository.tag_key(name);
         let old = self.list_by_key(&key).await?.remove(&key);
         let mut earlier = old.map(|object| object.history).unwrap_or_default();
-        // An earlier release has recorded no history.
+        // A tag that an earlier release wrote has no history.
         if earlier.is_empty()
             && let Some(old) = self.read(&key).await?.and_then(|(_, body)| HubTag::parse(&body))
         {

@@ -172,7 +172,8 @@ async fn select_pruned(
     let age_seconds = rules.age_seconds.max(HOLD_SECONDS);
     let is_abandoned = |directory: &str, written: u64| {
         let is_old = rules.now_seconds.saturating_sub(written) >= age_seconds;
-        // A replica or a backup keeps pieces whose fetch has ended, and no node knows of them.
+        // Earlier releases stored a running fetch in pieces. A replica or a backup can still have
+        // those after the fetch has ended, and no node knows of them.
         is_old && (directory == PIECES || (is_commit(directory) && !known.contains(directory)))
     };
     let files = find_files(repo, &commits, &is_abandoned).await?;
@@ -232,7 +233,7 @@ async fn named_keys(
             && let Some(list) = repo.read_list(&commit).await?
         {
             named.extend(list.keys(repo.repository, &commit));
-            // A published list never gains a key, whatever other writers of it have intended.
+            // A published list never gains a key, so the keys in its holds are not needed.
             holds.remove(&commit);
         }
     }

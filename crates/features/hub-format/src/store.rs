@@ -220,10 +220,11 @@ impl RepoStore<'_> {
         Ok(Repository::new(self.repository.kind, id))
     }
 
-    /// Lets `name` stand for this repository. False if it stands for another one that exists.
+    /// Lets `name` stand for this repository. Returns false if `name` already stands for another
+    /// repository that exists.
     pub async fn add_alias(&self, name: &Repository) -> Result<bool, CallError> {
         let name = name.to_lowercase();
-        // The hub finds other letter case without an alias.
+        // The hub needs no alias for a name that differs only in letter case.
         if name == self.repository.to_lowercase() {
             return Ok(true);
         }

@@ -97,7 +97,7 @@ pub struct PullView {
     pub files: u64,
     /// Their size.
     pub bytes: u64,
-    /// The part of that which has arrived.
+    /// How many of those bytes have arrived.
     pub fetched_bytes: u64,
     /// The number of the commit's files that are not selected.
     pub other_files: u64,
@@ -121,7 +121,7 @@ pub struct StaleTagView {
     pub seconds: u64,
     /// The last failure.
     pub error: String,
-    /// Whether that is a refusal, which no retry changes.
+    /// Whether that failure is a refusal, so that retries do not help.
     pub is_refused: bool,
 }
 

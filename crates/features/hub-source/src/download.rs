@@ -133,7 +133,8 @@ impl UpstreamFile {
         Ok(OpenBody { body: response.body, pending: Bytes::new(), offset, is_whole })
     }
 
-    /// No hash covers a range that is passed on, so a proxy's page or another range is refused.
+    /// Refuses a response with another range or length, such as a proxy's error page. Clients get
+    /// ranges before any hash has been checked.
     fn check(&self, response: &HttpResponse, offset: u64) -> Result<(), CallError> {
         let size = self.size;
         let sent = if response.status == StatusCode::PARTIAL_CONTENT {

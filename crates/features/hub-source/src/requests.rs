@@ -18,7 +18,7 @@ const PAUSE_SECONDS_MAX: u64 = 600;
 /// The longest pause for a caller that is not patient.
 const SHORT_PAUSE_SECONDS: u64 = 4;
 
-/// The headers of a refusal by which clients choose their exception and their pause.
+/// The headers of an error response from which clients choose their exception and retry delay.
 pub const REFUSAL_HEADERS: [&str; 4] =
     ["x-error-message", "retry-after", "ratelimit", "ratelimit-policy"];
 

@@ -13,7 +13,7 @@ use crate::requests::{UpstreamError, UpstreamHub};
 
 const JSON_BYTES_MAX: usize = 64 << 20;
 
-/// Keeps a part of a file, which is held in memory, at about 100 MiB.
+/// The largest file. It limits each part of the upload, which is held in memory, to about 100 MiB.
 const FILE_BYTES_MAX: u64 = 1 << 40;
 
 /// What a hub says about a revision.

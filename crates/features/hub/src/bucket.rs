@@ -199,7 +199,7 @@ impl ServedBucket {
         }
     }
 
-    /// The first open uploads of fetches below `prefix`.
+    /// The open uploads that fetches have started, among the first 1,000 uploads below `prefix`.
     pub(crate) async fn open_uploads(&self, prefix: &str) -> Result<Vec<UploadInfo>, StoreError> {
         let bucket = self.name.clone();
         let prefix = prefix.to_owned().into();
@@ -307,7 +307,7 @@ impl HubStore for ServedBucket {
         headers: &[(&'static str, &str)],
         body: Bytes,
     ) -> Result<(String, Bytes), CallError> {
-        // Versioning would keep each hold and each renewal of a lock.
+        // Delete all versions, because a versioned bucket would keep each hold and lock renewal.
         if method == Method::DELETE && Repository::split_key(key).is_some_and(|it| it.1 == ".locks")
         {
             return self.erase(key).await.map(|()| Default::default());
@@ -328,7 +328,8 @@ pub(crate) fn metadata<'a>(user: &'a HashMap<String, String>, header: &str) -> &
     user.get(header.trim_start_matches("x-amz-meta-")).map_or("", String::as_str)
 }
 
-/// The header with which a write replaces only the object with this ETag, or none.
+/// The header that lets a write replace only the object with this ETag. Without an ETag, the write
+/// succeeds only if the key has no object.
 pub(crate) fn replacing(etag: Option<&str>) -> (&'static str, &str) {
     etag.map_or(("if-none-match", "*"), |etag| ("if-match", etag))
 }

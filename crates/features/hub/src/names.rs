@@ -1,4 +1,4 @@
-//! Which repository a name leads to, whatever the caller may see.
+//! Finds the repository that a name stands for, without checking the caller's permissions.
 
 use holdfast_hub_format::{HubListing, RepoOrigin, Repository};
 use holdfast_remote::s3::CallError;
@@ -27,7 +27,8 @@ pub(crate) async fn locate(
     Ok((name.clone(), own))
 }
 
-/// Plain directories and repositories of earlier releases have no aliases, so this lists.
+/// The stored names that equal `name` apart from letter case. They come from listings, because
+/// there are no aliases for letter case.
 async fn spellings(bucket: &ServedBucket, name: &Repository) -> Result<Vec<Repository>, CallError> {
     let prefix = name.prefix();
     let parts: Vec<&str> = prefix.split('/').collect();

@@ -58,7 +58,7 @@ impl HubError {
         matches!(self.status, 429 | 503)
     }
 
-    /// Says what has failed. A failure that has no cause of its own gets `code`.
+    /// Prefixes the message with `what`, and replaces the generic code `Unavailable` with `code`.
     pub(crate) fn context(mut self, code: &str, what: impl Display) -> Self {
         if self.code == "Unavailable" {
             code.clone_into(&mut self.code);
@@ -168,8 +168,8 @@ impl From<UpstreamError> for HubError {
     }
 }
 
-/// Whether the store refuses a write for a reason that lasts. The other codes come from races with
-/// other writers of the same key.
+/// Whether the store refuses a write for a reason that lasts. The codes in `races` come from other
+/// writers of the same key.
 fn is_refused_write(error: &CallError) -> bool {
     let races = ["PreconditionFailed", "NoSuchKey", "NoSuchUpload", "InvalidPart"];
     is_full(error) || !(error.is_transient() || races.iter().any(|code| error.has_code(code)))

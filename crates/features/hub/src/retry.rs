@@ -8,8 +8,8 @@ use crate::route::is_hub_path;
 pub struct RetryStatus(StatusCode);
 
 impl RetryStatus {
-    /// `None` unless the request is the GET of a file. For that, `huggingface_hub` retries 429 but
-    /// not 503 since version 1, and the reverse before.
+    /// `None` unless the request is the GET of a file. For such a request, `huggingface_hub` 1.0
+    /// and later retry 429 but not 503, and earlier versions retry 503 but not 429.
     pub fn of<B>(request: &Request<B>) -> Option<Self> {
         let path = request.uri().path();
         if !(is_hub_path(path) && request.method() == Method::GET && path.contains("/resolve/")) {

@@ -28,7 +28,7 @@ use crate::{
     route::is_commit_prefix,
 };
 
-/// Holds a revision with the most files.
+/// Large enough for a revision with the maximum number of files.
 const CACHE_BYTES: usize = 80 << 20;
 
 /// The memory of a cached file or name, beside its path.
@@ -182,7 +182,7 @@ impl RepoAccess<'_> {
         }
     }
 
-    /// A commit that may have been removed, and that the caller may not be allowed to see.
+    /// The cached commit. It may have been removed, and the caller's permissions are not checked.
     fn cached(&self, commit: &str) -> Option<Arc<RepoSnapshot>> {
         self.cache.commits.read().get(&self.repository.commit_key(commit)).cloned()
     }

@@ -1,4 +1,5 @@
-//! What a process asks of an owner. A node that does not know a call is skipped.
+//! The calls to owners and to the keeper (see the parent module). If a node's release does not know
+//! a call, the next node gets it.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -9,8 +10,9 @@ use serde::{Deserialize, Serialize};
 pub(super) enum OwnerCall {
     /// Upstream's own name for a repository.
     Name { repository: Repository, revision: String },
-    /// Stores or updates a revision. The reply is the repository that has it, another one to ask
-    /// for instead, or none if it may not be fetched.
+    /// Stores or updates a revision. The reply is the repository that now has it, or a different
+    /// repository that the caller must request instead. It is `None` if the revision may not be
+    /// fetched.
     Revision { repository: Repository, revision: String },
     /// Stores upstream's branches and tags.
     Refs(Repository),
@@ -19,7 +21,8 @@ pub(super) enum OwnerCall {
     /// Fetches a file. The reply has the bytes of the range, and ends early once the file is
     /// stored. Without a range it only waits for that.
     File(FileRequest, Option<Range<u64>>),
-    /// A small range, which starts no fetch. With the flag, it may be the end of a download.
+    /// Reads a small range without starting a fetch. The flag says that the client may be resuming
+    /// a download. If its earlier bytes may be unverified, the call is handled as `File`.
     Peek(FileRequest, Range<u64>, bool),
     /// Asks for space. The reply is false if the caller must wait for other fetches.
     Reserve(SpaceClaim),
@@ -43,7 +46,8 @@ pub(super) struct FileRequest {
     pub(super) path: String,
     pub(super) file: CommitFile,
     pub(super) user: String,
-    /// Whether a pull wants it. A pull has no pause after a failure, and waits for no other pull.
+    /// Whether a pull requests the file. Such a request may retry a failed fetch at once, and does
+    /// not wait for the space that another pull keeps.
     pub(super) is_for_pull: bool,
 }
 

@@ -18,7 +18,7 @@ use crate::{
     response::{HubError, HubResult},
 };
 
-/// Five minutes.
+/// One round every five minutes.
 const ROUNDS_PER_DAY: u32 = 288;
 
 /// An interrupted fetch can be continued for an hour after its last part.
@@ -60,7 +60,7 @@ impl Worker for FetchCleanup {
             self.retry(tag).await;
         }
         let cleaning = async {
-            // A standby's objects are the primary's to delete.
+            // A standby's objects are deleted only through the primary.
             if self.0.check_writable().await.is_ok() {
                 self.abort_idle_uploads().await?;
                 self.delete_old_records().await?;
@@ -74,8 +74,8 @@ impl Worker for FetchCleanup {
 }
 
 impl FetchCleanup {
-    /// Another failure is recorded with the tag. A tag is not stale only because this node cannot
-    /// reach upstream, if another one can.
+    /// Checks a stale tag again, and records a new failure with it. If this node cannot reach
+    /// upstream, it calls the other nodes, and the tag is no longer stale once one succeeds.
     async fn retry(&self, tag: StaleTag) {
         let hub = &self.0;
         let StaleTag { repository, name, .. } = tag;

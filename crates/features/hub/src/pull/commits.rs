@@ -56,7 +56,8 @@ pub(super) async fn check_allowed(
     Err(HubError::forbidden(format!("the repository {why}; {fix}")))
 }
 
-/// Writes the marker and the list. After a crash, the next request does the rest.
+/// Writes the repository's `.upstream` marker and the commit's list. After a crash, the next
+/// request does the rest.
 pub(super) async fn store_commit(
     hub: &HubNode,
     repository: &Repository,

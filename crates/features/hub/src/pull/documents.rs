@@ -31,7 +31,7 @@ pub(super) struct HubRules {
 pub(super) struct UseRecord {
     /// By the prefix of a commit's files.
     pub(super) used_at: BTreeMap<String, u64>,
-    /// Earlier uses may be missing.
+    /// Uses before this time may be missing.
     pub(super) known_since: u64,
     /// The term of the pair of sites when `known_since` was set; 0 until all nodes record uses.
     pub(super) term: u64,

@@ -23,8 +23,9 @@ use crate::response::{HubChunks, HubError, HubResult};
 /// whole, so that its failure still has a status.
 const TAIL_BYTES: u64 = 64 << 10;
 
-/// The pause after a download was wasted. It outlasts the retries of clients, which would otherwise
-/// have a corrupt or oversized file downloaded for ever.
+/// The pause before a file is fetched again after a lasting failure (see `is_wasted`). It outlasts
+/// the retries of clients, which would otherwise have a corrupt or oversized file downloaded for
+/// ever.
 const PAUSE_MICROS: u64 = 30_000_000;
 
 const RUNNING_MAX: usize = 1024;
@@ -69,7 +70,8 @@ pub(super) async fn peek(
     if has(range.start) && has(range.end - 1) {
         return started(reader::read_fetch(hub, fetch, range, size, None)).await;
     }
-    // Without ranges, this request must not take the response that the fetch continues.
+    // If upstream ignores ranges, the fetch reads one long response, which this request must not
+    // take.
     let file = match fetch.upstream.has_ranges() {
         Some(false) => open_upstream(hub, &request).await?,
         _ => fetch.upstream.clone(),

@@ -44,7 +44,7 @@ pub(crate) async fn pull_revision(
         let store = hub.bucket.repository(&repository);
         store.add_alias(name).await.map_err(HubError::unavailable)?;
     }
-    // This was the tag's check.
+    // Count this lookup as the tag's check, so that the next request does not repeat it.
     let _ = hub.rechecks.run(repository.tag_key(revision), Box::pin(async { Ok(()) })).await;
     Ok(Some(repository))
 }
@@ -182,7 +182,8 @@ pub(super) async fn update(
     }
 }
 
-/// Creates a tag at once. One that exists moves when a pull has stored what it needs.
+/// Points a tag to upstream's commit. A new tag is created at once. An existing one moves only
+/// after a pull has stored the files that it needs.
 async fn follow(
     hub: &Arc<HubNode>,
     repository: &Repository,

@@ -1,8 +1,9 @@
 //! Pull-through: missing revisions and files come from an upstream hub, once for the cluster.
 //!
-//! Each repository and each file has an *owner*, which is the connected storage node with the
-//! highest hash of its name and theirs. The process that a client asks checks the permissions, and
-//! calls the owner. One more owner, the *keeper*, grants space and records the use of commits.
+//! Each repository and each file has an *owner*, which is the connected storage node that ranks
+//! first by a hash of the node's name and the repository's or file's name. The process that gets a
+//! client's request checks the permissions, and calls the owner. One more owner, the *keeper*,
+//! grants space and records the use of commits.
 //!
 //! ```text
 //! client <-- any node or gateway <-- the file's owner <--+-- parts in memory <-- upstream

@@ -71,7 +71,8 @@ impl HubNode {
         Ok(found)
     }
 
-    /// Allows `repository`, for which the user has written `name`, and starts the pull.
+    /// Allows `repository`, and starts the pull. `name` is what the user typed, and becomes an
+    /// alias.
     pub async fn begin_pull(
         self: &Arc<Self>,
         name: &Repository,
@@ -94,7 +95,7 @@ impl HubNode {
         }
     }
 
-    /// Withdraws what a pull has allowed, and returns whether it had.
+    /// Removes a repository from those that pulls have allowed, and returns whether it was there.
     pub async fn disallow(self: &Arc<Self>, repository: &Repository) -> Result<bool, HubError> {
         let name = repository.to_lowercase().url_path();
         let was_allowed = self.rules.read().await?.allowed.contains(&name);

@@ -46,7 +46,8 @@ pub(super) struct FetchProgress {
     wanted: VecDeque<usize>,
     pub(super) upload: Option<OperationId>,
     pub(super) fetched_bytes: u64,
-    /// Whether nothing but other fetches or parts holds up a missing part.
+    /// Whether the fetch has passed its first checks, so that a missing part only waits for space,
+    /// memory, a rate limit or other parts.
     pub(super) is_admitted: bool,
     pub(super) waits_for: &'static str,
     pub(super) outcome: Option<HubResult<()>>,

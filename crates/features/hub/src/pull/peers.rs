@@ -24,7 +24,7 @@ use crate::{
 /// Below [`ROOT`].
 pub(crate) const PEER_PATH: &str = "api/holdfast/peer";
 
-/// Has the signature in a call, and marks the reply of a node that knows such calls.
+/// In a call, this header has the signature. In a reply, it shows that the node serves such calls.
 const PEER_HEADER: &str = "x-holdfast-peer";
 
 /// As for S3's signatures.
@@ -126,7 +126,8 @@ impl HubNode {
         Ok(chunks.boxed())
     }
 
-    /// An owner may wait for upstream for long, so only its loss ends a call.
+    /// Runs `work` until it ends or `node` disconnects. There is no timeout, because an owner may
+    /// wait a long time for upstream.
     async fn while_connected<T>(&self, node: &str, work: impl Future<Output = T>) -> HubResult<T> {
         let mut work = pin!(work);
         loop {

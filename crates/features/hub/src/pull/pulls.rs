@@ -30,7 +30,7 @@ use crate::{
 /// As many as one client loads at a time.
 const FILES_AT_ONCE: usize = 8;
 
-/// For each file after transient failures, and for a pull whose files are deleted meanwhile.
+/// The attempts for a file with transient failures, and for a pull whose files keep being deleted.
 const ATTEMPTS_MAX: u32 = 3;
 const RETRY_SECONDS: u64 = 2;
 
@@ -247,8 +247,8 @@ impl CommitPull<'_> {
         Ok(())
     }
 
-    /// Writes the tag if all files are still there. For a pin, and for a tag that leaves a working
-    /// commit, a hold keeps deletions away until then.
+    /// Writes the tag if all files are still there. For a pin, and for a tag that moves from
+    /// another commit, a hold prevents their deletion in the meantime.
     async fn finish(&self) -> HubResult<bool> {
         let mut hold = None;
         if self.request.pin || self.tag.as_ref().is_some_and(|tag| tag.served != self.commit) {
@@ -283,7 +283,8 @@ impl CommitPull<'_> {
         let tag = HubTag { commit: commit.clone(), follows_upstream: !(request.pin || was_pinned) };
         let pin = (!tag.follows_upstream).then(|| name.clone());
         self.view.send_modify(|view| view.pin = pin);
-        // An unchanged tag is written too, so that it tells replicas of the new files.
+        // A commit ID gets a tag only if it is pinned. Any other tag is written even if it is
+        // unchanged, so that its history tells replicas of the new files.
         if is_id && !request.pin {
             return Ok(());
         }

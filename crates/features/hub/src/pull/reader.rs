@@ -19,8 +19,9 @@ use super::{
 };
 use crate::response::{HubChunks, HubError, HubResult};
 
-/// A reader whose bytes are queued gets this many straight from upstream, soon after it starts and
-/// then rarely. They let the response begin, and fill the reserve that keeps its client connected.
+/// The size of an *advance*: bytes that a reader gets straight from upstream while its part of the
+/// fetch is queued. The first advance lets the response begin. Later ones refill the reserve that
+/// keeps the client connected (see `with_reserve` in `stream`).
 const ADVANCE_BYTES: u64 = 1 << 10;
 pub(super) const FIRST_ADVANCE: Duration = Duration::from_secs(3);
 const NEXT_ADVANCE: Duration = Duration::from_secs(300);
@@ -32,7 +33,8 @@ struct FetchReader {
     left: Range<u64>,
     /// The offset from which the reader waits for the end of the fetch.
     stop: u64,
-    /// `None` for the reader that hashes, which must see nothing but the fetched bytes.
+    /// The wait before the next advance. `None` for a reader that gets none, such as the one that
+    /// hashes, which must see only the fetched bytes.
     advance_after: Option<Duration>,
     chunks: HubChunks,
 }
@@ -49,8 +51,8 @@ pub(super) fn read_upstream(
     chunks.err_into().boxed()
 }
 
-/// The bytes of `left` below `stop`. It ends early if the file is stored, and else fails with
-/// the fetch.
+/// Streams the bytes of `left` below `stop`, and waits for the end of the fetch if `left` goes
+/// beyond that. The stream ends early once the file is stored, and fails if the fetch fails.
 pub(super) fn read_fetch(
     hub: &Arc<HubNode>,
     fetch: Arc<FileFetch>,

@@ -28,7 +28,7 @@ use crate::{
     response::{HubError, HubResult},
 };
 
-/// `2 * RENEWAL_PAUSE < CLAIM_MICROS`
+/// The pause between renewals of a claim. It must be less than half of `CLAIM_MICROS`.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(5);
 const CLAIM_MICROS: u64 = 30_000_000;
 
@@ -36,8 +36,8 @@ const CLAIM_MICROS: u64 = 30_000_000;
 const WAIT_PAUSE: Duration = Duration::from_secs(1);
 const WAITS_MAX: u32 = 1_800;
 
-/// An eviction lists the whole bucket. It therefore frees up to this fraction of the limit more
-/// than it must, from a commit that loses files anyway.
+/// Each eviction lists the whole bucket, so it frees some extra space: up to the limit divided by
+/// this number. The extra files come from a commit that loses files anyway.
 const SLACK_DIVISOR: u64 = 20;
 
 /// A version of a fetched file.
@@ -130,7 +130,8 @@ pub(super) async fn check_drives(hub: &HubNode, bytes: u64) -> HubResult<()> {
     }
 }
 
-/// An upper bound, so that no file that fits is refused. A set whose size is unknown has none.
+/// The most free space in any set. It errs on the high side, so that no file that fits is refused.
+/// A set whose capacity is unknown counts as unlimited.
 fn most_free_bytes(view: &ClusterView) -> u64 {
     let free = |set: &SetView| {
         let raw = view.capacity_of(|it| it.set == set.set);
@@ -255,7 +256,7 @@ async fn rank(
             let used_micros = own.and_then(|prefix| uses.get(&prefix).copied());
             version.used_micros = version.used_micros.max(used_micros.unwrap_or(0));
         }
-        // Commits that share a file can only make it younger.
+        // This is a lower bound: other commits that share a file can only make its last use later.
         let oldest = versions.iter().map(FetchedVersion::order).min().unwrap_or_default();
         repositories.push((oldest, repository.clone(), versions));
     }
@@ -342,7 +343,8 @@ async fn evict(
     Ok(evicted.load(Relaxed) - before)
 }
 
-/// The versions to delete for `excess` bytes, old versions first; `None` if all are too few.
+/// The versions to delete for `excess` bytes, old versions first; `None` if all candidates together
+/// are too small.
 fn choose_victims(
     mut candidates: Vec<FetchedVersion>,
     excess: u64,

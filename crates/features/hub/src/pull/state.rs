@@ -45,8 +45,9 @@ const MISS_SECONDS: u64 = 60;
 /// Lets a burst of clients share one response or failure.
 const BURST_SECONDS: u64 = 2;
 
-/// A node whose call to upstream took this long to fail declines others for [`OFFLINE_MICROS`].
-/// Clients would not wait for it to fail again before the next node is called.
+/// If a request to upstream takes this long to fail, the node declines new work for
+/// [`OFFLINE_MICROS`], so that the next node gets it. Clients would time out during another
+/// failure.
 const SLOW_FAILURE_MICROS: u64 = 5_000_000;
 const OFFLINE_MICROS: u64 = 120_000_000;
 
@@ -81,7 +82,7 @@ pub struct HubConfig {
     pub view_cluster: ViewCluster,
     /// A secret of the whole cluster, which signs the calls between processes.
     pub secret: Vec<u8>,
-    /// The process's memory, of which fetches take an eighth.
+    /// The process's memory, of which fetches take an eighth, but between 64 MiB and 8 GiB.
     pub memory_bytes: u64,
     /// The length of a day, which tests shorten.
     pub day: Duration,
@@ -248,7 +249,8 @@ impl HubNode {
         }
     }
 
-    /// Whether a miss is worth a call. A gateway needs no settings, because the nodes have them.
+    /// Whether to call an owner for a missing revision or file. A gateway needs no settings,
+    /// because the nodes have them.
     pub(crate) const fn can_fetch(&self) -> bool {
         self.upstream.is_some() || self.config.is_gateway
     }

@@ -27,8 +27,8 @@ const HEADERS_WAIT: Duration = Duration::from_secs(8);
 const RESERVE_BYTES: usize = 512;
 const RESERVE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A range up to this size neither starts nor waits for the fetch of a larger file: it reads a
-/// header or a footer.
+/// A range up to this size probably reads the header or footer of a larger file. It neither starts
+/// nor waits for that file's fetch, unless it resumes a download of unverified bytes.
 const PEEK_BYTES: u64 = 1 << 20;
 
 /// A response breaks off after this many calls in a row that bring no byte.
@@ -141,7 +141,8 @@ impl ClientReader {
                     .await?
             }
         };
-        // This comes last, so that no failure lies between it and the new bytes.
+        // Check for a new wrong hash last, so that none goes unnoticed before the new bytes are
+        // sent.
         if self.hub.rejected_at(&key).await?.is_some_and(|at| Some(at) != self.rejected_at) {
             return Err(HubError::bad_request("the bytes that were sent may be wrong"));
         }
@@ -155,7 +156,7 @@ impl ClientReader {
         if is_verified(&meta, file) {
             return Ok(Some(format!("\"{}\"", meta.etag)));
         }
-        // An import or a node of an earlier release was first.
+        // An import or a node of an earlier release may have stored it, with its ETag in the list.
         let list = bucket.repository(repository).read_valid_list(commit).await?;
         let listed = list.and_then(|mut list| list.files.remove(path)).map(|file| file.etag);
         Ok(listed.filter(|etag| etag.trim_matches('"') == meta.etag))

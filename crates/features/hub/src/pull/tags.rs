@@ -50,7 +50,7 @@ pub(crate) async fn parse_tag(
     let Some(target) = HubTag::parse(&read_document(response).await?) else { return Ok(None) };
     let own = target.commit.clone();
     let complete = if is_replica {
-        // An earlier release records no history.
+        // A tag that an earlier release wrote has no history.
         let history = history.filter(|it| it.starts_with(&own));
         let history = history.unwrap_or_else(|| format!("{own}:0:0"));
         let key = format!("{} {history}", repository.prefix());
@@ -100,7 +100,7 @@ fn parse_entry(entry: &str) -> Option<(String, u64, u64)> {
     Some((commit.to_owned(), files.parse().ok()?, bytes.parse().ok()?))
 }
 
-/// Records why a tag cannot follow upstream, or with `None` that it need not any more.
+/// Records why a tag cannot follow upstream. With `None`, the tag is no longer stale.
 pub(super) fn note_tag(
     hub: &HubNode,
     repository: &Repository,

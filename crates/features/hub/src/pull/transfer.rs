@@ -175,7 +175,8 @@ impl FileTransfer<'_> {
         self.fetch.progress.borrow().upload
     }
 
-    /// Forbids resuming before any client learns of the failure, and returns that failure.
+    /// Records a wrong hash, and returns the error for it. The record is stored before any client
+    /// learns of the failure, so that none can resume with the wrong bytes.
     async fn reject(&self, hash: &str) -> HubResult<HubError> {
         let now = self.bucket.clock.wall_micros();
         let recording = self.hub.rules.change(|rules| {
@@ -396,7 +397,8 @@ impl FileTransfer<'_> {
     }
 }
 
-/// Whether a failure has cost a download, and would do so again. Its upload is not continued.
+/// Whether a failure would recur after another download, such as a wrong hash or a refused write.
+/// The upload of such a fetch is aborted.
 pub(super) fn is_wasted(error: &HubError) -> bool {
     error.code == "FetchFailed" && !error.is_transient()
 }

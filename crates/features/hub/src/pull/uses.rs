@@ -22,7 +22,7 @@ const LAG_MICROS_PER_ENTRY: u64 = 50_000;
 
 const ENTRIES_MAX: usize = 20_000;
 
-/// These fit the body of a call.
+/// The most uses in one call, so that they fit in its body.
 const SENT_MAX: usize = 500;
 
 /// Notes that a client uses a commit now.
@@ -95,8 +95,9 @@ pub(super) async fn all_uses(hub: &HubNode) -> HubResult<UseRecord> {
     Ok(record)
 }
 
-/// Notes since when no use is missed: once all nodes record uses, and again after a switch of
-/// sites. Returns false while there may be a node that records none.
+/// Sets `known_since`, the time from which the record is complete. That happens once all nodes
+/// record uses, and again after a switch of sites. Returns false while there may be a node that
+/// records none.
 async fn begin_record(hub: &HubNode) -> HubResult<bool> {
     if hub.bucket.has_older_nodes().await {
         return Ok(false);
