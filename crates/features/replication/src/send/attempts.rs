@@ -108,7 +108,7 @@ async fn unless_refused(
     let ChangeTransfer { client, destination, change, .. } = transfer;
     let is_misread = misreads_key(client, destination, &String::from_utf8_lossy(&change.key)).await;
     if is_misread.is_err() {
-        // A deleted version must not hold back deletes.
+        // Report a deleted version as gone instead, so that it does not hold back deletes.
         transfer.read_for_sending().await?;
     }
     if !is_misread? {

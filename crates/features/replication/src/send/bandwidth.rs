@@ -7,7 +7,7 @@ use holdfast_types::seam::Clock;
 use parking_lot::Mutex;
 
 /// Bytes are granted in slices of this time, so that no stream falls idle and a new limit applies
-/// soon. As much unused time is made up for, because timers are late.
+/// soon. Up to one slice of unused time is carried over, because timers fire late.
 const SLICE_MICROS: u64 = 100_000;
 
 /// The idle timeout sees only whole slices, so one must pass a slow link in time.

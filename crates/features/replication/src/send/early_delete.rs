@@ -1,4 +1,5 @@
-//! Decides whether a delete may pass the earlier writes that an obstacle stops (INV-FEED-9).
+//! Decides whether a delete may be sent before earlier writes that are stuck (INV-FEED-9). A write
+//! is stuck if it has an *obstacle*: it cannot be sent, or the destination is full.
 //!
 //! A delete waits for earlier writes only because one of them may be its object under a new name.
 //! The object is compared with every unsent write of its size. If `n` writes match, the delete

@@ -7,7 +7,7 @@ use holdfast_types::{ErrorCause, replica};
 
 use super::spare_copy::SwapCopy;
 
-/// How the message of the only error begins after which a change is dropped.
+/// The start of the message of a lock conflict, which is the only error that drops a change.
 pub(super) const LOCK_CONFLICT: &str = "an object lock at the destination forbids this change";
 
 pub(super) type SendResult<T> = Result<T, SendError>;
@@ -86,7 +86,7 @@ impl SendError {
     /// Whether the source cannot read the version now, but may do so later.
     pub(super) const fn is_unreadable(&self) -> bool {
         use StoreError::{BelowQuorum, Internal, KeyUnavailable};
-        // The latter is a streamed body that the source could not read to its end.
+        // The second case is a streamed body that the source could not read to its end.
         matches!(
             self,
             Self::Source(BelowQuorum { .. } | Internal { .. } | KeyUnavailable { .. })
@@ -94,7 +94,8 @@ impl SendError {
         )
     }
 
-    /// What stops a write whatever the sender does. A failed read counts if that `has_lasted`.
+    /// The obstacle that stops a write however often it is retried. A failed read at the source
+    /// counts only if the failure `has_lasted`.
     pub(super) fn obstacle(&self, has_lasted: bool) -> Option<SendObstacle> {
         use StoreError::{AccessDenied, NoSuchKmsKey};
         let is_full = matches!(self, Self::Call(error) if error.has_cause(ErrorCause::NoSpace))

@@ -1,8 +1,9 @@
 //! The deletes that wait because an unsent write may be their object's new name (`early_delete`).
 //!
-//! Among objects with the same size and ETag, and so the same bytes, the last ones to be deleted
-//! stay for the others. A later delete waits for every write that an earlier one waits for. A node
-//! that has not seen enough later deletes keeps the delete, so the nodes need not agree.
+//! Objects with the same size and ETag have the same bytes, so the destination need not keep all of
+//! them. It keeps those that were deleted last, one for each matching write. That is safe because a
+//! later delete waits for every write that an earlier one waits for. A node that has not seen
+//! enough later deletes lets the delete wait, so the nodes need not agree.
 
 use std::collections::BTreeSet;
 

@@ -147,7 +147,7 @@ async fn put_body(transfer: &ChangeTransfer<'_>, state: &LocalVersion) -> SendRe
         let read = transfer.read(state, 0..meta.size).await?;
         return body::put_small(transfer, whole(&read.info.meta), read).await;
     }
-    // MinIO would take the version's time for the upload's, and abort an old one.
+    // Send no time: MinIO would use it as the upload's start, and abort the upload if that is old.
     let create = described(without_time(transfer.version_call(Method::POST)));
     let started = Box::pin(upload::start(transfer, state, create)).await?;
     // MinIO decrypts an object with the ETag of a single PUT as one stream. It would accept

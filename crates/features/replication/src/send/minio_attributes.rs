@@ -116,7 +116,8 @@ fn without_default(found: &HeaderMap, record: Option<&ObjectMeta>) -> ObjectLock
     theirs
 }
 
-/// MinIO lets a replica delete remove any version. This fails if it has a lock of its own.
+/// Fails if the version has a lock that was set at MinIO, or a compliance retention. MinIO itself
+/// lets a replica delete remove any version.
 pub(super) fn check_removable(transfer: &ChangeTransfer<'_>, found: &HeaderMap) -> SendResult<()> {
     let theirs = in_force(lock_in(found), transfer.now_micros());
     let removed = transfer.change.removed.as_ref();

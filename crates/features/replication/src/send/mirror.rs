@@ -199,7 +199,8 @@ async fn copy(
     reused_keys::check(transfer, state, other).boxed().await?;
     transfer.note_sending(meta)?;
     let attributes = ObjectAttributes::from(meta.clone());
-    // A repair may be about the bytes, but must not send them with every retry of the tags.
+    // A repair sends the body again because it may be corrupt, unless the copy was written after
+    // the repair was queued. Otherwise each retry of the tags would send it too.
     let is_suspect = change.kind == ChangeKind::Repair
         && !headers::is_later(&found, change.time_micros + CLOCK_SKEW_MICROS_MAX);
     let needs_body = is_suspect

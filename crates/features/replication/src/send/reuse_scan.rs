@@ -24,12 +24,13 @@ const PAUSE_FACTOR: u64 = 4;
 /// A change that would wait longer for the next scan is left to the backlog.
 const WAIT_MICROS_MAX: u64 = 1_000_000;
 
-/// A search for deletes only saves a HEAD. It is given up after this time, and then not tried for a
-/// while.
+/// The only purpose of a search (see `DeleteSearch`) is to save a HEAD. A write therefore waits
+/// only this long for one, and after a timeout none is tried for `QUICK_PAUSE_MICROS`.
 const QUICK_WAIT: Duration = Duration::from_millis(200);
 const QUICK_PAUSE_MICROS: u64 = 10_000_000;
 
-/// Writes wait for these searches, so only the time beyond this causes a pause after one.
+/// The pause after a search counts only its duration beyond this, because writes wait for the
+/// pause.
 const QUICK_MICROS: u64 = 20_000;
 
 /// Writes that a scan keeps in memory.
@@ -91,12 +92,14 @@ pub(super) struct ReuseScan {
     pause_ends_micros: u64,
     /// The key's hash and the time of each unsent delete.
     deletes: BTreeSet<(u64, u64)>,
-    /// The oldest unsent write of a key that is not reused, unless it cannot be sent.
+    /// The time of the oldest unsent write, leaving out writes of reused keys (see `reused_keys`)
+    /// and writes that cannot be sent.
     pub(super) oldest_write_micros: Option<u64>,
     pub(super) writes: BTreeMap<WriteRank, UnsentWrite>,
     /// By size, the times of each write that was deleted before it was sent, and of that delete.
     gaps: BTreeMap<u64, Vec<(u64, u64)>>,
-    /// The sizes of the writes that were found gone during the scan. It may lack their new names.
+    /// The sizes of the writes whose versions were found to be gone during the scan. The scan may
+    /// have missed the writes of their new keys.
     moved_sizes: BTreeSet<u64>,
 }
 

@@ -9,8 +9,8 @@
 //! A key is *reused* while a delete of it is in the feed. A replacing write of a reused key waits
 //! for two groups of unsent writes:
 //!
-//! 1. All writes before the delete whose keys are not reused (INV-FEED-7). Those never wait for
-//!    other writes, and this rule involves no guess.
+//! 1. All writes before the delete whose keys are not reused, unless they cannot be sent
+//!    (INV-FEED-7). Those never wait for other writes, and this rule involves no guess.
 //! 2. Other writes that seem to have the content of the replaced object (INV-FEED-8). This covers
 //!    renames between reused keys, and objects that were renamed again. Among reused keys, only a
 //!    newer object waits for an older one, so a swap cannot deadlock. The write of the older object

@@ -76,8 +76,9 @@ pub async fn cancel_switch(site: &LocalSite) -> Result<(), StoreError> {
 }
 
 /// Makes this site the primary, even if the other site is unreachable. That site becomes read-only
-/// and rejoins, unless it is promoted later. So this also takes its promotion back, or accepts a
-/// loss of data here. At a site that left its pair unpromoted, it lets the health check pass.
+/// and rejoins, unless it is promoted later. The command therefore also undoes a promotion of the
+/// other site, and accepts a loss of data at this one. At a site that left its pair unpromoted, it
+/// lets the health check pass.
 ///
 /// # Errors
 /// When the role does not allow it, or the other site would stay a primary too.

@@ -75,7 +75,7 @@ pub(super) struct SiteHistory {
     pub(super) loss: Option<SiteLoss>,
     /// The other site's newest report.
     pub(super) peer: SiteReport,
-    /// The position of the other site's last loss for which this one has started a resync.
+    /// The position of the other site's last loss for which this site has started a resync.
     pub(super) resynced: u64,
 }
 

@@ -133,7 +133,7 @@ pub(super) struct LinkMessage {
     #[serde(default)]
     pub(super) promoted_micros: u64,
     pub(super) content: Value,
-    /// A reply has one if its request had.
+    /// The sender's report. A reply has one only if its request had one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) report: Option<SiteReport>,
 }

@@ -1,7 +1,8 @@
 //! A primary site and its read-only standby (`docs/standby.md`).
 //!
-//! A command only changes the stored role. The worker then does what the role needs, in steps that
-//! can be repeated and that two nodes can take at once. Objects travel through the feed.
+//! A command changes the stored role, and may apply it to the buckets at once. The worker then does
+//! all that the role needs, in steps that can be repeated and that two nodes can take at once.
+//! Objects travel through the feed.
 //!
 //! | module | holds |
 //! |---|---|

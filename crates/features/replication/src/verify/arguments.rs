@@ -4,8 +4,8 @@
 pub(super) const DESTINATION: &str = "destination";
 pub(super) const CONTENT: &str = "content";
 
-/// The argument that is `true` for a repair that nobody asked for. Without it, a node of an older
-/// release that resumes the job removes a standby's extra versions.
+/// The argument that is `true` for a repair that nobody asked for. It is always stored, because a
+/// node of an older release that resumes a job without it removes a standby's extra versions.
 pub(super) const AUTOMATIC: &str = "automatic";
 
 /// The argument of a repair that decides about unmatched versions, and the values that fetch them.

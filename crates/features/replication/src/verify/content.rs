@@ -59,9 +59,9 @@ impl ContentCheck<'_> {
         })
     }
 
-    /// Whether the ETag that a mirror has computed leaves a doubt about its bytes. For an automatic
-    /// repair, an ETag that parts or encryption may explain is no doubt, so that it reads no such
-    /// body.
+    /// Whether the ETag that a mirror has computed fails to confirm its bytes, so that they must be
+    /// read. An automatic repair accepts an ETag that parts or encryption may explain, and so reads
+    /// no such body.
     pub(super) async fn doubts_mirror(&self, found: &HeaderMap) -> bool {
         let etag = etag_of(found);
         let own = &self.object.meta.etag;

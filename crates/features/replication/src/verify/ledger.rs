@@ -10,8 +10,8 @@ use super::arguments::{CONTENT, UNMATCHED, Unmatched};
 pub(super) const DOCUMENT: &str = "replication-repairs";
 pub(super) const CORRUPT_DOCUMENT: &str = "replication-corrupt-copies";
 
-/// The arguments of a repair: the ID of the remote bucket, if it has one, and `true` if an earlier
-/// repair has made the first copy there.
+/// Two arguments of a repair. This one is the ID of the remote bucket, if it has one. `REPEATED` is
+/// `true` if an earlier repair has made the first copy there.
 pub(super) const REMOTE_BUCKET_ID: &str = "remote_bucket_id";
 pub(super) const REPEATED: &str = "repeated";
 
@@ -51,8 +51,9 @@ pub(super) struct RepairRecord {
     pub(super) job: JobView,
     /// Since this time, everything in that scope has either arrived or is in the feed.
     pub(super) complete_micros: Option<u64>,
-    /// `None` from a loss at the destination until a repair has queued all that it lacks. A node of
-    /// an older release drops it with any change, also when that node records a loss.
+    /// `None` from a loss at the destination, or the start of an operator's repair, until a repair
+    /// has queued all that the destination lacks. A node of an older release drops it with any
+    /// change, also when that node records a loss.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) arrived: Option<ArrivedMark>,
 }

@@ -186,7 +186,8 @@ impl Verifier {
         self.start_repair(id, false, &[(UNMATCHED, Unmatched::Report.name())], false).await
     }
 
-    /// As [`Self::resync`]. With `content`, it compares all bytes.
+    /// As [`Self::resync`], but `unmatched` decides about the versions that only one side has, and
+    /// can remove them. With `content`, it compares all bytes.
     ///
     /// # Errors
     /// As [`Self::verify`].

@@ -8,7 +8,8 @@
 //! | The ledger's mark, which outlasts later repairs | from before the mark |
 //! | The destination was the primary site | from before the promotion's recovery point |
 //!
-//! Only a loss at the destination ends all three.
+//! A loss at the destination ends all three. So does a repair that an operator starts, because that
+//! suggests a loss.
 
 use std::time::Duration;
 

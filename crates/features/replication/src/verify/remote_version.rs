@@ -151,7 +151,7 @@ impl RemoteCopy<'_> {
         version.meta = meta;
         let settings = context.store.known_settings(bucket).await?;
         if !self.pair.is(DestinationKind::Site) {
-            // Only sites have the same users.
+            // Only the two sites of a pair have the same users.
             version.meta.owner = None;
         } else if settings.get(SITE_BUCKET) != record.site_bucket.as_deref() {
             return Err(failure(

@@ -26,7 +26,7 @@ const CONFIRMED_MAX: u64 = 1000;
 /// How often a difference in a site's users or settings must be seen again.
 const SITE_RECHECKS: u32 = 5;
 
-/// Compares what a standby has beside objects, and knows its past.
+/// Compares a standby's users and settings, and reports how far it was complete at a promotion.
 #[dyn_async]
 pub(crate) trait SiteCheck: Send + Sync + 'static {
     /// The differences in users, buckets and settings, one line each.

@@ -25,11 +25,11 @@ const DOCUMENT: &str = "replication-held-versions";
 /// The buckets of one destination that have an example.
 const EXAMPLES_MAX: usize = 8;
 
-/// An example is kept for a day of lifecycle rules, and at least this long. Each of the four jobs
-/// of a day renews it.
+/// An example is kept for a day of lifecycle rules, and at least this long. Lifecycle jobs run four
+/// times a day, and each renews it.
 const KEPT_MIN: Duration = Duration::from_secs(60);
 
-/// The changes that are searched for an unblocked one. Those are among the oldest.
+/// How many waiting changes are searched for unblocked writes, which are among the oldest.
 const SEARCHED_MAX: usize = 10_000;
 
 /// An expired version that stays because a destination may lack it.
