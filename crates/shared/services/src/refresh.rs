@@ -15,7 +15,7 @@ use crate::{
 /// A node that missed a change of the targets or destinations learns of it within this time.
 const REFRESH_EVERY: Duration = Duration::from_secs(5);
 
-/// Thousands of access keys may have the same policy.
+/// Limits the log lines about policies, because thousands of access keys may have the same one.
 const NARROWED_SHOWN_MAX: usize = 1_000;
 
 pub(crate) enum RefreshWorker {

@@ -37,7 +37,7 @@ pub struct CommandOptions {
     pub force: bool,
 }
 
-/// A change to the move that is in progress.
+/// A command for the move that is in progress, or for a backup or restore.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MoveControl {
     /// Pauses or resumes moves.
@@ -55,7 +55,7 @@ pub enum MoveControl {
         /// How long writes are held at most.
         hold: Option<Duration>,
     },
-    /// Ends the backup, and fails unless its copies are of one moment.
+    /// Ends the backup, and fails unless its copies are consistent with one point in time.
     FinishBackup,
     /// Ends the backup in a restored cluster, and separates that cluster from its original.
     NoteRestore,
@@ -79,6 +79,6 @@ pub trait PoolControl: Send + Sync + 'static {
         options: CommandOptions,
     ) -> Result<PoolPlanView, StoreError>;
 
-    /// Changes the move, and returns one line on what was done.
+    /// Carries out a [`MoveControl`], and returns one line on what was done.
     async fn control(&self, control: MoveControl) -> Result<String, StoreError>;
 }

@@ -82,8 +82,8 @@ pub struct RemoteDestination {
     /// The paths (`BUCKET/PREFIX`) that an operator has unblocked, each with the time of the
     /// command. Deletes do not wait for an older write under that path that fails (INV-FEED-5).
     pub unblocked: BTreeMap<String, u64>,
-    /// Those that were unblocked at cluster level 6, which also affects the recovery point. See
-    /// [`Self::is_left_out`].
+    /// The paths that were unblocked at cluster level 6 or later. The recovery point may pass the
+    /// writes under them. See [`Self::is_left_out`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub waived: BTreeMap<String, u64>,
     /// The paths under which lifecycle rules may delete older versions that are unsent, in the same
@@ -116,8 +116,9 @@ impl RemoteDestination {
     }
 
     /// Whether the recovery point passes this write, because it cannot be sent and an operator has
-    /// accepted that. A prefix covers only the writes that were waiting at the time. A whole key
-    /// also covers its versions of that time when a repair queues them again.
+    /// accepted that. A path that is a prefix covers only the writes that were waiting when it was
+    /// unblocked. A path that is the whole key covers all versions written before then, even if a
+    /// repair queues them again.
     #[must_use]
     pub fn is_left_out(&self, change: &VersionChange) -> bool {
         let path = format!("{}/{}", change.bucket, String::from_utf8_lossy(&change.key));

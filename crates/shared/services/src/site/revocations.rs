@@ -74,13 +74,13 @@ pub struct SiteRevocation {
 /// What a [`SiteRevocation`] means for the primary's users.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RevocationOutcome {
-    /// They had it already.
+    /// The primary's users had the revocation already.
     InEffect,
-    /// They have it now.
+    /// The revocation has now been applied to them.
     Applied,
     /// Its author had lost the credentials or the permission, at a site that did not know that.
     Unauthorized,
-    /// They are too large for it.
+    /// It could not be applied, because the user directory is full.
     Failed,
 }
 
@@ -222,14 +222,15 @@ impl RevocationLog {
 }
 
 impl SiteRevocation {
-    /// Whether a rejoin of the site that logged it gives it up.
+    /// Whether the revocation is lost when the site that logged it rejoins as the standby.
     #[must_use]
     pub const fn is_lost_in_rejoin(&self) -> bool {
         self.action.is_none() && !self.ends_sessions
     }
 
-    /// Applies a read-only site's entries to `directory`. Both sites judge them by `primary`, the
-    /// primary's users without any of these entries, and so get the same outcome for each.
+    /// Applies a read-only site's entries to `directory`. Both sites evaluate them against
+    /// `primary`, which is the primary's users without any of these entries, and so get the same
+    /// outcome for each.
     pub fn apply_all(
         entries: &[Self],
         primary: &Directory,

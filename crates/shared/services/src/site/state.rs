@@ -51,8 +51,8 @@ pub struct SiteState {
     pub needs_resync: bool,
     /// The recovery point at the promotion that began this term.
     pub promoted_from_micros: Option<u64>,
-    /// The time of the latest promotion that this site knows of; 0 if it is unknown. A promotion is
-    /// later than all that its site knew of, whatever the clocks say.
+    /// The time of the latest promotion that this site knows of; 0 if it is unknown. A new
+    /// promotion always gets a later time than this, even if the clock is behind.
     pub promoted_micros: u64,
     /// At the primary, the ID of the job that compares the sites for a switch.
     pub switch_job: Option<String>,
@@ -63,7 +63,7 @@ pub struct SiteState {
     pub needs_rejoin: bool,
     /// Whether this standby still has its users from before a rejoin.
     pub awaits_users: bool,
-    /// Whether this standby has no version that the primary lacks. A rejoin leaves some in place,
+    /// Whether the primary has every version of this standby. A rejoin can leave others in place,
     /// and a restore brings deleted ones back. `None` if an older release has kept no record.
     pub is_exact_copy: Option<bool>,
     /// Whether this cluster left its pair as a read-only site, so the other may still be primary.
@@ -199,7 +199,7 @@ impl SiteState {
             _ => return,
         };
         let has_handed_over = role == Standby && term == self.term;
-        // A switch has only sent this site what it lacked (INV-SITE-3).
+        // A switch sends this site what it lacked, but removes no extra versions (INV-SITE-3).
         let may_have_more = role == Primary && self.is_exact_copy != Some(true);
         self.enter(role, term);
         if has_handed_over {
