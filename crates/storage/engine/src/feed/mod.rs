@@ -131,7 +131,8 @@ impl Feed {
         Ok(sums.into_values().collect())
     }
 
-    /// A page of the keys whose events wait for a target. The first has an empty `marker`.
+    /// A page of the keys whose events wait for a target. Pass an empty `marker` for the first
+    /// page.
     ///
     /// # Errors
     /// When a set has no read quorum.

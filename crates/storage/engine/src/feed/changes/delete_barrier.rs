@@ -14,7 +14,8 @@
 //! arrived.
 //!
 //! A write with a [`SendObstacle`] may never arrive, or only after the deletes have made space. If
-//! all earlier writes are of that kind, the sender decides for each delete (INV-FEED-9).
+//! all earlier writes are of that kind, or if one write has found the destination full, the sender
+//! decides for each delete whether it may pass them (INV-FEED-9).
 
 use std::{
     cmp::Reverse,
@@ -82,7 +83,8 @@ struct WriteScan {
 pub(super) struct UnsentSpan {
     /// The time of the oldest one; `u64::MAX` if there is none.
     pub(super) oldest_micros: u64,
-    /// The same among those that no obstacle stops.
+    /// The time of the oldest one without an obstacle; `u64::MAX` if there is none, or if the
+    /// destination is full.
     unobstructed_micros: u64,
     /// A time that is at least that of the newest one.
     newest_micros: u64,
@@ -93,7 +95,7 @@ pub(super) struct UnsentSpan {
 pub(super) enum BarrierPassage {
     /// All earlier writes have arrived.
     InOrder,
-    /// Obstacles stop those that have not.
+    /// Some earlier writes have not arrived, but obstacles stop all of them.
     Early,
 }
 

@@ -220,7 +220,8 @@ impl ChangeLane {
         self.outage_micros.lock().is_some()
     }
 
-    /// Ends the waits of failed records that are over, or all of them after an operator's unblock.
+    /// Lets failed records be retried once their wait is over, or at once after an operator's
+    /// unblock.
     pub(super) fn end_waits(&self, now_micros: u64) {
         let unblocked = self.sink.unblocked_micros(&self.destination);
         let is_unchanged = self.unblocked_micros.swap(unblocked, Relaxed) == unblocked;
@@ -345,7 +346,9 @@ impl ChangeLane {
                 Some(SendOutcome::TooLarge) if self.queue != ChangeQueue::Large => {
                     large.push(change);
                 }
-                // A search for deletes skips the small queue, and changes only move forward.
+                // A delete cannot stay in the small queue, which a search for deletes skips. It
+                // goes to the large one, because changes move only to queues that are scanned
+                // later.
                 Some(SendOutcome::Replaced(correction))
                     if self.queue == ChangeQueue::Small && correction.is_delete() =>
                 {

@@ -267,8 +267,8 @@ impl ChangeFeed {
         Ok(changes)
     }
 
-    /// A page of the keys whose changes wait for these destinations. The first has an empty
-    /// `marker`.
+    /// A page of the keys whose changes wait for these destinations. Pass an empty `marker` for the
+    /// first page.
     ///
     /// # Errors
     /// When a set has no read quorum.
