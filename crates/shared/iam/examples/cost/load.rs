@@ -1,4 +1,5 @@
-//! A user with ten policies, what a request of his asks, and a clock for it. The example and a test measure the same.
+//! A user with ten policies, the permission checks of one request, and a timer. The example and a
+//! test share them.
 
 use std::{
     hint::black_box,
@@ -10,10 +11,10 @@ use holdfast_iam::{
     directory::{Change, Directory, Secret, UserOrGroup},
 };
 
-/// What the requests are about. The last of the policies allows it.
+/// The resource of the requests. Only the last policy allows it.
 pub const HOME: &str = "arn:aws:s3:::team-9/home/alice/photos/2030/01/31.jpg";
 
-/// A request over TLS by somebody in a known network.
+/// A request over TLS from a private address.
 pub struct Request;
 
 impl ConditionFacts for Request {
@@ -26,7 +27,7 @@ impl ConditionFacts for Request {
     }
 }
 
-/// A folder of somebody's own, buckets to read, and no way without TLS.
+/// A typical policy: a prefix for each user, a shared bucket to read, and a Deny without TLS.
 pub fn usual(number: usize) -> String {
     format!(
         r#"{{"Version": "2012-10-17", "Statement": [
@@ -56,8 +57,9 @@ pub fn directory() -> Directory {
     directory
 }
 
-/// What the gateway asks about one request of Alice: who signs it, and whether she may. The second look, after the body of a PUT
-/// or at the object of a GET, rests on the first while neither users nor settings change.
+/// The gateway's work for one request by Alice: it looks up the signer, and authorizes the request.
+/// Its second check, after the body of a PUT or at the object of a GET, reuses that decision unless
+/// users or settings have changed.
 pub fn request(directory: &Directory, action: &str) {
     black_box(directory.caller("alice", 1)).expect("she is there");
     let caller = directory.caller("alice", 1).expect("she is there");
@@ -68,7 +70,7 @@ pub fn request(directory: &Directory, action: &str) {
     assert_eq!(black_box(decide(&ask, &policies)).effect, Effect::Allowed);
 }
 
-/// The time of one round in the quickest of many batches: others want the processor, too.
+/// The time of one round in the fastest of many batches, because other processes slow some down.
 pub fn quickest<T>(rounds: u32, run: impl Fn() -> T) -> Duration {
     let batch = || {
         let start = Instant::now();

@@ -1,5 +1,5 @@
-//! What decisions cost: `cargo run --release -p holdfast-iam --example cost`. Fails when those of a usual request take longer
-//! than they may.
+//! Measures the time of policy decisions: `cargo run --release -p holdfast-iam --example cost`.
+//! Fails if the decisions of a typical request exceed `REQUEST_MAX`.
 
 mod load;
 
@@ -11,7 +11,7 @@ use holdfast_iam::{
 };
 use load::{HOME, Request, directory, quickest, request, usual};
 
-/// What all decisions of one request may take. Nobody is to notice how many policies a user has.
+/// The limit for all decisions of one request, so that clients do not notice their policies' cost.
 const REQUEST_MAX: Duration = Duration::from_micros(2);
 
 fn read(text: &str) -> Policy {

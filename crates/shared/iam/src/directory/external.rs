@@ -31,7 +31,8 @@ pub struct LdapUser {
     pub username: String,
     /// The groups that the user is a member of.
     pub groups: Vec<DistinguishedName>,
-    /// The server's ID of the entry, which a later entry with this DN lacks. Empty if unknown.
+    /// The server's ID of the entry. A later entry with the same DN has another one. Empty if
+    /// unknown.
     pub id: String,
 }
 

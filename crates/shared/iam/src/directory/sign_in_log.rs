@@ -178,7 +178,7 @@ pub fn extend(directory: &Directory, content: &[u8], sign_in: &LoggedSignIn) -> 
     Some(out.into_bytes())
 }
 
-/// Drops the records that nothing needs any more, if the log has added any. Sign-ins that go to
+/// Drops the records that nothing needs any more, if the log has new entries. Sign-ins that go to
 /// the log leave this to the next rewrite.
 pub fn prune(directory: &mut Directory, now_micros: u64) {
     if progress(directory) != 0 {

@@ -14,7 +14,7 @@ pub(crate) struct MinioRule {
     pub deciding: &'static Action,
     /// Whether an Allow that spells out the request's own action is enough, too.
     pub own_name_allows: bool,
-    /// Whether an Allow must cover the request's own action too, although MinIO does not ask that.
+    /// Whether an Allow must cover the request's own action too, although MinIO does not need that.
     pub needs_own_action: bool,
 }
 

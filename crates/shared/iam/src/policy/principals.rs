@@ -70,7 +70,7 @@ impl Principals {
             && self.accounts.is_empty()
     }
 
-    /// Whether a user is named.
+    /// Whether the element names this user, by a user's or an account's ARN, or by the bare name.
     pub fn names(&self, name: &str) -> bool {
         self.users.iter().chain(&self.accounts).any(|user| user == name)
     }

@@ -69,7 +69,7 @@ impl Element {
         Ok(Self { texts: texts.into_iter().map(str::to_owned).collect(), is_negated })
     }
 
-    /// Whether all of these actions belong to services that Holdfast does not have.
+    /// Whether all of these actions belong to KMS, or to services that Holdfast does not have.
     pub(crate) fn is_unserved(&self) -> bool {
         let is_unserved =
             |text: &String| actions::is_foreign_action(text) || has_prefix(text, "kms:");

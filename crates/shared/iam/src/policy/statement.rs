@@ -86,7 +86,8 @@ impl Statement {
         if let (Some(kind), Some(action)) = (kind, &action) {
             check(kind, action, resource.as_ref(), variables, dialect)?;
         }
-        // Holdfast never evaluates these statements, so their condition keys need not be known.
+        // Statements for AWS services, or only about other services or KMS, may use condition keys
+        // that Holdfast does not know.
         let is_foreign = principals.as_ref().is_some_and(Principals::names_only_services);
         let is_unserved = action.as_ref().is_some_and(Element::is_unserved);
         let conditions = if is_unserved {

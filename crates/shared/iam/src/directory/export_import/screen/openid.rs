@@ -1,8 +1,8 @@
 //! The access keys of MinIO's SSO users.
 //!
 //! MinIO names such a user by a hash, under which it stores the policies of their last sign-in.
-//! Each key has the claims of the token with which it was created, while Holdfast has one set of
-//! claims for a user: that of their newest key.
+//! Each key has the claims of the token with which it was created, but Holdfast has only one set of
+//! claims for a user. The import takes those of the user's newest key.
 
 use std::collections::BTreeMap;
 
