@@ -13,8 +13,8 @@ use crate::settings::TargetSettings;
 /// The limit for connecting, and for a confirmation from NATS.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The limit for the response of a webhook or Kafka. It is long, because a server that is only
-/// slow gets the events twice after it.
+/// The limit for the response of a webhook or Kafka. It is long, because a timeout makes a slow
+/// server get the events twice.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An event that is ready to be sent.

@@ -127,7 +127,8 @@ impl ObjectEvent {
         line.into()
     }
 
-    /// As in MinIO, a plain upload has none. That of a response with XML is not known in time.
+    /// The `Content-Length` of the response to the event's request. As in MinIO, a plain upload has
+    /// none. The length of an XML response is not known yet when the event is created.
     fn response_length(&self) -> Option<u64> {
         let has_no_body = ["s3:ObjectRemoved:", "s3:ObjectTagging:"]
             .iter()

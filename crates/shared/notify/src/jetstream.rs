@@ -22,7 +22,7 @@ pub(crate) struct JetStreamClient {
 struct JetStreamSession {
     client: Client,
     jetstream: jetstream::Context,
-    /// The server's last complaint, such as a missing permission. It arrives on its own.
+    /// The server's last error, such as a missing permission. It is not part of any reply.
     complaint: Arc<parking_lot::Mutex<Option<String>>>,
 }
 

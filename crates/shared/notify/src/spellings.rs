@@ -18,7 +18,8 @@ pub(crate) fn normalize(mut settings: BTreeMap<String, String>) -> BTreeMap<Stri
             _ => {}
         }
     }
-    // As a token, the password is never shown, and never sent to another address.
+    // The URL's credentials become `auth_token`, so they are never shown or sent to another
+    // address.
     if let Some(credentials) = credentials
         && settings.get("auth_token").is_none_or(String::is_empty)
     {

@@ -35,7 +35,7 @@ pub fn parse_config_line(line: &str) -> Result<(TargetName, TargetSettings), Str
             let open = value.chars().next().filter(|first| quotes.contains(first));
             open.is_some_and(|quote| !value[1..].trim_end().ends_with(quote))
         });
-        // Elsewhere an unknown key is a typing error, and must be reported.
+        // Only free text may contain `word=`. Elsewhere that is a mistyped key, and is reported.
         let is_free_text = pairs.last().is_some_and(|(key, value)| {
             let is_scheme = !value.is_empty() && value.bytes().all(|it| it.is_ascii_alphabetic());
             key == "comment" || (key == "auth_token" && is_scheme)

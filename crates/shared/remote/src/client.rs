@@ -26,7 +26,7 @@ const IDLE_CONNECTIONS_MAX: usize = 256;
 /// A connection that is never idle is replaced after this many, so that it follows changes in DNS.
 const RESPONSES_PER_CONNECTION_MAX: u32 = 1000;
 
-/// The connection of a longer or slower unwanted body is closed instead of read to its end.
+/// The limits for skipping an unwanted body. Beyond them, its connection is closed instead.
 const DISCARD_BYTES_MAX: usize = 64 << 10;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -149,8 +149,9 @@ impl Connector {
         server.has_tls || self.guard.as_ref().is_some_and(OutboundGuard::has_allow_list)
     }
 
-    /// Applies the guard, and returns what the proxy is to connect to. Proxies filter by name, so
-    /// that is the name, unless an allow list forbids trusting the proxy's own lookup.
+    /// Applies the guard, and returns what the proxy is to connect to. That is normally the host
+    /// name, because proxies filter by name. With an allow list it is a checked address, because
+    /// the proxy's own lookup could return another one.
     async fn target_for_proxy(&self, server: &UrlOrigin) -> Result<String, String> {
         let Some(guard) = &self.guard else { return Ok(server.to_string()) };
         let UrlOrigin { host, port, .. } = server;

@@ -17,8 +17,9 @@ pub(crate) fn unverified_config(alpn: &[&[u8]]) -> Arc<ClientConfig> {
     Arc::new(config)
 }
 
-/// It checks no signature either. One by an unknown key proves nothing, and rustls cannot read the
-/// X.509 version 1 certificates that many guides for Kafka produce.
+/// Accepts any certificate and any handshake signature. A signature by an unknown key proves
+/// nothing, and rustls cannot read the X.509 version 1 certificates that many guides for Kafka
+/// produce.
 #[derive(Debug)]
 struct AnyCertificate(Vec<SignatureScheme>);
 

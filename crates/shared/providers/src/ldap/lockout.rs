@@ -41,8 +41,9 @@ pub(super) async fn find_end(
     })
 }
 
-/// The policies that may be the default. Only the server's own configuration names it, so these are
-/// all policies in the user's tree, without those that accounts name if that leaves any.
+/// The policies that may be the default. Only the server's own configuration names it, so this
+/// returns the policies in the user's tree that no account names. If accounts name all of them, it
+/// returns all.
 async fn possible_defaults(connection: &mut LdapConnection, user: &str) -> Vec<SearchEntry> {
     // The shortest suffixes of the DN are outside the server's tree, and their searches fail.
     for (at, _) in user.rmatch_indices(',') {

@@ -268,8 +268,8 @@ mod tests {
         assert!(matches!(expired, WebIdentityError::Expired(_)));
     }
 
-    /// Goal: the provider names a user's policies, and a user without any learns what to ask their
-    /// administrator for. Method: both forms, and none.
+    /// The claim can list policies in a string or an array. If it lists none, the error names the
+    /// claim.
     #[test]
     fn policies_come_from_the_claim() {
         let named = |value| judged(json!({"policy": value})).map(|claims| claims.policies);
@@ -295,7 +295,7 @@ mod tests {
         assert!(!claims.contains_key("jwt:shoe"));
     }
 
-    /// Goal: a policy that asks for a claim gets it. Method: the keys that policies can name.
+    /// `CONDITIONS` has exactly the `jwt:` condition keys that policies can name.
     #[test]
     fn every_condition_of_policies_has_its_claim() {
         let keys = include_str!("../../../iam/src/keys.rs");

@@ -134,7 +134,8 @@ impl ConfiguredProviders for NodeProviders {
         {
             return Some(&[]);
         }
-        // Earlier releases marked only workloads, among which pods may name their own policies.
+        // Earlier releases set no `ASSIGNED_CLAIM`. Their workloads got policies from the settings,
+        // except for pods, whose tokens may name their own.
         let was_assigned = claims.contains_key(ASSIGNED_CLAIM)
             || (claims.contains_key(WebClaims::WORKLOAD_CLAIM)
                 && openid.settings.service_account_dir.is_none());

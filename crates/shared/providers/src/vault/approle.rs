@@ -1,4 +1,5 @@
-//! Logs in to Vault with an AppRole, as far as the cluster's [`LoginHistory`] allows it.
+//! Logs in to Vault with an AppRole, unless the cluster's [`LoginHistory`] shows that another
+//! failed login could lock the role.
 
 use std::{
     ops::Range,

@@ -148,7 +148,7 @@ impl<L: PagedLister> ListingCursor<L> {
     }
 }
 
-/// Keeps two hashes for each page of a listing.
+/// Notices a listing that repeats a page or a marker. It keeps two hashes for each page.
 #[derive(Default)]
 pub struct LoopDetector {
     seen: BTreeSet<u64>,
