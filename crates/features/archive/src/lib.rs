@@ -204,8 +204,8 @@ mod tests {
         assert_eq!(read(&archive.repeat(ENDS_MAX + 1)), Err("it contains other archives"));
     }
 
-    /// An archive's size counts as that of its unpacked files, also if it is highly compressed or
-    /// truncated.
+    /// The limit is the unpacked size of the files, even for a highly compressed or truncated
+    /// archive.
     #[test]
     fn archives_count_with_their_files() {
         let archive = write(&files(&[("a", &"0".repeat(1 << 20)), ("b", "00000")]));

@@ -40,8 +40,8 @@ impl MinioBucketSettings {
 }
 
 impl MinioDrives {
-    /// The name of every bucket, and whether half of the drives of some set have it. The others
-    /// are what an offline drive has kept of deleted buckets.
+    /// The name of every bucket, and whether half of the drives of some set have it. A bucket on
+    /// fewer drives was deleted while those drives were offline.
     ///
     /// # Errors
     /// If a drive cannot be listed.

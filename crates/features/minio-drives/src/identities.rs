@@ -34,7 +34,8 @@ pub struct MinioIdentities {
 }
 
 impl MinioIdentities {
-    /// Reads all entries except temporary credentials. `root_password` may be MinIO's.
+    /// Reads all entries except temporary credentials. If `root_password` is MinIO's, it verifies
+    /// the access keys that old releases signed with it.
     ///
     /// # Errors
     /// If any entry cannot be read, because it may be a policy that limits the others.

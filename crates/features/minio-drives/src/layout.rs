@@ -38,7 +38,8 @@ pub(crate) struct MinioSet {
 }
 
 impl MinioSet {
-    /// Every write reaches more than half of the drives, so this many have seen each of them.
+    /// Every write reaches more than half of the drives, so any group of this many drives includes
+    /// one that has the write.
     pub(crate) const fn half(&self) -> usize {
         self.size.div_ceil(2)
     }

@@ -225,7 +225,8 @@ fn check_quorum(
     })
 }
 
-/// Tags and locks change without a new time, so the most common ones count.
+/// Builds a version from its copies. Tags and locks change without a new modification time, so the
+/// metadata that most copies have is used.
 fn assemble(identity: &XlIdentity, copies: Vec<DriveCopy>) -> Result<MinioVersion, MinioError> {
     let versions = || copies.iter().map(|(_, version)| version);
     let agree = |a: &XlVersion, b: &XlVersion| a.metadata == b.metadata && a.obstacle == b.obstacle;

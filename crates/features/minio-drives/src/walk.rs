@@ -71,7 +71,8 @@ impl MinioKeyWalk {
         }
     }
 
-    /// Fills the next batch. Fails if a set may have entries that it lacks.
+    /// Fills the next batch. Fails if so many drives of a set are unreadable that the batch may
+    /// lack entries.
     fn fill_batch(&self, directory: &mut WalkDirectory) -> Result<(), MinioError> {
         directory.is_last_batch = true;
         let mut outcome = Ok(());
