@@ -25,14 +25,15 @@ use crate::{
     upkeep::CacheUpkeep,
 };
 
-/// Each thread has one stripe in flight, and these many keep an NVMe drive busy.
+/// Each thread has one stripe in flight, and this many keep an NVMe drive busy.
 const READER_THREADS: usize = 16;
 const WRITER_THREADS: usize = 8;
 
 /// Further reads are misses at once.
 const QUEUED_READS_MAX: usize = 4096;
 
-/// The longest that a request waits for the disk. Its open streams from the drives last longer.
+/// The longest that a request waits for the disk. The request's open streams from the drives
+/// outlast this wait.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A read is slow if it takes this long, plus its transfer at 10 MB/s.

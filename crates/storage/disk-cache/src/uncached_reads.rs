@@ -1,4 +1,5 @@
-//! Recognizes uncached data that clients read for the second time, which alone may evict.
+//! Recognizes uncached data that clients read for the second time. Of the data that clients read,
+//! only that may evict cached files.
 //!
 //! The bytes that clients took are counted, not the blocks that were fetched. A single scan fetches
 //! many blocks twice, because its ranges are unaligned or its client pauses.

@@ -93,7 +93,8 @@ impl CacheUpkeep {
         Ok(ROUND_PAUSE)
     }
 
-    /// Notices pinned files that were deleted or truncated, which no client may read for weeks.
+    /// Notices pinned files that were deleted or truncated. Otherwise only a read would show that,
+    /// and there may be none for weeks.
     fn check_pinned_files(
         &mut self,
         state: &Mutex<DiskCacheState>,

@@ -26,8 +26,8 @@ impl DiskCache {
     /// Makes `bodies` the content of the pin `name`. Their files, present or not, are then safe
     /// from eviction and expiry.
     ///
-    /// # Errors
-    /// If they do not fit beside the other pins. The pin then keeps those that it had before.
+    /// # Errors If they do not fit beside the other pins. The pin then keeps only those of them
+    /// that it had before.
     pub fn pin(&self, name: &str, bodies: &[CachedBody]) -> Result<(), String> {
         let files = files_of(bodies);
         // Pins are only in memory. Recent times protect their files if a restart loses them.
