@@ -98,7 +98,7 @@ pub trait AdminView: Send + Sync + 'static {
         None
     }
 
-    /// Carries out a step of that command on this node's drives, if it has any.
+    /// Carries out a step of `adminctl drive accept` on this node's drives, if it has any.
     async fn accept_drives(
         &self,
         _order: AcceptNodeCommand,
@@ -106,7 +106,7 @@ pub trait AdminView: Send + Sync + 'static {
         Ok(Vec::new())
     }
 
-    /// The problem to report if that command has not finished on this node's drives.
+    /// The problem to report if `adminctl drive accept` has not finished on this node's drives.
     fn unfinished_acceptance(&self) -> Option<String> {
         None
     }

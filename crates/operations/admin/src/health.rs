@@ -29,7 +29,7 @@ const VIEW_AGE_MICROS_MAX: u64 = 15_000_000;
 pub struct HealthCheckKind {
     /// If true, checks that every set can be read; otherwise, that every set accepts writes.
     pub is_read: bool,
-    /// Whether to check that this would still be so if this node stopped now.
+    /// Whether the check must also pass without this node, as before maintenance.
     pub stops: bool,
 }
 

@@ -87,7 +87,7 @@ fn mark_of(bucket: &str, texts: &SettingTexts) -> Option<ImportMarkView> {
     })
 }
 
-/// Fails if no bucket of this name could be created and marked.
+/// Fails if the name or the cluster level would prevent creating and marking this bucket.
 pub(crate) async fn check_start(admin: &Admin, bucket: &str) -> AdminResult<()> {
     if !is_new_bucket_name(bucket) {
         let message = "this bucket name is reserved or not valid in S3; copy the objects to a \

@@ -155,7 +155,8 @@ async fn create_probe(root: &dyn RootKey, status: &RingStatus) -> AdminResult<Ro
 }
 
 /// Appends the skipped keys to the message `done`. The result is an error unless the KMS reports
-/// all of them as deleted, because any other skipped key has yet to be processed.
+/// all of them as deleted, because a key that the KMS may still have needs another run of the
+/// command.
 fn with_skipped(mut done: String, outcome: &Rewrapped) -> AdminResult<String> {
     if !outcome.skipped_removed.is_empty() {
         let names: Vec<&str> = outcome.skipped_removed.iter().map(String::as_str).collect();

@@ -39,7 +39,8 @@ use crate::{
     users::UserAdmin,
 };
 
-/// Returns the sizes of this node. Those of its drives change when disks are mounted or replaced.
+/// Returns the limits and sizes of this node. It is a function because those of the drives change
+/// when disks are mounted or replaced.
 type SizesSource = Arc<dyn Fn() -> SizesView + Send + Sync>;
 
 /// The configuration that the daemon passes to [`Admin`].
@@ -48,7 +49,7 @@ pub struct AdminConfig {
     pub store: Arc<dyn ObjectStore>,
     /// The clock.
     pub clock: Arc<dyn Clock>,
-    /// The source of tickets and new credentials.
+    /// The source of randomness for the replay guard's tickets and for new credentials.
     pub random: Arc<dyn Random>,
     /// The cluster's region.
     pub region: String,

@@ -8,8 +8,8 @@
 //!   other nodes are notified before it is carried out, and it is rejected if any node has seen it.
 //!
 //! A node forgets the signatures when it restarts, and may reach no node that knows them. It
-//! therefore also rejects a request without a ticket that was signed before its process started,
-//! for another node, or by a clock that is ahead.
+//! therefore also rejects a request without a ticket that was signed before its process started, is
+//! addressed to another node, or is dated in the future.
 
 use std::{
     collections::HashMap,
@@ -352,7 +352,7 @@ mod tests {
         );
     }
 
-    /// Users who request tickets without end cannot use up the slots that are reserved for root.
+    /// Users who keep requesting tickets cannot use up the slots that are reserved for root.
     #[test]
     fn root_has_room() {
         let user = Caller::Key("ann".into());

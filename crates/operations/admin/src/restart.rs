@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// The longest wait for a node to serve requests again, after which the remaining nodes are not
-/// restarted. It also limits the wait until a node can be spared.
+/// restarted. It also limits the wait until the cluster can work without a node.
 const BACK_WAIT: Duration = Duration::from_secs(120);
 
 /// The polling interval during those waits.

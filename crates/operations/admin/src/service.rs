@@ -34,8 +34,7 @@ const REJOIN_ROUTES: [&str; 3] = ["/_admin/v1/ticket", "/_admin/v1/site", "/_adm
 
 /// Makes `gateway` serve the admin APIs.
 ///
-/// # Panics
-/// When it serves them already.
+/// # Panics If the gateway already serves them.
 pub fn install(gateway: &GatewayService, config: AdminConfig) -> Arc<Admin> {
     let admin = Arc::new(Admin::new(gateway, config));
     kms_rewrap::register(&admin);
@@ -91,7 +90,7 @@ impl Administration for AdminService {
     }
 }
 
-/// The route of a request, if its sender may use it.
+/// The route of a request, if the caller may use it.
 async fn authorize(request: &AdminRequest<'_>, bucket: &str) -> AdminResult<&'static AdminRoute> {
     let (api, path) = AdminApi::of(request);
     let permissions = &request.permissions;

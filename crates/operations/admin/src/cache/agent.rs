@@ -1,4 +1,5 @@
-//! [`CacheAgent`]: a gateway's part in warming. It also runs without a disk cache, to report that.
+//! [`CacheAgent`]: the worker that warms a gateway's disk cache. It also runs on a gateway without
+//! a disk cache, to report that there is none.
 
 use std::{
     collections::BTreeMap,
@@ -28,7 +29,7 @@ use super::{
     task::{WORKER, WarmContext, WarmTask},
 };
 
-/// The longest that a start or a stop waits for the plan to be changed.
+/// The longest that a starting or stopping gateway waits for its change to the plan.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Keeps a gateway in the list of gateways, carries out the requests, and reports.
@@ -95,8 +96,8 @@ impl CacheAgent {
         let _ = tokio::time::timeout(CHANGE_TIMEOUT, self.documents.change(remove)).await;
     }
 
-    /// The requests that are ready, warming and failed, and the bytes that they lack. `None`
-    /// without a disk cache.
+    /// The numbers of ready, warming and failed requests, and the bytes that are not cached yet.
+    /// `None` without a disk cache.
     #[must_use]
     pub fn request_totals(&self) -> Option<([usize; 3], u64)> {
         self.context.as_ref()?;
@@ -112,8 +113,8 @@ impl CacheAgent {
     async fn join(&self, plan: &CachePlan) -> Result<u32, StoreError> {
         let now = self.documents.now_seconds();
         let mut gone = self.documents.reports(plan).await?;
-        // At its start, a gateway replaces its predecessor. If that is in fact another gateway of
-        // the same name, it joins again, and then both are listed.
+        // At its start, a gateway replaces its predecessor. If that is in fact another running
+        // gateway of the same name, the other one joins again, and then both are listed.
         let is_new = !self.has_joined.load(Relaxed);
         gone.retain(|report| {
             now.abs_diff(report.written_seconds) >= GONE_SECONDS

@@ -65,7 +65,7 @@ fn view_of(plan: &CachePlan, reports: Vec<GatewayReport>, now: u64) -> CacheView
     CacheView { requests: active().map(show).collect(), gateways }
 }
 
-/// Why a gateway cannot have any request's data.
+/// The reason why every request fails on this gateway, if there is one.
 fn obstacle(gateway: &GatewayCacheView) -> Option<String> {
     match gateway.silent_seconds {
         Some(seconds) => Some(format!("it is unreachable: its last report is {seconds} s old")),
@@ -75,7 +75,7 @@ fn obstacle(gateway: &GatewayCacheView) -> Option<String> {
 }
 
 /// Stores a request. A pin of the same target stays, and keeps its place. Any other request for it
-/// is replaced by one at the end, because gateways that start later go by the plan's order.
+/// is replaced by one at the end, because gateways that start later follow the plan's order.
 pub(crate) async fn warm(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<Value> {
     let target = parse_target(request)?;
     let name = target.to_string();

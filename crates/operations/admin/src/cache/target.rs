@@ -1,4 +1,4 @@
-//! What a request names, and which keys that stands for at present.
+//! The target of a warming request, and the keys that it currently covers.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -105,7 +105,7 @@ impl WarmTarget {
         Ok(found)
     }
 
-    /// A tag or a list of the hub; `None` if it does not exist.
+    /// Reads a tag or a commit list of the hub; `None` if it does not exist or is too large.
     async fn read(
         &self,
         store: &dyn ObjectStore,

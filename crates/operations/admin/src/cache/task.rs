@@ -2,7 +2,8 @@
 //!
 //! Each *pass* finds the request's keys and their stored bodies, which change with overwrites and
 //! moves. A body is verified on the disk or fetched once. Later passes only look it up in the
-//! cache's index. Without a pin, they fetch nothing, and only report what is left.
+//! cache's index. Without a pin, they fetch nothing, and only report what is still cached. A task's
+//! *turn* is the time during which later requests wait for it.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -36,12 +37,13 @@ const CHUNK_BYTES: u64 = 8 << 20;
 
 const LOOKUPS_AT_ONCE: usize = 8;
 
-/// The pause between passes is this many times as long as finding the bodies, within limits.
+/// The ratio of the pause between passes to the time spent finding the bodies, within limits.
 const PAUSE_FACTOR: u32 = 50;
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
-/// A request has failed after this many errors in a row. Their pauses outlast a node's restart.
+/// A request has failed after this many errors in a row. The pauses between these attempts add up
+/// to more than a node's restart.
 const ATTEMPTS_MAX: u32 = 5;
 
 /// A pin whose keys cannot be listed lasts at least this long, and at least for the cache's expiry.
@@ -96,10 +98,11 @@ pub(super) struct WarmTask {
     objects: BTreeMap<Bytes, Vec<CachedBody>>,
     /// When the keys were last listed, by monotonic time.
     listed_micros: u64,
-    /// The bodies that were verified or stored since the scan with the number `scan`.
+    /// The bodies that were verified or stored since the disk cache's scan number `scan`.
     checked: Mutex<HashSet<CachedBody>>,
     scan: u64,
-    /// Without a pin, a request stops fetching, because it would evict newer data.
+    /// The number of passes that may still fetch data for a request without a pin. It then stops
+    /// fetching, because it would evict newer data.
     fills_left: u32,
     failures: u32,
     pause: Duration,
@@ -141,7 +144,8 @@ impl WarmTask {
         }
     }
 
-    /// Pauses, but only until a ready request loses data on the disk, which is cheap to notice.
+    /// Sleeps for `pause`, but returns early if a ready request loses data on the disk, which is
+    /// cheap to check.
     async fn wait(&self, mut pause: Duration) {
         let is_ready = self.failures == 0 && self.progress.lock().state == WarmState::Ready;
         while pause > PAUSE_MIN {
@@ -229,7 +233,7 @@ impl WarmTask {
         Duration::from_micros(self.context.clock.monotonic_micros().saturating_sub(micros))
     }
 
-    /// Updates `objects`. Returns why they are not all that was requested, if they are not.
+    /// Updates `objects`. If some of the requested objects are missing, returns the reason.
     async fn find_bodies(&mut self) -> Result<Option<WarmFailure>, WarmFailure> {
         let engine = self.context.engine.clone();
         let target = self.request.target.clone();

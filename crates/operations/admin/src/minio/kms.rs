@@ -34,7 +34,7 @@ pub(crate) async fn status(admin: &Admin) -> AdminResult<Value> {
     }))
 }
 
-/// The keys that the sender may list and whose names start with `pattern`, which may end with `*`.
+/// The keys that the caller may list and whose names start with `pattern`, which may end with `*`.
 pub(crate) async fn list(
     admin: &Admin,
     by_key: Option<&Permissions>,

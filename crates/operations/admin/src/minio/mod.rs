@@ -23,8 +23,8 @@
 //! | `remote_targets`, `replication` | the destinations of `mc replicate`, and their state |
 //! | `identity` | users, groups, policies and access keys |
 //!
-//! MinIO's clients send no tickets, so the replay guard remembers the signature of each request
-//! that changes something, on this node and on all others.
+//! MinIO's clients send no tickets (see [`crate::replay_guard`]), so the replay guard remembers the
+//! signature of each request that changes something, on this node and on all others.
 
 pub(crate) mod buckets;
 pub(crate) mod cluster;
@@ -59,7 +59,7 @@ use crate::{operations::Admin, response};
 /// The API versions that are served. They do not differ in the calls that Holdfast supports.
 const VERSIONS: [&str; 2] = ["v3", "v4"];
 
-/// The forms in which MinIO's clients exchange secrets and times.
+/// Helpers for the encrypted bodies and the timestamps that MinIO's clients use.
 impl Admin {
     /// Builds a response that is encrypted with the caller's secret key.
     pub(crate) async fn seal(

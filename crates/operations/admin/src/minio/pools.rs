@@ -71,8 +71,8 @@ pub(crate) async fn change(
             return Err(invalid("InvalidRequest", plan.summary));
         }
     }
-    // `mc` has no command to resume a move, so every command but `stop` resumes it. However,
-    // cancelling the decommission of one pool must not resume that of another.
+    // `mc` has no command to resume a move, so every command but `stop` resumes it. The exception
+    // is cancelling one pool's decommission while another pool is draining too.
     let draining = view.pools.iter().filter(|pool| pool.state == PoolPhase::Draining).count();
     if call != PoolCall::Cancel || draining == 1 {
         pools.control(MoveControl::Pause(call == PoolCall::StopRebalance)).await?;

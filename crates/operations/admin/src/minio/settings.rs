@@ -33,7 +33,7 @@ const OPENID: [(&str, &str); 7] = [
     ("HOLDFAST_OPENID_SCOPES", "scopes"),
 ];
 
-/// MinIO's name for a provider that was given none.
+/// MinIO's name for an unnamed provider.
 const UNNAMED: &str = "_";
 
 /// `help-config-kv`: lists the available settings.

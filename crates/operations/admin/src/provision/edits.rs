@@ -29,8 +29,9 @@ impl FileEdits<'_> {
     ) -> bool {
         let edits = self.compare(FileSection::Buckets, &spec.name.value);
         let Some(stored) = stored else {
-            // If the history is incomplete or the entry returns, a missing bucket may be one that
-            // an administrator deleted. Creating it again is harmless unless it is public.
+            // If the history is incomplete, or the entry was removed from the file and added again,
+            // a missing bucket may be one that an administrator deleted. Creating it again is
+            // harmless unless it is public.
             let is_private = !spec.settings.iter().any(|setting| is_public(&setting.value));
             return edits.is_new() || (!edits.is_known && is_private);
         };
@@ -49,8 +50,9 @@ impl FileEdits<'_> {
         let mut removed_policies = BTreeSet::new();
         reduced.policies.retain(|spec| {
             let is_kept = self.reduce_policy(spec, directory);
-            // A list that adds a removed Deny keeps its name, so that the file is refused instead
-            // of granting the list's other policies without that Deny.
+            // A policy that an administrator has deleted is dropped from the file's lists of
+            // policies, unless it has a Deny. The file is then refused, instead of granting a
+            // list's other policies without that Deny.
             if !is_kept
                 && directory.policy(&spec.name.value).is_none()
                 && Policy::stored(&spec.policy.json).is_ok_and(|policy| !policy.has_deny())

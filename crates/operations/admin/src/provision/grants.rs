@@ -1,4 +1,5 @@
-//! Finds the access that omitted fields of a provisioning file still grant, and withdraws it.
+//! Finds and withdraws the access that remains from *omitted* fields: those that a provisioning
+//! file once had and no longer has.
 //!
 //! A grant counts only while the cluster has the file's value: an account with another secret key,
 //! or a bucket with another policy, has been taken over by hand. Nothing with a Deny is ever
@@ -20,7 +21,7 @@ use super::{
 };
 use crate::{operations::Admin, users::refusal};
 
-/// Access that a file once gave and no longer has.
+/// Access that an earlier file granted, and that the current file no longer lists.
 pub(super) struct OmittedGrant {
     subject: String,
     /// What the subject has, such as `policy readwrite`; empty if it is the account itself.

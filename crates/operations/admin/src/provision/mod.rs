@@ -39,7 +39,7 @@ use crate::{operations::Admin, users::refusal};
 
 /// The result of applying the provisioning file when a node starts.
 pub enum ProvisionOutcome {
-    /// It applied the changes in the file.
+    /// The node applied the changes in the file.
     Applied,
     /// The file has the entries that were applied last.
     Unchanged,
@@ -47,7 +47,7 @@ pub enum ProvisionOutcome {
     Stale,
 }
 
-/// Applies the manifest of the file with a name, even if it was applied before. Without a file,
+/// Applies a file, given as its name and manifest, even if it was applied before. Without a file,
 /// this only takes the `action`.
 pub(crate) async fn apply(
     admin: &Admin,
@@ -89,8 +89,8 @@ pub(crate) async fn apply(
     Ok(report)
 }
 
-/// Describes the grants that a file once made and no longer has. A read-only site has none,
-/// because they are withdrawn at the primary.
+/// Describes the access that an earlier file granted, and that the current file no longer lists. A
+/// read-only site has none, because they are withdrawn at the primary.
 pub(crate) async fn omitted_grants(admin: &Admin) -> AdminResult<Vec<String>> {
     let omitted = ProvisionLedger(admin).history().await?.omitted;
     let grants = grants::find(admin, &omitted).await?;

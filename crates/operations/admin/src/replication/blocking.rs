@@ -59,8 +59,9 @@ async fn waits_for_repair(admin: &Admin, view: &DestinationView) -> bool {
     view.recovery_point_micros.is_none() && feed.repair_horizon(&view.id).await == Ok(u64::MAX)
 }
 
-/// Stops deletes from waiting for the existing versions under `path` that fail, and the recovery
-/// point for those that cannot be sent. With `expire`, lifecycle rules wait for no version there.
+/// Lets deletes proceed although existing versions under `path` fail to arrive. The recovery point
+/// also stops waiting for those that can never be sent. With `expire`, lifecycle rules may delete
+/// versions under `path` that were not sent.
 pub(crate) async fn unblock(
     admin: &Admin,
     id: &str,

@@ -93,7 +93,7 @@ pub(crate) async fn select_one(
     Ok(destination.clone())
 }
 
-/// Removes a destination with its rules, and returns how many waiting changes were discarded.
+/// Removes a destination and its rules, and returns how many waiting changes were discarded.
 pub(crate) async fn discard(admin: &Admin, destination: &RemoteDestination) -> AdminResult<u64> {
     let announce = Box::pin(async {
         admin.query_all_nodes(&NodeQuery::Destinations).await;

@@ -14,7 +14,8 @@ use super::{
 };
 use crate::operations::Admin;
 
-/// The destinations for which something waits. A working one costs no scan of the feed.
+/// The destinations for which something waits. The feed is not scanned for a destination that
+/// works.
 pub(crate) async fn list(admin: &Admin) -> AdminResult<Vec<DestinationWaitView>> {
     admin.destinations.refresh().await?;
     let destinations = admin.destinations.all();
@@ -72,7 +73,7 @@ async fn find_failing(
     if failing.is_empty() {
         return Ok(None);
     }
-    // A full list of failures need not include the write.
+    // A list of failures that has reached its limit may omit this write, so assume that it fails.
     let fails = |write: &VersionChange| {
         let mut own = failing.iter().filter(|it| it.bucket == write.bucket);
         own.clone().count() >= FAILING_KEYS_MAX || own.any(|it| write.key == it.key)

@@ -37,7 +37,8 @@ pub fn report(keys: Arc<KeyRing>, node: &str) -> ReportStream {
     })
 }
 
-/// Why the first encrypted write would fail to create the default key, if it would.
+/// Tests whether the first encrypted write could create the default key, and returns the error if
+/// not.
 async fn test_default_key(keys: &KeyRing, status: &RingStatus) -> Option<String> {
     let id = status.root.as_ref().or(status.node_roots.first())?;
     let root = keys.settings().roots.iter().find(|root| root.id() == id)?.clone();

@@ -21,7 +21,8 @@ pub(crate) async fn status(admin: &Admin) -> AdminResult<HubStatus> {
     hub.status().await.map_err(failure)
 }
 
-/// A prune needs these, and its user may have only S3 permissions for one repository.
+/// When clients last used each commit of a repository, for `adminctl hub prune`. This needs only
+/// `s3:ListBucket`, because the user who prunes may have S3 permissions for just one repository.
 #[dyn_async]
 pub(crate) async fn uses(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<CommitUses> {
     let hub = hub_of(admin)?;
@@ -72,7 +73,7 @@ pub(crate) async fn disallow(admin: &Admin, request: &AdminRequest<'_>) -> Admin
     Ok(format!("{name} is now fetched only if HOLDFAST_HUB_ALLOW allows it; its files are kept"))
 }
 
-/// 0 bytes remove the limit.
+/// Sets the hub's size limit; 0 removes it.
 #[dyn_async]
 pub(crate) async fn set_limit(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {
     let bytes = Some(number(request, "bytes")?).filter(|bytes| *bytes > 0);

@@ -40,7 +40,7 @@ pub(crate) async fn remove(admin: &Admin, request: &AdminRequest<'_>) -> AdminRe
     remove_kms_key(admin, name, request.is_true("confirm")).await
 }
 
-/// The key that a request names, if its sender may remove it.
+/// The key that a request names, if the caller may remove it.
 pub(super) async fn removable_key<'a>(request: &'a AdminRequest<'_>) -> AdminResult<&'a str> {
     let name = request.required("name")?;
     request.permissions.check_key("kms:DeleteKey", name).await?;

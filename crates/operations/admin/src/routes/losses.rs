@@ -98,7 +98,8 @@ pub(crate) async fn of_site(admin: &Admin, request: &AdminRequest<'_>) -> AdminR
 }
 
 /// The versions and uploads that are encrypted with the key `name`, or with any key of the ring if
-/// there is no such parameter. A marker is `BUCKET` after a bucket, and `BUCKET/VERSION/KEY` in it.
+/// there is no such parameter. The marker `BUCKET` continues after that bucket, and
+/// `BUCKET/VERSION/KEY` within it.
 pub(crate) async fn of_key(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<LossPage> {
     let name = match request.parameter("name") {
         Some(_) => Some(removable_key(request).await?),

@@ -85,7 +85,8 @@ pub(crate) async fn start_backup(admin: &Admin, request: &AdminRequest<'_>) -> A
     control(admin, request, MoveControl::StartBackup { limit, hold: None }).await
 }
 
-/// This has a route of its own, because an older release would ignore a new parameter.
+/// Starts a backup that also pauses writes. It has a route of its own, because an older release
+/// would ignore a new parameter.
 pub(crate) async fn hold_writes(admin: &Admin, request: &AdminRequest<'_>) -> AdminResult<String> {
     let limit = Duration::from_secs(super::number(request, "seconds")?);
     let hold = Some(Duration::from_secs(super::number(request, "hold-seconds")?));

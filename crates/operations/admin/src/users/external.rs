@@ -17,7 +17,8 @@ use http::StatusCode;
 
 use super::{UserAdmin, order::DirectoryTransaction, refusal};
 
-/// The requests that can store a restriction, which must follow its user if they move.
+/// The actions that can store a restriction for a user. The restriction must still apply after the
+/// user's DN changes, so these actions also record the ID of the LDAP entry.
 const RESTRICTING_ACTIONS: [&str; 3] =
     ["admin:AttachUserOrGroupPolicy", "admin:DisableUser", "admin:UpdatePolicyAssociation"];
 
@@ -63,8 +64,8 @@ impl UserLookup<'_> {
         Ok(self.directory.parent(name))
     }
 
-    /// The user whose access is to change. Users with a record are also found while the LDAP
-    /// server is down, and after it has deleted them.
+    /// Resolves the user whose access is to change. Users that the directory has a record of are
+    /// also found while the LDAP server is down, and after they were deleted there.
     pub(crate) async fn subject(&self, name: &str) -> AdminResult<Parent> {
         let external = self.directory.external();
         let parent = self.directory.parent(name);
@@ -182,8 +183,8 @@ pub(crate) async fn resolve_user(
     })
 }
 
-/// Builds the change that revokes a user's temporary credentials. For an unknown OpenID user, this
-/// carries it out and then returns an error.
+/// Builds the change that revokes a user's temporary credentials. For an unknown OpenID user, it
+/// applies the change at once and then returns an error.
 pub(crate) async fn end_sessions_of(
     admin: &UserAdmin,
     request: &AdminRequest<'_>,

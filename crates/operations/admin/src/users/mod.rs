@@ -233,7 +233,7 @@ impl UserAdmin {
         Ok(naming)
     }
 
-    /// The name of a request's sender, for logs and responses.
+    /// The caller's name, for logs and responses.
     fn name_of<'a>(&'a self, permissions: &'a Permissions, directory: &'a Directory) -> &'a str {
         match permissions.caller() {
             Caller::Anonymous => "nobody",
