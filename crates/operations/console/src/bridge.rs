@@ -28,7 +28,7 @@ const STORED: [&str; 6] = [
     "expires",
 ];
 
-/// Request headers that pass as they are, beside `x-amz-*`.
+/// Request headers that are passed on unchanged, in addition to `x-amz-*`.
 const PASSED: [&str; 7] = [
     "content-length",
     "content-md5",
@@ -40,7 +40,8 @@ const PASSED: [&str; 7] = [
 ];
 
 /// The admin requests that act on the node that receives them, by the start of their paths. The
-/// other node sees this node's address, so the action is authorized here first, with the browser's.
+/// other node sees this node's address, so the action is authorized here first, with the browser's
+/// address.
 const NODE_ROUTES: [(&str, Option<&str>); 5] = [
     ("/_admin/v1/ticket", None),
     ("/_admin/v1/heal", Some("admin:Heal")),
@@ -96,7 +97,8 @@ async fn forward_to_peer(
     request.headers.clear();
     let host = node.split_once("://").map_or(node, |(_, host)| host);
     let mut request = client.sign(request, host, Bytes::new())?;
-    // This node may be in the peer's trusted networks, and must not vouch for the browser's claims.
+    // This node may be in the peer's trusted networks, and the peer would then trust an
+    // `X-Forwarded-For` that the browser has sent.
     for name in ABOUT_CLIENT {
         request.headers_mut().remove(name);
     }

@@ -21,7 +21,7 @@ use crate::{
 /// The `Host` of requests within the process. The gateway finds no bucket in a name without dots.
 pub(crate) const LOCAL_HOST: &str = "console";
 
-/// Headers from which the gateway learns about the browser. It believes the last two only if the
+/// Headers from which the gateway learns about the browser. It trusts the last two only if the
 /// connection comes from a trusted proxy, as on the S3 port.
 pub(crate) const ABOUT_CLIENT: [&str; 3] = ["user-agent", "x-forwarded-for", "x-forwarded-proto"];
 
@@ -57,7 +57,7 @@ pub(crate) struct UserClient {
     pub(crate) config: Arc<ConsoleConfig>,
     pub(crate) keys: UserKeys,
     address: Option<ClientAddress>,
-    /// Those of [`ABOUT_CLIENT`].
+    /// The browser's values of the [`ABOUT_CLIENT`] headers.
     about_client: HeaderMap,
 }
 
@@ -154,7 +154,7 @@ impl UserClient {
         format!("{query}&X-Amz-Signature={}", key.sign(&key.string_to_sign(&now, &canonical)))
     }
 
-    /// Today's key, and the time as signatures write it.
+    /// Today's signing key, and the current time in the format of `x-amz-date`.
     fn signing_key(&self) -> (SigningKey, String) {
         let now = date::text(self.config.now_seconds().cast_signed());
         (SigningKey::new(&self.keys.secret_key, &now[..8], &self.config.region, "s3"), now)
@@ -178,7 +178,7 @@ impl UserClient {
         Err(store_error(status, &read_text(response).await?))
     }
 
-    /// The same for a response that is a small document.
+    /// Like [`Self::send`], but returns the body, which must be a small document.
     pub(crate) async fn fetch(&self, request: StoreRequest, body: Bytes) -> ConsoleResult<String> {
         read_text(self.send(request, body).await?).await
     }

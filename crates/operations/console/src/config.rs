@@ -1,4 +1,4 @@
-//! What the daemon gives the console.
+//! The configuration and interfaces that the daemon passes to the console.
 
 use std::sync::Arc;
 
@@ -15,11 +15,11 @@ use http::{Request, StatusCode};
 pub struct ConsoleConfig {
     /// Serves every request that the console makes for a user.
     pub gateway: GatewayService,
-    /// Keeps the list of ended sessions. Objects are never read from here.
+    /// Stores the sign-outs and the long session tokens. Objects are never read from here.
     pub store: Arc<dyn ObjectStore>,
     /// The source of the charts' samples.
     pub reports: Arc<dyn NodeReports>,
-    /// Takes admin requests that concern another node.
+    /// Forwards admin requests that concern another node.
     pub peers: Arc<dyn PeerGateways>,
     /// The OpenID Connect providers.
     pub providers: Vec<Arc<dyn LoginProvider>>,

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 /// The largest body that the console reads itself: the names of 1,000 long keys, URL-encoded.
 pub(crate) const BODY_BYTES_MAX: usize = 4 << 20;
 
-/// The same before sign-in.
+/// The largest such body before sign-in.
 pub(crate) const ANONYMOUS_BODY_BYTES_MAX: usize = 16 << 10;
 
 /// A client has this long to send such a body.
@@ -174,7 +174,7 @@ pub(crate) fn xml_texts(xml: &str, name: &str) -> Vec<String> {
     texts.map(unescape).collect()
 }
 
-/// The first of them, or an empty string.
+/// The text of the first element called `name`, or an empty string.
 pub(crate) fn xml_text(xml: &str, name: &str) -> String {
     xml_texts(xml, name).into_iter().next().unwrap_or_default()
 }

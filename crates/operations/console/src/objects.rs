@@ -1,4 +1,4 @@
-//! One object for the browser itself: downloads, media previews and share links.
+//! Access to single objects directly from the browser: downloads, media previews and share links.
 
 use bytes::Bytes;
 use holdfast_sigv4::text;
@@ -59,7 +59,8 @@ pub(crate) struct ShareForm {
     endpoint: String,
 }
 
-/// Responds with a presigned URL. One of temporary credentials ends with them, at `session_end`.
+/// Responds with a presigned URL. If it is signed with temporary credentials, it expires with them,
+/// at `session_end` at the latest.
 pub(crate) async fn share(
     client: &UserClient,
     form: &ShareForm,
@@ -85,7 +86,7 @@ pub(crate) async fn share(
     Ok(json_response(&json!({ "url": url, "expires_at": now + seconds })))
 }
 
-/// The path of an object. These routes take no CSRF token, so it must not be an admin path.
+/// The path of an object. It must not be an admin path, because downloads need no CSRF token.
 pub(crate) fn object_path(bucket: &str, key: &str) -> ConsoleResult<String> {
     let path = format!("/{bucket}/{key}");
     let is_name = !bucket.is_empty() && !bucket.starts_with('_') && !bucket.contains('/');

@@ -73,8 +73,9 @@ impl BrowserSession {
         BrowserSessionId { began_micros: self.began_micros, account }
     }
 
-    /// Whose sign-outs this session belongs to. Temporary credentials are new at each sign-in, so
-    /// their user's name is used. Users may choose that name, so it must not equal an access key.
+    /// The name under which this session's sign-out is recorded. Temporary credentials are new at
+    /// each sign-in, so their user's name is used. Users may choose that name, so it must not equal
+    /// an access key.
     fn owner(&self) -> String {
         match self.keys.token {
             Some(_) => format!("\0{}", self.user),
@@ -149,7 +150,8 @@ impl BrowserSessions {
         Ok(())
     }
 
-    /// Stores the tokens in the cluster. If that fails, a long cookie works without a proxy.
+    /// Stores the tokens in the cluster. If that fails, they stay in the cookie if they fit, which
+    /// works unless a proxy rejects its length.
     async fn store_tokens(&self, session: &mut BrowserSession) -> ConsoleResult<()> {
         let tokens: LongTokens = (session.keys.token.clone(), session.openid.clone());
         let encrypted = self.cookie.encrypt(&tokens, &*self.config.random);

@@ -40,7 +40,8 @@ const RECENT: Duration = Duration::from_secs(300);
 /// The longest that a request waits for the document while the copy is [`RECENT`].
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The same when it is not. A slow cluster must not be taken for one without a quorum.
+/// The longest wait when the copy is not [`RECENT`]. It is longer, so that a slow cluster is not
+/// mistaken for one without a quorum.
 const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sign-outs kept for one user. With more, all of that user's older sessions end.

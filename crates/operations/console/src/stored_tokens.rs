@@ -19,7 +19,8 @@ use crate::config::ConsoleConfig;
 static DOCUMENTS: LazyLock<Vec<String>> =
     LazyLock::new(|| (0..64).map(|number| format!("console-tokens-{number}")).collect());
 
-/// A further sign-in of the same user replaces the oldest entry, whose session then ends.
+/// The most entries for one user. A further sign-in replaces that user's oldest entry, whose
+/// session then ends.
 const PER_USER_MAX: usize = 16;
 
 /// An entry with 100 groups has about 5 KB, so all documents have room for 13,000 such sessions.

@@ -11,15 +11,15 @@ use zip::{
     write::{SimpleFileOptions, StreamWriter},
 };
 
-/// The memory that a file takes until the end, and how many copies of its name come on top.
+/// Each file takes this much memory until the archive ends, plus `NAME_COPIES` times its name.
 const ENTRY_BYTES: usize = 320;
 const NAME_COPIES: usize = 4;
 
 /// Each method returns the next bytes of the archive. Only [`Self::finish`] returns the central
-/// directory: the one that a dropped `ZipWriter` writes is dropped with it.
+/// directory. A dropped `ZipWriter` writes one too, but that output is discarded.
 pub(crate) struct ZipEncoder {
     writer: ZipWriter<StreamWriter<PendingOutput>>,
-    /// What is missing of the current file.
+    /// The bytes of the current file that have not been appended yet.
     bytes_left: u64,
     files: usize,
     renames: usize,
@@ -75,7 +75,8 @@ impl ZipEncoder {
         Ok(self.writer.finish()?.into_inner().0.into_inner().into())
     }
 
-    /// The writer would give a truncated file a matching size and checksum.
+    /// Fails if the current file is incomplete, because the writer would give a truncated file a
+    /// matching size and checksum.
     fn check_complete(&self) -> io::Result<()> {
         match self.bytes_left {
             0 => Ok(()),
