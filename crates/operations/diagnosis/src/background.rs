@@ -24,7 +24,8 @@ pub struct BackgroundReports {
     pub jobs: Result<JobsView, String>,
     /// The disk caches of the gateways.
     pub caches: Result<CacheView, String>,
-    /// The grants that a provisioning file once made and no longer has.
+    /// The access that an earlier provisioning file granted, and that the current one no longer
+    /// lists.
     pub omitted_grants: Result<Vec<String>, String>,
     /// The cluster's part in a pair of sites.
     pub site: Result<SiteStatusView, String>,
@@ -58,8 +59,8 @@ pub struct ReportError {
 }
 
 impl BackgroundReports {
-    /// Gets each report from `get`, which takes a path of the admin API. During an outage, which
-    /// holds up all work, none is requested.
+    /// Gets each report from `get`, which takes a path of the admin API. No report is requested
+    /// during an outage, because it blocks all background work anyway.
     pub async fn read<B: AsRef<[u8]>, F: Future<Output = Result<B, ReportError>>>(
         cluster: &ClusterView,
         get: impl Fn(&'static str) -> F,

@@ -10,7 +10,8 @@ use crate::{Area, Fix, Problem, problem};
 /// Shorter faults are usual while a gateway replaces its predecessor.
 const FAULT_SECONDS_MIN: u64 = 10;
 
-/// A pin may be incomplete for this long before that is a problem. It covers a terabyte.
+/// A pin may be incomplete for this long before that is a problem. That is enough to fetch a
+/// terabyte.
 const INCOMPLETE_SECONDS_MIN: u64 = 3_600;
 
 /// What the gateways should cache, and what they have.
@@ -29,7 +30,7 @@ pub struct CacheView {
 pub struct WarmRequestView {
     /// `s3://BUCKET/PREFIX`, or `ORG/NAME@REVISION`.
     pub target: String,
-    /// Whether the data stays cached, and follows its keys.
+    /// Whether the data stays cached, and is fetched again when the objects change.
     pub pinned: bool,
 }
 

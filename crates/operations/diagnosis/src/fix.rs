@@ -1,11 +1,12 @@
-//! How a problem ends: a [`Remedy`] for programs, and the advice for people that is built from it.
+//! The fix for a problem: a [`Remedy`] for programs, and the advice for people that is built from
+//! it.
 //!
 //! The simulator's operator follows the remedies, so they are the advice that is tested. A command
 //! is never taken from the text of an error, and an object's key is always a single argument.
 
 use serde::Serialize;
 
-/// Who or what ends a problem.
+/// The kind of action that fixes a problem.
 #[derive(Serialize, Clone, Copy, PartialEq, Eq, Debug)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum RemedyKind {
@@ -23,8 +24,8 @@ pub(crate) enum RemedyKind {
 #[derive(Serialize, PartialEq, Eq, Debug)]
 pub(crate) struct Remedy {
     pub(crate) kind: RemedyKind,
-    /// The program and its arguments. With another kind than `Command`, this is the last resort if
-    /// the cause cannot be repaired.
+    /// The program and its arguments. If the kind is not `Command`, this is the last resort if the
+    /// cause cannot be repaired.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) command: Vec<String>,
     /// Another command that ends the problem, if the operator has to choose between two outcomes.
@@ -64,7 +65,8 @@ impl Fix {
         Self::new(RemedyKind::External, explanation)
     }
 
-    /// Adds the command for when the cause cannot be repaired.
+    /// Sets the command. Unless the kind is `Command`, it is the last resort if the cause cannot be
+    /// repaired.
     pub(crate) fn or_run(mut self, arguments: &str) -> Self {
         self.remedy.command = command_line(arguments);
         self

@@ -101,7 +101,8 @@ pub fn text(problems: &[Problem]) -> String {
     problems.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// Finds all problems in the reports of a cluster and its nodes, the worst first.
+/// Finds all problems in the reports of a cluster and its nodes. An outage comes first, and the
+/// others follow roughly by urgency.
 #[must_use]
 pub fn find(
     cluster: &ClusterView,
@@ -374,7 +375,8 @@ mod tests {
         serde_json::from_value(drive).expect("a drive")
     }
 
-    /// Goal: every kind of fault is named, what has stopped first, and a sound cluster has none. Method: a cluster with one of each.
+    /// A healthy cluster has no problems. In a cluster with several kinds of fault, each is
+    /// reported, and the outage comes first.
     #[test]
     fn faults_are_named_by_their_weight() {
         let mut cluster = ClusterView {

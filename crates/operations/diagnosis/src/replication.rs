@@ -23,7 +23,8 @@ pub struct DestinationWaitView {
     pub cause: Option<DestinationWaitCause>,
     /// The oldest failing write as `BUCKET/KEY`, if that is the cause.
     pub path: String,
-    /// A version that it lacks in spite of its recovery point, in the same form; empty if none.
+    /// A version that the destination lacks although its recovery point has passed it, as
+    /// `BUCKET/KEY`; empty if there is none.
     pub left_out: String,
     /// Whether the cluster level is too low for `replicate unblock --expire`.
     pub needs_level: bool,
@@ -39,7 +40,7 @@ pub enum DestinationWaitCause {
     Full,
     /// Some writes keep failing.
     FailingWrite,
-    /// Deletes pass a failing write, but the recovery point does not.
+    /// Deletes no longer wait for a failing write, but the recovery point still does.
     UnblockedWrite,
     /// The recovery point passes writes that cannot be sent, because an operator unblocked them.
     LeftOut,
@@ -176,7 +177,7 @@ fn fix_for_cause(wait: &DestinationWaitView) -> Option<Fix> {
     })
 }
 
-/// Adds the command that gives the destination up.
+/// Adds the command that removes the destination, as the last resort.
 fn or_remove(fix: Fix, wait: &DestinationWaitView) -> Fix {
     let fix = match wait.bucket.as_str() {
         "" => fix.or_run("site remove"),

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Area, Fix, Problem, problem};
 
-/// The response of the routes for sites.
+/// The response of the admin routes below `/_admin/v1/site`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SiteStatusView {
@@ -39,7 +39,8 @@ pub(crate) fn find(view: &SiteStatusView) -> Vec<Problem> {
     find_two_primaries(view).into_iter().chain(find_unconfirmed_revocations(view)).collect()
 }
 
-/// Once the sites reach each other, the former primary reports the choice itself.
+/// Reports a promotion that the other site has not confirmed. Once the sites reach each other, the
+/// former primary reports the conflict itself.
 fn find_two_primaries(view: &SiteStatusView) -> Option<Problem> {
     let what = "there may be two primaries, because the other site has not confirmed the promotion";
     let fix = "restore the link, and run `adminctl site rejoin` there. To keep that site's state \

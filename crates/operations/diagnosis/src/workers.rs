@@ -9,7 +9,8 @@ use crate::{Area, Fix, Problem, Severity, problem};
 /// Shorter failures are usual while nodes restart.
 const FAILING_SECONDS_MIN: u64 = 10;
 
-/// A wait shows within five minutes, although it is noticed only after a pass over the work.
+/// A wait is reported after this long. It is less than five minutes, so that a wait shows within
+/// that time even though a worker notices it only after a pass over its work.
 const WAITING_SECONDS_MIN: u64 = 240;
 
 /// One problem for each worker, however many nodes have it.
