@@ -116,7 +116,8 @@ pub struct DrivePlan {
     pub formats: bool,
     /// The line to add to fstab.
     pub fstab: Option<String>,
-    /// The lines of fstab that name what the disk held. They would make the next boot fail.
+    /// The lines of fstab that refer to the disk's old file systems. They are removed, because they
+    /// would make the next boot fail.
     pub fstab_removed: Vec<FstabEntry>,
     /// Whether it has to be mounted.
     pub mounts: bool,

@@ -91,8 +91,8 @@ impl Report {
 mod tests {
     use super::*;
 
-    /// The explanation and the fix are printed below each check that did not pass, without terminal
-    /// control characters.
+    /// The explanation and the fix are printed below a failed check, without terminal control
+    /// characters.
     #[test]
     fn cures_stand_below_faults() {
         let check = |verdict, found: &str, cure: &str| Check {

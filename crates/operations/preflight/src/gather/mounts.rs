@@ -204,7 +204,8 @@ mod tests {
             kind: "xfs".to_owned(),
             options: options.iter().map(|&option| option.to_owned()).collect(),
         };
-        // A space within quotes ends the word for `mount` as well.
+        // Quotes do not protect a space, in `mount` or here, so only the line with `\040` has this
+        // label.
         assert_eq!(planned.last(), Some(&entry("LABEL=H 1", "/mnt/h", &["noatime", "nofail"])));
         assert_eq!(["\\", "\\04", "\\999", "é\\040"].map(unescape), ["\\", "\\04", "\\999", "é "]);
     }

@@ -9,7 +9,8 @@ use crate::{
     text::{counted, decimal},
 };
 
-/// `has_directories` is whether any drive directories are known.
+/// Runs the checks of the data drives. `has_directories` says whether any drive directories are
+/// known.
 pub(super) fn all(
     data: &[&DiskFacts],
     has_directories: bool,
