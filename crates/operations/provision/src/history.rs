@@ -45,7 +45,8 @@ struct FileVersion {
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProvisionHistory {
-    /// The digests of the applied files, oldest first. Release 5271ca85 keeps only this field.
+    /// The digests of the applied files, oldest first. The older release 5271ca85 (a commit hash)
+    /// keeps only this field.
     applied: Vec<SecretText>,
     /// The last file that was applied at startup.
     current: Option<FileVersion>,
@@ -81,8 +82,8 @@ impl ProvisionHistory {
         self.is_complete.unwrap_or(self.applied.is_empty())
     }
 
-    /// Whether the file has changes to apply. An earlier version has none, unless the node had the
-    /// current one before: then somebody has reverted its file.
+    /// Whether the file has changes to apply. A version that was applied earlier has none, unless
+    /// this node last started with the current version, which means that its file was reverted.
     #[must_use]
     pub fn is_change(&self, file: &StartupFile) -> bool {
         if self.is_imported {
@@ -127,10 +128,12 @@ impl ProvisionHistory {
         self.record_node(file);
     }
 
-    /// Records an `adminctl apply` of the file `name`. Without a name, it omits nothing.
+    /// Records an `adminctl apply` of the file `name`. A file without a name, as from standard
+    /// input, makes no field count as omitted.
     pub fn record_manual(&mut self, name: Option<&str>, manifest: &Manifest) {
         let entries = fields::entries(manifest);
-        // A copy of the startup file must not take over its fields, or a later start omits none.
+        // A copy of the startup file is recorded under the startup file's name. Otherwise, fields
+        // that are later removed from the startup file would not count as omitted.
         let is_copy = self.current_content() == Some(&fields::hash(&entries));
         let startup_name = self.startup_name.as_deref().filter(|_| is_copy);
         let name = startup_name.or(name).unwrap_or(&manifest.digest.0);
@@ -145,7 +148,8 @@ impl ProvisionHistory {
         }
     }
 
-    /// Makes the next application a first one for everything that exists.
+    /// Records an import, after which the next startup file is applied as if for the first time to
+    /// everything that exists.
     pub fn record_import(&mut self, manifest: &Manifest) {
         self.is_complete = Some(self.is_complete());
         self.is_imported = true;
@@ -179,7 +183,8 @@ impl ProvisionHistory {
     fn make_current(&mut self, file: &StartupFile) {
         self.record_startup_name(file);
         self.omitted.record(&file.name, &file.entries, [&self.startup, &self.manual]);
-        // Otherwise, the entries that the file lacks may belong to another node's file.
+        // Forget the entries that the file lacks only if this node had the current file. Otherwise
+        // they may belong to another node's file.
         if self.had_current(file) {
             let is_kept = |key: &String| file.entries.contains_key(key);
             self.manual.retain(|key, _| is_kept(key) || !self.startup.contains_key(key));
@@ -256,8 +261,9 @@ impl EntryEdits<'_> {
         self.is_complete && !self.is_known && !self.is_returning
     }
 
-    /// Whether a field may grant access. One that returns after it was omitted does not: its value
-    /// stayed in the cluster, so any difference is an administrator's change.
+    /// Whether applying a field is allowed to grant access. It is not if the field was omitted and
+    /// is now back in the file: its value stayed in the cluster, so any difference is an
+    /// administrator's change.
     fn may_grant(&self, field: &str) -> bool {
         self.is_complete && (!self.is_returning || value(self.startup, field).is_some())
     }
@@ -273,7 +279,8 @@ impl EntryEdits<'_> {
         self.may_grant(field) && is_changed && !is_kept
     }
 
-    /// Whether the field may have been edited. That is enough for a value that takes access away.
+    /// Whether the field may have been edited. That is enough reason to apply a value that takes
+    /// access away.
     #[must_use]
     pub fn may_be_edited(&self, field: &str) -> bool {
         value(self.startup, field) != value(self.wanted, field)

@@ -155,12 +155,12 @@ pub struct ApplyReport {
     pub changes: Vec<Difference>,
     /// Changes that open a bucket to anonymous clients, a sentence each.
     pub warnings: Vec<String>,
-    /// The grants that a file once made, no longer has, and that remain. An older release does not
-    /// send this.
+    /// The access that remains from an earlier file, and that the current file no longer lists. An
+    /// older release does not send this.
     pub omitted_grants: Option<Vec<String>>,
 }
 
-/// What to do with the grants that a file once made and no longer has.
+/// The action for access that an earlier file granted, and that the current file no longer lists.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum OmittedAction {
     /// They stay, and are reported.

@@ -1,9 +1,9 @@
 //! Tracks the *omitted* fields: those that a file once had and no longer has. Their values stay in
 //! the cluster, so an operator must be told about the ones that grant access.
 //!
-//! A cluster can be provisioned by several files, and their paths tell them apart. A field belongs
-//! to the file that applied it last. A file in another directory is a version of the same file if
-//! it has the same name and a common entry, as in another checkout of a repository.
+//! A cluster can be provisioned by several files, which are distinguished by their paths. A field
+//! belongs to the file that applied it last. A file in another directory is a version of the same
+//! file if it has the same name and a common entry, as in another checkout of a repository.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -158,7 +158,8 @@ const TOPIC: XmlShape = Map(&[ID, ("TopicArn", Renamed("Topic", &Text)), EVENTS,
 const FUNCTION: XmlShape =
     Map(&[ID, ("LambdaFunctionArn", Renamed("CloudFunction", &Text)), EVENTS, KEYS]);
 
-/// S3 reports the absence of these only as malformed XML.
+/// The required fields. They are checked here, because S3 reports a missing one only as malformed
+/// XML.
 const REQUIRED: [&str; 11] = [
     "Rules",
     "CORSRules",
