@@ -1,14 +1,15 @@
 //! Writes the man pages and shell completions of `holdfastd` and `adminctl` into a directory, for
 //! packages.
 //!
-//! An example, so that neither program carries what only packaging needs.
+//! This is a Cargo example, so that neither program includes code that only packaging needs.
 
 use std::{fs, io, path::PathBuf};
 
 use clap::CommandFactory as _;
 use clap_complete::{Shell, generate_to};
 
-/// The daemon's command line by its source: it needs clap alone, and the daemon takes minutes to build.
+/// The daemon's command line, included as source. That file needs only clap, whereas the daemon
+/// takes minutes to build.
 #[allow(dead_code, reason = "only the form of the command line is needed")]
 #[path = "../../daemon/src/config/cli.rs"]
 mod daemon;

@@ -132,7 +132,7 @@ pub(crate) async fn run(
     Ok(expected.attach_to(output?))
 }
 
-/// Lists the versions that the drives which are in service show to have too few shards.
+/// Lists the versions that have too few shards, according to the drives that are in service.
 async fn list_expected(
     losses: &mut LossList,
     client: &Client,

@@ -1,5 +1,5 @@
-//! `adminctl backup`: makes sure that an operator's copies of the drives are of one moment
-//! (docs/backup.md).
+//! `adminctl backup`: makes sure that an operator's copies of the drives are consistent with each
+//! other (docs/backup.md).
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Lists the keys that a command gives up, before it does (INV-ACCEPT-3).
 //!
-//! A list that cannot be had does not stop a command, because it may be the only way out. The
-//! operator is then told why the names are missing.
+//! A command continues even if its keys cannot be listed, because the command may be the only way
+//! to recover. The output then says why the names are missing.
 
 use std::{collections::BTreeSet, io::Write as _, time::Duration};
 

@@ -205,7 +205,7 @@ mod tests {
         }
     }
 
-    /// Goal: a command reaches the drive that was meant, or none.
+    /// A drive is found by its ID, URL or path. An ambiguous or unknown path is an error.
     #[test]
     fn a_drive_is_found_by_id_place_or_path() {
         let drives =

@@ -1,5 +1,5 @@
 //! `adminctl perf`: measures the speed of drives, the network and S3 requests in a running cluster.
-//! The endpoint node has all nodes run the test, and the output names the slowest outlier.
+//! The endpoint node starts the test on all nodes, and the output names the slowest outlier.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,8 +24,8 @@ use crate::{
     tables::{number, print, table},
 };
 
-/// A result that is further below the median is reported as an outlier. Healthy drives of one model
-/// differ by less.
+/// A result that is more than this many percent below the median is reported as an outlier. Healthy
+/// drives of one model differ by less.
 const SLOWER_PERCENT_MAX: u64 = 20;
 
 /// Enough for a node with 60 drives, each written and then read for the maximum of ten minutes.

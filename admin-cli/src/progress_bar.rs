@@ -16,7 +16,8 @@ pub(crate) struct ProgressBar {
 }
 
 impl ProgressBar {
-    /// The command continues if nobody reads its progress.
+    /// Shows the progress. Write errors are ignored, so that the command continues if standard
+    /// error is closed.
     pub(crate) fn show(&mut self, percent: u64, line: &str, is_over: bool) {
         let mut output = std::io::stderr();
         if output.is_terminal() {

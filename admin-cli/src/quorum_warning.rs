@@ -1,4 +1,4 @@
-//! Warns before a command takes a drive out of service that its erasure set needs for a quorum.
+//! Warns before a drive is taken out of service if its erasure set needs it for a quorum.
 
 use holdfast_types::{
     DriveState,

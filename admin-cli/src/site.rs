@@ -273,7 +273,8 @@ pub(crate) async fn if_paired(client: &Client, cluster: &ClusterView) -> Option<
     client.view::<SiteView>(STATUS_PATH).await.ok().filter(|view| view.role != ClusterRole::None)
 }
 
-/// Prints a warning while revocations have not arrived at the other site, if the caller may know.
+/// Prints a warning while revocations have not arrived at the other site. Prints nothing if the
+/// caller may not read the site's status.
 pub(crate) async fn warn_of_revocations(client: &Client) {
     let view = client.view::<SiteStatusView>(STATUS_PATH).await.unwrap_or_default();
     if let Some(problem) = find_unconfirmed_revocations(&view) {

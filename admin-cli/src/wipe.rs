@@ -2,9 +2,9 @@
 //!
 //! It needs no daemon, and refuses to run while a daemon uses the drives or another node of the
 //! volumes is listening. All directories are inspected, listed and confirmed before the first file
-//! is deleted. Files that Holdfast did not create are kept. So are the notes beside the mount
-//! points (docs/internals/format/identity.md), because the disks are still meant to be mounted
-//! there.
+//! is deleted. Files that Holdfast did not create are kept. So are the marker files beside the
+//! mount points (docs/internals/format/identity.md), because the disks are still meant to be
+//! mounted there.
 
 mod files;
 mod peers;
@@ -134,7 +134,7 @@ fn confirm_and_wipe(
 }
 
 /// Fails if a directory is empty only because its disk is not mounted. Such a disk is known from
-/// fstab, or from the note that its drive left beside the mount point.
+/// fstab, or from the marker file that its drive left beside the mount point.
 fn check_mounted<'a>(directories: impl Iterator<Item = &'a str>) -> Result<(), String> {
     let mounts = MountTables::gather(&Computer::here());
     let is_expected = |point: &&Path| {

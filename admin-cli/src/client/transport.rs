@@ -21,7 +21,7 @@ use super::ClientError;
 pub struct AdminHost {
     /// Connects to the nodes.
     pub network: Arc<dyn TargetNetwork>,
-    /// Dates signatures.
+    /// The time that requests are signed with.
     pub clock: Arc<dyn Clock>,
 }
 

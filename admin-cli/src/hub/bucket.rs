@@ -163,7 +163,8 @@ impl HubBucket {
         if repo.read(&marker).await?.is_none() && repo.origin().await? != RepoOrigin::Upstream {
             return Ok(false);
         }
-        // Without this, nodes would take the marker for lost. A full bucket must allow removals.
+        // Without this local marker, nodes would assume that the upstream marker was lost. It is
+        // skipped if the bucket is full, because removals must still work then.
         match self.request(Method::PUT, &repository.local_key(), &[], Bytes::new()).await {
             Err(error) if !is_full(&error) => return Err(error),
             _ => {}

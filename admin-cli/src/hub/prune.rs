@@ -65,7 +65,7 @@ pub(super) async fn run(
         }
     }
     for row in rows.iter_mut().filter(|row| !args.dry_run && row.has_work()) {
-        // A commit may have been used while the user was asked.
+        // Read the uses again, because a commit may have been used during the prompt.
         let result = match read_rules(client, row.name, args).await {
             Ok(rules) => prune(bucket.repo(row.name), &rules, &row.report.revisions).await,
             Err(error) => Err(error),
@@ -85,7 +85,7 @@ async fn read_rules(
 ) -> Result<PruneRules, CallError> {
     let uses =
         match client.get("/_admin/v1/hub/uses", &[("repository", &repository.url_path())]).await {
-            // A node of an earlier release knows no use, so any commit may be in use now.
+            // A node of an earlier release does not record uses, so any commit may be in use now.
             Err(ClientError::Refused { code, .. }) if code == "NotImplemented" => {
                 Ok(CommitUses { known_since: now_seconds(), ..CommitUses::default() })
             }

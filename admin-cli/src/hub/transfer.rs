@@ -118,13 +118,14 @@ impl CommitTransfer<'_> {
         Ok(copies)
     }
 
-    /// The list's own ETags are kept for damaged files, so that their repair reaches the list.
+    /// The files in a commit's list. A damaged file keeps the ETag that the list records, so that
+    /// its repair also updates the list.
     async fn recorded_files(&self, commit: &str) -> Result<FilesByPath, CallError> {
         let repo = self.bucket.repo(self.repository);
         let mut list = repo.read_valid_list(commit).await?.unwrap_or_default();
         if list.on_demand {
             let objects = repo.list_by_key(&self.repository.files_prefix(commit)).await?;
-            // As for an imported commit, no location is cleared.
+            // Treat the commit as imported, so that `add_fetched` clears no location.
             list.imported = true;
             list.add_fetched(self.repository, commit, &objects);
         }

@@ -160,7 +160,8 @@ impl RepoCheck<'_> {
                     list.add_fetched(self.repository, commit, &objects);
                     for (path, file) in list.files {
                         let key = self.repository.file_key(commit, &path, &file);
-                        // A fetched file that was restored or edited is not recognized any more.
+                        // This also catches a fetched file that was restored or edited, which
+                        // `add_fetched` no longer recognizes.
                         if objects.get(&key).map_or("", |it| &it.etag) != file.etag {
                             suspects.push(SuspectFile { commit: commit.clone(), path, key, file });
                         }

@@ -1,7 +1,7 @@
 //! `adminctl import`: moves buckets and users from another S3 server into a cluster
 //! (`docs/import.md`). All state is at the destination, so the command can be killed at any time.
 //!
-//! - A *pass* compares both sides once. `plan` counts the differences, `run` removes them, and
+//! - A *pass* compares both sides once. `plan` counts the differences, `run` fixes them, and
 //!   `verify` reports them as problems.
 //! - A *mark* is the bucket setting that records an import's source and whether it is finished.
 //!   Clients cannot write to a bucket until its import is finished.

@@ -1,4 +1,5 @@
-//! The things in a local source that are not imported, or not certain.
+//! Entries of a local source (MinIO's drives or a salvage) that are not imported, or whose state is
+//! uncertain.
 
 use holdfast_minio_drives::MinioError;
 

@@ -51,7 +51,8 @@ impl ImportPrerequisites {
         })
     }
 
-    /// Whether access to the destination's drives is enough to decrypt its objects.
+    /// Whether the destination has no root key, so that access to its drives is enough to decrypt
+    /// its objects.
     pub(super) fn lacks_root_key(&self) -> bool {
         let node = self.kms.as_ref().and_then(|kms| kms.nodes.first());
         node.and_then(|node| node.root_keys.first()).is_some_and(|id| id == UNPROTECTED)

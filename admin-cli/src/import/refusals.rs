@@ -22,7 +22,8 @@ const TAGS_MAX: usize = 10;
 const TAG_KEY_CHARACTERS_MAX: usize = 128;
 const TAG_VALUE_CHARACTERS_MAX: usize = 256;
 
-/// Has the destination check the bucket itself or, if `query` names one, a setting's document.
+/// Asks the destination to validate the bucket or, if `query` names a setting, that setting's
+/// `document`.
 pub(super) async fn check_at_destination(
     bucket: DestinationBucket<'_>,
     query: &[(&'static str, &str)],

@@ -30,7 +30,7 @@ const PROBLEM_KEYS_MAX: usize = 100_000;
 pub(super) enum PassMode {
     /// Count them.
     Plan,
-    /// Remove them by changing the destination.
+    /// Fix them by changing the destination.
     Run,
     /// Report each as a problem.
     Verify,
@@ -150,7 +150,8 @@ impl ImportReport {
         self.problem_keys.borrow().contains(&(bucket.to_owned(), key.to_owned()))
     }
 
-    /// Records a difference, which is a problem for `verify`. Returns whether to remove it.
+    /// Records a difference, which is a problem for `verify`. Returns whether this pass should fix
+    /// it.
     pub(super) fn difference(&self, subject: FindingSubject<'_>, message: &str) -> bool {
         if self.mode == PassMode::Verify {
             self.problem(subject, message);

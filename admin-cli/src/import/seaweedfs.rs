@@ -34,7 +34,7 @@ impl SourceBucket<'_> {
             }
             for sibling in (' '..'/').map(|character| format!("{stem}{character}")) {
                 let (found, rest) = Box::pin(self.complete_page(&sibling, marker)).await?;
-                // Siblings that fill a page of their own end this one.
+                // If the sibling's keys fill a whole page, this page ends where that one does.
                 rows.retain(|row| {
                     row.key < sibling || (rest.is_none() && !row.key.starts_with(&sibling))
                 });

@@ -46,7 +46,7 @@ pub(super) struct SourceVersion {
     pub(super) storage_class: String,
     /// Whether its row in the listing lacks a valid time or size.
     pub(super) is_malformed: bool,
-    /// The details from the listing. Only MinIO lists them.
+    /// The details from the listing. Only MinIO and local sources list them.
     pub(super) listed: Option<SourceDetails>,
     pub(super) local: Option<Rc<VersionInFiles>>,
     /// Set if this row only names something in a local source that is missing or uncertain.

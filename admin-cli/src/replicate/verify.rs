@@ -1,4 +1,4 @@
-//! `adminctl replicate verify`: has the server compare both sides, and prints the result.
+//! `adminctl replicate verify`: starts jobs that compare both sides, and prints their results.
 
 use clap::Args;
 use holdfast_types::{

@@ -12,7 +12,7 @@ pub(super) fn to_json(nodes: &[NodeConditionView]) -> Vec<Value> {
         .collect()
 }
 
-/// Leaves out the workers that stand by and have never failed.
+/// A table of the workers. It leaves out those that are inactive and have never failed.
 pub(super) fn text(nodes: &[NodeConditionView]) -> String {
     let mut rows = Vec::new();
     let mut notes = String::new();

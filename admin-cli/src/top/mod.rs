@@ -164,8 +164,8 @@ fn silent(nodes: &[CountersView]) -> Vec<String> {
 mod tests {
     use super::*;
 
-    /// Goal: rates are over the time that a node counted. Method: a node that kept running, one
-    /// that restarted, one that was offline before, and one that is offline now.
+    /// Goal: each node's rates use the interval that its own clock measured. Method: a node that
+    /// kept running, one that restarted, one that was offline before, and one that is offline now.
     #[test]
     fn nodes_count_by_their_own_clocks() {
         let node = |node: &str, seconds: u64, error: &str| CountersView {

@@ -217,7 +217,8 @@ pub(crate) struct Explain {
 impl Explain {
     /// Decides whether `--user` names the user to evaluate or the signing user, and returns it in
     /// the second case. It names the signing user if `--for` or `--anonymous` is given, or if
-    /// `alone` is set because no other user fits the password. Scripts may rely on this.
+    /// `alone` is set, which means that no other user was given for the password. Scripts may rely
+    /// on this.
     pub(crate) fn resolve_user_option(&mut self, alone: bool) -> Option<String> {
         let user = self.named.take()?;
         if alone || self.anonymous || self.whom.is_some() {

@@ -274,8 +274,8 @@ fn find<T>(
     all.into_iter().find(is_wanted).ok_or_else(missing)
 }
 
-/// Names a policy that allows less than in MinIO. The node is not asked, so that this also works
-/// before a cluster is upgraded.
+/// Prints a note if a policy allows less than it does in MinIO. This is evaluated locally, so that
+/// this also works before a cluster is upgraded.
 fn note_narrowed(view: &PolicyView) {
     let dialect = if view.is_minio { Dialect::Minio } else { Dialect::Aws };
     if let Some(advice) =

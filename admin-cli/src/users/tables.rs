@@ -112,7 +112,7 @@ pub(super) fn format_new_key(made: &CreatedKeyView) -> String {
 
 pub(super) fn new_secrets(keys: &[CreatedKeyView]) -> String {
     let mut rows = table(&["USER", "ACCESS KEY", "SECRET KEY"]);
-    // A wrapped secret key could not be copied.
+    // A secret key that is broken across lines could not be copied.
     rows.set_content_arrangement(ContentArrangement::Disabled);
     for key in keys {
         rows.add_row([&key.user, &key.access_key, &key.secret_key.0].map(Cell::new));

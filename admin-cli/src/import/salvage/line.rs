@@ -162,7 +162,8 @@ impl SalvageLine {
         }))
     }
 
-    /// Opens the file. A report or a link must not make the import upload another file.
+    /// Opens the file. It must be inside the salvage's directory, so that a path in a report or a
+    /// symbolic link cannot make the import upload another file.
     fn open(&self, root: &Path) -> io::Result<File> {
         let path = root.join(&self.path).canonicalize()?;
         if !path.starts_with(root) {

@@ -13,7 +13,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 
 use super::line::SalvageLine;
 
-/// The index has one of this many keys.
+/// The number of keys from one entry of the index to the next.
 const INDEX_STEP: usize = 256;
 
 /// The name that a salvage gives a bucket whose record is lost is not valid in S3. Such a bucket
