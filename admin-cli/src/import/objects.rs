@@ -140,7 +140,7 @@ impl<'a> ObjectPass<'a> {
         }
         if !matches!(error.status_from(ServerRole::Source), Some(404 | 405 | 412)) {
             self.report.problem(subject, &error.to_string());
-        } else if self.options.depth == CompareDepth::Details {
+        } else if self.options.depth >= CompareDepth::Details {
             self.report.problem(subject, "changed at the source after it was listed");
         } else if self.report.difference(subject, "changed at the source after it was listed") {
             self.report.warn(subject, "changed at the source during the pass; run it again");
