@@ -10,7 +10,7 @@ use holdfast_preflight::{Check, CheckVerdict, Computer, Hardware, MachineFacts, 
 
 use crate::volumes::{self, Volumes};
 
-/// What is asked.
+/// The arguments of `adminctl preflight`.
 #[derive(clap::Args)]
 pub(crate) struct Preflight {
     #[command(flatten)]

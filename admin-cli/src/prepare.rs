@@ -28,7 +28,7 @@ const FSTAB: &str = "/etc/fstab";
 /// The advice after a failure.
 const AGAIN: &str = "Fix the cause and run the command again; it continues where it stopped";
 
-/// What is asked.
+/// The arguments of `adminctl drive prepare`.
 #[derive(clap::Args)]
 pub(crate) struct PrepareArgs {
     /// Show the plan without changing anything.

@@ -29,7 +29,7 @@ use serde::Serialize;
 
 use crate::volumes::{self, Volumes};
 
-/// What is asked.
+/// The arguments of `adminctl cluster wipe`.
 #[derive(clap::Args)]
 pub(crate) struct Wipe {
     #[command(flatten)]

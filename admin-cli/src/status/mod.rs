@@ -26,7 +26,7 @@ use crate::{
 /// average. Smaller differences are normal.
 const EVEN_PERCENT: u64 = 5;
 
-/// What is asked; all but requests when nothing is.
+/// The arguments of `adminctl status`. Without a subcommand, it shows a summary.
 #[derive(clap::Args, Default)]
 pub(crate) struct StatusArgs {
     #[command(subcommand)]
@@ -37,7 +37,7 @@ pub(crate) struct StatusArgs {
 enum StatusSubcommand {
     /// Show used and free capacity.
     Capacity,
-    /// List current problems, most severe first.
+    /// List current problems, each with its fix.
     Problems,
     /// List the background workers of all nodes, with their last errors.
     Workers,

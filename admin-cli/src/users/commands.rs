@@ -249,7 +249,7 @@ pub(crate) enum AccessKeyCommand {
         #[arg(value_name = "USER")]
         owner: Option<String>,
         /// Expiry, as a duration (90d, 12h) or a date (2030-12-31). By default the key never
-        /// expires.
+        /// expires, except that of an OpenID user, which lasts 90 days.
         #[arg(long, value_name = "TIME")]
         expires: Option<String>,
         /// File with a policy that restricts the key. Without it, the key has all permissions of
