@@ -288,6 +288,9 @@ def test_omitted_grants_are_listed_until_they_are_withdrawn_and_a_rollback_resto
     assert "user bob: remove" in node.adminctl("apply", "--prune", "--dry-run").stdout
     assert node.put("bob", "from-the-file", "work") is None
     assert omitted_grants(node, *problem["remedy"]["command"][2:]) == [GRANTS[6]]
+    [problem] = grant_problems(node)
+    assert [grant for grant in GRANTS if grant in problem["what"]] == [GRANTS[6]]
+    node.adminctl("policy", "detach", "mixed", "--from", "ann")
     assert not grant_problems(node)
     for _ in ("pruned", "rolled back"):
         errors = [node.put(user, "from-the-file", "work") for user in ("ann", "bob", "robot")]

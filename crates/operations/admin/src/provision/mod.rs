@@ -76,7 +76,9 @@ pub(crate) async fn apply(
         report.changes.extend(changes);
         remaining.retain(|grant| grant.difference().is_none());
     }
-    if action != OmittedAction::Report && !is_dry_run {
+    let is_settled =
+        action == OmittedAction::Keep || (action == OmittedAction::Prune && remaining.is_empty());
+    if is_settled && !is_dry_run {
         // Fields that another file has omitted meanwhile were not shown, and stay in `status`.
         let dismiss = |history: &mut ProvisionHistory| {
             if history.omitted == omitted {
