@@ -24,7 +24,7 @@ pub struct FetchedFiles<'a> {
     pub keys: BTreeSet<String>,
     /// All keys whose current version has that header.
     pub current: &'a BTreeSet<String>,
-    /// Since 1970.
+    /// The current time, in seconds since 1970.
     pub now_seconds: u64,
 }
 
@@ -75,7 +75,8 @@ impl FetchedFiles<'_> {
         Ok(users)
     }
 
-    /// Deletes those of the `victims` that are still evictable while no writer can claim them.
+    /// Takes the sweep's lock, so that no writer can claim a file, and deletes those of the
+    /// `victims` that are still evictable.
     pub async fn evict(
         &self,
         victims: Vec<String>,

@@ -27,7 +27,8 @@ pub(super) fn content(meta: &ObjectMeta) -> HeaderList {
     headers
 }
 
-/// Has the destination encrypt the copy in the same mode, with its own key of the same name.
+/// The headers that make the destination encrypt the copy in the same mode. With SSE-KMS, the
+/// destination uses its own key of the same name.
 pub(super) fn encryption(meta: &ObjectMeta) -> HeaderList {
     let Some(envelope) = meta.envelope() else { return Vec::new() };
     if envelope.mode() != Mode::Kms {
@@ -54,7 +55,8 @@ pub(super) fn text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
-/// Whether a response's object was written after this time, as far as its whole seconds show.
+/// Whether a response's `Last-Modified` is after `micros`. That header has only whole seconds, so a
+/// later write within the same second does not count.
 pub(super) fn is_later(found: &HeaderMap, micros: u64) -> bool {
     let modified = httpdate::parse_http_date(text(found, "last-modified"));
     modified.is_ok_and(|time| time > UNIX_EPOCH + Duration::from_micros(micros))

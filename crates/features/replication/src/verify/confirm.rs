@@ -2,7 +2,7 @@
 //!
 //! Under load, most differences are changes on their way. So a key that differs is compared twice
 //! more, each time after the feed has sent everything that was written before. A difference counts
-//! if both sides of the version were the same in those two comparisons.
+//! if neither the source's version nor its copy changed between those two comparisons.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -25,8 +25,9 @@ pub(super) const STALLED: &str = "stalled_backlog";
 const FEED_POLL: Duration = Duration::from_millis(250);
 const STALLED_POLLS: u32 = 160;
 
-/// The time for what this feed does not show: writes that are not acknowledged yet, those from the
-/// other side of a two-way pair, and a site's settings.
+/// The pause before comparing again. It gives time to changes that are not in this cluster's feed:
+/// writes that are not acknowledged yet, writes from the other side of a two-way pair, and changes
+/// of a site's settings.
 pub(super) const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 /// Returns the same keys, with only the differences that last.

@@ -100,7 +100,8 @@ impl PoolManager {
         (0..layout.pools.len()).map(|index| space(index).unwrap_or_default()).collect()
     }
 
-    /// A node of `layout`, which may be one that is only proposed.
+    /// Returns a handle for calls to a node of `layout`. The layout may be only a proposal, so the
+    /// node may not be in the cluster yet.
     fn reach(&self, layout: &Layout, node: NodeIndex) -> StartupNode {
         let url = &layout.nodes[node.get()].url;
         match &self.local {

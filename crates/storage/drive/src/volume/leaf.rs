@@ -2,8 +2,9 @@
 //! forms.
 //!
 //! If long stretches are taken or free, as on an empty or a full drive, a leaf is a list of taken
-//! runs of four bytes each. If it is fragmented by many small shards, it is a bitmap. The maps'
-//! memory therefore depends on the stored data, not on the size of the drive.
+//! runs of four bytes each. If it is fragmented by many small shards, it is a bitmap. The
+//! memory for tracking a drive's blocks therefore depends on the stored data, not on the size of
+//! the drive.
 
 use std::ops::Range;
 

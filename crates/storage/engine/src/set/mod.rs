@@ -108,8 +108,8 @@ use self::{
 };
 
 /// The generation in every ballot. It does not follow the layout's generation, because a drive's
-/// floor covers all its keys. Once that floor had a newer generation, a process with an older
-/// layout could never exceed it.
+/// floor covers all its keys. If it did, and a floor reached a newer generation, a process that
+/// still had an older layout could never pick a ballot above that floor.
 const BALLOT_GENERATION: u32 = 1;
 
 /// The most thin versions that one read waits for. Without a limit the read might never end: a node
@@ -366,7 +366,8 @@ impl Set {
     }
 
     /// As [`Self::update`], but if the write takes a rank among the key's versions, `decide` gets
-    /// the latest version. Also returns the version that was written, if any.
+    /// the latest version. Also returns a version ID, which is that of the written version if the
+    /// decision was to write.
     #[tracing::instrument(name = "set.update", target = "holdfast_trace", skip_all, fields(set = %self.index(), ?key))]
     pub(crate) async fn update_latest<T: Send>(
         &self,

@@ -1,10 +1,10 @@
-//! Stores the events of entries in the feed. An entry with a note *owes* its event until then. The
-//! event is stored before the entry is acknowledged, settled, installed, revised or moved
-//! (INV-FEED-1).
+//! Stores the events of entries in the feed. An entry with a note *owes* its event until that event
+//! is in the feed. The event is stored before the entry is acknowledged, settled, installed,
+//! revised or moved (INV-FEED-1).
 //!
-//! | coordinator | with an entry that owes its event |
+//! | coordinator | action if the entry owes its event |
 //! |---|---|
-//! | its writer; the resolver; one that seals the register | stores the event, then sends Settle |
+//! | the entry's writer, the resolver, a seal | stores the event, then sends Settle |
 //! | a reader or another writer that adopted it | sends no Settle, and leaves it to the resolver |
 //! | a repair, a revision, a move | waits a moment for the writer's Settle, or stores the event |
 

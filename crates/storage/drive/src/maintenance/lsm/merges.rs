@@ -124,8 +124,9 @@ impl Merges {
                 |bytes| may_merge_concurrently(&under_way, bytes),
             )
         };
-        // A merge may include the runs of a filled range only if it reaches the oldest run, because
-        // no outdated item of that range is then left below its output.
+        // A corrupt range is *filled* once its repair is complete. A merge may include the runs of
+        // such a range only if it also includes the oldest run, because no older run is then left
+        // that could have outdated items of that range.
         let planned = plan(CorruptRange::is_unfilled).filter(|(_, reaches_oldest)| *reaches_oldest);
         let planned = planned.or_else(|| plan(|_| true));
         match planned {
