@@ -160,8 +160,8 @@ async fn status(client: &Client, node: &str) -> HealView {
     HealView { node: node.to_owned(), ..view.unwrap_or_else(silent) }
 }
 
-/// Finds a drive by its ID, by its URL, or by a path that no other drive has. A volume stands for
-/// its drive, or for both of its drives while its pool is being widened.
+/// Finds a drive by its ID, by its URL, or by a path that no other drive has. A directory from the
+/// volumes setting stands for its drive, or for both of its drives while its pool is being widened.
 fn find<'a>(drives: &'a [DriveView], wanted: &str) -> Result<Vec<&'a DriveView>, ClientError> {
     if let Some(found) = drives.iter().find(|drive| drive.drive == wanted) {
         return Ok(vec![found]);

@@ -28,7 +28,8 @@ use crate::{
 /// drives of one model differ by less.
 const SLOWER_PERCENT_MAX: u64 = 20;
 
-/// Enough for a node with 60 drives, each written and then read for the maximum of ten minutes.
+/// The time limit for a test. It is enough for a node with 60 drives, each written and then read
+/// for the maximum of ten minutes.
 const TIMEOUT: Duration = Duration::from_secs(86_400);
 
 #[derive(Subcommand)]

@@ -10,7 +10,8 @@ use crate::{
     confirm::{is_confirmed, is_interactive},
 };
 
-/// Prints the warning, if there is one, and asks an operator at a terminal. A script continues.
+/// Warns if the drive's set needs it for a quorum, and then asks for confirmation. With `yes` or
+/// without a terminal, the command continues without asking.
 pub(crate) fn confirm_removal(
     cluster: &ClusterView,
     drive: &DriveView,

@@ -160,7 +160,8 @@ fn first<'a>(layer: &'a Variables, names: &[&str]) -> Option<&'a str> {
     names.iter().find_map(|name| layer.get(*name)).map(String::as_str)
 }
 
-/// MinIO looks for a file without a directory among the container's secrets.
+/// The path of a file that a MinIO variable names. As in MinIO, a name without a directory refers
+/// to a file in `/run/secrets`, where a container has its secrets.
 fn secret_path(file: &str) -> String {
     if file.contains('/') { file.to_owned() } else { format!("/run/secrets/{file}") }
 }

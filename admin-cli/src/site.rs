@@ -24,7 +24,8 @@ const POLL_EVERY: Duration = Duration::from_millis(500);
 /// Waiting ends after this many polls in a row have reported a problem, which takes a minute.
 const PROBLEM_POLLS_MAX: u32 = 120;
 
-/// A command changes the role of every bucket, and there may be thousands.
+/// The time limit for a site command. Such a command changes the role of every bucket, and there
+/// may be thousands of buckets.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Subcommand)]
@@ -236,7 +237,8 @@ async fn post(
     Ok(serde_json::from_str(&client.post(&format!("{STATUS_PATH}/{name}"), query).await?)?)
 }
 
-/// Follows a switch or a rejoin, which continues even if this command ends.
+/// Waits until a switch or a rejoin has made this cluster the standby. The cluster continues the
+/// switch or rejoin even if adminctl exits.
 async fn wait_until_standby(
     client: &Client,
     mut view: SiteStatusView,

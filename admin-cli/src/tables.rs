@@ -246,7 +246,8 @@ pub(crate) fn failures(drives: Option<u32>, nodes: Option<u32>) -> String {
     }
 }
 
-/// As [`failures`], for the weakest version of a set.
+/// Formats, as [`failures`] does, the failures that a set survives before its object version with
+/// the least redundancy becomes unreadable.
 fn read_failures(set: &SetView) -> String {
     let known = failures(set.read_failures_left, set.read_node_failures_left);
     match set.read_failures_left {

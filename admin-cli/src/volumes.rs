@@ -49,7 +49,8 @@ pub(crate) fn explain_missing() -> String {
 
 /// The URL of this machine's node.
 pub(crate) fn local_endpoint(settings: &NodeSettings) -> String {
-    // A node with invalid volumes does not run, which the failed connection reports.
+    // Invalid volumes are ignored here. A node cannot run with them, so the user gets an error when
+    // the connection to the node fails.
     let nodes = parse(&[], settings.volumes().unwrap_or_default()).unwrap_or_default();
     settings.endpoint(&nodes.iter().map(|node| (&*node.host, node.port)).collect::<Vec<_>>())
 }

@@ -167,7 +167,7 @@ fn drive(path: &str) -> Result<Option<WipedDirectory>, String> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         opened => opened.map_err(failed)?,
     };
-    // The lock that drives hold while they are open
+    // Take the same lock that a drive holds while it is open
     // (`crates/storage/drive/src/device/directory_lock.rs`).
     match rustix::fs::flock(&claim, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => {}

@@ -1,4 +1,5 @@
-//! `adminctl pool lost-versions`: the versions that moves have given up.
+//! `adminctl pool lost-versions`: lists the unreadable object versions that were given up during
+//! moves between pools.
 
 use std::collections::BTreeSet;
 

@@ -206,7 +206,7 @@ async fn accept_loss(
     json: bool,
 ) -> Result<String, ClientError> {
     let mut losses = LossList::new(options, json);
-    // If this fails, `add_sets` fails too, and reports it.
+    // If this request fails, `add_sets` below fails too, and reports the failure.
     if let Ok(view) = client.view::<PoolsView>("/_admin/v1/pools").await {
         let blockers = view.progress.blockers.into_iter();
         let unreadable = blockers.filter(|it| !it.key.is_empty() && !it.lacks_space);
@@ -248,7 +248,8 @@ async fn abandon(
     losses.carry_out(&tables::plan(&plan), LossPrompt::Always, start).await
 }
 
-/// Lists the losses in the sets of a pool, or of all pools.
+/// Adds to `losses` what would be lost in the erasure sets of `pool`, or of all pools if `pool` is
+/// `None`.
 async fn add_sets(
     losses: &mut LossList,
     client: &Client,

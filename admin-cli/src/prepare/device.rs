@@ -20,7 +20,8 @@ use rustix::fs::{major, minor};
 /// table was deleted comes right after the first mebibyte.
 const EDGE: u64 = 4 << 20;
 
-/// Blocks between the ends are sampled too, because data need not have a signature.
+/// The number of equal parts into which a disk is divided for sampling. `SAMPLE` bytes are checked
+/// at each boundary between two parts, because data need not have a signature.
 const SAMPLES: u64 = 256;
 const SAMPLE: u64 = 4 << 10;
 

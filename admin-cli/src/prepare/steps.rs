@@ -28,8 +28,8 @@ use rustix::fs::OFlags;
 
 use super::device;
 
-/// The time limit for a secure erase: two hours, in milliseconds. The kernel resets the drive after
-/// it.
+/// The time limit for a secure erase: two hours, in milliseconds. The kernel resets the drive if
+/// the erase takes longer.
 const ERASE_MILLIS_MAX: &str = "--timeout=7200000";
 
 /// The limit for the numbers of fstab backups.
@@ -168,7 +168,8 @@ fn add_lines(table: &Path, lines: &[String]) -> io::Result<()> {
     rewrite(table, &change, |before| fstab::with(before, lines))
 }
 
-/// Replaces the table atomically, after saving a backup. `change` describes the edit to the user.
+/// Replaces the fstab file at `table` atomically, after saving a backup. `change` describes the
+/// edit to the user.
 fn rewrite(table: &Path, change: &str, edit: impl FnOnce(&[u8]) -> Vec<u8>) -> io::Result<()> {
     // If fstab is a symbolic link, replace its target and keep the link.
     let table = fs::canonicalize(table)?;

@@ -16,7 +16,8 @@ use crate::{
     shown,
 };
 
-/// A removal deletes the backlog, which may be long.
+/// The time limit for removing a destination. The removal deletes the destination's backlog of
+/// unsent changes, which may be large.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(3600);
 
 #[derive(Subcommand)]

@@ -47,7 +47,7 @@ pub(super) fn status(views: &[DestinationView]) -> String {
     format!("{rows}{notes}")
 }
 
-/// The line of `adminctl status`; `None` if nothing is replicated.
+/// The line about replication in `adminctl status`; `None` if nothing is replicated.
 pub(crate) fn summary(views: &[&DestinationView]) -> Option<String> {
     let used = || views.iter().filter(|view| view.is_used);
     // An unknown recovery point sorts before every known one.

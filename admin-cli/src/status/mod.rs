@@ -158,7 +158,8 @@ pub(crate) async fn run(
     }
 }
 
-/// The line with a pool's parity. Older releases do not report it.
+/// The line with a pool's parity; `None` if the node runs an older release, which does not report
+/// the parity.
 fn describe_parity(pool: &view::PoolView) -> Option<String> {
     let tolerance = pool.tolerance?;
     let view::PoolTolerance { data_shards, parity, .. } = tolerance;

@@ -34,6 +34,7 @@ pub(super) async fn explain(
     }
 }
 
+/// Describes a request in one sentence, such as
 /// `GetObject /b/k at http://n1:9000 took 3.20 s and returned 200: 3.10 s waiting for drives`.
 fn sentence(request: &RequestView) -> String {
     let RequestView { operation, path, node, status, error, duration_micros, .. } = request;

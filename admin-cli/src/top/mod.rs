@@ -22,10 +22,11 @@ use crate::{
     tables::table,
 };
 
-/// A shorter interval would mostly measure the sampling requests themselves.
+/// The shortest sampling interval. A shorter one would mostly measure the sampling requests
+/// themselves.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// For longer intervals, use Prometheus.
+/// The longest sampling interval. For longer intervals, use Prometheus.
 const INTERVAL_MAX: Duration = Duration::from_secs(3600);
 
 /// The rows and columns that are assumed if the terminal does not report its size.

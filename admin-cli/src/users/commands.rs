@@ -215,10 +215,12 @@ pub(crate) struct Explain {
 }
 
 impl Explain {
-    /// Decides whether `--user` names the user to evaluate or the signing user, and returns it in
-    /// the second case. It names the signing user if `--for` or `--anonymous` is given, or if
-    /// `alone` is set, which means that no other user was given for the password. Scripts may rely
-    /// on this.
+    /// Decides whether `--user` names the user to evaluate or the signing user, and returns the
+    /// name if it is the signing user's.
+    ///
+    /// `--user` names the signing user if `--for` or `--anonymous` is given, or if `alone` is set,
+    /// which means that no other user name was given to go with the password. Scripts may rely on
+    /// this rule.
     pub(crate) fn resolve_user_option(&mut self, alone: bool) -> Option<String> {
         let user = self.named.take()?;
         if alone || self.anonymous || self.whom.is_some() {

@@ -65,7 +65,7 @@ pub(super) fn unreadable(path: &Path, error: &io::Error) -> ClientError {
     ClientError::InvalidArguments(format!("cannot read {}: {error}", path.display()))
 }
 
-/// Seconds since 1970.
+/// The current time, in seconds since 1970.
 pub(super) fn now() -> u64 {
     since_1970(SystemTime::now()).unwrap_or_default()
 }

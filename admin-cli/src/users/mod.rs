@@ -274,8 +274,8 @@ fn find<T>(
     all.into_iter().find(is_wanted).ok_or_else(missing)
 }
 
-/// Prints a note if a policy allows less than it does in MinIO. This is evaluated locally, so that
-/// this also works before a cluster is upgraded.
+/// Prints a note if a policy allows less than it does in MinIO. adminctl evaluates the policy
+/// itself, so that the note also appears before a cluster is upgraded.
 fn note_narrowed(view: &PolicyView) {
     let dialect = if view.is_minio { Dialect::Minio } else { Dialect::Aws };
     if let Some(advice) =
@@ -285,7 +285,8 @@ fn note_narrowed(view: &PolicyView) {
     }
 }
 
-/// Stores a policy, and warns if that replaced MinIO's rules without `--aws`.
+/// Stores a policy. Warns if the old policy followed MinIO's rules and the new one follows AWS's,
+/// unless `--aws` asked for that.
 async fn set_policy(
     client: &Client,
     name: &str,

@@ -123,7 +123,8 @@ pub(super) fn cluster_of(root: &Path) -> Option<String> {
         .or_else(|| by_layout("layout.proposed"))
 }
 
-/// The components of a path; `None` if one is not UTF-8, which Holdfast's names always are.
+/// The components of a path; `None` if one is not UTF-8. The names of Holdfast's files are always
+/// UTF-8.
 fn parts(path: &Path) -> Option<Vec<&str>> {
     path.iter().map(OsStr::to_str).collect()
 }
@@ -172,7 +173,7 @@ fn is_our_file(parts: &[&str]) -> bool {
 mod tests {
     use super::*;
 
-    /// The node's list of names.
+    /// The source file in which the `node` crate lists the file names of a drive's directory.
     const NAMES: &str = include_str!("../../../crates/operations/node/src/drives/file_names.rs");
 
     fn fill(root: &Path, names: &[&str]) {
@@ -236,7 +237,8 @@ mod tests {
         assert!(survey(&root).expect("a folder").files.is_empty(), "nothing is left to do");
     }
 
-    /// Goal: the list here has all that the daemon writes. Method: the names in its source.
+    /// Goal: this module recognizes every file and directory that the daemon writes. Method: check
+    /// each name in `NAMES`.
     #[test]
     fn names_are_those_of_the_daemon() {
         let lists = NAMES.split(" fn ").next().expect("the head of the file");

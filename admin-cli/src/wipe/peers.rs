@@ -13,8 +13,8 @@ use holdfast_preflight::NamedNode;
 /// The time limit for connecting to a node.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The host that directories without a host are given. It is not probed, because a running daemon
-/// is detected by the locks on its drives.
+/// The host that is assumed for volumes that are plain directories. This host is not probed,
+/// because a running daemon is detected by the locks on its drives.
 const HERE: &str = "127.0.0.1";
 
 /// Checks that no node of the volumes is listening. Returns the nodes whose state is unknown.
@@ -44,7 +44,8 @@ pub(super) fn check_stopped(nodes: &[NamedNode]) -> Result<Vec<String>, String> 
     })
 }
 
-/// `None` if the node's machine neither accepts nor refuses a connection.
+/// Whether the node's port accepts connections; `None` if the node's machine neither accepts nor
+/// refuses a connection.
 fn is_listening(node: &NamedNode) -> Option<bool> {
     let mut state = None;
     for address in (node.host.as_str(), node.port).to_socket_addrs().ok()? {

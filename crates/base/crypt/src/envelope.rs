@@ -1,4 +1,5 @@
-//! An object key, wrapped and bound to its object.
+//! The envelope of an object: its *object key* (the key that encrypts its body), wrapped and bound
+//! to that object.
 
 use bytes::Bytes;
 use prost::Message;
@@ -22,7 +23,7 @@ pub enum Mode {
 pub struct ObjectName<'a> {
     /// The ID of its bucket, which a recreated bucket does not share.
     pub bucket: u128,
-    /// Its key.
+    /// The object's S3 key, that is, its name in the bucket.
     pub key: &'a [u8],
 }
 

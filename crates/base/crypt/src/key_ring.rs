@@ -11,7 +11,7 @@ use crate::{error::CryptError, key::random};
 /// The format of a ring whose versions are all active and wrapped by its root key.
 const FORMAT: u32 = 1;
 
-/// The format of any other ring.
+/// The format of a ring with a version that is not active, or that has a root key of its own.
 const RECOVERY_FORMAT: u32 = 2;
 
 /// The limit on the versions of all keys together, because every node reads the whole ring and
@@ -27,7 +27,8 @@ pub struct RingDocument {
     format: u32,
     /// The ID of the root key that wraps every version without a root key of its own.
     pub root: String,
-    /// The root key before a change, until the write that changed it is known to be durable.
+    /// The ID of the root key from before a rewrap. It is kept until the write of the rewrapped
+    /// ring is known to be durable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_root: Option<String>,
     /// The keys by name.
@@ -39,7 +40,7 @@ pub struct RingDocument {
 pub struct RingKey {
     /// The version for new objects. `None` while the key is being created, and after its removal.
     pub current: Option<KeyVersionId>,
-    /// In the order in which they were added.
+    /// The key's versions, in the order in which they were added.
     pub versions: Vec<WrappedVersion>,
 }
 
@@ -130,7 +131,8 @@ impl RingDocument {
         version.root.as_deref().unwrap_or(&self.root)
     }
 
-    /// The other root keys that wrap a version which is not removed.
+    /// The IDs of the root keys, other than the ring's `root`, that wrap a version which is not
+    /// removed.
     #[must_use]
     pub fn other_roots(&self) -> BTreeSet<&str> {
         let kept = self.versions().filter(|(_, version)| version.state != VersionState::Removed);

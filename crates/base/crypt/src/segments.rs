@@ -6,8 +6,8 @@
 //! header (40)   | 65,480 bytes, tag (16) | 65,520 bytes, tag (16) | ... | the rest, tag (16)
 //! ```
 //!
-//! A segment has 64 KiB with its tag, and the header counts towards the first one. The last
-//! segment is empty only if the whole plaintext is.
+//! A full segment takes 64 KiB including its tag. The first segment is 40 bytes shorter, because
+//! the header counts towards its 64 KiB. The last segment is empty only if the whole plaintext is.
 
 use std::ops::Range;
 

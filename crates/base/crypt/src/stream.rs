@@ -79,8 +79,11 @@ impl Encryptor {
         &self.cipher.header
     }
 
-    /// Takes bytes from `plain` until a segment is ready, or returns `None` when it is used up.
-    /// A full segment waits for the next byte, because its nonce says whether it is the last.
+    /// Takes bytes from `plain` until a segment is ready, and returns that segment encrypted.
+    /// Returns `None` when `plain` is used up.
+    ///
+    /// A full segment is held back until another byte arrives, because a segment's nonce says
+    /// whether it is the last segment.
     pub fn push(&mut self, plain: &mut impl Buf) -> Option<Bytes> {
         let start = segments::start(self.index);
         let full = segments::start(self.index + 1) - start;
@@ -120,8 +123,8 @@ pub struct Decryptor {
 }
 
 impl Decryptor {
-    /// Expects the bytes that [`segments::stored_range`] names for `range` of a plaintext of
-    /// `size` bytes.
+    /// Starts to decrypt `range` of a plaintext of `size` bytes. [`Self::push`] must then be given
+    /// the stored bytes that [`segments::stored_range`] names for that range.
     ///
     /// # Errors
     /// When the header is invalid, or no stream can be that long.

@@ -18,7 +18,8 @@ pub enum TokenError {
     /// The text is not a JSON Web Token that names an access key.
     #[error("the token is malformed")]
     Malformed,
-    /// The token names another algorithm. It must not choose how it is verified (RFC 8725, 3.1).
+    /// The token names an algorithm other than HS512. A token must not be allowed to choose how it
+    /// is verified (RFC 8725, 3.1).
     #[error("the token is not signed with HS512")]
     Algorithm,
     /// The signature does not match: the token was signed with another key, or modified.

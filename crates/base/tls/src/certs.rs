@@ -70,7 +70,7 @@ impl Certs {
     }
 
     /// Like [`Self::open`], but a directory with neither a certificate nor a key is used only to
-    /// verify peers. Reloads do not change that.
+    /// verify peers. A reload then ignores a certificate that was added later.
     ///
     /// # Errors
     /// [`TlsError`] for the first problem found.
@@ -156,7 +156,8 @@ impl Certs {
     /// success, every reload repeats the check and also requires a CA in `CAs/`.
     ///
     /// # Errors
-    /// [`TlsError`] when it is not, or when `host` is not a host name or IP address.
+    /// [`TlsError`] when the certificate is not valid for `host`, or when `host` is not a host name
+    /// or IP address.
     pub fn check_name(&self, host: &str) -> Result<(), TlsError> {
         self.current().check_name(&self.dir, host)?;
         // A node has only one name, so a second call has nothing to change.

@@ -99,7 +99,8 @@ fn lacks_issuer(used: &[&CertificateFields], known: &KnownIssuers) -> bool {
             || all().any(|ca| ca.subject == one.issuer && ca.is_self_signed())
             || all().any(|ca| ca.subject == one.subject)
     };
-    // Without `CAs/`, the issuer of an intermediate certificate is most likely a private root.
+    // If `CAs/` has no certificates and the chain has an intermediate certificate, the unknown
+    // issuer is most likely a private root CA, so the chain counts as complete.
     let has_private_root = known.own.is_empty() && used.len() > 1;
     !has_private_root && !used.iter().any(is_anchored)
 }

@@ -21,7 +21,7 @@ pub(crate) struct CertificateFields {
 }
 
 impl CertificateFields {
-    /// `None` when `der` is not a certificate.
+    /// Reads the fields from a certificate in DER; `None` when `der` is not a certificate.
     pub(crate) fn parse(der: &[u8]) -> Option<Self> {
         let signed = first(first(der)?)?;
         // After the optional version come the serial number and the signature algorithm.

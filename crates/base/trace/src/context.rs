@@ -42,8 +42,8 @@ pub fn outgoing() -> Option<Context> {
     })
 }
 
-/// Creates the span for a peer's call with `span`, as a child of `context`. Returns [`Span::none`]
-/// if the peer does not trace the call.
+/// Calls `span` to create the span for a peer's call, and makes it a child of the span in
+/// `context`. Returns [`Span::none`] if the peer does not trace the call.
 pub fn incoming(context: &Context, span: impl FnOnce() -> Span) -> Span {
     match context.remote() {
         Some(remote) if remote.is_sampled() => {

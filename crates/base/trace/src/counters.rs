@@ -41,11 +41,12 @@ static TOTALS: [AtomicU64; NAMES.len()] = [const { AtomicU64::new(0) }; NAMES.le
 pub enum Counter {
     /// CPU time under the lock of a drive.
     DriveLock,
-    /// CPU time of the tasks that serve the calls of peers, including drives that they run.
+    /// CPU time of the tasks that serve the calls of peers, including the drive requests that those
+    /// tasks process themselves.
     ServingExchange,
     /// CPU time of the tasks that read the replies of peers.
     CallingExchange,
-    /// Requests that drives have decided.
+    /// Requests that drives have processed.
     DriveRequests,
     /// Calls received from peers.
     PeerCalls,

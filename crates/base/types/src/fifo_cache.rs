@@ -28,8 +28,8 @@ impl<K: Clone + Eq + Hash, V> FifoCache<K, V> {
         self.values.get(key).map(|(_, value)| value)
     }
 
-    /// Replaces the value of `key` with one that takes `bytes`. A value that is larger than the
-    /// whole cache is dropped.
+    /// Stores `value`, whose size is `bytes`, in place of any old value of `key`. A value that is
+    /// larger than the whole cache is not stored, but the old value is still removed.
     pub fn insert(&mut self, key: K, value: V, bytes: usize) {
         if let Some((number, _)) = self.values.remove(&key) {
             self.used_bytes -= self.queue.remove(&number).map_or(0, |(_, bytes)| bytes);
