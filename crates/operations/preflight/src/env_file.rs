@@ -62,8 +62,9 @@ fn first_line(text: &str) -> (&str, &str) {
     text.split_once('\n').unwrap_or((text, ""))
 }
 
-/// Returns whether the line starts with `export`, the name, and the offset of the value. An invalid
-/// name is returned too, because its value may span several lines that must be skipped.
+/// Returns three things: whether the line starts with `export`, the variable's name, and the offset
+/// of its value. An invalid name is returned too, because its value may span several lines that
+/// must be skipped.
 fn name_and_value(line: &str) -> Option<(bool, &str, usize)> {
     let (before, _) = line.split_once('=')?;
     let name = before.trim();

@@ -270,7 +270,7 @@ impl<'a> NewDrive<'a> {
         let is_standard = |entry: &FstabEntry| {
             place_at(entry).is_some_and(|it| entry.source == format!("LABEL={}", request.label(it)))
         };
-        // This disk is not mounted, so a line that is in use is served by another disk.
+        // This disk is not mounted, so whatever is mounted at a line's mount point is another disk.
         let is_in_use = |entry: &FstabEntry| found.mount_at(&entry.point).is_some();
         let unused = || found.mounts.planned.iter().filter(|it| !is_standard(it) && !is_in_use(it));
         let mut stale: Vec<FstabEntry> =

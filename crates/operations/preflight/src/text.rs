@@ -25,7 +25,8 @@ fn is_safe(c: char) -> bool {
     c == '\n' || !(c.is_control() || turns)
 }
 
-/// Decodes UTF-8 and drops a byte order mark. Windows PowerShell writes UTF-16 with such a mark.
+/// Decodes UTF-8, or UTF-16 that starts with a byte order mark, as Windows PowerShell writes it.
+/// Any byte order mark is dropped.
 ///
 /// # Errors
 /// When the bytes are in another encoding.

@@ -1,6 +1,7 @@
 //! The fields of a manifest in the form that a cluster stores: names and hashes, but no secrets.
 //!
-//! If a release computed other hashes, it would apply unchanged fields again. A test pins them.
+//! If a release computed other hashes, it would apply unchanged fields again. A test therefore pins
+//! the hashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -37,7 +37,7 @@ pub fn parse_file(text: &str, sources: &SecretSources<'_>) -> Result<Manifest, L
     let text = text.replace("\r\n", "\n");
     let mut root = yaml::parse(&text)?;
     if let ValueContent::Map(fields) = &mut root.content {
-        // As in Compose files, these only hold anchors.
+        // As in Compose files, fields whose names start with `x-` only hold YAML anchors.
         fields.retain(|name, _| !name.starts_with("x-"));
     }
     root.check_fields(&["buckets", "policies", "users", "groups", "svcaccts"])?;
@@ -52,8 +52,9 @@ pub fn parse_file(text: &str, sources: &SecretSources<'_>) -> Result<Manifest, L
     Ok(Manifest { digest, buckets, policies, users, groups, access_keys })
 }
 
-/// Clusters store this hash. If a release computed another one, an upgrade would apply old files
-/// again, so it depends on the text and not on how this release represents it.
+/// Hashes a file's text and its secrets. Clusters store this hash, and if a release computed
+/// another one, an upgrade would apply old files again. The hash therefore depends on the text, and
+/// not on how this release represents the parsed file.
 fn digest<'a>(text: &str, secrets: impl Iterator<Item = &'a SecretText>) -> SecretText {
     let mut hash = Sha256::new_with_prefix(text);
     for secret in secrets {

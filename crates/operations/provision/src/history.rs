@@ -12,7 +12,7 @@ use crate::{
     omitted::OmittedFields,
 };
 
-/// The oldest digests are dropped beyond this number, which takes 350 kB.
+/// The most digests that are kept, which together take 350 kB. The oldest are dropped first.
 const DIGESTS_MAX: usize = 10_000;
 
 /// The file that a node starts with.
@@ -24,7 +24,8 @@ pub struct StartupFile {
 }
 
 impl StartupFile {
-    /// `node` must stay the same across restarts, and be unique among both sites.
+    /// Describes the file `name` that `node` starts with. `node` must stay the same across
+    /// restarts, and be unique among the nodes of the primary and the standby site.
     #[must_use]
     pub fn new(name: &str, manifest: &Manifest, node: Option<String>) -> Self {
         let entries = fields::entries(manifest);
@@ -110,9 +111,10 @@ impl ProvisionHistory {
         }
         let current = self.current_position();
         match self.position(&file.version) {
-            // Nodes of 5271ca85 then skip this text too.
+            // Add the digest, so that nodes of the older release 5271ca85 skip this file too.
             None => self.insert_digest(current.unwrap_or(0), &file.version.digest),
-            // `adminctl apply` or a node of 5271ca85 has applied it.
+            // `adminctl apply` or a node of release 5271ca85 has applied this file after the
+            // current one.
             position if position > current => self.make_current(file),
             Some(_) => {}
         }
@@ -247,7 +249,8 @@ pub struct EntryEdits<'a> {
     /// Whether an applied file had the entry.
     pub is_known: bool,
     is_complete: bool,
-    /// Whether the file is an earlier one, or has an omitted account with its former secret key.
+    /// Whether this version of the file was applied before, or the entry is an account that was
+    /// omitted and is now back with its former secret key.
     is_returning: bool,
     wanted: Option<&'a EntryFields>,
     startup: Option<&'a EntryFields>,
@@ -268,8 +271,8 @@ impl EntryEdits<'_> {
         self.is_complete && (!self.is_returning || value(self.startup, field).is_some())
     }
 
-    /// Whether to apply a field to something that exists. The first application keeps a value
-    /// that `is_protected`.
+    /// Whether to apply a field to something that exists. When a file applies the entry for the
+    /// first time, the existing value is kept if `is_protected` is true.
     #[must_use]
     pub fn applies(&self, field: &str, is_protected: bool) -> bool {
         let manual = value(self.manual, field);

@@ -163,11 +163,11 @@ pub struct ApplyReport {
 /// The action for access that an earlier file granted, and that the current file no longer lists.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum OmittedAction {
-    /// They stay, and are reported.
+    /// The access stays, and is reported.
     Report,
-    /// They are withdrawn.
+    /// The access is withdrawn.
     Prune,
-    /// They stay, and are no longer reported.
+    /// The access stays, and is no longer reported.
     Keep,
 }
 

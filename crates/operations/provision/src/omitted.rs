@@ -21,7 +21,7 @@ const ENTRY: &str = "";
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OmittedFields {
-    /// By entry and field, the path of the file that has it.
+    /// For each entry and each of its fields, the path of the file that the field belongs to.
     files: BTreeMap<String, BTreeMap<String, String>>,
     /// The last values of the omitted fields.
     values: FileEntries,

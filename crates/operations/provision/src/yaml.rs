@@ -6,7 +6,8 @@ use granit_parser::{Event, Parser, ScalarStyle, StrInput};
 
 use crate::value::{FileValue, LineError, Parsed, ValueContent};
 
-/// Three times the depth of a policy's conditions. It limits the stack of all recursive readers.
+/// The deepest nesting of values that is allowed, which is three times the depth of a policy's
+/// conditions. It limits the stack of all recursive readers.
 const DEPTH_MAX: usize = 32;
 
 /// The memory for copies of anchored values, which nested aliases multiply.
@@ -17,7 +18,8 @@ pub(crate) fn parse(text: &str) -> Parsed<FileValue> {
     read(text, 0, Rc::default())
 }
 
-/// Reads the document in a field's text, with the lines and the alias budget of its file.
+/// Reads a document that is embedded in a field's text. Its line numbers are those of the enclosing
+/// file, and its aliases count towards that file's `COPIED_BYTES_MAX`.
 pub(crate) fn parse_within(field: &FileValue, text: &str) -> Parsed<FileValue> {
     // The string usually is a block that starts on the next line.
     let lines_before = field.line - usize::from(!text.contains('\n'));
@@ -138,7 +140,8 @@ impl<'t> YamlReader<'t> {
     }
 }
 
-/// A map, which may also be written as a string of JSON.
+/// Parses `value` if it is a map that is written as a string of JSON. Any other value is returned
+/// unchanged.
 pub(crate) fn embedded(value: &FileValue) -> Parsed<FileValue> {
     match value.text() {
         Ok(text) if text.trim_start().starts_with('{') => parse_within(value, text),

@@ -1,7 +1,8 @@
 //! The table of environment variables: their names, defaults and meanings.
 //!
-//! The daemon takes the known, secret and MinIO names from it. This crate never reads the
-//! environment, so no value can appear in the help. The daemon's `config` module parses values.
+//! The table tells the daemon which variables exist, which are secret, and what MinIO calls them.
+//! This crate never reads the environment, so no value can appear in the help. The daemon's
+//! `config` module parses values.
 //!
 //! | module | holds |
 //! |---|---|

@@ -5,13 +5,14 @@
 //!
 //! The table also lists actions that Holdfast does not serve, so that it accepts the policies that
 //! AWS and MinIO accept and still catches a misspelt name. Sources: AWS's service authorization
-//! reference for S3, STS and KMS, and `policy/` in minio/pkg. `s3:FetchModel` is the model hub's.
+//! reference for S3, STS and KMS, and `policy/` in minio/pkg. `s3:FetchModel` is Holdfast's own
+//! action, for the model hub.
 
 use std::sync::LazyLock;
 
 use crate::pattern::{Pattern, PatternSyntax};
 
-/// What precedes a key's name in the resource of a request.
+/// The text that precedes a KMS key's name in the resource of a request.
 pub const KEY_ARN_PREFIX: &str = "arn:minio:kms:::";
 
 /// The kind of resource that an action applies to.

@@ -136,8 +136,9 @@ fn evaluate(
             return unmentioned(Some(Reason::new(limit, None, ReasonKind::Allows)));
         }
     }
-    // MinIO's Allow of s3:GetObject extends to versions, and AWS's Deny of it does not. An action
-    // that is denied must not be the reason to allow another one.
+    // In a MinIO policy, an Allow of `s3:GetObject` extends to versions, but in an AWS policy a
+    // Deny of that action does not. If an AWS policy denies the general action, an Allow of that
+    // action must not be the reason to allow the request's own action.
     if identity.iter().any(|named| named.policy.dialect() == Dialect::Minio)
         && let Some(general) = query.with_minio_action()
     {

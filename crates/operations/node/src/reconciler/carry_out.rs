@@ -138,7 +138,8 @@ impl Reconciler {
         made
     }
 
-    /// Checks that a set can spare an amnesic drive, whose older shards are intact (INV-MEMBER-6).
+    /// Checks that a set can spare an amnesic drive. Such a drive's older shards are intact, so
+    /// objects may still need them (INV-MEMBER-6).
     async fn check_spare(
         &self,
         seat: &SeatReport,

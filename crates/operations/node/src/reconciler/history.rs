@@ -54,9 +54,9 @@ pub struct History {
     pub(crate) unsaved_counts: Option<String>,
     /// The number of deletable pools in the layout.
     pub(crate) deletable_pools: usize,
-    /// When the drives of the newest of them are closed.
+    /// The time at which to close the drives of the pool that became deletable last.
     pub(crate) close_at: Option<Instant>,
-    /// Why the files of such a drive could not be deleted the last time.
+    /// Why the files of a deletable pool's drive could not be deleted the last time.
     pub(crate) undeleted: Option<String>,
     /// Whether the sets' membership registers have been read since the cluster became ready.
     pub(crate) has_learnt: bool,

@@ -1,8 +1,8 @@
 //! The worker that opens, closes and replaces this node's drives while the node runs.
 //!
 //! Every few seconds it surveys the directory of each seat, and [`action`] decides what to do.
-//! `carry_out` then has the engine change the membership, [`DriveDirectories`] format the
-//! directory, or the supervisor open or close the drive.
+//! `carry_out` then asks the engine to change the membership, [`DriveDirectories`] to format the
+//! directory, or the supervisor to open or close the drive.
 //!
 //! The same rounds store the layout, the open counts and the quarantine list on the drives.
 
@@ -507,8 +507,8 @@ impl Reconciler {
     }
 }
 
-/// Treats a drive that the layout has replaced like one that lost writes, because an object may
-/// still need its shards.
+/// Marks a seat as amnesic if its directory contains a drive that no longer has a slot in the
+/// layout. As with a drive that lost writes, an object may still need that drive's shards.
 fn mark_replaced(seat: &mut SeatReport, there: &SurveyedDirectory, layout: &Layout) {
     if let DirectoryContents::Formatted { drive, .. } = there.found
         && layout.slot_of(drive).is_none()

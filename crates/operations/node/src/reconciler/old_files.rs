@@ -32,7 +32,8 @@ pub struct OldFiles {
     engine: Arc<Engine>,
     /// How far the objects of each set were read, while its old files wait to be deleted.
     positions: BTreeMap<SetIndex, Bytes>,
-    /// The duration of the last round. A failed check is repeated only after as long a pause.
+    /// The duration of the last round if it failed, otherwise zero. The worker pauses this long,
+    /// within `PAUSE` and `PAUSE_MAX`, before it repeats a failed check.
     took: Duration,
 }
 

@@ -83,7 +83,8 @@ impl Reconciler {
     /// drive at `path` last served. If so, the drives that its objects moved to may have been
     /// rolled back.
     async fn may_have_lost_objects(&self, path: &str) -> bool {
-        // The markers are read first, because they are removed after the epoch has been raised.
+        // Read the markers of an unfinished `adminctl drive accept` before the memberships, because
+        // the markers are removed after the set epoch has been raised.
         let is_marked =
             self.blocking(|it| it.paths().iter().any(|path| it.is_being_accepted(path))).await;
         self.engine.membership.hear().await;

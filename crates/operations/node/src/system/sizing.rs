@@ -130,8 +130,8 @@ pub struct TransferSizes {
 }
 
 impl TransferSizes {
-    /// Sizes that add no buffers to the defaults of rustls. Reads bypass a buffer of one byte,
-    /// which is the smallest that tokio allows.
+    /// Sizes that add no buffers to the defaults of rustls. The TLS read buffer has one byte, the
+    /// smallest size that tokio allows, so reads bypass it.
     pub const SMALL: Self = Self {
         chunk_bytes: CHUNK_BYTES,
         tls_read_bytes: 1,
@@ -175,7 +175,7 @@ pub struct DriveSizes {
     pub segment_bytes: u64,
     /// The sizes of the first volume and of the largest ones, and the space that stays free.
     pub volumes: VolumeSizes,
-    /// A run is written when this many bytes of records are in memory, at the latest.
+    /// The most bytes of records that the memtable holds before it is written as a sorted run.
     pub overlay_bytes: u64,
     /// The sizes of runs, and of the steps of their merges.
     pub runs: RunSizes,
@@ -213,8 +213,8 @@ impl Sizes {
             restored_bytes: parts(2).clamp(16 * MIB, 16 * GIB),
             // The longest message has to fit.
             log_bytes: parts(2).clamp(CONTROL_MESSAGE_BYTES_MAX as u64, 8 * GIB),
-            // A link of 200 Gbit/s delivers the maximum in 40 ms. A larger buffer would only hold
-            // data that can wait at the clients.
+            // A link of 200 Gbit/s fills the upper limit of 1 GiB in 40 ms. A larger buffer would
+            // only hold data that can wait at the clients.
             stream_bytes: parts(1).clamp(8 * MIB, GIB),
             straggler_bytes: parts(1).clamp(8 * MIB, 4 * GIB),
             peer_bytes: parts(4).clamp(2 * CONTROL_MESSAGE_BYTES_MAX as u64, 8 * GIB),

@@ -47,7 +47,7 @@ fn chrony(text: &str) -> Option<ClockFacts> {
     Some(ClockFacts { is_kept, offset })
 }
 
-/// The line `Offset: +1min 2.345s` of `timedatectl timesync-status`.
+/// Parses the line `Offset: +1min 2.345s` of `timedatectl timesync-status` into seconds.
 fn timesync(text: &str) -> Option<f64> {
     let offset = text.lines().find_map(|line| line.trim().strip_prefix("Offset:"))?.trim();
     let sign = if offset.starts_with('-') { -1.0 } else { 1.0 };

@@ -8,8 +8,8 @@ use std::{collections::BTreeSet, net::IpAddr};
 use super::network::{CONSOLE_PORT, FirewallZone, Peer, is_in_network};
 use crate::machine::{Computer, Known};
 
-/// The zones that other nodes arrive in, or the default zone on a single node. `None` when
-/// firewalld is not running, or no node of the volumes is this machine.
+/// The zones that handle the connections from other nodes, or the default zone on a single node.
+/// `None` when firewalld is not running, or no node of the volumes is this machine.
 pub(super) fn gather(machine: &Computer, peers: &[Peer]) -> Option<Known<Vec<FirewallZone>>> {
     let port = peers.iter().find(|peer| peer.is_here)?.port;
     let state = machine.live().run(&["firewall-cmd", "--state"]).ok()?;

@@ -13,8 +13,8 @@ use crate::machine::{Computer, Known};
 const CAPABILITY_LIST: usize = 0x34;
 /// The ID of the PCI Express capability.
 const EXPRESS: u8 = 0x10;
-/// A longer list must have a cycle, because each entry takes at least 4 of the 192 bytes after the
-/// header.
+/// The most capabilities that are followed. A longer list must have a cycle, because each entry
+/// takes at least 4 of the 192 bytes after the header.
 const CAPABILITIES_MAX: usize = 48;
 
 /// Speed and width of a link.
@@ -77,7 +77,7 @@ impl PciDevice {
     }
 }
 
-/// `0000:01:00.0`: domain, bus, device and function.
+/// Whether `part` is a PCI address such as `0000:01:00.0`: domain, bus, device and function.
 fn is_address(part: &str) -> bool {
     let fields: Vec<&str> = part.split([':', '.']).collect();
     let is_hex = |field: &&str| field.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -92,7 +92,8 @@ fn link(machine: &Computer, directory: &str, which: &str) -> Known<PciLink> {
     parse_link(&speed, &width).ok_or_else(|| format!("unrecognized PCIe link: {speed:?} x{width}"))
 }
 
-/// `16.0 GT/s PCIe` and `4`. A link that is down has `Unknown` and 0.
+/// Parses a speed such as `16.0 GT/s PCIe` and a width such as `4`. A link that is down reports
+/// `Unknown` and 0, which gives `None`.
 fn parse_link(speed: &str, width: &str) -> Option<PciLink> {
     let speed: f64 = speed.split_whitespace().next()?.parse().ok()?;
     let lanes = width.parse().ok().filter(|lanes| (1..=64).contains(lanes))?;

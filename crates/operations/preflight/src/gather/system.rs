@@ -33,13 +33,14 @@ impl System {
     }
 }
 
-/// `PRETTY_NAME="Debian GNU/Linux 12 (bookworm)"`; quotes are optional.
+/// Returns the name in a line such as `PRETTY_NAME="Debian GNU/Linux 12 (bookworm)"`. The quotes
+/// are optional.
 fn pretty_name(text: &str) -> Option<String> {
     let name = text.lines().find_map(|line| line.strip_prefix("PRETTY_NAME="))?;
     Some(name.trim_matches(['"', '\'']).to_owned())
 }
 
-/// `MemTotal:       24545916 kB`
+/// Parses the line `MemTotal:       24545916 kB` into bytes.
 fn total(text: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
     Some(line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.saturating_mul(1024))

@@ -61,7 +61,8 @@ pub fn judge_nodes(nodes: &[NodeFacts], links: &[NodeLink]) -> Report {
 
 /// Merges the reports of all machines, check by check. `drives` lists how their drives differ.
 fn merge_reports(reports: &[(&str, Report)], drives: &[String]) -> Vec<Check> {
-    // Only machines that run firewalld have its check.
+    // The longest report supplies the list of checks, because only machines that run firewalld have
+    // the `firewalld` check.
     let longest = reports.iter().min_by_key(|(_, report)| std::cmp::Reverse(report.checks.len()));
     let Some((_, first)) = longest else { return Vec::new() };
     let of_name = |name: &str| {

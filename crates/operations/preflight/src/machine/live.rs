@@ -12,10 +12,12 @@ use std::{
 use super::{FreeSpace, Known, LiveProbes, PortStatus, ProgramOutput};
 use crate::text::first_line;
 
-/// Within a data centre, a connection takes a millisecond. This also allows for one retransmission.
+/// The time limit for connecting to a port. Within a data centre, a connection takes a millisecond,
+/// and the limit also allows for one retransmission.
 const CONTACT_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// `smartctl` waits for a drive that is busy with a self-test. A drive that takes longer is faulty.
+/// The time limit for a program. It lets `smartctl` wait for a drive that is busy with a self-test.
+/// A drive that takes longer is faulty.
 const PROGRAM_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// How often to poll whether a program has exited.

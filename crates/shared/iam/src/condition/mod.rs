@@ -64,7 +64,8 @@ impl Condition {
         if !is_misread {
             return is_met;
         }
-        // MinIO's value of the key is not the true one, so the stricter outcome applies.
+        // In these cases, MinIO's value of the key is not the true one. Evaluate the condition with
+        // the true value too, and use the stricter of the two outcomes.
         let found = PolicyContext { dialect: Dialect::Aws, ..context }.values(&self.key);
         let is_truly_met = self.is_met_by(found, context, denies);
         if denies { is_met || is_truly_met } else { is_met && is_truly_met }
