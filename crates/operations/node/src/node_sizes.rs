@@ -83,7 +83,8 @@ impl NodeSizes {
         Arc::new(sizes)
     }
 
-    /// Adds the volumes of these directories, which count as empty until they are measured.
+    /// Adds the volumes of these directories. A new volume has a capacity of 0 until it is
+    /// measured.
     pub fn include(&self, paths: &[String]) {
         let mut volumes = self.volumes.lock();
         for volume in paths.iter().map(|path| volume_of(path)) {

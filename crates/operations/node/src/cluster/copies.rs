@@ -1,8 +1,8 @@
 //! Refuses to start a node on a copy of drives while their original cluster runs (INV-BACKUP-3).
 //!
-//! A copy whose volumes name only new addresses never meets its original
-//! ([`super::addresses`]). These checks are for one that names some of the old addresses, or all.
-//! They run before the node serves, reports its drives as opened, or announces its address.
+//! A copy whose volumes name only new addresses never meets its original ([`super::addresses`]).
+//! These checks are for a copy whose volumes name some or all of the old addresses. The checks run
+//! before the node serves, reports its drives as opened, or announces its address.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -21,7 +21,8 @@ use crate::{
 /// The number of peers that are asked which drives serve. Each of them queries all drives.
 const PEERS_ASKED: usize = 2;
 
-/// How long an ordinary start waits for those peers, and how long one with outdated drives does.
+/// How long a starting node waits for the replies of those peers. It waits for `SUSPECT_WAIT`
+/// instead if most of its drives are outdated.
 const USUAL_WAIT: Duration = Duration::from_secs(1);
 const SUSPECT_WAIT: Duration = Duration::from_secs(8);
 
@@ -74,7 +75,8 @@ impl StartingNode<'_> {
         if 2 * own.iter().filter(|drive| serving.contains(drive)).count() > own.len() {
             return Err(refused("another process serves the same drives"));
         }
-        // Without a quorum, the other nodes may have been restored too, and need these drives.
+        // If a set has no write quorum without these drives, the other nodes may have been restored
+        // from copies too. They then need these drives, so the node is not refused.
         let has_quorum = |set: &SetLayout| {
             let count = set.drives.iter().filter(|slot| serving.contains(&slot.drive)).count();
             count >= usize::from(set.quorum().write())
@@ -87,7 +89,8 @@ impl StartingNode<'_> {
         Ok(())
     }
 
-    /// A running node that the volumes omit, if they name a host that the layout lacks.
+    /// The URL of a running node that this node's volumes do not name. It is always `None` if every
+    /// node that the volumes name is in the layout.
     fn omitted_peer(&self) -> Option<&str> {
         self.named.iter().find(|url| self.layout.node(url).is_none())?;
         let is_named =

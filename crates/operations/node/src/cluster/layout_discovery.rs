@@ -428,7 +428,8 @@ impl StartupNode {
         serde_json::from_slice(&document.ok_or("no response")?).map_err(|error| error.to_string())
     }
 
-    /// Has the node store `document` as the proposed layout in its directories, without formatting.
+    /// Asks the node to store `document` as the proposed layout in its directories, without
+    /// formatting them.
     pub async fn propose(&self, document: &LayoutDocument) -> Result<(), String> {
         let outcome = match self {
             Self::Me(local) => local.propose(document.bytes.clone()).await,
@@ -437,7 +438,7 @@ impl StartupNode {
         outcome.map_err(|error| error.to_string())
     }
 
-    /// Has the node format the directories that store `document` as their proposed layout.
+    /// Asks the node to format the directories that store `document` as their proposed layout.
     pub async fn commit(&self, document: &LayoutDocument) -> Result<(), String> {
         let outcome = match self {
             Self::Me(local) => local.commit(document.bytes.clone()).await,
@@ -520,7 +521,7 @@ async fn weigh_pools(
     Ok(document)
 }
 
-/// Has every node store the proposed layout and then format its drives (see
+/// Asks every node to store the proposed layout and then to format its drives (see
 /// [`crate::cluster::bootstrap`]). Returns the layout that the drives were formatted with.
 async fn form(
     members: &[StartupNode],
@@ -586,7 +587,8 @@ const fn is_own_clock_wrong(peers: usize, agree: usize, skewed: usize) -> bool {
     2 * skewed > peers && (peers == 1 || skewed > agree + 1)
 }
 
-/// Waits until a node has the layout, and returns it. A process without drives starts with this.
+/// Waits until a node has the layout, and returns it. A process without drives calls this at
+/// startup.
 ///
 /// # Errors
 /// [`FatalError`] when this process's clock is wrong ([`check_clocks`]).

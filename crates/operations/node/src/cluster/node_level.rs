@@ -14,7 +14,8 @@ use holdfast_types::{ClusterId, ClusterLevel, SharedLevel};
 
 use crate::drives::storage::Storage;
 
-/// Open drives have this long to write the mark. It is below the deadline of a peer's call.
+/// Open drives have this long to write the mark. This time is shorter than the deadline of the
+/// peer's call that asks for the mark.
 const MARK_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The time between two checks of the drives.

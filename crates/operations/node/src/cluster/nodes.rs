@@ -68,8 +68,8 @@ impl ClusterNodes {
         Traced::new(link, Side::Remote)
     }
 
-    /// Updates the addresses and the list of other nodes. `sets` has the node that each drive is on
-    /// now, which may be a node of a retired pool.
+    /// Updates the addresses and the list of other nodes. For each set, `sets` lists the nodes that
+    /// its drives are on now. Such a node may belong to a retired pool.
     pub fn follow(&self, layout: &Layout, sets: &[Vec<NodeIndex>]) {
         self.peers.follow(layout);
         for (index, link) in self.links.lock().iter() {

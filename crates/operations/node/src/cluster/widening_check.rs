@@ -25,11 +25,12 @@ const FIRST_SEGMENTS: u64 = 7;
 pub(crate) struct WideningQuery {
     /// The directories of the new drives.
     pub new_directories: Vec<String>,
-    /// Those of their volumes that the pool does not have yet.
+    /// The volumes that contain some of these directories and are not part of the pool yet.
     pub added_volumes: Vec<String>,
 }
 
-/// The space at each new directory, or the first obstacle, which begins with a path.
+/// The space at each new directory, or a message about the first obstacle. The message begins with
+/// a path.
 pub(crate) type WideningReply = Result<Vec<VolumeSpace>, String>;
 
 /// The space of the file system that a new drive would be on.
@@ -37,9 +38,9 @@ pub(crate) type WideningReply = Result<Vec<VolumeSpace>, String>;
 pub(crate) struct VolumeSpace {
     /// The file system's device number.
     pub device: u64,
-    /// Its free bytes, less a drive's reserve and first files.
+    /// The file system's free bytes, minus a drive's reserve and `empty_drive_bytes`.
     pub free_bytes: u64,
-    /// The size of those first files.
+    /// The size of the files that a drive has before it stores any object.
     pub empty_drive_bytes: u64,
 }
 

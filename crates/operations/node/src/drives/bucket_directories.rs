@@ -28,7 +28,8 @@ use crate::drives::{
 /// The directory in `aside` that keeps the requests until their buckets exist.
 const REQUESTED: &str = "buckets";
 
-/// The most requests that one start takes. The others are left for the next start.
+/// The most requests that are moved to `aside` in one start of the node. The others are left for
+/// the next start.
 const REQUESTED_MAX: usize = 1000;
 
 /// Whether a directory contains bucket requests and otherwise counts as empty, so that a drive can

@@ -69,8 +69,9 @@ fn check_replacement(
     let point = now.point.display();
     let last = known.last.get(path);
     let is_in_memory = is_memory(&now.disk);
-    // A drive that was a plain directory has no mount of its own. A disk that was mounted there
-    // while the node was stopped is taken as its replacement.
+    // A drive that was in a plain directory has no mount of its own that could be in `hidden`. If a
+    // disk was mounted at that directory while the node was stopped, the disk is taken as the
+    // drive's replacement.
     let is_unplanned = is_in_memory || known.served.contains(path);
     if last.is_some_and(|last| hidden.contains(last) || (is_unplanned && last.is_covered(now))) {
         return Some(FatalError::new(

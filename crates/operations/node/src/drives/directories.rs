@@ -123,9 +123,9 @@ impl DriveDirectories {
         })
     }
 
-    /// Limits the log segments that a new drive is formatted with to the smallest of the
-    /// `later` sizes. If the first segments were longer than those, a full drive would have no
-    /// space to compact them.
+    /// Limits the size of the log segments that a new drive is formatted with to the smallest size
+    /// in `later`. If a drive's first segments were longer than its later ones, a full drive would
+    /// have no space to compact the first ones.
     pub fn limit_segment_bytes(&mut self, later: impl Iterator<Item = u64>) {
         self.options.segment_bytes = later.fold(self.options.segment_bytes, u64::min);
     }
@@ -194,8 +194,8 @@ impl DriveDirectories {
         *self.paths.lock().unwrap_or_else(PoisonError::into_inner) = paths;
     }
 
-    /// Makes the directories those that node `me` has under `layout`. Returns the others that
-    /// have the files of a deletable pool.
+    /// Sets the directories in use to those that node `me` has under `layout`. Returns the node's
+    /// other directories that contain the files of a deletable pool.
     pub fn follow(&self, layout: &Layout, me: NodeIndex) -> Vec<String> {
         let plan = DirectoryPlan::new(self.storage(), &self.volumes, layout, me);
         self.set_paths(plan.in_use);
@@ -218,7 +218,7 @@ impl DriveDirectories {
         })
     }
 
-    /// Whether drives may share a disk, or be on the system's (`--allow-root-disk`).
+    /// Whether drives may share a disk, or be on the system disk (`--allow-root-disk`).
     pub(crate) const fn allows_any_disk(&self) -> bool {
         self.rules.allows_system
     }
@@ -235,7 +235,7 @@ impl DriveDirectories {
         self.survey_with(&[])
     }
 
-    /// As [`Self::survey`], if the node also had the directories `more`.
+    /// As [`Self::survey`], but treats the directories in `more` as this node's too.
     pub(crate) fn survey_with(&self, more: &[String]) -> Vec<SurveyedDirectory> {
         let paths = self.paths_with(more);
         let one = |path: &String| {
@@ -520,7 +520,8 @@ impl DriveDirectories {
         options
     }
 
-    /// The lock guards no value that a panic could leave half changed.
+    /// Takes the lock for changing directories. Poisoning is ignored, because the lock guards no
+    /// value that a panic could leave half changed.
     fn alone(&self) -> MutexGuard<'_, ()> {
         self.changing.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -46,7 +46,8 @@ pub fn planned() -> Vec<Planned> {
     parse_fstab(&String::from_utf8_lossy(&fs::read(FSTAB).unwrap_or_default()))
 }
 
-/// The nearest mount point at or above a directory whose disk is expected but not mounted.
+/// The nearest mount point at which a disk is expected but not mounted, searching upwards from the
+/// directory `ground` itself.
 #[must_use]
 pub fn awaited(ground: &DirectoryLocation, planned: &[Planned]) -> Option<ExpectedMount> {
     let mut unmounted = ground.place.ancestors().take_while(|above| *above != ground.point);

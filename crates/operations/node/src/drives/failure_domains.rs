@@ -11,7 +11,8 @@ use holdfast_types::{NodeIndex, drive_path::volume_of, node_url::host_of};
 
 use crate::drives::incarnations::Incarnations;
 
-/// The disks that hold more than one volume, by host and disk name, with each one's node and path.
+/// The disks that hold more than one volume, by host and disk name. Each value lists the node and
+/// path of every volume on that disk.
 type SharedDisks = BTreeMap<(String, String), Vec<(NodeIndex, String)>>;
 
 /// The warnings that node `me` logs. They leave out the shared disks of other nodes.

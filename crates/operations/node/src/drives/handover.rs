@@ -131,7 +131,8 @@ fn hand_over(
     }
 }
 
-/// Gives the user each parent directory that it could not traverse, without that parent's contents.
+/// Makes `user` the owner of each parent directory that this user could not traverse otherwise. The
+/// contents of those directories keep their owners.
 fn open_way(directory: &Path, user: SystemUser) {
     for above in directory.ancestors().skip(1) {
         let found = fs::metadata(above);

@@ -49,8 +49,8 @@ use crate::drives::{
 /// The size limit of the file, which names as many paths as the layout document does.
 const FILE_BYTES_MAX: u64 = DOCUMENT_BYTES_MAX as u64;
 
-/// A higher open count can only come from corruption. It is ignored, because it would keep the
-/// drive closed forever.
+/// An open count above this limit can only come from corruption. Such a count is ignored, because
+/// it would keep the drive closed forever.
 const COUNT_MAX: u64 = 1 << 48;
 
 /// The time that peers have to reply before drives are opened, and again before they serve. The
@@ -158,7 +158,8 @@ impl Incarnations {
         text.lines().for_each(|line| self.known().sites.read(line));
     }
 
-    /// The lock guards no value that a panic could leave half changed.
+    /// Locks the known incarnations. Poisoning is ignored, because the lock guards no value that a
+    /// panic could leave half changed.
     fn known(&self) -> MutexGuard<'_, KnownDrives> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }

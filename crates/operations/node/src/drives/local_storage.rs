@@ -248,7 +248,8 @@ fn delete_drive_files(directory: &str) -> io::Result<bool> {
     Ok(entries.len() == count)
 }
 
-/// Records the empty directories in a drive or an otherwise blank directory as bucket requests.
+/// Records the empty directories in `path` as bucket requests, if `path` has a drive or is
+/// otherwise blank.
 fn take_buckets(path: &str) -> Result<(), FatalError> {
     let is_drive = LocalStorage.has_drive(path) || !LocalStorage.pool_directories(path).is_empty();
     if !is_drive && !bucket_directories::has_only_bucket_requests(path) {

@@ -1,4 +1,5 @@
-//! Decides whether a drive may be created or opened in a directory, or its disk is missing.
+//! Decides whether a drive may be created or opened in a directory, or whether the directory's disk
+//! is missing.
 //!
 //! A mount point without its disk looks like a new drive, or like an older one if files were left
 //! there. A drive in it would be on the system disk, and the cluster would give up the drive that
@@ -124,8 +125,8 @@ pub(crate) struct MachineEnvironment {
     /// The device numbers of the system's file systems: those of `/` and of the
     /// [`ENGINE_MOUNTED_FILES`].
     pub system: Vec<u64>,
-    /// Whether the system looks like a container. So does a machine that was built from a container
-    /// image.
+    /// Whether the system looks like a container. This is also true on a machine that was built
+    /// from a container image.
     pub is_container: bool,
     /// Whether it is a Kubernetes pod.
     pub is_pod: bool,
@@ -137,8 +138,8 @@ pub(crate) struct MachineEnvironment {
 }
 
 impl MachineEnvironment {
-    /// Whether an engine created this container and all its mounts. Outside a pod, the
-    /// [`ENGINE_MOUNTED_FILES`] show that.
+    /// Whether an engine created this container and all its mounts. Outside a pod, the evidence is
+    /// that one of the [`ENGINE_MOUNTED_FILES`] is on another file system than `/`.
     fn has_engine(&self) -> bool {
         let is_lent = self.system.iter().any(|device| Some(*device) != self.root);
         !self.has_systemd && (self.is_pod || (self.is_container && is_lent))
@@ -172,7 +173,7 @@ pub(crate) struct DrivePath<'a> {
     pub ground: &'a DirectoryLocation,
     /// Whether it holds files of a drive.
     pub has_files: bool,
-    /// The mount point at or above it whose disk is expected but not mounted.
+    /// The mount point at or above the directory, if its disk is expected but not mounted.
     pub awaited: Option<ExpectedMount>,
     /// What is known about the drive that belongs here.
     pub past: PreviousDrive,
@@ -513,7 +514,8 @@ pub(crate) fn warnings(
     check_each(paths, rules, past, has_files, |drive, machine| drive.warning(machine))
 }
 
-/// Checks each volume once. Both drives of a volume that two pools share get its result.
+/// Checks each volume once. If two pools share a volume, both drives in it get the result of that
+/// one check.
 fn check_each<T: Clone>(
     paths: &[String],
     rules: DirectoryRules,

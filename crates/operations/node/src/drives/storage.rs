@@ -33,7 +33,8 @@ pub struct FileSystemSpace {
 /// The provided methods describe storage that has no mounts, permissions or other processes, and
 /// whose directories always exist.
 pub trait Storage: Send + Sync {
-    /// Opens a directory, and locks it against other processes while the disk is in use.
+    /// Opens a directory, and locks it against other processes while the returned [`Disk`] is in
+    /// use.
     ///
     /// # Errors
     /// When the directory is missing, unreadable or locked.

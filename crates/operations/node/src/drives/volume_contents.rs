@@ -55,7 +55,8 @@ pub(crate) fn has_drive_files(directory: &SurveyedDirectory) -> bool {
 }
 
 /// Whether a directory has only files of a deletable pool. A drive is recognized by its identity,
-/// wherever it is. Without one, only the name of a pool's subdirectory shows whose files they are.
+/// wherever it is. If there is no identity file, only the name of a pool's subdirectory shows which
+/// pool the files belong to.
 pub(super) fn is_deletable(layout: &Layout, directory: &SurveyedDirectory) -> bool {
     let SurveyedDirectory { path, found } = directory;
     let mut pools = layout.pools.iter().enumerate().filter(|(_, pool)| pool.is_deletable);
@@ -113,8 +114,8 @@ impl DirectoryPlan {
         plan
     }
 
-    /// Adds the directories on disks that a widening has added and the volumes do not name yet.
-    /// `is_missing` selects the slots of this node whose drives are not in the volumes.
+    /// Adds the directories on a widening's new disks, if this node's volumes do not name those
+    /// disks yet. `is_missing` selects the slots of this node whose drives are not in the volumes.
     fn add_unnamed(
         &mut self,
         storage: &dyn Storage,

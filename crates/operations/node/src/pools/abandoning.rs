@@ -1,6 +1,6 @@
 //! `pool abandon`: checks that a pool or an erasure set is dead, and reports what is lost with it.
-//! The engine then gives its keys to other sets. A set is *dead* if all nodes together reach fewer
-//! of its counting drives than a read quorum.
+//! The engine then assigns the keys of the dead sets to other sets. A set is *dead* if all nodes
+//! together reach fewer of its counting drives than a read quorum.
 
 use std::{collections::BTreeSet, time::Duration};
 

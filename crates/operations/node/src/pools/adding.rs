@@ -35,7 +35,8 @@ const REUSE_HINT: &str = "; the drives of a retired pool need `adminctl cluster 
 pub(super) enum ParitySource {
     /// The command.
     Command(u8),
-    /// The settings of the pool's nodes, which must agree with each other and with these.
+    /// The settings of the pool's nodes, which must agree with each other and with the settings in
+    /// this list.
     Settings(Vec<ParitySettings>),
 }
 

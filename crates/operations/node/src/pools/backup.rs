@@ -40,8 +40,8 @@ pub(super) async fn find_obstacle(manager: &PoolManager) -> Option<String> {
     Some(format!("the release of {names} does not record its writes (finish the upgrade first)"))
 }
 
-/// Ends the backup that a restored cluster was copied in, and separates the cluster from its
-/// original (INV-BACKUP-3).
+/// In a restored cluster, ends the backup that was in progress when the drives were copied, and
+/// separates the cluster from its original (INV-BACKUP-3).
 pub(super) async fn note_restore(manager: &PoolManager) -> Result<String, StoreError> {
     manager.engine.restore().note_restore().await?;
     if manager.layout().nodes.len() > 1 {
@@ -54,8 +54,8 @@ pub(super) async fn note_restore(manager: &PoolManager) -> Result<String, StoreE
     Ok("the cluster is separated from its original".to_owned())
 }
 
-/// Waits until a node has stored the layout with the new number of separations on its drives. The
-/// other nodes would refuse it if it restarted before that.
+/// Waits until a node has stored the layout with the new number of separations on its drives. If
+/// the node restarted before it had done so, the other nodes would refuse its connections.
 async fn wait_until_stored(
     manager: &PoolManager,
     layout: &Layout,

@@ -24,8 +24,8 @@ use super::{
     widening::WidenCommand,
 };
 
-/// A rebalance is skipped unless it changes some pool's share by this much, because it has to scan
-/// all buckets.
+/// A rebalance has to scan all buckets, so it is skipped unless it changes some pool's share by at
+/// least this much.
 const SHARE_CHANGE_MIN: f64 = 0.001;
 
 #[dyn_async]
@@ -75,7 +75,8 @@ impl PoolControl for PoolManager {
     }
 
     async fn control(&self, control: MoveControl) -> Result<String, StoreError> {
-        // A cluster of a lower level has no backups, and its layout cannot record a separation.
+        // A cluster below the level `POOLS` has no backups, and its layout cannot record a
+        // separation.
         if control == MoveControl::NoteRestore
             && self.engine.read_level().await? < ClusterLevel::POOLS
         {
@@ -220,7 +221,7 @@ impl PoolManager {
     }
 
     /// Retires a pool, unless a command has changed the layout since `layout` was read. The caller
-    /// has checked the remaining nodes.
+    /// must have run `retiring::check_remaining_nodes` first.
     pub(super) async fn retire(
         &self,
         layout: &Layout,

@@ -28,7 +28,7 @@ use crate::{
 /// The time between two rounds, unless the layout changes.
 const ROUND: Duration = Duration::from_secs(2);
 
-/// Work that is costly or not urgent is done in one of this many rounds.
+/// Work that is costly or not urgent is done only once in this many rounds.
 const SLOW_ROUNDS: u64 = 15;
 
 /// The number of peers that one round surveys for a newer layout. A few are enough, because a

@@ -1,4 +1,4 @@
-//! `pool widen`: plans a pool on the disks of an existing one, and possibly on more.
+//! `pool widen`: plans a pool on the disks of an existing one, and possibly on additional disks.
 //!
 //! The new pool is then added in the steps of [`super::adding`], and its first map also starts the
 //! decommission of the old pool. Each node deletes the old drives once that pool is retired.
@@ -191,7 +191,7 @@ impl WidenCommand<'_> {
         Ok(PoolPlanView { next_step, ..plan_view(&joined, &spaces, &plan, summary) })
     }
 
-    /// Has each node check the directories of the new pool. Returns the space for each drive.
+    /// Asks each node to check its directories of the new pool. Returns the space for each drive.
     async fn check_new_volumes(
         &self,
         joining: &Layout,

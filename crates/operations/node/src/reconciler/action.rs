@@ -6,10 +6,10 @@
 //! | serves, but its identity file is gone or names another drive | close the drive |
 //! | serves a drive not yet admitted to its set | have the set admit it; the engine rebuilds it |
 //! | has an amnesic drive | set its files aside and replace it, if the set can spare it |
-//! | has a replaced drive, where its successor was | as for an amnesic drive |
+//! | has a replaced drive, and that drive's successor was last here | as for an amnesic drive |
 //! | has had bad sectors for long | as for an amnesic drive, once the rest of its set is healthy |
 //! | is blank, or has only leftover files | replace a drive that is in no directory, if any |
-//! | has no disk, is hidden by a mount, or is inaccessible | report it; open it once that ends |
+//! | has no disk, is hidden by a mount, or is inaccessible | report it; open it when it is back |
 //! | has a drive that failed to open | retry with growing pauses |
 //! | has a drive of another cluster | report it, and leave it alone (`late_disks`) |
 //! | has a drive that was last on another node | open it, unless another directory has it too |
@@ -73,7 +73,7 @@ pub enum SeatAction {
     Reseat(DriveId),
     /// Retry a drive that failed to open for a reason that may be temporary, after a pause.
     OpenAgain(DriveId),
-    /// Have the other drives of the set admit this joining drive.
+    /// Ask the other drives of the set to admit this joining drive.
     AdmitToSet(SetIndex, DriveId),
     /// Open a drive here that was last opened on the given node.
     TakeOver(DriveId, NodeIndex),

@@ -141,8 +141,8 @@ pub(crate) fn merge_surveyed_layouts(
 }
 
 /// Decides for a node with too few available drives to identify its cluster. `own` is the layout on
-/// those drives. It is not trusted alone, because they may be reused disks of another cluster, and
-/// the node's real disks may be mounted later.
+/// those drives. That layout alone is not trusted, because the drives may be reused disks of
+/// another cluster, and the node's real disks may be mounted later.
 fn ask_others(me: usize, nodes: &[NodeSurvey], own: Option<LayoutDocument>) -> BootstrapStep {
     let current =
         current_layout_on_drives(nodes).ok().flatten().filter(|_| !is_cluster_undecided(nodes));
@@ -347,8 +347,8 @@ fn places(layout: &Layout) -> Vec<(&str, &str)> {
     places
 }
 
-/// The log line for a new cluster. It has a warning, because the directories may be the mount
-/// points of an existing cluster whose disks are missing.
+/// The log line for a new cluster. The line includes a warning, because the directories may be the
+/// mount points of an existing cluster whose disks are missing.
 #[must_use]
 pub(crate) fn new_cluster_message(layout: &Layout) -> String {
     let mut paths = layout.sets().flat_map(|set| &set.drives).map(|slot| slot.path.as_str());

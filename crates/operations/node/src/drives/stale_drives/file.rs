@@ -19,7 +19,7 @@ use crate::drives::incarnations::checksum;
 const DIRECTORY: &str = "manifest";
 const PATH: &str = "manifest/progress";
 
-/// Enough for 100,000 drives.
+/// The size limit of the file, which is enough for 100,000 drives.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// The state of one drive's file during one opening of that drive.
@@ -27,7 +27,7 @@ const FILE_BYTES_MAX: u64 = 16 << 20;
 pub(super) struct ProgressFile {
     /// The ledger's version that was saved last.
     version: u64,
-    /// The drive's own mark in that version, which is the first line.
+    /// The drive's own mark in that version. This mark is the first line of the file.
     own: Option<Mark>,
     is_failing: bool,
 }

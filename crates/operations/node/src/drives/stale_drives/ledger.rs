@@ -20,8 +20,8 @@ const ENDS_MAX: usize = 16;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Mark {
     pub progress: DriveProgress,
-    /// Distinguishes the mark from one with the same numbers after a rollback. It never decreases
-    /// within an opening.
+    /// The wall-clock time at which the mark was published. It distinguishes the mark from one with
+    /// the same numbers after a rollback, and never decreases within an opening.
     pub wall_micros: u64,
 }
 
@@ -322,7 +322,8 @@ mod tests {
         assert!(is_stale_after(&mut ledger, mark(1, 11, 200)));
     }
 
-    /// The drive was put back to a copy from before its second opening, and used that count again.
+    /// The drive was rolled back to a copy from before its second opening, and then used the open
+    /// count 2 again.
     #[test]
     fn a_restart_does_not_hide_a_rollback_that_has_overtaken_the_mark() {
         let mut ledger = MarkLedger::default();

@@ -3,8 +3,8 @@
 //!
 //! Every few seconds a node publishes a progress mark (*mark* for short) for each of its drives
 //! that has written something. All nodes store the marks, and send them back whenever they connect
-//! to that node. The node closes a drive whose own history lacks one of its marks. An *opening* is
-//! one incarnation of a drive, identified by its open count.
+//! to that node. The node closes a drive if a mark that was published for it is not part of the
+//! drive's own history. An *opening* is one incarnation of a drive, identified by its open count.
 
 mod file;
 mod ledger;
